@@ -118,6 +118,11 @@ impl CatalogChanges {
                 Feature::LogicalReplication,
                 self.put_objects.iter().any(|candidate| candidate.kind == ObjectKind::Subscription),
             ),
+            (Feature::Postgres18, roles.is_some_and(Roles::has_membership_options)),
+            (
+                Feature::Postgres18,
+                self.protections.values().flat_map(|change| &change.after).any(|new| new.shares_maintain()),
+            ),
             (Feature::Collations, self.uses_collations()),
             (Feature::Postgres18, self.uses_later_collations() || self.has_later_replication_options()),
             (Feature::ExtendedObjects, self.has_rule_properties()),

@@ -58,6 +58,21 @@ pub struct Input {
     pub names: Option<(NameParser, pg::SessionSnapshot)>,
 }
 
+/// What a line or tuple of the input yields.
+#[derive(Debug)]
+pub enum InputLine {
+    /// The values of a row. With the option DEFAULT, a boolean follows for each copied column, which is true if the
+    /// column is to get its default.
+    Row(Vec<Datum>),
+    /// ON_ERROR skips the line, because a column's type refuses its field.
+    Rejected {
+        /// The error that the type has raised.
+        error: SqlError,
+        /// The text of the notice for LOG_VERBOSITY verbose.
+        notice: String,
+    },
+}
+
 #[derive(Debug)]
 enum RowReader {
     Lines(Lines),
@@ -190,7 +205,7 @@ impl Input {
     ///
     /// Fails with 22P04 for a bad format or column count, 22021 for invalid UTF-8, 23502 or 23514 for a constraint
     /// violation, or with the error of a type's input function. Each error names the input line.
-    pub fn next_row(&mut self) -> SqlResult<Option<Vec<Datum>>> {
+    pub fn next_row(&mut self) -> SqlResult<Option<InputLine>> {
         let mut fields = std::mem::take(&mut self.fields);
         let row = self.next_fields(&mut fields).and_then(|found| found.then(|| self.parse_row(&fields)).transpose());
         fields.clear();
@@ -273,36 +288,60 @@ impl Input {
         Ok(())
     }
 
-    fn parse_row(&self, fields: &[Option<Bytes>]) -> SqlResult<Vec<Datum>> {
+    fn parse_row(&self, fields: &[Option<Bytes>]) -> SqlResult<InputLine> {
         let mut row = self.template.clone();
         let env = Env { row: &[], params: &[], now_us: self.volatile_defaults.1, settings: &self.settings };
         for (at, default) in &self.volatile_defaults.0 {
             row[*at] = default.eval(&env)?;
         }
         if self.columns.is_empty() && self.line_text.is_empty() {
-            return Ok(row);
-        }
-        for (number, column) in self.columns.iter().enumerate() {
-            let Some(field) = fields.get(number) else {
-                let name = &self.table.columns[column.column].name;
-                return Err(self.in_line(bad_format(format!("missing data for column \"{name}\""))));
-            };
-            row[column.row_position] = match field {
-                None if column.not_null => {
-                    self.parse_field(&Bytes::copy_from_slice(self.layout.null.as_bytes()), column)?
-                }
-                Some(field) if column.force_null && field == &self.layout.null => self.checked_null(column)?,
-                Some(field) => self.parse_field(field, column)?,
-                None => self.checked_null(column)?,
-            };
+            return Ok(InputLine::Row(row));
         }
         if fields.len() > self.columns.len() {
             return Err(self.in_line(bad_format("extra data after last expected column")));
         }
+        let markers = self.default_markers()?;
+        for (number, column) in self.columns.iter().enumerate() {
+            let name = &self.table.columns[column.column].name;
+            let Some(field) = fields.get(number) else {
+                return Err(self.in_line(bad_format(format!("missing data for column \"{name}\""))));
+            };
+            let value = match field {
+                _ if markers.get(number) == Some(&true) => continue,
+                None if column.not_null => {
+                    self.parse_field(&Bytes::copy_from_slice(self.layout.null.as_bytes()), column)
+                }
+                Some(field) if column.force_null && field == &self.layout.null => self.checked_null(column),
+                Some(field) => self.parse_field(field, column),
+                None => self.checked_null(column),
+            };
+            row[column.row_position] = match value {
+                Err(error) if self.layout.tolerance.is_some() && is_refusal_by_type(&error) => {
+                    let quoted = |field: &Bytes| format!("\"{}\"", truncate_for_error(field));
+                    let (line, shown) =
+                        (self.line_number, field.as_ref().map_or_else(|| "null input".to_owned(), quoted));
+                    let notice = format!(
+                        "skipping row due to data type incompatibility at line {line} for column \"{name}\": {shown}"
+                    );
+                    return Ok(InputLine::Rejected { error, notice });
+                }
+                value => value?,
+            };
+        }
         if let Some(target) = &self.target {
             target.check_row(&row, &self.settings).map_err(|error| self.in_line(error))?;
         }
-        Ok(row)
+        row.extend(markers.into_iter().map(Datum::Bool));
+        Ok(InputLine::Row(row))
+    }
+
+    /// Returns for each field of the current line whether it is the string of the option DEFAULT. That string is
+    /// recognised like the one for NULL: before quotes and escapes are removed. Empty without the option.
+    fn default_markers(&self) -> SqlResult<Vec<bool>> {
+        let Some(marker) = &self.layout.default else { return Ok(Vec::new()) };
+        let (layout, mut marked) = (Layout { null: marker.clone(), ..self.layout.clone() }, Vec::new());
+        fields::split(&self.line_text, &layout, self.columns.len(), &mut marked)?;
+        Ok(marked.iter().map(Option::is_none).collect())
     }
 
     /// Returns NULL for a column, or fails if the column's domain forbids NULL. Domain constraints that cannot be
@@ -353,6 +392,13 @@ impl Input {
             error.with_place(format!("{}, column {name}: \"{}\"", self.error_context(), truncate_for_error(field)))
         })
     }
+}
+
+/// Returns true for the errors with which input functions and domains refuse a value. Invalid bytes are not among
+/// them: they are a fault of the whole input.
+fn is_refusal_by_type(error: &SqlError) -> bool {
+    ["22", "23", "3F", "42"].iter().any(|class| error.sqlstate.0.starts_with(class))
+        && ![SqlState::CHARACTER_NOT_IN_REPERTOIRE, SqlState::INSUFFICIENT_PRIVILEGE].contains(&error.sqlstate)
 }
 
 fn truncate_for_error(bytes: &[u8]) -> String {

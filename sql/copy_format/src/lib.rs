@@ -21,7 +21,7 @@ mod out;
 pub mod recode;
 mod tuples;
 
-pub use input::Input;
+pub use input::{Input, InputLine};
 pub use name_parser::NameParser;
 pub use out::{CopyMessages, RowWriter};
 

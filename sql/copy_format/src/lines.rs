@@ -1,7 +1,8 @@
 //! Splits chunks of COPY input into lines. Pure logic, without I/O.
 //!
 //! The first line determines the line terminator: LF, CRLF or CR. In text format a backslash escapes the next byte,
-//! even a terminator; in CSV, quotes protect their contents. The line `\.` ends the data, and the rest is ignored.
+//! even a terminator; in CSV, quotes protect their contents. In text format the line `\.` ends the data,
+//! and the rest is ignored.
 
 use bytes::{Bytes, BytesMut};
 use catalog::error::{SqlError, SqlResult};
@@ -72,7 +73,7 @@ impl Lines {
         }
         let line = self.raw_line()?;
         match line {
-            Some(line) if &line[..] == b"\\." => {
+            Some(line) if self.quotes.is_none() && &line[..] == b"\\." => {
                 self.has_seen_end_marker = true;
                 self.chunk = Bytes::new();
                 self.partial_line = BytesMut::new();
@@ -300,7 +301,7 @@ mod tests {
         let csv = |chunks: &[&[u8]]| lines_of(Lines::csv(b'"', b'"'), chunks);
         assert_eq!(csv(&[b"a,\"b\nc\"\nd\n"]).unwrap(), ["a,\"b\nc\"", "d"]);
         assert_eq!(csv(&[b"\"a\"", b"\"\n\"\n"]).unwrap(), ["\"a\"\"\n\""]);
-        assert_eq!(csv(&[b"\\.x\n\\.\nb\n"]).unwrap(), ["\\.x"]);
+        assert_eq!(csv(&[b"\\.x\n\\.\nb\n"]).unwrap(), ["\\.x", "\\.", "b"]);
         assert_eq!(csv(&[b"a\nb\rc\n"]).unwrap_err(), "unquoted carriage return found in data");
         let escaped = lines_of(Lines::csv(b'\'', b'\\'), &[b"'a\\'\n'\nb\\\n"]).unwrap();
         assert_eq!(escaped, ["'a\\'\n'", "b\\"]);

@@ -258,6 +258,7 @@ impl PendingDdl {
     /// Sets an object's owner, ACLs and row security policies. If all have their default values, no record is stored.
     pub fn protect(&mut self, object: &Securable, mut protection: Protection) {
         protection.columns.retain(|_, acl| !acl.items.is_empty());
+        protection.list_maintain(object.class);
         let record = (protection != object.initial_protection()).then(|| Arc::new(protection));
         self.stage_owner_and_acls(self.catalog.protection_key(object), record);
     }

@@ -94,8 +94,14 @@ impl TriggerQueue {
     }
 
     /// Queues a call of an AFTER trigger with the OLD and NEW `rows`. The caller has already tested its WHEN condition.
-    /// `rows` is mutable only to avoid a copy, and is unchanged on success.
-    pub(crate) fn push(&mut self, trigger: &Trigger, operation: Operation, rows: &mut TriggerRows) -> SqlResult<()> {
+    /// `rows` is mutable only to avoid a copy, and is unchanged on success. `role` is the current user.
+    pub(crate) fn push(
+        &mut self,
+        trigger: &Trigger,
+        operation: Operation,
+        role: u32,
+        rows: &mut TriggerRows,
+    ) -> SqlResult<()> {
         let relation = trigger.relation();
         let round = self.open_rounds.get(&(relation, operation as i16)).copied();
         let slot = *self.slot_numbers.entry((trigger.id(), relation, operation as i16, round)).or_insert_with(|| {
@@ -109,7 +115,7 @@ impl TriggerQueue {
             Some(_) => Deferral::Immediate,
         };
         let [old, new] = std::mem::take(rows);
-        let kind = EventKind::Trigger(TriggerEvent { operation, slot, old, new });
+        let kind = EventKind::Trigger(TriggerEvent { operation, slot, role, old, new });
         let event =
             Event { table: pg::oids::id_of(relation).unwrap_or_default(), constraint: trigger.id(), deferral, kind };
         self.events.push(&event)?;

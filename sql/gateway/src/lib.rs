@@ -420,6 +420,12 @@ impl Gateway {
         store::write((self.client(), txn), self.id(), &self.known_catalog(), changes, locks).await
     }
 
+    /// Returns whether the cluster version allows `feature`. Unless it is known to, this asks PD.
+    pub async fn is_feature_active(&self, feature: proto::version::Feature) -> SqlResult<bool> {
+        let pd = &self.config.pd;
+        Ok(pd.known_cluster_version().allows(feature) || pd.cluster_version().await?.allows(feature))
+    }
+
     /// Fails with 55000 if the cluster version does not allow one of the features yet.
     pub async fn check_cluster_version(&self, features: &[proto::version::Feature]) -> SqlResult<()> {
         if features.iter().all(|feature| self.config.pd.known_cluster_version().allows(*feature)) {

@@ -86,7 +86,7 @@ pub use ddl::{
     access, comment, databases,
     databases::DatabaseStatement,
     policy, role,
-    role::{MembershipChange, Password, RoleName, RoleOptions, RoleStatement, without_passwords},
+    role::{MembershipChange, MembershipOptions, Password, RoleName, RoleOptions, RoleStatement, without_passwords},
 };
 pub use deparse::{
     definitions,

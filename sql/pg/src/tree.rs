@@ -111,7 +111,9 @@ pub fn behaviour(expr: &Expr) -> (Volatility, bool) {
         ExprKind::Func(call) => {
             function(call.oid).map_or((Volatility::Volatile, true), |function| (function.volatility, function.asks))
         }
-        ExprKind::SqlValue(_) | ExprKind::CoerceViaIo(..) => (Volatility::Stable, false),
+        ExprKind::SqlValue(_) | ExprKind::CoerceViaIo(..) | ExprKind::JsonExpr(_) | ExprKind::JsonCtor(_) => {
+            (Volatility::Stable, false)
+        }
         _ => (Volatility::Immutable, false),
     };
     let inner = expr.children().into_iter().map(behaviour);
@@ -147,8 +149,15 @@ impl Statement {
             && !self.locks_rows()
             && !self.relations().into_iter().any(is_system);
         let mut reads_session = |expr: &Expr, _| {
-            matches!(expr.kind, ExprKind::SqlValue(_) | ExprKind::CoerceViaIo(..) | ExprKind::CoerceToDomain(..))
-                .then_some(())
+            matches!(
+                expr.kind,
+                ExprKind::SqlValue(_)
+                    | ExprKind::CoerceViaIo(..)
+                    | ExprKind::CoerceToDomain(..)
+                    | ExprKind::JsonExpr(_)
+                    | ExprKind::JsonCtor(_)
+            )
+            .then_some(())
         };
         visit(self.query(), &mut |query| {
             is_pure = is_pure

@@ -1,4 +1,4 @@
-//! Parses COPY statements and validates their options, by the rules of PostgreSQL 15. Pure logic, without I/O.
+//! Parses COPY statements and validates their options, by the rules of PostgreSQL 18. Pure logic, without I/O.
 
 use catalog::error::{SqlError, SqlResult, SqlState};
 use pg::{
@@ -50,6 +50,30 @@ pub struct Layout {
     pub encoding: Option<Encoding>,
     /// FREEZE was given. It only restricts the table, whose rows are as visible as frozen ones anyway.
     pub freezes: bool,
+    /// DEFAULT: the string that stands for a column's default value.
+    pub default: Option<String>,
+    /// The rules of ON_ERROR ignore; `None` if every error ends the COPY.
+    pub tolerance: Option<Tolerance>,
+}
+
+/// How COPY FROM treats the rows that it skips, because a column's type refuses their field.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Tolerance {
+    /// REJECT_LIMIT: the number of rows that may be skipped.
+    pub limit: Option<u64>,
+    /// The option LOG_VERBOSITY.
+    pub verbosity: Verbosity,
+}
+
+/// Which notices report skipped rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verbosity {
+    /// None.
+    Silent,
+    /// One at the end, with their number.
+    Default,
+    /// One for each row too.
+    Verbose,
 }
 
 /// The data format of COPY.
@@ -106,7 +130,7 @@ pub(crate) fn parse_copy(parsed: &pg::ParsedStatement, sql: &str) -> SqlResult<C
 
 /// Adds the position of a COPY option in `sql` to its error, if PostgreSQL reports a position for that error.
 fn with_option_position(error: SqlError, option: &RawCopyOption, sql: &str) -> SqlError {
-    let has_place = ["conflicting", "option \"", "argument to option", "COPY format"];
+    let has_place = ["conflicting", "option \"", "argument to option", "COPY format", "COPY ON_ERROR", "COPY LOG_"];
     let before = option
         .at
         .and_then(|at| sql.get(..at))
@@ -131,6 +155,10 @@ struct RawCopyOptions {
     force_null: Option<Columns>,
     force_not_null: Option<Columns>,
     encoding: Option<Encoding>,
+    default: Option<String>,
+    ignores_errors: Option<bool>,
+    reject_limit: Option<u64>,
+    verbosity: Option<Verbosity>,
 }
 
 impl RawCopyOptions {
@@ -143,18 +171,45 @@ impl RawCopyOptions {
             "header" => set_once(&mut self.header, header_option(option, from)?),
             "quote" => set_once(&mut self.quote, string_option(option)?),
             "escape" => set_once(&mut self.escape, string_option(option)?),
-            "force_quote" => set_once(&mut self.force_quote, columns_option(option, true)?),
-            "force_null" => set_once(&mut self.force_null, columns_option(option, false)?),
-            "force_not_null" => set_once(&mut self.force_not_null, columns_option(option, false)?),
+            "force_quote" => set_once(&mut self.force_quote, columns_option(option)?),
+            "force_null" => set_once(&mut self.force_null, columns_option(option)?),
+            "force_not_null" => set_once(&mut self.force_not_null, columns_option(option)?),
             "encoding" => set_once(&mut self.encoding, parse_encoding(option)?),
+            "default" => set_once(&mut self.default, string_option(option)?),
+            "on_error" if !from => Err(invalid_parameter("COPY ON_ERROR cannot be used with COPY TO")),
+            "on_error" => {
+                set_once(&mut self.ignores_errors, word_option(option, &[("stop", false), ("ignore", true)])?)
+            }
+            "reject_limit" => set_once(&mut self.reject_limit, reject_limit_option(option)?),
+            "log_verbosity" => {
+                let words =
+                    [("silent", Verbosity::Silent), ("default", Verbosity::Default), ("verbose", Verbosity::Verbose)];
+                set_once(&mut self.verbosity, word_option(option, &words)?)
+            }
             other => Err(SqlError::syntax(format!("option \"{other}\" not recognized"))),
         }
     }
 
+    fn tolerance(&self) -> SqlResult<Option<Tolerance>> {
+        match self.ignores_errors {
+            Some(true) if self.kind == Some(Kind::Binary) => {
+                Err(SqlError::syntax("only ON_ERROR STOP is allowed in BINARY mode"))
+            }
+            Some(true) => Ok(Some(Tolerance {
+                limit: self.reject_limit,
+                verbosity: self.verbosity.unwrap_or(Verbosity::Default),
+            })),
+            _ if self.reject_limit.is_some() => {
+                Err(invalid_parameter("COPY REJECT_LIMIT requires ON_ERROR to be set to IGNORE"))
+            }
+            _ => Ok(None),
+        }
+    }
+
     fn into_layout(self, from: bool) -> SqlResult<Layout> {
-        let kind = self.kind.unwrap_or(Kind::Text);
+        let (kind, tolerance) = (self.kind.unwrap_or(Kind::Text), self.tolerance()?);
         let (binary, csv) = (kind == Kind::Binary, kind == Kind::Csv);
-        for (option_value, name) in [(&self.delimiter, "DELIMITER"), (&self.null, "NULL")] {
+        for (option_value, name) in [(&self.delimiter, "DELIMITER"), (&self.null, "NULL"), (&self.default, "DEFAULT")] {
             if binary && option_value.is_some() {
                 return Err(SqlError::syntax(format!("cannot specify {name} in BINARY mode")));
             }
@@ -165,9 +220,6 @@ impl RawCopyOptions {
         if matches!(delimiter, b'\n' | b'\r') {
             return Err(invalid_parameter("COPY delimiter cannot be newline or carriage return"));
         }
-        if null.contains(['\n', '\r']) {
-            return Err(invalid_parameter("COPY null representation cannot use newline or carriage return"));
-        }
         if !csv && matches!(delimiter, b'\\' | b'.' | b'a'..=b'z' | b'0'..=b'9') {
             return Err(invalid_parameter(format!("COPY delimiter cannot be \"{}\"", delimiter as char)));
         }
@@ -177,41 +229,74 @@ impl RawCopyOptions {
         }
         let (quote, escape) = resolve_quote_and_escape(self.quote, self.escape, csv, delimiter)?;
         let none = || Columns::Named(Vec::new());
-        let force_quote = self.force_quote.unwrap_or_else(none);
-        let force_not_null = self.force_not_null.unwrap_or_else(none);
-        let force_null = self.force_null.unwrap_or_else(none);
-        let forced = [
-            (&force_quote, "quote", from, "TO"),
-            (&force_not_null, "not null", !from, "FROM"),
-            (&force_null, "null", !from, "FROM"),
-        ];
-        for (columns, name, wrong_way, way) in forced {
-            if !csv && !columns.is_none() {
-                return Err(unsupported_option(format!("COPY force {name} available only in CSV mode")));
-            }
-            if wrong_way && !columns.is_none() {
-                return Err(unsupported_option(format!("COPY force {name} only available using COPY {way}")));
-            }
-        }
-        if null.contains(delimiter as char) {
-            return Err(unsupported_option("COPY delimiter must not appear in the NULL specification"));
-        }
-        if csv && null.contains(quote as char) {
-            return Err(unsupported_option("CSV quote character must not appear in the NULL specification"));
-        }
-        Ok(Layout {
+        let layout = Layout {
             kind,
             delimiter,
             null,
             header,
             quote,
             escape,
-            force_quote,
-            force_null,
-            force_not_null,
+            force_quote: self.force_quote.unwrap_or_else(none),
+            force_null: self.force_null.unwrap_or_else(none),
+            force_not_null: self.force_not_null.unwrap_or_else(none),
             encoding: self.encoding,
             freezes: self.freeze == Some(true),
-        })
+            default: self.default,
+            tolerance,
+        };
+        layout.check_direction(from)?;
+        layout.check_markers().map(|()| layout)
+    }
+}
+
+impl Layout {
+    /// Fails if an option is for the other direction of COPY, or for another format.
+    fn check_direction(&self, from: bool) -> SqlResult<()> {
+        let (unsupported, invalid) = (SqlState::FEATURE_NOT_SUPPORTED, SqlState::INVALID_PARAMETER_VALUE);
+        for (name, is_given, is_for_input, state) in [
+            ("FORCE_QUOTE", !self.force_quote.is_none(), false, unsupported),
+            ("FORCE_NOT_NULL", !self.force_not_null.is_none(), true, invalid),
+            ("FORCE_NULL", !self.force_null.is_none(), true, invalid),
+            ("FREEZE", self.freezes, true, invalid),
+            ("DEFAULT", self.default.is_some(), true, unsupported),
+        ] {
+            if is_given && name.starts_with("FORCE") && self.kind != Kind::Csv {
+                return Err(unsupported_option(format!("COPY {name} requires CSV mode")));
+            }
+            if is_given && is_for_input != from {
+                let direction = if from { "FROM" } else { "TO" };
+                return Err(SqlError::new(state, format!("COPY {name} cannot be used with COPY {direction}")));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails unless the strings for NULL and DEFAULT differ, and can be the whole text of a field.
+    fn check_markers(&self) -> SqlResult<()> {
+        let null = Some(("NULL", &self.null, SqlState::INVALID_PARAMETER_VALUE));
+        let default = self.default.as_ref().map(|marker| ("DEFAULT", marker, SqlState::FEATURE_NOT_SUPPORTED));
+        for (name, marker, state) in null.into_iter().chain(default) {
+            let forbidden = if marker.contains(['\n', '\r']) {
+                let name = name.to_lowercase();
+                return Err(invalid_parameter(format!(
+                    "COPY {name} representation cannot use newline or carriage return"
+                )));
+            } else if marker.contains(self.delimiter as char) {
+                "COPY delimiter"
+            } else if self.kind == Kind::Csv && marker.contains(self.quote as char) {
+                "CSV quote"
+            } else {
+                continue;
+            };
+            return Err(SqlError::new(
+                state,
+                format!("{forbidden} character must not appear in the {name} specification"),
+            ));
+        }
+        if self.default.as_ref() == Some(&self.null) {
+            return Err(unsupported_option("NULL specification and DEFAULT specification cannot be the same"));
+        }
+        Ok(())
     }
 }
 
@@ -223,7 +308,7 @@ fn resolve_quote_and_escape(
 ) -> SqlResult<(u8, u8)> {
     for (option_value, name) in [(&quote, "quote"), (&escape, "escape")] {
         if !csv && option_value.is_some() {
-            return Err(unsupported_option(format!("COPY {name} available only in CSV mode")));
+            return Err(unsupported_option(format!("COPY {} requires CSV mode", name.to_uppercase())));
         }
     }
     let quote = one_byte(quote.as_deref().unwrap_or("\""), "quote")?;
@@ -262,6 +347,22 @@ pub(crate) fn string_option(option: &RawCopyOption) -> SqlResult<String> {
         CopyOptionValue::Text(text) => Ok(text.clone()),
         CopyOptionValue::All => Ok("*".to_owned()),
         CopyOptionValue::Names(names) => Ok(names.join(".")),
+    }
+}
+
+/// Returns the meaning of an option's value, which must be one of `words` in any case.
+fn word_option<T: Copy>(option: &RawCopyOption, words: &[(&str, T)]) -> SqlResult<T> {
+    let value = string_option(option)?;
+    let found = words.iter().find(|(word, _)| word.eq_ignore_ascii_case(&value)).map(|(_, meaning)| *meaning);
+    found.ok_or_else(|| invalid_parameter(format!("COPY {} \"{value}\" not recognized", option.name.to_uppercase())))
+}
+
+fn reject_limit_option(option: &RawCopyOption) -> SqlResult<u64> {
+    let text = string_option(option)?;
+    match text.trim().parse::<i64>() {
+        Ok(limit @ 1..) => Ok(limit.unsigned_abs()),
+        Ok(limit) => Err(invalid_parameter(format!("REJECT_LIMIT ({limit}) must be greater than zero"))),
+        Err(_) => Err(SqlError::new(SqlState("22P02"), format!("invalid input syntax for type bigint: \"{text}\""))),
     }
 }
 
@@ -304,9 +405,9 @@ fn header_option(option: &RawCopyOption, from: bool) -> SqlResult<Header> {
     }
 }
 
-fn columns_option(option: &RawCopyOption, may_be_all: bool) -> SqlResult<Columns> {
+fn columns_option(option: &RawCopyOption) -> SqlResult<Columns> {
     match &option.value {
-        CopyOptionValue::All if may_be_all => Ok(Columns::All),
+        CopyOptionValue::All => Ok(Columns::All),
         CopyOptionValue::Names(names) => Ok(Columns::Named(names.clone())),
         _ => Err(invalid_parameter(format!("argument to option \"{}\" must be a list of column names", option.name))),
     }
@@ -353,9 +454,12 @@ mod tests {
         assert_eq!(of("format binary, null ''"), is("42601", "cannot specify NULL in BINARY mode"));
         assert_eq!(of("delimiter 'ab'"), is("0A000", "COPY delimiter must be a single one-byte character"));
         assert_eq!(of("delimiter 'a'"), is("22023", "COPY delimiter cannot be \"a\""));
-        assert_eq!(of("quote '\"'"), is("0A000", "COPY quote available only in CSV mode"));
-        assert_eq!(of("format csv, force_quote (a)"), is("0A000", "COPY force quote only available using COPY TO"));
-        assert_eq!(of("format csv, null ','"), is("0A000", "COPY delimiter must not appear in the NULL specification"));
+        assert_eq!(of("quote '\"'"), is("0A000", "COPY QUOTE requires CSV mode"));
+        assert_eq!(of("format csv, force_quote (a)"), is("0A000", "COPY FORCE_QUOTE cannot be used with COPY FROM"));
+        assert_eq!(
+            of("format csv, null ','"),
+            is("22023", "COPY delimiter character must not appear in the NULL specification")
+        );
         assert_eq!(of("encoding 'johab'").0, "0A000");
         assert_eq!(of("encoding 'x'").0, "22023");
         assert_eq!(parse("COPY t FROM STDIN (format x)").unwrap_err().position, Some(20));

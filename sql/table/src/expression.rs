@@ -415,7 +415,7 @@ fn is_immutable(expr: &Expr) -> bool {
         ExprKind::CoerceViaIo(inner, ..) => FIXED.contains(&inner.ty) && FIXED.contains(&expr.ty),
         ExprKind::Var(var) => var.attnum > 0,
         ExprKind::SqlValue(_) => false,
-        _ => true,
+        _ => !eval::is_mutable_json(expr),
     };
     is_own_immutable && expr.children().into_iter().all(is_immutable)
 }

@@ -7,7 +7,7 @@ use crate::{
     error::{SqlError, SqlResult, SqlState},
     oids,
     role::{
-        DATABASE_OWNER, POSTGRES_OID, READ_ALL_DATA, WRITE_ALL_DATA,
+        DATABASE_OWNER, MAINTAIN_ALL, Membership, POSTGRES_OID, READ_ALL_DATA, WRITE_ALL_DATA,
         acl::{self, HeldPrivileges, PUBLIC, Privileges},
         protection::{Policy, SHARED},
     },
@@ -51,10 +51,15 @@ impl CatalogSnapshot {
     /// Returns `role` and the roles that it is a direct or indirect member of. With `inheriting`, returns only the
     /// roles whose privileges `role` has without SET ROLE.
     pub fn roles_of(&self, role: u32, inheriting: bool) -> Vec<u32> {
+        self.roles_through(role, |membership| !inheriting || membership.inherit)
+    }
+
+    /// Like [`crate::Roles::reached_through`], with the implicit membership of the database's owner.
+    fn roles_through(&self, role: u32, test: impl Fn(&Membership) -> bool) -> Vec<u32> {
         let database = self.protections().get(&(SHARED, oids::database(self.searched().database)));
         let owner = database.map_or(POSTGRES_OID, |database| database.owner);
-        let mut found = self.roles().reached(role, inheriting);
-        if found.contains(&owner) && (!inheriting || self.roles().inherits(owner)) {
+        let mut found = self.roles().reached_through(role, test);
+        if found.contains(&owner) {
             found.push(DATABASE_OWNER);
         }
         found
@@ -65,16 +70,21 @@ impl CatalogSnapshot {
         member == role || self.roles().is_superuser(member) || self.roles_of(member, true).contains(&role)
     }
 
-    /// Returns true if `member` may SET ROLE to `role`.
+    /// Returns true if `member` is a member of `role`, with whatever options.
     pub fn is_member(&self, member: u32, role: u32) -> bool {
         self.roles().is_superuser(member) || self.roles_of(member, false).contains(&role)
     }
 
-    /// Fails with 42501 unless the current user is a member of `role`.
-    pub fn check_member(&self, role: u32) -> SqlResult<()> {
-        match self.is_member(self.user(), role) {
+    /// Returns true if `member` may SET ROLE to `role`.
+    pub fn can_set_role(&self, member: u32, role: u32) -> bool {
+        self.roles().is_superuser(member) || self.roles_through(member, |membership| membership.set).contains(&role)
+    }
+
+    /// Fails with 42501 unless the current user may SET ROLE to `role`.
+    pub fn check_can_set_role(&self, role: u32) -> SqlResult<()> {
+        match self.can_set_role(self.user(), role) {
             true => Ok(()),
-            false => Err(denied(format!("must be member of role \"{}\"", self.roles().name_of(role)))),
+            false => Err(denied(format!("must be able to SET ROLE \"{}\"", self.roles().name_of(role)))),
         }
     }
 
@@ -98,6 +108,9 @@ impl CatalogSnapshot {
             if roles.contains(&predefined) {
                 held_privileges.privileges |= if object.class == Class::Schema { acl::USAGE } else { privileges };
             }
+        }
+        if roles.contains(&MAINTAIN_ALL) {
+            held_privileges.privileges |= acl::MAINTAIN;
         }
         HeldPrivileges { privileges: held_privileges.privileges & all, options: held_privileges.options & all }
     }
@@ -143,6 +156,12 @@ impl CatalogSnapshot {
             }
             false => Err(denied(format!("must be owner of {} {}", object.class.noun(), object.name))),
         }
+    }
+
+    /// Checks that the current user has MAINTAIN on a relation, and USAGE on its schema.
+    pub fn check_maintain(&self, relation: &Securable) -> SqlResult<()> {
+        self.check_schema_usage(relation)?;
+        self.check(relation, acl::MAINTAIN)
     }
 
     /// Checks that the current user may drop the object, as the owner of the object or of its schema.

@@ -65,7 +65,7 @@ pub struct Securable {
 pub fn all_privileges(class: Class) -> Privileges {
     match class {
         Class::Table | Class::View | Class::MaterializedView | Class::Index => {
-            acl::OF_COLUMNS | acl::DELETE | acl::TRUNCATE | acl::TRIGGER
+            acl::OF_COLUMNS | acl::DELETE | acl::TRUNCATE | acl::TRIGGER | acl::MAINTAIN
         }
         Class::Sequence => acl::SELECT | acl::UPDATE | acl::USAGE,
         Class::LargeObject => acl::SELECT | acl::UPDATE,
@@ -193,8 +193,12 @@ impl Securable {
             Class::Database if self.oid != oids::DATABASE => Some([(PUBLIC, acl::CONNECT), owner_privileges]),
             _ => None,
         };
-        let mut protection =
-            Protection { owner, acl: granted.map(|granted| Acl::of(owner, &granted)), ..Protection::default() };
+        let mut protection = Protection {
+            owner,
+            acl: granted.map(|granted| Acl::of(owner, &granted)),
+            lists_maintain: true,
+            ..Protection::default()
+        };
         if self.oid == pg::dependencies::PG_SUBSCRIPTION && self.class == Class::Table {
             // PUBLIC may read all columns but the connection string, which may hold a password.
             let columns =
@@ -206,6 +210,15 @@ impl Securable {
     }
 }
 
+/// Returns a stored record with the owners' MAINTAIN in its ACLs.
+fn with_maintain(record: &Arc<Protection>, class: Class) -> Arc<Protection> {
+    let mut record = Arc::clone(record);
+    if !record.lists_maintain {
+        Arc::make_mut(&mut record).list_maintain(class);
+    }
+    record
+}
+
 impl CatalogSnapshot {
     /// Returns the key of the object's `Protection` record.
     pub fn protection_key(&self, object: &Securable) -> ProtectionKey {
@@ -215,7 +228,7 @@ impl CatalogSnapshot {
     /// Returns the object's owner, ACLs and policies. An object without a stored record gets the built-in defaults.
     pub fn protection(&self, object: &Securable) -> Arc<Protection> {
         let stored = self.protections().get(&self.protection_key(object));
-        stored.cloned().unwrap_or_else(|| Arc::new(object.initial_protection()))
+        stored.map_or_else(|| Arc::new(object.initial_protection()), |record| with_maintain(record, object.class))
     }
 
     /// Returns the objects that have a stored `Protection` record (owner, ACLs and policies). The candidates are all
@@ -227,7 +240,8 @@ impl CatalogSnapshot {
             }
             _ => self.securable(oid).filter(|_| scope == self.searched().database),
         };
-        self.protections().iter().filter_map(|(key, record)| Some((object(*key)?, Arc::clone(record)))).collect()
+        let found = self.protections().iter().filter_map(|(key, record)| Some((object(*key)?, record)));
+        found.map(|(object, record)| (object.clone(), with_maintain(record, object.class))).collect()
     }
 
     /// The session's database.

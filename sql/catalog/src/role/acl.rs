@@ -34,11 +34,13 @@ pub const CREATE: Privileges = 1 << 9;
 pub const TEMPORARY: Privileges = 1 << 10;
 /// CONNECT, shown as `c` in an ACL.
 pub const CONNECT: Privileges = 1 << 11;
+/// MAINTAIN, shown as `m` in an ACL.
+pub const MAINTAIN: Privileges = 1 << 12;
 /// The privileges that can be granted on a column.
 pub const OF_COLUMNS: Privileges = INSERT | SELECT | UPDATE | REFERENCES;
 
 /// The SQL names of the privileges, in the order of their bits.
-const NAMES: [&str; 12] = [
+const NAMES: [&str; 13] = [
     "INSERT",
     "SELECT",
     "UPDATE",
@@ -51,17 +53,17 @@ const NAMES: [&str; 12] = [
     "CREATE",
     "TEMP",
     "CONNECT",
+    "MAINTAIN",
 ];
-const LETTERS: &str = "arwdDxtXUCTc";
+const LETTERS: &str = "arwdDxtXUCTcm";
 
 /// The grantee that stands for every role.
 pub const PUBLIC: u32 = 0;
 
-/// Parses a privilege name, ignoring case. The obsolete RULE yields the empty set.
+/// Parses a privilege name, ignoring case.
 pub fn named(name: &str) -> Option<Privileges> {
     match name.to_ascii_uppercase().as_str() {
         "TEMPORARY" => Some(TEMPORARY),
-        "RULE" => Some(0),
         name => NAMES.iter().position(|candidate| *candidate == name).map(|at| 1 << at),
     }
 }

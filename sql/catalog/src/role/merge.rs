@@ -17,7 +17,9 @@ pub(crate) fn merge(base: &Roles, ours: &Roles, theirs: &Roles) -> Option<Roles>
         secret: if theirs.secret.is_empty() { ours.secret.clone() } else { theirs.secret.clone() },
         last_oid: ours.last_oid.max(theirs.last_oid),
         all: merge_lists(sides.map(|side| side.all.as_slice()), |role| role.oid)?,
-        memberships: merge_lists(sides.map(|side| side.memberships.as_slice()), |entry| (entry.role, entry.member))?,
+        memberships: merge_lists(sides.map(|side| side.memberships.as_slice()), |entry| {
+            (entry.role, entry.member, entry.grantor)
+        })?,
         defaults: merge_lists(sides.map(|side| side.defaults.as_slice()), |entry| {
             (entry.role, entry.database, entry.name.clone())
         })?,
@@ -33,13 +35,19 @@ pub(crate) fn merge(base: &Roles, ours: &Roles, theirs: &Roles) -> Option<Roles>
         })?,
     };
     let admits_superuser = |roles: &Roles| roles.login_rules.is_some() || roles.let_somebody_in();
-    (is_consistent(&merged) && (admits_superuser(&merged) || !admits_superuser(theirs))).then_some(merged)
+    // A grant must not survive the concurrent revocation of its grantor's ADMIN option.
+    let has_lost_grantor = merged.memberships.iter().any(|grant| {
+        let is_admin = |roles: &Roles| roles.is_direct_admin(grant.grantor, grant.role);
+        !base.memberships.contains(grant) && is_admin(base) && !is_admin(&merged)
+    });
+    (is_consistent(&merged) && !has_lost_grantor && (admits_superuser(&merged) || !admits_superuser(theirs)))
+        .then_some(merged)
 }
 
 /// Returns true if role names are unique, all entries refer to roles that exist, and memberships have no cycle.
 fn is_consistent(roles: &Roles) -> bool {
     let oids = BTreeSet::from_iter(roles.iter().map(|role| role.oid));
-    let members = roles.memberships.iter().flat_map(|entry| [entry.role, entry.member]);
+    let members = roles.memberships.iter().flat_map(|entry| [entry.role, entry.member, entry.grantor]);
     BTreeSet::from_iter(roles.all.iter().map(|role| &role.name)).len() == roles.all.len()
         && members.chain(roles.defaults.iter().filter_map(|entry| entry.role)).all(|oid| oids.contains(&oid))
         && roles.namespace_grants.iter().all(|grant| grant.role == 0 || oids.contains(&grant.role))
@@ -79,7 +87,14 @@ mod tests {
 
     fn roles(names: &[(u32, &str)], grants: &[(u32, u32)]) -> Roles {
         let all = names.iter().map(|&(oid, name)| Role { oid, name: name.to_owned(), ..Role::default() });
-        let grants = grants.iter().map(|&(role, member)| Membership { role, member, grantor: role, admin: false });
+        let grants = grants.iter().map(|&(role, member)| Membership {
+            role,
+            member,
+            grantor: role,
+            admin: false,
+            inherit: true,
+            set: true,
+        });
         Roles { all: all.collect(), memberships: grants.collect(), ..Roles::default() }
     }
 

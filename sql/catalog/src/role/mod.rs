@@ -39,11 +39,17 @@ pub const READ_ALL_STATS: u32 = 3375;
 pub const SIGNAL_BACKEND: u32 = 4200;
 /// The oid of the predefined role `pg_monitor`.
 pub const MONITOR: u32 = 3373;
+/// The oid of the predefined role `pg_maintain`, which has MAINTAIN on all relations.
+pub const MAINTAIN_ALL: u32 = 6337;
+/// The oid of the predefined role `pg_create_subscription`.
+pub const CREATE_SUBSCRIPTION: u32 = 6304;
 const READ_ALL_SETTINGS: u32 = 3374;
 const STAT_SCAN_TABLES: u32 = 3377;
 
+/// The number of predefined roles that PostgreSQL 15 has. They come first in [`PREDEFINED`].
+const PREDEFINED_IN_15: usize = 12;
 /// PostgreSQL's predefined roles (manual, 22.5). They are not stored with the other roles.
-static PREDEFINED: LazyLock<[Role; 12]> = LazyLock::new(|| {
+static PREDEFINED: LazyLock<[Role; 16]> = LazyLock::new(|| {
     let names = [
         (DATABASE_OWNER, "pg_database_owner"),
         (READ_ALL_DATA, "pg_read_all_data"),
@@ -57,25 +63,61 @@ static PREDEFINED: LazyLock<[Role; 12]> = LazyLock::new(|| {
         (4571, "pg_execute_server_program"),
         (SIGNAL_BACKEND, "pg_signal_backend"),
         (4544, "pg_checkpoint"),
+        (MAINTAIN_ALL, "pg_maintain"),
+        (4550, "pg_use_reserved_connections"),
+        (CREATE_SUBSCRIPTION, "pg_create_subscription"),
+        (6392, "pg_signal_autovacuum_worker"),
     ];
     names.map(|(oid, name)| Role { oid, name: name.to_owned(), inherit: true, connection_limit: -1, ..Role::default() })
 });
 
-/// A row of `pg_auth_members`. Memberships have no cycle.
-#[derive(Clone, Copy, PartialEq, Message)]
+/// A row of `pg_auth_members`. Memberships have no cycle, and there is at most one for each role, member and grantor.
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Membership {
     /// The oid of the granted role.
-    #[prost(uint32, tag = "1")]
     pub role: u32,
     /// The member's oid.
-    #[prost(uint32, tag = "2")]
     pub member: u32,
-    /// The grantor's oid.
-    #[prost(uint32, tag = "3")]
+    /// The grantor's oid. A grant by any superuser counts as one by `postgres`.
     pub grantor: u32,
-    /// Whether the member may grant the role to others (WITH ADMIN OPTION).
-    #[prost(bool, tag = "4")]
+    /// ADMIN: the member may grant the role to others.
     pub admin: bool,
+    /// INHERIT: the member has the role's privileges without SET ROLE.
+    pub inherit: bool,
+    /// SET: the member may SET ROLE to the role.
+    pub set: bool,
+}
+
+/// A stored [`Membership`]. Builds before cluster version 4 write neither `inherit` nor `set`.
+#[derive(Clone, Copy, PartialEq, Message)]
+struct MembershipRecord {
+    #[prost(uint32, tag = "1")]
+    role: u32,
+    #[prost(uint32, tag = "2")]
+    member: u32,
+    #[prost(uint32, tag = "3")]
+    grantor: u32,
+    #[prost(bool, tag = "4")]
+    admin: bool,
+    #[prost(bool, optional, tag = "5")]
+    inherit: Option<bool>,
+    #[prost(bool, optional, tag = "6")]
+    set: Option<bool>,
+}
+
+impl MembershipRecord {
+    fn of(Membership { role, member, grantor, admin, inherit, set }: Membership) -> Self {
+        MembershipRecord { role, member, grantor, admin, inherit: Some(inherit), set: Some(set) }
+    }
+
+    /// A membership without options inherits if its member does. It counts as a grant by `postgres`, because its
+    /// grantor needed no ADMIN option and may have been dropped.
+    fn into_membership(self, roles: &[Role]) -> Membership {
+        let MembershipRecord { role, member, grantor, admin, inherit, set } = self;
+        let grantor = if inherit.is_some() { grantor } else { POSTGRES_OID };
+        let inherit = inherit.unwrap_or_else(|| roles.iter().all(|other| other.oid != member || other.inherit));
+        Membership { role, member, grantor, admin, inherit, set: set.unwrap_or(true) }
+    }
 }
 
 /// A setting's default for new sessions, from ALTER ROLE … SET or ALTER DATABASE … SET.
@@ -125,7 +167,7 @@ pub struct Role {
     /// SUPERUSER: the role bypasses all privilege checks.
     #[prost(bool, tag = "3")]
     pub superuser: bool,
-    /// INHERIT: the role has the privileges of the roles that it is a member of, without SET ROLE.
+    /// INHERIT: the default for the option INHERIT of the memberships that the role is granted.
     #[prost(bool, tag = "4")]
     pub inherit: bool,
     /// CREATEROLE: the role may create, alter and drop other roles.
@@ -276,34 +318,48 @@ impl Roles {
     }
     /// Returns all role memberships: first the built-in ones of `pg_monitor`, then the stored ones.
     pub fn all_memberships(&self) -> impl Iterator<Item = Membership> {
-        let of_monitor = |role| Membership { role, member: MONITOR, grantor: POSTGRES_OID, admin: false };
+        let of_monitor =
+            |role| Membership { role, member: MONITOR, grantor: POSTGRES_OID, admin: false, inherit: true, set: true };
         [READ_ALL_SETTINGS, READ_ALL_STATS, STAT_SCAN_TABLES]
             .map(of_monitor)
             .into_iter()
             .chain(self.memberships.iter().copied())
     }
     /// Returns `member` and the roles that it is a direct or indirect member of, nearest first. With `inheriting`, the
-    /// search stops at a role without INHERIT.
+    /// search follows only memberships with INHERIT.
     pub fn reached(&self, member: u32, inheriting: bool) -> Vec<u32> {
+        self.reached_through(member, |membership| !inheriting || membership.inherit)
+    }
+    /// Like [`Roles::reached`], following the memberships that pass `test`.
+    pub fn reached_through(&self, member: u32, test: impl Fn(&Membership) -> bool) -> Vec<u32> {
         let (mut found, mut at) = (vec![member], 0);
         while let Some(&member) = found.get(at) {
             at += 1;
             for membership in self.all_memberships().filter(|candidate| candidate.member == member) {
-                if !found.contains(&membership.role) && (!inheriting || self.inherits(member)) {
+                if !found.contains(&membership.role) && test(&membership) {
                     found.push(membership.role);
                 }
             }
         }
         found
     }
-    /// Returns true if `member` has the admin option on `role`, directly or through another role.
+    /// Returns true if `member` itself was granted the ADMIN option on `role`.
+    pub fn is_direct_admin(&self, member: u32, role: u32) -> bool {
+        self.memberships.iter().any(|grant| grant.admin && (grant.role, grant.member) == (role, member))
+    }
+    /// Returns true if `member` has the ADMIN option on `role`, directly or through another role.
     pub fn is_admin(&self, member: u32, role: u32) -> bool {
-        let reached = self.reached(member, false);
-        self.is_superuser(member)
-            || self
-                .memberships
-                .iter()
-                .any(|membership| membership.admin && membership.role == role && reached.contains(&membership.member))
+        self.is_superuser(member) || self.reached(member, false).into_iter().any(|via| self.is_direct_admin(via, role))
+    }
+    /// Returns true if a build before cluster version 4 would misread a membership.
+    pub fn has_membership_options(&self) -> bool {
+        self.memberships.iter().any(|grant| {
+            let is_predefined_since_16 = PREDEFINED[PREDEFINED_IN_15..].iter().any(|role| role.oid == grant.role);
+            is_predefined_since_16
+                || grant.grantor != POSTGRES_OID
+                || !grant.set
+                || grant.inherit != self.inherits(grant.member)
+        })
     }
     /// Returns the default settings for a session of `role` in `database`, ordered from least to most specific.
     pub fn defaults_of(&self, role: u32, database: u32) -> Vec<&SettingDefault> {
@@ -360,7 +416,7 @@ struct RolesRecord {
     #[prost(message, repeated, tag = "4")]
     all: Vec<Role>,
     #[prost(message, repeated, tag = "5")]
-    memberships: Vec<Membership>,
+    memberships: Vec<MembershipRecord>,
     #[prost(message, repeated, tag = "6")]
     defaults: Vec<SettingDefault>,
     #[prost(string, optional, tag = "7")]
@@ -399,6 +455,7 @@ pub fn encode(roles: &Roles) -> Bytes {
         system_settings,
         namespace_grants,
     } = roles.clone();
+    let memberships = memberships.into_iter().map(MembershipRecord::of).collect();
     versioned(&RolesRecord {
         version,
         secret,
@@ -431,6 +488,7 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Roles> {
         system_settings,
         namespace_grants,
     } = record_of(bytes)?;
+    let memberships = memberships.into_iter().map(|record| record.into_membership(&all)).collect();
     Ok(Roles {
         version,
         secret,
@@ -459,6 +517,15 @@ mod tests {
         assert_eq!(decode(&encode(&roles)).unwrap(), roles);
         assert!(decode(b"").is_err());
         assert!(!format!("{roles:?}").contains("secret"));
+    }
+
+    #[test]
+    fn a_membership_without_options_follows_its_member() {
+        let record = MembershipRecord { role: 1, member: 2, grantor: 3, admin: false, inherit: None, set: None };
+        for inherit in [false, true] {
+            let membership = record.into_membership(&[Role { oid: 2, inherit, ..Role::default() }]);
+            assert_eq!((membership.inherit, membership.set, membership.grantor), (inherit, true, POSTGRES_OID));
+        }
     }
 
     #[test]

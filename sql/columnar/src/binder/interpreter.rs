@@ -125,7 +125,7 @@ impl Binder<'_> {
         // If that construct is inside `expr`, the interpreter fills the placeholder, so it is not an input.
         let is_own = |kind: &ExprKind| match kind {
             ExprKind::Case(case) => case.arg.is_some(),
-            kind => matches!(kind, ExprKind::ArrayCoerce { .. } | ExprKind::FieldStore(_)),
+            kind => matches!(kind, ExprKind::ArrayCoerce { .. } | ExprKind::FieldStore(_) | ExprKind::JsonCtor(_)),
         };
         let has_own = expr.find(0, &mut |expr, _| is_own(&expr.kind).then_some(())).is_some();
         if has_own && !self.case_operands.is_empty() {
@@ -168,6 +168,7 @@ fn may_call_user_function(expr: &Expr) -> bool {
         | ExprKind::NullIf { equal: oid, .. }
         | ExprKind::Distinct { equal: oid, .. } => tree::function(oid).is_none_or(|function| function.asks),
         ExprKind::CoerceToDomain(..) => pg::types::is_domain(expr.ty),
+        ExprKind::JsonExpr(_) => expr.ty >= catalog::oids::of(0),
         _ => false,
     };
     itself || expr.children().into_iter().any(may_call_user_function)

@@ -54,12 +54,12 @@ fn read(target: Target, sql: &str, chunks: &[&[u8]]) -> SqlResult<Vec<Vec<Datum>
     let mut rows = Vec::new();
     for chunk in chunks {
         input.feed(Bytes::copy_from_slice(chunk));
-        while let Some(row) = input.next_row()? {
+        while let Some(InputLine::Row(row)) = input.next_row()? {
             rows.push(row);
         }
     }
     input.finish();
-    while let Some(row) = input.next_row()? {
+    while let Some(InputLine::Row(row)) = input.next_row()? {
         rows.push(row);
     }
     Ok(rows)

@@ -121,15 +121,19 @@ struct GrantExecution<'a> {
     catalog: &'a CatalogSnapshot,
     change: &'a AclChange,
     grantees: Vec<u32>,
+    /// The privileges that ALL stands for, as far as the object has them.
+    all: Privileges,
     warnings: Vec<SqlError>,
 }
 
-/// Runs GRANT or REVOKE. Returns its warnings.
+/// Runs GRANT or REVOKE. Returns its warnings. GRANT ALL includes MAINTAIN only with `has_maintain`, which says that the
+/// cluster version allows it.
 pub fn run(
     pending: &mut PendingDdl,
     change: &AclChange,
     names: &[ObjectName],
     session_snapshot: &pg::SessionSnapshot,
+    has_maintain: bool,
 ) -> SqlResult<Vec<SqlError>> {
     let catalog = Arc::clone(&pending.catalog);
     check_grantor(&catalog, change)?;
@@ -137,7 +141,7 @@ pub fn run(
         .iter()
         .map(|name| resolve(&catalog, change.class, name, session_snapshot))
         .collect::<SqlResult<Vec<_>>>()?;
-    let mut granting = GrantExecution::new(&catalog, change)?;
+    let mut granting = GrantExecution::new(&catalog, change, has_maintain)?;
     // GRANT … ON TABLE also accepts sequences.
     let privileges = RequestedPrivileges::parse(
         change,
@@ -169,7 +173,7 @@ pub fn on_large_object(
     metadata: &mut Metadata,
 ) -> SqlResult<Vec<SqlError>> {
     check_grantor(catalog, change)?;
-    let (mut granting, all) = (GrantExecution::new(catalog, change)?, all_privileges(Class::LargeObject));
+    let (mut granting, all) = (GrantExecution::new(catalog, change, true)?, all_privileges(Class::LargeObject));
     let (requested, mut acl, owner) =
         (RequestedPrivileges::parse(change, all)?.object_level, metadata.effective_acl(), metadata.owner);
     let roles = catalog.roles_of(catalog.user(), true);
@@ -185,10 +189,11 @@ pub fn on_large_object(
 }
 
 impl<'a> GrantExecution<'a> {
-    fn new(catalog: &'a CatalogSnapshot, change: &'a AclChange) -> SqlResult<Self> {
+    fn new(catalog: &'a CatalogSnapshot, change: &'a AclChange, has_maintain: bool) -> SqlResult<Self> {
         let grantees =
             change.grantees.iter().map(|name| roles::resolve_grantee(catalog, name)).collect::<SqlResult<_>>()?;
-        Ok(GrantExecution { catalog, change, grantees, warnings: Vec::new() })
+        let all = if change.grants && !has_maintain { !acl::MAINTAIN } else { Privileges::MAX };
+        Ok(GrantExecution { catalog, change, grantees, all, warnings: Vec::new() })
     }
 
     fn warn(&mut self, state: &'static str, message: String) {
@@ -202,7 +207,7 @@ impl<'a> GrantExecution<'a> {
         protection: &mut Protection,
     ) -> SqlResult<()> {
         let (all, name, owner) = (all_privileges(object.class), &object.name, protection.owner);
-        let whole = wanted_privileges.object_level.unwrap_or(all);
+        let whole = wanted_privileges.object_level.unwrap_or(all & self.all);
         match object.class {
             Class::Index => return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is an index"))),
             Class::Language if matches!(name.as_str(), "c" | "internal") => {
@@ -329,14 +334,16 @@ fn default_acl_object_type(class: Class) -> &'static str {
 }
 
 /// Runs ALTER DEFAULT PRIVILEGES for the objects that these roles will create in these schemas.
+/// `has_maintain` is as for [`run`].
 pub fn alter_defaults(
     pending: &mut PendingDdl,
     roles: &[RoleName],
     schemas: &[String],
     change: &AclChange,
+    has_maintain: bool,
 ) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
-    let (granting, all) = (GrantExecution::new(&catalog, change)?, all_privileges(change.class));
+    let (granting, all) = (GrantExecution::new(&catalog, change, has_maintain)?, all_privileges(change.class));
     let privileges = RequestedPrivileges::parse(change, all)?;
     if !privileges.column_level.is_empty() {
         return Err(invalid_grant_error("default privileges cannot be set for columns"));
@@ -350,13 +357,15 @@ pub fn alter_defaults(
     let objects = default_acl_object_type(change.class);
     for role in if roles.is_empty() { &[RoleName::Current] } else { roles } {
         let role = roles::resolve(&catalog, role)?;
-        catalog.check_member(role)?;
+        if !catalog.acts_as(catalog.user(), role) {
+            return Err(denied("permission denied to change default privileges"));
+        }
         for place in &places {
             let initial = if schemas.is_empty() { default_acl(change.class, role) } else { Acl::default() };
             let mut protection = Protection::clone(&pending.catalog.protection(place));
             let at = protection.defaults.iter().position(|default| default.role == role && default.objects == objects);
             let mut acl = at.map_or_else(|| initial.clone(), |at| protection.defaults.remove(at).acl);
-            granting.apply(&mut acl, role, role, privileges.object_level.unwrap_or(all))?;
+            granting.apply(&mut acl, role, role, privileges.object_level.unwrap_or(all & granting.all))?;
             let acl = Some(acl.sorted()).filter(|acl| *acl != initial);
             protection.defaults.extend(acl.map(|acl| DefaultAcl { role, objects: objects.to_owned(), acl }));
             pending.protect(place, protection);
@@ -381,12 +390,14 @@ pub fn first_acl(catalog: &CatalogSnapshot, object: &Securable, owner: u32) -> O
     Some(acl.sorted()).filter(|acl| *acl != initial)
 }
 
-/// Removes a role from all ACLs, default privileges and policies of this database, for DROP OWNED.
+/// Removes a role from all ACLs, default privileges and policies of this database, and revokes the memberships that it
+/// has granted, for DROP OWNED.
 pub fn revoke_all(pending: &mut PendingDdl, role: u32) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
-    if catalog.roles().namespace_grants.iter().any(|grant| grant.role == role) {
-        let mut roles = (**catalog.roles()).clone();
-        roles.namespace_grants.retain(|grant| grant.role != role);
+    let mut roles = (**catalog.roles()).clone();
+    roles.namespace_grants.retain(|grant| grant.role != role);
+    super::membership::revoke_grants_by(&mut roles, role);
+    if roles != **catalog.roles() {
         pending.put_roles(roles);
     }
     for (object, protection) in catalog.protected() {

@@ -1,84 +1,186 @@
-//! GRANT and REVOKE of roles (manual, 22.3). Pure logic, without I/O.
+//! GRANT and REVOKE of roles (manual, 21.3). Pure logic, without I/O.
+//!
+//! A membership belongs to its grantor, who is `postgres` or has the ADMIN option on the role. Revoking that option
+//! therefore fails, or cascades to the memberships that were granted with it.
+//!
+//! Before cluster version 4 the rules of PostgreSQL 15 hold: CREATEROLE administers all roles but the superusers, and
+//! `postgres` is the grantor of every membership.
 
 use catalog::{
     CatalogSnapshot, Roles,
     access::{denied, roles},
     error::{Severity, SqlError, SqlResult, SqlState},
-    role::{DATABASE_OWNER, Membership},
+    role::{DATABASE_OWNER, Membership, POSTGRES_OID},
 };
-use pg::MembershipChange;
+use pg::{MembershipChange, MembershipOptions};
 
-/// Applies a GRANT or REVOKE of roles to `roles`, and returns the notices. Fails with 42501 if the current user lacks
-/// the privilege, and with 0LP01 if the memberships would form a cycle.
-pub fn change(catalog: &CatalogSnapshot, roles: &mut Roles, change: &MembershipChange) -> SqlResult<Vec<SqlError>> {
-    let (actor, mut notices) = (catalog.searched().actor, Vec::new());
-    let grantor = change
-        .grantor
-        .as_ref()
-        .filter(|_| change.grants)
-        .map_or(Ok(actor.user), |name| roles::oid_of(roles, actor, name))?;
-    let members =
-        change.members.iter().map(|name| roles::oid_of(roles, actor, name)).collect::<SqlResult<Vec<u32>>>()?;
-    for name in change.roles.iter().filter(|_| !members.is_empty()) {
-        let role = roles::oid_of(roles, actor, name)?;
-        if roles.is_superuser(role) && !catalog.is_superuser() {
-            return Err(denied("must be superuser to alter superusers"));
-        }
-        if !roles.may_create_roles(actor.user) && !roles.is_admin(actor.user, role) {
-            return Err(denied(format!("must have admin option on role \"{}\"", roles.name_of(role))));
-        }
-        if change.grants && grantor != actor.user && !catalog.is_superuser() {
-            return Err(denied("must be superuser to set grantor"));
-        }
-        for &member in &members {
-            let membership = Membership { role, member, grantor, admin: change.admin };
-            notices.extend(if change.grants { add(roles, membership)? } else { remove(roles, membership) });
-        }
-    }
-    Ok(notices)
+/// The current user as the administrator of roles.
+#[derive(Clone, Copy)]
+pub(super) struct Administrator<'a> {
+    pub catalog: &'a CatalogSnapshot,
+    /// False while the cluster version demands the rules of PostgreSQL 15.
+    pub has_options: bool,
 }
 
-fn position_of(roles: &Roles, like: Membership) -> Option<usize> {
-    roles.memberships.iter().position(|membership| (membership.role, membership.member) == (like.role, like.member))
+impl Administrator<'_> {
+    /// Returns true if the user may grant `role` to others.
+    fn is_admin(self, roles: &Roles, role: u32) -> bool {
+        let user = self.catalog.user();
+        roles.is_admin(user, role) || (!self.has_options && roles.may_create_roles(user))
+    }
+
+    /// Fails with 42501 unless the user may alter or drop `role`. `verb` names the command in the error.
+    pub fn check_controls(self, role: u32, verb: &str) -> SqlResult<()> {
+        let roles = self.catalog.roles();
+        let detail = match roles.is_superuser(role) {
+            _ if self.catalog.is_superuser() => return Ok(()),
+            true => "That takes SUPERUSER, because the role has it.".to_owned(),
+            false if roles.may_create_roles(self.catalog.user()) && self.is_admin(roles, role) => return Ok(()),
+            false => format!("That takes CREATEROLE and the ADMIN option on role \"{}\".", roles.name_of(role)),
+        };
+        Err(denied(format!("permission denied to {verb} role")).with_detail(detail))
+    }
+
+    /// Applies a GRANT or REVOKE of roles to `roles`, and returns the notices. Fails with 42501 if the user lacks the
+    /// privilege, with 0LP01 for a cycle, and with 2BP01 if other grants depend on a revoked one.
+    pub fn change(self, roles: &mut Roles, change: &MembershipChange) -> SqlResult<Vec<SqlError>> {
+        let (actor, mut notices) = (self.catalog.searched().actor, Vec::new());
+        let named_grantor = change.grantor.as_ref().map(|name| roles::oid_of(roles, actor, name)).transpose()?;
+        let members =
+            change.members.iter().map(|name| roles::oid_of(roles, actor, name)).collect::<SqlResult<Vec<u32>>>()?;
+        for name in change.roles.iter().filter(|_| !members.is_empty()) {
+            let role = roles::oid_of(roles, actor, name)?;
+            let grantor = self.grantor(roles, role, named_grantor, change.grants)?;
+            if change.options.admin == Some(true) {
+                check_not_granted_back(roles, role, grantor, &members)?;
+            }
+            for &member in &members {
+                notices.extend(match change.grants {
+                    true => grant(roles, [role, member, grantor], change.options)?,
+                    false => revoke(roles, [role, member, grantor], change)?,
+                });
+            }
+        }
+        Ok(notices)
+    }
+
+    /// Returns the role in whose name the user grants or revokes `role`. `named` is the role after GRANTED BY.
+    fn grantor(self, roles: &Roles, role: u32, named: Option<u32>, grants: bool) -> SqlResult<u32> {
+        let (user, verb) = (self.catalog.user(), if grants { "grant" } else { "revoke" });
+        let refusal = || denied(format!("permission denied to {verb} role \"{}\"", roles.name_of(role)));
+        if !self.is_admin(roles, role) || (roles.is_superuser(role) && !roles.is_superuser(user)) {
+            return Err(refusal());
+        }
+        let may_grant = |grantor| grantor == POSTGRES_OID || !self.has_options || roles.is_direct_admin(grantor, role);
+        match named {
+            Some(grantor) if !self.catalog.acts_as(user, grantor) || (grants && !may_grant(grantor)) => {
+                Err(denied(format!("permission denied to {verb} privileges as role \"{}\"", roles.name_of(grantor))))
+            }
+            _ if !self.has_options => Ok(POSTGRES_OID),
+            Some(grantor) => Ok(grantor),
+            None if roles.is_superuser(user) => Ok(POSTGRES_OID),
+            None => {
+                roles.reached(user, true).into_iter().find(|via| roles.is_direct_admin(*via, role)).ok_or_else(refusal)
+            }
+        }
+    }
 }
 
-fn add(roles: &mut Roles, new: Membership) -> SqlResult<Option<SqlError>> {
-    let (role, member) = (roles.name_of(new.role), roles.name_of(new.member));
-    let invalid = |message: String| Err(SqlError::new(SqlState::INVALID_GRANT_OPERATION, message));
-    if new.role == DATABASE_OWNER {
-        return invalid(format!("role \"{role}\" cannot have explicit members"));
+fn invalid_grant_error(message: impl Into<String>) -> SqlError {
+    SqlError::new(SqlState::INVALID_GRANT_OPERATION, message)
+}
+
+/// Fails with 0LP01 if `grantor` has the ADMIN option on `role` only through the `members` that it grants it to.
+fn check_not_granted_back(roles: &Roles, role: u32, grantor: u32, members: &[u32]) -> SqlResult<()> {
+    if grantor == POSTGRES_OID {
+        return Ok(());
     }
-    if new.member == DATABASE_OWNER {
-        return invalid(format!("role \"{member}\" cannot be a member of any role"));
+    let mut rest = roles.clone();
+    rest.memberships.retain(|grant| grant.role != role || !members.contains(&grant.member));
+    members.iter().for_each(|member| revoke_dependents(&mut rest, role, *member));
+    match rest.is_direct_admin(grantor, role) && !members.contains(&POSTGRES_OID) {
+        true => Ok(()),
+        false => Err(invalid_grant_error("ADMIN option cannot be granted back to your own grantor")),
     }
-    if roles.reached(new.role, false).contains(&new.member) {
-        return invalid(format!("role \"{role}\" is a member of role \"{member}\""));
+}
+
+fn position_of(roles: &Roles, key: [u32; 3]) -> Option<usize> {
+    roles.memberships.iter().position(|grant| [grant.role, grant.member, grant.grantor] == key)
+}
+
+fn with_options(grant: Membership, options: MembershipOptions) -> Membership {
+    Membership {
+        admin: options.admin.unwrap_or(grant.admin),
+        inherit: options.inherit.unwrap_or(grant.inherit),
+        set: options.set.unwrap_or(grant.set),
+        ..grant
     }
-    match position_of(roles, new) {
-        None => roles.memberships.push(new),
-        Some(at) if new.admin && !roles.memberships[at].admin => roles.memberships[at] = new,
-        Some(_) => {
-            let message = format!("role \"{member}\" is already a member of role \"{role}\"");
-            return Ok(Some(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)));
-        }
+}
+
+/// Adds the membership with this role, member and grantor, or changes its options. Checks no privilege.
+pub(super) fn grant(roles: &mut Roles, key: [u32; 3], options: MembershipOptions) -> SqlResult<Option<SqlError>> {
+    let ([role, member, grantor], [role_name, member_name, grantor_name]) = (key, key.map(|oid| roles.name_of(oid)));
+    if role == DATABASE_OWNER {
+        let message = format!("role \"{role_name}\" cannot have explicit members");
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    }
+    if member == DATABASE_OWNER {
+        return Err(invalid_grant_error(format!("role \"{member_name}\" cannot be a member of any role")));
+    }
+    if roles.reached(role, false).contains(&member) {
+        return Err(invalid_grant_error(format!("role \"{role_name}\" is a member of role \"{member_name}\"")));
+    }
+    let Some(at) = position_of(roles, key) else {
+        let plain = Membership { role, member, grantor, admin: false, inherit: roles.inherits(member), set: true };
+        roles.memberships.push(with_options(plain, options));
+        return Ok(None);
+    };
+    let before = roles.memberships[at];
+    roles.memberships[at] = with_options(before, options);
+    let message = format!(
+        "role \"{member_name}\" has already been granted membership in role \"{role_name}\" by role \"{grantor_name}\""
+    );
+    Ok((roles.memberships[at] == before).then(|| SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)))
+}
+
+/// Revokes the membership with this role, member and grantor, or only the option that `change` names.
+fn revoke(roles: &mut Roles, key: [u32; 3], change: &MembershipChange) -> SqlResult<Option<SqlError>> {
+    let Some(at) = position_of(roles, key) else {
+        let [role, member, grantor] = key.map(|oid| roles.name_of(oid));
+        let message =
+            format!("role \"{member}\" has not been granted membership in role \"{role}\" by role \"{grantor}\"");
+        return Ok(Some(SqlError::notice(Severity::Warning, SqlState::WARNING, message)));
+    };
+    let before = roles.memberships[at];
+    if change.options == MembershipOptions::default() {
+        roles.memberships.remove(at);
+    } else {
+        roles.memberships[at] = with_options(before, change.options);
+    }
+    let count = roles.memberships.len();
+    if before.admin {
+        revoke_dependents(roles, before.role, before.member);
+    }
+    if roles.memberships.len() < count && !change.cascade {
+        return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, "dependent privileges exist")
+            .with_hint("Use CASCADE to revoke them too."));
     }
     Ok(None)
 }
 
-/// Revokes a membership, or only its admin option if `removed.admin` is set.
-fn remove(roles: &mut Roles, removed: Membership) -> Option<SqlError> {
-    let Some(at) = position_of(roles, removed) else {
-        let message = format!(
-            "role \"{}\" is not a member of role \"{}\"",
-            roles.name_of(removed.member),
-            roles.name_of(removed.role)
-        );
-        return Some(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
-    };
-    if removed.admin {
-        roles.memberships[at].admin = false;
-    } else {
-        roles.memberships.remove(at);
+/// Revokes the grants of `role` by `grantor` if it lacks the ADMIN option, and in turn those that depend on them.
+fn revoke_dependents(roles: &mut Roles, role: u32, grantor: u32) {
+    let mut next = vec![grantor];
+    while let Some(grantor) = next.pop() {
+        if grantor != POSTGRES_OID && !roles.is_direct_admin(grantor, role) {
+            let revoked = roles.memberships.extract_if(.., |grant| (grant.role, grant.grantor) == (role, grantor));
+            next.extend(revoked.filter(|grant| grant.admin).map(|grant| grant.member));
+        }
     }
-    None
+}
+
+/// Revokes all memberships that `grantor` has granted, and those that depend on them.
+pub(super) fn revoke_grants_by(roles: &mut Roles, grantor: u32) {
+    let revoked = Vec::from_iter(roles.memberships.extract_if(.., |grant| grant.grantor == grantor));
+    revoked.iter().filter(|grant| grant.admin).for_each(|grant| revoke_dependents(roles, grant.role, grant.member));
 }

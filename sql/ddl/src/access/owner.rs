@@ -59,7 +59,12 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
             let owner = linked.or(chosen).unwrap_or(now.user());
             pending.protect(
                 &object,
-                Protection { owner, acl: grant::first_acl(&now, &object, owner), ..Protection::default() },
+                Protection {
+                    owner,
+                    acl: grant::first_acl(&now, &object, owner),
+                    lists_maintain: true,
+                    ..Protection::default()
+                },
             );
         } else if linked.is_some_and(|owner| owner != now.protection(&object).owner) {
             let message = "sequence must have same owner as table it is linked to";
@@ -161,7 +166,7 @@ pub fn alter(pending: &mut PendingDdl, object: &Securable, to: u32) -> SqlResult
     if object.is_builtin() && object.class != Class::Database && name != PUBLIC_SCHEMA {
         return Err(denied(format!("permission denied: \"{name}\" is a system catalog")));
     }
-    catalog.check_member(to)?;
+    catalog.check_can_set_role(to)?;
     transfer_ownership(pending, object, to).map(|()| None)
 }
 

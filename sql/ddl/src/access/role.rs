@@ -15,11 +15,14 @@ use catalog::{
     types::{Datum, FormatSettings, PgType, Text, text},
 };
 use gateway::login::{Md5Hash, Verifier, parse_rules};
-use pg::{MembershipChange, Password, RoleName, RoleOptions, RoleStatement, settings::Assignment};
+use pg::{MembershipChange, MembershipOptions, Password, RoleName, RoleOptions, RoleStatement, settings::Assignment};
 use postgres_protocol::password::scram_sha_256;
 use uuid::Uuid;
 
-use super::{membership, owner};
+use super::{
+    membership::{self, Administrator},
+    owner,
+};
 use crate::PendingDdl;
 
 /// The prefix of role names that PostgreSQL reserves.
@@ -32,6 +35,10 @@ pub struct RoleSettings<'a> {
     pub format: &'a FormatSettings,
     /// True if `password_encryption` is `md5`.
     pub hashes_by_md5: bool,
+    /// The value of `createrole_self_grant`.
+    pub self_grant: &'a str,
+    /// True if the cluster version allows the options of memberships. Until then, roles follow PostgreSQL 15.
+    pub has_membership_options: bool,
 }
 
 /// Runs a role statement, and returns its command tag and notices. Errors match PostgreSQL's.
@@ -48,40 +55,38 @@ pub async fn run(
     let catalog = Arc::clone(&pending.catalog);
     let before = catalog.roles().clone();
     let (mut roles, mut notices) = ((*before).clone(), Vec::new());
+    let admin = Administrator { catalog: &catalog, has_options: settings.has_membership_options };
     let tag = match statement {
         RoleStatement::Create { name, options } => {
-            check_create(&catalog, options)?;
+            check_create(admin, options)?;
             create(client, &mut roles, name, options, settings, &mut notices).await?;
-            for change in initial_memberships(name, options) {
-                notices.extend(membership::change(&catalog, &mut roles, &change)?);
-            }
+            notices.extend(grant_initial_memberships(admin, &mut roles, name, options, settings.self_grant)?);
             "CREATE ROLE"
         }
         RoleStatement::Alter { role, options } => {
             let role = role_to_alter(&catalog, &mut roles, role)?;
-            check_alter(&catalog, role, options)?;
+            check_alter(admin, role, options)?;
             apply_options(role, options, settings, &mut notices)?;
+            let (member, inherit) = (role.oid, role.inherit);
+            let following = roles.memberships.iter_mut().filter(|grant| !admin.has_options && grant.member == member);
+            following.for_each(|grant| grant.inherit = inherit);
             "ALTER ROLE"
         }
         RoleStatement::Rename { role, to } => {
-            notices.extend(rename(&catalog, &mut roles, role, to)?);
+            notices.extend(rename(admin, &mut roles, role, to)?);
             "ALTER ROLE"
         }
         RoleStatement::Membership(change, tag) => {
-            notices = membership::change(&catalog, &mut roles, change)?;
+            notices = admin.change(&mut roles, change)?;
             tag
         }
         RoleStatement::Set { role, database, assignment, tag } => {
-            set_session_default(&catalog, &mut roles, role.as_ref(), database.as_deref(), assignment, needs_superuser)?;
+            set_session_default(admin, &mut roles, role.as_ref(), database.as_deref(), assignment, needs_superuser)?;
             tag
         }
         RoleStatement::Comment { role, text } => {
             let role = role_to_alter(&catalog, &mut roles, &RoleName::Named(role.clone()))?;
-            let lacks = lacks_create_role(&catalog);
-            deny_unless_superuser(
-                &catalog,
-                &[(role.superuser, "must be superuser"), (lacks, "must have CREATEROLE privilege")],
-            )?;
+            admin.check_controls(role.oid, "comment on")?;
             role.comment.clone_from(text);
             "COMMENT"
         }
@@ -97,7 +102,8 @@ pub async fn run(
         }
         RoleStatement::ResetSystemSettings => reset_system_settings(&catalog, &mut roles)?,
         RoleStatement::Drop { roles: names, if_exists } => {
-            names.iter().try_for_each(|name| drop_role(&catalog, &mut roles, name, *if_exists, &mut notices))?;
+            names.iter().try_for_each(|name| drop_role(admin, &mut roles, name, *if_exists, &mut notices))?;
+            check_grantors_exist(&before, &roles)?;
             "DROP ROLE"
         }
     };
@@ -108,21 +114,35 @@ pub async fn run(
     Ok((tag, notices))
 }
 
-/// The memberships that CREATE ROLE grants with IN ROLE, ADMIN and ROLE.
-fn initial_memberships(name: &str, options: &RoleOptions) -> [MembershipChange; 3] {
-    let role_names = vec![RoleName::Named(name.to_owned())];
-    [
-        (&options.member_of, &role_names, false),
-        (&role_names, &options.admins, true),
-        (&role_names, &options.members, false),
-    ]
-    .map(|(roles, members, admin)| MembershipChange {
-        grants: true,
-        roles: roles.clone(),
-        members: members.clone(),
-        admin,
-        grantor: None,
-    })
+/// Grants the memberships of the role that was created last: those of its creator, and those after IN ROLE, ROLE and
+/// ADMIN. Returns the notices.
+fn grant_initial_memberships(
+    admin: Administrator<'_>,
+    roles: &mut Roles,
+    name: &str,
+    options: &RoleOptions,
+    self_grant: &str,
+) -> SqlResult<Vec<SqlError>> {
+    let (role, creator) = (roles.last_oid, admin.catalog.user());
+    if admin.has_options && !admin.catalog.is_superuser() {
+        let only_admin = MembershipOptions { admin: Some(true), inherit: Some(false), set: Some(false) };
+        membership::grant(roles, [role, creator, POSTGRES_OID], only_admin)?;
+        let [inherit, set] = ["inherit", "set"]
+            .map(|option| Some(self_grant.split(',').any(|word| word.trim().eq_ignore_ascii_case(option))));
+        if inherit.max(set) == Some(true) {
+            membership::grant(roles, [role, creator, creator], MembershipOptions { admin: None, inherit, set })?;
+        }
+    }
+    let (new, mut notices) = (vec![RoleName::Named(name.to_owned())], Vec::new());
+    for (granted, members, is_admin) in
+        [(&options.member_of, &new, None), (&new, &options.members, None), (&new, &options.admins, Some(true))]
+    {
+        let (granted, members) = (granted.clone(), members.clone());
+        let options = MembershipOptions { admin: is_admin, ..MembershipOptions::default() };
+        let change = MembershipChange { grants: true, roles: granted, members, options, cascade: false, grantor: None };
+        notices.extend(admin.change(roles, &change)?);
+    }
+    Ok(notices)
 }
 
 /// Runs ALTER SYSTEM SET or RESET for a setting that applies to all sessions. Fails with 42501 unless the user is a
@@ -233,37 +253,42 @@ fn lacks_create_role(catalog: &CatalogSnapshot) -> bool {
     !catalog.roles().may_create_roles(catalog.user())
 }
 
-fn check_create(catalog: &CatalogSnapshot, options: &RoleOptions) -> SqlResult<()> {
-    deny_unless_superuser(
-        catalog,
-        &[
-            (options.superuser == Some(true), "must be superuser to create superusers"),
-            (options.replication == Some(true), "must be superuser to create replication users"),
-            (options.bypass_rls == Some(true), "must be superuser to create bypassrls users"),
-            (lacks_create_role(catalog), "permission denied to create role"),
-        ],
-    )
+/// Fails with 42501 if `options` set an attribute that the user lacks. `counts` says which values count as setting it.
+fn check_attributes(
+    admin: Administrator<'_>,
+    options: &RoleOptions,
+    verb: &str,
+    counts: fn(bool) -> bool,
+) -> SqlResult<()> {
+    let own = admin.catalog.roles().by_oid(admin.catalog.user()).cloned().unwrap_or_default();
+    let attributes = [
+        ("SUPERUSER", options.superuser, false),
+        ("CREATEDB", options.create_db, own.create_db || !admin.has_options),
+        ("REPLICATION", options.replication, own.replication && admin.has_options),
+        ("BYPASSRLS", options.bypass_rls, own.bypass_rls && admin.has_options),
+    ];
+    match attributes.into_iter().find(|(_, value, is_allowed)| value.is_some_and(counts) && !is_allowed) {
+        Some((name, ..)) if !own.superuser => Err(denied(format!("permission denied to {verb} role"))
+            .with_detail(format!("The user lacks the attribute {name}."))),
+        _ => Ok(()),
+    }
 }
 
-/// Checks the privileges for ALTER ROLE. Without CREATEROLE, a user may change only their own password.
-fn check_alter(catalog: &CatalogSnapshot, role: &Role, options: &RoleOptions) -> SqlResult<()> {
-    let own_password =
-        role.oid == catalog.user() && RoleOptions { password: None, ..options.clone() } == RoleOptions::default();
-    deny_unless_superuser(
-        catalog,
-        &[
-            (
-                role.superuser || options.superuser.is_some(),
-                "must be superuser to alter superuser roles or change superuser attribute",
-            ),
-            (
-                role.replication || options.replication.is_some(),
-                "must be superuser to alter replication roles or change replication attribute",
-            ),
-            (options.bypass_rls.is_some(), "must be superuser to change bypassrls attribute"),
-            (lacks_create_role(catalog) && !own_password, "permission denied"),
-        ],
-    )
+fn check_create(admin: Administrator<'_>, options: &RoleOptions) -> SqlResult<()> {
+    deny_unless_superuser(admin.catalog, &[(lacks_create_role(admin.catalog), "permission denied to create role")])?;
+    check_attributes(admin, options, "create", |is_on| is_on)
+}
+
+/// Checks the privileges for ALTER ROLE. Every user may change their own password.
+fn check_alter(admin: Administrator<'_>, role: &Role, options: &RoleOptions) -> SqlResult<()> {
+    let is_only_password = RoleOptions { password: None, ..options.clone() } == RoleOptions::default();
+    if role.oid == admin.catalog.user() && is_only_password {
+        return Ok(());
+    }
+    let is_protected = role.replication && !admin.has_options;
+    deny_unless_superuser(admin.catalog, &[(is_protected, "permission denied to alter role")])?;
+    admin.check_controls(role.oid, "alter")?;
+    check_attributes(admin, options, "alter", |_| true)
 }
 
 /// Returns the role that ALTER ROLE names. Fails with 42939 for a predefined role, and 42704 for an unknown one.
@@ -275,23 +300,19 @@ fn role_to_alter<'a>(catalog: &CatalogSnapshot, roles: &'a mut Roles, name: &Rol
 
 /// Runs ALTER ROLE … SET or ALTER DATABASE … SET, which store a setting's default for new sessions.
 fn set_session_default(
-    catalog: &CatalogSnapshot,
+    admin: Administrator<'_>,
     roles: &mut Roles,
     role: Option<&RoleName>,
     database: Option<&str>,
     Assignment { name, value }: &Assignment,
     needs_superuser: fn(&str) -> bool,
 ) -> SqlResult<()> {
+    let catalog = admin.catalog;
     let role = role.map(|role| role_to_alter(catalog, roles, role)).transpose()?.map(|role| role.oid);
     let database = database.map(|name| catalog.database(name)).transpose()?;
     match (role, &database) {
-        (Some(role), _) => deny_unless_superuser(
-            catalog,
-            &[
-                (roles.is_superuser(role), "must be superuser to alter superusers"),
-                (lacks_create_role(catalog) && role != catalog.user(), "permission denied"),
-            ],
-        )?,
+        (Some(role), _) if role == catalog.user() => {}
+        (Some(role), _) => admin.check_controls(role, "alter")?,
         (None, Some(database)) => catalog.check_owner(&Securable::database(database))?,
         (None, None) => deny_unless_superuser(catalog, &[(true, "must be superuser to alter settings globally")])?,
     }
@@ -422,19 +443,13 @@ fn session_usage(catalog: &CatalogSnapshot, role: u32) -> Option<&'static str> {
         .map(|(_, word)| word)
 }
 
-fn rename(catalog: &CatalogSnapshot, roles: &mut Roles, name: &str, to: &str) -> SqlResult<Option<SqlError>> {
-    let role = find_role_mut(roles, name)?.clone();
+fn rename(admin: Administrator<'_>, roles: &mut Roles, name: &str, to: &str) -> SqlResult<Option<SqlError>> {
+    let (catalog, role) = (admin.catalog, find_role_mut(roles, name)?.clone());
     if let Some(user) = session_usage(catalog, role.oid) {
         let user = if role.oid == catalog.searched().actor.session_user { "session user" } else { user };
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{user} cannot be renamed")));
     }
-    deny_unless_superuser(
-        catalog,
-        &[
-            (role.superuser, "must be superuser to rename superusers"),
-            (lacks_create_role(catalog), "permission denied to rename role"),
-        ],
-    )?;
+    admin.check_controls(role.oid, "rename")?;
     if role.oid == POSTGRES_OID {
         return Err(SqlError::unsupported("another name for the role postgres"));
     }
@@ -447,12 +462,13 @@ fn rename(catalog: &CatalogSnapshot, roles: &mut Roles, name: &str, to: &str) ->
 }
 
 fn drop_role(
-    catalog: &CatalogSnapshot,
+    admin: Administrator<'_>,
     roles: &mut Roles,
     name: &str,
     if_exists: bool,
     notices: &mut Vec<SqlError>,
 ) -> SqlResult<()> {
+    let catalog = admin.catalog;
     deny_unless_superuser(catalog, &[(lacks_create_role(catalog), "permission denied to drop role")])?;
     let Some(oid) = roles.named(name).map(|role| role.oid) else {
         if !if_exists {
@@ -465,7 +481,7 @@ fn drop_role(
     if let Some(user) = session_usage(catalog, oid) {
         return Err(SqlError::new(SqlState::OBJECT_IN_USE, format!("{user} cannot be dropped")));
     }
-    deny_unless_superuser(catalog, &[(roles.is_superuser(oid), "must be superuser to drop superusers")])?;
+    admin.check_controls(oid, "drop")?;
     if oid <= LAST_SYSTEM_OID {
         let message = format!("cannot drop role {name} because it is required by the database system");
         return Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message));
@@ -480,6 +496,15 @@ fn drop_role(
     roles.defaults.retain(|default| default.role != Some(oid));
     roles.namespace_grants.retain(|grant| grant.role != oid);
     Ok(())
+}
+
+/// Fails with 2BP01 if DROP ROLE leaves a membership that one of the dropped roles has granted.
+fn check_grantors_exist(before: &Roles, now: &Roles) -> SqlResult<()> {
+    let Some(grant) = now.memberships.iter().find(|grant| now.by_oid(grant.grantor).is_none()) else { return Ok(()) };
+    let [role, member, grantor] = [grant.role, grant.member, grant.grantor].map(|oid| before.name_of(oid));
+    let message = format!("role \"{grantor}\" cannot be dropped because some objects depend on it");
+    Err(SqlError::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
+        .with_detail(format!("privileges for membership of role {member} in role {role}")))
 }
 
 fn find_role_mut<'a>(roles: &'a mut Roles, name: &str) -> SqlResult<&'a mut Role> {

@@ -40,7 +40,7 @@ pub async fn run(
     match statement {
         DatabaseStatement::Create { name, owner, template, encoding, locale, is_template, connection_limit } => {
             let owner = roles::resolve(&pending.catalog, &owner.clone().map_or(RoleName::Current, RoleName::Named))?;
-            pending.catalog.check_member(owner)?;
+            pending.catalog.check_can_set_role(owner)?;
             check_name_unused(&pending.catalog, name)?;
             let template = self::template(all, template.as_deref())?;
             let locale = locale.applied_to(all.database_locale(template.id))?;

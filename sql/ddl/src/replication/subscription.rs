@@ -20,6 +20,9 @@ pub fn changed(catalog: &CatalogSnapshot, statement: &SubscriptionStatement) -> 
     let mut name = statement.name.clone();
     if let SubscriptionAction::Create { connection, publications, options } = &statement.action {
         if !catalog.is_superuser() {
+            if catalog.acts_as(catalog.user(), catalog::role::CREATE_SUBSCRIPTION) {
+                return Err(SqlError::unsupported("a subscription whose owner is no superuser"));
+            }
             return Err(denied("must be superuser to create subscriptions"));
         }
         check_name_unused(catalog, Class::Subscription, &name)?;

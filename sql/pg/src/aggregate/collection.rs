@@ -1,5 +1,7 @@
 //! Aggregates whose result contains their inputs: strings, arrays, JSON and multiranges (manual, table 9.58).
 
+use std::collections::HashSet;
+
 use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Array, Range, Value, oid};
 
@@ -16,6 +18,8 @@ pub(super) struct CollectingAggregate {
     /// The oid of the aggregate's result type.
     result_type: u32,
     is_empty: bool,
+    /// True for the `_strict` variants of the JSON aggregates, which leave out NULL values.
+    skips_nulls: bool,
     /// The approximate memory use of the inputs, in bytes.
     bytes: usize,
 }
@@ -37,11 +41,13 @@ enum Items {
     JsonObject {
         text: String,
         types: [u32; 2],
+        /// The keys so far, for the `_unique` variants.
+        keys: Option<HashSet<String>>,
     },
 }
 
 /// Appends the JSON form of a value of the type `type_oid` to `text`. With `is_key`, that is a string.
-pub(super) fn append_json(
+pub(crate) fn append_json(
     type_oid: u32,
     value: &Value,
     is_key: bool,
@@ -55,11 +61,12 @@ pub(super) fn append_json(
 }
 
 impl CollectingAggregate {
-    /// Creates the empty state for the aggregate whose final function is named `function`, such as `array_agg_finalfn`.
+    /// Creates the empty state for the aggregate whose transition and final functions are named `step` and `function`.
     /// `types` and `result` are the oids of its argument and result types. Returns `None` if this module does not
     /// implement the aggregate.
-    pub fn new(function: &str, types: &[u32], result: u32) -> Option<Self> {
+    pub fn new(step: &str, function: &str, types: &[u32], result: u32) -> Option<Self> {
         let text = String::new();
+        let keys = step.contains("_unique").then(HashSet::new);
         let items = match (function.strip_suffix("_finalfn")?, types) {
             ("string_agg", _) => Items::Text(text),
             ("bytea_string_agg", _) => Items::Bytes(Vec::new()),
@@ -69,10 +76,18 @@ impl CollectingAggregate {
             ("json_agg" | "jsonb_agg", &[element]) => {
                 Items::JsonArray { text, element, breaks_lines: rupg_func::json_structured(element) }
             }
-            ("json_object_agg" | "jsonb_object_agg", &[key, value]) => Items::JsonObject { text, types: [key, value] },
+            ("json_object_agg" | "jsonb_object_agg", &[key, value]) => {
+                Items::JsonObject { text, types: [key, value], keys }
+            }
             _ => return None,
         };
-        Some(CollectingAggregate { items, result_type: result, is_empty: true, bytes: 0 })
+        Some(CollectingAggregate {
+            items,
+            result_type: result,
+            is_empty: true,
+            skips_nulls: step.contains("_strict"),
+            bytes: 0,
+        })
     }
 
     pub fn add(&mut self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<()> {
@@ -94,19 +109,29 @@ impl CollectingAggregate {
             (Items::Arrays(stack), [array]) => eval::append_subarray(stack, array.clone())?,
             (Items::Ranges(ranges), [Value::Range(range)]) => ranges.push(Range::clone(range)),
             (Items::Ranges(ranges), [Value::Multirange(more)]) => ranges.extend_from_slice(more),
+            (Items::JsonArray { .. }, [Value::Null]) if self.skips_nulls => {}
             (Items::JsonArray { text, element, breaks_lines }, [value]) => {
                 let separator = if *breaks_lines && !value.is_null() { ", \n " } else { ", " };
-                text.push_str(if is_first { "[" } else { separator });
+                text.push_str(if text.is_empty() { "" } else { separator });
                 append_json(*element, value, false, runtime, text)?;
+            }
+            (Items::JsonObject { .. }, [Value::Null, _]) if self.result_type == oid::JSON => {
+                return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "null value not allowed for object key"));
             }
             (Items::JsonObject { .. }, [Value::Null, _]) => {
                 return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "field name must not be null"));
             }
-            (Items::JsonObject { text, types }, [key, value]) => {
-                text.push_str(if is_first { "{ " } else { ", " });
-                append_json(types[0], key, true, runtime, text)?;
-                text.push_str(" : ");
-                append_json(types[1], value, false, runtime, text)?;
+            (Items::JsonObject { text, types, keys }, [key, value]) => {
+                let mut name = String::new();
+                append_json(types[0], key, true, runtime, &mut name)?;
+                if keys.as_mut().is_some_and(|keys| !keys.insert(name.clone())) {
+                    let message = format!("duplicate JSON object key value: {name}");
+                    return Err(Error::new(SqlState::DUPLICATE_JSON_OBJECT_KEY_VALUE, message));
+                }
+                if !(self.skips_nulls && value.is_null()) {
+                    text.extend([if text.is_empty() { "" } else { ", " }, name.as_str(), " : "]);
+                    append_json(types[1], value, false, runtime, text)?;
+                }
             }
             _ => return Err(super::wrong_input_error()),
         }
@@ -141,8 +166,8 @@ impl CollectingAggregate {
             Items::Arrays(stack) => Value::Array(Box::new(stack)),
             Items::Ranges(ranges) if ranges.is_empty() => Value::Multirange(ranges),
             Items::Ranges(ranges) => rupg_func::range_agg(self.result_type, ranges)?,
-            Items::JsonArray { text, .. } => Value::Text(json(text + "]")?),
-            Items::JsonObject { text, .. } => Value::Text(json(text + " }")?),
+            Items::JsonArray { text, .. } => Value::Text(json(format!("[{text}]"))?),
+            Items::JsonObject { text, .. } => Value::Text(json(format!("{{ {text} }}"))?),
         })
     }
 }

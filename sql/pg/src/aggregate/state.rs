@@ -72,7 +72,9 @@ impl AggregateState {
         let is_native = call.oid < FIRST_NORMAL_OID || row.transtype == oid::INTERNAL;
         let native = AggregateState::for_numeric_aggregate(step, last)
             .or_else(|| AggregateState::for_min_max(step, declaration.rettype, is_moving))
-            .or_else(|| CollectingAggregate::new(last, &types, result).map(Box::new).map(AggregateState::Collection));
+            .or_else(|| {
+                CollectingAggregate::new(step, last, &types, result).map(Box::new).map(AggregateState::Collection)
+            });
         match native.filter(|_| is_native) {
             Some(state) => Ok(state),
             None if row.transtype == oid::INTERNAL => Err(missing()),

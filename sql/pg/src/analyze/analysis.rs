@@ -216,7 +216,6 @@ impl Statement {
             return Self::new(&written, names, declared, extended, session_snapshot)
                 .map_err(|error| edits.map_error_position(error));
         }
-        parsed.later_syntax.clone().filter(|_| session_snapshot.user.authority.is_some()).map_or(Ok(()), Err)?;
         if parsed.has_collate && names.has_collations() && collate::has_collated_column_list(&parsed.node) {
             return Err(not_yet("COLLATE in a column definition list"));
         }

@@ -126,8 +126,8 @@ fn group_keys() {
 }
 
 #[test]
-fn later_syntax() {
-    assert_eq!(answer(&[], "SELECT '1' IS JSON, '$.bigint()'::jsonpath FROM (SELECT)"), "t|$.bigint()");
+fn later_jsonpath_methods() {
+    assert_eq!(answer(&[], "SELECT '$.lower()'::jsonpath"), "$.lower()");
 }
 
 #[test]

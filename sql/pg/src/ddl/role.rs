@@ -6,7 +6,7 @@ use std::fmt;
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::{
     Lexer,
-    nodes::{GrantRoleStmt, Node, ObjectType, RoleSpec, RoleSpecType, RoleStmtType},
+    nodes::{DropBehavior, GrantRoleStmt, Node, ObjectType, RoleSpec, RoleSpecType, RoleStmtType},
     token,
 };
 
@@ -81,10 +81,23 @@ pub struct MembershipChange {
     pub roles: Vec<RoleName>,
     /// The roles that gain or lose membership in `roles`.
     pub members: Vec<RoleName>,
-    /// True for GRANT … WITH ADMIN OPTION, or for REVOKE ADMIN OPTION FOR.
-    pub admin: bool,
+    /// The options after GRANT … WITH. REVOKE … OPTION FOR sets its option to false.
+    pub options: MembershipOptions,
+    /// True for REVOKE … CASCADE.
+    pub cascade: bool,
     /// The role after GRANTED BY.
     pub grantor: Option<RoleName>,
+}
+
+/// The options of a membership that a statement names. The others are `None`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MembershipOptions {
+    /// ADMIN: the member may grant the role to others.
+    pub admin: Option<bool>,
+    /// INHERIT: the member has the role's privileges.
+    pub inherit: Option<bool>,
+    /// SET: the member may SET ROLE to the role.
+    pub set: Option<bool>,
 }
 
 /// A statement about roles.
@@ -184,7 +197,14 @@ impl RoleStatement {
                 }
                 let (grants, members) = (alter.action > 0, options.members);
                 RoleStatement::Membership(
-                    MembershipChange { grants, roles: vec![role], members, admin: false, grantor: None },
+                    MembershipChange {
+                        grants,
+                        roles: vec![role],
+                        members,
+                        options: MembershipOptions::default(),
+                        cascade: false,
+                        grantor: None,
+                    },
                     "ALTER ROLE",
                 )
             }
@@ -251,16 +271,26 @@ impl MembershipChange {
                 "column names cannot be included in GRANT/REVOKE ROLE",
             )),
         };
-        // The rupg library's grammar also accepts the membership options of PostgreSQL 16, which must be rejected.
-        let is_admin = |node: &Node| matches!(node, Node::DefElem(text_of) if text_of.defname.as_deref() == Some("admin") && text_of.arg == Some(Node::Boolean(grant.is_grant)));
-        if !grant.opt.iter().flatten().all(is_admin) {
-            return Err(unsupported_error("an option of a membership other than ADMIN OPTION"));
+        let mut options = MembershipOptions::default();
+        for option in grant.opt.iter().flatten() {
+            let Node::DefElem(option) = option else { continue };
+            let is_on = Some(option.arg == Some(Node::Boolean(true)));
+            match option.defname.as_deref().unwrap_or_default() {
+                "admin" => options.admin = is_on,
+                "inherit" => options.inherit = is_on,
+                "set" => options.set = is_on,
+                name => {
+                    let error = Error::new(SqlState::SYNTAX_ERROR, format!("unrecognized role option \"{name}\""));
+                    return Err(error.with_position(usize::try_from(option.location).ok()));
+                }
+            }
         }
         Ok(MembershipChange {
             grants: grant.is_grant,
             roles: grant.granted_roles.iter().flatten().map(role).collect::<Result<_>>()?,
             members: role_names(&grant.grantee_roles),
-            admin: !grant.opt.is_empty(),
+            options,
+            cascade: grant.behavior == DropBehavior::DROP_CASCADE,
             grantor: grant.grantor.as_deref().map(role_name),
         })
     }
@@ -405,7 +435,7 @@ mod tests {
         let state =
             |text: &str| RoleStatement::of(&crate::parse(text).unwrap()[0]).unwrap_err().state().as_str().to_owned();
         assert_eq!(state("CREATE ROLE a LOGIN NOLOGIN"), "42601");
-        assert_eq!(state("GRANT a TO b WITH INHERIT FALSE"), "0A000");
+        assert_eq!(state("GRANT a TO b WITH LOGIN FALSE"), "42601");
         assert_eq!(state("ALTER ROLE a SET work_mem FROM CURRENT"), "0A000");
         assert_eq!(state("DROP ROLE current_user"), "22023");
     }

@@ -79,6 +79,17 @@ impl ExprPrinter<'_> {
                 )
             }
             ExprKind::Xml(xml) => call(&format!("XML{:?}", xml.op).to_uppercase()),
+            ExprKind::JsonValue(value) => self.text(&value.raw),
+            ExprKind::IsJson(test) => format!("({} IS JSON)", self.text(&test.expr)),
+            ExprKind::JsonCtor(json) if let Some(aggregate) = &json.func => self.text(aggregate),
+            ExprKind::JsonCtor(json) => {
+                format!("JSON_{:?}", json.kind).to_uppercase() + &format!("({})", self.format_list(&json.args, ", "))
+            }
+            ExprKind::JsonExpr(json) => {
+                let operands = self.format_list([&json.formatted, &json.path], ", ");
+                format!("JSON_{:?}", json.op).to_uppercase() + &format!("({operands})")
+            }
+            ExprKind::JsonTable(table) => format!("JSON_TABLE({})", self.text(&table.context)),
             ExprKind::CurrentOf(cursor) => format!("CURRENT OF {}", self.format_list(cursor.args.first(), "")),
             _ => call(""),
         }

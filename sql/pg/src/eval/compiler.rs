@@ -1,7 +1,7 @@
 //! Compiles an analysed expression to a [`CompiledExpr`], and arranges caching for subexpressions that are the same for all
 //! rows.
 
-use rupg_analyze::{Expr, ExprKind, Func, FuncForm, JsonCtorKind, SqlValue};
+use rupg_analyze::{Expr, ExprKind, Func, FuncForm, SqlValue};
 use rupg_catalog::FIRST_NORMAL_OID;
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::Session;
@@ -101,14 +101,11 @@ impl<'a> Compiler<'a> {
             ExprKind::FieldSelect(row, field) => self.field(row, *field),
             ExprKind::FieldStore(store) => self.field_store(store),
             ExprKind::Xml(xml) => self.xml(xml),
-            // In PostgreSQL 15, `json(x)` is a function-style cast, but the rupg library parses it as SQL/JSON.
             ExprKind::JsonValue(value) => self.compile(&value.formatted),
-            ExprKind::JsonCtor(json) if json.kind == JsonCtorKind::Parse && !json.unique && json.args.len() == 1 => {
-                self.compile(&json.args[0])
-            }
-            ExprKind::JsonCtor(_) | ExprKind::IsJson(_) | ExprKind::JsonExpr(_) | ExprKind::JsonTable(_) => {
-                Err(not_yet("SQL/JSON"))
-            }
+            ExprKind::JsonCtor(constructor) => self.json_constructor(constructor),
+            ExprKind::IsJson(test) => self.is_json(test),
+            ExprKind::JsonExpr(call) => self.json_query(call),
+            ExprKind::JsonTable(table) => self.json_table(table),
             ExprKind::CurrentOf(_) => Err(not_yet("WHERE CURRENT OF")),
             ExprKind::SubLink(_) | ExprKind::PlaceHolder(_) => {
                 Err(malformed_expr_error("a subquery that was not planned"))

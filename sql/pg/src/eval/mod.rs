@@ -28,6 +28,7 @@ mod regex_match;
 mod serialization;
 mod set_call;
 mod sort_order;
+pub(crate) mod sql_json;
 mod subscript;
 #[cfg(test)]
 mod tests;
@@ -54,6 +55,7 @@ pub use serialization::{deserialize, serialize, value_bytes};
 pub use set_call::{SetCall, SetRows};
 pub use sort_order::SortOrder;
 pub(crate) use sort_order::compare_default;
+pub use sql_json::is_mutable_json;
 
 /// For a function result of at least this size, memory is reserved from the session, which may refuse it.
 pub(crate) const LARGE_VALUE_BYTES: usize = 1 << 20;

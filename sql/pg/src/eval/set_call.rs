@@ -42,6 +42,8 @@ pub struct SetCall {
 enum CompiledCall {
     Set(Box<Function>, Vec<Scalar>),
     Single(Scalar),
+    /// JSON_TABLE, which evaluates to the array of its rows.
+    Table(Scalar),
 }
 
 impl SetCall {
@@ -54,7 +56,8 @@ impl SetCall {
     pub fn in_from(expr: Expr, columns: &[Column]) -> Self {
         let is_scalar = matches!(columns, [only] if only.ty == expr.ty);
         // A function's rows already have the types of its columns.
-        let returns_any_row = !is_scalar && expr.ty == oid::RECORD && !matches!(expr.kind, ExprKind::Func(_));
+        let returns_any_row =
+            !is_scalar && expr.ty == oid::RECORD && !matches!(expr.kind, ExprKind::Func(_) | ExprKind::JsonTable(_));
         let field =
             |column: &Column| ResultColumn { name: String::new(), oid: rupg_func::base_type(column.ty), type_mod: -1 };
         let checked_columns = returns_any_row.then(|| columns.iter().map(field).collect());
@@ -74,10 +77,15 @@ impl SetCall {
                 let (function, arguments) = Function::of_call(call, expr.ty, environment.runtime())?;
                 Ok(CompiledCall::Set(Box::new(function), arguments.iter().cloned().map(Scalar::new).collect()))
             }
+            ExprKind::JsonTable(_) => Ok(CompiledCall::Table(Scalar::new(expr.clone()))),
             _ => Ok(CompiledCall::Single(Scalar::new(expr.clone()))),
         })?;
         let source = match program {
             CompiledCall::Single(value) => ValueSource::Values(vec![value.eval(environment)?].into_iter()),
+            CompiledCall::Table(rows) => match rows.eval(environment)? {
+                Value::Array(rows) => ValueSource::Elements(rows.values.into_iter()),
+                _ => ValueSource::Values(vec::IntoIter::default()),
+            },
             CompiledCall::Set(function, arguments) => {
                 let arguments =
                     arguments.iter().map(|argument| argument.eval(environment)).collect::<Result<Vec<_>>>()?;

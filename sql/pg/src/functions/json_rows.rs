@@ -91,6 +91,26 @@ pub(crate) fn populate_rows(
     items.iter().map(row).collect()
 }
 
+/// Converts a document to an array or a row, or to a domain over one. Returns `None` if the type is of another kind.
+pub(crate) fn to_array_or_row(
+    tree: &JsonTree<'_>,
+    type_oid: u32,
+    type_mod: i32,
+    runtime: &crate::Runtime<'_>,
+) -> Option<Result<Value>> {
+    let base = rupg_func::base_type(type_oid);
+    let state = match builtin::type_by_oid(base)?.category {
+        b'A' => SqlState::INVALID_TEXT_REPRESENTATION,
+        b'C' => SqlState::INVALID_PARAMETER_VALUE,
+        _ => return None,
+    };
+    if !matches!(tree.item(0), JsonItem::Array(_) | JsonItem::Object(_)) {
+        return Some(Err(Error::new(state, "expected JSON array or object")));
+    }
+    let column = ResultColumn { name: String::new(), oid: type_oid, type_mod };
+    Some(RecordPopulator { tree, session: runtime, env: runtime }.populate_field(Some(0), &column, None))
+}
+
 fn record_fields(record: &Record) -> Vec<ResultColumn> {
     let name = |at: usize| record.names.as_ref().and_then(|names| names.get(at).cloned());
     let field = |(at, oid): (usize, &u32)| ResultColumn {

@@ -64,8 +64,6 @@ enum Implementation {
     Partial(fn(&[Value]) -> Result<Option<Value>>),
     /// Like `Partial`, but only under the dialect of PostgreSQL 15.
     Pg15(pg15::OlderResult),
-    /// Converts the rupg library's result, which follows newer PostgreSQL versions, to that of PostgreSQL 15.
-    Amended(fn(Value) -> Value),
     /// Lower-cases the text arguments and then calls the rupg library's implementation, whose own case folding handles
     /// only ASCII letters.
     Caseless,
@@ -113,7 +111,6 @@ pub(crate) const UNNEST: u32 = 2331;
 
 /// The `pg_proc.oid` of each replaced function, and its replacement.
 const FUNCTIONS: &[(u32, Implementation)] = &[
-    (3943, Implementation::Amended(without_maintain)),
     (json_subscripts::SET_ELEMENT_OID, Implementation::Called(|_, arguments| json_subscripts::set_element(arguments))),
     (MATCH_ARRAY, Implementation::MatchArray),
     (super::current_of::OID, Implementation::Session(|arguments, at| super::current_of::call(arguments, at.host))),
@@ -626,7 +623,6 @@ pub(crate) fn call(
             return unchanged();
         }
         Some(Implementation::Caseless) => kernel(&lowercase_operands(arguments, cases)?)?,
-        Some(Implementation::Amended(amend)) => amend(newer()?),
         // `current_setting` may be evaluated without a session, for example in a column default or a CHECK. A custom
         // setting (one with a dot in its name) is then read from the `SessionSnapshot`.
         None if CURRENT_SETTING.contains(&oid) && around.host.authority().is_none() && is_custom_setting(arguments) => {
@@ -659,7 +655,6 @@ fn call_scalar(function: u32, arguments: &[Value], around: &CallEnvironment<'_>)
         | Implementation::SessionRecords
         | Implementation::Partial(_)
         | Implementation::Pg15(_)
-        | Implementation::Amended(_)
         | Implementation::Caseless
         | Implementation::Regex
         | Implementation::TextSearch
@@ -717,16 +712,6 @@ fn current_schemas(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 
 fn is_custom_setting(arguments: &[Value]) -> bool {
     arguments.first().and_then(Value::as_str).is_some_and(|name| name.contains('.') && !name.starts_with("flaredb."))
-}
-
-/// Removes the privilege MAINTAIN, which PostgreSQL 15 lacks, from a result of `acldefault`.
-fn without_maintain(mut acl: Value) -> Value {
-    if let Value::Array(items) = &mut acl {
-        for item in items.values.iter_mut().flatten() {
-            *item = Value::text(item.as_str().unwrap_or_default().replace("=arwdDxtm/", "=arwdDxt/"));
-        }
-    }
-    acl
 }
 
 /// Checks the arguments of `width_bucket`, and computes it under the dialect of PostgreSQL 15.

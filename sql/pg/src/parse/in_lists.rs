@@ -130,6 +130,7 @@ fn is_correlated(subquery: &mut Node) -> bool {
             Node::RangeVar(table) => direct.extend(alias(&table.alias).or_else(|| table.relname.clone())),
             Node::RangeSubselect(inner) => direct.extend(alias(&inner.alias)),
             Node::RangeFunction(function) => direct.extend(alias(&function.alias)),
+            Node::JsonTable(table) => direct.extend(alias(&table.alias)),
             Node::JoinExpr(join) => direct.extend(alias(&join.alias)),
             Node::ColumnRef(column) if let [Some(Node::String(relation)), _] = &column.fields[..] => {
                 names.push(relation.clone());
@@ -256,6 +257,6 @@ fn push_dml_children<'a>(node: &'a mut Node, out: &mut Vec<&'a mut Node>) {
             push_list(&mut clause.targetList, out);
             push_list(&mut clause.values, out);
         }
-        _ => {}
+        other => super::sql_json::push_children(other, out),
     }
 }

@@ -11,7 +11,7 @@ use rupg_sql::{
 
 use crate::{
     dialect::keywords,
-    parse::{in_lists, newer_syntax, tokens::Edits, walk::each_node},
+    parse::{in_lists, tokens::Edits},
 };
 
 pub use rupg_analyze::WriteKind;
@@ -32,9 +32,6 @@ pub struct ParsedStatement {
     pub(crate) has_written_casts: bool,
     /// The text may have a COLLATE clause.
     pub(crate) has_collate: bool,
-    /// The error to raise if the statement has syntax that PostgreSQL 15 lacks. Parsing does not raise it, so that
-    /// stored definitions with such syntax can still be parsed.
-    pub(crate) later_syntax: Option<Error>,
     /// The quotes that the dialect of PostgreSQL 15 has inserted around newer [`keywords`] before parsing. They are
     /// needed to map error positions back to the original text.
     pub(crate) quoting_edits: Option<Arc<Edits>>,
@@ -100,10 +97,7 @@ fn parse_verbatim(text: &str) -> Result<Vec<ParsedStatement>> {
         };
         if let Some(mut node) = raw.stmt {
             in_lists::expand_in_lists(&mut node);
-            let (has_collate, mut later_syntax) = (super::collate::may_have_clause(&text[start..end]), None);
-            each_node(&mut node, &mut |part| {
-                later_syntax = later_syntax.take().or_else(|| newer_syntax::pg15_syntax_error(part));
-            });
+            let has_collate = super::collate::may_have_clause(&text[start..end]);
             let (text, range) = (Arc::clone(&text), start..end);
             statements.push(ParsedStatement {
                 node,
@@ -112,7 +106,6 @@ fn parse_verbatim(text: &str) -> Result<Vec<ParsedStatement>> {
                 is_corrected: false,
                 has_written_casts: false,
                 has_collate,
-                later_syntax,
                 quoting_edits: None,
             });
         }

@@ -143,7 +143,7 @@ pub(crate) fn each_path_item(chain: &mut [PathItem], see: &mut impl FnMut(&mut P
 
 /// Returns the arguments of a `jsonpath` function, with each `like_regex` pattern rewritten to handle non-ASCII
 /// characters. The characters considered are those in the document, the variables and the path's own strings.
-fn expand_jsonpath_arguments(arguments: &[Value]) -> Result<Cow<'_, [Value]>> {
+pub(crate) fn expand_jsonpath_arguments(arguments: &[Value]) -> Result<Cow<'_, [Value]>> {
     let Some(Value::JsonPath(mut path)) = arguments.get(1).cloned() else { return Ok(Cow::Borrowed(arguments)) };
     let (mut subject, mut has_pattern) = (String::new(), false);
     each_path_item(&mut path.expr, &mut |item| {

@@ -8,17 +8,22 @@ use catalog::{
     system_table::{SystemTable, oid, truth},
 };
 
+/// The oid of the first row, as in PostgreSQL. A membership has no stored oid, so the rows are numbered.
+const FIRST_OID: u32 = 10_308;
+
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_auth_members");
-    for (number, Membership { role, member, grantor, admin }) in (1..).zip(snapshot.roles().all_memberships()) {
+    for (number, Membership { role, member, grantor, admin, inherit, set }) in
+        (FIRST_OID..).zip(snapshot.roles().all_memberships())
+    {
         rows.push(&[
             ("oid", oid(number)),
             ("roleid", oid(role)),
             ("member", oid(member)),
             ("grantor", oid(grantor)),
             ("admin_option", truth(admin)),
-            ("inherit_option", truth(true)),
-            ("set_option", truth(true)),
+            ("inherit_option", truth(inherit)),
+            ("set_option", truth(set)),
         ]);
     }
     Ok(rows)

@@ -106,13 +106,18 @@ fn parse_privileges(list: &Datum, privilege_named: impl Fn(&str) -> Option<Privi
 
 fn has_role(catalog: &CatalogSnapshot, arguments: &[Datum]) -> SqlResult<bool> {
     const MEMBER: Privileges = acl::CREATE;
+    const SET: Privileges = acl::UPDATE;
     let (member, rest) = arguments.split_at(arguments.len() - 2);
     let (member, role) = (resolve_role(catalog, member.first())?, resolve_role(catalog, rest.first())?);
     let requested = parse_privileges(&rest[1], |word| {
-        [("MEMBER", MEMBER), ("USAGE", acl::USAGE)].iter().find(|candidate| candidate.0 == word).map(|entry| entry.1)
+        [("MEMBER", MEMBER), ("USAGE", acl::USAGE), ("SET", SET)]
+            .iter()
+            .find(|candidate| candidate.0 == word)
+            .map(|entry| entry.1)
     })?;
     Ok((requested.options != 0 && catalog.roles().is_admin(member, role))
         || (requested.privileges & MEMBER != 0 && catalog.is_member(member, role))
+        || (requested.privileges & SET != 0 && catalog.can_set_role(member, role))
         || (requested.privileges & acl::USAGE != 0 && catalog.acts_as(member, role)))
 }
 

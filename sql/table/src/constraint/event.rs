@@ -61,6 +61,8 @@ pub struct TriggerEvent {
     /// The trigger's position in the running statement's list of triggers. Meaningless for a deferred trigger, which
     /// fires after that statement has ended.
     pub slot: u32,
+    /// The oid of the role that caused the event. A deferred trigger runs as that role.
+    pub role: u32,
     /// The trigger's `OLD` row, if the operation has one.
     pub old: Option<Vec<Value>>,
     /// The trigger's `NEW` row, if the operation has one.
@@ -103,10 +105,11 @@ impl Event {
                 header(EXCLUSION);
                 put_bytes(row_key, out);
             }
-            EventKind::Trigger(TriggerEvent { operation, slot, old, new }) => {
+            EventKind::Trigger(TriggerEvent { operation, slot, role, old, new }) => {
                 header(TRIGGER);
                 out.put_u8(OPERATIONS.iter().take_while(|candidate| *candidate != operation).count() as u8);
                 out.put_u32(*slot);
+                out.put_u32(*role);
                 for row in [old, new] {
                     out.put_u16(row.as_ref().map_or(0, |row| row.len() as u16 + 1));
                     row.iter().flatten().for_each(|value| eval::serialize(value, out));
@@ -136,11 +139,12 @@ fn take_event(bytes: &mut &[u8]) -> Option<Event> {
         _ => {
             let (operation, slot) =
                 (*OPERATIONS.get(usize::from(bytes.try_get_u8().ok()?))?, bytes.try_get_u32().ok()?);
+            let role = bytes.try_get_u32().ok()?;
             let mut row = || {
                 let Some(width) = bytes.try_get_u16().ok()?.checked_sub(1) else { return Some(None) };
                 (0..width).map(|_| eval::deserialize(bytes).ok()).collect::<Option<Vec<Value>>>().map(Some)
             };
-            EventKind::Trigger(TriggerEvent { operation, slot, old: row()?, new: row()? })
+            EventKind::Trigger(TriggerEvent { operation, slot, role, old: row()?, new: row()? })
         }
     };
     Some(Event { table, constraint, deferral: Deferral::numbered(deferral.into())?, kind })
@@ -228,7 +232,8 @@ mod tests {
     fn events_come_back_and_their_prefixes_are_errors() {
         let numbers = [Decimal::NAN, Decimal::new(-150, 2).unwrap()].map(Datum::Numeric).to_vec();
         let values = vec![Datum::Null, Datum::Bool(true), Datum::Float8(-0.0), Datum::text("é"), Datum::Uuid([7; 16])];
-        let trigger = TriggerEvent { operation: Operation::Delete, slot: 3, old: Some(Vec::new()), new: None };
+        let trigger =
+            TriggerEvent { operation: Operation::Delete, slot: 3, role: 10, old: Some(Vec::new()), new: None };
         for kind in [
             EventKind::Reference { row_key: Bytes::from_static(b"key"), values: values.clone() },
             EventKind::Removal { child: 9, action: Action::SetNull, old: numbers, new: values },

@@ -37,6 +37,8 @@ const GATED: &[(u32, &str)] = &[
     (3, "SELECT xmin FROM t"),
     (3, "CREATE TABLE visits (e timestamptz) WITH (ttl_expiration_expression = 'e')"),
     (3, "CREATE TABLE days (day date PRIMARY KEY, start timestamp REFERENCES days)"),
+    (4, "GRANT MAINTAIN ON t TO PUBLIC"),
+    (4, "CREATE ROLE observer; GRANT pg_monitor TO observer WITH SET FALSE"),
 ];
 
 /// Finalizes the upgrade to `version`, which all nodes must support. Asserts that this enables the statements of that

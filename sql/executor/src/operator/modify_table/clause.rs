@@ -170,7 +170,8 @@ impl<'a> ModifyTableCall<'a, '_> {
     ) -> SqlResult<()> {
         for trigger in triggers {
             if trigger::applies(trigger, rows, self.session.constraints.replica, self.execution.runtime)? {
-                self.execution.trigger_queue().push(trigger, operation, rows)?;
+                let role = self.session.constraints.catalog.user();
+                self.execution.trigger_queue().push(trigger, operation, role, rows)?;
             }
         }
         Ok(())

@@ -97,7 +97,16 @@ pub fn called_function(expression: &str) -> Option<String> {
     let call = TextKind::Expression.parse(expression).ok()?.1.pop()?;
     let is_call = match &call {
         Node::A_Expr(operation) => operation.kind == rupg_sql::nodes::A_Expr_Kind::AEXPR_NULLIF,
-        other => matches!(other, Node::FuncCall(_) | Node::CoalesceExpr(_) | Node::MinMaxExpr(_)),
+        other => matches!(
+            other,
+            Node::FuncCall(_)
+                | Node::CoalesceExpr(_)
+                | Node::MinMaxExpr(_)
+                | Node::JsonFuncExpr(_)
+                | Node::JsonSerializeExpr(_)
+                | Node::JsonObjectConstructor(_)
+                | Node::JsonArrayConstructor(_)
+        ),
     };
     is_call.then(|| rupg_analyze::figure_colname(Some(&call)))
 }

@@ -17,7 +17,7 @@ pub(super) enum ColumnSlot {
 /// One qualified name by which a query can refer to a column.
 #[derive(Clone, Default)]
 pub(super) struct ColumnName {
-    /// The table name or alias. Empty for a merged column of a join without an alias.
+    /// The table name or alias. Empty for a subquery without an alias, and for a merged column of such a join.
     pub qualifier: String,
     pub column: String,
     /// The qualifier is the table's real name, not an alias.
@@ -57,8 +57,9 @@ pub(super) fn column_origin(catalog: &Catalog, relation: &Relation, number: i16)
 pub(super) fn qualified_column_name(relation: &Relation, number: i16) -> ColumnName {
     let index = usize::try_from(number - 1).unwrap_or(usize::MAX);
     let alias = relation.alias.as_ref().and_then(|aliases| aliases.get(index));
+    let is_unnamed = relation.oid == 0 && relation.alias.is_none() && relation.name == "unnamed_subquery";
     ColumnName {
-        qualifier: relation.name.clone(),
+        qualifier: if is_unnamed { String::new() } else { relation.name.clone() },
         column: alias.or(relation.columns.get(index).map(|column| &column.name)).cloned().unwrap_or_default(),
         is_table_name: relation.oid != 0 && relation.alias.is_none(),
         is_alias: alias.is_some(),

@@ -313,6 +313,9 @@ impl<'a> ReferenceCollector<'a> {
             ExprKind::CoerceViaIo(operand, _) if appears_in_text(operand) => {
                 self.references.conversions.push(expr.clone())
             }
+            ExprKind::JsonExpr(_) | ExprKind::JsonCtor(_) => {
+                self.references.addresses.insert(Address::new(PG_TYPE, expr.ty));
+            }
             ExprKind::Const(value) => {
                 self.references.addresses.insert(match (value, expr.ty) {
                     (Value::Oid(object_oid), oid::REGCLASS) => Address::relation(*object_oid),

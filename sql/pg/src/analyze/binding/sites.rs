@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use rupg_sql::nodes::{ColumnRef, List, Node, RangeVar, SelectStmt, TypeName, WindowDef, WithClause};
 
-use crate::parse::in_lists::push_children;
+use crate::parse::{in_lists::push_children, sql_json};
 
 /// The places in a statement or expression that name something. The integers are byte offsets into the text.
 #[derive(Default)]
@@ -58,7 +58,7 @@ impl NameLocations {
             Node::InsertStmt(insert) => insert.relation.clone(),
             Node::UpdateStmt(update) => update.relation.clone(),
             Node::DeleteStmt(delete) => delete.relation.clone(),
-            Node::SelectStmt(_) | Node::JoinExpr(_) | Node::RangeFunction(_) => None,
+            Node::SelectStmt(_) | Node::JoinExpr(_) | Node::RangeFunction(_) | Node::JsonTable(_) => None,
             _ => self.target.clone(),
         };
         let outer_target = std::mem::replace(&mut self.target, target);
@@ -112,7 +112,11 @@ impl NameLocations {
             }
             Node::ResTarget(target) => self.visit_nodes(&mut target.indirection),
             Node::IndexElem(key) => self.visit_nodes([&mut key.expr]),
-            _ => {}
+            Node::JsonArrayQueryConstructor(_) => {
+                self.has_subquery = true;
+                self.record_type_name(sql_json::result_type(node));
+            }
+            other => self.record_type_name(sql_json::result_type(other)),
         }
     }
 

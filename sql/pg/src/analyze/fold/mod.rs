@@ -85,6 +85,7 @@ fn node_volatility(expr: &Expr) -> Volatility {
             _ => Volatility::Stable,
         },
         ExprKind::SqlValue(_) | ExprKind::Xml(_) => Volatility::Stable,
+        _ if crate::eval::is_mutable_json(expr) => Volatility::Stable,
         _ => Volatility::Immutable,
     }
 }
@@ -148,7 +149,7 @@ impl<'a> ConstantFolder<'a> {
                     self.evaluate(expr)?;
                 }
             }
-            ExprKind::Subscript(_) | ExprKind::FieldStore(_) => {
+            ExprKind::Subscript(_) | ExprKind::FieldStore(_) | ExprKind::JsonCtor(_) | ExprKind::JsonTable(_) => {
                 self.with_case_operand(None, |folder| folder.fold_operands(expr))?;
                 self.simplify(expr)?;
             }

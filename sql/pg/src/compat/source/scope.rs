@@ -8,6 +8,8 @@ use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_sql::nodes::{Alias, CommonTableExpr, List, Node, RangeFunction, RangeVar, ResTarget, SelectStmt, WithClause};
 use rupg_types::oid;
 
+use crate::parse::sql_json;
+
 /// The column names of a FROM item or a row, in order. A `None` entry is a gap: any number of columns whose names
 /// cannot be determined before analysis.
 pub(crate) type ColumnNames = Vec<Option<String>>;
@@ -66,6 +68,7 @@ fn alias(item: &Node) -> Option<&Alias> {
         Node::RangeSubselect(query) => query.alias.as_deref(),
         Node::RangeFunction(function) => function.alias.as_deref(),
         Node::RangeTableFunc(table) => table.alias.as_deref(),
+        Node::JsonTable(table) => table.alias.as_deref(),
         Node::JoinExpr(join) => join.alias.as_deref(),
         _ => None,
     }
@@ -87,6 +90,7 @@ fn find_from_item<'n>(item: &'n Node, name: &str) -> Option<&'n Node> {
         (Some(alias), _) => alias.aliasname.as_deref() == Some(name),
         (_, Node::RangeVar(table)) => table.relname.as_deref() == Some(name),
         (_, Node::RangeFunction(function)) => figure_colname(Some(calls(function).next()?.0)) == name,
+        (_, Node::JsonTable(_)) => name == "json_table",
         (_, Node::JoinExpr(join)) => {
             return join.larg.iter().chain(&join.rarg).find_map(|side| find_from_item(side, name));
         }
@@ -222,6 +226,7 @@ impl<'a> NameScope<'a> {
                 Some(Node::RangeTableFuncCol(column)) => column.colname.as_deref().map(str::to_owned),
                 _ => None,
             })),
+            Node::JsonTable(table) => sql_json::column_names(&table.columns).into_iter().map(Some).collect(),
             Node::JoinExpr(join) => {
                 let (left, right) = (columns_of(&join.larg), columns_of(&join.rarg));
                 let mut merged = apply_column_aliases(Vec::new(), &join.usingClause);

@@ -152,7 +152,6 @@ impl NameReferences {
                 more.extend(infer.and_then(|infer| infer.whereClause.as_mut()));
             }
             Node::XmlSerialize(xml) => more.extend(&mut xml.expr),
-            Node::JsonParseExpr(json) => more.extend(json.expr.iter_mut().flat_map(|expr| &mut expr.raw_expr)),
             Node::RangeTableFunc(table) => {
                 more.extend(table.docexpr.iter_mut().chain(&mut table.rowexpr));
                 more.extend(table.namespaces.iter_mut().chain(&mut table.columns).flatten());
@@ -203,6 +202,10 @@ impl NameReferences {
             Node::RangeTableFunc(table) => {
                 self.qualifiers.extend(table.alias.is_none().then(|| "xmltable".to_owned()));
                 self.xml_tables.push(table.location);
+                self.record_relation(node, table.alias.as_deref());
+            }
+            Node::JsonTable(table) => {
+                self.qualifiers.extend(table.alias.is_none().then(|| "json_table".to_owned()));
                 self.record_relation(node, table.alias.as_deref());
             }
             Node::RangeFunction(function) => {

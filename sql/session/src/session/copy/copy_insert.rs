@@ -13,7 +13,7 @@ use copy_format::columns_of;
 use executor::plan_cache::CachedQuery;
 use parking_lot::Mutex;
 use pg::{
-    CallScope, Statement,
+    CallScope, Statement, Value,
     tree::{Expr, ExprKind},
 };
 use syntax::CopyStatement;
@@ -40,6 +40,10 @@ pub(crate) struct CopyInsert {
     pub accepted_rows: u64,
     /// The number of received rows that are known to fail the condition.
     pub excluded_rows: u64,
+    /// With the option DEFAULT, whether each copied column has a default.
+    has_defaults: Option<Vec<bool>>,
+    /// With ON_ERROR ignore, the number of skipped lines. They are among `rows`, because they use up sequence values.
+    skipped_rows: Option<u64>,
 }
 
 /// Compiles COPY's condition for testing rows as they arrive, so that `pg_stat_progress_copy` need not wait for the
@@ -59,7 +63,7 @@ impl CopyInsert {
         let (condition, condition_at) = (copy.what.condition.clone(), copy.what.condition_at);
         let preview = condition.as_deref().and_then(|condition| compile_condition(condition, table, &columns));
         let (table, accepted_rows, excluded_rows) = (Arc::clone(table), 0, 0);
-        let insert = CopyInsert {
+        let mut insert = CopyInsert {
             table,
             columns,
             condition,
@@ -68,7 +72,11 @@ impl CopyInsert {
             compiled_condition: preview,
             accepted_rows,
             excluded_rows,
+            has_defaults: copy.layout.default.as_ref().map(|_| Vec::new()),
+            skipped_rows: copy.layout.tolerance.map(|_| 0),
         };
+        let has_defaults = insert.defaults(view)?.iter().map(|(_, default)| default.is_some()).collect();
+        insert.has_defaults = insert.has_defaults.and(Some(has_defaults));
         insert.analyze(view)?;
         insert.check_condition().map(|()| insert)
     }
@@ -85,7 +93,8 @@ impl CopyInsert {
 
     /// Counts an input row as accepted or excluded, unless only the INSERT can tell which it is.
     pub fn count(&mut self, row: &[Datum], settings: &FormatSettings) {
-        let Some(preview) = &self.compiled_condition else {
+        let has_marker = row[self.columns.len()..].iter().any(|flag| matches!(flag, Datum::Bool(true)));
+        let Some(preview) = self.compiled_condition.as_ref().filter(|_| !has_marker) else {
             self.accepted_rows += u64::from(self.condition.is_none());
             return;
         };
@@ -101,11 +110,30 @@ impl CopyInsert {
         }
     }
 
-    /// Buffers one input row for the INSERT. Fails with 53100 if the buffer spills to a full disk.
+    /// Buffers one input row for the INSERT. Fails with 22P04 if it asks for a default that its column lacks, and with
+    /// 53100 if the buffer spills to a full disk.
     pub fn push(&mut self, row: &[Datum]) -> SqlResult<()> {
-        let row =
-            row.iter().zip(&self.columns).map(|(datum, at)| values::value(datum, self.table.columns[*at].column_type));
-        self.rows.push(&row.collect::<SqlResult<Vec<_>>>()?)
+        let typed = row.iter().zip(&self.columns);
+        let typed = typed.map(|(datum, at)| values::value(datum, self.table.columns[*at].column_type));
+        let mut stored = typed.collect::<SqlResult<Vec<_>>>()?;
+        let flags = row[self.columns.len()..].iter().map(|flag| matches!(flag, Datum::Bool(true)));
+        for ((is_marked, has_default), at) in flags.zip(self.has_defaults.iter().flatten()).zip(&self.columns) {
+            if is_marked && !has_default {
+                return Err(SqlError::new(SqlState::BAD_COPY_FILE_FORMAT, "unexpected default marker in COPY data")
+                    .with_detail(format!("Column \"{}\" has no default value.", self.table.columns[*at].name)));
+            }
+            stored.push(Value::Bool(is_marked));
+        }
+        stored.extend(self.skipped_rows.map(|_| Value::Bool(false)));
+        self.rows.push(&stored)
+    }
+
+    /// Buffers a line that ON_ERROR skips.
+    pub fn push_skipped(&mut self) -> SqlResult<()> {
+        self.skipped_rows = self.skipped_rows.map(|count| count + 1);
+        let mut stored = vec![Value::Null; self.columns.len() + self.has_defaults.as_ref().map_or(0, Vec::len)];
+        stored.push(Value::Bool(true));
+        self.rows.push(&stored)
     }
 
     /// Runs the INSERT, and returns the number of rows that it has stored.
@@ -114,7 +142,7 @@ impl CopyInsert {
         while !session.transaction().lock_query(&query)? {
             query = self.analyze(&session.view())?;
         }
-        let received_rows = self.rows.len() as u64;
+        let received_rows = self.rows.len() as u64 - self.skipped_rows.unwrap_or(0);
         let options =
             QueryOptions { scope: CallScope::of_copy(Arc::new(Mutex::new(self.rows))), ..QueryOptions::default() };
         let count = session.start_query(&query, Vec::new(), options).and_then(|mut running| {
@@ -144,6 +172,21 @@ impl CopyInsert {
             Some(at) => error.with_message(message).with_position(at + self.condition_at as u32),
             None => error.with_message(message).without_position(),
         }
+    }
+
+    /// With the option DEFAULT, returns the position of each copied column among the visible ones, and its default.
+    fn defaults(&self, view: &SessionView<'_>) -> SqlResult<Vec<(usize, Option<Expr>)>> {
+        if self.has_defaults.is_none() {
+            return Ok(Vec::new());
+        }
+        let sql = format!("INSERT INTO {}.{} DEFAULT VALUES", quoted(&self.table.schema), quoted(&self.table.name));
+        let names = analyzer_catalog::of(&sql, &without_rules(&view.snapshot(), &self.table))?;
+        let parsed = pg::parse(&sql)?.pop().ok_or_else(|| SqlError::internal("COPY has made no statement"))?;
+        let statement = Statement::new(&parsed, names, &[], false, &view.session_snapshot())?;
+        statement.check_privileges()?;
+        let defaults = statement.into_column_defaults();
+        let position = |column: &usize| self.table.visible().take_while(|(at, _)| at != column).count();
+        Ok(self.columns.iter().map(position).map(|at| (at, defaults.get(at).cloned().flatten())).collect())
     }
 
     fn analyze(&self, view: &SessionView<'_>) -> SqlResult<Arc<CachedQuery>> {
@@ -195,6 +238,7 @@ impl CopyInsert {
             .map(|sql| analyze_filter(&sql).map_err(|error| self.locate_in_condition(error, &sql)))
             .transpose()?;
         let statement = analyze(&insert, &self.columns).map_err(SqlError::without_position)?;
+        let statement = statement.with_copy_flags(&self.defaults(view)?, self.skipped_rows.is_some());
         CachedQuery::new(statement.into_copy(ALIAS, filter), insert.into(), &catalog)
     }
 }

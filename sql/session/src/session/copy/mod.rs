@@ -5,13 +5,14 @@
 //! | table | how rows are stored |
 //! | --- | --- |
 //! | created in this transaction | committed immediately, in batches |
-//! | a view; with partitions, triggers or generated columns; or with WHERE | by the executor, see [`CopyInsert`] |
+//! | a view; with partitions, triggers or generated columns; or with WHERE or DEFAULT | by the executor, see [`CopyInsert`] |
 //! | empty, and many rows arrive | by a bulk load, see [`staging`] |
 //! | not empty, and many rows arrive | as sorted runs of the transaction, see [`LoadWriter`] |
 //! | any other | through the transaction's buffer |
 
 mod copy_insert;
 mod copy_target;
+mod skipped_rows;
 pub(super) mod staging;
 
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use catalog::{
     table_locks::Mode,
     types::{Datum, Format, FormatSettings},
 };
-use copy_format::{Input, NameParser, RowWriter, columns_of};
+use copy_format::{Input, InputLine, NameParser, RowWriter, columns_of};
 use futures::future::BoxFuture;
 use syntax::{
     Command, CopyStatement, check_no_parameters,
@@ -41,7 +42,7 @@ use table::{
     write::{ConflictCheck, Target, WriteOptions},
 };
 
-use self::{copy_insert::CopyInsert, copy_target::view_as_table};
+use self::{copy_insert::CopyInsert, copy_target::view_as_table, skipped_rows::SkippedRows};
 use super::{
     ActiveWork, Session, Step, TransactionAccess,
     protocol::{
@@ -85,6 +86,7 @@ pub(super) struct CopyIn {
     rows: Vec<Vec<Datum>>,
     /// The input line of each of `rows`.
     line_numbers: Vec<u64>,
+    skipped: SkippedRows,
     /// The number of input bytes received since rows were last stored.
     unstored_bytes: usize,
     is_announced: bool,
@@ -186,14 +188,27 @@ impl CopyIn {
             return Err(error.clone());
         }
         let mut read = 0;
-        while let Some(row) = self.input.next_row()? {
-            read += 1;
-            if let CopyInSink::Insert(insert) = &mut self.sink {
-                insert.count(&row, &self.settings);
+        while let Some(line) = self.input.next_row()? {
+            match (line, &mut self.sink) {
+                (InputLine::Row(row), CopyInSink::Insert(insert)) => {
+                    insert.count(&row, &self.settings);
+                    insert.push(&row).map_err(|error| self.input.in_line(error))?;
+                }
+                (InputLine::Row(row), _) => {
+                    read += 1;
+                    self.rows.push(row);
+                    self.line_numbers.push(self.input.line_number());
+                }
+                (InputLine::Rejected { error, notice }, sink) => {
+                    access.outbox.add_notices(self.skipped.add(&error, notice)?);
+                    match sink {
+                        CopyInSink::Insert(insert) => insert.push_skipped()?,
+                        _ if self.sequence_columns.is_empty() => {}
+                        _ => self.skipped.positions.push(self.rows.len()),
+                    }
+                }
             }
-            self.rows.push(row);
-            self.line_numbers.push(self.input.line_number());
-            if self.rows.len() >= self.batch_size() {
+            if self.rows.len() + self.skipped.positions.len() >= self.batch_size() {
                 self.store_rows(access).await?;
             }
         }
@@ -224,7 +239,7 @@ impl CopyIn {
         Ok(())
     }
 
-    /// Stores the rows that COPY FROM has parsed so far: by a bulk load, in the write buffer, or for a later INSERT.
+    /// Stores the rows that COPY FROM has parsed so far: by a bulk load, or in the write buffer.
     async fn store_rows(&mut self, access: &mut TransactionAccess<'_>) -> SqlResult<()> {
         if matches!(self.sink, CopyInSink::Undecided) {
             self.choose_sink(access).await?;
@@ -232,6 +247,7 @@ impl CopyIn {
         let stored = self.write_rows(access).await;
         self.rows.clear();
         self.line_numbers.clear();
+        self.skipped.positions.clear();
         self.unstored_bytes = 0;
         stored
     }
@@ -239,11 +255,8 @@ impl CopyIn {
     async fn write_rows(&mut self, access: &mut TransactionAccess<'_>) -> SqlResult<()> {
         let is_line_by_line = self.batch_size() == 1 && self.rows.len() == 1;
         let rows = &mut self.rows;
-        if rows.is_empty() {
+        if rows.is_empty() && self.skipped.positions.is_empty() {
             return Ok(());
-        }
-        if let CopyInSink::Insert(insert) = &mut self.sink {
-            return rows.iter().try_for_each(|row| insert.push(row));
         }
         self.count += rows.len() as u64;
         if let Some(at) = self.target.table.row_id() {
@@ -252,8 +265,8 @@ impl CopyIn {
             }
         }
         for (at, sequence, stored) in &self.sequence_columns {
-            let values = access.backend.sequences.next(sequence, rows.len()).await?;
-            for (row, value) in rows.iter_mut().zip(values) {
+            let values = access.backend.sequences.next(sequence, rows.len() + self.skipped.positions.len()).await?;
+            for (row, value) in rows.iter_mut().zip(self.skipped.without_skipped(values)) {
                 row[*at] = stored.eval(&Env::of_row(&[Datum::Int8(value)]))?;
             }
         }
@@ -304,6 +317,7 @@ impl CopyIn {
             }
             CopyInSink::Undecided | CopyInSink::Buffer | CopyInSink::Refusal(_) => {}
         }
+        session.outbox.add_notices(self.skipped.summary());
         staging::end_load(&mut session.transaction(), &mut self.checks, LABEL).await
     }
 }
@@ -377,7 +391,8 @@ impl Session {
         let now_us = self.open_transaction(false)?.now_us;
         let (target, settings) = (Target::new(Arc::clone(&table)), self.view().timed_settings());
         let stores_no_rows = table.family.partitioned_by.is_some() || snapshot.by_id(table.id).is_none();
-        let inserts = stores_no_rows || snapshot.computes_rows(table.id) || copy.what.condition.is_some();
+        let has_expressions = copy.what.condition.is_some() || copy.layout.default.is_some();
+        let inserts = stores_no_rows || snapshot.computes_rows(table.id) || has_expressions;
         let refusal = copy_target::copy_refusal(&mut self.transaction(), &table, copy, &snapshot)?;
         let (mut input, sink) = match inserts {
             _ if let Some(error) = &refusal => {
@@ -415,6 +430,7 @@ impl Session {
             sequence_columns,
             rows: Vec::new(),
             line_numbers: Vec::new(),
+            skipped: SkippedRows::new(copy.layout.tolerance),
             unstored_bytes: 0,
             is_announced: false,
             count: 0,
@@ -569,7 +585,12 @@ fn copied_table<'a>(
         }
         Ok(table) if table.family.materialized.is_none() => return Ok(table),
         Ok(_) if from => return Err(refused("materialized view")),
-        Ok(_) => return Err(refused("materialized view").with_hint("Try the COPY (SELECT ...) TO variant.")),
+        Ok(table) if table.family.materialized == Some(true) => return Ok(table),
+        Ok(_) => {
+            let message = format!("cannot copy from unpopulated materialized view \"{name}\"");
+            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+                .with_hint("Use the REFRESH MATERIALIZED VIEW command."));
+        }
         Err(error) => error,
     };
     match snapshot.view(schema.as_deref(), name) {

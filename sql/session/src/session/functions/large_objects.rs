@@ -370,7 +370,7 @@ pub(crate) async fn change_large_object_access(
         AccessChange::Owner { class: Class::LargeObject, name, to, .. } => {
             let (oid, to) = (parse_oid(name)?, roles::resolve(&catalog, to)?);
             let (objects, mut metadata) = lock_as_owner(access, oid).await?;
-            catalog.check_member(to)?;
+            catalog.check_can_set_role(to)?;
             metadata.transfer(to);
             objects.put(oid, &metadata).await.map(|()| Some(Class::LargeObject.alter_tag()))
         }

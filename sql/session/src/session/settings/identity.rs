@@ -73,7 +73,7 @@ impl SessionView<'_> {
                 .settings
                 .login_identity()
                 .role
-                .filter(|role| name.is_none() && catalog.is_member(session_user, *role));
+                .filter(|role| name.is_none() && catalog.can_set_role(session_user, *role));
             return Ok(if setting == ROLE {
                 SessionIdentity { session_user, role }
             } else {
@@ -83,7 +83,7 @@ impl SessionView<'_> {
         let missing = || SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("role \"{name}\" does not exist"));
         let role = catalog.roles().named(name).ok_or_else(missing)?.oid;
         match setting {
-            ROLE if catalog.is_member(session_user, role) => Ok(SessionIdentity { session_user, role: Some(role) }),
+            ROLE if catalog.can_set_role(session_user, role) => Ok(SessionIdentity { session_user, role: Some(role) }),
             ROLE => Err(denied(format!("permission denied to set role \"{name}\""))),
             _ if role == login || catalog.roles().is_superuser(login) => {
                 Ok(SessionIdentity { session_user: role, role: None })
@@ -161,7 +161,10 @@ impl SettingsEditor<'_> {
     /// Begins a security-restricted operation, in which the code of a table's owner runs as that owner whoever has
     /// asked for it. Returns the depth to pass to [`Settings::leave_frames`].
     pub(crate) fn enter_restricted(&mut self, owner: u32) -> SqlResult<usize> {
-        self.enter_frame(&[], Some(owner)).inspect(|_| self.settings.restrict())
+        // A user who may only maintain the table must not choose what the names in the owner's functions mean.
+        let catalog = self.snapshot();
+        let path = (!catalog.acts_as(catalog.user(), owner)).then(|| "search_path=pg_catalog, pg_temp".to_owned());
+        self.enter_frame(path.as_slice(), Some(owner)).inspect(|_| self.settings.restrict())
     }
 }
 

@@ -58,6 +58,8 @@ enum SettingKind {
     Free,
     /// One of the listed words, which are in lower case.
     OneOf(&'static [&'static str]),
+    /// A list of any of these words, separated by commas.
+    AnyOf(&'static [&'static str]),
     /// Only the default value is supported. Setting another one fails with 0A000.
     DefaultOnly,
     /// A name of the locale "C". Setting another locale fails with 0A000.
@@ -141,6 +143,7 @@ const ROWS: &[SettingDefinition] = &[
     define("synchronous_commit", "on", SettingKind::OneOf(COMMIT_LEVELS), false),
     define(REPLICATION_ROLE, "origin", SettingKind::OneOf(&["origin", "replica", "local"]), false),
     define("row_security", "on", BOOL, false),
+    define("createrole_self_grant", "", SettingKind::AnyOf(&["inherit", "set"]), false),
     define("password_encryption", "scram-sha-256", SettingKind::OneOf(&["md5", "scram-sha-256"]), false),
     define("scram_iterations", "4096", SettingKind::DefaultOnly, true),
     define("event_triggers", "on", BOOL, false),
@@ -917,6 +920,8 @@ impl Settings {
                 }
                 row.default.to_owned()
             }
+            SettingKind::AnyOf(words) if values::is_list_of(words, value) => value.to_owned(),
+            SettingKind::AnyOf(_) => return Err(invalid()),
             SettingKind::OneOf(words) => {
                 let lower = value.to_lowercase();
                 let word = match (ignored_settings::parse_bool(value), lower.as_str()) {

@@ -157,3 +157,8 @@ pub(crate) fn duration_or_off(name: &str, value: &str) -> SqlResult<String> {
 pub(crate) fn parse_timeout(value: &str) -> Option<Duration> {
     duration(value).filter(|milliseconds| *milliseconds > 0).map(Duration::from_millis)
 }
+
+/// Returns true if `value` is empty, or lists only `words`, separated by commas and in any case.
+pub(super) fn is_list_of(words: &[&str], value: &str) -> bool {
+    value.trim().is_empty() || value.split(',').all(|word| words.contains(&word.trim().to_lowercase().as_str()))
+}

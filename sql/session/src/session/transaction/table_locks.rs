@@ -34,11 +34,15 @@ fn lock_targets(
     only: bool,
     mode: Mode,
 ) -> SqlResult<Vec<(u32, String)>> {
-    let any = match mode {
-        Mode::AccessShare => acl::SELECT,
-        Mode::RowExclusive => acl::INSERT | acl::UPDATE | acl::DELETE | acl::TRUNCATE,
-        _ => acl::UPDATE | acl::DELETE | acl::TRUNCATE,
-    };
+    let any = acl::UPDATE
+        | acl::DELETE
+        | acl::TRUNCATE
+        | acl::MAINTAIN
+        | match mode {
+            Mode::AccessShare => acl::SELECT | acl::INSERT,
+            Mode::RowShare | Mode::RowExclusive => acl::INSERT,
+            _ => 0,
+        };
     let family = |id: u32| catalog.visible_descendants(id).into_iter().map(|table| (table.id, table.name.clone()));
     let found = match catalog.relation(name) {
         Ok(table) => {

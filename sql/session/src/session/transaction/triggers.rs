@@ -61,7 +61,7 @@ impl Session {
         Ok(())
     }
 
-    /// Calls a deferred trigger, unless it has been dropped.
+    /// Calls a deferred trigger as the role that caused its event, unless it has been dropped.
     pub(crate) async fn fire_deferred(
         &mut self,
         event: constraint::Event,
@@ -69,7 +69,7 @@ impl Session {
     ) -> SqlResult<()> {
         thread::enter().await?;
         let catalog = self.snapshot();
-        let (EventKind::Trigger(TriggerEvent { operation, old, new, .. }), Some(table)) =
+        let (EventKind::Trigger(TriggerEvent { operation, role, old, new, .. }), Some(table)) =
             (event.kind, catalog.by_id(event.table))
         else {
             return Ok(());
@@ -84,8 +84,14 @@ impl Session {
         let Some(trigger) = cache[at].triggers.iter().find(|trigger| trigger.id() == event.constraint) else {
             return Ok(());
         };
-        self.with_runtime(&cache[at].catalog, HostScope::default(), |_, runtime| {
+        let depth = self.settings.frame_depth();
+        if role != catalog.user() {
+            self.settings_editor().enter_frame(&[], Some(role))?;
+        }
+        let result = self.with_runtime(&cache[at].catalog, HostScope::default(), |_, runtime| {
             Ok(trigger.call(old, new, &[None, None], runtime).map(drop)?)
-        })
+        });
+        self.settings.leave_frames(depth);
+        result
     }
 }

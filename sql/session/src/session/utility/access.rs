@@ -19,6 +19,7 @@ use pg::{
     access::{AccessChange, AccessStatement, ObjectName},
     policy::PolicyAction,
 };
+use proto::version::Feature;
 
 use super::{UtilityStatement, command::SchemaStatement};
 use crate::session::{
@@ -117,11 +118,13 @@ pub(crate) async fn change_access(
     let oid = |name: &RoleName| roles::resolve(&catalog, name);
     Ok(match change {
         AccessChange::Acl(change, objects) => {
-            access.outbox.add_notices(grant::run(pending, change, objects, &session_snapshot)?);
+            let has_maintain = access.gateway.is_feature_active(Feature::Postgres18).await?;
+            access.outbox.add_notices(grant::run(pending, change, objects, &session_snapshot, has_maintain)?);
             if change.grants { "GRANT" } else { "REVOKE" }
         }
         AccessChange::Defaults { roles, schemas, change } => {
-            grant::alter_defaults(pending, roles, schemas, change)?;
+            let has_maintain = access.gateway.is_feature_active(Feature::Postgres18).await?;
+            grant::alter_defaults(pending, roles, schemas, change, has_maintain)?;
             "ALTER DEFAULT PRIVILEGES"
         }
         AccessChange::Owner { class, name, if_exists, to } => {

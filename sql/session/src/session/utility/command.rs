@@ -74,9 +74,14 @@ impl SchemaStatement<'_> {
             Self::Domain(alter) => {
                 Securable::object(domain::find(catalog, alter)?).map_or(Ok(()), |found| catalog.check_owner(&found))
             }
-            Self::Materialized(Change::Open { name, .. } | Change::Close { name, .. }) => {
+            Self::Materialized(Change::Close { name, query: Some(_), .. }) => {
                 authorize::owner(catalog, Class::Table, name)
             }
+            Self::Materialized(Change::Open { name, .. }) => {
+                catalog.relation(name).map_or(Ok(()), |view| catalog.check_maintain(&Securable::table(view)))
+            }
+            // The first step of REFRESH has checked the privilege.
+            Self::Materialized(Change::Close { .. }) => Ok(()),
             Self::Database(statement) => authorize::database(catalog, statement),
             // These statements check privileges themselves, as they resolve each object.
             Self::Define(..) | Self::Role(_) | Self::Access(_) | Self::Drop(_) => Ok(()),
@@ -549,8 +554,10 @@ async fn change_roles(
     statement: &pg::RoleStatement,
 ) -> SqlResult<(&'static str, Vec<SqlError>)> {
     let hashes_by_md5 = access.settings.show("password_encryption")? == "md5";
-    let (client, settings) =
-        (access.gateway.client(), role::RoleSettings { format: &access.settings.format, hashes_by_md5 });
+    let has_membership_options = access.gateway.is_feature_active(proto::version::Feature::Postgres18).await?;
+    let (client, self_grant) = (access.gateway.client(), access.settings.show("createrole_self_grant")?);
+    let settings =
+        role::RoleSettings { format: &access.settings.format, hashes_by_md5, self_grant, has_membership_options };
     let done = role::run(client, pending, statement, settings, crate::session::settings::needs_superuser).await?;
     if let pg::RoleStatement::Drop { roles, .. } = statement {
         check_roles_without_large_objects(access, roles).await?;

@@ -99,7 +99,7 @@ impl Session {
     async fn choose_cluster_index(&mut self, target: &MaintenanceTarget, index: Option<&str>) -> SqlResult<()> {
         let catalog = self.snapshot();
         let Ok(table) = catalog.resolve(target.table.0.as_deref(), &target.table.1) else { return Ok(()) };
-        catalog.check_owner(&Securable::table(table))?;
+        catalog.check_maintain(&Securable::table(table))?;
         let Some(index) = index else {
             let message = format!("there is no previously clustered index for table \"{}\"", table.name);
             let chosen = table.annotation(AnnotationKind::Cluster, WHOLE);
@@ -112,7 +112,13 @@ impl Session {
         let actions = vec![AlterAction::Hint(Hint::Cluster(Some(index.to_owned())))];
         let alter = Ddl::AlterTable(AlterTable { class: Class::Table, name, if_exists: false, only: false, actions });
         self.open_transaction(false)?;
-        self.run_schema_change(SchemaStatement::Ddl(&alter, CLUSTER), false).await.map(drop)
+        // MAINTAIN suffices to choose the index, though ALTER TABLE … CLUSTER ON is for the owner.
+        let owner = catalog.protection(&Securable::table(table)).owner;
+        let depth =
+            self.settings_editor().enter_frame(&[], (!catalog.acts_as(catalog.user(), owner)).then_some(owner))?;
+        let result = self.run_schema_change(SchemaStatement::Ddl(&alter, CLUSTER), false).await;
+        self.settings.leave_frames(depth);
+        result.map(drop)
     }
 
     /// Runs VACUUM, ANALYZE or CLUSTER on each of its tables. With `single`, each has a transaction of its own.
@@ -154,12 +160,12 @@ impl Session {
         columns: &[String],
     ) -> SqlResult<bool> {
         let (catalog, verb, name) = (self.snapshot(), statement.tag.to_lowercase(), &table.name);
-        if let Err(error) = catalog.check_owner(&Securable::table(table)) {
+        if let Err(error) = catalog.check_maintain(&Securable::table(table)) {
             if statement.tag == CLUSTER {
                 return if is_named { Err(error) } else { Ok(false) };
             }
             if catalog.check_owner(&Securable::database(&self.backend.database)).is_err() {
-                let message = format!("skipping \"{name}\" --- only table or database owner can {verb} it");
+                let message = format!("permission denied to {verb} \"{name}\", skipping it");
                 self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
                 return Ok(false);
             }
@@ -302,11 +308,10 @@ fn check_system_table(
     catalog: &CatalogSnapshot,
 ) {
     let is_shared = pg::relations::SHARED_TABLES.contains(&name.1.as_str());
-    let is_allowed =
-        catalog.is_superuser() || (!is_shared && catalog.check_owner(&Securable::database(&backend.database)).is_ok());
+    let is_allowed = catalog.acts_as(catalog.user(), catalog::role::MAINTAIN_ALL)
+        || (!is_shared && catalog.check_owner(&Securable::database(&backend.database)).is_ok());
     if !is_allowed && schema_of(catalog, name).as_deref() == Some(PG_CATALOG) {
-        let who = if is_shared { "superuser" } else { "superuser or database owner" };
-        let message = format!("skipping \"{}\" --- only {who} can {} it", name.1, statement.tag.to_lowercase());
+        let message = format!("permission denied to {} \"{}\", skipping it", statement.tag.to_lowercase(), name.1);
         outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
     }
 }

@@ -69,7 +69,7 @@ fn check_not_in_block(single: bool, form: &str) -> SqlResult<()> {
 }
 
 /// Returns the table that REINDEX names, or the table of the named index; `None` for a system table. Fails with 42P01
-/// for an unknown name, 42809 for another kind of relation, and 42501 unless the user owns it.
+/// for an unknown name, 42809 for another kind of relation, and 42501 without MAINTAIN.
 fn named_table<'a>(catalog: &'a CatalogSnapshot, name: &pg::TableName, is_index: bool) -> SqlResult<Option<&'a Table>> {
     let (found, schema) = (catalog.securable_relation(name)?, name.0.as_deref());
     let table = match (found.class, is_index) {
@@ -80,7 +80,7 @@ fn named_table<'a>(catalog: &'a CatalogSnapshot, name: &pg::TableName, is_index:
             return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not {expected}", name.1)));
         }
     };
-    catalog.check_owner(&found).map(|()| table)
+    catalog.check_maintain(&found).map(|()| table)
 }
 
 /// Returns the error of REINDEX CONCURRENTLY for a system table.
@@ -194,6 +194,8 @@ fn indexes_to_rebuild(
     let catalog = access.snapshot();
     let tables = catalog.tables().filter(|table| !catalog.is_other_temporary(table));
     let whole = |table: &Table| (table.id, None);
+    let maintains_all = catalog.acts_as(catalog.user(), catalog::role::MAINTAIN_ALL);
+    let check_container = |container: &Securable| if maintains_all { Ok(()) } else { catalog.check_owner(container) };
     match &statement.scope {
         scope @ (ReindexScope::Index(name) | ReindexScope::Table(name)) => {
             let is_index = matches!(scope, ReindexScope::Index(_));
@@ -217,7 +219,7 @@ fn indexes_to_rebuild(
         }
         ReindexScope::Schema(name) => {
             check_not_in_block(single, "SCHEMA")?;
-            catalog.check_owner(&catalog.securable_schema(name)?)?;
+            check_container(&catalog.securable_schema(name)?)?;
             if statement.concurrently && name == "pg_catalog" {
                 let message = "cannot reindex system catalogs concurrently, skipping all";
                 access.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::FEATURE_NOT_SUPPORTED, message));
@@ -234,7 +236,7 @@ fn indexes_to_rebuild(
                 let message = "can only reindex the currently open database";
                 return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
             }
-            catalog.check_owner(&Securable::database(&access.backend.database))?;
+            check_container(&Securable::database(&access.backend.database))?;
             Ok(tables.filter(|_| !is_system).map(whole).collect())
         }
     }

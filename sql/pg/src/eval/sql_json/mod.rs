@@ -1,0 +1,97 @@
+//! SQL/JSON (manual, 9.16): the constructors and IS JSON here, the query functions in [`query`], and JSON_TABLE in
+//! [`table`].
+//!
+//! The rupg library builds documents and runs paths. These modules connect its kernels to compiled expressions, and
+//! convert results with FlareDB's input functions, which know extension types and nested domains.
+
+mod mutability;
+mod query;
+mod table;
+
+use rupg_analyze::{Expr, ExprKind, IsJson, JsonCtor, JsonCtorKind, JsonFormatKind};
+use rupg_common::{Error, Result, SqlState};
+use rupg_types::{PathItem, PathOp, Value, oid};
+
+pub use mutability::is_mutable_json;
+
+use super::{
+    compiler::Compiler,
+    node::{CompiledExpr, eval_all},
+};
+use crate::{Runtime, aggregate::append_json, parse::regex_locale::each_path_item};
+
+/// Fails with 42601 if `value` is a `jsonpath` with a string method of PostgreSQL 19.
+pub(crate) fn check_path_methods(value: &Value) -> Result<()> {
+    use PathOp::{Btrim, Initcap, Lower, Ltrim, Replace, Rtrim, SplitPart, Upper};
+    let Value::JsonPath(path) = value else { return Ok(()) };
+    each_path_item(&mut path.expr.clone(), &mut |item| match item {
+        PathItem::Method(Btrim | Initcap | Lower | Ltrim | Replace | Rtrim | SplitPart | Upper, _) => {
+            Err(Error::new(SqlState::SYNTAX_ERROR, "syntax error at or near \"(\" of jsonpath input"))
+        }
+        _ => Ok(()),
+    })
+}
+
+impl Compiler<'_> {
+    pub fn is_json(self, test: &IsJson) -> Result<CompiledExpr> {
+        let (operand, base_type, item, unique) = (self.compile(&test.expr)?, test.base_type, test.item, test.unique);
+        Ok(CompiledExpr::predicate(move |scope| {
+            operand.inspect(scope, |value, _| {
+                Ok(value.as_str().map(|text| rupg_func::is_json(text, base_type, item, unique)))
+            })
+        }))
+    }
+
+    /// Compiles a constructor, followed by the cast to the type after RETURNING.
+    pub fn json_constructor(self, constructor: &JsonCtor) -> Result<CompiledExpr> {
+        let document = match &constructor.func {
+            // The analyser wraps the subquery of JSON_ARRAY in COALESCE, because PostgreSQL 19 gives `[]` for no rows.
+            // PostgreSQL 18 gives NULL.
+            Some(Expr { kind: ExprKind::Coalesce(operands), .. }) if let [subquery, _] = &operands[..] => {
+                self.compile(subquery)?
+            }
+            Some(aggregate) => self.compile(aggregate)?,
+            None => {
+                let (arguments, constructor) = (self.compile_all(&constructor.args)?, constructor.clone());
+                CompiledExpr::computation(move |scope| {
+                    let values = eval_all(&arguments, scope)?;
+                    construct(&constructor, values, scope.runtime())
+                })
+            }
+        };
+        let Some(cast) = &constructor.coercion else { return Ok(document) };
+        let cast = self.compile(cast)?;
+        Ok(CompiledExpr::computation(move |scope| {
+            let document = document.value(scope)?;
+            scope.with_placeholder(document, |scope| cast.value(scope))
+        }))
+    }
+}
+
+/// Builds the `json` or `jsonb` value of a constructor from the values of its arguments.
+fn construct(constructor: &JsonCtor, mut values: Vec<Value>, runtime: &Runtime<'_>) -> Result<Value> {
+    let JsonCtor { kind, unique, absent_on_null, .. } = *constructor;
+    let is_jsonb = constructor.returning.format.kind == JsonFormatKind::Jsonb;
+    if matches!(kind, JsonCtorKind::Parse | JsonCtorKind::Serialize) {
+        return match values.pop() {
+            Some(Value::Text(text)) if unique => rupg_func::json_ctor_parse(&text, is_jsonb),
+            value => Ok(value.unwrap_or(Value::Null)),
+        };
+    }
+    runtime.activate();
+    let mut items = Vec::with_capacity(values.len());
+    for (at, (argument, value)) in constructor.args.iter().zip(values).enumerate() {
+        if value.is_null() || (kind == JsonCtorKind::Object && at.is_multiple_of(2)) {
+            items.push((argument.ty, value));
+        } else {
+            let mut text = String::new();
+            append_json(argument.ty, &value, false, runtime, &mut text)?;
+            items.push((oid::JSON, Value::Text(text)));
+        }
+    }
+    match (kind, &items[..]) {
+        (JsonCtorKind::Object, _) => rupg_func::json_ctor_object(&items, is_jsonb, absent_on_null, unique, runtime),
+        (JsonCtorKind::Scalar, [(type_oid, value)]) => rupg_func::json_ctor_scalar(*type_oid, value, is_jsonb, runtime),
+        _ => rupg_func::json_ctor_array(&items, is_jsonb, absent_on_null, runtime),
+    }
+}

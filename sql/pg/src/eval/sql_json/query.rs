@@ -1,0 +1,218 @@
+//! JSON_EXISTS, JSON_VALUE and JSON_QUERY (manual, 9.16.3).
+//!
+//! An evaluation keeps no state, so NULL input gives NULL whatever the row before gave.
+
+use rupg_analyze::{Expr, ExprKind, JsonBehavior, JsonExpr, JsonExprOp, JsonWrapper};
+use rupg_common::{Error, Result, SqlState};
+use rupg_func::{Call, PathVar, Session, SqlJsonItem};
+use rupg_types::{JsonItem, JsonTree, Value, oid};
+
+use crate::{
+    Runtime,
+    eval::{
+        compiler::Compiler,
+        node::{CompiledExpr, EvalScope},
+    },
+    extensions::base_type::forms,
+    functions::json_rows,
+    parse::regex_locale,
+};
+
+/// The compiled arguments of a PASSING clause, each with its name and type.
+pub(super) struct Passing(Vec<(String, u32, CompiledExpr)>);
+
+impl Passing {
+    pub fn new(compiler: Compiler<'_>, arguments: &[(String, Expr)]) -> Result<Self> {
+        let compile = |(name, value): &(String, Expr)| Ok((name.clone(), value.ty, compiler.compile(value)?));
+        arguments.iter().map(compile).collect::<Result<_>>().map(Passing)
+    }
+
+    pub fn variables(&self, scope: &mut EvalScope<'_>) -> Result<Vec<PathVar>> {
+        let mut variables = Vec::with_capacity(self.0.len());
+        for (name, ty, value) in &self.0 {
+            variables.push(PathVar { name: name.clone(), ty: *ty, value: value.value(scope)? });
+        }
+        Ok(variables)
+    }
+}
+
+/// Runs a path on a `jsonb` document. Returns whether it matches, and with `wants_items` also the items. A structural
+/// error of the path gives `None`, unless `raises` is set.
+pub(super) fn run_path(
+    [document, path]: [Value; 2],
+    variables: &[PathVar],
+    raises: bool,
+    wants_items: bool,
+    runtime: &Runtime<'_>,
+) -> Result<Option<(bool, Vec<SqlJsonItem>)>> {
+    runtime.activate();
+    let values = variables.iter().map(|variable| variable.value.clone());
+    let arguments = Vec::from_iter([document, path].into_iter().chain(values));
+    let arguments = regex_locale::expand_jsonpath_arguments(&arguments)?;
+    let call = Call { session: runtime, args: &[], ret: oid::JSONB, variadic: false, want: None };
+    rupg_func::sql_json_path(&call, &arguments[0], &arguments[1], variables, raises, wants_items)
+}
+
+/// Returns true for the errors with which input functions and domains refuse a value.
+fn is_conversion_error(error: &Error) -> bool {
+    matches!(error.state().class(), "22" | "23" | "3F" | "42") && error.state() != SqlState::INSUFFICIENT_PRIVILEGE
+}
+
+/// A compiled call of a query function.
+struct QueryFunction {
+    call: JsonExpr,
+    document: CompiledExpr,
+    path: CompiledExpr,
+    passing: Passing,
+    /// The value of ON EMPTY; `None` for ERROR.
+    on_empty: Option<CompiledExpr>,
+    /// The value of ON ERROR; `None` for ERROR.
+    on_error: Option<CompiledExpr>,
+}
+
+impl Compiler<'_> {
+    pub fn json_query(self, call: &JsonExpr) -> Result<CompiledExpr> {
+        let fallback = |behavior: Option<&JsonBehavior>| {
+            behavior.and_then(|behavior| behavior.expr.as_ref()).map(|value| self.compile(value)).transpose()
+        };
+        let function = QueryFunction {
+            call: call.clone(),
+            document: self.compile(&call.formatted)?,
+            path: self.compile(&call.path)?,
+            passing: Passing::new(self, &call.passing)?,
+            on_empty: fallback(call.on_empty.as_ref())?,
+            on_error: fallback(Some(&call.on_error))?,
+        };
+        Ok(CompiledExpr::computation(move |scope| function.evaluate(scope)))
+    }
+}
+
+impl QueryFunction {
+    fn evaluate(&self, scope: &mut EvalScope<'_>) -> Result<Value> {
+        let document = self.document.value(scope)?;
+        let path = if document.is_null() { Value::Null } else { self.path.value(scope)? };
+        let result = if path.is_null() {
+            self.check_domains(Value::Null, scope.runtime())
+        } else {
+            let (variables, is_test) = (self.passing.variables(scope)?, self.call.op == JsonExprOp::Exists);
+            match run_path([document, path], &variables, self.on_error.is_none(), !is_test, scope.runtime())? {
+                None => Err(Error::new(SqlState::DATA_EXCEPTION, "the JSON path does not fit the document")),
+                Some((exists, _)) if is_test => self.convert_test(exists, scope.runtime()),
+                Some((_, items)) if items.is_empty() => {
+                    let Some((behavior, value)) = self.call.on_empty.as_ref().zip(self.on_empty.as_ref()) else {
+                        return Err(self.error(SqlState::NO_SQL_JSON_ITEM, "no SQL/JSON item found for specified path"));
+                    };
+                    return self.fall_back("ON EMPTY", behavior, value, scope);
+                }
+                Some((_, items)) if self.call.op == JsonExprOp::Value => self.convert_scalar(&items, scope.runtime()),
+                Some((_, items)) => self.convert_items(&items, scope.runtime()),
+            }
+        };
+        match (result, &self.on_error) {
+            (Err(error), Some(value)) if is_conversion_error(&error) => {
+                self.fall_back("ON ERROR", &self.call.on_error, value, scope)
+            }
+            (result, _) => result,
+        }
+    }
+
+    /// Builds an error about the path's result, which names the column of JSON_TABLE if there is one.
+    fn error(&self, state: SqlState, message: &str) -> Error {
+        let column = self.call.column.as_ref().map(|name| format!(" of column \"{name}\"")).unwrap_or_default();
+        Error::new(state, format!("{message}{column}"))
+    }
+
+    /// Returns the value of ON EMPTY or ON ERROR. Fails with 42804 if the result type refuses it.
+    fn fall_back(
+        &self,
+        clause: &str,
+        behavior: &JsonBehavior,
+        value: &CompiledExpr,
+        scope: &mut EvalScope<'_>,
+    ) -> Result<Value> {
+        let is_cast = |value: &Expr| matches!(value.kind, ExprKind::CoerceViaIo(..) | ExprKind::CoerceToDomain(..));
+        let converted = match value.value(scope) {
+            Ok(Value::Text(json)) if behavior.coerce => self.convert_document(&json, scope.runtime()),
+            Ok(value) if behavior.coerce => self.check_domains(value, scope.runtime()),
+            result if behavior.expr.as_ref().is_some_and(is_cast) => result,
+            result => return result,
+        };
+        converted.map_err(|error| {
+            if self.on_error.is_none() || !is_conversion_error(&error) {
+                return error;
+            }
+            let kind = behavior.kind.name();
+            let message = format!("could not coerce {clause} expression ({kind}) to the RETURNING type");
+            Error::new(SqlState::DATATYPE_MISMATCH, message).with_detail(error.message())
+        })
+    }
+
+    fn convert_test(&self, exists: bool, runtime: &Runtime<'_>) -> Result<Value> {
+        match rupg_func::base_type(self.call.returning.ty) {
+            oid::BOOL => self.check_domains(Value::Bool(exists), runtime),
+            oid::INT4 => self.check_domains(Value::Int4(exists.into()), runtime),
+            _ => self.convert_text(&exists.to_string(), runtime),
+        }
+    }
+
+    /// Computes the result of JSON_VALUE, which goes through the text form of the item's SQL type.
+    fn convert_scalar(&self, items: &[SqlJsonItem], runtime: &Runtime<'_>) -> Result<Value> {
+        const NO_SCALAR: &str = "JSON path expression in JSON_VALUE must return single scalar item";
+        let [item] = items else { return Err(self.error(SqlState::MORE_THAN_ONE_SQL_JSON_ITEM, NO_SCALAR)) };
+        let text = match item {
+            SqlJsonItem::Container(_) => return Err(self.error(SqlState::SQL_JSON_SCALAR_REQUIRED, NO_SCALAR)),
+            SqlJsonItem::Null => return self.check_domains(Value::Null, runtime),
+            _ if matches!(self.call.returning.ty, oid::JSON | oid::JSONB) => item.jsonb(),
+            _ if self.call.json_coercion => return self.convert_document(&item.jsonb(), runtime),
+            SqlJsonItem::String(text) => text.clone(),
+            SqlJsonItem::Numeric(_) => item.jsonb(),
+            SqlJsonItem::Bool(value) => runtime.output(oid::BOOL, &Value::Bool(*value))?,
+            SqlJsonItem::Datetime(value, _) => {
+                let type_oid = match value {
+                    Value::Date(_) => oid::DATE,
+                    Value::Time(_) => oid::TIME,
+                    Value::TimeTz(..) => oid::TIMETZ,
+                    Value::Timestamp(_) => oid::TIMESTAMP,
+                    _ => oid::TIMESTAMPTZ,
+                };
+                runtime.output(type_oid, value)?
+            }
+        };
+        if self.call.io_coercion { self.convert_text(&text, runtime) } else { Ok(Value::Text(text)) }
+    }
+
+    /// Computes the result of JSON_QUERY from at least one item.
+    fn convert_items(&self, items: &[SqlJsonItem], runtime: &Runtime<'_>) -> Result<Value> {
+        let json = match (self.call.wrapper, items) {
+            (JsonWrapper::Unconditional, _) | (JsonWrapper::Conditional, [_, _, ..]) => {
+                format!("[{}]", Vec::from_iter(items.iter().map(SqlJsonItem::jsonb)).join(", "))
+            }
+            (_, [only]) => only.jsonb(),
+            _ => {
+                let message = "JSON path expression in JSON_QUERY must return single item when no wrapper is requested";
+                return Err(self.error(SqlState::MORE_THAN_ONE_SQL_JSON_ITEM, message));
+            }
+        };
+        if self.call.json_coercion { self.convert_document(&json, runtime) } else { Ok(Value::Text(json)) }
+    }
+
+    /// Converts a `jsonb` value to the result type.
+    fn convert_document(&self, json: &str, runtime: &Runtime<'_>) -> Result<Value> {
+        let (tree, result) = (JsonTree::parse(json).map_err(rupg_func::type_error)?, &self.call.returning);
+        match tree.item(0) {
+            JsonItem::String(text) if self.call.omit_quotes => self.convert_text(text, runtime),
+            _ if self.call.omit_quotes => self.convert_text(json, runtime),
+            _ => json_rows::to_array_or_row(&tree, result.ty, result.typmod, runtime)
+                .unwrap_or_else(|| self.convert_text(json, runtime)),
+        }
+    }
+
+    fn convert_text(&self, text: &str, runtime: &Runtime<'_>) -> Result<Value> {
+        self.check_domains(forms::input(self.call.returning.ty, text, self.call.returning.typmod, runtime)?, runtime)
+    }
+
+    fn check_domains(&self, value: Value, runtime: &Runtime<'_>) -> Result<Value> {
+        runtime.activate();
+        runtime.input_checks(self.call.returning.ty, &value)?.map_or(Ok(value), Err)
+    }
+}
