@@ -63,6 +63,15 @@ fn concurrent_change_error(description: &str) -> SqlError {
     SqlError::serialization(format!("Another session changed {description} at the same time."))
 }
 
+/// Returns whether a table has a constraint that the previous release would enforce differently.
+fn has_newer_constraint(table: &Table) -> bool {
+    let is_partitioned = table.family.partitioned_by.is_some();
+    table.not_nulls().any(|constraint| constraint.not_valid || constraint.no_inherit)
+        || table.checks.iter().any(|check| !check.enforced)
+        || table.foreign_keys.iter().any(|key| !key.enforced || key.period || (is_partitioned && !key.validated))
+        || table.exclusions().any(|(_, exclusion)| is_partitioned || exclusion.key.is_some())
+}
+
 impl CatalogChanges {
     /// Returns the version-gated features that these changes use, such as hash-sharded indexes. Each requires a minimum
     /// cluster version.
@@ -108,6 +117,7 @@ impl CatalogChanges {
             ),
             (Feature::SpatialAndSparseTypes, has_extension("cube")),
             (Feature::CronJobs, has_extension(pg::extensions::pg_cron::NAME)),
+            (Feature::Postgres18, self.put.iter().any(has_newer_constraint)),
             (Feature::VectorIndexes, self.put.iter().any(has_vector_index)),
             (Feature::RowLevelTtl, self.put.iter().any(|table| table.ttl_expression().is_some())),
             (Feature::SystemSettings, roles.is_some_and(|roles| !roles.system_settings.is_empty())),

@@ -90,6 +90,18 @@ pub fn exclusion_constraint(index: &ExpressionIndex) -> u32 {
     pg::oids::oid_of(index.id) + 1
 }
 
+/// Returns the oid of the NOT NULL constraint of the column at position `at`. For the first column ids it lies among
+/// the table's own oids. The others share the oid of the column's default, which is in another system table.
+pub fn not_null(table: &TableDescriptor, at: usize) -> u32 {
+    /// The offset of the column id 0 from the table's oid, and the greatest column id that has room there.
+    const OFFSET: u32 = 4;
+    const LAST_NEAR_COLUMN: u32 = 50;
+    match table.columns[at].id {
+        id @ ..=LAST_NEAR_COLUMN => of(table.id) + OFFSET + id,
+        id => default(table, id),
+    }
+}
+
 /// The oids and names of a table's indexes.
 pub fn indexes(table: &TableDescriptor) -> impl Iterator<Item = (u32, &String)> {
     (table.primary_key.iter().map(|name| (primary_index(table), name)))
@@ -106,6 +118,7 @@ pub fn constraints(table: &TableDescriptor) -> impl Iterator<Item = (u32, &Strin
         .chain(table.exclusions().map(|(index, _)| (exclusion_constraint(index), &index.name)))
         .chain(table.checks.iter().map(|check| (of(check.id), &check.name)))
         .chain(table.foreign_keys.iter().map(|key| (of(key.id), &key.name)))
+        .chain(table.not_nulls().map(|constraint| (not_null(table, constraint.at), constraint.name)))
 }
 
 /// Returns the oid of a view's `_RETURN` rule.

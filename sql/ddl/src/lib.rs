@@ -135,8 +135,13 @@ impl PendingDdl {
         self.unpublished.push(table.storage_id);
         self.put(table);
     }
-    /// Replaces a table's descriptor in the transaction's catalog, and records the change for the commit.
-    pub fn put(&mut self, table: Table) {
+    /// Replaces a table's descriptor in the transaction's catalog, and records the change for the commit. Names the
+    /// NOT NULL constraints that have no name yet.
+    pub fn put(&mut self, mut table: Table) {
+        if !table.unnamed_not_nulls().is_empty() {
+            let (schema, id) = (table.schema.clone(), table.id);
+            Arc::make_mut(&mut table).name_not_nulls(|name| self.catalog.has_not_null_named(&schema, name, id));
+        }
         self.record_base_descriptor(table.id);
         Arc::make_mut(&mut self.catalog).put(Arc::clone(&table));
         self.changes.put.retain(|earlier| earlier.id != table.id);

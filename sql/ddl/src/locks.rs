@@ -251,7 +251,11 @@ impl<'a> LockCollector<'a> {
         if alter.actions.iter().any(reshapes) {
             self.lock_row_type_users(table.id);
         }
-        for action in &alter.actions {
+        alter.actions.iter().for_each(|action| self.lock_for_subcommand(table, action));
+    }
+
+    /// Locks the other tables and the sequences that a subcommand of ALTER TABLE on `table` affects.
+    fn lock_for_subcommand(&mut self, table: &'a Table, action: &AlterAction) {
             self.lock_referenced_tables(action.constraints());
             // Adding a primary key removes the hidden row id column, which can shift other columns. Foreign keys refer
             // to columns by position, so lock the referencing tables too.
@@ -262,6 +266,10 @@ impl<'a> LockCollector<'a> {
                 AlterAction::ValidateConstraint(name) => {
                     let key = table.foreign_keys.iter().find(|key| key.name == *name);
                     key.into_iter().for_each(|key| self.lock_with_partitions(key.parent, Mode::RowShare));
+                }
+                AlterAction::AlterConstraint(name, change) if change.enforced.is_some() => {
+                    let key = table.foreign_keys.iter().find(|key| key.name == *name);
+                    key.into_iter().for_each(|key| self.lock_with_partitions(key.parent, Mode::ShareRowExclusive));
                 }
                 AlterAction::DropConstraint { .. } | AlterAction::DropColumn { .. } => {
                     alter::dropped_by(table, action).iter().for_each(|request| self.lock_for_drop(request))
@@ -278,7 +286,7 @@ impl<'a> LockCollector<'a> {
                     let mode = match change {
                         ColumnAction::SetIdentity(_) => Mode::ShareRowExclusive,
                         ColumnAction::DropIdentity { .. } => Mode::AccessExclusive,
-                        _ => continue,
+                        _ => return,
                     };
                     let column = table.columns.iter().find(|column| column.name == *name && column.identity.is_some());
                     if let Some(sequence) = column.and_then(|column| self.catalog.sequence(column.sequence?)) {
@@ -310,7 +318,6 @@ impl<'a> LockCollector<'a> {
                 }
                 _ => {}
             }
-        }
     }
 }
 

@@ -145,9 +145,9 @@ fn analyzer_rows(
             row[stored] = Value::Text(expression_placeholder(row[0].as_oid().unwrap_or_default()));
         }
     }
-    // Later PostgreSQL versions list a domain's NOT NULL as a constraint. Omit those rows.
+    // The keys of tables come from their descriptors.
     if let Some(kind) = table.place("contype") {
-        rows.retain(|row| matches!(row[kind], Value::Char(b'c' | b't')));
+        rows.retain(|row| matches!(row[kind], Value::Char(b'c' | b'n' | b't')));
     }
     Ok(rows)
 }

@@ -11,6 +11,7 @@ use catalog::{
         annotation::{AnnotationKind, WHOLE},
     },
     error::{SqlError, SqlResult, SqlState},
+    foreign_key::validity_words,
     indexes,
     name::{PG_CATALOG, quoted},
     oids,
@@ -658,9 +659,14 @@ impl FunctionCatalog {
                 Ok(deparsed) => deparsed.plain,
                 Err(_) => format!("({})", self.0.without_aliases(&check.expr)),
             };
-            let (no_inherit, not_valid) =
-                (if check.no_inherit { " NO INHERIT" } else { "" }, if check.not_valid { " NOT VALID" } else { "" });
-            return Datum::text(format!("CHECK ({text}){no_inherit}{not_valid}"));
+            let validity = validity_words(check.enforced, !check.not_valid);
+            return Datum::text(format!("CHECK ({text}){}{validity}", inheritance_words(check.no_inherit)));
+        }
+        if let Some(table) = self.owning_table(datum)
+            && let Some(found) = table.not_nulls().find(|found| Some(oids::not_null(table, found.at)) == as_oid(datum))
+        {
+            let (column, validity) = (quoted(&table.columns[found.at].name), validity_words(true, !found.not_valid));
+            return Datum::text(format!("NOT NULL {column}{}{validity}", inheritance_words(found.no_inherit)));
         }
         if let Some((table, oid)) = self.owning_table(datum).zip(as_oid(datum))
             && let Some(definition) = catalog::indexes::exclusions::definition(&self.0, table, oid, is_true(pretty))
@@ -749,6 +755,10 @@ impl FunctionCatalog {
             Datum::text(format!("{}.{}", quoted(&sequence.schema), quoted(&sequence.name)))
         }))
     }
+}
+
+fn inheritance_words(no_inherit: bool) -> &'static str {
+    if no_inherit { " NO INHERIT" } else { "" }
 }
 
 fn column_names(table: &TableDescriptor, positions: &[usize]) -> Vec<String> {

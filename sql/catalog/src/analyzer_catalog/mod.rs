@@ -951,7 +951,10 @@ pub fn add(names: &mut AnalyzerCatalog, table: &TableDescriptor, snapshot: &Cata
         Some(by) => names.add_partitioned(table.id, name, &columns, &uniques, by)?,
     }
     for (index, _) in table.exclusions() {
-        names.add_exclusion(table.id, oids::of(index.id), &index.name)?;
+        let is_key = table.temporal_primary_key().is_some_and(|key| key.id == index.id && !key.is_deferrable());
+        let key = if is_key { table.key_columns(index) } else { Vec::new() };
+        let key = Vec::from_iter(key.iter().filter_map(|at| visible.iter().position(|candidate| candidate == at)));
+        names.add_exclusion(table.id, oids::of(index.id), &index.name, &key)?;
     }
     add_owned_sequences(names, table, snapshot)
 }

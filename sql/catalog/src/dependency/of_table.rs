@@ -134,6 +134,9 @@ impl DependencyCollector<'_> {
 
     fn add_constraints(&mut self) {
         let (catalog, table) = (self.catalog, self.table);
+        for constraint in table.not_nulls() {
+            self.depend_on_columns(Address::new(PG_CONSTRAINT, oids::not_null(table, constraint.at)), [constraint.at]);
+        }
         for check in &table.checks {
             let address = Address::new(PG_CONSTRAINT, oids::of(check.id));
             self.depend_on_columns(address, table.read_by(&check.expr));

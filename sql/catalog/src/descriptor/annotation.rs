@@ -82,6 +82,14 @@ pub enum AnnotationKind {
     IndexColumnNames = 83,
     /// The bound expression for the time at which a row expires; see [`crate::descriptor::ttl`].
     TtlExpression = 120,
+    /// The name of a column's NOT NULL constraint; see [`crate::descriptor::not_null`].
+    NotNullName = 140,
+    /// Marks a nullable column that has a NOT NULL constraint which is NOT VALID. The annotation has no value.
+    NotNullNotValid = 141,
+    /// Marks a column whose NOT NULL constraint is NO INHERIT. The annotation has no value.
+    NotNullNoInherit = 142,
+    /// Marks a column whose inherited NOT NULL constraint the table also defines itself. The annotation has no value.
+    LocalNotNull = 143,
 }
 
 /// The `part` value for an annotation on the table as a whole. Any other `part` is the id of a column, an index or a

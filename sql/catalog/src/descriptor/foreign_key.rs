@@ -43,6 +43,11 @@ pub struct ForeignKeyDescriptor {
     pub deferral: Deferral,
     /// The rows that existed when the constraint was added have been checked too (false for NOT VALID).
     pub validated: bool,
+    /// False for NOT ENFORCED: no write is checked or causes an action. The constraint is then not `validated`.
+    pub enforced: bool,
+    /// PERIOD: the last column is a range that the matching parent rows must cover together. `index` is then that of a
+    /// key WITHOUT OVERLAPS.
+    pub period: bool,
 }
 
 impl ForeignKeyDescriptor {
@@ -71,6 +76,7 @@ impl ForeignKeyDescriptor {
                 key.on_delete,
                 key.set_on_delete.clone(),
                 key.deferral,
+                key.period,
             )
         };
         rules(self) == rules(other) && names(table, &self.columns) == names(others, &other.columns)
@@ -79,11 +85,15 @@ impl ForeignKeyDescriptor {
     /// Returns the text of `pg_get_constraintdef`. With `qualified`, the parent's name includes its schema.
     pub fn definition(&self, child: &TableDescriptor, parent: &TableDescriptor, qualified: bool) -> String {
         let schema = if qualified { format!("{}.", quoted(&parent.schema)) } else { String::new() };
+        let list = |table: &TableDescriptor, columns: &[usize]| match columns.split_last().filter(|_| self.period) {
+            Some((last, others)) => format!("{}, PERIOD {}", names(table, others), names(table, &[*last])),
+            None => names(table, columns),
+        };
         let mut text = format!(
             "FOREIGN KEY ({}) REFERENCES {schema}{}({})",
-            names(child, &self.columns),
+            list(child, &self.columns),
             quoted(&parent.name),
-            names(parent, &self.referenced)
+            list(parent, &self.referenced)
         );
         if self.match_full {
             text.push_str(" MATCH FULL");
@@ -97,10 +107,16 @@ impl ForeignKeyDescriptor {
             text.push_str(&format!(" ({})", names(child, &self.set_by(true))));
         }
         text.push_str(self.deferral.words());
-        if !self.validated {
-            text.push_str(" NOT VALID");
-        }
-        text
+        text + validity_words(self.enforced, self.validated)
+    }
+}
+
+/// Returns the end of a constraint's definition: NOT ENFORCED or NOT VALID with a leading space, or nothing.
+pub fn validity_words(enforced: bool, validated: bool) -> &'static str {
+    match (enforced, validated) {
+        (false, _) => " NOT ENFORCED",
+        (true, false) => " NOT VALID",
+        (true, true) => "",
     }
 }
 
@@ -136,6 +152,10 @@ pub(crate) struct ForeignKeyRecord {
     validated: bool,
     #[prost(uint32, repeated, tag = "12")]
     set_on_delete: Vec<u32>,
+    #[prost(bool, tag = "13")]
+    not_enforced: bool,
+    #[prost(bool, tag = "14")]
+    period: bool,
 }
 
 impl From<&ForeignKeyDescriptor> for ForeignKeyRecord {
@@ -153,6 +173,8 @@ impl From<&ForeignKeyDescriptor> for ForeignKeyRecord {
             on_delete: key.on_delete as u32,
             deferral: key.deferral.number(),
             validated: key.validated,
+            not_enforced: !key.enforced,
+            period: key.period,
             set_on_delete: numbers(&key.set_on_delete),
         }
     }
@@ -179,6 +201,8 @@ impl ForeignKeyRecord {
             on_delete: action(self.on_delete)?,
             deferral: Deferral::numbered(self.deferral).ok_or_else(corrupt)?,
             validated: self.validated,
+            enforced: !self.not_enforced,
+            period: self.period,
             set_on_delete: self.set_on_delete.into_iter().map(|place| place as usize).collect(),
         })
     }

@@ -46,9 +46,9 @@ impl TableDescriptor {
             && !self.expression_indexes.iter().any(|index| index.id == id && index.only_pruned)
     }
 
-    /// Returns whether the index belongs to a PRIMARY KEY or UNIQUE constraint.
+    /// Returns whether the index belongs to a PRIMARY KEY, UNIQUE or exclusion constraint.
     pub fn is_key_index(&self, id: u32) -> bool {
-        id == PRIMARY_INDEX || self.indexes.iter().any(|index| index.id == id && index.constraint)
+        id == PRIMARY_INDEX || self.indexes.iter().any(|index| index.id == id && index.constraint) || self.exclusions().any(|(index, _)| index.id == id)
     }
 
     /// Returns the recorded links of a partition's indexes, which may include dropped indexes. `None` for a partition

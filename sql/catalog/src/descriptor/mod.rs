@@ -5,6 +5,7 @@ pub mod callable;
 pub mod expression;
 pub mod foreign_key;
 pub mod index_links;
+pub mod not_null;
 pub mod record;
 pub mod relationships;
 pub(crate) mod table_history;
@@ -14,6 +15,7 @@ pub mod ttl;
 use std::sync::Arc;
 
 use bytes::Bytes;
+pub use pg::ddl::TemporalKey;
 use proto::KeyRange;
 
 pub use crate::name::PUBLIC_SCHEMA;
@@ -51,7 +53,7 @@ pub struct ColumnDescriptor {
     pub name: String,
     /// The column's data type with its modifier, such as `varchar(10)`.
     pub column_type: ColumnType,
-    /// Whether the column allows NULL.
+    /// Whether a stored row may have NULL in the column; see [`not_null`].
     pub nullable: bool,
     /// DEFAULT: an SQL expression, as text.
     pub default: Option<String>,
@@ -153,13 +155,15 @@ pub struct CheckDescriptor {
     pub not_valid: bool,
     /// NO INHERIT: child tables do not inherit the constraint.
     pub no_inherit: bool,
+    /// False for NOT ENFORCED: no row is checked. The constraint is then also NOT VALID.
+    pub enforced: bool,
 }
 
 impl CheckDescriptor {
     /// Creates a descriptor without an id or name, for a condition that is checked like a CHECK constraint but is not
     /// one.
     pub fn unnamed(expr: String) -> Self {
-        CheckDescriptor { id: 0, name: String::new(), expr, not_valid: false, no_inherit: false }
+        CheckDescriptor { id: 0, name: String::new(), expr, not_valid: false, no_inherit: false, enforced: true }
     }
 }
 
@@ -288,9 +292,21 @@ pub struct Exclusion {
     pub operators: Vec<String>,
     /// When the constraint is checked.
     pub deferral: Deferral,
+    /// Set if the constraint is a key WITHOUT OVERLAPS. All keys of its index are then plain columns.
+    pub key: Option<TemporalKey>,
 }
 
 impl ExpressionIndex {
+    /// Returns the kind of key, if the index belongs to one WITHOUT OVERLAPS.
+    pub fn temporal_key(&self) -> Option<TemporalKey> {
+        self.exclusion.as_ref()?.key
+    }
+
+    /// Returns whether the index belongs to a deferrable exclusion constraint.
+    pub fn is_deferrable(&self) -> bool {
+        self.exclusion.as_ref().is_some_and(|exclusion| exclusion.deferral != Deferral::Never)
+    }
+
     /// Returns the name of the index's access method, such as `btree` or `gin`.
     pub fn method(&self) -> &str {
         self.definition.split_once(" USING ").and_then(|(_, rest)| rest.split(' ').next()).unwrap_or("btree")
@@ -470,9 +486,30 @@ impl TableDescriptor {
     pub fn row_id(&self) -> Option<usize> {
         self.columns.iter().position(|column| column.hidden)
     }
-    /// Returns true if the table has a primary key, deferrable or not.
+    /// Returns true if the table has a primary key of any kind.
     pub fn has_primary_key(&self) -> bool {
-        self.primary_key.is_some() || self.deferrable_key().is_some()
+        self.primary_key.is_some() || self.deferrable_key().is_some() || self.temporal_primary_key().is_some()
+    }
+    /// Returns the table's keys WITHOUT OVERLAPS, each as its index.
+    pub fn temporal_keys(&self) -> impl Iterator<Item = &ExpressionIndex> {
+        self.expression_indexes.iter().filter(|index| index.temporal_key().is_some())
+    }
+    /// Returns the index of the primary key WITHOUT OVERLAPS. The rows of such a table are keyed by a hidden row id.
+    pub fn temporal_primary_key(&self) -> Option<&ExpressionIndex> {
+        self.temporal_keys().find(|index| index.temporal_key() == Some(TemporalKey::Primary))
+    }
+    /// Returns a key WITHOUT OVERLAPS on exactly these columns, of which the last is the period. A key that is not
+    /// deferrable is preferred.
+    pub fn temporal_key_over(&self, columns: &[usize]) -> Option<&ExpressionIndex> {
+        let is_over = |index: &&ExpressionIndex| {
+            let own = self.key_columns(index);
+            own.len() == columns.len() && own.last() == columns.last() && own.iter().all(|at| columns.contains(at))
+        };
+        self.temporal_keys().filter(is_over).min_by_key(|index| index.is_deferrable())
+    }
+    /// Returns the positions of the plain columns among the keys of an expression index.
+    pub fn key_columns(&self, index: &ExpressionIndex) -> Vec<usize> {
+        index.keys.iter().filter_map(|key| self.key_column(key)).collect()
     }
     /// If the table's primary key is deferrable, returns the secondary index that enforces it.
     pub fn deferrable_key(&self) -> Option<&IndexDescriptor> {
@@ -542,6 +579,7 @@ impl TableDescriptor {
             || self.exclusions().any(|(index, _)| index.name == name)
             || self.checks.iter().any(|check| check.name == name)
             || self.foreign_keys.iter().any(|key| key.name == name)
+            || self.not_null_named(name).is_some()
     }
     /// Returns the id and the `public` (fully built) flag of each secondary index that stores entries.
     pub fn stored_indexes(&self) -> impl Iterator<Item = (u32, bool)> {

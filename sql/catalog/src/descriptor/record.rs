@@ -12,7 +12,7 @@ pub use crate::envelope::{record_of, versioned};
 use crate::{
     descriptor::{
         CheckDescriptor, ColumnDescriptor, ExpressionIndex, Identity, IndexColumn, IndexDescriptor, IndexEntryKind,
-        IndexExpression, KeyOrder, Table, TableDescriptor,
+        IndexExpression, KeyOrder, Table, TableDescriptor, TemporalKey,
         annotation::AnnotationKind,
         foreign_key::{Deferral, ForeignKeyRecord},
         relationships::{RelationshipsRecord, TableRelationships},
@@ -176,6 +176,9 @@ struct ExclusionRecord {
     operators: Vec<String>,
     #[prost(uint32, tag = "2")]
     deferral: u32,
+    /// The discriminant of a [`TemporalKey`], or 0.
+    #[prost(uint32, tag = "3")]
+    key: u32,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -225,6 +228,7 @@ impl From<&ExpressionIndex> for ExpressionIndexRecord {
             exclusion: exclusion.map(|exclusion| ExclusionRecord {
                 operators: exclusion.operators,
                 deferral: exclusion.deferral.number(),
+                key: exclusion.key.map_or(0, |key| key as u32),
             }),
         }
     }
@@ -246,11 +250,12 @@ impl TryFrom<ExpressionIndexRecord> for ExpressionIndex {
             only_pruned,
             exclusion,
         } = record;
-        let exclusion = exclusion.map(|ExclusionRecord { operators, deferral }| {
+        let exclusion = exclusion.map(|ExclusionRecord { operators, deferral, key }| {
+            let key = [TemporalKey::Unique, TemporalKey::Primary].into_iter().find(|kind| *kind as u32 == key);
             let deferral = Deferral::numbered(deferral).filter(|_| operators.len() == keys.len());
             let deferral = deferral
                 .ok_or_else(|| corruption_error(format!("index {name} has an invalid exclusion constraint")))?;
-            SqlResult::Ok(crate::descriptor::Exclusion { operators, deferral })
+            SqlResult::Ok(crate::descriptor::Exclusion { operators, deferral, key })
         });
         let exclusion = exclusion.transpose()?;
         let key = |IndexExpressionRecord { expr, type_oid, type_mod, order }: IndexExpressionRecord| {
@@ -291,6 +296,14 @@ struct CheckRecord {
     not_valid: bool,
     #[prost(bool, tag = "5")]
     no_inherit: bool,
+    #[prost(bool, tag = "6")]
+    not_enforced: bool,
+}
+
+impl From<CheckRecord> for CheckDescriptor {
+    fn from(CheckRecord { id, name, expr, not_valid, no_inherit, not_enforced }: CheckRecord) -> Self {
+        CheckDescriptor { id, name, expr, not_valid, no_inherit, enforced: !not_enforced }
+    }
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -426,7 +439,8 @@ pub fn encode(table: &TableDescriptor) -> Bytes {
             .checks
             .iter()
             .cloned()
-            .map(|CheckDescriptor { id, name, expr, not_valid, no_inherit }| CheckRecord {
+            .map(|CheckDescriptor { id, name, expr, not_valid, no_inherit, enforced }| CheckRecord {
+                not_enforced: !enforced,
                 id,
                 name,
                 expr,
@@ -540,7 +554,7 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Table> {
     let foreign_keys =
         record.foreign_keys.into_iter().map(|key| key.into_descriptor(columns.len())).collect::<SqlResult<_>>()?;
     let expression_indexes = record.expression_indexes.into_iter().map(ExpressionIndex::try_from);
-    Ok(Arc::new(TableDescriptor {
+    let mut table = TableDescriptor {
         id: record.id,
         storage_id: record.storage_id,
         schema: record.schema,
@@ -552,21 +566,13 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Table> {
         hash_shards: hash_shards(record.hash_shards)?,
         next_column_id: record.next_column_id,
         indexes,
-        checks: record
-            .checks
-            .into_iter()
-            .map(|CheckRecord { id, name, expr, not_valid, no_inherit }| CheckDescriptor {
-                id,
-                name,
-                expr,
-                not_valid,
-                no_inherit,
-            })
-            .collect(),
+        checks: record.checks.into_iter().map(CheckDescriptor::from).collect(),
         foreign_keys,
         family,
         expression_indexes: expression_indexes.collect::<SqlResult<_>>()?,
-    }))
+    };
+    table.complete_not_nulls();
+    Ok(Arc::new(table))
 }
 
 #[cfg(test)]
@@ -594,17 +600,34 @@ mod tests {
             entries: IndexEntryKind::Values,
             public: false,
             only_pruned: true,
-            exclusion: Some(crate::descriptor::Exclusion { operators: vec!["=".into()], deferral: Deferral::Deferred }),
+            exclusion: Some(crate::descriptor::Exclusion { operators: vec!["=".into()], deferral: Deferral::Deferred, key: Some(TemporalKey::Primary) }),
+        }
+    }
+
+    fn foreign_key() -> ForeignKeyDescriptor {
+        ForeignKeyDescriptor {
+            set_on_delete: vec![0], id: 105, name: "t_k_fkey".into(), columns: vec![0], parent: 90, referenced: vec![1],
+            index: 91, match_full: true, on_update: Action::SetDefault, on_delete: Action::Cascade,
+            deferral: Deferral::Deferred, validated: false, enforced: false, period: true,
         }
     }
 
     fn check() -> CheckDescriptor {
-        CheckDescriptor { id: 104, name: "t_k_check".into(), expr: "k > 0".into(), not_valid: true, no_inherit: true }
+        CheckDescriptor { id: 104, name: "t_k_check".into(), expr: "k > 0".into(), not_valid: true, no_inherit: true, enforced: false }
+    }
+
+    #[test]
+    fn older_records_get_names_for_not_null() {
+        let column = ColumnDescriptor { nullable: false, ..ColumnDescriptor::new(1, "k", PgType::Int4.plain()) };
+        let mut table = TableDescriptor::new(100, "t", vec![column], vec![0]);
+        assert_eq!(decode(&encode(&table)).unwrap().not_null(0).unwrap().name, "t_k_not_null");
+        table.checks.push(CheckDescriptor { name: "t_k_not_null".into(), ..check() });
+        assert_eq!(decode(&encode(&table)).unwrap().not_null(0).unwrap().name, "t_k_not_null1");
     }
 
     #[test]
     fn descriptors_come_back() {
-        let table = TableDescriptor {
+        let mut table = TableDescriptor {
             id: 100,
             storage_id: 105,
             schema: "public".into(),
@@ -643,20 +666,7 @@ mod tests {
                 hash_shards: 4,
             }],
             checks: vec![check()],
-            foreign_keys: vec![ForeignKeyDescriptor {
-                set_on_delete: vec![0],
-                id: 105,
-                name: "t_k_fkey".into(),
-                columns: vec![0],
-                parent: 90,
-                referenced: vec![1],
-                index: 91,
-                match_full: true,
-                on_update: Action::SetDefault,
-                on_delete: Action::Cascade,
-                deferral: Deferral::Deferred,
-                validated: false,
-            }],
+            foreign_keys: vec![foreign_key()],
             family: TableRelationships {
                 row_security: true,
                 referrers: vec![100, 107],
@@ -670,6 +680,7 @@ mod tests {
             },
             expression_indexes: vec![expression_index()],
         };
+        table.name_not_nulls(|_| false);
         let bytes = encode(&table);
         assert_eq!(*decode(&bytes).unwrap(), table);
         assert!(decode(&bytes[..bytes.len() - 1]).is_err());

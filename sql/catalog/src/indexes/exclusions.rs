@@ -4,7 +4,7 @@ use pg::ddl::{CreateIndex, ExpressionForm, IndexKey};
 
 use crate::{
     CatalogSnapshot, TableDescriptor,
-    descriptor::{Exclusion, ExpressionIndex, IndexExpression},
+    descriptor::{Exclusion, ExpressionIndex, IndexExpression, TemporalKey},
     indexes,
     name::quoted,
     oids,
@@ -20,6 +20,9 @@ pub(crate) fn find_by_oid(table: &TableDescriptor, oid: u32) -> Option<(&Express
 /// Returns the constraint's definition, as `pg_get_constraintdef` shows it.
 pub fn definition(snapshot: &CatalogSnapshot, table: &TableDescriptor, oid: u32, pretty: bool) -> Option<Datum> {
     let (index, exclusion) = find_by_oid(table, oid)?;
+    if exclusion.key.is_some() {
+        return Some(text(temporal_key_definition(table, index) + exclusion.deferral.words()));
+    }
     // The operators of an extension's type are in the schema of that type.
     let operator = |(key, name): (&IndexExpression, &String)| {
         let base = Some(key.column_type.pg_type.below_domains().oid())
@@ -36,6 +39,17 @@ pub fn definition(snapshot: &CatalogSnapshot, table: &TableDescriptor, oid: u32,
     let clause =
         pg::ddl::exclusion_definition(if pretty { &definition.pretty } else { &definition.plain }, &operators).ok()?;
     Some(text(clause + exclusion.deferral.words()))
+}
+
+fn temporal_key_definition(table: &TableDescriptor, index: &ExpressionIndex) -> String {
+    let kind = match (index.temporal_key(), index.nulls_distinct) {
+        (Some(TemporalKey::Primary), _) => "PRIMARY KEY",
+        (_, true) => "UNIQUE",
+        (_, false) => "UNIQUE NULLS NOT DISTINCT",
+    };
+    let included = Vec::from_iter(index.clauses().included.iter().map(|name| quoted(name))).join(", ");
+    let included = if included.is_empty() { included } else { format!(" INCLUDE ({included})") };
+    format!("{kind} ({} WITHOUT OVERLAPS){included}", crate::foreign_key::names(table, &table.key_columns(index)))
 }
 
 /// Returns `pg_constraint.conkey`: the `attnum` of each key that is a column, and 0 for an expression.

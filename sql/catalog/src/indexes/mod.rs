@@ -177,11 +177,11 @@ fn from_expression_index<'a>(table: &TableDescriptor, index: &'a ExpressionIndex
     let columns = index.keys.iter().zip(clauses.keys).map(key).chain(included).collect();
     Index {
         method: oids::access_method(index.method()),
-        primary: false,
-        unique: index.unique,
+        primary: index.temporal_key() == Some(pg::ddl::TemporalKey::Primary),
+        unique: index.unique || index.temporal_key().is_some(),
         nulls_distinct: index.nulls_distinct,
         on_expressions: Some(index),
-        immediate: index.exclusion.as_ref().is_none_or(|exclusion| exclusion.deferral == pg::ddl::Deferral::Never),
+        immediate: !index.is_deferrable(),
         ..primary_key_index(oids::of(index.id), &index.name, columns)
     }
 }
@@ -195,7 +195,9 @@ pub fn shown(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &Expres
         let mut own_definition =
             shown(snapshot, table, &ExpressionIndex { name: NAME.to_owned(), exclusion: None, ..index.clone() });
         for text in [&mut own_definition.definition.plain, &mut own_definition.definition.pretty] {
-            *text = text.replacen(&quoted(NAME), &quoted(&index.name), 1);
+            let unique = if index.temporal_key().is_some() { "UNIQUE " } else { "" };
+            let [alias, name] = [NAME, index.name.as_str()].map(quoted);
+            *text = text.replacen(&format!("INDEX {alias}"), &format!("{unique}INDEX {name}"), 1);
         }
         return own_definition;
     }

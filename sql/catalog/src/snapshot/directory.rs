@@ -35,10 +35,11 @@ impl DirectoryKey {
         DirectoryKey::Kind(kind as u8)
     }
 
-    /// Returns the keys under which a table is indexed for lookups. They include the names of its indexes and foreign
-    /// keys.
+    /// Returns the keys under which a table is indexed for lookups. They include the names of its indexes, foreign
+    /// keys and NOT NULL constraints.
     pub(crate) fn of_table(table: &TableDescriptor) -> impl Iterator<Item = Self> {
         let names = table.relation_names().chain(table.foreign_keys.iter().map(|key| &key.name));
+        let names = names.chain(table.not_nulls().map(|constraint| constraint.name));
         let names = names.map(String::as_str).chain(table.partition_constraints().map(|(.., name)| name));
         let routine_keys = table.family.callable.named().iter().map(|id| DirectoryKey::MadeOf(*id));
         names.map(Self::name).chain(table.member_ids().map(DirectoryKey::Member)).chain(routine_keys)

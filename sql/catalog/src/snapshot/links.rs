@@ -123,6 +123,12 @@ impl CatalogSnapshot {
         checks.filter(|check| check.name == name && !check.no_inherit).count()
     }
 
+    /// Counts the parents of `table` that have an inheritable NOT NULL constraint on the column with this name.
+    pub fn parents_with_not_null(&self, table: &TableDescriptor, column: &str) -> usize {
+        let constraints = table.family.parents.iter().filter_map(|id| self.by_id(*id)?.not_null_on(column));
+        constraints.filter(|constraint| !constraint.no_inherit).count()
+    }
+
     /// Returns the foreign keys that reference `table` or a partitioned ancestor, each with its referencing table.
     pub fn keys_on(&self, table: &TableDescriptor) -> Vec<(&Table, &ForeignKeyDescriptor)> {
         let children = table.family.referrers.iter().filter_map(|id| self.by_id(*id));
@@ -150,7 +156,11 @@ impl CatalogSnapshot {
         };
         let referenced =
             Vec::from_iter(key.referenced.iter().filter_map(|at| holder.position(&parent.columns[*at].name)));
-        let index = holder.unique_index(&referenced).ok_or_else(|| no_unique_index(holder))?;
+        let index = match key.period {
+            true => holder.temporal_key_over(&referenced).map(|index| index.id),
+            false => holder.unique_index(&referenced),
+        };
+        let index = index.ok_or_else(|| no_unique_index(holder))?;
         Ok(ForeignKeyDescriptor { referenced, index, ..key.clone() })
     }
 

@@ -326,7 +326,9 @@ impl CatalogSnapshot {
     }
     /// Returns the table that has this oid, or whose index or constraint has it.
     pub fn table_with(&self, oid: u32) -> Option<&Table> {
-        let id = pg::oids::table_of(oid)?;
+        let Some(id) = pg::oids::table_of(oid) else {
+            return crate::oids::column_of_default(self, oid).map(|(table, _)| table);
+        };
         self.by_id(id).or_else(|| self.by_id(self.directory.ids_for_key(DirectoryKey::Member(id)).next()?))
     }
 
@@ -611,6 +613,13 @@ impl CatalogSnapshot {
         })
     }
 
+    /// Returns whether a NOT NULL constraint of a table in the schema has this name. `except` is the id of a table to
+    /// leave out.
+    pub fn has_not_null_named(&self, schema: &str, name: &str, except: u32) -> bool {
+        let mut tables = self.candidates(name).filter(|id| *id != except).filter_map(|id| self.by_id(id));
+        tables.any(|table| table.schema == schema && table.not_null_named(name).is_some())
+    }
+
     /// Generates a name as PostgreSQL does: `table_column_label`, with a number appended if that name is in use.
     /// `taken_names` lists further names to avoid.
     pub fn free_name(&self, schema: &str, parts: [&str; 2], label: &str, taken_names: &[String]) -> String {
@@ -740,7 +749,7 @@ pub enum Change {
 impl Change {
     fn between(old: &TableDescriptor, new: &TableDescriptor) -> Self {
         let same_place = old.storage_id == new.storage_id && old.family.has_same_rows(&new.family);
-        let same_rows = same_place && old.columns == new.columns && old.key == new.key;
+        let same_rows = same_place && has_same_columns(old, new) && old.key == new.key;
         if !same_rows || old.has_index_beyond(new) {
             return Change::Rows;
         }
@@ -755,6 +764,7 @@ impl Change {
         };
         let is_unchanged = indexes_kept
             && old.checks.iter().map(|check| &check.expr).eq(new.checks.iter().map(|check| &check.expr))
+            && new.not_valid_not_nulls().iter().all(|at| old.rejects_null(&old.columns[*at]))
             && old.family.referrers == new.family.referrers;
         if is_unchanged && keys(old) == keys(new) { Change::Nothing } else { Change::Writes }
     }
@@ -770,8 +780,17 @@ impl Change {
     }
 }
 
+/// Returns whether two versions of a table have the same columns, apart from validated NOT NULL constraints.
+fn has_same_columns(old: &TableDescriptor, new: &TableDescriptor) -> bool {
+    let mut columns = old.columns.clone();
+    for (column, later) in columns.iter_mut().zip(&new.columns).filter(|(column, _)| old.rejects_null(column)) {
+        column.nullable &= later.nullable;
+    }
+    columns == new.columns
+}
+
 /// Joins two names and a label, truncating the longer name until the result fits in `MAX_NAME_BYTES`.
-fn make_object_name(parts: [&str; 2], label: &str) -> String {
+pub(crate) fn make_object_name(parts: [&str; 2], label: &str) -> String {
     let [mut first, mut second] = parts;
     let separators = usize::from(!second.is_empty()) + 1;
     while first.len() + second.len() + label.len() + separators > MAX_NAME_BYTES {

@@ -35,9 +35,8 @@ pub fn described(
     }
     Expression::check(&expr, &catalog.saying(table, &expr))?;
     let name = match clause.name {
-        Some(name) if taken_names.contains(&name) => {
-            let message = format!("constraint \"{name}\" for relation \"{}\" already exists", table.name);
-            return Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message));
+        Some(name) if taken_names.contains(&name) || table.not_null_named(&name).is_some() => {
+            return Err(super::duplicate_constraint_error(table, &name));
         }
         Some(name) => name,
         None => {
@@ -46,5 +45,5 @@ pub fn described(
             catalog.free_name(&table.schema, [&table.name, column], "check", taken_names)
         }
     };
-    Ok(CheckDescriptor { id, name, expr, not_valid: false, no_inherit: clause.no_inherit })
+    Ok(CheckDescriptor { id, name, expr, not_valid: !clause.enforced, no_inherit: clause.no_inherit, enforced: clause.enforced })
 }

@@ -1,5 +1,5 @@
 //! Creates exclusion constraints (manual, CREATE TABLE, EXCLUDE). Such a constraint is an expression index with an
-//! operator for each key. [`table::constraint::exclusion`] enforces it.
+//! operator for each key. [`table::constraint::exclusion`] enforces it. A key WITHOUT OVERLAPS is one too.
 
 use std::sync::Arc;
 
@@ -13,8 +13,8 @@ use catalog::{
 use gateway::Gateway;
 use kv::Txn;
 use pg::{
-    ddl::{Constraint, CreateIndex},
-    exclusion::{Element, METHODS},
+    ddl::{Constraint, CreateIndex, TemporalKey},
+    exclusion::{Element, METHODS, Period},
 };
 use table::{constraint::exclusion::ExclusionSearch, expression::Expression, write::Target};
 
@@ -57,22 +57,22 @@ pub async fn add(
     create: &CreateIndex,
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
-    if table.family.partitioned_by.is_some() {
-        let message = "exclusion constraints are not supported on partitioned tables";
-        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    if create.temporal_key() == Some(TemporalKey::Primary) && table.has_primary_key() {
+        return Err(crate::table::create_table::multiple_keys(&table.name));
     }
     check_method(&pending.catalog, create)?;
     check_columns(table, create)?;
+    if let Some(period) = create.temporal_key().and_then(|_| create.keys.last()?.column()) {
+        check_period_type(period, table.columns[table.place_of(period)?].column_type.pg_type)?;
+    }
     match &create.name {
         Some(name) if pending.catalog.has_relation(&table.schema, name) => return Err(store::duplicate_relation(name)),
-        Some(name) if table.has_constraint(name) => {
-            let message = format!("constraint \"{name}\" for relation \"{}\" already exists", table.name);
-            return Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message));
-        }
+        Some(name) if table.has_constraint(name) => return Err(super::duplicate_constraint_error(table, name)),
         _ => {}
     }
     let id = gateway.new_ids(1).await?;
     Box::pin(expression_index::create(gateway, pending, table, create, id, transaction)).await?;
+    crate::partition::check_keys(pending, table.id)?;
     let target = Target::new(Arc::clone(pending.catalog.by_id(table.id).unwrap_or(table)));
     let reader = transaction.reader(gateway, &[table]).await?;
     transaction.guard.run(validate(&reader, &pending.catalog, &target, Some(id), transaction)).await
@@ -91,6 +91,45 @@ pub async fn validate(
         if index.exclusion().is_some() && only.is_none_or(|id| id == index.descriptor.id) {
             let search = ExclusionSearch { target, index, evaluator: &transaction.evaluator };
             Box::pin(search.validate(txn, catalog, &transaction.settings)).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Fails with 42804 unless the type suits the last column of a key WITHOUT OVERLAPS.
+fn check_period_type(column: &str, pg_type: PgType) -> SqlResult<()> {
+    if Period::accepts(pg_type.oid()) {
+        return Ok(());
+    }
+    let message = format!("column \"{column}\" in WITHOUT OVERLAPS is not a range or multirange type");
+    Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message))
+}
+
+/// Fails with 0A000 if rows of different partitions could violate an exclusion constraint of a partitioned table. So
+/// each column of the partition key must be a key with `=`, under the same collation.
+pub(crate) fn check_partition_key(catalog: &CatalogSnapshot, table: &TableDescriptor) -> SqlResult<()> {
+    if !table.has_exclusion() {
+        return Ok(());
+    }
+    let Some(key) = catalog::analyzer_catalog::of_table(table, catalog)?.partition_key(table.id) else { return Ok(()) };
+    let refuse = |message: String| Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    for (index, exclusion) in table.exclusions() {
+        for (number, collation) in key.columns.iter().zip(&key.collations) {
+            let Some((at, column)) = usize::try_from(number - 1).ok().and_then(|at| table.visible().nth(at)) else {
+                return refuse(format!("unsupported constraint \"{}\" with an expression in the partition key", index.name));
+            };
+            let has_same_collation = *collation == 0 || *collation == table.collation_of(column);
+            let elements = index.keys.iter().zip(&exclusion.operators);
+            let matching = elements.filter(|(key, _)| has_same_collation && table.key_column(key) == Some(at));
+            let name = &column.name;
+            match matching.map(|(_, operator)| operator.as_str()).min_by_key(|operator| *operator != "=") {
+                Some("=") => {}
+                Some(other) => {
+                    let message = format!("cannot match partition key to index on column \"{name}\"");
+                    return refuse(format!("{message} using non-equal operator \"{other}\""));
+                }
+                None => return refuse(format!("constraint \"{}\" lacks partitioning column \"{name}\"", index.name)),
+            }
         }
     }
     Ok(())
@@ -163,6 +202,9 @@ pub(crate) fn resolve_operators(
 /// Checks the operators of an index's exclusion constraint again, after the type of a key has changed.
 pub(crate) fn recheck_after_type_change(catalog: &CatalogSnapshot, index: &ExpressionIndex) -> SqlResult<()> {
     let Some(exclusion) = index.exclusion_clause() else { return Ok(()) };
+    if let Some(period) = exclusion.key.and(index.keys.last()) {
+        check_period_type(&period.expr, period.column_type.pg_type)?;
+    }
     for ((key, clauses), operator) in index.keys.iter().zip(index.clauses().keys).zip(&exclusion.operators) {
         let type_oid = key.column_type.pg_type.oid();
         let class = catalog.class_of_stored_key(index.method(), type_oid, clauses.class.as_ref())?.class;

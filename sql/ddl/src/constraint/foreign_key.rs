@@ -14,7 +14,7 @@ use catalog::{
     types::PgType,
 };
 use gateway::Gateway;
-use pg::{CastContext, ddl::ForeignKeyClause};
+use pg::{CastContext, ddl::{ConstraintChange, ForeignKeyClause}};
 
 use super::{DdlTransaction, validate};
 use crate::{PendingDdl, index::joined};
@@ -44,23 +44,7 @@ pub fn described(
 ) -> SqlResult<ForeignKeyDescriptor> {
     let parent = referenced_table(catalog, child, clause)?;
     let columns = column_positions(child, &clause.columns)?;
-    let (referenced, index) = match clause.referenced.is_empty() {
-        true if parent.primary_key.is_some() => (parent.key.clone(), PRIMARY_INDEX),
-        true if parent.has_primary_key() => return Err(deferrable_key_error(parent, "primary key")),
-        true => {
-            let message = format!("there is no primary key for referenced table \"{}\"", parent.name);
-            return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
-        }
-        false => {
-            let referenced = column_positions(parent, &clause.referenced)?;
-            if (1..referenced.len()).any(|at| referenced[..at].contains(&referenced[at])) {
-                let message = "foreign key referenced-columns list must not contain duplicates";
-                return Err(SqlError::new(SqlState::INVALID_FOREIGN_KEY, message));
-            }
-            let index = unique_index(parent, &referenced);
-            (referenced, index?)
-        }
-    };
+    let (referenced, index) = referenced_key(parent, clause)?;
     if columns.len() != referenced.len() {
         let message = "number of referencing and referenced columns for foreign key disagree";
         return Err(SqlError::new(SqlState::INVALID_FOREIGN_KEY, message));
@@ -85,8 +69,49 @@ pub fn described(
         on_update: clause.on_update,
         on_delete: clause.on_delete,
         deferral: clause.deferral,
-        validated: true,
+        validated: clause.enforced && !clause.copies_not_valid,
+        enforced: clause.enforced,
+        period: clause.period,
     })
+}
+
+/// Returns the positions of the columns that a foreign key references, and the id of their unique index. Fails with
+/// 42704 or 42830 if there is no fitting key, with 55000 if it is deferrable, and with 0A000 for an action with PERIOD.
+fn referenced_key(parent: &TableDescriptor, clause: &ForeignKeyClause) -> SqlResult<(Vec<usize>, u32)> {
+    let invalid = |message: &str| Err(SqlError::new(SqlState::INVALID_FOREIGN_KEY, message));
+    for (event, action) in [("UPDATE", clause.on_update), ("DELETE", clause.on_delete)] {
+        if clause.period && action != Action::NoAction {
+            let message = format!("unsupported ON {event} action for foreign key constraint using PERIOD");
+            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+    }
+    let referenced = match parent.temporal_primary_key() {
+        _ if !clause.referenced.is_empty() => column_positions(parent, &clause.referenced)?,
+        Some(index) => parent.key_columns(index),
+        None if clause.period => {
+            let message = format!("there is no primary key WITHOUT OVERLAPS for referenced table \"{}\"", parent.name);
+            return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
+        }
+        None if parent.primary_key.is_some() => return Ok((parent.key.clone(), PRIMARY_INDEX)),
+        None if parent.has_primary_key() => return Err(deferrable_key_error(parent, "primary key")),
+        None => {
+            let message = format!("there is no primary key for referenced table \"{}\"", parent.name);
+            return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
+        }
+    };
+    if (1..referenced.len()).any(|at| referenced[..at].contains(&referenced[at])) {
+        return invalid("foreign key referenced-columns list must not contain duplicates");
+    }
+    let index = match (parent.temporal_key_over(&referenced), clause.period) {
+        (Some(index), true) if index.is_deferrable() => return Err(deferrable_key_error(parent, "unique constraint")),
+        (Some(index), true) => index.id,
+        (None, true) => return Err(catalog::snapshot::links::no_unique_index(parent)),
+        (Some(_), false) if parent.unique_index(&referenced).is_none() => {
+            return invalid("foreign key must use PERIOD when referencing a primary key using WITHOUT OVERLAPS");
+        }
+        (_, false) => unique_index(parent, &referenced)?,
+    };
+    Ok((referenced, index))
 }
 
 fn is_unlogged(table: &TableDescriptor) -> bool {
@@ -149,7 +174,7 @@ pub(crate) fn derived_constraint_error(
             "Constraint \"{name}\" is derived from constraint \"{}\" of relation \"{}\".",
             key.name, root.name
         ))
-        .with_hint("You may alter the constraint it derives from, instead.")
+        .with_hint("You may alter the constraint it derives from instead.")
 }
 
 fn on_delete_set_columns(child: &TableDescriptor, clause: &ForeignKeyClause) -> SqlResult<Vec<usize>> {
@@ -206,8 +231,7 @@ fn choose_name(
 ) -> SqlResult<String> {
     match explicit_name {
         Some(name) if child.has_constraint(name) || taken_names.contains(name) => {
-            let message = format!("constraint \"{name}\" for relation \"{}\" already exists", child.name);
-            Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message))
+            Err(super::duplicate_constraint_error(child, name))
         }
         Some(name) => Ok(name.clone()),
         None => {
@@ -257,9 +281,16 @@ fn converts_exactly(from: PgType, to: PgType) -> bool {
 }
 
 /// Fails with 42804 if the referencing and the referenced column have incompatible types, and with 0A000 if comparing
-/// them rounds or depends on the time zone.
+/// them rounds or depends on the time zone. Fails with 42P21 if only one has a certain nondeterministic collation.
 fn check_types(name: &str, child_column: (&TableDescriptor, usize), other: (&TableDescriptor, usize)) -> SqlResult<()> {
+    let collations = [child_column, other].map(|(table, at)| table.collation_of(&table.columns[at]));
     let [child_column, other] = [child_column, other].map(|(table, at)| &table.columns[at]);
+    let merges_texts = [child_column, other].iter().any(|column| column.collator.is_some_and(|own| !own.is_deterministic()));
+    if merges_texts && collations[0] != collations[1] && !collations.contains(&0) {
+        let message = format!("foreign key constraint \"{name}\" cannot be implemented");
+        return Err(SqlError::new(SqlState("42P21"), message)
+            .with_detail("If either collation is nondeterministic, then both collations have to be the same."));
+    }
     let [a, b] = [child_column, other].map(|column| column.column_type.pg_type);
     let [from, to] = [a, b].map(PgType::below_domains);
     if are_types_alike(from, to) || converts_exactly(from, to) {
@@ -272,7 +303,7 @@ fn check_types(name: &str, child_column: (&TableDescriptor, usize), other: (&Tab
     }
     let message = format!("foreign key constraint \"{name}\" cannot be implemented");
     Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message).with_detail(format!(
-        "Key columns \"{}\" and \"{}\" are of incompatible types: {} and {}.",
+        "Key columns \"{}\" of the referencing table and \"{}\" of the referenced table are of incompatible types: {} and {}.",
         child_column.name,
         other.name,
         a.sql_name(),
@@ -308,15 +339,8 @@ pub async fn add(
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
     let id = gateway.new_ids(1).await?;
-    let key = ForeignKeyDescriptor { validated: !unchecked, ..described(&pending.catalog, child, clause, id, &[])? };
-    if unchecked && child.family.partitioned_by.is_some() {
-        let message = format!(
-            "cannot add NOT VALID foreign key on partitioned table \"{}\" referencing relation \"{}\"",
-            child.name, clause.parent.name
-        );
-        return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
-            .with_detail("This feature is not yet supported on partitioned tables."));
-    }
+    let mut key = described(&pending.catalog, child, clause, id, &[])?;
+    key.validated &= !unchecked;
     validate_and_store(gateway, pending, child, key, transaction).await
 }
 
@@ -330,28 +354,101 @@ pub async fn inherit(
     key: &ForeignKeyDescriptor,
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
-    if partition
-        .foreign_keys
-        .iter()
-        .any(|foreign_key| foreign_key.validated && foreign_key.is_like(partition, table, key))
-    {
+    if adopt(gateway, pending, partition, table, key, transaction).await? {
         return Ok(());
     }
     let columns =
         column_positions(partition, &Vec::from_iter(key.columns.iter().map(|at| table.columns[*at].name.clone())))?;
     let name = match partition.has_constraint(&key.name) {
-        true => choose_name(&pending.catalog, partition, None, &columns, &[])?,
+        true => numbered_name(&pending.catalog, partition, &key.name),
         false => key.name.clone(),
     };
-    let id = gateway.new_ids(1).await?;
-    validate_and_store(
-        gateway,
-        pending,
-        partition,
-        ForeignKeyDescriptor { id, name, columns, ..key.clone() },
-        transaction,
-    )
-    .await
+    let copy = ForeignKeyDescriptor { id: gateway.new_ids(1).await?, name, columns, ..key.clone() };
+    if copy.enforced && !copy.validated {
+        validate::foreign_key(gateway, transaction, &pending.catalog, partition, &copy).await?;
+    }
+    validate_and_store(gateway, pending, partition, copy, transaction).await
+}
+
+/// If a partition has a foreign key like `key` of the partitioned `table`, makes it at least as valid, and returns
+/// true. Fails with 42P17 if only one of them is enforced.
+pub(crate) async fn adopt(
+    gateway: &Gateway,
+    pending: &mut PendingDdl,
+    partition: &Table,
+    table: &Table,
+    key: &ForeignKeyDescriptor,
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<bool> {
+    let alike = partition.foreign_keys.iter().filter(|own| own.is_like(partition, table, key));
+    let Some(own) = alike.min_by_key(|own| (own.enforced != key.enforced, !own.validated)) else { return Ok(false) };
+    if own.enforced != key.enforced {
+        let message = format!(
+            "constraint \"{}\" enforceability conflicts with constraint \"{}\" on relation \"{}\"",
+            key.name, own.name, partition.name
+        );
+        return Err(SqlError::new(SqlState("42P17"), message));
+    }
+    if key.validated {
+        super::validate(gateway, pending, partition, &own.name, transaction).await?;
+    }
+    Ok(true)
+}
+
+/// Returns a name for a partition's copy of a foreign key of `child`: its own `name` with the first free number.
+pub(crate) fn numbered_name(catalog: &CatalogSnapshot, child: &TableDescriptor, name: &str) -> String {
+    let taken_names = super::constraint_names(child);
+    let free = |number: u32| {
+        let label = number.to_string();
+        let numbered = catalog.free_name(&child.schema, [name, ""], &label, &taken_names);
+        numbered.ends_with(&format!("_{label}")).then_some(numbered)
+    };
+    (1..u32::MAX).find_map(free).unwrap_or_default()
+}
+
+/// Runs ALTER CONSTRAINT of a foreign key, on the table and on its partitions. ENFORCED validates the rows, and fails
+/// with 23503 for one without a parent.
+pub(crate) async fn alter(
+    gateway: &Gateway,
+    pending: &mut PendingDdl,
+    table: &Table,
+    (name, change): (&str, ConstraintChange),
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<()> {
+    let catalog = Arc::clone(&pending.catalog);
+    let subject = format!("constraint \"{name}\" of relation \"{}\"", table.name);
+    let key = match table.foreign_keys.iter().find(|key| key.name == name && change.no_inherit.is_none()) {
+        Some(key) if catalog.inherited_key(table, key).is_none() => key,
+        Some(key) => return Err(derived_constraint_error(table, name, catalog.declared_key(table, key))),
+        None if table.has_constraint(name) => {
+            let message = match (change.deferral, change.enforced, change.no_inherit) {
+                (None, Some(_), _) => format!("cannot alter enforceability of {subject}"),
+                (None, None, Some(_)) => format!("{subject} is not a not-null constraint"),
+                _ => format!("{subject} is not a foreign key constraint"),
+            };
+            return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
+        }
+        None => return Err(super::unknown_constraint_error(table, name)),
+    };
+    for member in catalog.with_partitions(table.id) {
+        let mut new = next(member);
+        let alike = new.foreign_keys.iter_mut().filter(|own| own.is_like(member, table, key));
+        let Some(own) = alike.min_by_key(|own| own.name != name) else { continue };
+        own.deferral = change.deferral.unwrap_or(own.deferral);
+        if let Some(enforced) = change.enforced.filter(|enforced| *enforced != own.enforced) {
+            (own.enforced, own.validated) = (enforced, enforced);
+            if enforced {
+                validate::foreign_key(gateway, transaction, &catalog, member, own).await?;
+            }
+        }
+        pending.put(Arc::new(new));
+    }
+    // A new version of the referenced tables makes their writers plan again.
+    for parent in catalog.with_partitions(key.parent).into_iter().filter(|_| change.enforced.is_some()) {
+        let new = next(pending.catalog.by_id(parent.id).unwrap_or(parent));
+        pending.put(Arc::new(new));
+    }
+    Ok(())
 }
 
 async fn validate_and_store(
@@ -397,10 +494,9 @@ pub fn remove(pending: &mut PendingDdl, child: u32, removed_ids: &[u32]) {
     }
 }
 
-/// Returns the table, id and name of each foreign key that references `parent`. If `index` is given, returns only the
-/// foreign keys that rely on that unique index.
-pub fn on_table(catalog: &CatalogSnapshot, parent: &TableDescriptor, index: Option<u32>) -> Vec<(Table, u32, String)> {
-    let leans = |key| index.is_none_or(|index| catalog.key_within(key, parent).is_ok_and(|key| key.index == index));
+/// Returns the table, id and name of each foreign key that relies on the unique index `index` of `parent`.
+pub fn on_table(catalog: &CatalogSnapshot, parent: &TableDescriptor, index: u32) -> Vec<(Table, u32, String)> {
+    let leans = |key| catalog.key_within(key, parent).is_ok_and(|key| key.index == index);
     let keys = catalog.keys_on(parent).into_iter().filter(|(_, key)| leans(key));
     keys.map(|(child, key)| (Arc::clone(child), key.id, key.name.clone())).collect()
 }

@@ -3,6 +3,7 @@
 pub(crate) mod check;
 pub(crate) mod exclusion;
 pub mod foreign_key;
+pub(crate) mod not_null;
 pub(crate) mod primary_key;
 pub(crate) mod validate;
 
@@ -90,6 +91,7 @@ pub async fn add(
         Constraint::Exclusion(create) => exclusion::add(gateway, pending, table, create, transaction).await,
         Constraint::ForeignKey(key) => foreign_key::add(gateway, pending, table, key, not_valid, transaction).await,
         Constraint::Check(check) => add_check(gateway, pending, table, check.clone(), not_valid, transaction).await,
+        Constraint::NotNull(..) => Err(SqlError::internal("NOT NULL is added to a table apart from its children")),
     }
 }
 
@@ -144,7 +146,7 @@ async fn add_using_index(
         return Ok(());
     }
     let is_attached = catalog::dependency::index_links(&pending.catalog, table).iter().any(|link| link.own == found.id);
-    if is_attached || !foreign_key::on_table(&pending.catalog, table, Some(found.id)).is_empty() {
+    if is_attached || !foreign_key::on_table(&pending.catalog, table, found.id).is_empty() {
         return Err(SqlError::unsupported(
             "PRIMARY KEY or a deferrable constraint USING an index that a foreign key or a partitioned index uses",
         ));
@@ -184,6 +186,7 @@ async fn add_check(
 ) -> SqlResult<()> {
     let id = gateway.new_ids(1).await?;
     let taken_names: Vec<String> = constraint_names(table);
+    let not_valid = not_valid || !clause.enforced;
     let described = CheckDescriptor { not_valid, ..check::described(pending, table, clause, id, &taken_names)? };
     if !not_valid {
         check_rows(gateway, pending, table, &described, transaction).await?;
@@ -200,7 +203,14 @@ pub(crate) fn constraint_names(table: &TableDescriptor) -> Vec<String> {
     let keys = table.foreign_keys.iter().map(|key| &key.name);
     let indexes = table.indexes.iter().filter(|index| index.constraint).map(|index| &index.name);
     let indexes = indexes.chain(table.exclusions().map(|(index, _)| &index.name));
-    checks.chain(keys).chain(indexes).chain(&table.primary_key).cloned().collect()
+    let not_nulls = table.not_nulls().map(|constraint| constraint.name);
+    checks.chain(keys).chain(indexes).chain(not_nulls).chain(&table.primary_key).cloned().collect()
+}
+
+/// Returns error 42710 for the name of an existing constraint.
+pub(crate) fn duplicate_constraint_error(table: &TableDescriptor, name: &str) -> SqlError {
+    let message = format!("constraint \"{name}\" for relation \"{}\" already exists", table.name);
+    SqlError::new(SqlState::DUPLICATE_OBJECT, message)
 }
 
 /// Returns error 42704 for an unknown constraint.
@@ -222,6 +232,11 @@ pub async fn validate(
     let declared = crate::partition::partition_constraint::foreign_key_of(&pending.catalog, table, name)
         .map(|key| key.name.clone());
     let name = declared.as_deref().unwrap_or(name);
+    if table.checks.iter().any(|check| check.name == name && !check.enforced)
+        || table.foreign_keys.iter().any(|key| key.name == name && !key.enforced)
+    {
+        return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "cannot validate NOT ENFORCED constraint"));
+    }
     let Some(key) = table.foreign_keys.iter().find(|key| key.name == name) else {
         if let Some(at) = table.checks.iter().position(|check| check.name == name) {
             if table.checks[at].not_valid {
@@ -234,10 +249,11 @@ pub async fn validate(
         }
         if table.has_constraint(name) {
             let message = format!(
-                "constraint \"{name}\" of relation \"{}\" is not a foreign key or check constraint",
+                "cannot validate constraint \"{name}\" of relation \"{}\"",
                 table.name
             );
-            return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
+            return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
+                .with_detail("This operation is not supported for this type of constraint."));
         }
         return Err(unknown_constraint_error(table, name));
     };

@@ -13,12 +13,12 @@ use std::sync::Arc;
 
 use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
-    descriptor::{ExpressionIndex, IndexEntryKind, IndexExpression, KeyOrder},
+    descriptor::{Exclusion, ExpressionIndex, IndexEntryKind, IndexExpression, KeyOrder},
     error::{Severity, SqlError, SqlResult, SqlState},
     name::quoted,
 };
 use gateway::Gateway;
-use pg::ddl::{CreateIndex, ExpressionForm, IndexKey, Parameter};
+use pg::ddl::{CreateIndex, ExclusionClause, ExpressionForm, IndexKey, Parameter, TemporalKey};
 use system::functions::order_words;
 use table::{codec::IndexCodec, expression::Expression};
 
@@ -177,10 +177,10 @@ fn build_descriptor(
     predicate.as_deref().map(|text| immutable(text, "predicate")).transpose()?;
     let name = match &create.name {
         Some(name) => name.clone(),
-        None if create.exclusion.is_some() => {
-            catalog.free_name(&table.schema, [&table.name, &parts.join("_")], "excl", &[])
+        None if create.temporal_key() == Some(TemporalKey::Primary) => {
+            catalog.free_name(&table.schema, [&table.name, ""], "pkey", &[])
         }
-        None => catalog.free_name(&table.schema, [&table.name, &parts.join("_")], "idx", &[]),
+        None => catalog.free_name(&table.schema, [&table.name, &parts.join("_")], name_label(create.exclusion.as_ref()), &[]),
     };
     let definition = definition(table, create, [&name, &method, &key_texts.join(", ")]);
     // Make sure that the definition parses, because later schema changes parse it again.
@@ -199,11 +199,23 @@ fn build_descriptor(
         entries,
         public: true,
         only_pruned: false,
-        exclusion: create.exclusion.as_ref().map(|clause| catalog::descriptor::Exclusion {
-            operators: clause.operators.iter().map(|operator| operator.name.clone()).collect(),
-            deferral: clause.deferral,
-        }),
+        exclusion: create.exclusion.as_ref().map(describe_exclusion),
     })
+}
+
+fn describe_exclusion(clause: &ExclusionClause) -> Exclusion {
+    let operators = clause.operators.iter().map(|operator| operator.name.clone()).collect();
+    Exclusion { operators, deferral: clause.deferral, key: clause.key }
+}
+
+/// Returns the end of the generated name of an index with or without an exclusion constraint.
+pub(crate) fn name_label(exclusion: Option<&ExclusionClause>) -> &'static str {
+    match exclusion.map(|clause| clause.key) {
+        None => "idx",
+        Some(None) => "excl",
+        Some(Some(TemporalKey::Unique)) => "key",
+        Some(Some(TemporalKey::Primary)) => "pkey",
+    }
 }
 
 fn entry_kind(method: &str, keys: &[IndexExpression]) -> IndexEntryKind {

@@ -195,6 +195,7 @@ impl<'a> TableCheck<'a> {
         let (target, table, evaluator) = (self.target, &self.target.table, self.evaluator);
         for (violation, error) in target.violations(row, &evaluator) {
             let (kind, part) = match violation {
+                Violation::NotNull(at) if table.columns[at].nullable => continue,
                 Violation::NotNull(at) => (FaultKind::NotNull, Some(table.columns[at].name.as_str())),
                 Violation::Check(name) if table.checks.iter().any(|check| check.name == name && check.not_valid) => {
                     continue;

@@ -119,7 +119,7 @@ async fn add_bound_as_check(place: DdlScope<'_>, pending: &mut PendingDdl, parti
     let first_id = place.gateway.new_ids(members.len() as u32).await?;
     let mut name = None;
     for (id, member) in (first_id..).zip(members) {
-        let clause = CheckClause { name, expr: copied(&bound.constraint), no_inherit: false };
+        let clause = CheckClause { name, expr: copied(&bound.constraint), no_inherit: false, enforced: true };
         let added = check::described(pending, member, clause, id, &taken_names)?;
         for check in member.checks.iter().filter(|check| member.id == partition.id && !check.not_valid) {
             if !inherited_constraints::differ(&catalog, (member, &check.expr), (member, &added.expr))? {
@@ -145,7 +145,7 @@ async fn check_unreferenced(
 ) -> SqlResult<()> {
     let catalog = &pending.catalog;
     for (child, key) in catalog.keys_on(table) {
-        let Some(parent) = catalog.by_id(key.parent) else { continue };
+        let Some(parent) = catalog.by_id(key.parent).filter(|_| key.enforced) else { continue };
         if let Some(values) =
             validate::first_orphan(place.gateway, place.transaction, catalog, child, parent, key).await?
         {

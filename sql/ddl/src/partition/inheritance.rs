@@ -18,10 +18,6 @@ fn invalid_definition_error(message: String) -> SqlError {
 pub fn check(catalog: &CatalogSnapshot, table: &Table, operation: &AlterAction) -> SqlResult<()> {
     let parents = || table.family.parents.iter().filter_map(|id| catalog.by_id(*id));
     let inherited = |name: &str| parents().any(|parent| parent.position(name).is_some());
-    let not_null = |name: &str| {
-        let column = |parent: &Table| parent.position(name).map(|at| !parent.columns[at].nullable);
-        parents().any(|parent| column(parent) == Some(true))
-    };
     let key = Vec::from_iter(table.partition_columns().iter().filter_map(|name| table.position(name)));
     let column = |verb: &str, name: &str| match table.position(name) {
         _ if inherited(name) => Err(invalid_definition_error(format!("cannot {verb} inherited column \"{name}\""))),
@@ -34,6 +30,7 @@ pub fn check(catalog: &CatalogSnapshot, table: &Table, operation: &AlterAction) 
     let is_inherited = |name: &str| {
         parents().flat_map(|parent| &parent.checks).any(|check| check.name == name && !check.no_inherit)
             || table.foreign_keys.iter().any(|key| key.name == name && catalog.inherited_key(table, key).is_some())
+            || table.not_null_named(name).is_some_and(|own| catalog.parents_with_not_null(table, &table.columns[own.at].name) > 0)
     };
     match operation {
         AlterAction::AddColumn { .. } if table.family.partition.is_some() => {
@@ -45,9 +42,6 @@ pub fn check(catalog: &CatalogSnapshot, table: &Table, operation: &AlterAction) 
         AlterAction::DropColumn { name, .. } => column("drop", name),
         AlterAction::RenameColumn { old, .. } => column("rename", old),
         AlterAction::AlterColumn(name, ColumnAction::SetType { .. }) => column("alter", name),
-        AlterAction::AlterColumn(name, ColumnAction::DropNotNull) if not_null(name) => {
-            Err(invalid_definition_error(format!("column \"{name}\" is marked NOT NULL in parent table")))
-        }
         AlterAction::DropConstraint { name, .. } if is_inherited(name) || is_attached_key(catalog, table, name) => {
             let table = &table.name;
             Err(invalid_definition_error(format!(
@@ -67,25 +61,11 @@ fn is_attached_key(catalog: &CatalogSnapshot, table: &TableDescriptor, name: &st
 }
 
 /// Fails with 42P16 for ALTER TABLE ONLY with a change that must also apply to the table's children.
-pub fn check_only(catalog: &CatalogSnapshot, table: &TableDescriptor, operation: &AlterAction) -> SqlResult<()> {
+pub fn check_only(table: &TableDescriptor, operation: &AlterAction) -> SqlResult<()> {
     let is_partitioned = table.family.partitioned_by.is_some();
     let without_only = |error: SqlError| Err(error.with_hint("Do not specify the ONLY keyword."));
-    let removes_constraint = match operation {
-        AlterAction::DropConstraint { name, .. } => table.checks.iter().any(|check| check.name == *name),
-        other => matches!(other, AlterAction::AlterColumn(_, ColumnAction::DropNotNull)),
-    };
     Err(invalid_definition_error(match operation {
         _ if table.family.children.is_empty() => return Ok(()),
-        _ if is_partitioned && removes_constraint => {
-            let message = "cannot remove constraint from only the partitioned table when partitions exist";
-            return without_only(invalid_definition_error(message.to_owned()));
-        }
-        _ if is_partitioned && let Some((partition, column)) = nullable_in_partition(catalog, table, operation) => {
-            let detail = format!("Column \"{column}\" of relation \"{partition}\" is not already NOT NULL.");
-            return without_only(
-                invalid_definition_error("constraint must be added to child tables too".to_owned()).with_detail(detail),
-            );
-        }
         AlterAction::AddColumn { .. } => "column must be added to child tables too".to_owned(),
         AlterAction::AddConstraint { constraint: Constraint::Check(check), .. } if !check.no_inherit => {
             "constraint must be added to child tables too".to_owned()
@@ -102,8 +82,7 @@ pub fn check_only(catalog: &CatalogSnapshot, table: &TableDescriptor, operation:
         AlterAction::AlterColumn(name, ColumnAction::SetType { .. }) => {
             format!("type of inherited column \"{name}\" must be changed in child tables too")
         }
-        AlterAction::RenameConstraint { old: name, .. }
-            if table.checks.iter().any(|check| check.name == *name && !check.no_inherit) =>
+        AlterAction::RenameConstraint { old: name, .. } if is_inheritable(table, name) =>
         {
             format!("inherited constraint \"{name}\" must be renamed in child tables too")
         }
@@ -115,21 +94,10 @@ pub fn check_only(catalog: &CatalogSnapshot, table: &TableDescriptor, operation:
     }))
 }
 
-/// If the subcommand makes a column NOT NULL that is nullable in a partition, returns the names of both.
-fn nullable_in_partition(
-    catalog: &CatalogSnapshot,
-    table: &TableDescriptor,
-    operation: &AlterAction,
-) -> Option<(String, String)> {
-    let columns = match operation {
-        AlterAction::AlterColumn(name, ColumnAction::SetNotNull) => std::slice::from_ref(name),
-        AlterAction::AddConstraint { constraint: Constraint::Key(key), .. } if key.primary => &key.columns[..],
-        _ => return None,
-    };
-    catalog.descendants(table.id).into_iter().skip(1).find_map(|partition| {
-        let is_nullable = |name: &&String| partition.position(name).is_some_and(|at| partition.columns[at].nullable);
-        Some((partition.name.clone(), columns.iter().find(is_nullable)?.clone()))
-    })
+/// Returns whether the table has a CHECK or NOT NULL constraint of this name that its children inherit.
+fn is_inheritable(table: &TableDescriptor, name: &str) -> bool {
+    table.checks.iter().any(|check| check.name == name && !check.no_inherit)
+        || table.not_null_named(name).is_some_and(|constraint| !constraint.no_inherit)
 }
 
 /// Fails with 42P16 if a change of a column would reach a descendant that also inherits the column from an unrelated
@@ -171,7 +139,7 @@ pub fn followed(
         AddColumn, AddConstraint, AlterColumn, DropColumn, DropConstraint, RenameColumn, RenameConstraint,
         ValidateConstraint,
     };
-    use pg::ddl::ColumnAction::{DropDefault, DropNotNull, SetDefault, SetNotNull, SetType};
+    use pg::ddl::ColumnAction::{DropDefault, SetDefault, SetType};
     let is_partitioned = now.family.partitioned_by.is_some();
     Ok(match operation {
         AddColumn { column, .. } => inherited_column(catalog, &column.name, now, heir)?.map(|column| AddColumn {
@@ -186,7 +154,7 @@ pub fn followed(
                 && heir.position(name).is_some_and(|at| is_partitioned || !is_local(at));
             goes.then(|| operation.clone())
         }
-        AlterColumn(_, SetType { .. } | SetDefault(_) | DropDefault | SetNotNull | DropNotNull)
+        AlterColumn(_, SetType { .. } | SetDefault(_) | DropDefault)
         | RenameColumn { .. }
         | AlterAction::Hint(_) => Some(operation.clone()),
         AddConstraint { constraint, not_valid } => inherited_constraint(constraint.clone(), before, now, heir)
@@ -197,7 +165,7 @@ pub fn followed(
             if_exists: true,
             cascade: *cascade,
         }),
-        RenameConstraint { old, .. } if before.checks.iter().any(|check| check.name == *old && !check.no_inherit) => {
+        RenameConstraint { old, .. } if is_inheritable(before, old) => {
             Some(operation.clone())
         }
         ValidateConstraint(name) => child_constraint_name(before, name, heir).map(ValidateConstraint),
@@ -221,7 +189,7 @@ fn inherited_constraint(
         }
         _ if now.family.partitioned_by.is_none() => return None,
         // A partition gets its keys along with the indexes, from `partition_index`.
-        Constraint::Key(_) | Constraint::Exclusion(_) => return None,
+        Constraint::Key(_) | Constraint::Exclusion(_) | Constraint::NotNull(..) => return None,
         Constraint::ForeignKey(key) => {
             let new = now.foreign_keys.last()?;
             let alike = |table: &TableDescriptor| {
@@ -267,12 +235,19 @@ fn inherited_column(
             Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message))
         };
     }
-    if new.identity.is_some() {
+    if new.identity.is_some() && now.family.partitioned_by.is_none() {
         return Err(invalid_definition_error(
             "cannot recursively add identity column to table that has child tables".to_owned(),
         ));
     }
-    definition::column(catalog, now, new, &definition::inheritance(false)).map(Some)
+    // The rows of a partition draw from the sequence of an identity column as from a default.
+    let new = catalog::ColumnDescriptor { identity: None, ..new.clone() };
+    let mut column = definition::column(catalog, now, &new, &definition::inheritance(false))?;
+    column.not_null.take_if(|clause| clause.no_inherit);
+    if let Some(clause) = &mut column.not_null {
+        clause.name.take_if(|name| heir.has_constraint(name));
+    }
+    Ok(Some(column))
 }
 
 /// Returns whether the child table `heir` defines the CHECK locally or still inherits it from another parent.
@@ -381,7 +356,10 @@ pub fn merge_local(pending: &mut PendingDdl, table: &Table, operation: &AlterAct
     let parents = Vec::from_iter(table.family.parents.iter().filter_map(|id| pending.catalog.by_id(*id)).cloned());
     super::inherited_constraints::check_declared(pending, table, &parents, std::slice::from_ref(constraint))?;
     let name = &existing.name;
-    if existing.not_valid && !not_valid {
+    if check.enforced && !existing.enforced {
+        return Err(SqlError::unsupported("enforcing an inherited CHECK constraint that is NOT ENFORCED"));
+    }
+    if existing.not_valid && check.enforced && !not_valid {
         let message =
             format!("constraint \"{name}\" conflicts with NOT VALID constraint on relation \"{}\"", table.name);
         return Err(SqlError::new(SqlState("42P17"), message));
@@ -391,8 +369,11 @@ pub fn merge_local(pending: &mut PendingDdl, table: &Table, operation: &AlterAct
     Ok(Some(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)))
 }
 
-/// Fails with 42P16 for a NO INHERIT check of a partitioned table.
+/// Fails with 42P16 for a NO INHERIT check of a partitioned table, and with 0A000 for such a NOT NULL constraint.
 pub fn check_all_inherited(table: &TableDescriptor) -> SqlResult<()> {
+    if table.not_nulls().any(|constraint| constraint.no_inherit) {
+        return Err(crate::constraint::not_null::partitioned_no_inherit_error());
+    }
     match table.checks.iter().any(|check| check.no_inherit) {
         true => Err(invalid_definition_error(format!(
             "cannot add NO INHERIT constraint to partitioned table \"{}\"",

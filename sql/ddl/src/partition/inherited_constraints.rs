@@ -14,7 +14,7 @@ use pg::{
     ddl::{CheckClause, ColumnDefinition, Constraint},
 };
 
-use crate::PendingDdl;
+use crate::{PendingDdl, constraint::duplicate_constraint_error};
 
 /// Checks that `child` has the CHECK constraints and generation expressions of `parent`. Fails with 42804 if one is
 /// missing or differs. Fails with 42P17 if the child's constraint is NO INHERIT, or is NOT VALID unlike the parent's.
@@ -77,7 +77,7 @@ pub fn check_declared(
     clauses: &[Constraint],
 ) -> SqlResult<()> {
     for clause in clauses {
-        let Constraint::Check(CheckClause { name: Some(name), expr, no_inherit }) = clause else { continue };
+        let Constraint::Check(CheckClause { name: Some(name), expr, no_inherit, enforced }) = clause else { continue };
         for parent in parents {
             let Some(inherited) = parent.checks.iter().find(|check| check.name == *name && !check.no_inherit) else {
                 continue;
@@ -86,9 +86,10 @@ pub fn check_declared(
             if differ(&pending.catalog, (table, &bound_expr), (parent, &inherited.expr))? {
                 return Err(duplicate_constraint_error(table, name));
             }
-            if *no_inherit {
+            if *no_inherit || (inherited.enforced && !enforced) {
+                let kind = if *no_inherit { "inherited" } else { "NOT ENFORCED" };
                 let message =
-                    format!("constraint \"{name}\" conflicts with inherited constraint on relation \"{}\"", table.name);
+                    format!("constraint \"{name}\" conflicts with {kind} constraint on relation \"{}\"", table.name);
                 return Err(SqlError::new(SqlState("42P17"), message));
             }
         }
@@ -174,14 +175,13 @@ pub fn differ(
     Ok(one.1 != other.1 && deparse(one)? != deparse(other)?)
 }
 
-fn duplicate_constraint_error(table: &TableDescriptor, name: &str) -> SqlError {
-    let message = format!("constraint \"{name}\" for relation \"{}\" already exists", table.name);
-    SqlError::new(SqlState::DUPLICATE_OBJECT, message)
-}
-
 fn check_attributes(check: &CheckDescriptor, inherited: &CheckDescriptor, child: &str) -> SqlResult<()> {
-    if check.no_inherit || (check.not_valid && !inherited.not_valid) {
-        let kind = if check.no_inherit { "non-inherited" } else { "NOT VALID" };
+    let conflicts = [
+        (check.no_inherit, "non-inherited"),
+        (!check.enforced && inherited.enforced, "NOT ENFORCED"),
+        (check.not_valid && !inherited.not_valid, "NOT VALID"),
+    ];
+    if let Some((_, kind)) = conflicts.into_iter().find(|(applies, _)| *applies) {
         let message = format!("constraint \"{}\" conflicts with {kind} constraint on {child}", check.name);
         return Err(SqlError::new(SqlState("42P17"), message));
     }

@@ -4,6 +4,7 @@
 //! parents in both directions. The SQL analyser (crate `pg`) checks for overlapping bounds and derives the constraints.
 
 pub(crate) mod detach;
+pub(crate) mod identity;
 pub(crate) mod inheritance;
 pub(crate) mod inherited_constraints;
 pub mod partition_constraint;
@@ -30,7 +31,7 @@ use table::expression::Check;
 
 use super::{PendingDdl, constraint::DdlTransaction, index, type_name};
 use crate::{
-    constraint::{foreign_key, validate},
+    constraint::{foreign_key, not_null, validate},
     table::{create_table, definition},
 };
 
@@ -71,7 +72,11 @@ pub async fn create(
         create.parents.iter().map(|name| pending.catalog.relation(name).cloned()).collect::<SqlResult<Vec<Table>>>()?;
     check_parents(create, &parents)?;
     create_table::check_width(create)?;
-    let (all, of_checks) = merge_inherited(&pending.catalog, create, &name, &parents, merges)?;
+    let (mut all, of_checks) = merge_inherited(&pending.catalog, create, &name, &parents, merges)?;
+    not_null::merge_declared(create, &parents, &mut all.columns)?;
+    // A foreign key with PERIOD may reference a key of the new table, which gets such keys last.
+    let has_period = |constraint: &mut Constraint| constraint.foreign_key().is_some_and(|key| key.period);
+    let period_keys = Vec::from_iter(all.constraints.extract_if(.., has_period));
     let whole = CreateTable { columns: all.columns, constraints: all.constraints, ..create.clone() };
     if let Some(exists) = create_table::create(place.gateway, pending, &whole).await? {
         merges.clear();
@@ -92,6 +97,7 @@ pub async fn create(
             table = inheritance::keep_local(pending, &table, &columns, &checks);
         }
         Box::pin(attach_to_parents(place, pending, &table, true, &parents, create.bound.as_deref())).await?;
+        not_null::mark_local(pending, table.id, &Vec::from_iter(not_null::declared(create)?.into_keys()), true)?;
     }
     let declared = (table.id, &whole.constraints[..]);
     Box::pin(crate::constraint::exclusion::add_declared(place.gateway, pending, declared, place.transaction)).await?;
@@ -99,6 +105,11 @@ pub async fn create(
     if let (Some(parent), Some(_)) = (parents.first(), &create.bound) {
         let occasion = partition_index::IndexCloneReason::NewPartition;
         Box::pin(partition_index::inherit_indexes(place, pending, table.id, parent.id, occasion)).await?;
+        identity::inherit(place.gateway, pending, parent, table.id).await?;
+    }
+    for constraint in &period_keys {
+        let table = partition_index::current_table(pending, table.id)?;
+        Box::pin(crate::constraint::add(place.gateway, pending, &table, constraint, false, place.transaction)).await?;
     }
     Ok(notices)
 }
@@ -155,9 +166,7 @@ fn merge_inherited(
             merge_column(catalog, &mut all.columns, column, "inherited column")?;
         }
         let stays = |constraint: &Constraint| matches!(constraint, Constraint::Check(check) if check.no_inherit);
-        inherited
-            .constraints
-            .retain(|new| !all.constraints.iter().any(|candidate| is_same_constraint(candidate, new)) && !stays(new));
+        inherited.constraints.retain(|new| !stays(new) && !merge_constraint(&mut all.constraints, new));
         all.constraints.extend(inherited.constraints);
         all.indexes.extend(inherited.indexes);
         if is_partition {
@@ -186,18 +195,25 @@ fn merge_inherited(
     let mut of_checks = Vec::new();
     for constraint in &create.constraints {
         match check_constraint_name(constraint).filter(|name| inherited.contains(name)) {
-            Some(name) => of_checks.push(notice(format!("merging constraint \"{name}\" with inherited definition"))),
+            Some(name) => {
+                merge_constraint(&mut all.constraints, constraint);
+                of_checks.push(notice(format!("merging constraint \"{name}\" with inherited definition")));
+            }
             None => all.constraints.push(constraint.clone()),
         }
     }
     Ok((all, of_checks))
 }
 
-fn is_same_constraint(one: &Constraint, other: &Constraint) -> bool {
-    match (one, other) {
-        (Constraint::Check(a), Constraint::Check(b)) => a.name == b.name,
-        _ => one == other,
-    }
+/// Returns whether `new` is among the `constraints` already. Of two checks with one name, an enforced one prevails.
+fn merge_constraint(constraints: &mut [Constraint], new: &Constraint) -> bool {
+    constraints.iter_mut().any(|existing| match (existing, new) {
+        (Constraint::Check(existing), Constraint::Check(new)) if existing.name == new.name => {
+            existing.enforced |= new.enforced;
+            true
+        }
+        (existing, new) => *existing == *new,
+    })
 }
 
 fn check_constraint_name(constraint: &Constraint) -> Option<&String> {
@@ -236,7 +252,6 @@ fn merge_column(
     check_generation(existing, column, description == "column")?;
     existing.compression = existing.compression.take().or_else(|| column.compression.clone());
     existing.value = column.value.clone().or(existing.value.take());
-    existing.not_null |= column.not_null;
     Ok(())
 }
 
@@ -335,11 +350,13 @@ fn validate_partition_key(pending: &PendingDdl, table: &TableDescriptor) -> SqlR
     key.ok_or_else(|| SqlError::internal("a partitioned table has no partition key"))
 }
 
-/// Fails with 0A000 for unique constraints of a partitioned table that do not contain its partition key.
+/// Fails with 0A000 for unique and exclusion constraints of a partitioned table that do not contain its partition key.
 pub fn check_keys(pending: &PendingDdl, table: u32) -> SqlResult<()> {
     match pending.catalog.by_id(table).filter(|table| table.family.partitioned_by.is_some()) {
         Some(table) => {
-            inheritance::check_all_inherited(table).and_then(|()| validate_partition_key(pending, table)).map(drop)
+            inheritance::check_all_inherited(table)?;
+            validate_partition_key(pending, table)?;
+            crate::constraint::exclusion::check_partition_key(&pending.catalog, table)
         }
         None => Ok(()),
     }
@@ -485,6 +502,9 @@ pub fn leave(pending: &mut PendingDdl, table: u32, from: Option<u32>) -> SqlResu
             family.remove_annotations(AnnotationKind::IndexLinks, |_| true);
         });
     }
+    if from.is_some() && family.partition.is_some() {
+        identity::leave(pending, table)?;
+    }
     // If the detached table is itself partitioned, its partitions' constraints still include its old bound. Recompute
     // them.
     if from.is_some() && family.partitioned_by.is_some() {
@@ -535,6 +555,9 @@ pub async fn attach(
         _ => check_attachable(pending, partition, table),
     }?;
     attach_to_parents(place, pending, partition, false, std::slice::from_ref(table), Some(bound)).await?;
+    let inherited = Vec::from_iter(table.not_nulls().map(|constraint| table.columns[constraint.at].name.as_str()));
+    not_null::mark_local(pending, partition.id, &inherited, false)?;
+    identity::inherit(place.gateway, pending, table, partition.id).await?;
     let occasion = partition_index::IndexCloneReason::Attach;
     Box::pin(partition_index::inherit_indexes(place, pending, partition.id, table.id, occasion)).await?;
     for member in Vec::from_iter(pending.catalog.descendants(partition.id).into_iter().cloned()) {
@@ -559,6 +582,7 @@ fn check_attachable(pending: &PendingDdl, partition: &Table, table: &Table) -> S
         return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message)
             .with_detail("The new partition may contain only the columns present in parent."));
     }
+    identity::check_attachable(partition)?;
     check_can_inherit(pending, partition, table)?;
     let Some(key) = table.foreign_keys.iter().find(|key| members.iter().any(|member| member.id == key.parent)) else {
         return Ok(());
@@ -597,7 +621,11 @@ pub async fn inherit(place: DdlScope<'_>, pending: &mut PendingDdl, table: &Tabl
         .filter(|name| catalog.parents_with_column(table, name) == 0);
     let checks =
         table.checks.iter().map(|check| check.name.clone()).filter(|name| catalog.parents_with_check(table, name) == 0);
-    let table = inheritance::keep_local(pending, table, &Vec::from_iter(columns), &Vec::from_iter(checks));
+    inheritance::keep_local(pending, table, &Vec::from_iter(columns), &Vec::from_iter(checks));
+    let mut own = Vec::from_iter(table.not_nulls().map(|constraint| table.columns[constraint.at].name.as_str()));
+    own.retain(|column| catalog.parents_with_not_null(table, column) == 0);
+    not_null::mark_local(pending, table.id, &own, true)?;
+    let table = partition_index::current_table(pending, table.id)?;
     attach_to_parents(place, pending, &table, false, std::slice::from_ref(parent), None).await
 }
 
@@ -654,9 +682,7 @@ fn check_can_inherit(pending: &PendingDdl, table: &TableDescriptor, parent: &Tab
         if child_column.generated.is_none() && column.generated.is_some() {
             return wrong(format!("column \"{}\" in child table must be a generated column", column.name));
         }
-        if child_column.nullable && !column.nullable {
-            return wrong(format!("column \"{}\" in child table must be marked NOT NULL", column.name));
-        }
     }
+    not_null::check_can_inherit(table, parent)?;
     inherited_constraints::check(&pending.catalog, table, parent)
 }

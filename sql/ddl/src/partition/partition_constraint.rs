@@ -15,11 +15,7 @@ use catalog::{
 use gateway::Gateway;
 use pg::{ddl::AlterAction, partition_bounds::PartitionBounds};
 
-use crate::{
-    PendingDdl,
-    constraint::{self, foreign_key},
-    index,
-};
+use crate::{PendingDdl, constraint::foreign_key};
 
 /// After a DDL statement, updates the constraints of the partitions whose ancestors or foreign keys have changed.
 pub async fn settle(gateway: &Gateway, before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<()> {
@@ -72,9 +68,8 @@ pub async fn update(gateway: &Gateway, pending: &mut PendingDdl, roots: BTreeSet
             partitions.sort_by_cached_key(|id| order.iter().position(|candidate| candidate == id));
         }
         let first_id = gateway.new_ids(partitions.len() as u32).await?;
-        let (columns, taken_names) = (index::joined(child, &key.columns), constraint::constraint_names(child));
         for (id, partition) in (first_id..).zip(partitions) {
-            let name = pending.catalog.free_name(&child.schema, [&child.name, &columns], "fkey", &taken_names);
+            let name = foreign_key::numbered_name(&pending.catalog, child, &key.name);
             store_constraint_name(pending, partition, key.id, Some(format!("{id},{name}")));
         }
     }

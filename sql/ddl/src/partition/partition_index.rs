@@ -66,7 +66,7 @@ fn has_same_definition(index: &Index<'_>, above: &Index<'_>) -> bool {
     };
     let (ours, theirs) = (expressions(index), expressions(above));
     shape(index) == shape(above)
-        && index.on_expressions.is_none_or(|expression_index| expression_index.exclusion.is_none())
+        && index.on_expressions.and_then(|own| own.exclusion.as_ref()) == above.on_expressions.and_then(|own| own.exclusion.as_ref())
         && ours.len() == theirs.len()
         && ours.iter().zip(&theirs).all(|(one, other)| pg::binding::same_expression(one, other))
 }
@@ -255,7 +255,11 @@ pub(crate) fn name_of_copy(
         let derived = key.and_then(|key| pg::column_name(&catalog.without_aliases(&key.expr)));
         index::push_name_part(&mut parts, derived.as_deref().unwrap_or(name));
     }
-    let label = if parent.is_key_index(above) { "key" } else { "idx" };
+    let label = match original.on_expressions {
+        Some(index) => index::expression_index::name_label(index.exclusion_clause().as_ref()),
+        None if parent.is_key_index(above) => "key",
+        None => "idx",
+    };
     let (columns, label) = if original.primary { (String::new(), "pkey") } else { (parts.join("_"), label) };
     let taken_names = if parent.is_key_index(above) { constraint::constraint_names(table) } else { Vec::new() };
     Some(catalog.free_name(&table.schema, [&table.name, &columns], label, &taken_names))

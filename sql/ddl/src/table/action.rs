@@ -1,4 +1,4 @@
-//! The subcommands of ALTER TABLE about identity, generation, deferral and triggers. None of them rewrites rows.
+//! The subcommands of ALTER TABLE about identity, generation and triggers. None of them rewrites rows.
 
 use std::sync::Arc;
 
@@ -6,7 +6,6 @@ use catalog::{
     Identity, Object, Sequence, Table,
     access::denied,
     error::{Severity, SqlError, SqlResult, SqlState},
-    foreign_key::Deferral,
     name::quoted,
 };
 use gateway::Gateway;
@@ -106,34 +105,6 @@ pub(crate) fn drop_expression(
 fn with_partitions(pending: &PendingDdl, table: &Table, only: bool) -> Vec<Table> {
     let count = if only || table.family.partitioned_by.is_none() { 1 } else { usize::MAX };
     pending.catalog.descendants(table.id).into_iter().take(count).cloned().collect()
-}
-
-/// Runs ALTER CONSTRAINT: changes whether a foreign key is deferrable, on the table and on its partitions.
-pub(crate) fn set_deferral(pending: &mut PendingDdl, table: &Table, name: &str, deferral: Deferral) -> SqlResult<()> {
-    let refused = |state, reason: &str| {
-        Err(SqlError::new(state, format!("constraint \"{name}\" of relation \"{}\" {reason}", table.name)))
-    };
-    let key = match table.foreign_keys.iter().find(|key| key.name == name) {
-        Some(key) if pending.catalog.inherited_key(table, key).is_none() => key,
-        Some(key) => {
-            return Err(foreign_key::derived_constraint_error(table, name, pending.catalog.declared_key(table, key)));
-        }
-        None if table.has_constraint(name) => {
-            return refused(SqlState::WRONG_OBJECT_TYPE, "is not a foreign key constraint");
-        }
-        None => return refused(SqlState::UNDEFINED_OBJECT, "does not exist"),
-    };
-    for member in with_partitions(pending, table, false) {
-        let mut new = foreign_key::next(&member);
-        let foreign_key = new
-            .foreign_keys
-            .iter_mut()
-            .filter(|foreign_key| foreign_key.is_like(&member, table, key))
-            .min_by_key(|foreign_key| foreign_key.name != name);
-        foreign_key.into_iter().for_each(|foreign_key| foreign_key.deferral = deferral);
-        pending.put(Arc::new(new));
-    }
-    Ok(())
 }
 
 /// Runs ALTER TABLE … ENABLE TRIGGER or DISABLE TRIGGER.

@@ -5,7 +5,6 @@
 //! | --- | --- |
 //! | ADD COLUMN | unchanged, as the descriptor supplies the default; rewritten if the default is volatile |
 //! | DROP COLUMN, SET and DROP DEFAULT, RENAME | unchanged |
-//! | SET NOT NULL | scanned for NULLs |
 //! | TYPE | unchanged if both types have the same encoding, otherwise rewritten |
 
 use std::sync::Arc;
@@ -83,7 +82,9 @@ impl AlterScope<'_> {
                 constraint::add(gateway, pending, table, constraint, *not_valid, transaction).await?
             }
             A::ValidateConstraint(name) => constraint::validate(gateway, pending, table, name, transaction).await?,
-            A::AlterConstraint(name, deferral) => action::set_deferral(pending, table, name, *deferral)?,
+            A::AlterConstraint(name, change) => {
+                Box::pin(foreign_key::alter(gateway, pending, table, (name, *change), transaction)).await?
+            }
             A::AddColumn { column, .. } => self.add_column(pending, table, column).await?,
             A::AlterColumn(name, action) => notices.extend(self.alter_column(pending, table, name, action).await?),
             A::RenameColumn { old, new } => rename_column(pending, table, old, new.clone())?,
@@ -285,24 +286,8 @@ impl AlterScope<'_> {
         let column = &mut new.columns[at];
         check_default_alterable(table, column, operation)?;
         match operation {
-            ColumnAction::SetNotNull if !column.nullable => return Ok(None),
-            ColumnAction::SetNotNull => {
-                validate::not_null(self.gateway, self.transaction, table, at).await?;
-                column.nullable = false;
-            }
-            ColumnAction::DropNotNull => {
-                if table.primary_key.is_some() && table.key.contains(&at) {
-                    let message = format!("column \"{name}\" is in a primary key");
-                    return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
-                }
-                if column.identity.is_some() {
-                    return Err(identity_column_error(table, name));
-                }
-                if hint::is_in_replica_identity(table, name) {
-                    let message = format!("column \"{name}\" is in index used as replica identity");
-                    return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
-                }
-                column.nullable = true;
+            ColumnAction::SetNotNull | ColumnAction::DropNotNull => {
+                return Err(SqlError::internal("NOT NULL of a table is changed apart from its children"));
             }
             ColumnAction::DropDefault => {
                 (column.default, column.sequence) = (None, None);
@@ -546,6 +531,9 @@ fn cannot_add_identity_error(table: &TableDescriptor, column: &ColumnDescriptor)
     let message = match (column.identity.is_some(), column.default.is_some()) {
         (true, _) => format!("column \"{name}\" of relation \"{relation}\" is already an identity column"),
         (_, true) => format!("column \"{name}\" of relation \"{relation}\" already has a default value"),
+        _ if let Some(constraint) = table.not_null_on(name) => {
+            format!("incompatible NOT VALID constraint \"{}\" on relation \"{relation}\"", constraint.name)
+        }
         _ => format!(
             "column \"{name}\" of relation \"{relation}\" must be declared NOT NULL before identity can be added"
         ),
@@ -625,10 +613,14 @@ fn rename_column(pending: &mut PendingDdl, table: &Table, old: &str, name: Strin
 
 fn rename_constraint(pending: &mut PendingDdl, table: &Table, old: &str, name: String) -> SqlResult<()> {
     if table.has_constraint(&name) {
-        let message = format!("constraint \"{name}\" for relation \"{}\" already exists", table.name);
-        return Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message));
+        return Err(constraint::duplicate_constraint_error(table, &name));
     }
     let mut new = foreign_key::next(table);
+    if let Some(constraint) = table.not_null_named(old) {
+        new.annotate(AnnotationKind::NotNullName, table.columns[constraint.at].id, Some(name));
+        pending.put(Arc::new(new));
+        return Ok(());
+    }
     let checks = new.checks.iter_mut().map(|check| &mut check.name);
     let keys = new.foreign_keys.iter_mut().map(|key| &mut key.name);
     let indexes = new.indexes.iter_mut().filter(|index| index.constraint).map(|index| &mut index.name);

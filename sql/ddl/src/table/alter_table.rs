@@ -19,9 +19,9 @@ use super::{
 };
 use crate::{
     PendingDdl,
-    constraint::foreign_key,
+    constraint::{foreign_key, not_null},
     object::sequence,
-    partition::{self, DdlScope, inheritance},
+    partition::{self, DdlScope, identity, inheritance, partition_index::current_table},
 };
 
 /// The phases of an ALTER TABLE, in execution order, as in PostgreSQL 15. Each subcommand belongs to one phase.
@@ -71,6 +71,7 @@ impl AlterTablePass {
         match constraint {
             Constraint::Key(key) if key.using_index.is_some() => AlterTablePass::UsingIndex,
             Constraint::Key(_) | Constraint::Exclusion(_) => AlterTablePass::AddIndex,
+            Constraint::NotNull(..) => AlterTablePass::NotNull,
             Constraint::Check(_) | Constraint::ForeignKey(_) => AlterTablePass::OtherConstraint,
         }
     }
@@ -210,7 +211,7 @@ pub(crate) async fn run_subcommands(
         reject_system_target(&pending.catalog, &table, &action)?;
         crate::partition::partition_constraint::check_alterable(&pending.catalog, &table, &action)?;
         if altering.only && matches!(action, AlterAction::RenameColumn { .. }) {
-            inheritance::check_only(&pending.catalog, &table, &action)?;
+            inheritance::check_only(&table, &action)?;
         }
         inheritance::check(&pending.catalog, &table, &action)?;
         super::typed_table::check_alterable(&pending.catalog, &table, &action)?;
@@ -311,8 +312,16 @@ async fn change_with_children(
     if let Some(notice) = inheritance::merge_local(pending, table, action)? {
         return Ok(vec![notice]);
     }
+    if Box::pin(not_null::alter(altering, pending, table, action)).await? {
+        return Ok(Vec::new());
+    }
+    if let AlterAction::AddConstraint { constraint, .. } = action {
+        Box::pin(not_null::add_for_primary_key(altering, pending, table, constraint)).await?;
+    }
+    let table = &current_table(pending, table.id)?;
+    identity::check_alterable(&pending.catalog, table, action, altering.only)?;
     if altering.only {
-        inheritance::check_only(&pending.catalog, table, action)?;
+        inheritance::check_only(table, action)?;
         inheritance::leave_to_children(pending, table, action);
     } else {
         inheritance::check_descendants(&pending.catalog, table, action)?;
@@ -322,7 +331,7 @@ async fn change_with_children(
     if !table.family.has_others_rows() || !action.recurses() {
         return Ok(notices);
     }
-    if matches!(action, AlterAction::AddConstraint { constraint: Constraint::Key(_), .. }) {
+    if matches!(action, AlterAction::AddConstraint { constraint: Constraint::Key(_) | Constraint::Exclusion(_), .. }) {
         let place = DdlScope {
             gateway: altering.gateway,
             transaction: altering.transaction,
@@ -339,7 +348,20 @@ async fn change_with_children(
         notices.extend(inheritance::merge(pending, &before, &members, action, &heir));
         if let Some(action) = inheritance::followed(&pending.catalog, action, table, &now, &heir)? {
             notices.extend(Box::pin(altering.change(pending, &heir, &action)).await?);
+        } else if let AlterAction::AddConstraint { constraint: Constraint::ForeignKey(_), .. } = action
+            && let Some(key) = now.foreign_keys.last().filter(|_| now.family.partitioned_by.is_some())
+        {
+            Box::pin(foreign_key::adopt(altering.gateway, pending, &heir, &now, key, altering.transaction)).await?;
         }
+    }
+    let is_new_column = matches!(action, AlterAction::AddColumn { .. });
+    if let AlterAction::AddColumn { column, .. } = action {
+        Box::pin(not_null::pass_down(altering, pending, &before, table.id, &column.name)).await?;
+    }
+    if let Some(name) = identity::changed_column(action).filter(|_| table.family.partitioned_by.is_some())
+        && members.len() > 1
+    {
+        identity::follow(altering.gateway, pending, table.id, name, is_new_column).await?;
     }
     partition::check_keys(pending, table.id).map(|()| notices)
 }

@@ -50,7 +50,7 @@ pub fn read(
     let column_type = type_name::resolve(definition.type_name.as_ref().ok_or_else(missing)?, catalog)?;
     storable(name, column_type)?;
     let mut column =
-        ColumnDescriptor { nullable: !definition.not_null, ..ColumnDescriptor::new(id, name.clone(), column_type) };
+        ColumnDescriptor { nullable: definition.not_null.is_none(), ..ColumnDescriptor::new(id, name.clone(), column_type) };
     let draws = match &definition.value {
         None => None,
         Some(ColumnValue::Serial) => Some(DefaultSequence::New(Box::default())),
@@ -64,13 +64,17 @@ pub fn read(
     Ok((column, draws))
 }
 
-/// Records the collation, the storage mode and the compression method of the new column at position `at`.
+/// Records the NOT NULL constraint, the collation, the storage mode and the compression method of the new column at
+/// position `at`.
 pub fn annotate(
     catalog: &CatalogSnapshot,
     table: &mut TableDescriptor,
     at: usize,
     definition: &ColumnDefinition,
 ) -> SqlResult<()> {
+    if let Some(clause) = &definition.not_null {
+        crate::constraint::not_null::annotate(table, at, clause)?;
+    }
     super::hint::set_storage(table, at, definition.storage.clone())?;
     super::hint::set_compression(table, at, definition.compression.clone())?;
     collation::set(catalog, table, at, definition.collation.as_ref())

@@ -272,6 +272,8 @@ fn build_definition(
             Constraint::Check(check) => checks.push(check.clone()),
             // An exclusion constraint is added once the table exists, like the indexes that a partition inherits.
             Constraint::Exclusion(_) => {}
+            // A NOT NULL constraint has been merged into the definition of its column.
+            Constraint::NotNull(..) => {}
         }
     }
     let mut uniques = dedup_unique_clauses(&mut key, uniques);

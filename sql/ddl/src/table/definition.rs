@@ -15,7 +15,7 @@ use catalog::{
 };
 use pg::ddl::{
     CheckClause, ColumnDefinition, ColumnValue, Constraint, CreateIndex, Expression, ForeignKeyClause, IdentityClause,
-    KeyClause, LikeClause, SequenceOptions,
+    KeyClause, LikeClause, NotNullClause, SequenceOptions,
 };
 use system::{functions, objects::user_objects};
 
@@ -107,7 +107,7 @@ pub fn of_table(
     let mut all = Definitions { columns, ..Definitions::default() };
     for check in table.checks.iter().filter(|_| like.constraints) {
         let (name, expr) = (Some(check.name.clone()), copied(&check.expr));
-        all.constraints.push(Constraint::Check(CheckClause { name, expr, no_inherit: check.no_inherit }));
+        all.constraints.push(Constraint::Check(CheckClause { name, expr, no_inherit: check.no_inherit, enforced: check.enforced }));
     }
     if like.indexes {
         all.constraints.extend(key_constraint_clauses(table).map(Constraint::Key));
@@ -161,12 +161,14 @@ fn name_by_original_columns(
     let plain = table.indexes.iter().filter(|index| !index.constraint).map(|index| index.id);
     for (copy, id) in copies.indexes.iter_mut().zip(plain.chain(table.expression_indexes.iter().map(|index| index.id)))
     {
-        copy.name = name(id, if copy.exclusion.is_some() { "excl" } else { "idx" });
+        if copy.temporal_key() != Some(pg::ddl::TemporalKey::Primary) {
+            copy.name = name(id, crate::index::expression_index::name_label(copy.exclusion.as_ref()));
+        }
     }
 }
 
-/// Returns the COMMENT statements for the checks and indexes that a LIKE clause has copied to the table `new`, which
-/// exists by now.
+/// Returns the COMMENT statements for the constraints and indexes that a LIKE clause has copied to the table `new`,
+/// which exists by now.
 pub fn part_comments(catalog: &CatalogSnapshot, like: &LikeClause, new: &RelationName) -> SqlResult<Vec<String>> {
     let (Ok(source), Ok(copy), true) = (catalog.relation(&like.table), catalog.relation(new), like.comments) else {
         return Ok(Vec::new());
@@ -176,6 +178,9 @@ pub fn part_comments(catalog: &CatalogSnapshot, like: &LikeClause, new: &Relatio
     let mut subjects = Vec::from_iter(
         checks.map(|check| (oids::of(check.id), format!("CONSTRAINT {} ON {new}", quoted(&check.name)))),
     );
+    subjects.extend(source.not_nulls().map(|constraint| {
+        (oids::not_null(source, constraint.at), format!("CONSTRAINT {} ON {new}", quoted(constraint.name)))
+    }));
     if like.indexes {
         subjects.extend(copy.primary_key.iter().map(|name| (oids::primary_index(source), index(name))));
         subjects.extend(source.indexes.iter().filter_map(|old| {
@@ -261,7 +266,7 @@ pub fn column(
         collation: collation::of_column(catalog, table, column),
         storage: like.storage.then(|| catalog::toast::storage(table, column).to_string()),
         compression: annotation(AnnotationKind::Compression, like.compression),
-        not_null: !column.nullable,
+        not_null: table.not_null_on(&column.name).map(|constraint| NotNullClause { name: Some(constraint.name.clone()), no_inherit: constraint.no_inherit }),
         value: copied_column_value(catalog, column, like)?,
         ..bare_column_definition(column)
     })
@@ -342,6 +347,9 @@ pub fn foreign_keys(catalog: &CatalogSnapshot, table: &TableDescriptor) -> Vec<C
             on_delete: key.on_delete,
             set_on_delete: column_names(table, key.set_on_delete.iter().filter_map(|place| key.columns.get(*place))),
             deferral: key.deferral,
+            period: key.period,
+            enforced: key.enforced,
+            copies_not_valid: !key.validated,
         }))
     };
     table.foreign_keys.iter().filter_map(clause).collect()

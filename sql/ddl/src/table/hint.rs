@@ -157,6 +157,7 @@ fn check_replica_identity(table: &TableDescriptor, name: &str) -> SqlResult<()> 
     if let Some((_, state, kind)) = flaws.into_iter().find(|(applies, ..)| *applies) {
         return Err(SqlError::new(state, format!("cannot use {kind} index \"{name}\" as replica identity")));
     }
+    // A NOT NULL constraint that is NOT VALID does not count: rows with NULL could not be told apart.
     let is_nullable = |column: &&String| table.position(column).is_some_and(|at| table.columns[at].nullable);
     match index.key_names().find(is_nullable) {
         Some(column) => Err(SqlError::new(

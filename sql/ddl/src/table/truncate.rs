@@ -71,9 +71,11 @@ fn add_referencing_tables(
     let mut at = 0;
     while let Some(table) = tables.get(at).cloned() {
         at += 1;
-        let mut children = foreign_key::on_table(catalog, &table, None);
-        children.sort_by_key(|(child, ..)| child.id);
-        for (child, _, _) in children {
+        // As in PostgreSQL, CASCADE also follows a foreign key that is not enforced.
+        let mut children = catalog.keys_on(&table);
+        children.retain(|(_, key)| cascade || key.enforced);
+        children.sort_by_key(|(child, _)| child.id);
+        for (child, _) in children {
             if !listed_ids.insert(child.id) {
                 continue;
             }
@@ -86,7 +88,7 @@ fn add_referencing_tables(
             }
             let message = format!("truncate cascades to table \"{}\"", child.name);
             notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
-            tables.push(child);
+            tables.push(Arc::clone(child));
         }
     }
     Ok(notices)

@@ -190,23 +190,40 @@ impl AnalyzerCatalog {
     /// Adds the exclusion constraint whose index has this oid to the table with this catalog id, so that ON CONFLICT ON
     /// CONSTRAINT can name it. The rupg library has no such constraints. So it gets a unique constraint without
     /// columns, which no list of columns can infer.
-    pub fn add_exclusion(&mut self, table: u32, oid: u32, name: &str) -> Result<()> {
+    ///
+    /// `primary_key` has the positions of the columns of a primary key WITHOUT OVERLAPS, on which GROUP BY may rely. A
+    /// predicate keeps ON CONFLICT from inferring its index.
+    pub fn add_exclusion(&mut self, table: u32, oid: u32, name: &str, primary_key: &[usize]) -> Result<()> {
+        let key_column = |at: &usize| {
+            let column = self.catalog().relation(oid_of(table))?.columns.get(*at)?;
+            let (name, key) = (column.name.clone(), *at as i16 + 1);
+            let (ty, typmod, collation) = (column.ty, column.typmod, column.collation);
+            Some(rupg_catalog::NewIndexColumn { name, key, ty, typmod, collation, class: 0, option: 0 })
+        };
+        let columns = Vec::from_iter(primary_key.iter().filter_map(key_column));
+        let (kind, predicate) = match columns.is_empty() {
+            true => (rupg_catalog::ConKind::Unique, None),
+            false => {
+                let unknown = rupg_analyze::Expr::constant(rupg_types::Value::Null, oid::BOOL, -1, None);
+                (rupg_catalog::ConKind::Primary, Some(rupg_analyze::node::write(&unknown)?))
+            }
+        };
         let others = self.catalog().next_oid();
         let catalog = self.catalog_mut();
         catalog.set_next_oid(oid);
         catalog.create_index(rupg_catalog::NewIndex {
             table: oid_of(table),
             name: Some(name.to_owned()),
-            columns: Vec::new(),
-            key_count: 0,
+            key_count: columns.len(),
+            columns,
             method: 0,
             unique: true,
             nulls_not_distinct: false,
-            constraint: Some(rupg_catalog::ConKind::Unique),
+            constraint: Some(kind),
             deferrable: false,
             deferred: false,
             exprs: None,
-            predicate: None,
+            predicate,
             refs: Vec::new(),
             pages: 0,
         })?;

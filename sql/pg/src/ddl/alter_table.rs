@@ -10,7 +10,7 @@ use rupg_sql::{
 
 use super::{
     column::{ColumnDefinition, IdentityClause},
-    constraint::Constraint,
+    constraint::{Constraint, ConstraintChange},
     create_table::partition_bound,
     deferral::Deferral,
     expression::Expression,
@@ -60,8 +60,8 @@ pub enum AlterAction {
     DropConstraint { name: String, if_exists: bool, cascade: bool },
     /// VALIDATE CONSTRAINT, with the constraint's name.
     ValidateConstraint(String),
-    /// ALTER CONSTRAINT, with the constraint's name and its new deferrability.
-    AlterConstraint(String, Deferral),
+    /// ALTER CONSTRAINT, with the constraint's name and its new properties.
+    AlterConstraint(String, ConstraintChange),
     /// RENAME TO, with the relation's new name.
     Rename(String),
     /// The action RENAME COLUMN of ALTER TABLE.
@@ -317,17 +317,12 @@ fn read_action(
         (T::AT_DropConstraint, _) => A::DropConstraint { name, if_exists, cascade },
         (T::AT_ValidateConstraint, _) => A::ValidateConstraint(name),
         (T::AT_AlterConstraint, Some(Node::ATAlterConstraint(alter))) => {
-            if alter.alterInheritability && alter.noinherit {
-                let message = "FOREIGN KEY constraints cannot be marked NO INHERIT";
-                return Err(Error::new(rupg_common::SqlState::FEATURE_NOT_SUPPORTED, message));
-            }
-            if alter.alterEnforceability || alter.alterInheritability {
-                return Err(not_yet("ALTER CONSTRAINT with ENFORCED or INHERIT"));
-            }
-            A::AlterConstraint(
-                require_node(to_owned_name(&alter.conname))?,
-                Deferral::new(alter.deferrable, alter.initdeferred),
-            )
+            let change = ConstraintChange {
+                deferral: alter.alterDeferrability.then(|| Deferral::new(alter.deferrable, alter.initdeferred)),
+                enforced: alter.alterEnforceability.then_some(alter.is_enforced),
+                no_inherit: alter.alterInheritability.then_some(alter.noinherit),
+            };
+            A::AlterConstraint(require_node(to_owned_name(&alter.conname))?, change)
         }
         (T::AT_ChangeOwner, _) => A::Owner(role_name(require_node(command.newowner.as_deref())?)),
         (T::AT_EnableRowSecurity, _) => A::RowSecurity(true),

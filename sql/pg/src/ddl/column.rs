@@ -7,7 +7,7 @@ use rupg_sql::{
 };
 
 use super::{
-    constraint::Constraint,
+    constraint::{Constraint, NotNullClause},
     expression::Expression,
     name::{RelationName, TypeName},
     sequence::SequenceOptions,
@@ -29,8 +29,8 @@ pub struct ColumnDefinition {
     pub storage: Option<String>,
     /// The method after COMPRESSION (`attcompression`), unless it is the default.
     pub compression: Option<String>,
-    /// True if the column is NOT NULL, either explicitly or because it is a serial or identity column.
-    pub not_null: bool,
+    /// The NOT NULL constraint, which is explicit or follows from a serial type or an identity.
+    pub not_null: Option<NotNullClause>,
     /// The column's default, identity or generation expression.
     pub value: Option<ColumnValue>,
 }
@@ -86,7 +86,6 @@ impl ColumnDefinition {
             };
             let (value, wants_not_null) = match clause.contype {
                 ConstrType::CONSTR_NULL => (None, Some(false)),
-                ConstrType::CONSTR_NOTNULL if clause.is_no_inherit => return Err(not_yet("NOT NULL NO INHERIT")),
                 ConstrType::CONSTR_NOTNULL => (None, Some(true)),
                 ConstrType::CONSTR_DEFAULT => {
                     let starts = clauses.iter().map(|next| next.location);
@@ -122,7 +121,7 @@ impl ColumnDefinition {
             }
             (column.value, not_null) = (column.value.take().or(value), not_null.or(wants_not_null));
         }
-        column.not_null = not_null.unwrap_or_default();
+        column.not_null = not_null_clause(&column, &clauses)?;
         Ok((column, constraints))
     }
 
@@ -160,6 +159,16 @@ impl ColumnDefinition {
     }
 }
 
+/// Merges the NOT NULL clauses of a column with the one that a serial type or an identity implies.
+fn not_null_clause(column: &ColumnDefinition, clauses: &[nodes::Constraint]) -> Result<Option<NotNullClause>> {
+    let is_implied = matches!(column.value, Some(ColumnValue::Serial | ColumnValue::Identity(_)));
+    let mut merged = is_implied.then(NotNullClause::default);
+    for clause in clauses.iter().filter(|clause| clause.contype == ConstrType::CONSTR_NOTNULL) {
+        merged = Some(NotNullClause::read(clause).merge(merged.as_ref(), &column.name)?);
+    }
+    Ok(merged)
+}
+
 fn value_conflict_message(first: &ColumnValue, second: &ColumnValue) -> &'static str {
     use ColumnValue::{Generated, Identity};
     match (first, second) {
@@ -174,12 +183,14 @@ fn value_conflict_message(first: &ColumnValue, second: &ColumnValue) -> &'static
     }
 }
 
-/// Returns a column's constraints, with DEFERRABLE and INITIALLY merged into the preceding constraint. The grammar
-/// lists them as separate items.
+/// Returns a column's constraints, with DEFERRABLE, INITIALLY and ENFORCED merged into the preceding constraint. The
+/// grammar lists them as separate items.
 fn merge_constraint_attributes(column: &ColumnDef) -> Result<Vec<nodes::Constraint>> {
     const DEFERRABILITY: &str = "DEFERRABLE/NOT DEFERRABLE";
+    const ENFORCEMENT: &str = "ENFORCED/NOT ENFORCED";
     const TIMING: &str = "INITIALLY IMMEDIATE/DEFERRED";
     let (mut clauses, mut deferrable, mut deferred) = (Vec::<nodes::Constraint>::new(), None, None);
+    let mut enforced = None;
     for node in column.constraints.iter().flatten() {
         let Node::Constraint(node) = node else { continue };
         let (words, group, earlier) = match node.contype {
@@ -187,13 +198,18 @@ fn merge_constraint_attributes(column: &ColumnDef) -> Result<Vec<nodes::Constrai
             ConstrType::CONSTR_ATTR_NOT_DEFERRABLE => ("NOT DEFERRABLE", DEFERRABILITY, deferrable.replace(false)),
             ConstrType::CONSTR_ATTR_DEFERRED => ("INITIALLY DEFERRED", TIMING, deferred.replace(true)),
             ConstrType::CONSTR_ATTR_IMMEDIATE => ("INITIALLY IMMEDIATE", TIMING, deferred.replace(false)),
+            ConstrType::CONSTR_ATTR_ENFORCED => ("ENFORCED", ENFORCEMENT, enforced.replace(true)),
+            ConstrType::CONSTR_ATTR_NOT_ENFORCED => ("NOT ENFORCED", ENFORCEMENT, enforced.replace(false)),
             _ => {
                 clauses.push(nodes::Constraint::clone(node));
-                (deferrable, deferred) = (None, None);
+                (deferrable, deferred, enforced) = (None, None, None);
                 continue;
             }
         };
-        let kinds = [ConstrType::CONSTR_PRIMARY, ConstrType::CONSTR_UNIQUE, ConstrType::CONSTR_FOREIGN];
+        let kinds: &[ConstrType] = match group {
+            ENFORCEMENT => &[ConstrType::CONSTR_CHECK, ConstrType::CONSTR_FOREIGN],
+            _ => &[ConstrType::CONSTR_PRIMARY, ConstrType::CONSTR_UNIQUE, ConstrType::CONSTR_FOREIGN],
+        };
         let message = match clauses.last_mut().filter(|last| kinds.contains(&last.contype)) {
             None => format!("misplaced {words} clause"),
             Some(_) if earlier.is_some() => format!("multiple {group} clauses not allowed"),
@@ -202,6 +218,7 @@ fn merge_constraint_attributes(column: &ColumnDef) -> Result<Vec<nodes::Constrai
             }
             Some(last) => {
                 (last.deferrable, last.initdeferred) = (deferrable == Some(true), deferred == Some(true));
+                last.is_enforced = enforced.unwrap_or(last.is_enforced);
                 continue;
             }
         };

@@ -1,17 +1,17 @@
 //! Table constraints. A column constraint is converted to the equivalent table constraint.
 
-use rupg_common::Result;
+use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::{self, ConstrType};
 
 use super::{
-    create_index::CreateIndex,
+    create_index::{CreateIndex, TemporalKey},
     deferral::Deferral,
     name::RelationName,
     source::{StatementTokens, require_node, to_owned_name},
     storage,
     storage::Parameter,
 };
-use crate::{ddl::policy::name_parts, parse::parsed::not_yet};
+use crate::ddl::policy::name_parts;
 
 /// A table constraint.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,9 +20,12 @@ pub enum Constraint {
     Key(KeyClause),
     /// A CHECK constraint.
     Check(CheckClause),
+    /// NOT NULL as a table constraint, with the name of its column.
+    NotNull(String, NotNullClause),
     /// FOREIGN KEY or REFERENCES.
     ForeignKey(ForeignKeyClause),
-    /// EXCLUDE, as the index that enforces it. That has [`CreateIndex::exclusion`], and does not name its table.
+    /// EXCLUDE or a key WITHOUT OVERLAPS, as the index that enforces it. That has [`CreateIndex::exclusion`], and does
+    /// not name its table.
     Exclusion(Box<CreateIndex>),
 }
 
@@ -56,6 +59,49 @@ pub struct CheckClause {
     pub expr: String,
     /// True if NO INHERIT was given.
     pub no_inherit: bool,
+    /// False if NOT ENFORCED was given.
+    pub enforced: bool,
+}
+
+/// A NOT NULL constraint.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NotNullClause {
+    /// The name given with CONSTRAINT.
+    pub name: Option<String>,
+    /// True if NO INHERIT was given.
+    pub no_inherit: bool,
+}
+
+impl NotNullClause {
+    pub(super) fn read(node: &nodes::Constraint) -> Self {
+        NotNullClause { name: to_owned_name(&node.conname), no_inherit: node.is_no_inherit }
+    }
+
+    /// Merges this clause with an `earlier` one for the same column. Fails with 42601 if they contradict each other.
+    pub fn merge(self, earlier: Option<&Self>, column: &str) -> Result<Self> {
+        let Some(earlier) = earlier else { return Ok(self) };
+        let message = match (&earlier.name, &self.name) {
+            _ if earlier.no_inherit != self.no_inherit => {
+                format!("conflicting NO INHERIT declaration for not-null constraint on column \"{column}\"")
+            }
+            (Some(first), Some(second)) if first != second => {
+                format!("conflicting not-null constraint names \"{first}\" and \"{second}\"")
+            }
+            _ => return Ok(NotNullClause { name: self.name.or_else(|| earlier.name.clone()), ..self }),
+        };
+        Err(Error::new(SqlState::SYNTAX_ERROR, message))
+    }
+}
+
+/// What ALTER CONSTRAINT changes. A property that it leaves alone is `None`.
+#[derive(Clone, Copy, Debug)]
+pub struct ConstraintChange {
+    /// When a foreign key is checked.
+    pub deferral: Option<Deferral>,
+    /// ENFORCED, or NOT ENFORCED with `false`, of a foreign key.
+    pub enforced: Option<bool>,
+    /// NO INHERIT, or INHERIT with `false`, of a NOT NULL constraint.
+    pub no_inherit: Option<bool>,
 }
 
 /// A FOREIGN KEY constraint.
@@ -79,6 +125,12 @@ pub struct ForeignKeyClause {
     pub set_on_delete: Vec<String>,
     /// When the constraint is checked.
     pub deferral: Deferral,
+    /// True if the last column has PERIOD.
+    pub period: bool,
+    /// False if NOT ENFORCED was given.
+    pub enforced: bool,
+    /// True for a partition's copy of a foreign key that is NOT VALID.
+    pub copies_not_valid: bool,
 }
 
 /// The action on referencing rows when the referenced row is deleted or its key changes. The discriminants are part of
@@ -125,10 +177,12 @@ impl Constraint {
         let columns = |list| column.map_or_else(|| name_parts(list), |column| vec![column.to_owned()]);
         storage::check_tablespace(node.indexspace.as_deref())?;
         Ok(match node.contype {
-            _ if node.without_overlaps => return Err(not_yet("WITHOUT OVERLAPS")),
-            _ if node.fk_with_period || node.pk_with_period => return Err(not_yet("a foreign key with PERIOD")),
-            ConstrType::CONSTR_CHECK | ConstrType::CONSTR_FOREIGN if !node.is_enforced => {
-                return Err(not_yet("NOT ENFORCED"));
+            _ if node.without_overlaps => Constraint::Exclusion(Box::new(CreateIndex::from_temporal_key(node)?)),
+            _ if node.fk_with_period != node.pk_with_period && !node.pk_attrs.is_empty() => {
+                let (with, without) =
+                    if node.fk_with_period { ("referencing", "referenced") } else { ("referenced", "referencing") };
+                let message = format!("foreign key uses PERIOD on the {with} table but not the {without} table");
+                return Err(Error::new(SqlState::INVALID_FOREIGN_KEY, message));
             }
             ConstrType::CONSTR_PRIMARY | ConstrType::CONSTR_UNIQUE => Constraint::Key(KeyClause {
                 name,
@@ -142,7 +196,7 @@ impl Constraint {
             }),
             ConstrType::CONSTR_CHECK => {
                 let expr = source.text(source.parenthesized(source.at(node.location))).to_owned();
-                Constraint::Check(CheckClause { name, expr, no_inherit: node.is_no_inherit })
+                Constraint::Check(CheckClause { name, expr, no_inherit: node.is_no_inherit, enforced: node.is_enforced })
             }
             ConstrType::CONSTR_FOREIGN => Constraint::ForeignKey(ForeignKeyClause {
                 name,
@@ -154,11 +208,27 @@ impl Constraint {
                 on_delete: ReferentialAction::from_code(node.fk_del_action)?,
                 set_on_delete: name_parts(&node.fk_del_set_cols),
                 deferral,
+                period: node.fk_with_period,
+                enforced: node.is_enforced,
+                copies_not_valid: false,
             }),
             ConstrType::CONSTR_EXCLUSION => Constraint::Exclusion(Box::new(CreateIndex::from_exclusion(node, source)?)),
-            ConstrType::CONSTR_NOTNULL => return Err(not_yet("NOT NULL as a table constraint")),
-            _ => return Err(not_yet("ENFORCED or NOT ENFORCED")),
+            ConstrType::CONSTR_NOTNULL => {
+                Constraint::NotNull(require_node(columns(&node.keys).pop())?, NotNullClause::read(node))
+            }
+            _ => return require_node(None),
         })
+    }
+
+    /// Returns the columns of a primary key, with or WITHOUT OVERLAPS. Empty for USING INDEX and other constraints.
+    pub fn primary_key_columns(&self) -> Vec<&str> {
+        match self {
+            Constraint::Key(key) if key.primary => key.columns.iter().map(String::as_str).collect(),
+            Constraint::Exclusion(create) if create.temporal_key() == Some(TemporalKey::Primary) => {
+                create.keys.iter().filter_map(|key| key.column()).collect()
+            }
+            _ => Vec::new(),
+        }
     }
 
     /// The clause, if the constraint is a foreign key.

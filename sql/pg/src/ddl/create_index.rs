@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::{
-    nodes::{Constraint, IndexElem, IndexStmt, List, Node, SortByDir, SortByNulls},
+    nodes::{ConstrType, Constraint, IndexElem, IndexStmt, List, Node, SortByDir, SortByNulls},
     token,
 };
 
@@ -56,6 +56,18 @@ pub struct ExclusionClause {
     pub operators: Vec<RelationName>,
     /// When the constraint is checked.
     pub deferral: Deferral,
+    /// Set if the constraint was declared as a key WITHOUT OVERLAPS.
+    pub key: Option<TemporalKey>,
+}
+
+/// The kind of a key WITHOUT OVERLAPS. It is an exclusion constraint with `&&` for its last column, the *period*, and
+/// `=` for the others. The discriminants are part of the stored format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TemporalKey {
+    /// UNIQUE (…, period WITHOUT OVERLAPS).
+    Unique = 1,
+    /// PRIMARY KEY (…, period WITHOUT OVERLAPS).
+    Primary = 2,
 }
 
 /// A key of an index.
@@ -127,8 +139,53 @@ impl CreateIndex {
             nulls_not_distinct: false,
             parameters: storage::read_parameters(&node.options),
             predicate: node.where_clause.is_some().then(predicate),
-            exclusion: Some(ExclusionClause { operators, deferral: Deferral::new(node.deferrable, node.initdeferred) }),
+            exclusion: Some(ExclusionClause { operators, deferral: Deferral::new(node.deferrable, node.initdeferred), key: None }),
         })
+    }
+
+    /// Converts a key WITHOUT OVERLAPS. Fails with 42601 for a single column, and with 42701 for a repeated one.
+    pub(super) fn from_temporal_key(node: &Constraint) -> Result<Self> {
+        let columns = name_parts(&node.keys);
+        let (key, kind) = match node.contype == ConstrType::CONSTR_PRIMARY {
+            true => (Some(TemporalKey::Primary), "primary key"),
+            false => (Some(TemporalKey::Unique), "unique"),
+        };
+        if columns.len() < 2 {
+            return Err(Error::new(SqlState::SYNTAX_ERROR, "constraint using WITHOUT OVERLAPS needs at least two columns"));
+        }
+        if let Some(at) = (1..columns.len()).find(|at| columns[..*at].contains(&columns[*at])) {
+            let message = format!("column \"{}\" appears twice in {kind} constraint", columns[at]);
+            return Err(Error::new(SqlState::DUPLICATE_COLUMN, message));
+        }
+        let index_key = |name: &String| IndexKey {
+            expr: Expression::column(name),
+            class: None,
+            class_parameters: Vec::new(),
+            descending: false,
+            nulls_first: false,
+        };
+        let operators = std::iter::repeat_n("=", columns.len() - 1).chain(["&&"]);
+        let operators = operators.map(|name| RelationName { schema: None, name: name.to_owned() }).collect();
+        Ok(CreateIndex {
+            name: to_owned_name(&node.conname),
+            table: RelationName::default(),
+            only: false,
+            unique: false,
+            concurrently: false,
+            if_not_exists: false,
+            method: "gist".to_owned(),
+            keys: columns.iter().map(index_key).collect(),
+            included: name_parts(&node.including),
+            nulls_not_distinct: node.nulls_not_distinct,
+            parameters: storage::read_parameters(&node.options),
+            predicate: None,
+            exclusion: Some(ExclusionClause { operators, deferral: Deferral::new(node.deferrable, node.initdeferred), key }),
+        })
+    }
+
+    /// Returns the kind of key, if the index is to enforce one WITHOUT OVERLAPS.
+    pub fn temporal_key(&self) -> Option<TemporalKey> {
+        self.exclusion.as_ref()?.key
     }
 }
 

@@ -38,9 +38,9 @@ pub use self::{
     alter_table::{AlterAction, AlterTable, ColumnAction, DetachMode, Hint, TriggerSelection},
     column::{ColumnDefinition, ColumnValue, IdentityClause},
     command::{CommandSubject, DdlCommand},
-    constraint::{CheckClause, Constraint, ForeignKeyClause, KeyClause, ReferentialAction},
+    constraint::{CheckClause, Constraint, ConstraintChange, ForeignKeyClause, KeyClause, NotNullClause, ReferentialAction},
     create_index::{
-        CreateIndex, ExclusionClause, IndexKey, collated_column, exclusion_definition, with_index_parameters,
+        CreateIndex, ExclusionClause, IndexKey, TemporalKey, collated_column, exclusion_definition, with_index_parameters,
     },
     create_table::{CommitAction, CreateTable, LikeClause},
     create_table_as::CreateTableAs,
@@ -238,7 +238,6 @@ mod tests {
             ("create /* table */ access method m type table handler h", "CREATE ACCESS METHOD"),
             ("alter server e rename to f", "ALTER SERVER"),
             ("create or replace trusted language l handler h", "CREATE LANGUAGE"),
-            ("create table t (a int, check (a > 0) not enforced)", "NOT ENFORCED"),
         ] {
             let error = read(text).unwrap_err();
             assert_eq!(

@@ -25,6 +25,8 @@ pub enum DomainChange {
     Default(Option<String>),
     /// SET NOT NULL (true) or DROP NOT NULL (false).
     NotNull(bool),
+    /// ADD CONSTRAINT … NOT NULL, with the constraint's name.
+    NamedNotNull(String),
     /// ADD CONSTRAINT: its name, and its condition in parentheses.
     Add(Option<String>, String),
     /// DROP CONSTRAINT; `true` with IF EXISTS.
@@ -74,7 +76,7 @@ fn new_constraint_name(domain: &str, explicit_name: Option<&String>, known_names
 }
 
 impl AlterDomain {
-    /// Converts a parsed statement, or returns `None` if it is not ALTER DOMAIN. Fails with 0A000 for ADD NOT NULL.
+    /// Converts a parsed statement, or returns `None` if it is not ALTER DOMAIN.
     pub fn of(statement: &ParsedStatement) -> Result<Option<Self>> {
         let owned = |name: Option<&str>| name.unwrap_or_default().to_owned();
         let (name, change) = match &statement.node {
@@ -96,7 +98,11 @@ impl AlterDomain {
                         new.conname.as_deref().map(str::to_owned),
                         condition_after_check(statement.text()),
                     ),
-                    _ => return Err(not_yet("ALTER DOMAIN … ADD NOT NULL")),
+                    (_, Some(Node::Constraint(new))) if new.contype == ConstrType::CONSTR_NOTNULL => {
+                        let name = new.conname.as_deref().map(str::to_owned);
+                        name.map_or(DomainChange::NotNull(true), DomainChange::NamedNotNull)
+                    }
+                    _ => return Err(not_yet("this form of ALTER DOMAIN")),
                 };
                 (&alter.typeName[..], change)
             }
@@ -159,6 +165,10 @@ impl AnalyzerCatalog {
         self.catalog().constraints().filter(move |constraint| oids::object_of(constraint.domain) == Some(id))
     }
 
+    fn domain_not_null(&self, id: u32) -> Option<&rupg_catalog::Constraint> {
+        self.domain_constraints(id).find(|constraint| constraint.kind == ConKind::NotNull)
+    }
+
     /// Returns the condition of the constraint `name` of the domain `id`; `None` if it is valid or does not exist.
     pub fn unvalidated_condition(&self, id: u32, name: &str) -> Result<Option<String>> {
         let found = self.domain_constraints(id).find(|constraint| constraint.name == name && !constraint.validated);
@@ -182,6 +192,9 @@ impl AnalyzerCatalog {
                 after.catalog_mut().set_constraint_validated(constraint, true)?;
                 after.set_constraint_comment(constraint, None);
             }
+            DomainChange::NotNull(false) if let Some(constraint) = self.domain_not_null(id) => {
+                after.set_constraint_comment(constraint.oid, None);
+            }
             DomainChange::Add(name, _) if alter.is_not_valid => {
                 let constraint_names =
                     Vec::from_iter(self.domain_constraints(id).map(|constraint| constraint.name.clone()));
@@ -196,10 +209,7 @@ impl AnalyzerCatalog {
     /// Applies `change` to the domain with this object id, and returns its new definition: the part of CREATE DOMAIN
     /// after the name. Fails with 42809 if the object is not a domain, and with 42704 for an unknown constraint.
     pub fn altered_domain(&self, id: u32, change: &DomainChange) -> Result<String> {
-        const FORMAT_TYPE: u32 = 1081;
-        // With an empty search path, every name is schema-qualified.
-        let (catalog, session_snapshot) =
-            (self.catalog(), SessionSnapshot { schemas: Vec::new(), ..SessionSnapshot::default() });
+        let catalog = self.catalog();
         let mut types = catalog.types().filter(|row| oids::object_of(row.oid) == Some(id));
         let Some((row, domain)) = types.find_map(|row| Some((row, row.domain.as_ref()?))) else {
             let name = self.object(id).map(|object| object.name).unwrap_or_default();
@@ -210,7 +220,8 @@ impl AnalyzerCatalog {
             checks.push((check.name.clone(), self.condition_of(check.oid)?));
         }
         let default = domain.default.as_ref().map(|stored| self.deparse_expression(stored, 0, &[])).transpose()?;
-        let (mut default, mut not_null) = (default.map(|shown_default| shown_default.plain), domain.not_null);
+        let mut default = default.map(|shown_default| shown_default.plain);
+        let mut not_null = self.domain_not_null(id).map(|constraint| constraint.name.clone());
         let known_names: Vec<String> = checks.iter().map(|(name, _)| name.clone()).collect();
         let place = |name: &String| {
             known_names.iter().position(|candidate| candidate == name).ok_or_else(|| {
@@ -222,7 +233,18 @@ impl AnalyzerCatalog {
         };
         match change {
             DomainChange::Default(new) => default.clone_from(new),
-            DomainChange::NotNull(new) => not_null = *new,
+            DomainChange::NotNull(false) => not_null = None,
+            DomainChange::NotNull(true) => {
+                let free = || catalog.choose_constraint_name(&row.name, None, "not_null", row.namespace);
+                not_null = not_null.or_else(|| Some(free()));
+            }
+            DomainChange::NamedNotNull(name) => not_null = not_null.or_else(|| Some(name.clone())),
+            DomainChange::Drop(name, _) if not_null.as_ref() == Some(name) => not_null = None,
+            DomainChange::Rename(old, new) if not_null.as_ref() == Some(old) => not_null = Some(new.clone()),
+            DomainChange::Validate(name) if not_null.as_ref() == Some(name) => {
+                let message = format!("constraint \"{name}\" of domain \"{}\" is not a check constraint", row.name);
+                return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message));
+            }
             DomainChange::Drop(name, _) => drop(checks.remove(place(name)?)),
             DomainChange::Rename(old, new) => checks[place(old)?].0.clone_from(new),
             DomainChange::Validate(name) => _ = place(name)?,
@@ -230,6 +252,20 @@ impl AnalyzerCatalog {
                 checks.push((new_constraint_name(&row.name, name.as_ref(), &known_names), condition.clone()));
             }
         }
+        let mut clauses = vec![format!("AS {}", self.qualified_type_name(domain.base, domain.typmod)?)];
+        let collation = self.collations.domains.get(&row.oid);
+        clauses
+            .extend(collation.map(|collation| format!("COLLATE {}", self.collation_display_name(collation.oid, &[]))));
+        clauses.extend(default.map(|default| format!("DEFAULT ({default})")));
+        clauses.extend(not_null.map(|name| format!("CONSTRAINT {} NOT NULL", quoted(&name))));
+        clauses.extend(checks.iter().map(|(name, check)| format!("CONSTRAINT {} CHECK {check}", quoted(name))));
+        Ok(clauses.join(" "))
+    }
+
+    /// Returns the name of a type with its modifier. It has its schema, unless the type is built in.
+    fn qualified_type_name(&self, type_oid: u32, type_mod: i32) -> Result<String> {
+        const FORMAT_TYPE: u32 = 1081;
+        let session_snapshot = SessionSnapshot { schemas: Vec::new(), ..SessionSnapshot::default() };
         let runtime = Runtime::for_analysis(&session_snapshot, self);
         let call = rupg_func::Call {
             session: &runtime,
@@ -239,17 +275,10 @@ impl AnalyzerCatalog {
             want: None,
         };
         let base = rupg_func::kernel(FORMAT_TYPE)
-            .map(|kernel| kernel(&call, &[Value::Oid(domain.base), Value::Int4(domain.typmod)]));
+            .map(|kernel| kernel(&call, &[Value::Oid(type_oid), Value::Int4(type_mod)]));
         let Some(Value::Text(base)) = base.transpose()? else {
             return Err(Error::internal("a domain's base type has no name"));
         };
-        let mut clauses = vec![format!("AS {base}")];
-        let collation = self.collations.domains.get(&row.oid);
-        clauses
-            .extend(collation.map(|collation| format!("COLLATE {}", self.collation_display_name(collation.oid, &[]))));
-        clauses.extend(default.map(|default| format!("DEFAULT ({default})")));
-        clauses.extend(not_null.then(|| "NOT NULL".to_owned()));
-        clauses.extend(checks.iter().map(|(name, check)| format!("CONSTRAINT {} CHECK {check}", quoted(name))));
-        Ok(clauses.join(" "))
+        Ok(base)
     }
 }

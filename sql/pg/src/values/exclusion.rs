@@ -4,7 +4,7 @@
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::Call;
 use rupg_pgcatalog::builtin::{self, Named, OperatorRow};
-use rupg_types::{Value, oid};
+use rupg_types::{Range, Value, oid};
 
 use super::{
     index_classes::{IndexClass, input_types},
@@ -38,18 +38,76 @@ impl Operator {
 
     /// Returns whether the operator, which must be immutable, is true for two non-NULL values.
     pub fn holds(self, operands: &[Value; 2]) -> Result<bool> {
+        Ok(self.apply(operands, oid::BOOL)? == Value::Bool(true))
+    }
+
+    fn apply(self, operands: &[Value; 2], result_type: u32) -> Result<Value> {
         thread_local!(static DEFAULT_SNAPSHOT: SessionSnapshot = SessionSnapshot::default());
         let kernel =
             rupg_func::kernel(self.row.code).ok_or_else(|| not_yet(&format!("operator {}", self.signature_text())))?;
         DEFAULT_SNAPSHOT.with(|session_snapshot| {
             let (session, args) = (&Runtime::for_type_io(session_snapshot, self.operand_type), &[self.operand_type; 2]);
-            let call = Call { session, args, ret: oid::BOOL, variadic: false, want: None };
-            Ok(kernel(&call, operands)? == Value::Bool(true))
+            let call = Call { session, args, ret: result_type, variadic: false, want: None };
+            kernel(&call, operands)
         })
     }
 
     fn signature_text(self) -> String {
         format!("{}({},{})", self.row.name, types::shown(self.row.left), types::shown(self.row.right))
+    }
+}
+
+/// The value of a range or multirange column in a key WITHOUT OVERLAPS or a PERIOD foreign key, as a set of points.
+#[derive(Clone, Debug)]
+pub struct Period {
+    multirange_type: u32,
+    /// Disjoint and in ascending order. None is empty.
+    ranges: Vec<Range>,
+}
+
+impl Period {
+    /// Returns whether a type, or the base of a domain, is a range or a multirange.
+    pub fn accepts(type_oid: u32) -> bool {
+        Self::multirange_type(type_oid).is_some()
+    }
+
+    fn multirange_type(type_oid: u32) -> Option<u32> {
+        types::install_types_for(type_oid);
+        let base = rupg_func::base_type(type_oid);
+        builtin::range_multirange(base).or_else(|| builtin::multirange_range(base).map(|_| base))
+    }
+
+    /// Converts a non-NULL value of a type that [`Period::accepts`]. Fails with XX000 for any other.
+    pub fn new(type_oid: u32, value: Value) -> Result<Self> {
+        let ranges = match value {
+            Value::Range(range) => Some(if range.is_empty() { Vec::new() } else { vec![*range] }),
+            Value::Multirange(ranges) => Some(ranges),
+            _ => None,
+        };
+        let period = Self::multirange_type(type_oid).zip(ranges);
+        let (multirange_type, ranges) = period.ok_or_else(|| Error::internal("a period is not a range"))?;
+        Ok(Period { multirange_type, ranges })
+    }
+
+    /// Returns whether the period has no point.
+    pub fn is_empty(&self) -> bool {
+        self.ranges.is_empty()
+    }
+
+    /// Returns the points that `other`, a period of the same type, does not have.
+    pub fn minus(&self, other: &Period) -> Result<Period> {
+        Period::new(self.multirange_type, self.apply("-", other, self.multirange_type)?)
+    }
+
+    /// Returns whether two periods of the same type have a point in common.
+    pub fn overlaps(&self, other: &Period) -> Result<bool> {
+        Ok(self.apply("&&", other, oid::BOOL)? == Value::Bool(true))
+    }
+
+    fn apply(&self, name: &str, other: &Period, result_type: u32) -> Result<Value> {
+        let operator = Operator::find(name, self.multirange_type);
+        let operator = operator.ok_or_else(|| Error::internal(format!("multiranges have no operator {name}")))?;
+        operator.apply(&[self, other].map(|period| Value::Multirange(period.ranges.clone())), result_type)
     }
 }
 

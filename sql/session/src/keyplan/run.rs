@@ -433,6 +433,7 @@ async fn rows_to_change(
 fn may_violate(plan: &ModifyPlan, params: &[Datum]) -> bool {
     let (Some(assignments), table) = (&plan.assignments, &plan.target.table) else { return false };
     !plan.target.checks.is_empty()
+        || !plan.target.not_valid_not_nulls.is_empty()
         || table.family.partition.is_some()
         || assignments.iter().any(|(at, scalar)| !table.columns[*at].nullable && is_null(scalar, params))
 }

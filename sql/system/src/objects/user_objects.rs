@@ -137,6 +137,9 @@ pub fn descriptions(snapshot: &CatalogSnapshot, oid: Option<u32>) -> SqlResult<V
             let users = snapshot.users_of(snapshot.table_with(oid).map_or(id, |table| table.id));
             users.filter(|user| user.kind == ObjectKind::Note).collect()
         }
+        Some(oid) if let Some(table) = snapshot.table_with(oid) => {
+            snapshot.users_of(table.id).filter(|user| user.kind == ObjectKind::Note).collect()
+        }
         Some(oids::PUBLIC_NAMESPACE) => snapshot.of_kind(ObjectKind::Note).collect(),
         Some(_) => Vec::new(),
         None => snapshot.objects().collect(),

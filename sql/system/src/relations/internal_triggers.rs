@@ -5,7 +5,7 @@
 
 use catalog::{
     CatalogSnapshot, ForeignKeyDescriptor, Table,
-    descriptor::foreign_key::{Action, Deferral},
+    descriptor::{TemporalKey, foreign_key::{Action, Deferral}},
     name::quoted,
     oids,
 };
@@ -86,15 +86,15 @@ impl InternalTrigger<'_> {
 pub fn of<'a>(catalog: &'a CatalogSnapshot, table: &'a Table) -> Vec<InternalTrigger<'a>> {
     let mut triggers = recheck_triggers(table);
     for (child, key) in catalog.keys_on(table) {
-        if key.parent == table.id && catalog.inherited_key(child, key).is_none() {
+        if key.enforced && key.parent == table.id && catalog.inherited_key(child, key).is_none() {
             triggers.extend(action_triggers(child, table, key, key.id, None));
         }
     }
-    for constraint in catalog.partition_constraints(table) {
+    for constraint in catalog.partition_constraints(table).into_iter().filter(|constraint| constraint.key.enforced) {
         let Ok(key) = catalog.key_within(constraint.key, table) else { continue };
         triggers.extend(action_triggers(constraint.child, table, &key, constraint.id, Some(constraint.parent_id)));
     }
-    for key in &table.foreign_keys {
+    for key in table.foreign_keys.iter().filter(|key| key.enforced) {
         let Some(parent) = catalog.by_id(key.parent) else { continue };
         let above = catalog.inherited_key(table, key).map(|(_, above)| above.id);
         let checks = [
@@ -164,7 +164,7 @@ fn recheck_triggers(table: &Table) -> Vec<InternalTrigger<'_>> {
         table.indexes.iter().map(|index| (index.id, oids::unique_constraint(index), index.primary, index.deferral));
     let exclusions = table
         .exclusions()
-        .map(|(index, exclusion)| (index.id, oids::exclusion_constraint(index), false, exclusion.deferral));
+        .map(|(index, exclusion)| (index.id, oids::exclusion_constraint(index), exclusion.key == Some(TemporalKey::Primary), exclusion.deferral));
     let deferrable = keys.chain(exclusions).filter(|(.., deferral)| *deferral != Deferral::Never);
     Vec::from_iter(deferrable.map(|(id, constraint, is_primary, deferral)| InternalTrigger {
         oid: oids::of(id) + RECHECK,

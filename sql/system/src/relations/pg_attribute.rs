@@ -55,6 +55,7 @@ fn push_column(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &Table
     let parents = snapshot.parents_with_column(table, &column.name);
     let is_local = parents == 0 || table.annotation(AnnotationKind::LocalColumn, column.id).is_some();
     rows.amend(&[("attinhcount", int2(parents as i16)), ("attislocal", truth(is_local))]);
+    rows.amend(&[("attnotnull", truth(table.rejects_null(column)))]);
     if let Some(options) = table.annotation(AnnotationKind::ColumnParameters, column.id) {
         rows.amend(&[("attoptions", text(format!("{{{options}}}")))]);
     }

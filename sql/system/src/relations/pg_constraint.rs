@@ -3,7 +3,7 @@
 use catalog::{
     CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor, analyzer_catalog,
     dependency::partition_members,
-    descriptor::{annotation::AnnotationKind, foreign_key::Deferral},
+    descriptor::{PRIMARY_INDEX, TemporalKey, annotation::AnnotationKind, foreign_key::Deferral},
     error::SqlResult,
     indexes::exclusions,
     name::PG_CATALOG,
@@ -16,60 +16,31 @@ use crate::{builtin, functions::expression_placeholder, objects::user_objects};
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_constraint");
-    let mut push = |table: &TableDescriptor, id: u32, name: &str, (kind, deferral), index: u32, columns: Datum| {
-        let check = table.checks.iter().find(|check| oids::of(check.id) == id);
-        let above = partition_members(snapshot, table).into_iter().find(|member| member.own.oid == id);
-        let parents =
-            check.map_or(usize::from(above.is_some()), |check| snapshot.parents_with_check(table, &check.name));
-        let is_local =
-            parents == 0 || check.is_some_and(|check| table.annotation(AnnotationKind::LocalCheck, check.id).is_some());
-        rows.push(&[
-            ("oid", oid(id)),
-            ("conname", text(name)),
-            ("connamespace", oid(oids::schema_of(snapshot, &table.schema))),
-            ("contype", text(kind)),
-            ("condeferrable", truth(deferral != Deferral::Never)),
-            ("condeferred", truth(deferral == Deferral::Deferred)),
-            ("convalidated", truth(check.is_none_or(|check| !check.not_valid))),
-            ("conrelid", oid(oids::of(table.id))),
-            ("conenforced", truth(true)),
-            ("conperiod", truth(false)),
-            ("contypid", oid(0)),
-            ("conindid", oid(index)),
-            ("conparentid", oid(above.map_or(0, |member| member.above.oid))),
-            ("confrelid", oid(0)),
-            ("confupdtype", text(" ")),
-            ("confdeltype", text(" ")),
-            ("confmatchtype", text(" ")),
-            ("coninhcount", int2(parents as i16)),
-            ("conislocal", truth(is_local)),
-            (
-                "connoinherit",
-                truth(check.map_or_else(|| !is_copy_of_key(table, name, parents), |check| check.no_inherit)),
-            ),
-            ("conkey", columns),
-            ("conbin", check.map_or(Datum::Null, |_| text(expression_placeholder(id)))),
-            ("conexclop", exclusions::operators(table, id)),
-        ]);
-    };
     for table in snapshot.tables() {
-        if let Some(name) = &table.primary_key {
-            let columns = attnum_array(table, table.key.iter().copied());
-            let how = ("p", Deferral::Never);
-            push(table, oids::primary_constraint(table), name, how, oids::primary_index(table), columns);
-        }
-        for index in table.indexes.iter().filter(|index| index.constraint) {
-            let columns = attnum_array(table, index.columns.iter().map(|column| column.at));
-            let how = (if index.primary { "p" } else { "u" }, index.deferral);
-            push(table, oids::unique_constraint(index), &index.name, how, oids::of(index.id), columns);
-        }
-        for (index, exclusion) in table.exclusions() {
-            let (how, columns) = (("x", exclusion.deferral), exclusions::column_numbers(table, index));
-            push(table, oids::exclusion_constraint(index), &index.name, how, oids::of(index.id), columns);
-        }
+        push_index_constraints(&mut rows, snapshot, table);
         for check in &table.checks {
-            let columns = attnum_array(table, table.read_by(&check.expr).into_iter());
-            push(table, oids::of(check.id), &check.name, ("c", Deferral::Never), 0, columns);
+            let (id, parents) = (oids::of(check.id), snapshot.parents_with_check(table, &check.name));
+            push_constraint(&mut rows, snapshot, table, (id, &check.name), "c");
+            rows.amend(&[
+                ("convalidated", truth(!check.not_valid)),
+                ("conenforced", truth(check.enforced)),
+                ("coninhcount", int2(parents as i16)),
+                ("conislocal", truth(parents == 0 || table.annotation(AnnotationKind::LocalCheck, check.id).is_some())),
+                ("connoinherit", truth(check.no_inherit)),
+                ("conkey", attnum_array(table, table.read_by(&check.expr).into_iter())),
+                ("conbin", text(expression_placeholder(id))),
+            ]);
+        }
+        for constraint in table.not_nulls() {
+            let parents = snapshot.parents_with_not_null(table, &table.columns[constraint.at].name);
+            push_constraint(&mut rows, snapshot, table, (oids::not_null(table, constraint.at), constraint.name), "n");
+            rows.amend(&[
+                ("convalidated", truth(!constraint.not_valid)),
+                ("coninhcount", int2(parents as i16)),
+                ("conislocal", truth(parents == 0 || constraint.is_marked_local)),
+                ("connoinherit", truth(constraint.no_inherit)),
+                ("conkey", attnum_array(table, std::iter::once(constraint.at))),
+            ]);
         }
     }
     for table in snapshot.tables() {
@@ -89,6 +60,59 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     Ok(rows)
 }
 
+/// Adds a row for a valid and immediate constraint of `table`, with this oid and name. The caller adds the columns
+/// about its inheritance, and those of its `kind`.
+fn push_constraint(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescriptor, (id, name): (u32, &String), kind: &str) {
+    rows.push(&[
+        ("oid", oid(id)),
+        ("conname", text(name)),
+        ("connamespace", oid(oids::schema_of(snapshot, &table.schema))),
+        ("contype", text(kind)),
+        ("conrelid", oid(oids::of(table.id))),
+    ]);
+    rows.amend(&["convalidated", "conenforced"].map(|column| (column, truth(true))));
+    rows.amend(&["condeferrable", "condeferred", "conperiod"].map(|column| (column, truth(false))));
+    rows.amend(&["contypid", "conindid", "conparentid", "confrelid"].map(|column| (column, oid(0))));
+    rows.amend(&["confupdtype", "confdeltype", "confmatchtype"].map(|column| (column, text(" "))));
+}
+
+/// Adds the primary key and the unique and exclusion constraints of a table.
+fn push_index_constraints(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescriptor) {
+    let members = partition_members(snapshot, table);
+    let mut push = |index: u32, name: &String, (kind, deferral): (&str, Deferral), columns: Datum| {
+        let id = oids::key_constraint(table, index);
+        let above = members.iter().find(|member| member.own.oid == id);
+        push_constraint(rows, snapshot, table, (id, name), kind);
+        rows.amend(&[
+            ("condeferrable", truth(deferral != Deferral::Never)),
+            ("condeferred", truth(deferral == Deferral::Deferred)),
+            ("conindid", oid(oids::index(table, index))),
+            ("conparentid", oid(above.map_or(0, |member| member.above.oid))),
+            ("coninhcount", int2(above.is_some().into())),
+            ("conislocal", truth(above.is_none())),
+            ("connoinherit", truth(!is_copy_of_key(table, name, above.is_some().into()))),
+            ("conperiod", truth(table.temporal_keys().any(|key| key.id == index))),
+            ("conkey", columns),
+            ("conexclop", exclusions::operators(table, id)),
+        ]);
+    };
+    if let Some(name) = &table.primary_key {
+        push(PRIMARY_INDEX, name, ("p", Deferral::Never), attnum_array(table, table.key.iter().copied()));
+    }
+    for index in table.indexes.iter().filter(|index| index.constraint) {
+        let columns = attnum_array(table, index.columns.iter().map(|column| column.at));
+        push(index.id, &index.name, (if index.primary { "p" } else { "u" }, index.deferral), columns);
+    }
+    for (index, exclusion) in table.exclusions() {
+        let kind = match exclusion.key {
+            Some(TemporalKey::Primary) => "p",
+            Some(TemporalKey::Unique) => "u",
+            None => "x",
+        };
+        push(index.id, &index.name, (kind, exclusion.deferral), exclusions::column_numbers(table, index));
+    }
+}
+
 /// Returns whether the key constraint `name`, which has this many parents, was created as a copy of a partitioned
 /// table's.
 fn is_copy_of_key(table: &TableDescriptor, name: &str, parents: usize) -> bool {
@@ -106,18 +130,13 @@ fn push_foreign_key(
     key: &ForeignKeyDescriptor,
     above: Option<u32>,
 ) {
-    rows.push(&[
-        ("oid", oid(oids::of(key.id))),
-        ("conname", text(&key.name)),
-        ("connamespace", oid(oids::schema_of(snapshot, &table.schema))),
-        ("contype", text("f")),
+    push_constraint(rows, snapshot, table, (oids::of(key.id), &key.name), "f");
+    rows.amend(&[
         ("condeferrable", truth(key.is_deferrable())),
         ("condeferred", truth(key.deferral == Deferral::Deferred)),
         ("convalidated", truth(key.validated)),
-        ("conrelid", oid(oids::of(table.id))),
-        ("conenforced", truth(true)),
-        ("conperiod", truth(false)),
-        ("contypid", oid(0)),
+        ("conenforced", truth(key.enforced)),
+        ("conperiod", truth(key.period)),
         ("conindid", oid(oids::index_of_key(parent, key))),
         ("conparentid", oid(above.map_or(0, oids::of))),
         ("confrelid", oid(oids::of(parent.id))),

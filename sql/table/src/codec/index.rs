@@ -257,7 +257,7 @@ impl IndexExpressions {
         let exclusion = index
             .exclusion
             .as_ref()
-            .map(|exclusion| exclusion::ExclusionOperators::new(exclusion, &keys))
+            .map(|exclusion| exclusion::ExclusionOperators::new(table, index, exclusion, &keys))
             .transpose()?;
         let definition = keys.iter().chain(&predicate).all(Expression::is_immutable).then(|| IndexDefinition {
             keys: keys.iter().map(|key| key.fold_constants(pg::fold::expression)).collect(),

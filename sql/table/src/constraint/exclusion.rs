@@ -35,7 +35,7 @@ use crate::{
 };
 
 /// Maximum number of rows that are locked and searched for together. Each may need a hundred guard keys.
-const ROWS_AT_ONCE: usize = 256;
+pub(super) const ROWS_AT_ONCE: usize = 256;
 /// Maximum number of key ranges in one request of a search.
 const SPANS_AT_ONCE: usize = 512;
 /// Maximum number of entries that one request reads from all its key ranges. Their rows may all be fetched.
@@ -130,6 +130,46 @@ impl<E: Evaluator> ExclusionSearch<'_, E> {
         Ok(first)
     }
 
+    /// Returns for each of `keys` the stored rows that conflict with it, by their row keys. Takes no locks.
+    pub(super) async fn conflicting_rows(
+        &self,
+        txn: &Txn,
+        keys: &[Option<ExclusionKey>],
+    ) -> SqlResult<Vec<BTreeMap<Bytes, Vec<Datum>>>> {
+        let mut open = VecDeque::<((usize, &ExclusionKey), KeyRange)>::new();
+        let mut found = vec![BTreeMap::<Bytes, Vec<Datum>>::new(); keys.len()];
+        for (at, key) in keys.iter().enumerate() {
+            let Some(key) = key else { continue };
+            open.extend(self.index.conflict_spans(key)?.into_iter().map(|span| ((at, key), span)));
+        }
+        while !open.is_empty() {
+            let (probes, spans): (Vec<(usize, &ExclusionKey)>, Vec<KeyRange>) = open.drain(..open.len().min(SPANS_AT_ONCE)).unzip();
+            let options = SpanOptions { limit: ENTRIES_AT_ONCE / spans.len(), reverse: false };
+            let pages = txn.scan_spans(&spans, options).await?;
+            let (mut finders, mut row_keys) = (Vec::new(), Vec::new());
+            for ((at, key), page) in probes.into_iter().zip(pages) {
+                for (entry, value) in page.rows.iter() {
+                    if self.index.may_conflict(key, entry)? {
+                        finders.push((at, key));
+                        row_keys.push(self.index.row_key(entry, value)?);
+                    }
+                }
+                open.extend(page.rest.map(|rest| ((at, key), rest)));
+            }
+            let values = txn.get_many(&row_keys).await?;
+            for (((at, key), row_key), value) in finders.into_iter().zip(row_keys).zip(values) {
+                let Some(value) = value else { continue };
+                let row = self.target.codec.decode(&row_key, &value)?;
+                if let Some(other) = self.index.exclusion_key(&row, self.evaluator)?
+                    && self.index.conflicts(key, &other)?
+                {
+                    found[at].insert(row_key, row);
+                }
+            }
+        }
+        Ok(found)
+    }
+
     /// Searches the whole table for two rows that conflict. Takes no locks.
     pub async fn any_conflict(&self, txn: &Txn) -> SqlResult<Option<Conflict>> {
         let mut scan = txn.scan(ScanOptions { range: self.target.table.rows(), ..Default::default() });
@@ -170,6 +210,9 @@ impl<E: Evaluator> ExclusionSearch<'_, E> {
     ) -> SqlError {
         let (table, index) = (&self.target.table, &self.index.descriptor);
         let format_key = |(at, value): (usize, &Datum)| {
+            if value.is_null() {
+                return "null".to_owned();
+            }
             let mut out = String::new();
             self.index.key_type(at).into_iter().for_each(|key_type| text::format(value, key_type, settings, &mut out));
             out

@@ -60,11 +60,12 @@ impl Arbiters {
             .indexes
             .iter()
             .filter(|index| index.unique && matches(&index.name, &mut index.columns.iter().map(|key| key.at)));
-        let on_expressions = table.expression_indexes.iter().filter(|index| match by_name {
-            true => index.unique && is_named(&index.name),
+        let is_chosen = |index: &catalog::descriptor::ExpressionIndex| match by_name {
+            true => is_named(&index.name),
             false => named_table.expression_indexes.iter().any(|other| is_named(&other.name) && other.is_like(index)),
-        });
-        let exclusions = || table.exclusions().filter(|(index, _)| by_name && is_named(&index.name));
+        };
+        let on_expressions = table.expression_indexes.iter().filter(|index| index.unique && is_chosen(index));
+        let exclusions = || table.exclusions().filter(|(index, _)| is_chosen(index));
         let deferrable =
             exclusions().filter(|(_, exclusion)| exclusion.deferral != Deferral::Never).map(|(index, _)| index.id);
         let deferrable =

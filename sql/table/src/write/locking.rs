@@ -350,7 +350,8 @@ async fn ignore_non_key_updates(
 
 /// The positions of the columns of the unique indexes that a foreign key could reference.
 pub fn unique_columns(table: &TableDescriptor) -> impl Iterator<Item = usize> {
-    table.indexes.iter().filter(|index| index.unique).flat_map(|index| &index.columns).map(|column| column.at)
+    let plain = table.indexes.iter().filter(|index| index.unique).flat_map(|index| &index.columns);
+    plain.map(|column| column.at).chain(table.temporal_keys().flat_map(|index| table.key_columns(index)))
 }
 
 /// Whether two versions of a row differ in one of the [`unique_columns`].

@@ -36,8 +36,10 @@ pub struct Target {
     pub codec: TableCodec,
     /// The table's secondary indexes, including those that are not public yet.
     pub indexes: Vec<IndexCodec>,
-    /// The table's CHECK constraints.
+    /// The table's enforced CHECK constraints.
     pub checks: Vec<Check>,
+    /// The positions of the columns whose NOT NULL constraint is NOT VALID.
+    pub not_valid_not_nulls: Vec<usize>,
     /// The partition constraint, if the table is a partition.
     partition_check: Option<Check>,
     /// Whether the rows are existing rows that a table rewrite copies. Errors are then worded as for ALTER TABLE.
@@ -72,7 +74,8 @@ impl Target {
         let on_expressions = expression_indexes::of(&table).into_iter().map(Arc::unwrap_or_clone);
         let indexes = table.indexes.iter().map(|index| IndexCodec::new(&table, index)).chain(on_expressions).collect();
         let (checks, partition) = compile_checks(&table);
-        Target { codec: TableCodec::new(&table), indexes, checks, partition_check: partition, is_rewrite: false, table }
+        let not_valid_not_nulls = table.not_valid_not_nulls();
+        Target { codec: TableCodec::new(&table), indexes, checks, not_valid_not_nulls, partition_check: partition, is_rewrite: false, table }
     }
 
     /// Like [`Target::new`], but cached for each descriptor.
@@ -82,10 +85,10 @@ impl Target {
     }
 
     /// Creates the target into which a table rewrite copies the existing rows. Of the row constraints, it checks only
-    /// NOT NULL and the given `checks`, because the rewrite cannot violate the others.
+    /// valid NOT NULL and the given `checks`, because the rewrite cannot violate the others.
     pub fn for_rewrite(table: Table, checks: Vec<Check>) -> Self {
         tracing::trace!(write_path = "rewrite");
-        Target { checks, partition_check: None, is_rewrite: true, ..Target::new(table) }
+        Target { checks, not_valid_not_nulls: Vec::new(), partition_check: None, is_rewrite: true, ..Target::new(table) }
     }
 
     /// Flushes the transaction's write buffer to the stores if it is full. Fails with 23505 if the flush finds that a
@@ -140,7 +143,7 @@ impl Target {
         evaluator: &'a dyn Evaluator,
     ) -> impl Iterator<Item = (Violation<'a>, Option<SqlError>)> {
         let columns = self.table.columns.iter().zip(row).enumerate();
-        let nulls = columns.filter(|(_, (column, value))| !column.nullable && value.is_null());
+        let nulls = columns.filter(|(at, (column, value))| value.is_null() && (!column.nullable || self.not_valid_not_nulls.contains(at)));
         let checks = self.checks.iter().map(|check| (Violation::Check(&check.name), check));
         let conditions = checks.chain(self.partition_check.iter().map(|bound| (Violation::Partition, bound)));
         let failed = conditions.filter_map(move |(violation, check)| match check.holds(row, evaluator) {
@@ -243,7 +246,7 @@ fn compile_checks(table: &Table) -> (Vec<Check>, Option<Check>) {
     Arc::unwrap_or_clone(COMPILED.get(table, || {
         let bound = table.family.partition.as_ref().map(|member| CheckDescriptor::unnamed(member.constraint.clone()));
         (
-            table.checks.iter().map(|check| Check::new(table, check)).collect(),
+            table.checks.iter().filter(|check| check.enforced).map(|check| Check::new(table, check)).collect(),
             bound.map(|expression| Check::new(table, &expression)),
         )
     }))

@@ -140,11 +140,12 @@ fn constraints_named(catalog: &CatalogSnapshot, schema: &str, name: &str) -> Sql
         let index = table.indexes.iter().find(|index| index.constraint && index.name == name && index.is_deferrable());
         let exclusion =
             table.exclusions().find(|(index, constraint)| index.name == name && constraint.deferral != Deferral::Never);
-        ids.push(key.map(|key| key.id).or(index.map(|index| index.id)).or(exclusion.map(|(index, _)| index.id)));
+        let index = index.map(|index| index.id).or(exclusion.map(|(index, _)| index.id));
+        ids.push(key.map(|key| key.id).or(index));
         let Some(index) = index else { continue };
         // Also include the corresponding index of each partition, although it has a different name.
         ids.extend(
-            catalog::dependency::index_tree(catalog, table, index.id).into_iter().skip(1).map(|(_, id)| Some(id)),
+            catalog::dependency::index_tree(catalog, table, index).into_iter().skip(1).map(|(_, id)| Some(id)),
         );
     }
     for trigger in catalog.objects() {

@@ -34,13 +34,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Bytes, BytesMut};
 use catalog::{
-    descriptor::Exclusion,
-    error::{SqlError, SqlResult},
+    TableDescriptor,
+    descriptor::{Exclusion, ExpressionIndex},
+    error::{SqlError, SqlResult, SqlState},
     foreign_key::Deferral,
     types::{ColumnType, Datum, values},
 };
 use pg::{
-    exclusion::Operator,
+    exclusion::{Operator, Period},
     extents::{self, Extent},
 };
 use proto::KeyRange;
@@ -89,9 +90,13 @@ pub(super) struct ExclusionOperators {
     /// The position of the second key that has extents.
     inner_position: Option<usize>,
     deferral: Deferral,
+    /// False for a key WITHOUT OVERLAPS with NULLS NOT DISTINCT, in which NULL conflicts with NULL.
+    nulls_distinct: bool,
+    /// For a key WITHOUT OVERLAPS, the error for a row whose period is empty.
+    empty_period_error: Option<SqlError>,
 }
 
-/// A row's values in the keys of an exclusion constraint. None is NULL.
+/// A row's values in the keys of an exclusion constraint. None is NULL, unless NULLs are not distinct.
 #[derive(Clone, Debug)]
 pub struct ExclusionKey {
     /// The value of each key.
@@ -120,7 +125,7 @@ fn digest<'a>(values: impl Iterator<Item = (&'a Datum, &'a ComparedKey)>) -> Vec
 }
 
 impl ComparedKey {
-    fn new(name: &str, key: &Expression) -> SqlResult<Self> {
+    fn new(name: &str, key: &Expression, nullable: bool) -> SqlResult<Self> {
         let column_type = key.gives();
         let comparison = match (name, Operator::find(name, column_type.pg_type.oid())) {
             ("=", _) => Comparison::Equal,
@@ -138,7 +143,7 @@ impl ComparedKey {
         Ok(ComparedKey {
             comparison,
             column_type,
-            encoding: KeyColumn { collator, ..KeyColumn::primary(column_type.key_type()) },
+            encoding: KeyColumn { collator, nullable, ..KeyColumn::primary(column_type.key_type()) },
         })
     }
 
@@ -148,6 +153,9 @@ impl ComparedKey {
 
     /// Returns the extents of a value, such that those of two values intersect if the operator is true for them.
     fn extents(&self, value: &Datum) -> SqlResult<Vec<Extent>> {
+        if value.is_null() {
+            return Ok(vec![extents::ALL]);
+        }
         let value_extents = extents::of(self.column_type.pg_type.oid(), &values::value(value, self.column_type)?);
         Ok(match self.comparison {
             Comparison::Other { is_adjacency: true, .. } => extents::borders(&value_extents),
@@ -158,17 +166,31 @@ impl ComparedKey {
 
 impl ExclusionOperators {
     /// Fails with 0A000 for a key whose equality under its collation cannot be computed.
-    pub(super) fn new(exclusion: &Exclusion, keys: &[Expression]) -> SqlResult<Self> {
-        let keys = exclusion.operators.iter().zip(keys).map(|(name, key)| ComparedKey::new(name, key));
+    pub(super) fn new(table: &TableDescriptor, index: &ExpressionIndex, exclusion: &Exclusion, keys: &[Expression]) -> SqlResult<Self> {
+        let keys = exclusion.operators.iter().zip(keys).map(|(name, key)| ComparedKey::new(name, key, !index.nulls_distinct));
         let keys = keys.collect::<SqlResult<Vec<_>>>()?;
         let mut with_extents = (0..keys.len()).filter(|at| keys[*at].has_extents());
         let (outer, inner) = (with_extents.next(), with_extents.next());
-        Ok(ExclusionOperators { keys, outer_position: outer, inner_position: inner, deferral: exclusion.deferral })
+        let period = exclusion.key.and_then(|_| table.key_columns(index).pop());
+        let empty_period_error = period.map(|at| {
+            let (column, table) = (&table.columns[at].name, &table.name);
+            let message = format!("empty WITHOUT OVERLAPS value found in column \"{column}\" in relation \"{table}\"");
+            SqlError::new(SqlState::CHECK_VIOLATION, message)
+        });
+        let (deferral, nulls_distinct) = (exclusion.deferral, index.nulls_distinct);
+        Ok(ExclusionOperators { keys, outer_position: outer, inner_position: inner, deferral, nulls_distinct, empty_period_error })
     }
 
-    /// Returns `None` if a row with these values conflicts with no row, because of a NULL or an empty range.
+    /// Returns `None` if a row with these values conflicts with no row, because of a NULL or an empty range. Fails
+    /// with 23514 for an empty period in a key WITHOUT OVERLAPS.
     fn build_key(&self, values: Vec<Datum>) -> SqlResult<Option<ExclusionKey>> {
-        if values.iter().any(Datum::is_null) {
+        if let (Some(error), Some(key), Some(period)) = (&self.empty_period_error, self.keys.last(), values.last())
+            && !period.is_null()
+            && Period::new(key.column_type.pg_type.oid(), values::value(period, key.column_type)?)?.is_empty()
+        {
+            return Err(error.clone());
+        }
+        if self.nulls_distinct && values.iter().any(Datum::is_null) {
             return Ok(None);
         }
         let group =
@@ -284,6 +306,9 @@ impl IndexCodec {
             let holds = match comparison {
                 Comparison::Equal => one.group == other.group,
                 Comparison::NotEqual => comparisons.digest_at(one, at) != comparisons.digest_at(other, at),
+                Comparison::Other { .. } if one.values[at].is_null() || other.values[at].is_null() => {
+                    one.values[at].is_null() == other.values[at].is_null()
+                }
                 Comparison::Other { operator, .. } => operator.holds(&[
                     values::value(&one.values[at], *column_type)?,
                     values::value(&other.values[at], *column_type)?,

@@ -95,7 +95,7 @@ impl ConstraintEnforcer<'_> {
     }
 
     /// Checks that no child row references these deleted or updated keys of `parent` ([`EventKind::Removal`]). NO
-    /// ACTION accepts a key that exists in the parent again; RESTRICT does not.
+    /// ACTION accepts a key that exists in the parent again; RESTRICT does not, and fails with 23001.
     pub(in crate::constraint) async fn check_removals(
         &self,
         parent: &Table,
@@ -105,9 +105,13 @@ impl ConstraintEnforcer<'_> {
     ) -> SqlResult<()> {
         let catalog = &self.state.catalog;
         let old = Vec::from_iter(removed_keys(events).map(|(old, _)| old.to_vec()));
+        if key.period {
+            return Box::pin(self.check_gaps(parent, child, key, &old)).await;
+        }
         let mut is_back = vec![false; old.len()];
-        if !matches!(events.first().map(|event| &event.kind), Some(EventKind::Removal { action: Action::Restrict, .. }))
-        {
+        let restricts =
+            matches!(events.first().map(|event| &event.kind), Some(EventKind::Removal { action: Action::Restrict, .. }));
+        if !restricts {
             for holder in catalog.referenced_partitions(parent.id) {
                 if holder.family.partitioned_by.is_none() {
                     let present = self.find_present_parents(holder, &catalog.key_within(key, holder)?, &old).await?;
@@ -124,7 +128,8 @@ impl ConstraintEnforcer<'_> {
         };
         let values = parent_values(child, self.parent(key)?, key, &project_columns(&row, &key.columns))?;
         let (child, key) = catalog.declared_key(child, key);
-        Err(referenced(child, parent, &catalog.constraint_within(key, parent)?, &values.unwrap_or_default()))
+        let error = if restricts { restricted } else { referenced };
+        Err(error(child, parent, &catalog.constraint_within(key, parent)?, &values.unwrap_or_default()))
     }
 }
 
@@ -155,6 +160,16 @@ pub fn orphan(
         false => format!("{} is not present in table \"{}\".", format_key(child, &key.columns, values), parent.name),
     };
     violation(child, key, message, detail)
+}
+
+/// Returns error 23001 for a removed key that a foreign key with RESTRICT references.
+fn restricted(child: &TableDescriptor, parent: &TableDescriptor, key: &ForeignKeyDescriptor, values: &[Datum]) -> SqlError {
+    let message = format!(
+        "update or delete on table \"{}\" violates RESTRICT setting of foreign key constraint \"{}\" on table \"{}\"",
+        parent.name, key.name, child.name
+    );
+    let detail = format!("{} is referenced from table \"{}\".", format_key(parent, &key.referenced, values), child.name);
+    SqlError::new(SqlState::RESTRICT_VIOLATION, message).with_detail(detail).with_table(&child.schema, &child.name).with_constraint(&key.name)
 }
 
 /// Returns error 23503 for a removed key that is still referenced.

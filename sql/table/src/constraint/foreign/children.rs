@@ -58,6 +58,8 @@ fn best_index(
     best
 }
 
+pub(super) type RowFilter<'a> = dyn Fn(&[Datum]) -> SqlResult<bool> + Sync + 'a;
+
 /// A scan for the child rows that reference a set of parent keys. Each row is returned as a [`Change`], of which only
 /// `old_key` and `row` are set.
 pub(super) struct ChildScan<'a> {
@@ -65,6 +67,8 @@ pub(super) struct ChildScan<'a> {
     /// The transaction handle that the scan reads through. It has a fresh snapshot, and sees the transaction's own
     /// writes up to the start of the scan.
     pub view: Txn,
+    /// A further condition for a row to count as a child.
+    pub filter: Option<&'a RowFilter<'a>>,
     key: &'a ForeignKeyDescriptor,
     encodings: Vec<crate::codec::key::KeyColumn>,
     /// The referenced keys to search for, encoded by [`encode_lookup_key`].
@@ -109,7 +113,8 @@ impl ChildScan<'_> {
         let Some(value) = value else { return Ok(None) };
         let row = self.target.codec.decode(&old_key, &value)?;
         let is_child =
-            self.lookup_keys.contains(&encode_lookup_key(&project_columns(&row, &self.key.columns), &self.encodings));
+            self.lookup_keys.contains(&encode_lookup_key(&project_columns(&row, &self.key.columns), &self.encodings))
+ && self.filter.map_or(Ok(true), |filter| filter(&row))?;
         Ok(is_child.then_some(Change { old_key, old: Vec::new(), row }))
     }
 
@@ -232,6 +237,7 @@ impl ConstraintEnforcer<'_> {
             lookup_keys: child_keys.iter().map(|values| encode_lookup_key(values, &encodings)).collect(),
             is_exact: (0..key.columns.len()).all(|place| places.contains(&place)),
             is_unpublished: self.reader.is_unpublished(child.storage_id),
+            filter: None,
             pairs: VecDeque::new(),
             batch_rows: FIRST_ROWS,
             target,

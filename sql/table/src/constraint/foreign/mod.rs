@@ -21,6 +21,7 @@ mod children;
 mod join;
 mod order;
 mod parents;
+mod period;
 
 pub use actions::Statement;
 pub use anti_join::AntiJoin;
@@ -42,10 +43,11 @@ use crate::{
 };
 
 impl ConstraintEnforcer<'_> {
-    /// Looks up a table and one of its foreign keys by their ids. Returns `None` if either was dropped.
+    /// Looks up a table and one of its foreign keys by their ids. Returns `None` if either was dropped, or the
+    /// foreign key is no longer enforced.
     pub(super) fn foreign_key(&self, child: u32, key: u32) -> Option<(&Table, &ForeignKeyDescriptor)> {
         let child = self.state.catalog.by_id(child)?;
-        Some((child, child.foreign_keys.iter().find(|foreign_key| foreign_key.id == key)?))
+        Some((child, child.foreign_keys.iter().find(|foreign_key| foreign_key.id == key && foreign_key.enforced)?))
     }
 
     fn parent(&self, key: &ForeignKeyDescriptor) -> SqlResult<&Table> {
@@ -78,6 +80,7 @@ impl ConstraintEnforcer<'_> {
 /// gets a check, even if its key is NULL. The pending check is what blocks DDL on the table.
 pub(super) fn needs_check(key: &ForeignKeyDescriptor, old: Option<&[Datum]>, new: &[Datum]) -> bool {
     match old {
+        _ if !key.enforced => false,
         None if key.is_deferrable() => true,
         Some(old) if key.columns.iter().all(|at| old[*at] == new[*at]) => false,
         _ => needs_parent(key, key.columns.iter().map(|at| &new[*at])),

@@ -45,7 +45,7 @@ impl ActionWrites<'_> {
 
     /// Returns whether a changed row may violate a NOT NULL or CHECK constraint.
     fn may_fail(&self) -> bool {
-        let has_not_null = |columns: &[usize]| columns.iter().any(|at| !self.child.columns[*at].nullable);
+        let has_not_null = |columns: &[usize]| columns.iter().any(|at| self.child.rejects_null(&self.child.columns[*at]));
         self.columns.as_deref().is_some_and(|columns| {
             !self.child.checks.is_empty() || (self.action != Action::Cascade && has_not_null(columns))
         })
@@ -123,6 +123,7 @@ impl ConstraintEnforcer<'_> {
             {
                 writes.retain(|(_, other)| other.may_change(child, &key.columns));
                 if !writes.is_empty()
+                    && !key.period
                     && writes.iter().all(|(_, other)| other.only_removes())
                     && !self.has_child_removed_later(child, key, &groups[at], groups, &writes).await?
                 {

@@ -67,6 +67,14 @@ impl ParentLookup {
     }
 }
 
+/// Returns for each of `keys` whether `parent`, a table that stores rows, has it as `txn` sees it.
+async fn has_parents(txn: &Txn, parent: &Table, key: &ForeignKeyDescriptor, keys: &[Vec<Datum>]) -> SqlResult<Vec<bool>> {
+    match key.period {
+        true => Box::pin(super::period::covered(txn, parent, key, keys)).await,
+        false => ParentLookup::new(parent, key)?.present(txn, keys).await,
+    }
+}
+
 /// Returns the foreign key values of those `rows` of `child` that have no parent row. Takes no locks. `txn` is a
 /// callback that returns the transaction through which to read the table with a given storage id.
 pub async fn orphans<'t>(
@@ -84,7 +92,7 @@ pub async fn orphans<'t>(
     for (holder, key) in catalog.holders(key)? {
         let parent_keys = Vec::from_iter(open.iter().filter_map(|(parent_key, _)| parent_key.clone()));
         let mut found =
-            ParentLookup::new(holder, &key)?.present(txn(holder.storage_id), &parent_keys).await?.into_iter();
+            has_parents(txn(holder.storage_id), holder, &key, &parent_keys).await?.into_iter();
         open.retain(|(parent_key, _)| parent_key.is_none() || found.next() != Some(true));
     }
     Ok(open.into_iter().map(|(_, values)| values).collect())
@@ -125,6 +133,9 @@ impl ConstraintEnforcer<'_> {
         key: &ForeignKeyDescriptor,
         keys: &[Vec<Datum>],
     ) -> SqlResult<Vec<bool>> {
+        if key.period {
+            return Box::pin(self.find_uncovered(parent, key, keys)).await;
+        }
         let parents = ParentLookup::new(parent, key)?;
         let mut missing = vec![true; keys.len()];
         let (mut places, mut lookups) = (Vec::new(), Vec::new());
@@ -166,7 +177,7 @@ impl ConstraintEnforcer<'_> {
         key: &ForeignKeyDescriptor,
         keys: &[Vec<Datum>],
     ) -> SqlResult<Vec<bool>> {
-        ParentLookup::new(parent, key)?.present(self.reader.at_fresh_snapshot().txn(parent.storage_id), keys).await
+        has_parents(self.reader.at_fresh_snapshot().txn(parent.storage_id), parent, key, keys).await
     }
 
     fn key_share_lock(&self, on_locked: OnLocked) -> RowLock {
@@ -227,7 +238,7 @@ impl ConstraintEnforcer<'_> {
             (txn.client().is_remote(&row_key) && self.is_known_missing(txn, &row_key).is_none())
                 .then_some((key.parent, row_key))
         };
-        child.foreign_keys.iter().filter(|key| !key.is_deferrable()).filter_map(parent).collect()
+        child.foreign_keys.iter().filter(|key| key.enforced && !key.is_deferrable()).filter_map(parent).collect()
     }
 
     /// Returns the parents to lock together with the unique keys of these new rows, and the primary keys that need no

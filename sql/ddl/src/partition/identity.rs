@@ -1,0 +1,102 @@
+//! Identity columns of partitioned tables (manual, 5.3). The column of each partition has the identity and the sequence
+//! of the partitioned table, which alone owns that sequence.
+
+use catalog::{
+    CatalogSnapshot, ColumnDescriptor, Table, TableDescriptor,
+    error::{SqlError, SqlResult, SqlState},
+};
+use gateway::Gateway;
+use pg::ddl::{AlterAction, ColumnAction};
+use proto::version::Feature;
+
+use super::partition_index::{current_table, update_descriptor};
+use crate::PendingDdl;
+
+/// Returns the id of the table that owns the sequence of an identity column.
+fn sequence_owner(catalog: &CatalogSnapshot, column: &ColumnDescriptor) -> Option<u32> {
+    Some(catalog.sequence(column.identity.and(column.sequence)?)?.owner?.table)
+}
+
+/// Returns the column whose identity a subcommand adds, changes or drops.
+pub(crate) fn changed_column(action: &AlterAction) -> Option<&str> {
+    use ColumnAction::{AddIdentity, DropIdentity, SetIdentity};
+    match action {
+        AlterAction::AlterColumn(name, AddIdentity(_) | SetIdentity(_) | DropIdentity { .. }) => Some(name),
+        AlterAction::AddColumn { column, .. } if matches!(column.value, Some(pg::ddl::ColumnValue::Identity(_))) => {
+            Some(&column.name)
+        }
+        _ => None,
+    }
+}
+
+/// Fails with 42P16 if a subcommand would make the identity of a partitioned table and of a partition differ.
+pub(crate) fn check_alterable(catalog: &CatalogSnapshot, table: &Table, action: &AlterAction, only: bool) -> SqlResult<()> {
+    let Some(at) = changed_column(action).and_then(|name| table.position(name)) else { return Ok(()) };
+    // An older release let a partition have an identity of its own.
+    let is_own = sequence_owner(catalog, &table.columns[at]) == Some(table.id);
+    let subject = match &table.family {
+        family if family.partition.is_some() && !is_own => "a partition",
+        family if family.partitioned_by.is_some() && only => "only the partitioned table",
+        _ => return Ok(()),
+    };
+    Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, format!("cannot change identity column of {subject}")))
+}
+
+/// Fails with 55000 if a table that is to become a partition has an identity column.
+pub(crate) fn check_attachable(table: &TableDescriptor) -> SqlResult<()> {
+    let Some(column) = table.columns.iter().find(|column| column.identity.is_some()) else { return Ok(()) };
+    let message = format!("table \"{}\" being attached contains an identity column \"{}\"", table.name, column.name);
+    Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        .with_detail("The new partition may not contain an identity column."))
+}
+
+/// Gives the table `first` and its partitions the identity columns of `parent`. Does nothing while the cluster has
+/// nodes that would take the sequence for a partition's own.
+pub(crate) async fn inherit(gateway: &Gateway, pending: &mut PendingDdl, parent: &Table, first: u32) -> SqlResult<()> {
+    if parent.columns.iter().all(|column| column.identity.is_none()) {
+        return Ok(());
+    }
+    match gateway.check_cluster_version(&[Feature::Postgres18]).await {
+        Err(error) if error.sqlstate == SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE => return Ok(()),
+        checked => checked?,
+    }
+    parent.columns.iter().filter(|column| column.identity.is_some()).try_for_each(|column| copy(pending, column, first))
+}
+
+/// Passes on to the partitions of a table what a subcommand has done to the identity of the column `name`.
+pub(crate) async fn follow(gateway: &Gateway, pending: &mut PendingDdl, table: u32, name: &str, is_new_column: bool) -> SqlResult<()> {
+    let table = current_table(pending, table)?;
+    let column = &table.columns[table.place_of(name)?];
+    match gateway.check_cluster_version(&[Feature::Postgres18]).await {
+        Err(error) if error.sqlstate == SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE && !is_new_column => return Ok(()),
+        checked => checked?,
+    }
+    table.family.children.iter().try_for_each(|child| copy(pending, column, *child))
+}
+
+/// Copies the identity of `column`, or the lack of one, to the table `first` and its partitions.
+fn copy(pending: &mut PendingDdl, column: &ColumnDescriptor, first: u32) -> SqlResult<()> {
+    let catalog = std::sync::Arc::clone(&pending.catalog);
+    for member in catalog.descendants(first) {
+        let at = member.place_of(&column.name)?;
+        let own = &member.columns[at];
+        if sequence_owner(&catalog, own) != Some(member.id) && own.identity.or(column.identity).is_some() {
+            update_descriptor(pending, member, |new| {
+                let own = &mut new.columns[at];
+                (own.identity, own.sequence, own.default) = (column.identity, column.sequence, None);
+            });
+        }
+    }
+    Ok(())
+}
+
+/// Takes the inherited identity from the columns of a detached table and of its partitions.
+pub(crate) fn leave(pending: &mut PendingDdl, id: u32) -> SqlResult<()> {
+    let table = current_table(pending, id)?;
+    for column in &table.columns {
+        if sequence_owner(&pending.catalog, column).is_some_and(|owner| owner != id) {
+            copy(pending, &ColumnDescriptor { identity: None, sequence: None, ..column.clone() }, id)?;
+        }
+    }
+    Ok(())
+}
