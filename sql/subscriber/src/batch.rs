@@ -574,7 +574,13 @@ impl<'a> ApplyBatch<'a> {
                     None => Deferral::Never,
                 };
                 let [old, new] = rows.clone();
-                let kind = EventKind::Trigger(TriggerEvent { operation, slot: 0, old, new });
+                let kind = EventKind::Trigger(TriggerEvent {
+                    operation,
+                    slot: 0,
+                    role: self.session.snapshot().user(),
+                    old,
+                    new,
+                });
                 self.events.push(&Event { table: table.id, constraint: trigger.id(), deferral, kind })?;
             }
         }
