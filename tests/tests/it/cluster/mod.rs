@@ -1,5 +1,6 @@
 //! Running a cluster: its members, the placement of its regions, its health and its upgrades.
 
+mod cron;
 mod health;
 mod membership;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]

@@ -1,0 +1,67 @@
+//! The jobs of `pg_cron`, on real processes.
+
+use std::{process::Command, time::Duration};
+
+use anyhow::ensure;
+use tests::{
+    cluster::{Cluster, output, rows},
+    wait,
+};
+use tokio_postgres::Client;
+
+/// Waits until the condition holds.
+async fn wait_for(client: &Client, condition: &str) {
+    wait::until(condition, Duration::from_secs(90), || async {
+        let holds: Option<bool> = client.query_one(&format!("SELECT ({condition})"), &[]).await?.get(0);
+        ensure!(holds == Some(true), "it is {holds:?}");
+        Ok(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn each_firing_runs_once_and_jobs_outlive_their_node() {
+    let mut cluster = Cluster::start_ready(3).await;
+    let client = cluster.nodes()[0].connect().await.expect("the cluster is ready");
+    let setup = "CREATE EXTENSION pg_cron; CREATE TABLE ticks (fired_at bigint); CREATE TABLE starts (port int);
+        SELECT cron.schedule('1 second', 'INSERT INTO ticks SELECT fired_at FROM cron.job_state WHERE jobid = 1');
+        SELECT cron.schedule('1 second',
+            $$BEGIN; INSERT INTO starts VALUES (current_setting('port')::int); COMMIT; SELECT pg_sleep(600)$$)";
+    rows(&client, setup).await;
+    wait_for(&client, "(SELECT count(*) > 3 FROM ticks) AND EXISTS (TABLE starts)").await;
+    let port = rows(&client, "TABLE starts").await;
+    let victim = cluster.nodes().iter().position(|node| node.sql_port().to_string() == port).expect("one run sleeps");
+    let client = cluster.nodes()[(victim + 1) % 3].connect().await.expect("the cluster is ready");
+    cluster.kill(victim);
+
+    wait_for(&client, "SELECT count(*) = 2 FROM starts").await;
+    let runs = "SELECT status, return_message FROM cron.job_run_details WHERE jobid = 2 ORDER BY start_time LIMIT 1";
+    assert_eq!(rows(&client, runs).await, "failed|server restarted");
+    let last = rows(&client, "SELECT max(fired_at) FROM ticks").await;
+    wait_for(&client, &format!("SELECT max(fired_at) > {last} FROM ticks")).await;
+    assert_eq!(rows(&client, "SELECT count(*) - count(DISTINCT fired_at) FROM ticks").await, "0");
+
+    rows(&client, "SELECT cron.unschedule(2)").await;
+    let cancelled = "jobid = 2 AND return_message LIKE '%job canceled'";
+    wait_for(&client, &format!("SELECT count(*) = 1 FROM cron.job_run_details WHERE {cancelled}")).await;
+}
+
+#[tokio::test]
+async fn dumps_and_backups_carry_the_jobs() {
+    let cluster = Cluster::start_ready(1).await;
+    let (node, dump, backup) = (&cluster.nodes()[0], cluster.dir().join("dump.sql"), cluster.dir().join("backup"));
+    let client = node.connect().await.expect("the cluster is ready");
+    rows(&client, "CREATE EXTENSION pg_cron; SELECT cron.schedule('often', '1 second', 'SELECT 1')").await;
+    output(node.command("backup").arg("--to").arg(&backup)).unwrap();
+    output(Command::new("pg_dump").arg("-f").arg(&dump).arg(node.connection())).unwrap();
+
+    rows(&client, "DROP EXTENSION pg_cron").await;
+    output(Command::new("psql").args(["-Xq", "-v", "ON_ERROR_STOP=1", "-f"]).arg(&dump).arg(node.connection())).unwrap();
+    let other = Cluster::start_ready(1).await;
+    output(other.nodes()[0].command("restore").arg("--from").arg(&backup)).unwrap();
+    for copy in [client, other.nodes()[0].connect().await.expect("the cluster is ready")] {
+        rows(&copy, "DELETE FROM cron.job_run_details").await;
+        wait_for(&copy, "SELECT bool_or(jobid = 1 AND return_message = '1 row') FROM cron.job_run_details").await;
+        assert_ne!(rows(&copy, "SELECT cron.schedule('@yearly', '')").await, "1");
+    }
+}
