@@ -54,3 +54,10 @@ SELECT id FROM forest WHERE path ^<@ (repeat('long.', 60) || 'a')::ltree;
 SELECT count(*) FROM forest WHERE path <@ ARRAY['n1.n1', 'n2']::ltree[];
 SELECT a.id, count(*) FROM forest a JOIN forest d ON d.path <@ a.path WHERE a.id IN (1, 602) GROUP BY 1 ORDER BY 1;
 SELECT '1.!.3'::lquery;
+-- Hyphens, long labels and hashes.
+SELECT array_agg(p ORDER BY p) FROM unnest('{a-b,a.b,a,a_b}'::ltree[]) p;
+SELECT 'x.a-b'::ltree ~ '*.a-*', 'x.a-b'::ltree @ 'a-b', nlevel(repeat('a', 1000)::ltree);
+SELECT hash_ltree(p), hash_ltree_extended(p, 7) FROM unnest('{"",a,a.b-c.d}'::ltree[]) p;
+CREATE TABLE hashed AS SELECT 'a.b'::ltree AS p;
+CREATE INDEX ON hashed USING hash (p);
+SELECT p FROM hashed WHERE p = 'a.b';

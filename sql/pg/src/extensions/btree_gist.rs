@@ -10,7 +10,7 @@ use super::{Extension, invalid_parameter_error};
 
 pub(super) const EXTENSION: Extension = Extension {
     name: "btree_gist",
-    version: "1.7",
+    version: "1.8",
     comment: "support for indexing common datatypes in GiST",
     script: include_str!("btree_gist.sql"),
     functions: &[("scalar_distance", distance)],

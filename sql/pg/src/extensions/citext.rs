@@ -15,7 +15,7 @@ use crate::{collation::LetterRules, parse::regex_locale};
 
 pub(super) const EXTENSION: Extension = Extension {
     name: "citext",
-    version: "1.6",
+    version: "1.8",
     comment: "data type for case-insensitive character strings",
     script: include_str!("citext.sql"),
     types: &[BaseType {

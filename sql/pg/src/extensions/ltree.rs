@@ -14,9 +14,10 @@ use super::{Extension, base_type::BaseType, int_argument, invalid_parameter_erro
 
 pub(super) const EXTENSION: Extension = Extension {
     name: "ltree",
-    version: "1.2",
+    version: "1.3",
     comment: "data type for hierarchical tree-like structures",
     script: include_str!("ltree.sql"),
+    additions: include_str!("ltree/hash.sql"),
     types: &[
         base_type("ltree", input, |bytes| input(receive_text(bytes)?)),
         base_type("lquery", lquery::input, |bytes| lquery::input(receive_text(bytes)?)),
@@ -30,6 +31,8 @@ pub(super) const EXTENSION: Extension = Extension {
         ("ltree_le", |_, arguments| Ok(Value::Bool(compare(arguments) <= 0))),
         ("ltree_gt", |_, arguments| Ok(Value::Bool(compare(arguments) > 0))),
         ("ltree_ge", |_, arguments| Ok(Value::Bool(compare(arguments) >= 0))),
+        ("hash_ltree", |call, arguments| hash(call, arguments, "hashtext").map(|hash| Value::Int4(hash as i32))),
+        ("hash_ltree_extended", |call, arguments| hash(call, arguments, "hashtextextended").map(Value::Int8)),
         ("ltree_nlevel", |_, arguments| Ok(Value::Int4(labels(text_argument(arguments, 0)).len() as i32))),
         ("ltree_subltree", |_, arguments| {
             slice(
@@ -61,8 +64,7 @@ pub(super) const EXTENSION: Extension = Extension {
 /// The first byte of the binary format of all three types. The text follows it.
 const FORMAT_VERSION: u8 = 1;
 
-/// Describes a type whose values sort like their text. That is right for paths, because the dot sorts before every
-/// character of a label.
+/// Describes a type whose values sort like their text, except that the dot sorts before every character of a label.
 const fn base_type(
     name: &'static str,
     input: fn(&str) -> Result<String>,
@@ -74,7 +76,7 @@ const fn base_type(
         input,
         receive,
         send: |text| Ok([&[FORMAT_VERSION][..], text.as_bytes()].concat()),
-        sort_key: |text| Ok(text.to_owned()),
+        sort_key: |text| Ok(text.replace('.', "\u{1}")),
         canonical: |text| Ok(text.to_owned()),
         modifier: None,
         casts_from: &[],
@@ -132,6 +134,20 @@ fn compare(arguments: &[Value]) -> i32 {
         None => left.len() as i32 - right.len() as i32,
     };
     difference.saturating_mul(10).saturating_mul((left.len() - common + 1) as i32)
+}
+
+/// Combines the hashes of a path's labels. `function` names the built-in hash of a text, which gets the seed, if any.
+fn hash(call: &Call<'_>, arguments: &[Value], function: &str) -> Result<i64> {
+    let kernel = rupg_pgcatalog::builtin::procs_named(function).find_map(|row| rupg_func::kernel(row.oid));
+    let kernel = kernel.ok_or_else(|| Error::internal(format!("there is no function {function}")))?;
+    let (path, seed) = (text_argument(arguments, 0), arguments.get(1));
+    if path.is_empty() {
+        return Ok(seed.and_then(Value::as_i64).unwrap_or(0).wrapping_add(1));
+    }
+    path.split('.').try_fold(1_i64, |hash, label| -> Result<i64> {
+        let given = Vec::from_iter([Value::text(label)].into_iter().chain(seed.cloned()));
+        Ok(hash.wrapping_mul(31).wrapping_add(kernel(call, &given)?.as_i64().unwrap_or(0)))
+    })
 }
 
 /// Returns the path of the labels from `start` up to, but excluding, `end`.

@@ -1,5 +1,5 @@
 //! Extensions: the objects that CREATE EXTENSION adds to a database. Names, signatures and results match PostgreSQL
-//! 15's contrib modules.
+//! 18's contrib modules.
 //!
 //! ```text
 //!   NAME.sql   CREATE FUNCTION f(text) … LANGUAGE c AS '$libdir/NAME';      run like a user's statements
@@ -55,7 +55,7 @@ pub type Distance = fn(&[u8], &[u8]) -> Result<f64>;
 pub struct Extension {
     /// The extension's name.
     pub name: &'static str,
-    /// The extension's version (`pg_extension.extversion`), as shipped for PostgreSQL 15.
+    /// The extension's version (`pg_extension.extversion`), as shipped for PostgreSQL 18.
     pub version: &'static str,
     /// The description that `\dx` shows.
     pub comment: &'static str,

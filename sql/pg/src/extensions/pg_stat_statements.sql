@@ -9,11 +9,14 @@ SELECT role_oid AS userid, database_oid AS dbid, true AS toplevel, query_id AS q
        NULL::bigint AS shared_blks_hit, NULL::bigint AS shared_blks_read, NULL::bigint AS shared_blks_dirtied, NULL::bigint AS shared_blks_written,
        NULL::bigint AS local_blks_hit, NULL::bigint AS local_blks_read, NULL::bigint AS local_blks_dirtied, NULL::bigint AS local_blks_written,
        NULL::bigint AS temp_blks_read, NULL::bigint AS temp_blks_written,
-       NULL::float8 AS blk_read_time, NULL::float8 AS blk_write_time, NULL::float8 AS temp_blk_read_time, NULL::float8 AS temp_blk_write_time,
+       NULL::float8 AS shared_blk_read_time, NULL::float8 AS shared_blk_write_time, NULL::float8 AS local_blk_read_time, NULL::float8 AS local_blk_write_time,
+       NULL::float8 AS temp_blk_read_time, NULL::float8 AS temp_blk_write_time,
        NULL::float8 AS shared_blk_read_time, NULL::float8 AS shared_blk_write_time,
        NULL::float8 AS local_blk_read_time, NULL::float8 AS local_blk_write_time,
-       NULL::bigint AS wal_records, NULL::bigint AS wal_fpi, NULL::numeric AS wal_bytes,
+       NULL::bigint AS wal_records, NULL::bigint AS wal_fpi, NULL::numeric AS wal_bytes, NULL::bigint AS wal_buffers_full,
        0::bigint AS jit_functions, 0::float8 AS jit_generation_time, 0::bigint AS jit_inlining_count, 0::float8 AS jit_inlining_time,
        0::bigint AS jit_optimization_count, 0::float8 AS jit_optimization_time, 0::bigint AS jit_emission_count, 0::float8 AS jit_emission_time,
+       0::bigint AS jit_deform_count, 0::float8 AS jit_deform_time, 0::bigint AS parallel_workers_to_launch, 0::bigint AS parallel_workers_launched,
+       NULL::timestamptz AS stats_since, NULL::timestamptz AS minmax_stats_since,
        sequential_round_trips
 FROM flaredb.statements;

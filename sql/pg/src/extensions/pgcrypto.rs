@@ -24,9 +24,10 @@ use crate::parse::parsed::not_yet;
 
 pub(super) const EXTENSION: Extension = Extension {
     name: "pgcrypto",
-    version: "1.3",
+    version: "1.4",
     comment: "cryptographic functions",
     script: include_str!("pgcrypto.sql"),
+    additions: "CREATE FUNCTION fips_mode() RETURNS boolean LANGUAGE c STRICT PARALLEL SAFE AS '$libdir/pgcrypto';",
     functions: &[
         ("pg_digest", |_, arguments| {
             digest(bytes_argument(arguments, 0), text_argument(arguments, 1)).map(Value::Bytea)
@@ -35,6 +36,8 @@ pub(super) const EXTENSION: Extension = Extension {
             hmac(bytes_argument(arguments, 0), bytes_argument(arguments, 1), text_argument(arguments, 2))
         }),
         ("pg_crypt", |_, arguments| crypt(text_argument(arguments, 0), text_argument(arguments, 1))),
+        // The algorithms do not come from OpenSSL, which has that mode.
+        ("fips_mode", |_, _| Ok(Value::Bool(false))),
         ("pg_gen_salt", |_, arguments| gen_salt(text_argument(arguments, 0), None)),
         ("pg_gen_salt_rounds", |_, arguments| gen_salt(text_argument(arguments, 0), Some(int_argument(arguments, 1)))),
         ("pg_random_bytes", |_, arguments| gen_random_bytes(int_argument(arguments, 0))),
@@ -114,7 +117,7 @@ fn bcrypt_base64() -> GeneralPurpose {
     GeneralPurpose::new(&BCRYPT, NO_PAD)
 }
 
-/// `gen_salt`. Fails with 0A000 for the types that are based on DES.
+/// `gen_salt`. Fails with 0A000 for the types that are based on DES or SHA-2.
 fn gen_salt(kind: &str, rounds: Option<i32>) -> Result<Value> {
     let (usual, least, most) = ROUNDS;
     match kind.to_ascii_lowercase().as_str() {
@@ -123,7 +126,7 @@ fn gen_salt(kind: &str, rounds: Option<i32>) -> Result<Value> {
             return Err(invalid_parameter_error("gen_salt: Incorrect number of rounds"));
         }
         "md5" => return Ok(Value::Text(md5_crypt::salt(random_bytes()))),
-        "des" | "xdes" => return Err(not_yet(&format!("gen_salt of type {kind}"))),
+        "des" | "xdes" | "sha256crypt" | "sha512crypt" => return Err(not_yet(&format!("gen_salt of type {kind}"))),
         _ => return Err(invalid_parameter_error("gen_salt: Unknown salt algorithm")),
     }
     // 0 means the default cost.
@@ -142,7 +145,7 @@ fn crypt(password: &str, salt: &str) -> Result<Value> {
     let mut parts = salt.split('$').skip(1);
     match parts.next() {
         Some("2a") => {}
-        Some("2x") => return Err(not_yet("crypt with a salt of the type $2x$")),
+        Some(kind @ ("2x" | "5" | "6")) => return Err(not_yet(&format!("crypt with a salt of the type ${kind}$"))),
         None if salt.len() >= 2 => return Err(not_yet("crypt with a salt of the type des or xdes")),
         _ => return Err(invalid_parameter_error("invalid salt")),
     }
