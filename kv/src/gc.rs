@@ -1,8 +1,8 @@
 //! Garbage collection: finds the versions and rollback records that are no longer needed. It only reads an engine
 //! snapshot.
 //!
-//! No transaction reads or prewrites below the safe point, and no lock of a transaction that began below it is left. So
-//! the versions at or below it are final, and one version of each key is enough:
+//! No transaction reads or prewrites below the safe point, and no lock is left that could commit below it. So the
+//! versions at or below it are final, and one version of each key is enough:
 //!
 //! ```text
 //!   safe point 50      versions of a key, newest first          retained         deleted, in this order

@@ -34,6 +34,8 @@
 //!   timestamp above their snapshot ([`client`], `spill.rs`; [`mvcc::spilled`]).
 //! - **Run locks**: the locks of a large transaction are packed, a thousand in one record, and each replica unpacks them
 //!   into versions ([`txn`], `runs.rs`). Sorted writes skip the buffer and the row locks too (`sorted_writes.rs`).
+//! - **Prepared transactions** are spilled ones whose primary lock never expires, so that any client can finish them
+//!   ([`client`], `prepared.rs`). Their row locks without writes are stored too ([`mvcc::durable_row_lock`]).
 //! - **Serializable transactions** record their reads ([`client`], `read_set.rs`). At COMMIT they take a timestamp from
 //!   PD, the leaders validate that the reads are unchanged at that timestamp ([`txn`], `validate.rs`), and the writes
 //!   commit at exactly that timestamp. So each transaction appears to happen at one instant between its start and its
@@ -99,9 +101,9 @@ pub mod txn;
 pub use blocks::BlockLimits;
 pub use client::{
     COMMIT_MEMORY, Client, ClientConfig, CommitBound, CommitOptions, CommitTsFloor, DetachedRows, LockOrder, LockPlace,
-    LockRelease, LockedRow, OnLocked, OwnChange, Page, PairedTxnId, ReadBarrier, RegionRoute, ReinsertedKey,
-    RoundTrips, RowLock, RowStatus, Savepoint, Scan, ScanOptions, SortedPart, SpanOptions, SpanPage, Speculation,
-    SubstituteSnapshot, Txn,
+    LockRelease, LockedRow, OnLocked, OwnChange, Page, PairedTxnId, PreparedState, PreparedTxn, PreparingTxn,
+    ReadBarrier, RegionRoute, ReinsertedKey, RoundTrips, RowLock, RowStatus, Savepoint, Scan, ScanOptions, SortedPart,
+    SpanOptions, SpanPage, Speculation, SubstituteSnapshot, Txn,
 };
 pub use driver::{
     CachedPage, CachedRead, Clock, GatewayService, Pd, PdError, Reply, Rpc, RpcError, ScanChunk, ScanSink, Spawn,

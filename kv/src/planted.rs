@@ -131,6 +131,8 @@ pub enum Planted {
     ValidationSkipsRuns,
     /// Injected store bug: sorted writes see only runs, so a late request replaces the newer writes of its keys.
     LateRunReplacesWrite,
+    /// Injected store bug: a new leader does not look for the durable row locks of prepared transactions.
+    ForgetDurableLocks,
 }
 
 /// The deliberate bug that a test has injected into a client or a store, if any.

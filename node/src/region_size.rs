@@ -249,7 +249,8 @@ impl RecordExtent {
 /// Returns the user key under which a record is stored. A split anywhere else could part the records of one key.
 fn user_key<'a>(cf: Cf, key: &'a [u8], record: &'a [u8]) -> &'a [u8] {
     if cf == Cf::Lock && !kv::mvcc::lock::is_rollback(record) {
-        return raftstore::engine::run::user_key(key, record).unwrap_or(key);
+        let locked_row = || kv::mvcc::durable_row_lock::row_of(key, kv::mvcc::lock::start_ts_of(record)?);
+        return raftstore::engine::run::user_key(key, record).or_else(locked_row).unwrap_or(key);
     }
     kv::codec::split_versioned(key).map_or(key, |(user, _)| user)
 }

@@ -32,11 +32,14 @@ struct LockScan<F> {
     /// A predicate that returns whether a lock found by the scan must be resolved.
     must_resolve: F,
     wait: LockResolveState,
+    /// The start timestamps of the prepared transactions that were pushed above the GC safe point.
+    passed: Vec<u64>,
 }
 
 impl<F> LockScan<F> {
     fn new(rest: KeyRange, sought: FindLocksRequest, matters: F) -> Self {
-        LockScan { remaining_range: rest, request: sought, must_resolve: matters, wait: LockResolveState::on_range() }
+        let wait = LockResolveState::on_range();
+        LockScan { remaining_range: rest, request: sought, must_resolve: matters, wait, passed: Vec::new() }
     }
 
     /// Continues the scan at `key`. Returns whether any of the range is left.
@@ -63,7 +66,8 @@ impl Client {
     }
 
     /// Waits until no lock of a transaction that started before `safe_point` is left in the cluster. Resolves the locks
-    /// of finished and dead transactions. Hibernating regions without such locks are not woken.
+    /// of finished and dead transactions. Hibernating regions without such locks are not woken. A prepared transaction
+    /// keeps its locks, and is pushed above `safe_point` instead.
     ///
     /// Before the call, PD must have stored `safe_point` durably. Each store that is asked then starts to refuse older
     /// transactions, if it does not already.
@@ -126,14 +130,20 @@ impl Client {
         // Take only the first lock of each transaction: `resolve_or_wait` also resolves that transaction's locks on later
         // keys.
         let mut first_locks = BTreeMap::new();
-        for lock in found.locks.iter().filter(|lock| (scan.must_resolve)(lock)) {
+        for lock in found.locks.iter().filter(|lock| (scan.must_resolve)(lock) && !scan.passed.contains(&lock.start_ts))
+        {
             first_locks.entry(lock.start_ts).or_insert(lock);
         }
         if first_locks.is_empty() {
             return Ok(Some(if found.resume_key.is_empty() { part.end } else { found.resume_key }));
         }
+        let safe_point = Timestamp(scan.request.started_before);
         for lock in first_locks.into_values() {
-            self.resolve_or_wait(lock, &mut scan.wait, self.deadline()).await?;
+            if safe_point != Timestamp::ZERO && self.pass_prepared(lock, safe_point, self.deadline()).await? {
+                scan.passed.push(lock.start_ts);
+            } else {
+                self.resolve_or_wait(lock, &mut scan.wait, self.deadline()).await?;
+            }
         }
         Ok(None)
     }

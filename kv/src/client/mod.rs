@@ -61,6 +61,7 @@ pub use self::read::scan::{Page, Scan, ScanOptions};
 pub use self::read::spans::{SpanOptions, SpanPage};
 pub use self::read::substitute::SubstituteSnapshot;
 pub(crate) use buffer::set_covered_check_ts;
+pub use commit::spill::prepared::{PreparedState, PreparedTxn, PreparingTxn};
 pub use commit::spill::sorted::{LockOrder, SortedPart};
 pub use feed::ChangeScan;
 pub use region_map::Route;

@@ -28,12 +28,14 @@ pub enum Changes {
 }
 
 impl Reader<'_> {
-    /// Returns the first lock in `range` that blocks a read at `ts`, ignoring those of transaction `own_start_ts`.
+    /// Returns the first lock in `range` that blocks a read at `ts`, ignoring those of transaction `own_start_ts` and of
+    /// the transactions `passed`. A spilled write counts even if a reader has pushed it above `ts`.
     pub fn blocking_lock(
         &self,
         range: &KeyRange,
         ts: Timestamp,
         own_start_ts: Timestamp,
+        passed: &[u64],
     ) -> Result<Option<LockRecord>, MvccError> {
         let mut cursor = lock_cursor(self.snapshot, &range.start, &range.end);
         let mut is_valid = cursor.seek_to_first()?;
@@ -41,7 +43,9 @@ impl Reader<'_> {
             if !lock::is_rollback(cursor.value())
                 && let LockCfRecord::Lock(lock) = lock::decode(cursor.key(), cursor.value())?
                 && lock.start_ts != own_start_ts
-                && lock.blocks_read_at(ts)
+                && !passed.contains(&lock.start_ts.0)
+                && lock.start_ts <= ts
+                && lock.blocks_read_at(if lock.spilled.is_some() { Timestamp::MAX } else { ts })
             {
                 return Ok(Some(lock.to_wire(cursor.key())));
             }

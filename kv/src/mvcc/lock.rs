@@ -32,6 +32,8 @@ const ASYNC: u8 = 0x80;
 const SPILLED: u8 = 0x40;
 /// The flag in the kind byte that marks an entry of a run. Its fields up to the generation are those of the whole run.
 const IN_RUN: u8 = 0x08;
+/// The TTL of a prepared transaction's primary lock, which never expires.
+pub(crate) const PREPARED_TTL_MS: u64 = u64::MAX;
 /// Length of the fixed fields before the primary key.
 const HEADER_LEN: usize = 2 + 8 + 8 + 8 + 4;
 
@@ -81,7 +83,7 @@ pub struct Lock {
     pub min_commit_ts: Timestamp,
     /// The key whose record decides the transaction's outcome.
     pub primary: Bytes,
-    /// The new value of a put.
+    /// The new value of a put, or the mode of a durable row lock.
     pub value: Bytes,
     /// Set for an async commit. In the primary lock it lists the transaction's other keys; elsewhere it is empty.
     pub secondaries: Option<Vec<Bytes>>,

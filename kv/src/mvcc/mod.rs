@@ -15,6 +15,7 @@
 
 pub mod changes;
 pub mod committed;
+pub mod durable_row_lock;
 pub mod history;
 pub mod lock;
 #[cfg(test)]

@@ -264,10 +264,16 @@ impl RowLocks {
             .collect()
     }
 
-    /// Takes the row lock away from `claimant` and gives it to `holder`, a transaction that turns out to have
-    /// prewritten the row. `claimant` goes back to the front of the queue, so that deadlock detection sees it waiting.
-    /// The lock expires at `until` unless `holder` renews it.
-    pub fn yield_to(&mut self, holder: Timestamp, key: &Bytes, claimant: Timestamp, until: Instant) {
+    /// Takes the row lock away from `claimant` and gives it in `mode` to `holder`, a transaction that turns out to have
+    /// a stored lock on the row. `claimant` goes back to the front of the queue, so that deadlock detection sees it
+    /// waiting. The lock expires at `until` unless `holder` renews it.
+    pub fn yield_to(
+        &mut self,
+        (holder, mode): (Timestamp, RowLockMode),
+        key: &Bytes,
+        claimant: Timestamp,
+        until: Instant,
+    ) {
         let Some(row) = self.rows.get_mut(key) else { return };
         if row.holders.iter().any(|part| part.owner == holder) {
             return;
@@ -276,7 +282,7 @@ impl RowLocks {
         let part = row.holders.swap_remove(at);
         row.queue.retain(|waiting| waiting.owner != claimant);
         row.queue.insert(0, part);
-        row.holders.push(LockHolder { owner: holder, mode: RowLockMode::KeyWrite, scope: part.scope });
+        row.holders.push(LockHolder { owner: holder, mode, scope: part.scope });
         let entry = self.owners.entry(holder).or_insert_with(|| Owner::expiring_at(until));
         entry.expires_at = entry.expires_at.max(until);
         entry.keys.insert(key.clone());

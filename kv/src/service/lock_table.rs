@@ -19,6 +19,7 @@ use raftstore::Instant;
 use crate::{
     Clock, Pd, Spawn,
     deadlock::report_pause,
+    mvcc::Lock,
     row_locks::{AcquireOutcome, Grant, LockRequest, LockScope, RowLocks, WaitEdge, Waiter},
 };
 
@@ -31,6 +32,7 @@ pub(super) struct RowLockTable {
     is_reporting: AtomicBool,
     pub(super) wait_counts: super::LockWaitCounts,
     pub(super) handovers: super::lock_leases::Handovers,
+    pub(super) durable: super::locking::DurableLockRegions,
     pd: Arc<dyn Pd>,
     clock: Arc<dyn Clock>,
     spawn: Arc<dyn Spawn>,
@@ -97,6 +99,7 @@ impl RowLockTable {
             is_reporting: reporting,
             wait_counts: Default::default(),
             handovers: Default::default(),
+            durable: Default::default(),
             pd,
             clock,
             spawn,
@@ -172,9 +175,10 @@ impl RowLockTable {
         self.state.lock().draining_regions.remove(&region);
     }
 
-    /// Transfers the in-memory row lock from `claimant` to `holder`, a transaction that turns out to have prewritten
-    /// the row. The transferred lock expires after `patience`.
-    pub(super) fn transfer_lock_to(&self, holder: Timestamp, key: &Bytes, claimant: Timestamp, patience: Duration) {
+    /// Transfers the in-memory row lock from `claimant` to the owner of `stored`, a lock that turns out to be stored
+    /// for the row. The transferred lock expires after `patience`.
+    pub(super) fn transfer_lock_to(&self, stored: &Lock, key: &Bytes, claimant: Timestamp, patience: Duration) {
+        let holder = (stored.start_ts, stored.row_lock_mode().unwrap_or(RowLockMode::KeyWrite));
         let until = self.clock.now() + patience;
         self.update_and_wake(|state, _| state.locks.yield_to(holder, key, claimant, until));
     }

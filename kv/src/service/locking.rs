@@ -8,13 +8,15 @@
 //! A row whose lock was just granted may turn out to be prewritten by another transaction, the writer. The row lock
 //! then passes to the writer, and the requester waits in the queue. Usually the writer has already committed, and its
 //! lock is resolved in a moment. Otherwise, or if the writer is a large transaction, the client gets the lock record
-//! and checks the writer's status.
+//! and checks the writer's status. A durable row lock of a prepared transaction is met in the same way (`durable.rs`).
 //!
 //! A request that locks only existing rows does not wait for a key that has no committed row. It also waits only at its
 //! first key. If a later key is locked, it returns the results for the keys before it, and the client asks again.
 //!
 //! A request waits at most [`SLICE`], and the client then repeats it. It keeps its position in the queue, and the
 //! client notices if the leader has changed.
+
+mod durable;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -38,6 +40,7 @@ use proto::{
 };
 use raftstore::RegionSnapshot;
 
+pub(super) use self::durable::DurableLockRegions;
 use crate::{
     Reply,
     mvcc::{Lock, MvccError, Reader, WriteKind, spilled::OwnWrite},
@@ -149,6 +152,7 @@ impl RequestContext<'_> {
             let snapshot = self.snapshot().await?;
             check_keys(&snapshot.region, keys.iter().map(|key| key.as_ref()))?;
             self.wait_for_grace_period(&snapshot, keys).await?;
+            self.look_for_durable_locks(&snapshot);
             (
                 lock_scope_of(&snapshot),
                 self.own_prewritten_keys(&snapshot, request),
@@ -229,7 +233,7 @@ impl RequestContext<'_> {
                     RowLockOutcome::Refused(kind) => Some(kind),
                     RowLockOutcome::Waiting | RowLockOutcome::Skipped => Some(Kind::Locked(lock.to_wire(&key))),
                 },
-                false => Some(Kind::Locked(lock.to_wire(&key))),
+                false => Some(Kind::Locked(lock.to_wire(&lock.stored_key(&key)))),
             };
             if let Some(kind) = reported {
                 let error = Some(KeyError { kind: Some(kind) });
@@ -433,9 +437,11 @@ impl RequestContext<'_> {
             return Ok(Ok(LockRowsResponse { waiting: true, ..Default::default() }));
         }
         check_keys(&snapshot.region, held_keys.iter().map(|key| key.as_ref()))?;
-        let read = match decided_commits {
-            [] => read_rows(&self.latched_reader(&snapshot, &held_keys), request, unlocked, &[]),
-            _ => read_rows(&self.reader(&snapshot), request, unlocked, decided_commits),
+        let read = match (self.first_durable_conflict(&held_keys, request.mode()), decided_commits) {
+            (Err(fault), _) => Err(fault),
+            (Ok(Some(conflict)), _) => Ok(Err(conflict)),
+            (Ok(None), []) => read_rows(&self.latched_reader(&snapshot, &held_keys), request, unlocked, &[]),
+            (Ok(None), _) => read_rows(&self.reader(&snapshot), request, unlocked, decided_commits),
         };
         let rows = match read {
             Ok(Ok(rows)) => rows,
@@ -449,12 +455,10 @@ impl RequestContext<'_> {
                 // That transaction cannot commit while this call holds the latch, so its commit will wake this request.
                 match (&lock.spilled, request.policy()) {
                     (Some(_), _) => {
-                        self.inner.row_locks.transfer_lock_to(lock.start_ts, &key, owner, SPILLED_STANDS_IN);
+                        self.inner.row_locks.transfer_lock_to(&lock, &key, owner, SPILLED_STANDS_IN);
                         self.release_locks_after(request, &key);
                     }
-                    (None, RowLockPolicy::Wait) => {
-                        self.inner.row_locks.transfer_lock_to(lock.start_ts, &key, owner, SOON)
-                    }
+                    (None, RowLockPolicy::Wait) => self.inner.row_locks.transfer_lock_to(&lock, &key, owner, SOON),
                     // With NOWAIT and SKIP LOCKED, the requester keeps the row lock. Its client resolves the prewritten
                     // lock and retries, and the retry would be refused if the row lock had gone to the writer.
                     (None, RowLockPolicy::Refuse | RowLockPolicy::Skip) => {}

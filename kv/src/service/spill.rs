@@ -15,17 +15,12 @@ use crate::{
     Reply, SortedRun, codec,
     feed::FeedQuery,
     flow_control::BulkWork,
-    mvcc::{MvccError, Reader},
+    mvcc::{MvccError, Reader, durable_row_lock},
     planted::Planted,
     txn,
 };
 
-use super::{
-    RequestContext,
-    locking::lock_scope_of,
-    read::reply,
-    write::{LatchedSnapshot, row_lock_of},
-};
+use super::{RequestContext, locking::lock_scope_of, read::reply, write::LatchedSnapshot};
 
 /// Maximum number of locks changed in one proposal, so that its log entry does not delay later entries for long.
 const MAX_LOCKS: usize = 1024;
@@ -54,7 +49,10 @@ impl RequestContext<'_> {
         }
         let (began, is_paced) = (self.inner.clock.now(), self.inner.is_paced(request.start_ts));
         let (owner, place) = (Timestamp(request.start_ts), lock_scope_of(&stage.snapshot));
-        let blocker = |key: &[u8], kind| self.inner.row_locks.blocker(key, owner, row_lock_of(kind), place);
+        if request.mutations.iter().any(durable_row_lock::is_mutation) {
+            self.inner.row_locks.durable.insert(place.region);
+        }
+        let blocker = |key: &[u8], kind| self.row_blocker(key, kind, owner, place);
         let evaluated = {
             let reader = self.prewrite_reader(&stage.snapshot, keys, &request);
             match &request.sorted {

@@ -114,7 +114,7 @@ impl RequestContext<'_> {
             if batch.is_empty() {
                 return Ok((batch, response));
             }
-            match txn::reads_hold(&reader, &spans, (owner, Timestamp(request.snapshot_ts)), commit_ts)? {
+            match txn::reads_hold(&reader, &spans, (owner, Timestamp(request.snapshot_ts)), commit_ts, &[])? {
                 Validity::Holds => Ok((batch, response)),
                 Validity::HoldsUpTo(_) => txn::prewrite(&reader, &request, PrewriteMode::Locks, &blocker),
                 Validity::Refused(error) => {

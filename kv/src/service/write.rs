@@ -77,6 +77,7 @@ impl RequestContext<'_> {
         };
         self.wait_for_read_leases(&keys).await?;
         self.wait_for_grace_period(&stage.snapshot, &keys).await?;
+        self.look_for_durable_locks(&stage.snapshot);
         if let Err(refused) = self.check_safe_point(Timestamp(request.start_ts)).await? {
             let refused = txn::prewrite_too_old(&self.reader(&stage.snapshot), &request, refused);
             let response = refused.unwrap_or_else(|fault| txn::prewrite_failed(fault.into()));
@@ -159,7 +160,19 @@ impl RequestContext<'_> {
         let is_lost = write.guard.is_some_and(|guard| {
             !rows.has_held_continuously(std::slice::from_ref(&write.key), owner, guard.into(), place)
         });
-        if is_lost { Some(Timestamp::ZERO) } else { rows.blocker(&write.key, owner, row_lock_of(write.kind()), place) }
+        if is_lost { Some(Timestamp::ZERO) } else { self.row_blocker(&write.key, write.kind(), owner, place) }
+    }
+
+    /// Returns the transaction whose row lock, in memory or durable, conflicts with a write of `key` by `owner`.
+    pub(super) fn row_blocker(
+        &self,
+        key: &[u8],
+        kind: MutationKind,
+        owner: Timestamp,
+        place: crate::row_locks::LockScope,
+    ) -> Option<Timestamp> {
+        let mode = row_lock_of(kind);
+        self.inner.row_locks.blocker(key, owner, mode, place).or_else(|| self.durable_blocker(key, mode))
     }
 
     fn was_read_since(&self, published: &MemoryLockGuard, newest_reads: Option<NewestReads>) -> bool {
@@ -273,6 +286,7 @@ impl RequestContext<'_> {
             Ok(resume_key) => resume_key,
             Err(fault) => return Ok(reply(Body::Resolve(refuse(fault.into())))),
         };
+        self.add_durably_locked_rows(&mut request);
         let ends = Some(Timestamp(request.start_ts));
         let response =
             self.run_write_command(&request.keys, ends, |reader| txn::resolve(reader, &request), refuse).await?;
@@ -433,7 +447,7 @@ fn prewrite_keys(request: &PrewriteRequest) -> Result<(Vec<Bytes>, SortedRun), M
 }
 
 /// Returns the row lock mode that a write of this kind counts as, when it is checked against others' row locks.
-pub(super) fn row_lock_of(kind: MutationKind) -> RowLockMode {
+fn row_lock_of(kind: MutationKind) -> RowLockMode {
     match kind {
         MutationKind::Put => RowLockMode::NoKeyUpdate,
         MutationKind::Insert | MutationKind::Delete | MutationKind::Lock => RowLockMode::Update,

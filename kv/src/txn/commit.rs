@@ -5,12 +5,13 @@ use proto::{
     wire::{Aborted, CommitRequest, CommitResponse, CommitTsTooLow, TxnNotFound, key_error::Kind},
 };
 
-use crate::mvcc::{MvccError, Reader};
+use crate::mvcc::{MvccError, Reader, lock::PREPARED_TTL_MS};
 
 use super::{commit_lock, key_error, runs::end_whole_runs};
 
 /// Returns the batch that turns the transaction's locks into versions. Keys that are already committed, by any client,
-/// count as a success.
+/// count as a success. The primary of a prepared transaction is never refused: it commits above the readers that have
+/// pushed it, and the response has that timestamp.
 pub fn commit(reader: &Reader<'_>, request: &CommitRequest) -> Result<(Batch, CommitResponse), MvccError> {
     let (start_ts, commit_ts) = (Timestamp(request.start_ts), Timestamp(request.commit_ts));
     let mut batch = Batch::default();
@@ -27,6 +28,11 @@ pub fn commit(reader: &Reader<'_>, request: &CommitRequest) -> Result<(Batch, Co
                 false => Kind::TxnNotFound(TxnNotFound { primary: request.primary.clone(), start_ts: start_ts.0 }),
             });
         };
+        if lock.ttl_ms == PREPARED_TTL_MS {
+            committed_at = commit_ts.max(lock.min_commit_ts);
+            commit_lock(&mut batch, key, &lock, committed_at, request.keys.len());
+            continue;
+        }
         if commit_ts < lock.min_commit_ts {
             let (key, min_commit_ts) = (key.clone(), lock.min_commit_ts.0);
             return refuse(Kind::CommitTsTooLow(CommitTsTooLow { key, min_commit_ts }));

@@ -20,7 +20,7 @@ use super::key_error;
 pub fn check_distinct(reader: &Reader<'_>, run: &SortedRun, ts: Timestamp) -> Result<Option<KeyError>, MvccError> {
     let (Some(first), Some(last)) = (run.first_key(), run.last_key()) else { return Ok(None) };
     let range = KeyRange::new(first.to_vec(), codec::behind_versions(last));
-    if let Some(lock) = reader.blocking_lock(&range, ts, ts)? {
+    if let Some(lock) = reader.blocking_lock(&range, ts, ts, &[])? {
         return Ok(Some(key_error(Kind::Locked(lock))));
     }
     let taken_key = reader.first_taken(&range, run.rows().map(|(key, _)| key), ts)?;

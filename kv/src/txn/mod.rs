@@ -71,6 +71,10 @@ const SHORT_VALUE_BYTES: usize = 512;
 
 /// Adds the operations that turn a lock into a version. `keys` is the number of keys in the batch.
 fn commit_lock(batch: &mut Batch, key: &Bytes, lock: &Lock, commit_ts: Timestamp, keys: usize) {
+    if lock.row_lock_mode().is_some() {
+        batch.delete(Cf::Lock, key.clone());
+        return;
+    }
     let version_key = codec::versioned(key, commit_ts);
     let is_long = lock.history.len() + lock.value.len() > SHORT_VALUE_BYTES;
     if (is_long || (lock.kind == WriteKind::Put && keys < INLINE_VALUES_FROM_KEYS)) && !lock.is_run_entry {

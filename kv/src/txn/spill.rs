@@ -22,7 +22,7 @@ use proto::{
 };
 
 use crate::mvcc::{
-    Lock, MvccError, Reader, WriteKind, history,
+    Lock, MvccError, Reader, WriteKind, durable_row_lock, history,
     spilled::{MAX_EARLIER_BYTES, SpillHistory, SupersededWrite},
 };
 
@@ -53,6 +53,12 @@ pub fn spill(
     let mut dissolved_runs = BTreeSet::new();
     for (at, mutation) in request.mutations.iter().enumerate() {
         let key = &mutation.key;
+        if durable_row_lock::is_mutation(mutation) {
+            // It needs no check for conflicts: the sender verifies afterwards that it has held the row all the time.
+            let lock = Lock { value: mutation.value.clone(), ..new_spilled_lock(request, mutation) };
+            batch.put(Cf::Lock, lock.stored_key(key), lock.encode());
+            continue;
+        }
         let mut lock = match reader.lock(key)? {
             Some(own_lock) if own_lock.start_ts == start_ts => {
                 match action_on_own_lock(reader, own_lock, request, mutation)? {

@@ -42,7 +42,7 @@ pub fn validate(reader: &Reader<'_>, request: &ValidateRequest) -> Result<Valida
         return first_change(reader, spans, request);
     }
     let reads = (Timestamp(request.start_ts), Timestamp(request.snapshot_ts));
-    Ok(match reads_hold(reader, &spans, reads, Timestamp(request.at_ts))? {
+    Ok(match reads_hold(reader, &spans, reads, Timestamp(request.at_ts), &request.passed)? {
         Validity::Holds => ValidateResponse::default(),
         Validity::HoldsUpTo(resume_key) => ValidateResponse { resume_key, ..Default::default() },
         Validity::Refused(error) => ValidateResponse { error: Some(error), ..Default::default() },
@@ -58,7 +58,7 @@ fn first_change(
     let (start_ts, since) = (Timestamp(request.start_ts), Timestamp(request.snapshot_ts.max(request.start_ts)));
     let (mut until, mut left, mut response) = (Timestamp(request.at_ts), MAX_VISITED, ValidateResponse::default());
     for mut span in spans {
-        if let Some(lock) = reader.blocking_lock(&span, until, start_ts)? {
+        if let Some(lock) = reader.blocking_lock(&span, until, start_ts, &request.passed)? {
             return Ok(ValidateResponse { error: Some(key_error(Kind::Locked(lock))), ..response });
         }
         loop {
@@ -76,16 +76,17 @@ fn first_change(
 }
 
 /// Checks whether the reads of `spans` (sorted, disjoint) by transaction `start_ts` are unchanged at `at`. They were
-/// made at the later of `snapshot_ts` and `start_ts`.
+/// made at the later of `snapshot_ts` and `start_ts`. The locks of the transactions `passed` are ignored.
 pub fn reads_hold(
     reader: &Reader<'_>,
     spans: &[KeyRange],
     (start_ts, snapshot_ts): (Timestamp, Timestamp),
     at: Timestamp,
+    passed: &[u64],
 ) -> Result<Validity, MvccError> {
     let mut left = MAX_VISITED;
     for span in spans {
-        if let Some(lock) = reader.blocking_lock(span, at, start_ts)? {
+        if let Some(lock) = reader.blocking_lock(span, at, start_ts, passed)? {
             return Ok(Validity::Refused(key_error(Kind::Locked(lock))));
         }
         match reader.changes(span, start_ts, snapshot_ts.max(start_ts), at, &mut left)? {

@@ -40,6 +40,8 @@ pub enum View {
     PgLocks,
     /// `pg_stat_activity`: the sessions of all nodes.
     PgStatActivity,
+    /// `pg_prepared_xacts`: the prepared transactions of all databases.
+    PreparedTransactions,
     /// `pg_replication_slots`: the replication slots of all databases.
     ReplicationSlots,
     /// `pg_stat_replication_slots`: how much was decoded from each slot.
@@ -74,6 +76,7 @@ impl View {
             ("pg_catalog", "pg_stat_progress_cluster") => View::RewriteProgress,
             ("pg_catalog", "pg_locks") => View::PgLocks,
             ("pg_catalog", "pg_stat_activity") => View::PgStatActivity,
+            ("pg_catalog", "pg_prepared_xacts") => View::PreparedTransactions,
             ("pg_catalog", "pg_replication_slots") => View::ReplicationSlots,
             ("pg_catalog", "pg_stat_replication_slots") => View::SlotStatistics,
             ("pg_catalog", "pg_stat_replication") => View::Senders,

@@ -11,12 +11,17 @@ use std::{
 };
 
 use catalog::error::{SqlError, SqlResult, SqlState};
+use futures::{
+    channel::oneshot,
+    future::{Either, select},
+};
 use kv::{Clock, Instant};
+use parking_lot::Mutex;
 use proto::wire::AdmissionWait;
 use table::memory::{Account, ThreadUsage};
 use tokio::sync::Notify;
 
-use crate::thread;
+use crate::{config::GatewayConfig, thread};
 
 /// Polling interval of a statement that waits for memory.
 const MEMORY_POLL: Duration = Duration::from_millis(20);
@@ -163,6 +168,8 @@ struct CancelState {
     memory: Account,
     /// The resource (CPU or memory) that the statement is waiting for, as the integer value of an [`AdmissionWait`].
     admission_wait: AtomicI32,
+    /// Set while the timer of `transaction_timeout` runs. Dropping the sender stops it.
+    transaction_timer: Mutex<Option<oneshot::Sender<()>>>,
 }
 
 impl CancelToken {
@@ -189,6 +196,25 @@ impl CancelToken {
         // Only the first reason is kept.
         let _ = self.0.termination_error.set(error);
         self.cancel();
+    }
+    /// Terminates the session with 25P04 after `timeout`, unless the timer already runs. `None` stops the timer.
+    pub fn set_transaction_timer(&self, timeout: Option<Duration>, config: &GatewayConfig) {
+        let mut timer = self.0.transaction_timer.lock();
+        match timeout {
+            None => *timer = None,
+            Some(_) if timer.is_some() => {}
+            Some(timeout) => {
+                let ((sender, stopped), expired) = (oneshot::channel::<()>(), config.clock.sleep(timeout));
+                *timer = Some(sender);
+                let cancel = self.clone();
+                config.spawn.spawn(Box::pin(async move {
+                    if let Either::Right(_) = select(stopped, expired).await {
+                        let message = "terminating connection due to transaction timeout";
+                        cancel.terminate(SqlError::new(SqlState("25P04"), message).fatal());
+                    }
+                }));
+            }
+        }
     }
     /// Terminates the session with 08006, because its client is gone.
     pub fn lose_client(&self) {

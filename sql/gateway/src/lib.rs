@@ -5,6 +5,7 @@
 //! | [`Gateway`] | the leased catalog; writes and publishes its new versions, and answers other gateways |
 //! | [`backend`], [`cancel`] | the part of a session that other sessions see, and cancelling it |
 //! | [`table_locks`], [`advisory`] | table locks and advisory locks across the cluster |
+//! | [`prepared`] | prepared transactions |
 //! | [`notify`], [`notification`] | LISTEN and NOTIFY |
 //! | [`sequence`] | the cached values of sequences |
 //! | [`login`] | login rules and password verifiers |
@@ -23,6 +24,7 @@ pub mod login;
 pub mod notification;
 pub mod notify;
 mod placement;
+pub mod prepared;
 mod seen_catalogs;
 pub mod sequence;
 pub mod setting_units;
@@ -70,6 +72,7 @@ use self::{
     garbage::GarbageQueue,
     login::{LoginRequest, RequiredCredential},
     notify::Channels,
+    prepared::PreparedTransactions,
     seen_catalogs::SeenCatalogs,
     sequence::{Pools, Sequences},
     statement_statistics::Statements,
@@ -237,6 +240,11 @@ impl Gateway {
     /// Returns the leased catalog, or 57P03 if the gateway has not started.
     pub fn leased_catalog(&self) -> SqlResult<&Arc<LeasedCatalog>> {
         self.catalog.get().ok_or_else(starting_up_error)
+    }
+
+    /// Returns the cluster's prepared transactions, or 57P03 if the gateway has not started.
+    pub fn prepared(&self) -> SqlResult<PreparedTransactions<'_>> {
+        Ok(PreparedTransactions { config: &self.config, catalog: self.leased_catalog()? })
     }
 
     /// Returns the sessions of this node only.

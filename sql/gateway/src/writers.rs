@@ -120,7 +120,7 @@ impl Gateway {
     /// transaction `waiter` must hold a row lock.
     async fn wait_for_holders(
         &self,
-        matters: impl Fn(&TableUse) -> bool,
+        matters: impl Fn(&TableUse) -> bool + Sync,
         waiter: Option<&Txn>,
         queue: u32,
         request: &TableLockRequest,
@@ -143,7 +143,9 @@ impl Gateway {
                 );
             }
             if writers.have_all_ended(&live) {
-                return Ok(());
+                // Some of them may have ended by PREPARE TRANSACTION.
+                let prepared = self.prepared()?;
+                return prepared.wait_for_holders(&matters, until).await;
             }
             if until.is_some_and(|until| clock.now() >= until) {
                 return Err(kv::Error::LockTimeout.into());

@@ -46,7 +46,6 @@ const EMPTY: &[&str] = &[
     "pg_foreign_table",
     "pg_ident_file_mappings",
     "pg_parameter_acl",
-    "pg_prepared_xacts",
     "pg_seclabel",
     "pg_shseclabel",
     "pg_stat_io",

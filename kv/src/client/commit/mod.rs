@@ -23,8 +23,8 @@ use futures::{
 use proto::{
     KeyRange, Timestamp,
     wire::{
-        CommitRequest, HeartbeatTxnRequest, LockRecord, Mutation, PrewriteRequest, RollbackRequest, kv_request::Body,
-        kv_response,
+        CommitRequest, HeartbeatTxnRequest, LockRecord, Mutation, PrewriteRequest, PrewriteResponse, RollbackRequest,
+        kv_request::Body, kv_response,
     },
 };
 
@@ -351,7 +351,13 @@ impl CommitDriver {
         if reads.spans.is_empty() {
             return Ok(());
         }
-        let validation = ValidationParams { start_ts: *start_ts, snapshot: reads.snapshot, commit_ts: at, holds_locks };
+        let validation = ValidationParams {
+            start_ts: *start_ts,
+            snapshot: reads.snapshot,
+            commit_ts: at,
+            holds_locks,
+            passes_prepared: true,
+        };
         match reads.tracked.as_deref().filter(|tracked| tracked.may_reorder) {
             Some(tracked) => {
                 Box::pin(client.validate_or_reorder(&reads.spans, tracked, &self.mutations, validation, deadline)).await
@@ -482,6 +488,18 @@ impl CommitDriver {
         let Some(kv_response::Body::Prewrite(response)) = reply.response.body else {
             return Err(wrong_answer("prewrite"));
         };
+        self.prewrite_event(id, response, asynchronous, !reads.is_empty(), deadline).await
+    }
+
+    /// Returns the event for the response to a prewrite. `has_reads` is true if it was to validate reads too.
+    async fn prewrite_event(
+        &self,
+        id: SendId,
+        response: PrewriteResponse,
+        asynchronous: bool,
+        has_reads: bool,
+        deadline: Deadline,
+    ) -> Result<Event, Error> {
         if response.one_pc_commit_ts != 0 {
             return Ok(Event::IsCommitted(id, Timestamp(response.one_pc_commit_ts)));
         }
@@ -493,16 +511,26 @@ impl CommitDriver {
                 Ok(Event::Undecided(id))
             }
             None => Ok(Event::Prewritten(id, Timestamp(response.min_commit_ts))),
-            Some(KeyErrorClass::Locked(lock)) => Ok(Event::Locked(id, lock)),
-            Some(KeyErrorClass::Error(Error::ReadConflict { .. } | Error::Fenced)) if !reads.is_empty() => {
-                self.is_declined.store(true, Ordering::Relaxed);
-                Ok(Event::ReadsElsewhere(id))
+            // Only a separate validation can pass the locks of a prepared transaction.
+            Some(KeyErrorClass::Locked(lock)) => {
+                match has_reads && self.job.client.is_prepared_lock(&lock, deadline).await? {
+                    true => Ok(self.decline_one_pc(id)),
+                    false => Ok(Event::Locked(id, lock)),
+                }
+            }
+            Some(KeyErrorClass::Error(Error::ReadConflict { .. } | Error::Fenced)) if has_reads => {
+                Ok(self.decline_one_pc(id))
             }
             // Another transaction holds the row lock: this transaction never took it, or has lost it. Report a
             // conflict.
             Some(KeyErrorClass::Error(Error::RowLocked { key })) => Err(Error::Conflict { key }),
             Some(refusal) => Err(unexpected_key_error(refusal)),
         }
+    }
+
+    fn decline_one_pc(&self, id: SendId) -> Event {
+        self.is_declined.store(true, Ordering::Relaxed);
+        Event::ReadsElsewhere(id)
     }
 
     async fn commit_primary(

@@ -264,7 +264,8 @@ impl Client {
         Ok(Some(commit_ts))
     }
 
-    async fn roll_back_primary(
+    /// Tries to roll back a primary key, and returns the outcome, which is a commit if that came first.
+    pub(in crate::client) async fn roll_back_primary(
         &self,
         primary: &Bytes,
         start_ts: Timestamp,

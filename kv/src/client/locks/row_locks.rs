@@ -451,7 +451,7 @@ impl Txn {
     ) -> Result<Vec<LockedRow>, Error> {
         let client = self.read_client();
         let route = client.locate(&keys[0], waits.deadline).await?;
-        let inside = keys.partition_point(|key| route.region.range.contains(key)).clamp(1, MAX_KEYS);
+        let inside = keys.partition_point(|key| route.region.range.contains(key)).clamp(1, waits.max_keys);
         let keys = &keys[..inside];
         self.state()?.locks.record_request(keys, lock.mode, route.store);
         let body = Body::LockRows(self.request(keys, lock, waits.snapshot_ts)?);
@@ -473,12 +473,19 @@ impl Txn {
         match response.error.map(KeyErrorClass::from) {
             None if response.waiting => Ok(Vec::new()),
             None if (1..=keys.len()).contains(&response.rows.len()) => {
+                if std::mem::replace(&mut waits.max_keys, MAX_KEYS) < MAX_KEYS {
+                    waits.locks = LockResolveState::on_keys();
+                }
                 let place = LockScope { region: RegionId(response.region_id), term: Term(response.term) };
                 self.on_locks_granted(keys, place, lock, lease_start, response.rows)
             }
             None => Err(wrong_answer("row lock")),
-            Some(KeyErrorClass::Locked(lock)) => {
-                client.resolve_or_wait(&lock, &mut waits.locks, waits.deadline).await?;
+            Some(KeyErrorClass::Locked(stored)) => {
+                // The store remembers a spilled lock's owner only briefly. So skip its row before another one is met.
+                if stored.spilled && lock.on_locked == OnLocked::Skip {
+                    waits.max_keys = keys.partition_point(|key| *key <= stored.key).max(1);
+                }
+                client.resolve_or_wait(&stored, &mut waits.locks, waits.deadline).await?;
                 Ok(Vec::new())
             }
             Some(refusal) => Err(unexpected_key_error(refusal)),
@@ -594,6 +601,8 @@ struct RowLockRetryState {
     locks: LockResolveState,
     /// The timestamp at which the caller read the rows that it is locking, or 0. See [`LockRowsRequest::snapshot_ts`].
     snapshot_ts: u64,
+    /// The most keys that the next request may have; at least 1.
+    max_keys: usize,
 }
 
 impl RowLockRetryState {
@@ -604,6 +613,7 @@ impl RowLockRetryState {
             backoff: Backoff::ROUTING,
             locks: LockResolveState::on_keys(),
             snapshot_ts,
+            max_keys: MAX_KEYS,
         }
     }
 }

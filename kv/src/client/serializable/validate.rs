@@ -39,6 +39,8 @@ pub(crate) struct ValidationParams {
     pub(crate) commit_ts: Timestamp,
     /// Whether the transaction has prewritten locks. Others may then wait for it, so its own waits must be bounded.
     pub(crate) holds_locks: bool,
+    /// Whether the transaction commits at `commit_ts`, so that it can precede prepared writers of what it has read.
+    pub(crate) passes_prepared: bool,
 }
 
 impl Client {
@@ -98,7 +100,7 @@ impl Client {
     ) -> Result<Option<(Timestamp, Bytes)>, Error> {
         let ValidationParams { start_ts, snapshot, commit_ts: mut at, .. } = validation;
         let (mut backoff, mut first_change) = (Backoff::ROUTING, None);
-        let (mut wait, mut rounds) = (LockResolveState::on_keys(), 0);
+        let (mut wait, mut rounds, mut passed) = (LockResolveState::on_keys(), 0, Vec::new());
         while let Some(first) = spans.first() {
             let route = self.locate(&first.start, deadline).await?;
             let pieces: Vec<KeyRange> = spans.iter().map_while(|span| route.region.range.intersect(span)).collect();
@@ -109,6 +111,7 @@ impl Client {
                 at_ts: at.0,
                 snapshot_ts: snapshot.0,
                 find_first,
+                passed: passed.clone(),
             };
             let attempt = self.send_once(&route, Body::Validate(request), backoff.attempt_timeout(), deadline).await;
             let Some(reply) = self.finish_attempt(attempt, &mut backoff, deadline).await? else { continue };
@@ -131,6 +134,10 @@ impl Client {
                     spans = spans.iter().filter_map(|span| span.intersect(&from)).collect();
                 }
                 Some(KeyErrorClass::Locked(lock)) => {
+                    if validation.passes_prepared && self.pass_prepared(&lock, validation.commit_ts, deadline).await? {
+                        passed.push(lock.start_ts);
+                        continue;
+                    }
                     rounds += 1;
                     let patience = if lock.start_ts < start_ts.0 { ROUNDS_FOR_OLDER } else { ROUNDS };
                     if validation.holds_locks && rounds > patience {

@@ -21,6 +21,7 @@
 //!   table 18 slots                                                       see `replication::slots`
 //!   table 19 origins, table 20 subscriptions' state                      see `replication::subscription`
 //!   table 21 backup schedule                                             see `backup::cluster`
+//!   table 24 prepared transactions                                       see `prepared`
 //! ```
 //!
 //! Every DDL transaction locks and writes the catalog version, so DDL commits are serialized. DDL also locks the tables
@@ -32,6 +33,7 @@ pub mod garbage;
 pub mod ids;
 pub mod journal;
 pub mod past;
+pub mod prepared;
 pub mod sequence;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -84,6 +86,8 @@ pub const REPLICATION_ORIGINS: u32 = 19;
 pub const SUBSCRIPTION_STATE: u32 = 20;
 /// The id of the internal table that stores the backup schedule's state.
 pub const BACKUP_SCHEDULE: u32 = 21;
+/// The id of the internal table that stores the records of prepared transactions.
+pub const PREPARED_TRANSACTIONS: u32 = 24;
 /// The system tables in a backup's catalog. [`STATISTICS`] is backed up like rows; the others belong to one cluster.
 pub const BACKED_UP: [u32; 8] = [DESCRIPTORS, NAMES, COUNTERS, SEQUENCES, SEQUENCE_VALUES, OBJECTS, ROLES, PROTECTIONS];
 

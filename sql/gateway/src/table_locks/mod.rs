@@ -35,6 +35,8 @@
 //! A request at the head of the queue that still waits may be part of a soft deadlock (`kv::deadlock`). It then lowers
 //! its barriers and moves to the end of the queue.
 //!
+//! A prepared transaction has no session, so a request also waits for its record ([`crate::prepared`]).
+//!
 //! Unlike in PostgreSQL, a transaction fails with 40001 if an expired lease may have voided its LOCK TABLE.
 //!
 //! | file | |
@@ -52,13 +54,14 @@ use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, LeasedCatalog, SchemaFence,
     error::{SqlError, SqlResult, SqlState},
+    store::prepared::PREPARED_PID,
     table_locks::{self, Mode, Modes, SessionId, record::Holder},
 };
 use futures::future::{BoxFuture, Shared};
 use kv::{CommitOptions, CommitTsFloor, Instant, OnLocked, RowLock, RowLockMode, Txn};
 use parking_lot::Mutex;
 
-use crate::config::GatewayConfig;
+use crate::{config::GatewayConfig, prepared::PreparedTransactions};
 
 pub use self::weak::WeakLockRequest;
 
@@ -123,6 +126,15 @@ impl TableLocks {
     /// Creates the empty lock set of a new session.
     pub fn new(config: GatewayConfig, catalog: Arc<LeasedCatalog>, me: SessionId) -> Arc<Self> {
         Arc::new(TableLocks { config, catalog, session_id: me, state: Mutex::default() })
+    }
+
+    /// Creates the holder that stands for the prepared transaction with this start timestamp.
+    pub(crate) fn of_prepared(config: &GatewayConfig, catalog: &Arc<LeasedCatalog>, start_ts: u64) -> Arc<Self> {
+        Self::new(config.clone(), Arc::clone(catalog), SessionId { gateway: start_ts, pid: PREPARED_PID })
+    }
+
+    fn prepared(&self) -> PreparedTransactions<'_> {
+        PreparedTransactions { config: &self.config, catalog: &self.catalog }
     }
 
     /// Returns how many strong (DDL) locks the transaction has taken so far. Passing this count to

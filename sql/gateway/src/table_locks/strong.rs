@@ -10,6 +10,7 @@ use std::{
 use bytes::Bytes;
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
+    store::prepared::{PREPARED_PID, PreparedRecord},
     table_locks::{
         Mode, Modes,
         record::{self, Holder, SessionId},
@@ -147,6 +148,14 @@ impl TableLocks {
             AttemptOutcome::Granted => {}
             other => return Ok(other),
         }
+        let conflicts = |used: &TableUse| used.table == table && Modes::from_bits(used.modes as u8).exclude(mode);
+        let (prepared, until) = (self.prepared(), if request.wait { until } else { Some(self.config.clock.now()) });
+        match prepared.wait_for_holders(&conflicts, until).await {
+            Err(error) if !request.wait && error.sqlstate == SqlState::LOCK_NOT_AVAILABLE => {
+                return Ok(AttemptOutcome::Unavailable);
+            }
+            waited => waited?,
+        }
         fence.hold(table, mode);
         self.state.lock().held_locks.push((table, mode));
         taking.acquired = true;
@@ -214,6 +223,10 @@ impl TableLocks {
         for holder in holders {
             let SessionId { gateway, pid } = holder.session;
             let lives = match gateways.iter().find(|(_, candidate)| candidate.gateway_id == gateway) {
+                _ if pid == PREPARED_PID => {
+                    let prepared = self.prepared();
+                    !prepared.live(&|record: &PreparedRecord| record.start_ts == gateway).await?.is_empty()
+                }
                 Some((_, response)) => response.sessions.iter().any(|session| session.pid == pid),
                 None => {
                     if alive.is_none() {
@@ -257,7 +270,7 @@ impl TableLocks {
         let (mut poll_interval, mut in_the_way) = (FIRST_LOOK, Vec::new());
         loop {
             let began = clock.now();
-            let call_back = self.request_acks(table, me, mode, poll_interval, &mut acknowledged);
+            let call_back = self.request_acks(table, me, Modes::of([mode]), poll_interval, &mut acknowledged);
             let round = match self.await_ack_round(call_back, txn, table, &in_the_way, request, until).await {
                 Ok(round) => round?,
                 Err(kv::Error::Deadlock(deadlock)) => return Ok(AttemptOutcome::Deadlock(deadlock)),
@@ -306,11 +319,12 @@ impl TableLocks {
         }
     }
 
+    /// Raises the barrier of `me` on all gateways. Those acknowledge that have no lock in conflict with `awaited`.
     async fn request_acks(
         &self,
         table: u32,
         me: Holder,
-        mode: Mode,
+        awaited: Modes,
         poll_interval: std::time::Duration,
         acknowledged: &mut BTreeSet<u64>,
     ) -> SqlResult<AckRoundResult> {
@@ -332,7 +346,7 @@ impl TableLocks {
         for answer in
             answers?.into_iter().filter(|answer| answer.gateway_id != self.session_id.gateway).chain([local_answer])
         {
-            let conflicts = |used: &&TableUse| Modes::from_bits(used.modes as u8).exclude(mode);
+            let conflicts = |used: &&TableUse| Modes::from_bits(used.modes as u8).exclude_any(awaited);
             let against: Vec<&TableUse> = answer.uses.iter().filter(conflicts).collect();
             if against.is_empty() {
                 acknowledged.insert(answer.gateway_id);
@@ -341,6 +355,32 @@ impl TableLocks {
                 .extend(against.iter().filter(|used| used.transaction != 0).map(|used| Timestamp(used.transaction)));
         }
         Ok(AckRoundResult { all_acknowledged: live?.iter().all(|gateway| acknowledged.contains(gateway)), in_the_way })
+    }
+
+    /// Makes a prepared transaction a holder of `table` beside its session, which has the same `modes` until this returns.
+    pub(crate) async fn take_over(&self, table: u32, modes: Modes) -> SqlResult<()> {
+        let me = Holder { session: self.session_id, turn: self.state.lock().next_change_seq(), modes };
+        loop {
+            let (txn, mut holders) = self.read_holders(table).await?;
+            holders.retain(|other| other.session != me.session);
+            holders.push(me);
+            if commit_holders(txn, table, &holders).await? {
+                break;
+            }
+        }
+        let (mut acknowledged, no_wait) = (BTreeSet::new(), std::time::Duration::ZERO);
+        while !self.request_acks(table, me, Modes::default(), no_wait, &mut acknowledged).await?.all_acknowledged {
+            self.config.clock.sleep(MAX_PAUSE).await;
+        }
+        Ok(())
+    }
+
+    /// Releases the locks of an ended prepared transaction on `tables`, which any node may have taken over.
+    pub(crate) async fn release_for_good(self: &Arc<Self>, tables: Vec<u32>) {
+        // The releases must count as later than all changes by the other node.
+        self.state.lock().change_seq = u64::from(u32::MAX);
+        self.release_in_background(tables, None);
+        self.left().await;
     }
 
     /// Detaches from `txn` the row locks that serve as its table locks' wait queues. They then outlast the commit, and

@@ -36,7 +36,7 @@ impl TableLocks {
     /// Waits until no strong (DDL) table lock blocks the request of `txn`. With NOWAIT, returns `false` if one does.
     pub async fn wait(&self, txn: &Txn, request: WeakLockRequest, lock_options: &TableLockRequest) -> SqlResult<bool> {
         if !lock_options.wait {
-            self.remove_stale_barriers(request, false).await?;
+            self.remove_stale_barriers(request.table, false).await?;
             return Ok(!self.is_blocked(request));
         }
         let key = [record::queue_key(request.table)];
@@ -82,32 +82,32 @@ impl TableLocks {
             pause = IDLE_PAUSE;
             if let Some(check_count) = barriers.claim_look(request.table, clock.now(), MAX_PAUSE / 2) {
                 pause = MAX_PAUSE;
-                self.remove_stale_barriers(request, check_count.is_multiple_of(LOOKS_FOR_DEAD)).await?;
+                self.remove_stale_barriers(request.table, check_count.is_multiple_of(LOOKS_FOR_DEAD)).await?;
             }
         }
     }
 
     /// Lowers this node's barriers (in-memory copies of DDL locks) on the table if their session is no longer in the
     /// stored list of holders. With `thorough`, also lowers those whose session has died.
-    async fn remove_stale_barriers(&self, request: WeakLockRequest, thorough: bool) -> SqlResult<()> {
+    pub(crate) async fn remove_stale_barriers(&self, table: u32, thorough: bool) -> SqlResult<()> {
         // List the barriers before reading the stored holders. Otherwise a lock taken between the two reads would have
         // a barrier but no holder, and its barrier would be lowered by mistake.
-        let seen = self.catalog.barriers().on(request.table);
+        let seen = self.catalog.barriers().on(table);
         let against = seen.iter().filter(|holder| holder.session != self.session_id);
         let against: Vec<Holder> = against.copied().collect();
         if against.is_empty() {
             return Ok(());
         }
-        let (_, record) = self.read_holders(request.table).await?;
+        let (_, record) = self.read_holders(table).await?;
         let is_still_holder = |holder: &Holder| record.iter().any(|candidate| candidate.session == holder.session);
         let (stand, mut departed): (Vec<Holder>, Vec<Holder>) = against.into_iter().partition(is_still_holder);
         if thorough {
             departed.extend(self.dead_holders(&stand).await?);
             // Read the holders again, which also updates this gateway's catalog. A dead session may have committed a
             // schema change just before it died.
-            self.read_holders(request.table).await?;
+            self.read_holders(table).await?;
         }
-        self.catalog.barriers().lower(request.table, &departed);
+        self.catalog.barriers().lower(table, &departed);
         Ok(())
     }
 }

@@ -47,6 +47,15 @@ pub enum TransactionControl {
         /// True for AND CHAIN.
         chain: bool,
     },
+    /// PREPARE TRANSACTION, with the transaction's identifier.
+    Prepare(String),
+    /// COMMIT PREPARED or ROLLBACK PREPARED.
+    FinishPrepared {
+        /// The identifier of the prepared transaction.
+        gid: String,
+        /// True for COMMIT PREPARED.
+        commits: bool,
+    },
     /// SAVEPOINT, with its name.
     Savepoint(String),
     /// RELEASE of a savepoint.
@@ -92,10 +101,10 @@ impl ControlStatement {
         })
     }
 
-    /// Returns whether this is COMMIT, ROLLBACK or ROLLBACK TO, which are allowed in a failed transaction.
+    /// Returns whether this is COMMIT, PREPARE TRANSACTION, ROLLBACK or ROLLBACK TO, which a failed transaction allows.
     pub fn ends_transaction(&self) -> bool {
-        use TransactionControl::{Commit, Rollback, RollbackTo};
-        matches!(self, Self::Transaction(Commit { .. } | Rollback { .. } | RollbackTo(_)))
+        use TransactionControl::{Commit, Prepare, Rollback, RollbackTo};
+        matches!(self, Self::Transaction(Commit { .. } | Prepare(_) | Rollback { .. } | RollbackTo(_)))
     }
 }
 
@@ -105,7 +114,15 @@ impl TransactionControl {
         match &parsed.node {
             Node::TransactionStmt(statement) => {
                 let savepoint = statement.savepoint_name.as_deref().map(str::to_owned);
+                let gid = || statement.gid.as_deref().unwrap_or_default().to_owned();
                 match statement.kind {
+                    TransactionStmtKind::TRANS_STMT_PREPARE => Some(Self::Prepare(gid())),
+                    TransactionStmtKind::TRANS_STMT_COMMIT_PREPARED => {
+                        Some(Self::FinishPrepared { gid: gid(), commits: true })
+                    }
+                    TransactionStmtKind::TRANS_STMT_ROLLBACK_PREPARED => {
+                        Some(Self::FinishPrepared { gid: gid(), commits: false })
+                    }
                     TransactionStmtKind::TRANS_STMT_COMMIT => Some(Self::Commit { chain: statement.chain }),
                     TransactionStmtKind::TRANS_STMT_ROLLBACK => Some(Self::Rollback { chain: statement.chain }),
                     TransactionStmtKind::TRANS_STMT_SAVEPOINT => savepoint.map(Self::Savepoint),

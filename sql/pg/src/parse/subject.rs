@@ -1,6 +1,6 @@
 //! Tells from the node of a statement's parse tree which reader converts it.
 
-use rupg_sql::nodes::{Node, ObjectType, RepackCommand, TransactionStmtKind, VariableSetKind};
+use rupg_sql::nodes::{Node, ObjectType, RepackCommand, VariableSetKind};
 
 use crate::parse::{
     parsed::{Kind, ParsedStatement},
@@ -26,12 +26,6 @@ pub enum Subject {
     Declare,
     /// FETCH or MOVE.
     Fetch,
-    /// PREPARE TRANSACTION.
-    PrepareTransaction,
-    /// COMMIT PREPARED.
-    CommitPrepared,
-    /// ROLLBACK PREPARED.
-    RollbackPrepared,
     /// SET or RESET of a setting.
     Set,
     /// Any statement with the clause `SET name FROM CURRENT`.
@@ -82,12 +76,7 @@ impl ParsedStatement {
     /// Returns what the statement is about.
     pub fn subject(&self) -> Subject {
         match &self.node {
-            Node::TransactionStmt(statement) => match statement.kind {
-                TransactionStmtKind::TRANS_STMT_PREPARE => Subject::PrepareTransaction,
-                TransactionStmtKind::TRANS_STMT_COMMIT_PREPARED => Subject::CommitPrepared,
-                TransactionStmtKind::TRANS_STMT_ROLLBACK_PREPARED => Subject::RollbackPrepared,
-                _ => Subject::Control,
-            },
+            Node::TransactionStmt(_) => Subject::Control,
             Node::VariableSetStmt(set) => match set.kind {
                 VariableSetKind::VAR_SET_MULTI => Subject::Control,
                 VariableSetKind::VAR_SET_CURRENT => Subject::FromCurrent,

@@ -111,7 +111,7 @@ impl<'a> IndexMatch<'a> {
         for at in self.equalities.len() + 1..end {
             let open =
                 Vec::from_iter(clauses.iter().filter(|clause| !contains_by_address(&used, clause.expr)).cloned());
-            let mut later = IndexMatch::default();
+            let mut later = IndexMatch { spans: 1.0, ..IndexMatch::default() };
             if !later.add_equality(&index.keys[at], &open) {
                 later.add_bounds(&index.keys[at..=at], &open);
             }
@@ -124,6 +124,11 @@ impl<'a> IndexMatch<'a> {
     /// Returns whether the first index column is restricted by an equality, an IN list or IS NULL.
     pub fn has_equality(&self) -> bool {
         !self.equalities.is_empty()
+    }
+
+    /// Returns the number of leading index columns that have an equality, an IN list or IS NULL.
+    pub fn equality_count(&self) -> usize {
+        self.equalities.len()
     }
 
     /// Converts a result of [`IndexMatch::of_later_keys`] to bounds on the single index column at position `at`. They

@@ -3,6 +3,7 @@
 //! ```text
 //!   conditions ─► hierarchy ─► scan ─┬─► bounds     spans and order of each index
 //!   goal          partitions         ├─► key_set    AND and OR of indexes, inverted indexes, ctid
+//!                                    ├─► skip       conditions on later index columns
 //!                                    └─► nearest    vector indexes
 //! ```
 //!
@@ -17,6 +18,7 @@ mod key_set;
 mod nearest;
 mod relation;
 mod scan;
+mod skip;
 pub(crate) mod system;
 
 pub(crate) use condition::{Condition, PathRequest, add_filter, empty_path, sort_by_cost};

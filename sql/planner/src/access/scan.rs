@@ -60,7 +60,7 @@ pub(super) struct StoredTable {
 /// Chooses the cheapest way to scan one table, for one set of conditions and one wanted sort order.
 pub(super) struct ScanPlanner<'a> {
     pub table: &'a StoredTable,
-    catalog: &'a dyn AccessCatalog,
+    pub catalog: &'a dyn AccessCatalog,
     request: PathRequest<'a>,
     /// All conditions, in the order in which they are tested.
     conditions: Vec<&'a Condition>,
@@ -382,7 +382,8 @@ impl<'a> ScanPlanner<'a> {
         let candidate = self.index_scan(index, found);
         let is_compact = self.table.estimate.rows > LEAST_ROWS as f64
             && matches!(candidate.access, Access::Index(IndexScan { is_index_only: true, .. }));
-        (is_narrow || is_compact || candidate.order.keys > 0).then_some(candidate)
+        let skips = matches!(&candidate.access, Access::Index(scan) if !scan.skip_prefixes.is_empty());
+        (is_narrow || is_compact || skips || candidate.order.keys > 0).then_some(candidate)
     }
 
     fn index_scan(&self, index: &Index, mut found: IndexMatch) -> ScanCandidate<'a> {
@@ -403,26 +404,34 @@ impl<'a> ScanPlanner<'a> {
         let is_backward = backward.keys > forward.keys;
         found.follow_order(index, &order[..forward.keys.max(backward.keys)]);
 
-        let (entries, mut run) = self.entries(index, &found);
-        let is_sequential = index.codec.is_none() && found.used.is_empty();
-        let is_sharded = index.shards.is_sharded();
-        let later = if is_sequential || is_sharded { Vec::new() } else { found.of_later_keys(index, &self.clauses) };
+        let (bounded_entries, bounded_cost) = self.entries(index, &found);
+        let mut later = if index.shards.is_sharded() { Vec::new() } else { found.of_later_keys(index, &self.clauses) };
+        let skip = later.first().and_then(|first| self.skip_scan(index, &found, first));
+        if index.codec.is_none() && found.used.is_empty() && skip.is_none() {
+            later.clear();
+        }
+        let (entries, mut run) =
+            skip.as_ref().map_or((bounded_entries, bounded_cost), |skip| (skip.entries, skip.cost));
         let tested = Vec::from_iter(later.iter().flat_map(|(_, bounds)| bounds.used.iter().copied()));
-        let passed =
-            if tested.is_empty() { entries } else { entries * self.rows_for(&tested) / self.table.estimate.rows };
+        let passed = if tested.is_empty() {
+            entries
+        } else {
+            bounded_entries * self.rows_for(&tested) / self.table.estimate.rows
+        };
         let mut startup = ROUND_TRIP;
         if index.codec.is_some() && !is_index_only {
             (startup, run) = (2.0 * ROUND_TRIP, run + passed.max(self.rows) * self.fetch_cost());
         }
         run += entries * filter.iter().map(|condition| condition.cost).sum::<f64>();
-        if found.is_unbounded() && index.predicate.is_none() {
+        if found.is_unbounded() && index.predicate.is_none() && skip.is_none() {
             *(if filter.is_empty() { &mut run } else { &mut startup }) += FULL_SCAN_PENALTY;
         }
         let before_first = run * CLUSTERING * (1.0 - self.rows / entries.max(self.rows));
         let estimate = Estimate { rows: self.rows, width: 0.0, startup: startup + before_first, total: startup + run };
         let later_bounds = later.into_iter().map(|(at, bounds)| (at, bounds.into_later_bounds(index, at))).collect();
         let (bounds, is_ordered) = (found.into_bounds(index), forward.keys.max(backward.keys) > 0);
-        let scan = IndexScan { bounds, later_bounds, is_ordered, is_backward, is_index_only };
+        let skip_prefixes = skip.map(|skip| skip.prefixes).unwrap_or_default();
+        let scan = IndexScan { bounds, later_bounds, skip_prefixes, is_ordered, is_backward, is_index_only };
         ScanCandidate {
             access: Access::Index(scan),
             filter,

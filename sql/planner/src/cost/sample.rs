@@ -85,6 +85,11 @@ impl TableEstimate {
         TableEstimate { rows, row_bytes, extended: None, table, statistics, columns, match_cache: matches }
     }
 
+    /// Returns the table's statistics, unless it has none or they say that it is empty.
+    pub fn statistics(&self) -> Option<&TableStatistics> {
+        self.statistics.as_deref()
+    }
+
     /// Returns whether `expr` reads a column of this table.
     pub fn is_read_by(&self, expr: &Expr, estimator: &Estimator) -> bool {
         estimator.reads(expr, |column| self.columns.contains_key(&column))

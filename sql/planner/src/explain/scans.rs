@@ -75,13 +75,18 @@ impl TreeBuilder<'_> {
             let (method, share) = (function_name(sample.handler), self.writer.expr(sample.percentage.expr()));
             let sampling = format!("{method} ({share}){}", seed.unwrap_or_default());
             return ExplainNode::new("Sample Scan").with_property("Sampling", Property::Text(sampling));
-        } else if bounds.index.is_none() && bounds.is_unbounded() && !is_backward {
+        } else if bounds.index.is_none() && index.is_unbounded() && !is_backward {
             return ExplainNode::new("Seq Scan");
         }
         let kind = if *is_index_only { "Index Only Scan" } else { "Index Scan" };
         let explain_node = index_scan_node(kind, index_name(scan, bounds), *is_backward);
         let conditions = index.all_bounds().flat_map(|bounds| &bounds.conditions);
-        explain_node.with_property("Index Cond", self.writer.conjunction(conditions, Some(&scan.alias)))
+        let explain_node =
+            explain_node.with_property("Index Cond", self.writer.conjunction(conditions, Some(&scan.alias)));
+        match index.skip_prefixes.len() {
+            0 => explain_node,
+            count => explain_node.with_property("Skip Scan Prefixes", Property::Number(count as f64, 0)),
+        }
     }
 
     /// Describes the regions that a scan will read, if its bounds are known without running anything.

@@ -81,6 +81,9 @@ pub struct IndexScan {
     /// index `(a, b)`. Each comes with its column's position in the index. They filter index entries before the rows
     /// are fetched, and [`Scan::filter`] tests them again.
     pub later_bounds: Vec<(usize, IndexBounds)>,
+    /// For a skip scan: the frequent values of the columns between the equalities and the first of `later_bounds`, encoded
+    /// and sorted. Of their entries, only those within that bound are read. Empty for other scans.
+    pub skip_prefixes: Vec<Bytes>,
     /// Whether the plan relies on the scan returning rows in index order.
     pub is_ordered: bool,
     /// Whether the scan runs from the greatest key to the least.
@@ -115,6 +118,21 @@ impl IndexScan {
             true => self.bounds.spans_before_sharding(environment),
             false => self.bounds.spans(environment),
         }
+    }
+
+    /// Returns whether the scan reads every entry of its index.
+    pub fn is_unbounded(&self) -> bool {
+        self.bounds.is_unbounded() && self.skip_prefixes.is_empty()
+    }
+
+    /// Narrows the `ranges` of a skip scan by the first of its [`IndexScan::key_filters`], unless that makes too many.
+    pub fn skip(&self, ranges: Vec<KeyRange>, filter: &KeyFilter) -> Vec<KeyRange> {
+        let count = ranges.len().saturating_mul(self.skip_prefixes.len()).saturating_mul(filter.ranges.len());
+        if !(1..=MAX_COMBINATIONS).contains(&count) {
+            return ranges;
+        }
+        let narrow = |range| filter.cut_out_rejected(range, self.bounds.equal.len(), &self.skip_prefixes);
+        ranges.into_iter().flat_map(narrow).collect()
     }
 
     /// Returns all bounds of the scan: `bounds` first, then each of [`IndexScan::later_bounds`].

@@ -244,8 +244,8 @@ impl Session {
     /// if no timeout is set.
     pub fn idle_limit(&self) -> Option<BoxFuture<'static, SqlError>> {
         let (limit, error) = match self.status() {
-            TransactionStatus::Idle => (self.settings.parsed.idle_session_timeout?, SqlError::idle_session()),
-            _ => (self.settings.parsed.idle_in_transaction_timeout?, SqlError::idle_in_transaction()),
+            TransactionStatus::Idle => (self.settings.parsed.session_timeouts.idle?, SqlError::idle_session()),
+            _ => (self.settings.parsed.session_timeouts.idle_in_transaction?, SqlError::idle_in_transaction()),
         };
         Some(self.gateway.config().clock.sleep(limit).map(|()| error).boxed())
     }

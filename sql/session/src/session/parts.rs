@@ -109,7 +109,7 @@ impl Session {
 
     /// Short for [`TransactionAccess::open`].
     pub(super) fn open_transaction(&mut self, explicit: bool) -> SqlResult<&mut OpenTransaction> {
-        self.transaction.ensure_open(explicit, &self.settings, &self.gateway)
+        self.transaction.ensure_open(explicit, &self.settings, &self.gateway, &self.backend)
     }
 }
 

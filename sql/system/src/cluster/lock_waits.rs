@@ -7,6 +7,7 @@ use std::{
 
 use catalog::{
     error::SqlResult,
+    store::prepared::PREPARED_PID,
     table_locks::{Modes, record::table_of_queue},
 };
 use gateway::{Gateway, advisory::Name, backend::SQL_LOG};
@@ -24,8 +25,9 @@ pub struct LockWait {
 /// Asks all nodes for their sessions and locks. Returns the waits by process id.
 pub async fn fetch(client: &kv::Client) -> SqlResult<BTreeMap<u32, LockWait>> {
     let (gateways, locks) = (client.gateways().await?, client.row_locks().await?);
+    let prepared = super::prepared::table_locks(client).await?;
     let sessions = gateways.iter().flat_map(|(_, gateway)| &gateway.sessions);
-    let uses = Vec::from_iter(gateways.iter().flat_map(|(_, gateway)| &gateway.uses));
+    let uses = Vec::from_iter(gateways.iter().flat_map(|(_, gateway)| &gateway.uses).chain(&prepared));
     Ok(waits(sessions, locks.iter().map(|(_, lock)| lock), &uses))
 }
 
@@ -35,7 +37,8 @@ fn waits<'a>(
     uses: &[&TableUse],
 ) -> BTreeMap<u32, LockWait> {
     let owners = sessions.flat_map(|session| [session.transaction, session.advisory_owner].map(|ts| (ts, session.pid)));
-    let pids = BTreeMap::from_iter(owners.filter(|(ts, _)| *ts != 0));
+    let prepared = uses.iter().filter(|used| used.pid == PREPARED_PID).map(|used| (used.transaction, used.pid));
+    let pids = BTreeMap::from_iter(owners.chain(prepared).filter(|(ts, _)| *ts != 0));
     let mut waits = BTreeMap::<u32, LockWait>::new();
     for lock in locks.filter(|lock| !lock.granted) {
         let Some(pid) = pids.get(&lock.owner) else { continue };

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::{
     CatalogSnapshot, Table, oids,
+    store::{PREPARED_TRANSACTIONS, prepared::PREPARED_PID},
     system_table::{SystemTable, int2, int4, oid, text, truth},
     table_locks::{Mode, Modes, record::table_of_queue},
     types::Datum,
@@ -110,6 +111,9 @@ pub(super) fn add_pg_table_lock(
     catalog: &CatalogSnapshot,
     owners: &LockOwners,
 ) {
+    if used.table == PREPARED_TRANSACTIONS {
+        return;
+    }
     let relation_oid = if catalog.object(used.table).is_some() { oids::view(used.table) } else { oids::of(used.table) };
     let stored = catalog.by_id(used.table).filter(|table| table.family.partitioned_by.is_none() && !used.waits);
     // A lock for reading or writing a table also protects the table's indexes.
@@ -126,7 +130,7 @@ pub(super) fn add_pg_table_lock(
             ("database", owners.database(used.pid)),
             ("relation", oid(relation)),
             ("virtualtransaction", transaction.clone()),
-            ("pid", int4(used.pid as i32)),
+            ("pid", if used.pid == PREPARED_PID { Datum::Null } else { int4(used.pid as i32) }),
             ("mode", text(mode.pg_name())),
             ("granted", truth(!used.waits)),
             // `fastpath`: locks for reads and DML are granted by the session's gateway, without other nodes.

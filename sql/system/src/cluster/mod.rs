@@ -21,6 +21,7 @@
 mod jobs;
 pub mod lock_waits;
 mod locks;
+mod prepared;
 pub mod replication;
 mod rows;
 mod sessions;

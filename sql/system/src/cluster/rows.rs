@@ -40,6 +40,7 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
     let mut rows = match view {
         View::PgLocks => SystemTable::of(PG_CATALOG, "pg_locks"),
         View::PgStatActivity => SystemTable::of(PG_CATALOG, "pg_stat_activity"),
+        View::PreparedTransactions => SystemTable::of(PG_CATALOG, "pg_prepared_xacts"),
         View::ReplicationSlots => SystemTable::of(PG_CATALOG, "pg_replication_slots"),
         View::SlotStatistics => SystemTable::of(PG_CATALOG, "pg_stat_replication_slots"),
         View::Senders => SystemTable::of(PG_CATALOG, "pg_stat_replication"),
@@ -65,6 +66,7 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
             statements.iter().for_each(|status| super::statements::add_statement_row(&mut rows, catalog, status));
         }
         View::ReplicationSlots | View::SlotStatistics => add_slot_rows(&mut rows, view, client, catalog).await?,
+        View::PreparedTransactions => super::prepared::add_rows(&mut rows, client, catalog).await?,
         View::Senders => super::replication::add_sender_rows(&mut rows, client, catalog).await?,
         View::NamespaceGrants => add_namespace_grant_rows(&mut rows, catalog.roles()),
         View::UpgradeCheck => add_upgrade_check_rows(&mut rows, catalog),
@@ -93,6 +95,7 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
                     }
                 }
                 View::PgLocks => {
+                    uses.extend(super::prepared::table_locks(client).await?);
                     locks.iter().for_each(|(_, lock)| locks::add_pg_lock(&mut rows, lock, tables, &owners));
                     uses.iter().for_each(|used| locks::add_pg_table_lock(&mut rows, used, catalog, &owners));
                     locks::add_pg_transaction_locks(&mut rows, &sessions, &locks, &uses);

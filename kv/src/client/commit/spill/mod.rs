@@ -24,6 +24,7 @@
 //!
 //! However the transaction ends, its outcome is fixed at the primary before the other locks are resolved.
 
+pub(in crate::client) mod prepared;
 pub(in crate::client) mod sorted;
 
 use std::{
@@ -46,7 +47,7 @@ use proto::{
     KeyRange, Timestamp, keyspace,
     wire::{
         DropGenerationsRequest, HeartbeatTxnRequest, KeyError, Mutation, OwnWrites, PrewriteRequest, PrewriteResponse,
-        ResolveRequest, RollbackRequest, kv_request::Body, kv_response,
+        ResolveRequest, kv_request::Body, kv_response,
     },
 };
 
@@ -58,7 +59,10 @@ use crate::{
         backoff::{Backoff, MANY_KEYS, write_timeout},
         buffer::{self, Buffer, BufferLookup},
         commit,
-        locks::{held_locks::LockToVerify, resolver::LockResolveState},
+        locks::{
+            held_locks::LockToVerify,
+            resolver::{LockResolveState, TxnOutcome},
+        },
         read::{follower_read::ReadSource, unexpected_key_error, wrong_answer},
         route::{AttemptOutcome, Deadline},
         serializable::{read_set::prefix_range, tracked_reads::TrackedReads},
@@ -609,52 +613,17 @@ impl SpilledLocksGuard {
             let (start_ts, range) = (self.start_ts.0, Some(range));
             Body::DropGenerations(DropGenerationsRequest { start_ts, keep, spill, range })
         };
-        self.send_for_each_range(request, |reply| match reply.response.body {
-            Some(kv_response::Body::DropGenerations(answer)) => Ok((answer.error, answer.resume_key)),
-            _ => Err(wrong_answer("dropping of generations")),
-        })
-        .await
+        self.client
+            .send_for_each_range(self.ranges(), request, |reply| match reply.response.body {
+                Some(kv_response::Body::DropGenerations(answer)) => Ok((answer.error, answer.resume_key)),
+                _ => Err(wrong_answer("dropping of generations")),
+            })
+            .await
     }
 
     /// Commits all spilled locks of the transaction at `commit_ts`, or rolls them back if `commit_ts` is zero.
     async fn resolve(&self, commit_ts: Timestamp) -> Result<(), Error> {
-        let request = |range| {
-            let (start_ts, commit_ts, range) = (self.start_ts.0, commit_ts.0, Some(range));
-            Body::Resolve(ResolveRequest { start_ts, commit_ts, range, ..ResolveRequest::default() })
-        };
-        self.send_for_each_range(request, |reply| match reply.response.body {
-            Some(kv_response::Body::Resolve(answer)) => Ok((answer.error, answer.resume_key)),
-            _ => Err(wrong_answer("resolve")),
-        })
-        .await
-    }
-
-    /// Sends `request` for each key range in which the transaction has stored locks. Repeats it, region by region,
-    /// until the whole range is processed. `answer` extracts a reply's error and the key to resume at.
-    async fn send_for_each_range(
-        &self,
-        request: impl Fn(proto::wire::KeyRange) -> Body + Sync,
-        answer: impl Fn(Reply) -> Result<(Option<KeyError>, Bytes), Error> + Sync,
-    ) -> Result<(), Error> {
-        let (request, answer) = (&request, &answer);
-        let send = |mut rest: KeyRange| async move {
-            loop {
-                let deadline = self.client.deadline();
-                let body = |part: KeyRange| request((&part).into());
-                let (part, reply) = self.client.call_clipped(&rest, false, ReadSource::Leader, deadline, body).await?;
-                let (error, resume) = answer(reply)?;
-                if let Some(error) = error {
-                    return Err(unexpected_key_error(KeyErrorClass::from(error)));
-                }
-                let next = if resume.is_empty() { part.end } else { resume };
-                if next.is_empty() || next >= rest.end {
-                    return Ok(());
-                }
-                rest.start = next;
-            }
-        };
-        let ranges = Vec::from_iter(self.ranges().into_iter().map(|range| send(range).boxed()));
-        stream::iter(ranges).buffer_unordered(MAX_PARALLEL_FULL).try_collect().await
+        self.client.resolve_ranges(self.ranges(), self.start_ts, commit_ts).await
     }
 
     fn resolve_later(self: Arc<Self>, commit_ts: Timestamp) {
@@ -694,20 +663,54 @@ impl SpilledLocksGuard {
             }
         }
     }
+}
 
-    /// Tries to roll back the primary key. Returns the commit timestamp if the transaction has already committed, and
-    /// zero if it is rolled back.
-    async fn roll_back_primary(&self) -> Result<Timestamp, Error> {
-        let request =
-            || Body::Rollback(RollbackRequest { keys: vec![self.primary.clone()], start_ts: self.start_ts.0 });
-        let (_, reply) = self.client.call(&self.primary, self.client.deadline(), request).await?;
-        let Some(kv_response::Body::Rollback(response)) = reply.response.body else {
-            return Err(wrong_answer("rollback"));
+impl Client {
+    /// Commits a transaction's locks in `ranges` at `commit_ts`, or rolls them back if `commit_ts` is zero.
+    async fn resolve_ranges(
+        &self,
+        ranges: Vec<KeyRange>,
+        start_ts: Timestamp,
+        commit_ts: Timestamp,
+    ) -> Result<(), Error> {
+        let request = |range| {
+            let (start_ts, commit_ts, range) = (start_ts.0, commit_ts.0, Some(range));
+            Body::Resolve(ResolveRequest { start_ts, commit_ts, range, ..ResolveRequest::default() })
         };
-        match response.error {
-            Some(error) => Err(unexpected_key_error(KeyErrorClass::from(error))),
-            None => Ok(Timestamp(response.committed_ts)),
-        }
+        self.send_for_each_range(ranges, request, |reply| match reply.response.body {
+            Some(kv_response::Body::Resolve(answer)) => Ok((answer.error, answer.resume_key)),
+            _ => Err(wrong_answer("resolve")),
+        })
+        .await
+    }
+
+    /// Sends `request` for each of `ranges`. Repeats it, region by region, until the whole range is processed. `answer`
+    /// extracts a reply's error and the key to resume at.
+    async fn send_for_each_range(
+        &self,
+        ranges: Vec<KeyRange>,
+        request: impl Fn(proto::wire::KeyRange) -> Body + Sync,
+        answer: impl Fn(Reply) -> Result<(Option<KeyError>, Bytes), Error> + Sync,
+    ) -> Result<(), Error> {
+        let (request, answer) = (&request, &answer);
+        let send = |mut rest: KeyRange| async move {
+            loop {
+                let deadline = self.deadline();
+                let body = |part: KeyRange| request((&part).into());
+                let (part, reply) = self.call_clipped(&rest, false, ReadSource::Leader, deadline, body).await?;
+                let (error, resume) = answer(reply)?;
+                if let Some(error) = error {
+                    return Err(unexpected_key_error(KeyErrorClass::from(error)));
+                }
+                let next = if resume.is_empty() { part.end } else { resume };
+                if next.is_empty() || next >= rest.end {
+                    return Ok(());
+                }
+                rest.start = next;
+            }
+        };
+        let ranges = Vec::from_iter(ranges.into_iter().map(|range| send(range).boxed()));
+        stream::iter(ranges).buffer_unordered(MAX_PARALLEL_FULL).try_collect().await
     }
 }
 
@@ -730,8 +733,10 @@ impl Drop for SpilledLocksGuard {
         };
         let spawn = self.client.inner.spawn.clone();
         let task = async move {
-            let ended = match rest.roll_back_primary().await {
-                Ok(outcome) => rest.resolve(outcome).await,
+            let ended = match rest.client.roll_back_primary(&rest.primary, rest.start_ts, rest.client.deadline()).await
+            {
+                Ok(TxnOutcome::Committed(commit_ts)) => rest.resolve(commit_ts).await,
+                Ok(_) => rest.resolve(Timestamp::ZERO).await,
                 Err(error) => Err(error),
             };
             if let Err(error) = ended {

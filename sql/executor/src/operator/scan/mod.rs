@@ -83,7 +83,7 @@ impl Operator for ScanState {
         self.row_keys = None;
         self.cursor = match &node.access {
             Access::Index(scan) => {
-                count_scan(&node, scan.bounds.index.as_deref(), scan.bounds.is_unbounded(), execution);
+                count_scan(&node, scan.bounds.index.as_deref(), scan.is_unbounded(), execution);
                 let cursor = self
                     .take_prefetched_cursor(node, execution)
                     .unwrap_or_else(|| open_cursor(scan, rows, execution))?;
@@ -158,7 +158,7 @@ impl Operator for ScanState {
 
     fn prefetch(&mut self, node: NodeRef<Scan>, execution: &mut Execution, demand: Demand) {
         let Access::Index(scan) = &node.access else { return };
-        if scan.bounds.is_unbounded() || node.header.outer_columns.is_empty() {
+        if scan.is_unbounded() || node.header.outer_columns.is_empty() {
             return;
         }
         if std::mem::take(&mut self.is_queue_used) || self.prefetched_cursors.len() == MAX_ANNOUNCEMENTS {
@@ -259,15 +259,18 @@ fn read_with_lock(node: NodeRef<Scan>, key: &Bytes, execution: &mut Execution) -
 
 fn open_cursor(scan: &IndexScan, rows: usize, execution: &mut Execution) -> SqlResult<IndexCursor> {
     let mut spans = scan.spans(execution).map_err(|error| execution.whole_error(error))?;
+    let filters = scan.key_filters(execution).map_err(|error| execution.whole_error(error))?;
+    if let (Spans::Ranges(ranges), Some(filter)) = (&mut spans, filters.first()) {
+        *ranges = scan.skip(std::mem::take(ranges), filter);
+    }
     match &mut spans {
         _ if !scan.is_backward => {}
         Spans::Keys(keys) => keys.reverse(),
         Spans::Ranges(ranges) => ranges.reverse(),
     }
-    if scan.later_bounds.is_empty() {
+    if filters.is_empty() {
         return Ok(cursor_of(spans, rows).merging(scan.merged_shards()));
     }
-    let filters = scan.key_filters(execution).map_err(|error| execution.whole_error(error))?;
     Ok(cursor_of(spans, rows).with_filters(filters))
 }
 

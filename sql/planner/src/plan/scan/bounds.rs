@@ -29,7 +29,7 @@ use crate::predicate::PatternKind;
 
 /// The maximum number of value combinations from IN lists on several index columns. Each combination is one key range.
 /// A list that would exceed the limit, and all later conditions, are tested only by the scan's filter.
-const MAX_COMBINATIONS: usize = 10_000;
+pub(crate) const MAX_COMBINATIONS: usize = 10_000;
 /// The initial capacity of a key buffer in bytes, enough for most keys.
 const KEY_CAPACITY: usize = 48;
 

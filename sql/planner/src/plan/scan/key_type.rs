@@ -33,7 +33,7 @@ pub struct KeyType {
 
 /// How a search value relates to the index key that `encode` has written for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum KeyPlacement {
+pub(crate) enum KeyPlacement {
     /// The key represents exactly this value.
     Exact,
     /// The key represents this value and others too, because the index keeps only a prefix of long texts.
@@ -113,7 +113,7 @@ impl KeyType {
 
     /// Appends the key of a non-NULL value of [`KeyType::class`] to `out`. For a collated column, the value may also be
     /// the key that its collator has computed.
-    pub(super) fn encode(&self, value: Value, out: &mut BytesMut) -> SqlResult<KeyPlacement> {
+    pub(crate) fn encode(&self, value: Value, out: &mut BytesMut) -> SqlResult<KeyPlacement> {
         let Some((value, mut placement)) = self.floor_to_column_type(value) else { return Ok(KeyPlacement::BelowAll) };
         let datum = match value {
             Value::Bytea(key) if self.encoding.collator.is_some() => Datum::Bytea(key.into()),

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
+    store::prepared::PreparedRecord,
     types::{Datum, FormatSettings, PgType, Text, opaque},
 };
 use gateway::{
@@ -82,15 +83,18 @@ pub(crate) async fn xid_snapshot(access: &mut TransactionAccess<'_>, type_oid: u
     opaque::parse(&Text::from(text), of.plain(), &FormatSettings::default())
 }
 
-/// Asks all nodes for the transaction id of each session. A session without one reports 0.
+/// Asks all nodes for the transaction id of each session, which is 0 without one. Adds those of prepared transactions.
 async fn running_xids(gateway: &Gateway) -> SqlResult<Vec<u64>> {
     loop {
         let gateways = gateway.client().gateways().await?;
         let sessions = gateways.iter().flat_map(|(_, gateway)| &gateway.sessions);
-        let xids = Vec::from_iter(sessions.map(|session| session.xid));
+        let mut xids = Vec::from_iter(sessions.map(|session| session.xid));
         // Poll again while any transaction is still fetching its id from PD. That id may be below the snapshot's
         // `xmax`, and must then be listed as running.
         if !xids.contains(&PENDING_XID) {
+            let transactions = gateway.prepared()?;
+            let prepared = transactions.live(&|_: &PreparedRecord| true).await?;
+            xids.extend(prepared.into_iter().map(|record| record.xid));
             return Ok(xids);
         }
         gateway.config().clock.sleep(PENDING_PAUSE).await;
@@ -154,6 +158,7 @@ async fn snapshot_text(gateway: &Gateway, backend: &Backend, xmax: u64) -> SqlRe
     let mut running = running_xids(gateway).await?;
     running.retain(|xid| (1..xmax).contains(xid));
     running.sort_unstable();
+    running.dedup();
     let xmin = running.first().copied().unwrap_or(xmax);
     let session_xid = backend.xid();
     let others = Vec::from_iter(running.iter().filter(|xid| **xid != session_xid).map(u64::to_string));

@@ -6,7 +6,7 @@ pub(super) mod local;
 
 use std::sync::{Arc, Weak};
 
-use catalog::error::SqlResult;
+use catalog::{error::SqlResult, store::prepared::PreparedRecord};
 use futures::{FutureExt, future::BoxFuture};
 use gateway::{Gateway, garbage::SWEEP_PAUSE};
 use replication::subscription::Connector;
@@ -68,6 +68,11 @@ async fn maintenance_loop(node: Weak<SqlNode>) {
         let Some(live_node) = node.upgrade() else { return };
         if let Err(error) = live_node.gateway.reconcile_placement().await {
             tracing::warn!(%error, "PD may lack the newest placement rules");
+        }
+        if let Ok(transactions) = live_node.gateway.prepared()
+            && let Err(error) = transactions.live(&|_: &PreparedRecord| true).await
+        {
+            tracing::warn!(%error, "the records of ended prepared transactions were not deleted yet");
         }
         if let Err(error) = live_node.gateway.sweep_garbage(&mut postponed).await {
             tracing::warn!(%error, "garbage of gateways that are gone was not deleted yet");

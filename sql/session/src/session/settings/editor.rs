@@ -128,6 +128,7 @@ impl SettingsEditor<'_> {
             (None, None) => Vec::from_iter(self.settings.reset(name)?),
         };
         self.outbox.add_parameter_changes(changes);
+        self.transaction.update_timer(self.settings, self.gateway, self.backend);
         if of_identity.is_some() || name.eq_ignore_ascii_case(SEARCH_PATH) {
             self.names.schema_changes += 1;
         }
@@ -155,6 +156,7 @@ impl SettingsEditor<'_> {
             changed.committed.reset_all(self.settings);
         }
         let changes = self.settings.reset_all();
+        self.transaction.update_timer(self.settings, self.gateway, self.backend);
         self.outbox.add_parameter_changes(changes);
     }
 }

@@ -132,6 +132,7 @@ const ROWS: &[SettingDefinition] = &[
     define("statement_timeout", "0", SettingKind::Duration, false),
     define("lock_timeout", "0", SettingKind::Duration, false),
     define("idle_in_transaction_session_timeout", "0", SettingKind::Duration, false),
+    define("transaction_timeout", "0", SettingKind::Duration, false),
     define("idle_session_timeout", "0", SettingKind::Duration, false),
     define("wal_sender_timeout", "1min", SettingKind::Duration, false),
     define("client_min_messages", "notice", SettingKind::OneOf(MESSAGES), false),
@@ -165,7 +166,7 @@ const ROWS: &[SettingDefinition] = &[
     define("superuser_reserved_connections", "3", SettingKind::Fixed, false),
     define("port", "5432", SettingKind::Fixed, false),
     define("ssl", "off", SettingKind::Fixed, false),
-    define("max_prepared_transactions", "0", SettingKind::Fixed, false),
+    define(MAX_PREPARED, "1000", SettingKind::Fixed, false),
     define("block_size", "8192", SettingKind::Fixed, false),
     define("synchronize_seqscans", "on", BOOL, false),
     define("tcp_keepalives_idle", "60", SettingKind::SocketOption, false),
@@ -254,6 +255,8 @@ pub(super) const STATISTICS_TARGET: &str = "default_statistics_target";
 pub(super) const FETCH_CONSISTENCY: &str = "stats_fetch_consistency";
 /// The setting whose assignment calls `setseed`.
 pub(super) const SEED: &str = "seed";
+/// The setting that limits the prepared transactions of the cluster. Only ALTER SYSTEM changes it.
+pub(super) const MAX_PREPARED: &str = "max_prepared_transactions";
 /// A setting that old dumps turn off.
 const WITH_OIDS: &str = "default_with_oids";
 /// The setting that chooses between current reads from leaders and stale reads from the nearest replica.
@@ -318,13 +321,20 @@ pub(super) enum TrackFunctions {
     All,
 }
 
+/// The timeouts that end the session; `None` means no limit.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct SessionTimeouts {
+    pub idle: Option<Duration>,
+    pub idle_in_transaction: Option<Duration>,
+    pub transaction: Option<Duration>,
+}
+
 /// The typed values of frequently read settings. They are parsed once, when a setting changes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ParsedSettings {
     pub statement_timeout: Option<Duration>,
     pub lock_timeout: Option<Duration>,
-    pub idle_in_transaction_timeout: Option<Duration>,
-    pub idle_session_timeout: Option<Duration>,
+    pub session_timeouts: SessionTimeouts,
     pub default_isolation: Isolation,
     pub default_read_only: bool,
     pub default_deferrable: bool,
@@ -479,8 +489,7 @@ impl Default for Settings {
         let typed = ParsedSettings {
             statement_timeout: None,
             lock_timeout: None,
-            idle_in_transaction_timeout: None,
-            idle_session_timeout: None,
+            session_timeouts: SessionTimeouts::default(),
             default_isolation: Isolation::ReadCommitted,
             default_read_only: false,
             default_deferrable: false,
@@ -858,9 +867,12 @@ impl Settings {
                 self.parsed.client_encoding = pg::Encoding::named(value).ok().flatten().unwrap_or_default()
             }
             "statement_timeout" => self.parsed.statement_timeout = parse_timeout(value),
-            "idle_session_timeout" => self.parsed.idle_session_timeout = parse_timeout(value),
+            "idle_session_timeout" => self.parsed.session_timeouts.idle = parse_timeout(value),
+            "transaction_timeout" => self.parsed.session_timeouts.transaction = parse_timeout(value),
             "lock_timeout" => self.parsed.lock_timeout = parse_timeout(value),
-            "idle_in_transaction_session_timeout" => self.parsed.idle_in_transaction_timeout = parse_timeout(value),
+            "idle_in_transaction_session_timeout" => {
+                self.parsed.session_timeouts.idle_in_transaction = parse_timeout(value)
+            }
             "default_transaction_isolation" => {
                 self.parsed.default_isolation = Isolation::named(value).unwrap_or(Isolation::ReadCommitted)
             }

@@ -12,8 +12,8 @@ use proto::version::Feature;
 use replication::slots::KEEP_TIME;
 
 use super::{
-    IGNORED, ROWS, SettingDefinition, SettingKind, SettingSlot, Settings, StoredValues, log_settings, slot_of,
-    values::duration_or_off,
+    IGNORED, MAX_PREPARED, ROWS, SettingDefinition, SettingKind, SettingSlot, Settings, StoredValues, log_settings,
+    slot_of, values::duration_or_off,
 };
 use crate::session::functions::is_transaction_mode;
 
@@ -37,7 +37,7 @@ impl SettingDefinition {
     /// nor those that belong to one transaction or to one client's byte stream.
     fn is_system_wide(&self) -> bool {
         let is_settable = !matches!(self.kind, SettingKind::Fixed | SettingKind::Seed | SettingKind::Encoding)
-            || self.name == KEEP_TIME
+            || [KEEP_TIME, MAX_PREPARED].contains(&self.name)
             || cron_kind(self.name).is_some();
         is_settable && !IGNORED.contains(&self.name) && !is_transaction_mode(self.name)
     }
@@ -68,6 +68,10 @@ impl SystemAssignment {
             KEEP_TIME => duration_or_off(row.name, value),
             name if let Some(kind) = cron_kind(name) => {
                 Settings::default().canonical_value(&super::define(name, row.default, kind, false), value)
+            }
+            MAX_PREPARED => {
+                let settable = SettingDefinition { kind: SettingKind::Integer(0, 262_143), ..*row };
+                Settings::default().canonical_value(&settable, value)
             }
             _ => Settings::default().canonical_value(row, value),
         };

@@ -22,7 +22,7 @@ use crate::session::transaction::FirstSnapshot;
 impl TransactionAccess<'_> {
     /// Opens a transaction if none is open. Fails with 25P02 in a failed one.
     pub(crate) fn open(&mut self, explicit: bool) -> SqlResult<&mut OpenTransaction> {
-        self.transaction.ensure_open(explicit, self.settings, self.gateway)
+        self.transaction.ensure_open(explicit, self.settings, self.gateway, self.backend)
     }
 
     /// Returns the KV transaction at the current statement's snapshot, beginning it if necessary.

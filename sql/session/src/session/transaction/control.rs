@@ -35,6 +35,8 @@ impl Session {
             }
             TransactionControl::Commit { chain } => self.end_block(true, *chain).await,
             TransactionControl::Rollback { chain } => self.end_block(false, *chain).await,
+            TransactionControl::Prepare(gid) => Box::pin(self.prepare_transaction(gid)).await,
+            TransactionControl::FinishPrepared { gid, commits } => Box::pin(self.finish_prepared(gid, *commits)).await,
             TransactionControl::Savepoint(name) => {
                 self.transaction.check_in_block("SAVEPOINT")?;
                 Box::pin(self.define_savepoint(name.clone())).await.map(|()| "SAVEPOINT")

@@ -6,6 +6,7 @@ mod as_of;
 mod constraints;
 mod control;
 mod old_snapshot;
+mod prepared;
 pub(super) mod recording;
 pub(super) mod retry;
 pub(super) mod savepoint;
@@ -34,7 +35,7 @@ use futures::{
     FutureExt,
     future::{BoxFuture, select},
 };
-use gateway::{Gateway, backend::Backend, notify, table_locks::TableLocks};
+use gateway::{Gateway, backend::Backend, notify, prepared::PreparedTransactions, table_locks::TableLocks};
 use kv::{CommitOptions, CommitTsFloor, DetachedRows, LockRelease, Txn};
 use parking_lot::Mutex;
 use proto::Timestamp;
@@ -295,6 +296,7 @@ impl Transaction {
         explicit: bool,
         settings: &Settings,
         gateway: &Gateway,
+        backend: &Backend,
     ) -> SqlResult<&mut OpenTransaction> {
         self.check_not_failed()?;
         if matches!(self.state, TransactionState::Idle) {
@@ -316,8 +318,16 @@ impl Transaction {
                 deferred: Arc::default(),
             };
             self.state = TransactionState::Open(Box::new(open));
+            self.update_timer(settings, gateway, backend);
         }
         self.as_open_mut().ok_or_else(failed_txn_error)
+    }
+    /// Starts or stops the open transaction's timer, as `transaction_timeout` says. As in PostgreSQL, a new value does not
+    /// move a timer that runs.
+    pub(super) fn update_timer(&self, settings: &Settings, gateway: &Gateway, backend: &Backend) {
+        if matches!(self.state, TransactionState::Open(_)) {
+            backend.cancel.set_transaction_timer(settings.parsed.session_timeouts.transaction, gateway.config());
+        }
     }
     /// Returns the modes of the open or failed transaction.
     pub(super) fn modes(&self) -> Option<Modes> {
@@ -517,6 +527,7 @@ impl Session {
         // the commit, so that the waiters see the schema change before they proceed.
         let queues = self.transaction.tables.detach(&txn);
         self.backend.begins_commit();
+        self.backend.cancel.set_transaction_timer(None, self.gateway.config());
         let result = self.transaction().commit_txn(&txn, pending.as_ref(), explicit).await;
         match result {
             Ok(version) => {
@@ -636,6 +647,7 @@ impl Session {
         if let Some(xid) = self.backend.ends(committed) {
             xid::record_outcome(&self.gateway, xid, committed);
         }
+        self.backend.cancel.set_transaction_timer(None, self.gateway.config());
         self.backend.cancel.memory().end_transaction();
         self.backend.advisory.ends();
         self.backend.advisory.end_since(0);
@@ -681,11 +693,13 @@ impl TransactionAccess<'_> {
         if let Some(recorder) = ChangeRecorder::of(txn) {
             recorder.finish(txn, &self.catalog.of(self.backend.database.id)).inspect_err(|_| txn.rollback())?;
         }
-        if self.transaction.isolation(self.settings)? == Isolation::Serializable
-            && txn.write_count() > 0
-            && (pending.is_some() || self.has_newer_table(txn))
-        {
-            txn.keep_commit_order();
+        if self.transaction.isolation(self.settings)? == Isolation::Serializable && txn.write_count() > 0 {
+            if pending.is_some() || self.has_newer_table(txn) {
+                txn.keep_commit_order();
+            }
+            if !PreparedTransactions::admits_serializable(&self.transaction.fence) {
+                Box::pin(self.check_prepared_readers(txn)).await.inspect_err(|_| txn.rollback())?;
+            }
         }
         // A new table definition must have a later commit timestamp than the bulk loads and constraint validations that
         // it relies on. Those ran after the start timestamp, so get a fresh timestamp from PD.

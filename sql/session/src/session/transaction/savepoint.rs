@@ -164,6 +164,7 @@ impl Session {
         {
             self.transaction.state = TransactionState::Open(open);
         }
+        self.transaction.update_timer(&self.settings, &self.gateway, &self.backend);
         self.transaction.cumulative.counters.end_subtransactions(at, false);
         self.transaction.cumulative.counters.begin_subtransaction(at + 1);
         self.transaction().restore_schema(at, restored, moves).await

@@ -5,6 +5,7 @@ use std::time::Duration;
 use catalog::{
     access::{Securable, denied},
     error::{SqlError, SqlResult, SqlState},
+    store::prepared::PreparedRecord,
 };
 use ddl::{
     access::authorize,
@@ -116,7 +117,14 @@ async fn wait_until_unused(view: &SessionView<'_>, name: &str, force: bool) -> S
             .try_for_each(|session| identity::check_signal(&view.snapshot(), &session.user, true))?;
         let others: Vec<u32> = others.iter().map(|session| session.pid).collect();
         if others.is_empty() {
-            return Ok(());
+            let (transactions, id) = (view.gateway.prepared()?, database.id);
+            let count = transactions.live(&move |record: &PreparedRecord| record.database == id).await?.len();
+            if count == 0 {
+                return Ok(());
+            }
+            let message = format!("database \"{name}\" is being accessed by other users");
+            return Err(SqlError::new(SqlState::OBJECT_IN_USE, message)
+                .with_detail(format!("Prepared transactions that use the database: {count}.")));
         }
         if force {
             for pid in &others {

@@ -14,7 +14,7 @@ use syntax::{Command, namespace_grant, operator_chains, parse::begins_with, pars
 
 use super::{
     ClassifiedStatement, UtilityStatement, cron::CreatePgCron, ddl::WithText, into_arc, load::LoadStatement,
-    materialized::CreateMaterializedView, two_phase::PrepareTransaction,
+    materialized::CreateMaterializedView,
 };
 use crate::session::{Session, protocol::portal::RunningStatement};
 
@@ -45,16 +45,12 @@ pub(crate) fn classify(sql: &str, database: &str) -> SqlResult<ClassifiedStateme
     }
 }
 
-/// The errors of maintenance statements and of two-phase commit are raised at once, and all others when the statement
-/// runs.
+/// The errors of maintenance statements are raised at once, and all others when the statement runs.
 fn classify_utility(parsed: &ParsedStatement, sql: &str, database: &str) -> SqlResult<ClassifiedStatement> {
     let located = |error| SqlError::located(error, sql);
     let statement = match parsed.subject() {
         Subject::Maintenance => Ok(Some(into_arc(Maintenance::of(parsed).map_err(located)?))),
         Subject::Reindex => Ok(Some(into_arc(Reindex::of(parsed).map_err(located)?))),
-        Subject::CommitPrepared => return Err(SqlError::unsupported("COMMIT PREPARED")),
-        Subject::RollbackPrepared => return Err(SqlError::unsupported("ROLLBACK PREPARED")),
-        Subject::PrepareTransaction => Ok(Some(into_arc(PrepareTransaction))),
         Subject::Load => Ok(loaded_file(parsed).map(LoadStatement).map(into_arc)),
         Subject::FromCurrent => Ok(FromCurrent::of(parsed).map(into_arc)),
         Subject::Drop => Ok(DropOfNothing::of(parsed).map(into_arc)),

@@ -19,7 +19,6 @@ mod reindex;
 pub(super) mod subscription;
 mod table_rewrite;
 mod temporary;
-mod two_phase;
 
 use std::{fmt, sync::Arc};
 

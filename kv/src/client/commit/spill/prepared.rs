@@ -1,0 +1,324 @@
+//! Prepared transactions: those whose outcome an outside coordinator decides later, through any client.
+//!
+//! ```text
+//!   begin_prepare   spill the writes, and store the other row locks as durable ones; the locks still expire
+//!                   (the caller stores the `PreparedTxn` where other clients can find it)
+//!   finish          validate the reads, then give the primary lock an endless TTL: the transaction is prepared
+//!   decide          commit or roll back the primary; the first decision stands
+//!   resolve         end the other locks by range; whoever meets one does that too
+//! ```
+//!
+//! A prepared transaction is a spilled one that cannot expire, so nearly nothing else has to know of it. Readers and
+//! the change feed push it above their timestamp, caches and followers leave locked keys to the leader, and writers wait.
+//! Garbage collection and the validation of other transactions pass it like readers.
+//!
+//! Its commit checks nothing, and so cannot fail. Whatever it relies on must therefore be locked, or be protected by the
+//! caller: a serializable transaction's position is its commit, so no serializable writer may change
+//! [`PreparedTxn::reads`] before that.
+
+use std::{sync::atomic::Ordering, time::Duration};
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use proto::{
+    KeyRange, Timestamp,
+    wire::{CommitRequest, HeartbeatTxnRequest, LockRecord, kv_request::Body, kv_response},
+};
+
+use super::{InFlightSpill, SpillBatch, SpillState};
+use crate::{
+    Client, Error, Txn,
+    client::{
+        buffer::NEWEST,
+        commit::SerializableReads,
+        locks::resolver::TxnOutcome,
+        read::{unexpected_key_error, wrong_answer},
+        route::Deadline,
+        serializable::{read_set::prefix_range, validate::ValidationParams},
+    },
+    error::KeyErrorClass,
+    mvcc::{durable_row_lock, lock::PREPARED_TTL_MS},
+};
+
+/// Only the primary lock of a prepared transaction has this much time left.
+const ENDLESS: Duration = Duration::from_millis(PREPARED_TTL_MS / 2);
+
+/// What any client needs to finish a prepared transaction.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PreparedTxn {
+    /// The start timestamp, which identifies the transaction.
+    pub start_ts: Timestamp,
+    /// The key whose record decides the outcome.
+    pub primary: Bytes,
+    /// Bounded key ranges that cover all locks.
+    pub lock_ranges: Vec<KeyRange>,
+    /// What the transaction has read, sorted and disjoint, if it is serializable and has writes.
+    pub reads: Option<Vec<KeyRange>>,
+}
+
+impl PreparedTxn {
+    /// Returns whether [`PreparedTxn::reads`] overlaps one of `ranges`.
+    pub fn has_read_any(&self, ranges: &[KeyRange]) -> bool {
+        let reads = self.reads.as_deref().unwrap_or_default();
+        ranges.iter().any(|range| {
+            let ended = reads.partition_point(|read| !read.end.is_empty() && read.end <= range.start);
+            reads.get(ended).is_some_and(|read| read.intersect(range).is_some())
+        })
+    }
+}
+
+/// The state of a [`PreparedTxn`], according to its primary key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PreparedState {
+    /// Its client is between [`Txn::begin_prepare`] and [`PreparingTxn::finish`].
+    Preparing,
+    /// It waits for a decision.
+    Prepared,
+    /// It has committed at this timestamp, or with `None` was rolled back. A commit whose locks are all resolved may
+    /// look like a rollback after garbage collection.
+    Ended(Option<Timestamp>),
+}
+
+/// A transaction whose locks are stored, but still expire. Dropping it rolls it back.
+pub struct PreparingTxn {
+    prepared: PreparedTxn,
+    spilled: SpillState,
+    reads: SerializableReads,
+}
+
+impl Txn {
+    /// Returns key ranges that cover all writes so far. Those of buffered writes are single keys.
+    pub fn written_ranges(&self) -> Vec<KeyRange> {
+        let state = self.inner.state.lock();
+        let everything = KeyRange::default();
+        let buffered = state.buffer.range(&everything, NEWEST).map(|(key, _)| prefix_range(&key));
+        buffered.chain(state.spill_state.iter().flat_map(|spilled| spilled.locks_guard.ranges())).collect()
+    }
+
+    /// Stores all writes and row locks, and also locks the key `name`. The transaction has ended, whatever the result.
+    /// The cluster version must allow prepared transactions.
+    ///
+    /// Fails like a commit, and with [`Error::TooLarge`] if shared row locks were so many that they were packed.
+    pub fn begin_prepare(&self, name: Bytes) -> BoxFuture<'_, Result<PreparingTxn, Error>> {
+        Box::pin(async move {
+            let preparing = self.store_locks(name).await;
+            self.rollback();
+            preparing
+        })
+    }
+
+    async fn store_locks(&self, name: Bytes) -> Result<PreparingTxn, Error> {
+        if self.write_count() == 0 {
+            // A serializable transaction without writes keeps the position of its snapshot, and ends here.
+            let mut state = self.state()?;
+            if let Some(reads) = state.reads.take() {
+                reads.add_locked(state.locks.locked_keys());
+            }
+        }
+        self.lock(name)?;
+        let lock_ranges = self.lock_ranges().await?;
+        self.spill().await?;
+        if let Some((batch, guard)) = self.begin_durable_row_locks()? {
+            guard.prewrite_batch(&batch).await?;
+        }
+        let (spilled, tracked) = {
+            let mut state = self.state()?;
+            (state.spill_state.take().ok_or(Error::Aborted)?, state.reads.take())
+        };
+        let is_serializable = tracked.is_some();
+        let reads = SerializableReads::new(self, tracked, &[], &[]);
+        let prepared = PreparedTxn {
+            start_ts: self.start_ts(),
+            primary: spilled.locks_guard.primary.clone(),
+            lock_ranges,
+            reads: is_serializable.then(|| reads.spans.clone()),
+        };
+        Ok(PreparingTxn { prepared, spilled, reads })
+    }
+
+    /// Returns ranges that cover the written and the locked keys. Keys in memory get one range for each region, so that
+    /// the regions between them are left alone.
+    async fn lock_ranges(&self) -> Result<Vec<KeyRange>, Error> {
+        let (mut keys, mut ranges) = {
+            let (state, everything) = (self.state()?, KeyRange::default());
+            let written = state.buffer.range(&everything, NEWEST).map(|(key, _)| key);
+            let keys = Vec::from_iter(written.chain(state.locks.locked_keys().cloned()));
+            (keys, Vec::from_iter(state.spill_state.iter().flat_map(|spilled| spilled.locks_guard.ranges())))
+        };
+        keys.sort_unstable();
+        for (_, group) in self.client().group(keys, |key| key, self.client().deadline()).await? {
+            let ends = group.first().zip(group.last());
+            ranges.extend(ends.map(|(first, last)| KeyRange::new(first.clone(), prefix_range(last).end)));
+        }
+        Ok(ranges)
+    }
+
+    /// Returns the batch that makes the remaining row locks durable, if there are any. All writes must be spilled.
+    fn begin_durable_row_locks(&self) -> Result<Option<InFlightSpill>, Error> {
+        let mut guard = self.state()?;
+        let state = &mut *guard;
+        let locks = &state.locks;
+        let rows = Vec::from_iter(locks.locked_keys());
+        if rows.iter().any(|row| locks.is_anchor(row)) {
+            let limit = self.inner.client.inner.config.spill_rows;
+            return Err(Error::TooLarge(format!("a prepared transaction has at most {limit} shared row locks")));
+        }
+        let Some(spilled) = state.spill_state.as_mut().filter(|_| !rows.is_empty()) else { return Ok(None) };
+        let mutation = |row: &&Bytes| Some(durable_row_lock::mutation(Bytes::clone(row), locks.mode(row)?));
+        let mutations = Vec::from_iter(rows.iter().filter_map(mutation));
+        let stored_keys =
+            mutations.iter().map(|write| durable_row_lock::key(&write.key, &write.value, self.start_ts()));
+        let stored_keys = Vec::from_iter(stored_keys);
+        spilled.locks_guard.add_keys(stored_keys.iter().map(|key| &key[..]));
+        let locks_to_verify = Vec::from_iter(rows.iter().map(|row| locks.lock_to_verify(row)));
+        let generation = spilled.generation;
+        Ok(Some(spilled.begin_batch(generation, SpillBatch { mutations, locks_to_verify, ..SpillBatch::default() })))
+    }
+}
+
+impl PreparingTxn {
+    /// Returns the description with which the transaction can be finished.
+    pub fn prepared(&self) -> &PreparedTxn {
+        &self.prepared
+    }
+
+    /// Makes the transaction prepared. Fails with [`Error::ReadConflict`] if its reads have changed or others are about to
+    /// change them, and with [`Error::Aborted`] if its locks have expired. After [`Error::CommitUnknown`] it may be
+    /// prepared, and after any other error it is not.
+    pub fn finish(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let (guard, start_ts) = (&self.spilled.locks_guard, self.prepared.start_ts);
+            let (client, primary) = (&guard.client, &guard.primary);
+            if !self.reads.spans.is_empty() {
+                let (snapshot, commit_ts) = (self.reads.snapshot, client.timestamp().await?);
+                let validation =
+                    ValidationParams { start_ts, snapshot, commit_ts, holds_locks: true, passes_prepared: false };
+                client.validate_reads(&self.reads.spans, validation, client.deadline()).await?;
+            }
+            let request = || {
+                let (primary, start_ts) = (primary.clone(), start_ts.0);
+                Body::HeartbeatTxn(HeartbeatTxnRequest { primary, start_ts, ttl_ms: PREPARED_TTL_MS })
+            };
+            let sent = client.call(primary, client.deadline(), request).await;
+            let (_, reply) = sent.map_err(|error| Error::CommitUnknown(error.to_string()))?;
+            match reply.response.body {
+                Some(kv_response::Body::HeartbeatTxn(response)) if response.error.is_none() => {}
+                Some(kv_response::Body::HeartbeatTxn(_)) => {
+                    // An attempt whose response was lost may have succeeded, and a commit may have followed it.
+                    let state = client.prepared_state(&self.prepared).await;
+                    let state = state.map_err(|error| Error::CommitUnknown(error.to_string()))?;
+                    if !matches!(state, PreparedState::Prepared | PreparedState::Ended(Some(_))) {
+                        return Err(Error::Aborted);
+                    }
+                }
+                _ => return Err(wrong_answer("heartbeat")),
+            }
+            guard.is_resolved.store(true, Ordering::SeqCst);
+            Ok(())
+        })
+    }
+}
+
+impl Drop for PreparingTxn {
+    fn drop(&mut self) {
+        // The caller protects the reads of a prepared transaction, until `Client::resolve_prepared`.
+        if let Some(tracked) = &self.reads.tracked {
+            tracked.unregister(None);
+        }
+    }
+}
+
+impl Client {
+    /// Returns the state of `txn`. Rolls it back if its client has died before it was prepared.
+    pub fn prepared_state<'a>(&'a self, txn: &'a PreparedTxn) -> BoxFuture<'a, Result<PreparedState, Error>> {
+        Box::pin(async move {
+            let now = self.timestamp().await?;
+            Ok(match self.check_txn_status(&txn.primary, txn.start_ts, now, None, true, self.deadline()).await? {
+                TxnOutcome::Committed(commit_ts) => PreparedState::Ended(Some(commit_ts)),
+                TxnOutcome::RolledBack => PreparedState::Ended(None),
+                TxnOutcome::Alive(time_left) if time_left > ENDLESS => PreparedState::Prepared,
+                TxnOutcome::Alive(_) | TxnOutcome::Above | TxnOutcome::Absent => PreparedState::Preparing,
+            })
+        })
+    }
+
+    /// Commits a prepared transaction, or rolls back one in any state, unless it has ended. Returns its outcome: the commit
+    /// timestamp, or `None` for a rollback. Fails with [`Error::CommitUnknown`] if the primary does not answer.
+    pub fn decide_prepared<'a>(
+        &'a self,
+        txn: &'a PreparedTxn,
+        commits: bool,
+    ) -> BoxFuture<'a, Result<Option<Timestamp>, Error>> {
+        Box::pin(async move {
+            let unknown = |error: Error| Error::CommitUnknown(error.to_string());
+            if !commits {
+                let outcome =
+                    self.roll_back_primary(&txn.primary, txn.start_ts, self.deadline()).await.map_err(unknown)?;
+                return Ok(if let TxnOutcome::Committed(commit_ts) = outcome { Some(commit_ts) } else { None });
+            }
+            let commit_ts = self.timestamp().await?;
+            let request = || {
+                Body::Commit(CommitRequest {
+                    keys: vec![txn.primary.clone()],
+                    start_ts: txn.start_ts.0,
+                    commit_ts: commit_ts.0,
+                    primary: txn.primary.clone(),
+                    is_decided: false,
+                })
+            };
+            let (_, reply) = self.call(&txn.primary, self.deadline(), request).await.map_err(unknown)?;
+            let Some(kv_response::Body::Commit(response)) = reply.response.body else {
+                return Err(wrong_answer("commit"));
+            };
+            match response.error.map(KeyErrorClass::from) {
+                None => Ok(Some(Timestamp(response.commit_ts))),
+                Some(KeyErrorClass::Error(Error::Aborted) | KeyErrorClass::TxnNotFound) => Ok(None),
+                Some(refusal) => Err(unexpected_key_error(refusal)),
+            }
+        })
+    }
+
+    /// Applies the `outcome` of an ended transaction to all its locks. Idempotent.
+    ///
+    /// No node tracks the reads of a prepared transaction. So from this call on, no transaction is reordered before it.
+    pub fn resolve_prepared<'a>(
+        &'a self,
+        txn: &'a PreparedTxn,
+        outcome: Option<Timestamp>,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            if let Some(commit_ts) = outcome.filter(|_| txn.reads.is_some()) {
+                self.inner.conflicts.mark_reads_unknown(commit_ts);
+            }
+            self.resolve_ranges(txn.lock_ranges.clone(), txn.start_ts, outcome.unwrap_or_default()).await
+        })
+    }
+
+    /// Returns whether the owner of `lock` is a prepared transaction.
+    pub(in crate::client) fn is_prepared_lock<'a>(
+        &'a self,
+        lock: &'a LockRecord,
+        deadline: Deadline,
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            if !lock.spilled {
+                return Ok(false);
+            }
+            let status = self.lock_owner_status(lock, None, deadline).await?;
+            Ok(matches!(status, TxnOutcome::Alive(time_left) if time_left > ENDLESS))
+        })
+    }
+
+    /// If the owner of `lock` is a prepared transaction, pushes its commit above `ts` and returns true.
+    pub(in crate::client) fn pass_prepared<'a>(
+        &'a self,
+        lock: &'a LockRecord,
+        ts: Timestamp,
+        deadline: Deadline,
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            Ok(self.is_prepared_lock(lock, deadline).await?
+                && self.lock_owner_status(lock, Some(ts), deadline).await? == TxnOutcome::Above)
+        })
+    }
+}

@@ -1,0 +1,111 @@
+//! Enforces the durable row locks of prepared transactions ([`crate::mvcc::durable_row_lock`]).
+//!
+//! A request that has passed the row locks in memory also looks for durable ones in the engine. That costs a seek for
+//! each key, so it is done only in regions that have had such a lock since the store started. A leader learns of them
+//! when it writes one, and by one scan of the region's locks after each election, split or merge.
+//!
+//! A transaction gives up its lock in memory only after the durable one is applied. So a request that looks in this
+//! order cannot miss both.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::atomic::{AtomicBool, Ordering},
+};
+
+use bytes::Bytes;
+use parking_lot::RwLock;
+use proto::{
+    RegionId, Timestamp,
+    wire::{ResolveRequest, RowLockMode},
+};
+use raftstore::RegionSnapshot;
+
+use crate::{
+    concurrency::LeadershipPeriod,
+    mvcc::{Lock, MvccError, Reader, durable_row_lock},
+    planted::Planted,
+    service::RequestContext,
+};
+
+/// The regions of a store that may have durable row locks.
+#[derive(Default)]
+pub(in crate::service) struct DurableLockRegions {
+    regions: RwLock<BTreeSet<RegionId>>,
+    /// Whether `regions` has any. It usually has none, which lets requests skip its lock.
+    has_regions: AtomicBool,
+    /// The period in which each region's locks were last scanned.
+    scans: RwLock<BTreeMap<RegionId, LeadershipPeriod>>,
+}
+
+impl DurableLockRegions {
+    /// Records that `region` has a durable row lock, or is about to get one.
+    pub(in crate::service) fn insert(&self, region: RegionId) {
+        self.regions.write().insert(region);
+        self.has_regions.store(true, Ordering::SeqCst);
+    }
+
+    fn contains(&self, region: RegionId) -> bool {
+        self.has_regions.load(Ordering::SeqCst) && self.regions.read().contains(&region)
+    }
+}
+
+impl RequestContext<'_> {
+    /// Finds out whether earlier leaders have left durable row locks in the region, unless that is known.
+    pub(in crate::service) fn look_for_durable_locks(&self, snapshot: &RegionSnapshot) {
+        let (known, region) = (&self.inner.row_locks.durable, &snapshot.region);
+        let period = LeadershipPeriod { term: snapshot.term, version: region.epoch.version };
+        if known.scans.read().get(&region.id) == Some(&period)
+            || self.inner.planted_bug.has(Planted::ForgetDurableLocks)
+        {
+            return;
+        }
+        if self.reader(snapshot).has_durable_locks(&region.range).unwrap_or(true) {
+            known.insert(region.id);
+        }
+        known.scans.write().insert(region.id, period);
+    }
+
+    /// Returns the first of `rows` that has a durable row lock in conflict with `mode`, and that lock.
+    pub(in crate::service) fn first_durable_conflict(
+        &self,
+        rows: &[Bytes],
+        mode: RowLockMode,
+    ) -> Result<Option<(Bytes, Lock)>, MvccError> {
+        if !self.inner.row_locks.durable.contains(self.target.region) {
+            return Ok(None);
+        }
+        let snapshot = self.inner.store.engine_snapshot();
+        let reader = Reader::new(&*snapshot);
+        for row in rows {
+            if let Some(lock) = reader.conflicting_durable_lock(row, mode)? {
+                return Ok(Some((row.clone(), lock)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the owner of a durable row lock on `row` that conflicts with `mode`. If the engine fails the read, returns
+    /// timestamp zero, an unknown transaction.
+    pub(in crate::service) fn durable_blocker(&self, row: &[u8], mode: RowLockMode) -> Option<Timestamp> {
+        if !self.inner.row_locks.durable.contains(self.target.region) {
+            return None;
+        }
+        let snapshot = self.inner.store.engine_snapshot();
+        let found = Reader::new(&*snapshot).conflicting_durable_lock(row, mode);
+        found.map_or(Some(Timestamp::ZERO), |lock| lock.map(|lock| lock.start_ts))
+    }
+
+    /// Adds the rows of the durable row locks among a request's keys to those keys, so that their waiters are woken.
+    pub(in crate::service) fn add_durably_locked_rows(&self, request: &mut ResolveRequest) {
+        let rows = request.keys.iter().filter_map(|key| durable_row_lock::row_of(key, Timestamp(request.start_ts)));
+        let rows = Vec::from_iter(rows.map(Bytes::copy_from_slice));
+        if rows.is_empty() {
+            return;
+        }
+        // As after the release of a lock in memory, the next writer of a row must commit after its holder.
+        rows.iter().for_each(|row| self.inner.concurrency.newest_reads().record_read(row));
+        request.keys.extend(rows);
+        request.keys.sort();
+        request.keys.dedup();
+    }
+}

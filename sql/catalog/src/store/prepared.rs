@@ -1,0 +1,139 @@
+//! The stored records of prepared transactions, which `gateway::prepared` describes.
+//!
+//! ```text
+//!   index 0   slot u32        → version u8 (1) ‖ `PreparedRecord`
+//!   index 1   identifier ‖ 00   locked by the transaction, so that no other one gets its identifier
+//!   index 2   start_ts u64      locked by the session that finishes the transaction
+//! ```
+//!
+//! Slots are used again, so a scan of all records does not wade through the deleted ones.
+
+use bytes::Bytes;
+use kv::{Client, PreparedTxn, ScanOptions, Txn};
+use prost::Message;
+use proto::{
+    KeyRange, Timestamp,
+    keyspace::{SQL_KEYSPACE, index_prefix, index_range},
+    version::Feature,
+    wire::{self, TableUse},
+};
+
+use super::{PREPARED_TRANSACTIONS, corrupt, id_key};
+use crate::error::SqlResult;
+
+const VERSION: u8 = 1;
+/// The process id under which a prepared transaction holds its locks. No session has it.
+pub const PREPARED_PID: u32 = 0;
+
+/// A transaction that is prepared, is about to be, or has just ended. Its primary key tells which.
+#[derive(Clone, PartialEq, Message)]
+pub struct PreparedRecord {
+    /// The number of the record's key.
+    #[prost(uint32, tag = "1")]
+    pub slot: u32,
+    /// The identifier that PREPARE TRANSACTION was given.
+    #[prost(string, tag = "2")]
+    pub gid: String,
+    /// The id that `pg_current_xact_id()` has returned.
+    #[prost(uint64, tag = "3")]
+    pub xid: u64,
+    /// The time of PREPARE TRANSACTION, in microseconds since 1970 UTC.
+    #[prost(uint64, tag = "4")]
+    pub prepared_us: u64,
+    /// The oid of the role that has prepared it.
+    #[prost(uint32, tag = "5")]
+    pub owner: u32,
+    /// The id of its database.
+    #[prost(uint32, tag = "6")]
+    pub database: u32,
+    /// Its table locks, in all modes.
+    #[prost(message, repeated, tag = "7")]
+    pub table_locks: Vec<TableUse>,
+    /// The start timestamp of its KV transaction.
+    #[prost(uint64, tag = "8")]
+    pub start_ts: u64,
+    #[prost(bytes = "vec", tag = "9")]
+    primary: Vec<u8>,
+    #[prost(message, repeated, tag = "10")]
+    lock_ranges: Vec<wire::KeyRange>,
+    /// Whether it is serializable and has writes, so that `reads` must not change.
+    #[prost(bool, tag = "11")]
+    pub protects_reads: bool,
+    #[prost(message, repeated, tag = "12")]
+    reads: Vec<wire::KeyRange>,
+}
+
+impl PreparedRecord {
+    /// Creates a record with only this identifier.
+    pub fn named(gid: &str) -> Self {
+        PreparedRecord { gid: gid.to_owned(), ..PreparedRecord::default() }
+    }
+
+    /// Stores the description of the KV transaction.
+    pub fn set_txn(&mut self, txn: &PreparedTxn) {
+        (self.start_ts, self.primary, self.protects_reads) =
+            (txn.start_ts.0, txn.primary.to_vec(), txn.reads.is_some());
+        self.lock_ranges = txn.lock_ranges.iter().map(Into::into).collect();
+        self.reads = txn.reads.iter().flatten().map(Into::into).collect();
+        for used in &mut self.table_locks {
+            (used.pid, used.transaction) = (PREPARED_PID, txn.start_ts.0);
+        }
+    }
+
+    /// Returns the description of the KV transaction.
+    pub fn txn(&self) -> PreparedTxn {
+        let ranges = |stored: &[wire::KeyRange]| Vec::from_iter(stored.iter().cloned().map(KeyRange::from));
+        PreparedTxn {
+            start_ts: Timestamp(self.start_ts),
+            primary: Bytes::copy_from_slice(&self.primary),
+            lock_ranges: ranges(&self.lock_ranges),
+            reads: self.protects_reads.then(|| ranges(&self.reads)),
+        }
+    }
+
+    /// Returns the key of the record.
+    pub fn key(&self) -> Bytes {
+        id_key(PREPARED_TRANSACTIONS, self.slot)
+    }
+
+    /// Returns the key that stands for the identifier.
+    pub fn name_key(&self) -> Bytes {
+        [&index_prefix(SQL_KEYSPACE, PREPARED_TRANSACTIONS, 1)[..], self.gid.as_bytes(), b"\0"].concat().into()
+    }
+
+    /// Returns the key on which the sessions queue that want to finish the transaction.
+    pub fn finish_key(&self) -> Bytes {
+        [&index_prefix(SQL_KEYSPACE, PREPARED_TRANSACTIONS, 2)[..], &self.start_ts.to_be_bytes()].concat().into()
+    }
+
+    /// Encodes the record for storage.
+    pub fn to_stored(&self) -> Vec<u8> {
+        [vec![VERSION], self.encode_to_vec()].concat()
+    }
+
+    /// Decodes a stored record. Fails with XX001 if it is damaged.
+    pub fn from_stored(stored: &[u8]) -> SqlResult<Self> {
+        let record = stored.strip_prefix(&[VERSION]).and_then(|fields| Self::decode(fields).ok());
+        record.ok_or_else(|| corrupt("the record of a prepared transaction"))
+    }
+}
+
+/// Returns the records that `txn` sees, by slot.
+pub async fn read(txn: &Txn) -> SqlResult<Vec<PreparedRecord>> {
+    let range = index_range(SQL_KEYSPACE, PREPARED_TRANSACTIONS, 0);
+    let (mut scan, mut records) = (txn.scan(ScanOptions { range, ..ScanOptions::default() }), Vec::new());
+    while let Some(page) = scan.next_page().await? {
+        for (_, stored) in page.rows {
+            records.push(PreparedRecord::from_stored(&stored)?);
+        }
+    }
+    Ok(records)
+}
+
+/// Returns the current records. Sends no request while the cluster version allows none.
+pub async fn read_all(client: &Client) -> SqlResult<Vec<PreparedRecord>> {
+    if !client.pd().known_cluster_version().targets(Feature::PreparedTransactions) {
+        return Ok(Vec::new());
+    }
+    read(&client.begin().await?).await
+}

@@ -1,0 +1,167 @@
+//! PREPARE TRANSACTION, COMMIT PREPARED and ROLLBACK PREPARED. [`gateway::prepared`] has the protocol.
+
+use std::sync::Arc;
+
+use catalog::{
+    access::denied,
+    error::{Severity, SqlError, SqlResult, SqlState},
+    store::{PREPARED_TRANSACTIONS, prepared::PreparedRecord},
+    table_locks::Mode,
+};
+use gateway::prepared::PrepareError;
+use kv::Txn;
+use proto::version::Feature;
+use table::write::recorder::ChangeRecorder;
+
+use super::in_implicit_block;
+use crate::session::{
+    Session, TransactionAccess, TransactionStatus,
+    functions::{origins::advance_origin, xid},
+    protocol::portal::HoldState,
+    settings::MAX_PREPARED,
+};
+
+const PREPARE: &str = "PREPARE TRANSACTION";
+/// The longest identifier of a prepared transaction in bytes, as in PostgreSQL.
+const MAX_GID_BYTES: usize = 199;
+
+impl Session {
+    /// Runs PREPARE TRANSACTION, and returns the command tag of what has happened. The session's transaction ends in any
+    /// case.
+    pub(super) async fn prepare_transaction(&mut self, gid: &str) -> SqlResult<&'static str> {
+        let status = self.transaction.status();
+        if status == TransactionStatus::Idle {
+            let message = "there is no transaction in progress";
+            self.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+            if !in_implicit_block(&self.backend) {
+                return Ok("ROLLBACK");
+            }
+        }
+        let catalog = self.snapshot();
+        let prepared = match status {
+            TransactionStatus::Failed => Ok("ROLLBACK"),
+            _ => self.prepare_open(gid).await.map(|()| PREPARE).map_err(|error| catalog.redacted(error)),
+        };
+        self.portals.close_unheld();
+        self.end_transaction(false, false).await?;
+        prepared
+    }
+
+    async fn prepare_open(&mut self, gid: &str) -> SqlResult<()> {
+        self.open_transaction(false)?;
+        self.check_deferred(PREPARE, true).await?;
+        let limit = self.check_preparable(gid)?;
+        self.gateway.check_cluster_version(&[Feature::PreparedTransactions]).await?;
+        self.portals.close_before_commit();
+        if self.transaction.routines.origin.is_some() {
+            advance_origin(&mut self.transaction()).await?;
+        }
+        let mut txn = self.transaction().locking_txn().await?;
+        if txn.is_historical() {
+            txn = self.gateway.client().begin().await?;
+        }
+        if txn.is_serializable() && txn.write_count() > 0 {
+            let request = self.settings.lock_request(PREPARE);
+            self.transaction().lock_table_by_id(PREPARED_TRANSACTIONS, "", Mode::Share, &request).await?;
+        }
+        let mut record = PreparedRecord::named(gid);
+        record.xid = xid::assign_xid(&self.gateway, &self.backend).await?;
+        (record.owner, record.database) = (self.snapshot().user(), self.backend.database.id);
+        (record.prepared_us, record.table_locks) = (self.gateway.now_us(), self.transaction.fence.uses());
+        self.transaction.tables.left().await;
+        self.transaction.fence.begin_commit()?;
+        if let Some(recorder) = ChangeRecorder::of(&txn) {
+            recorder.finish(&txn, &self.catalog.of(self.backend.database.id))?;
+        }
+        self.backend.begins_commit();
+        self.backend.cancel.set_transaction_timer(None, self.gateway.config());
+        let (queues, bound) = (self.transaction.tables.detach(&txn), self.catalog.bound(&self.transaction.fence));
+        let gateway = Arc::clone(&self.gateway);
+        let transactions = gateway.prepared()?;
+        let prepared = transactions.prepare(&txn, record, bound, limit).await;
+        prepared.map_err(|error| self.transaction().prepare_error(error))?;
+        if let Some(pending) = self.open_transaction(false)?.pending.take().map(Arc::unwrap_or_clone) {
+            gateway.collect(pending.discarded);
+            gateway.collect_indexes(pending.discarded_indexes);
+        }
+        // Settings and statistics treat PREPARE as a commit, but the transaction's id has no outcome yet.
+        self.backend.set_xid(0);
+        self.reset_after_transaction(true);
+        self.transaction.tables.end(queues);
+        if let Some(release) = txn.lock_release() {
+            release.await;
+        }
+        Ok(())
+    }
+
+    /// Fails with 0A000 if the transaction has something that cannot outlive its session. Returns
+    /// `max_prepared_transactions`.
+    fn check_preparable(&mut self, gid: &str) -> SqlResult<u32> {
+        let (catalog, uses) = (self.snapshot(), self.transaction.fence.uses());
+        let (notifications, listens) = self.backend.pending.lock().take();
+        let changes_schema =
+            self.open_transaction(false)?.pending.as_ref().is_some_and(|pending| !pending.changes.is_empty());
+        let obstacles = [
+            (self.portals.iter().any(|(_, portal)| portal.hold == HoldState::Declared), "a cursor WITH HOLD"),
+            (
+                uses.iter().filter_map(|used| catalog.by_id(used.table)).any(|table| table.is_temporary()),
+                "temporary objects",
+            ),
+            (!notifications.is_empty() || !listens.is_empty(), "LISTEN, UNLISTEN or NOTIFY"),
+            (changes_schema, "a schema change or TRUNCATE"),
+            (self.backend.advisory.place() > 0, "a transaction-level advisory lock"),
+        ];
+        if let Some((_, obstacle)) = obstacles.into_iter().find(|(is_present, _)| *is_present) {
+            return Err(SqlError::unsupported(format!("{PREPARE} with {obstacle}")));
+        }
+        if gid.len() > MAX_GID_BYTES {
+            let message = format!("transaction identifier \"{gid}\" is too long");
+            return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
+        }
+        match self.settings.show(MAX_PREPARED)?.parse::<u32>() {
+            Ok(limit) if limit > 0 => Ok(limit),
+            _ => Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "prepared transactions are disabled")
+                .with_hint("Raise max_prepared_transactions with ALTER SYSTEM.")),
+        }
+    }
+
+    /// Runs COMMIT PREPARED or ROLLBACK PREPARED, and returns its command tag. Fails with 42501 unless the user has
+    /// prepared the transaction or is a superuser, and with 0A000 in another database.
+    pub(super) async fn finish_prepared(&mut self, gid: &str, commits: bool) -> SqlResult<&'static str> {
+        let tag = if commits { "COMMIT PREPARED" } else { "ROLLBACK PREPARED" };
+        self.transaction.check_top_level(tag, &self.backend)?;
+        let (catalog, database) = (self.snapshot(), self.backend.database.id);
+        let (user, is_superuser) = (catalog.user(), catalog.is_superuser());
+        let authorize = move |record: &PreparedRecord| -> SqlResult<()> {
+            if record.owner != user && !is_superuser {
+                return Err(denied("permission denied to finish prepared transaction"));
+            }
+            if record.database != database {
+                let message = "prepared transaction belongs to another database";
+                return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            }
+            Ok(())
+        };
+        let transactions = self.gateway.prepared()?;
+        let record = transactions.finish(gid, commits, &authorize).await?;
+        xid::record_outcome(&self.gateway, record.xid, commits);
+        Ok(tag)
+    }
+}
+
+impl TransactionAccess<'_> {
+    /// Fails with 40001 if the serializable `txn` writes what a prepared serializable transaction has read.
+    pub(super) async fn check_prepared_readers(&mut self, txn: &Txn) -> SqlResult<()> {
+        let (gateway, tables) = (self.gateway, Arc::clone(&self.transaction.tables));
+        let transactions = gateway.prepared()?;
+        let checked = transactions.check_serializable(txn, &tables).await;
+        checked.map_err(|error| self.prepare_error(error))
+    }
+
+    fn prepare_error(&self, error: PrepareError) -> SqlError {
+        match error {
+            PrepareError::Write(error) => self.view().to_sql_error(error),
+            PrepareError::Sql(error) => error,
+        }
+    }
+}

@@ -1,0 +1,36 @@
+//! The rows of `pg_prepared_xacts`, and the table locks of prepared transactions.
+
+use catalog::{
+    CatalogSnapshot,
+    error::SqlResult,
+    store::prepared,
+    system_table::{SystemTable, text},
+    types::Datum,
+};
+use kv::PreparedState;
+use proto::wire::TableUse;
+
+use super::sessions::timestamp_datum;
+
+/// Adds a row for each transaction that waits for COMMIT PREPARED or ROLLBACK PREPARED.
+pub(super) async fn add_rows(rows: &mut SystemTable, client: &kv::Client, catalog: &CatalogSnapshot) -> SqlResult<()> {
+    for record in prepared::read_all(client).await? {
+        if client.prepared_state(&record.txn()).await? != PreparedState::Prepared {
+            continue;
+        }
+        let database = catalog.databases().find(|database| database.id == record.database);
+        rows.push(&[
+            ("transaction", text((record.xid as u32).to_string())),
+            ("gid", text(&record.gid)),
+            ("prepared", timestamp_datum(record.prepared_us)),
+            ("owner", catalog.roles().by_oid(record.owner).map_or(Datum::Null, |role| text(&role.name))),
+            ("database", database.map_or(Datum::Null, |database| text(&database.name))),
+        ]);
+    }
+    Ok(())
+}
+
+/// Returns the table locks of all prepared transactions.
+pub(super) async fn table_locks(client: &kv::Client) -> SqlResult<Vec<TableUse>> {
+    Ok(prepared::read_all(client).await?.into_iter().flat_map(|record| record.table_locks).collect())
+}
