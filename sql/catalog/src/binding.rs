@@ -50,7 +50,12 @@ impl TableDescriptor {
 
     /// Returns a copy of the table with only its columns and its primary key.
     pub fn without_expressions(&self) -> TableDescriptor {
-        let bare = |column: &ColumnDescriptor| ColumnDescriptor { default: None, generated: None, ..column.clone() };
+        let bare = |column: &ColumnDescriptor| ColumnDescriptor {
+            default: None,
+            generated: None,
+            is_virtual: false,
+            ..column.clone()
+        };
         let table =
             TableDescriptor::new(self.id, &self.name, self.columns.iter().map(bare).collect(), self.key.clone());
         let (schema, primary_key) = (self.schema.clone(), self.primary_key.clone());

@@ -118,6 +118,7 @@ impl CatalogChanges {
             (Feature::SpatialAndSparseTypes, has_extension("cube")),
             (Feature::CronJobs, has_extension(pg::extensions::pg_cron::NAME)),
             (Feature::Postgres18, self.put.iter().any(has_newer_constraint)),
+            (Feature::Postgres18, self.put.iter().any(|table| table.has_virtual_columns())),
             (Feature::VectorIndexes, self.put.iter().any(has_vector_index)),
             (Feature::RowLevelTtl, self.put.iter().any(|table| table.ttl_expression().is_some())),
             (Feature::SystemSettings, roles.is_some_and(|roles| !roles.system_settings.is_empty())),

@@ -89,7 +89,8 @@ impl CatalogSnapshot {
             .any(|object| object.objects == [publication] && object.schema == schema)
     }
 
-    fn listed_table(&self, publication: u32, table: u32) -> Option<&PublishedTable> {
+    /// Returns the entry of a table in a publication that lists it by name.
+    pub fn listed_table(&self, publication: u32, table: u32) -> Option<&PublishedTable> {
         self.users_of(table)
             .filter(|member| member.objects == [publication])
             .find_map(|dependent| dependent.published_table())
@@ -179,6 +180,9 @@ impl CatalogSnapshot {
             .map(|(listed_table, listed)| column_names(listed_table, &listed.columns));
         if column_lists.any(|listed| is_full || key.iter().any(|name| !listed.contains(name))) {
             return mismatch("Column list used by the publication does not cover the replica identity.");
+        }
+        if is_full && table.has_virtual_columns() {
+            return mismatch("Replica identity must not contain unpublished generated columns.");
         }
         if is_full || index.is_some() {
             return Ok(());

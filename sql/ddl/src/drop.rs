@@ -294,6 +294,7 @@ async fn remove(
         Entity::Default(table, at) => {
             let mut new = foreign_key::next(table);
             (new.columns[at].default, new.columns[at].generated, new.columns[at].sequence) = (None, None, None);
+            new.columns[at].is_virtual = false;
             pending.put(Arc::new(new));
         }
         Entity::Index(table, _) if address.oid == oids::primary_index(table) => {

@@ -24,6 +24,11 @@ pub fn copied(text: &str) -> String {
     format!("{COPIED}{text}")
 }
 
+/// Returns whether an expression has the mark of [`copied`].
+pub fn is_copied(text: &str) -> bool {
+    text.starts_with(COPIED)
+}
+
 impl PendingDdl {
     /// Resolves the names in a table's new expression (such as a default or a CHECK), and returns the text to store.
     /// Fails with 42501 if it names an object in a schema that the user may not use.

@@ -25,6 +25,9 @@ pub use crate::{compat::wait_policy::WaitPolicy, parse::walk::clauses as write_c
 
 pub use crate::parse::walk::visit as visit_queries;
 
+/// A pseudo attribute number by which RETURNING reads `merge_action()` from its first relation.
+pub const MERGE_ACTION_ATTNUM: i16 = -8;
+
 /// A function's volatility: when it is guaranteed to return the same value for the same arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Volatility {
@@ -259,6 +262,34 @@ pub fn reads_outer(query: &Query) -> bool {
         });
         outer.is_some()
     })
+}
+
+/// Returns the oid of the table or view whose rows a relation has, also for a transition table. It is 0 for computed
+/// rows.
+pub fn row_table(relation: &Relation) -> u32 {
+    let transition = relation.cte.as_ref().filter(|reference| reference.transition);
+    transition.and_then(|reference| *reference.origins.first()?).map_or(relation.oid, |(table, _)| table)
+}
+
+/// Returns whether one of the casts that the analyser has put around an expression is not IMMUTABLE.
+pub fn has_mutable_implicit_cast(expr: &Expr) -> bool {
+    let is_mutable = |oid: u32| function(oid).is_some_and(|function| function.volatility != Volatility::Immutable);
+    match &expr.kind {
+        ExprKind::Func(call) if call.form == FuncForm::ImplicitCast => {
+            is_mutable(call.oid) || call.args.first().is_some_and(has_mutable_implicit_cast)
+        }
+        ExprKind::CoerceViaIo(operand, CastForm::Implicit) => {
+            builtin::type_by_oid(base_type(operand.ty)).is_some_and(|row| is_mutable(row.output))
+                || has_mutable_implicit_cast(operand)
+        }
+        ExprKind::Relabel(operand, CastForm::Implicit) | ExprKind::CoerceToDomain(operand, CastForm::Implicit) => {
+            has_mutable_implicit_cast(operand)
+        }
+        ExprKind::ArrayCoerce { arg, element, form: CastForm::Implicit } => {
+            has_mutable_implicit_cast(element) || has_mutable_implicit_cast(arg)
+        }
+        _ => false,
+    }
 }
 
 /// Builds an unnamed result column.

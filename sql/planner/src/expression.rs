@@ -6,7 +6,7 @@ use pg::{
     Value,
     eval::{self, ColumnId, SortOrder, SubplanId},
     oid,
-    tree::{self, BoolOp, BoolTest, Expr, ExprKind, FuncForm},
+    tree::{self, BoolOp, BoolTest, Expr, ExprKind, FuncForm, Query},
 };
 
 use crate::predicate;
@@ -28,6 +28,26 @@ pub(crate) fn boolean(value: bool) -> Expr {
 
 pub(crate) fn is_not_null(operand: Expr) -> Expr {
     Expr::new(ExprKind::NullTest(Box::new(operand), false), oid::BOOL)
+}
+
+pub(crate) fn is_null(operand: Expr) -> Expr {
+    Expr::new(ExprKind::NullTest(Box::new(operand), true), oid::BOOL)
+}
+
+/// Returns the attribute numbers of the columns that `query` reads from its relation number `relation`.
+pub(crate) fn attributes_read(query: &Query, relation: usize) -> BTreeSet<i16> {
+    let mut read = BTreeSet::new();
+    for (expr, depth) in query.all_exprs(0) {
+        expr.find(depth, &mut |part, depth| {
+            if let ExprKind::Var(var) = part.kind
+                && (var.relation, var.levels_up) == (relation, depth)
+            {
+                read.insert(var.attnum);
+            }
+            None::<()>
+        });
+    }
+    read
 }
 
 /// Moves an expression out, leaving the constant TRUE as a placeholder for the caller to overwrite.

@@ -7,7 +7,7 @@ use catalog::{
     error::{SqlError, SqlResult},
 };
 use pg::{Runtime, Statement, Value, eval, tree::Expr};
-use table::statistics::TableStatistics;
+use table::{statistics::TableStatistics, virtual_columns::VirtualColumns};
 
 use crate::{
     access::AccessCatalog,
@@ -110,6 +110,22 @@ impl<'a> PlannerState<'a> {
     pub fn find_table(&self, oid: u32) -> Option<Table> {
         let (schema, name) = self.names().relation(oid)?;
         self.request.catalog.table(schema, name).cloned()
+    }
+
+    /// Returns the virtual generated columns of the table with this oid, if it is a table that has any.
+    pub fn virtual_columns(&self, oid: u32) -> SqlResult<Option<Arc<VirtualColumns>>> {
+        let Some(table) = self.find_table(oid).filter(|table| table.has_virtual_columns()) else { return Ok(None) };
+        let columns = table::virtual_columns::of(&table);
+        self.request.runtime.activate();
+        columns.map(Some)
+    }
+
+    /// Returns whether `query` reads a virtual generated column of its relation number `at`, or its whole row with one.
+    pub fn reads_virtual_column(&self, query: &pg::tree::Query, at: usize) -> bool {
+        self.find_table(query.relations[at].oid).filter(|table| table.has_virtual_columns()).is_some_and(|table| {
+            let (read, mut columns) = (crate::expression::attributes_read(query, at), (1_i16..).zip(table.visible()));
+            read.contains(&0) || columns.any(|(attnum, (_, column))| column.is_virtual && read.contains(&attnum))
+        })
     }
 
     /// Like `find_table`, for planning a scan: indexes that were built after the transaction's snapshot are hidden.

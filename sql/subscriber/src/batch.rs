@@ -589,7 +589,10 @@ impl<'a> ApplyBatch<'a> {
 
     fn compute_generated(&mut self, destination: &Destination, row: &mut Row) -> SqlResult<()> {
         for (at, expression) in &destination.generated {
-            row[*at] = expression.eval(row, &SessionEvaluator::new(self.session))?;
+            row[*at] = match destination.table().columns[*at].is_virtual {
+                true => Datum::Null,
+                false => expression.eval(row, &SessionEvaluator::new(self.session))?,
+            };
         }
         Ok(())
     }

@@ -26,6 +26,8 @@ use pg::{
     tree::{self, Expr, ExprKind, Volatility},
 };
 
+use crate::virtual_columns;
+
 /// The name of a dummy table. Analysing an INSERT of an expression into this table makes the SQL analyser add the
 /// assignment cast to the expression.
 const ASSIGNED: &str = "assigned to";
@@ -122,6 +124,31 @@ fn build_select(text: &str, table: &TableDescriptor) -> String {
     format!("SELECT ({text}) FROM {}.{}", quoted(&table.schema), quoted(&table.name))
 }
 
+/// Builds the statement that assigns an expression over the rows of `table` to the column of [`ASSIGNED`].
+pub(crate) fn build_assignment(text: &str, table: &TableDescriptor) -> String {
+    format!("INSERT INTO public.{} {}", quoted(ASSIGNED), build_select(text, table))
+}
+
+/// Analyses `sql`, which may read `table` and write `column` of [`ASSIGNED`].
+pub(crate) fn analyze_over_row(
+    sql: &str,
+    callable: &ReferencedRoutines,
+    table: Option<&TableDescriptor>,
+    column: Option<&ColumnDescriptor>,
+) -> SqlResult<Statement> {
+    let mut names = callable.names()?;
+    if let Some(table) = table {
+        let columns = Vec::from_iter(table.visible().map(|(_, column)| new_column(column)));
+        names.add_table(table.id, (&table.schema, &table.name), &columns, &[])?;
+        analyzer_catalog::add_collations(&mut names, table);
+    }
+    if let Some(column) = column {
+        names.add_table(ASSIGNED_ID, ("public", ASSIGNED), &[new_column(column)], &[])?;
+    }
+    callable.add_relations(&mut names)?;
+    analyze_statement(sql, names)
+}
+
 fn result_type(statement: &Statement) -> SqlResult<ColumnType> {
     let (oid, type_mod) = statement.columns().first().map(|column| (column.oid, column.type_mod)).unwrap_or_default();
     let pg_type = PgType::from_oid(oid)
@@ -138,20 +165,13 @@ impl Expression {
         table: Option<&TableDescriptor>,
         column: Option<&ColumnDescriptor>,
     ) -> SqlResult<Self> {
-        let mut names = callable.names()?;
-        if let Some(table) = table {
-            let columns = Vec::from_iter(table.visible().map(|(_, column)| new_column(column)));
-            names.add_table(table.id, (&table.schema, &table.name), &columns, &[])?;
-            analyzer_catalog::add_collations(&mut names, table);
-        }
-        if let Some(column) = column {
-            names.add_table(ASSIGNED_ID, ("public", ASSIGNED), &[new_column(column)], &[])?;
-        }
-        callable.add_relations(&mut names)?;
-        let statement = analyze_statement(sql, names)?;
+        let statement = analyze_over_row(sql, callable, table, column)?;
         let output_type = column.map_or_else(|| result_type(&statement), |column| Ok(column.column_type))?;
-        statement.recall_functions();
         let (mut expr, mut reads) = (single_target_expr(&statement)?, BTreeMap::new());
+        if let Some(table) = table.filter(|table| table.has_virtual_columns()) {
+            virtual_columns::expand(&mut expr, table)?;
+        }
+        statement.recall_functions();
         let volatility = match statement.is_volatile() {
             true => Volatility::Volatile,
             false if is_immutable(&expr) => Volatility::Immutable,
@@ -246,8 +266,7 @@ impl Expression {
     /// no such cast.
     pub fn assigned(text: &str, table: &TableDescriptor, column: &ColumnDescriptor) -> SqlResult<Self> {
         let (target, callable) = (quoted(ASSIGNED), &table.family.callable);
-        let sql = format!("INSERT INTO public.{target} {}", build_select(text, table));
-        Self::new(&sql, callable, Some(table), Some(column)).or_else(|error| {
+        Self::new(&build_assignment(text, table), callable, Some(table), Some(column)).or_else(|error| {
             if error.sqlstate != SqlState::CANNOT_COERCE {
                 return Err(error);
             }
@@ -291,7 +310,12 @@ impl Expression {
         self.volatility == Volatility::Immutable
     }
 
-    /// Returns the positions of the columns that the expression reads.
+    /// Whether the assignment cast to the expression's column is not IMMUTABLE.
+    pub fn has_mutable_cast(&self) -> bool {
+        tree::has_mutable_implicit_cast(self.scalar.expr())
+    }
+
+    /// Returns the positions of the columns that the expression reads. A virtual column counts as those that it reads.
     pub fn columns(&self) -> impl Iterator<Item = usize> {
         self.input_columns.iter().map(|(at, _)| *at)
     }
@@ -341,7 +365,7 @@ impl Expression {
 
 /// Returns the expression that a single-column SELECT or INSERT computes. For INSERT … SELECT, that is the selected
 /// expression inside the INSERT's assignment cast.
-fn single_target_expr(statement: &Statement) -> SqlResult<Expr> {
+pub(crate) fn single_target_expr(statement: &Statement) -> SqlResult<Expr> {
     let first = |query: &tree::Query| query.targets.first().map(|target| target.expr.clone());
     let query = statement.query();
     let mut expr = first(query).ok_or_else(|| SqlError::internal("an expression without a value"))?;
@@ -433,6 +457,13 @@ impl Check {
     /// error.
     pub fn new(table: &TableDescriptor, check: &CheckDescriptor) -> Self {
         Check { name: check.name.clone(), condition: Arc::new(Expression::check(&check.expr, table)) }
+    }
+
+    /// Compiles the NOT NULL constraint of the virtual column at position `at`, which only its expression can meet.
+    pub fn not_null(table: &TableDescriptor, at: usize) -> Self {
+        let name = table.columns[at].name.clone();
+        let condition = Expression::check(&format!("{} IS DISTINCT FROM NULL", quoted(&name)), table);
+        Check { name, condition: Arc::new(condition) }
     }
 
     /// Whether the row satisfies the constraint: the condition is true or NULL.

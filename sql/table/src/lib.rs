@@ -26,4 +26,5 @@ pub mod read;
 pub mod reader;
 pub mod spill;
 pub mod statistics;
+pub mod virtual_columns;
 pub mod write;

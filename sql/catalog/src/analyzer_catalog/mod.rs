@@ -867,6 +867,7 @@ pub fn new_column(column: &ColumnDescriptor) -> NewColumn {
         default: None,
         identity: None,
         generated: None,
+        is_virtual: false,
     }
 }
 
@@ -940,6 +941,7 @@ pub fn add(names: &mut AnalyzerCatalog, table: &TableDescriptor, snapshot: &Cata
             default: next.or_else(|| column.default.clone()),
             identity: column.identity.map(|identity| identity == Identity::Always),
             generated: column.generated.clone(),
+            is_virtual: column.is_virtual,
         }
     };
     let columns: Vec<NewColumn> = visible.iter().map(column).collect();

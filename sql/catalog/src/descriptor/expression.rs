@@ -13,6 +13,11 @@ impl TableDescriptor {
         BTreeSet::from_iter(columns_of(text).iter().filter_map(|name| self.position(name))).into_iter().collect()
     }
 
+    /// Whether the table has a virtual generated column.
+    pub fn has_virtual_columns(&self) -> bool {
+        self.columns.iter().any(|column| column.is_virtual)
+    }
+
     /// The names of the columns that the partition key reads.
     pub fn partition_columns(&self) -> BTreeSet<String> {
         self.family.partitioned_by.as_ref().map(|key| TextKind::PartitionKey.columns(key)).unwrap_or_default()

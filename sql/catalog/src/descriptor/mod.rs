@@ -66,8 +66,11 @@ pub struct ColumnDescriptor {
     /// The value that the column has in rows written before it was added, encoded as a one-column row. `None` means
     /// NULL.
     pub missing: Option<Bytes>,
-    /// For a column that is GENERATED ALWAYS AS (…) STORED, its expression as SQL text.
+    /// For a column that is GENERATED ALWAYS AS (…), its expression as SQL text.
     pub generated: Option<String>,
+    /// True for a generated column that is computed when it is read. In stored and decoded rows it is always NULL, even
+    /// if it is declared NOT NULL.
+    pub is_virtual: bool,
     /// True if the column uses the key encoding of the older FlareDB version that created it. That encoding keeps the
     /// trailing blanks of `character` values, and preserves no order for types without their own `Datum` variant.
     pub has_legacy_keys: bool,
@@ -99,6 +102,7 @@ impl ColumnDescriptor {
             identity: None,
             missing: None,
             generated: None,
+            is_virtual: false,
             has_legacy_keys: false,
             collator: None,
         }

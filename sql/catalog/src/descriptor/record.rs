@@ -51,6 +51,8 @@ struct ColumnRecord {
     has_key_prefix: bool,
     #[prost(string, optional, tag = "40")]
     collator: Option<String>,
+    #[prost(bool, tag = "130")]
+    is_virtual: bool,
 }
 
 /// The values of [`ColumnRecord::identity`]. 0 means that the column is not an identity column.
@@ -420,6 +422,7 @@ pub fn encode(table: &TableDescriptor) -> Bytes {
         },
         missing: column.missing.clone(),
         generated: column.generated.clone(),
+        is_virtual: column.is_virtual,
         has_key_prefix: !column.has_legacy_keys,
         collator: column.collator.map(Collator::stored),
     };
@@ -537,6 +540,7 @@ pub fn decode(bytes: &[u8]) -> SqlResult<Table> {
             },
             missing: column.missing,
             generated: column.generated,
+            is_virtual: column.is_virtual,
             has_legacy_keys: !column.has_key_prefix,
             collator: column.collator.as_deref().map(Collator::of_stored).transpose()?,
         })
@@ -644,6 +648,7 @@ mod tests {
                 identity: Some(Identity::ByDefault),
                 missing: Some(Bytes::from_static(b"\x01")),
                 generated: Some("a + 1".into()),
+                is_virtual: true,
                 has_legacy_keys: false,
                 collator: None,
             }],

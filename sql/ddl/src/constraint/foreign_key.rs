@@ -56,6 +56,9 @@ pub fn described(
     check_persistence(child, parent)?;
     if columns.iter().any(|at| child.columns[*at].generated.is_some()) {
         check_generated_actions(clause)?;
+        columns.iter().try_for_each(|at| {
+            crate::table::column::check_not_virtual(&child.columns[*at], "foreign key constraints")
+        })?;
     }
     Ok(ForeignKeyDescriptor {
         id,

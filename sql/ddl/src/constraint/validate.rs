@@ -3,7 +3,9 @@
 //! that pays ([`FullScan`]).
 
 use catalog::{
-    CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor, descriptor::IndexDescriptor, error::SqlResult,
+    CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
+    descriptor::IndexDescriptor,
+    error::{SqlError, SqlResult, SqlState},
     types::Datum,
 };
 use gateway::Gateway;
@@ -86,6 +88,11 @@ pub async fn check(gateway: &Gateway, transaction: &DdlTransaction<'_>, table: &
 
 /// Fails with 23502 for a row with a NULL in a column.
 pub async fn not_null(gateway: &Gateway, transaction: &DdlTransaction<'_>, table: &Table, at: usize) -> SqlResult<()> {
+    if table.columns[at].is_virtual {
+        let validated = check(gateway, transaction, table, &Check::not_null(table, at)).await;
+        let is_violation = |error: &SqlError| error.sqlstate == SqlState::CHECK_VIOLATION;
+        return validated.map_err(|error| if is_violation(&error) { contains_null(table, at) } else { error });
+    }
     let test = |batch: &FullScan| {
         batch.for_each_row(&mut |_, row| if row[at].is_null() { Err(contains_null(table, at)) } else { Ok(()) })
     };

@@ -106,6 +106,7 @@ fn immutable_result_type(
     text: &str,
     part: &str,
 ) -> SqlResult<catalog::types::ColumnType> {
+    crate::table::column::check_reads_no_virtual(table, text, "indexes")?;
     match Expression::described(text, table, catalog)? {
         (column_type, false) => Ok(column_type),
         (_, true) => {
@@ -171,7 +172,9 @@ fn build_descriptor(
             KeyOrder { descending: key.descending, nulls_first: key.nulls_first, by_sort_key, has_key_prefix: true };
         keys.push(IndexExpression { expr: text, column_type, order });
     }
-    create.included.iter().try_for_each(|name| table.place_of(name).map(|_| ()))?;
+    for name in &create.included {
+        crate::table::column::check_not_virtual(&table.columns[table.place_of(name)?], "indexes")?;
+    }
     create.included.iter().for_each(|name| index::push_name_part(&mut parts, name));
     let predicate = create.predicate.clone();
     predicate.as_deref().map(|text| immutable(text, "predicate")).transpose()?;

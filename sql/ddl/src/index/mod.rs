@@ -108,6 +108,7 @@ fn key_positions(names: &[String], columns: &[ColumnDescriptor], reason: &str) -
             let message = format!("column \"{name}\" {reason} does not exist").replace("  ", " ");
             SqlError::new(SqlState::UNDEFINED_COLUMN, message)
         })?;
+        crate::table::column::check_not_virtual(&columns[at], "indexes")?;
         crate::table::column::indexable(&columns[at])?;
         found.push(at);
     }
@@ -118,7 +119,9 @@ fn key_positions(names: &[String], columns: &[ColumnDescriptor], reason: &str) -
 fn include_positions(names: &[String], columns: &[ColumnDescriptor]) -> SqlResult<Vec<usize>> {
     let position = |name: &String| {
         let at = columns.iter().position(|column| column.name == *name && !column.hidden);
-        at.ok_or_else(|| SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")))
+        let at =
+            at.ok_or_else(|| SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")))?;
+        crate::table::column::check_not_virtual(&columns[at], "indexes").map(|()| at)
     };
     names.iter().map(position).collect()
 }

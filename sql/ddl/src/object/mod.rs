@@ -108,6 +108,9 @@ pub async fn define(
         return Err(SqlError::unsupported("a permanent object that belongs to a temporary table"));
     }
     check_transition_table(&pending.catalog, &parsed)?;
+    if let Some(created) = defined.made.as_ref().filter(|created| created.kind == ObjectKind::Statistics) {
+        crate::table::statistics::check_keys(&pending.catalog, &names, id, created.tables.iter().copied())?;
+    }
     authorize::definition(&pending.catalog, &defined, id, &names)?;
     for view in defined.changed.iter().chain([&id]) {
         names.check_view_collations(*view, &before, session_snapshot)?;

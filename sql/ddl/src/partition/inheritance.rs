@@ -139,7 +139,7 @@ pub fn followed(
         AddColumn, AddConstraint, AlterColumn, DropColumn, DropConstraint, RenameColumn, RenameConstraint,
         ValidateConstraint,
     };
-    use pg::ddl::ColumnAction::{DropDefault, SetDefault, SetType};
+    use pg::ddl::ColumnAction::{DropDefault, SetDefault, SetExpression, SetType};
     let is_partitioned = now.family.partitioned_by.is_some();
     Ok(match operation {
         AddColumn { column, .. } => inherited_column(catalog, &column.name, now, heir)?.map(|column| AddColumn {
@@ -154,7 +154,7 @@ pub fn followed(
                 && heir.position(name).is_some_and(|at| is_partitioned || !is_local(at));
             goes.then(|| operation.clone())
         }
-        AlterColumn(_, SetType { .. } | SetDefault(_) | DropDefault)
+        AlterColumn(_, SetType { .. } | SetExpression(_) | SetDefault(_) | DropDefault)
         | RenameColumn { .. }
         | AlterAction::Hint(_) => Some(operation.clone()),
         AddConstraint { constraint, not_valid } => inherited_constraint(constraint.clone(), before, now, heir)
@@ -228,6 +228,9 @@ fn inherited_column(
 ) -> SqlResult<Option<ColumnDefinition>> {
     let Some(new) = now.position(name).map(|at| &now.columns[at]) else { return Ok(None) };
     if let Some(at) = heir.position(name) {
+        if heir.columns[at].is_virtual || new.is_virtual {
+            super::inherited_constraints::check_generation(&heir.columns[at], new)?;
+        }
         let message = format!("child table \"{}\" has different type for column \"{name}\"", heir.name);
         return if heir.columns[at].column_type == new.column_type {
             Ok(None)

@@ -16,22 +16,22 @@ use pg::{
 
 use crate::{PendingDdl, constraint::duplicate_constraint_error};
 
-/// Checks that `child` has the CHECK constraints and generation expressions of `parent`. Fails with 42804 if one is
+/// Fails with 42804 unless a child's column is generated in the same way as its parent's. The expressions may differ.
+pub fn check_generation(child: &ColumnDescriptor, parent: &ColumnDescriptor) -> SqlResult<()> {
+    let problem = match (child.generated.is_some(), parent.generated.is_some()) {
+        (false, true) => "in child table must be a generated column",
+        (true, false) => "in child table must not be a generated column",
+        _ if child.is_virtual != parent.is_virtual => "inherits from generated column of different kind",
+        _ => return Ok(()),
+    };
+    Err(SqlError::new(SqlState::DATATYPE_MISMATCH, format!("column \"{}\" {problem}", child.name)))
+}
+
+/// Checks that `child` has the CHECK constraints of `parent`. Fails with 42804 if one is
 /// missing or differs. Fails with 42P17 if the child's constraint is NO INHERIT, or is NOT VALID unlike the parent's.
 pub fn check(catalog: &CatalogSnapshot, child: &TableDescriptor, parent: &TableDescriptor) -> SqlResult<()> {
     let mismatch = |message: String| Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
     let differs = |child_column: &str, inherited: &str| differ(catalog, (child, child_column), (parent, inherited));
-    for column in &parent.columns {
-        let child_expression = child.position(&column.name).and_then(|at| child.columns[at].generated.as_ref());
-        if let Some((child_expression, inherited)) = child_expression.zip(column.generated.as_ref())
-            && differs(child_expression, inherited)?
-        {
-            return mismatch(format!(
-                "column \"{}\" in child table has a conflicting generation expression",
-                column.name
-            ));
-        }
-    }
     for inherited in parent.checks.iter().filter(|check| !check.no_inherit) {
         let (name, table) = (&inherited.name, &child.name);
         let Some(child_check) = child.checks.iter().find(|candidate| candidate.name == *name) else {

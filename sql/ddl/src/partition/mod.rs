@@ -281,22 +281,22 @@ fn check_storage(column: &ColumnDefinition, new: &ColumnDefinition, description:
 fn check_generation(known_column: &ColumnDefinition, new: &ColumnDefinition, is_own: bool) -> SqlResult<()> {
     let value = |column: &ColumnDefinition| {
         column.value.as_ref().map(|value| match value {
-            ColumnValue::Generated(_) => Ok(()),
+            ColumnValue::Generated { is_virtual, .. } => Ok(*is_virtual),
             ColumnValue::Identity(_) => Err("identity"),
             ColumnValue::Default(_) | ColumnValue::Serial => Err("default"),
         })
     };
     let (name, invalid) = (&new.name, |message| SqlError::new(SqlState("42611"), message));
     Err(match (value(known_column), value(new), is_own) {
-        (Some(Ok(_)), Some(Ok(_)), true) => invalid(format!("child column \"{name}\" specifies generation expression"))
-            .with_hint(
-                "Omit the generation expression in the definition of the child table column to inherit the generation \
-             expression from the parent table.",
-            ),
+        (Some(Ok(inherited)), Some(Ok(other)), _) if inherited == other => return Ok(()),
+        (Some(Ok(_)), Some(Ok(_)), true) => {
+            invalid(format!("column \"{name}\" inherits from generated column of different kind"))
+        }
+        (_, Some(Ok(_)), true) => invalid(format!("child column \"{name}\" specifies generation expression"))
+            .with_hint("A child table column cannot be generated unless its parent column is."),
         (Some(Ok(_)), Some(Err(conflict)), true) => {
             invalid(format!("column \"{name}\" inherits from generated column but specifies {conflict}"))
         }
-        (Some(Ok(_)), Some(Ok(_)), false) => return Ok(()),
         (Some(Ok(_)), _, false) | (_, Some(Ok(_)), false) => {
             SqlError::new(SqlState::DATATYPE_MISMATCH, format!("inherited column \"{name}\" has a generation conflict"))
         }
@@ -679,9 +679,7 @@ fn check_can_inherit(pending: &PendingDdl, table: &TableDescriptor, parent: &Tab
                 format!("child table \"{}\" has different collation for column \"{}\"", table.name, child_column.name);
             return Err(SqlError::new(SqlState("42P21"), message));
         }
-        if child_column.generated.is_none() && column.generated.is_some() {
-            return wrong(format!("column \"{}\" in child table must be a generated column", column.name));
-        }
+        inherited_constraints::check_generation(child_column, column)?;
     }
     not_null::check_can_inherit(table, parent)?;
     inherited_constraints::check(&pending.catalog, table, parent)

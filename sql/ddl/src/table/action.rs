@@ -25,7 +25,7 @@ fn error_or_skip_notice(error: SqlError, if_exists: bool) -> SqlResult<Option<Sq
 }
 
 /// Returns error 55000: the column is not of the kind `description`.
-fn wrong_column_kind_error(table: &Table, column: &str, description: &str) -> SqlError {
+pub(super) fn wrong_column_kind_error(table: &Table, column: &str, description: &str) -> SqlError {
     let message = format!("column \"{column}\" of relation \"{}\" is not {description}", table.name);
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
@@ -81,7 +81,11 @@ pub(crate) fn drop_expression(
 ) -> SqlResult<Option<SqlError>> {
     let catalog = Arc::clone(&pending.catalog);
     if table.columns[table.place_of(name)?].generated.is_none() {
-        return error_or_skip_notice(wrong_column_kind_error(table, name, "a stored generated column"), if_exists);
+        return error_or_skip_notice(wrong_column_kind_error(table, name, "a generated column"), if_exists);
+    }
+    if table.columns[table.place_of(name)?].is_virtual {
+        let message = "ALTER TABLE / DROP EXPRESSION is not supported for virtual generated columns";
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
     if only && !table.family.children.is_empty() {
         let message = "ALTER TABLE / DROP EXPRESSION must be applied to child tables too";

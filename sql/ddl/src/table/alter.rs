@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | ADD COLUMN | unchanged, as the descriptor supplies the default; rewritten if the default is volatile |
 //! | DROP COLUMN, SET and DROP DEFAULT, RENAME | unchanged |
+//! | ADD COLUMN … GENERATED, SET EXPRESSION | rewritten if the column is stored, unchanged if it is virtual |
 //! | TYPE | unchanged if both types have the same encoding, otherwise rewritten |
 
 use std::sync::Arc;
@@ -143,7 +144,11 @@ impl AlterScope<'_> {
         let (column, draws) = column::read(definition, table.next_column_id, &pending.catalog)?;
         super::row_type::check_not_recursive(table, column.column_type, &pending.catalog)?;
         let has_domain = pending.catalog.has_domain(column.column_type.pg_type.oid());
-        if draws.is_some() || column.generated.is_some() || column.default.is_some() || has_domain {
+        if draws.is_some()
+            || (column.generated.is_some() && !column.is_virtual)
+            || column.default.is_some()
+            || has_domain
+        {
             super::row_type::check_unused(table, &pending.catalog)?;
         }
         if table.columns.len() >= MAX_COLUMNS {
@@ -233,8 +238,8 @@ impl AlterScope<'_> {
         Ok(None)
     }
 
-    /// Adds a generated column, the last column of `new`. Rewrites the table to compute its value for the existing
-    /// rows.
+    /// Adds a generated column, the last column of `new`. For a stored one, rewrites the table to compute its value for
+    /// the existing rows.
     async fn fill_generated(
         &self,
         pending: &mut PendingDdl,
@@ -243,11 +248,56 @@ impl AlterScope<'_> {
         text: &str,
     ) -> SqlResult<()> {
         let at = new.columns.len() - 1;
-        let computed = create_table::generation(text, &pending.catalog.saying(table, text), &new.columns[at])?;
+        if new.columns[at].is_virtual {
+            return self.put_virtual(pending, new, at).await;
+        }
+        let computed = Expression::assigned(text, &pending.catalog.saying(table, text), &new.columns[at])?;
         let sources = (0..at).map(Source::Column).chain([Source::Computed(Arc::new(computed))]);
         let sources = sources.collect();
         let change = Rewrite { new, sources, checks: Vec::new() };
         rewrite(self.gateway, pending, table, change, self.transaction).await
+    }
+
+    /// Puts `new`, whose virtual column at position `at` has got an expression, into `pending`. Fails with 23502 if
+    /// that violates the column's NOT NULL.
+    async fn put_virtual(&self, pending: &mut PendingDdl, new: TableDescriptor, at: usize) -> SqlResult<()> {
+        let new = Arc::new(new);
+        if !new.columns[at].nullable {
+            validate::not_null(self.gateway, self.transaction, &new, at).await?;
+        }
+        pending.put(new);
+        Ok(())
+    }
+
+    /// Runs SET EXPRESSION. The rows of a stored column are rewritten once the statement has set all its expressions.
+    async fn set_expression(&self, pending: &mut PendingDdl, table: &Table, at: usize, text: &str) -> SqlResult<()> {
+        let column = &table.columns[at];
+        if column.generated.is_none() {
+            return Err(action::wrong_column_kind_error(table, &column.name, "a generated column"));
+        }
+        let catalog = Arc::clone(&pending.catalog);
+        let is_published =
+            catalog.publications().any(|(object, _)| catalog.listed_table(object.id, table.id).is_some());
+        if column.is_virtual && (is_published || !table.checks.is_empty()) {
+            let tables =
+                if table.checks.is_empty() { "that are part of a publication" } else { "with check constraints" };
+            let message = format!(
+                "ALTER TABLE / SET EXPRESSION is not supported for virtual generated columns in tables {tables}"
+            );
+            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        let mut new = foreign_key::next(table);
+        new.columns[at].generated = Some(text.to_owned());
+        default::bind(pending, &mut new, at)?;
+        if column.is_virtual {
+            return self.put_virtual(pending, new, at).await;
+        }
+        super::row_type::check_unused(table, &catalog)?;
+        let bound = new.columns[at].generated.as_deref().unwrap_or_default();
+        let computed = Expression::assigned(bound, &new, &new.columns[at])?;
+        self.conversions.add(table, at, Source::Computed(Arc::new(computed)), true);
+        pending.put(Arc::new(new));
+        Ok(())
     }
 
     /// Makes a column take its default from a sequence, creating the sequence if necessary. Returns the sequence's id.
@@ -307,6 +357,9 @@ impl AlterScope<'_> {
                 return action::set_identity(self.gateway, pending, table, at, options).await.map(|()| None);
             }
             ColumnAction::DropIdentity { if_exists } => return action::drop_identity(pending, table, at, *if_exists),
+            ColumnAction::SetExpression(text) => {
+                return self.set_expression(pending, table, at, text).await.map(|()| None);
+            }
             ColumnAction::DropExpression { if_exists } => {
                 return action::drop_expression(pending, table, name, *if_exists, self.only);
             }
@@ -363,6 +416,31 @@ impl AlterScope<'_> {
         collation::set(&pending.catalog, &mut new, at, collate)?;
         new.annotate(AnnotationKind::Storage, column.id, None);
         new.annotate(AnnotationKind::Compression, column.id, None);
+        if let Some(text) = &new.columns[at].generated {
+            default::generation(text, &pending.catalog.saying(&new, text), &new.columns[at])?;
+        }
+        if column.is_virtual {
+            // No stored value changes. A rewrite only tests the constraints again.
+            crate::expressions::follow_type(pending, &mut new, at)?;
+            new.checks.iter().try_for_each(|check| Expression::check(&check.expr, &new).map(drop))?;
+            let is_checked = new.checks.iter().any(|check| new.read_by(&check.expr).contains(&at));
+            self.conversions.add(table, at, Source::Column(at), is_checked || !column.nullable);
+            pending.put(Arc::new(new));
+            return Ok(());
+        }
+        self.convert_values(pending, table, new, at, using)
+    }
+
+    /// Completes ALTER COLUMN TYPE of a stored column: plans the conversion of its values to their type in `new`.
+    fn convert_values(
+        &self,
+        pending: &mut PendingDdl,
+        table: &Table,
+        mut new: TableDescriptor,
+        at: usize,
+        using: Option<&str>,
+    ) -> SqlResult<()> {
+        let (column, from, to) = (&table.columns[at], table.columns[at].column_type, new.columns[at].column_type);
         let indexed = table.key.contains(&at)
             || table.indexes.iter().any(|index| index.columns.iter().any(|column| column.at == at));
         if indexed {

@@ -33,6 +33,7 @@ enum AlterTablePass {
     /// DROP COLUMN, postponed until after ALTER COLUMN TYPE because a USING clause still needs to read the column.
     LateDrop,
     AddColumn,
+    SetExpression,
     /// ADD CONSTRAINT. This phase only requeues each constraint into a later phase, where it runs after the constraints
     /// of new columns.
     AddConstraint,
@@ -59,6 +60,7 @@ impl AlterTablePass {
                 | ColumnAction::DropIdentity { .. }
                 | ColumnAction::DropExpression { .. } => AlterTablePass::Drop,
                 ColumnAction::SetType { .. } => AlterTablePass::AlterType,
+                ColumnAction::SetExpression(_) => AlterTablePass::SetExpression,
                 ColumnAction::SetNotNull => AlterTablePass::NotNull,
                 ColumnAction::SetDefault(_) | ColumnAction::AddIdentity(_) => AlterTablePass::OtherConstraint,
                 ColumnAction::SetIdentity(_) => AlterTablePass::Misc,
@@ -230,10 +232,12 @@ pub(crate) async fn run_subcommands(
         if pass == AlterTablePass::AlterType && passes[&pass].is_empty() {
             Box::pin(altering.conversions.run(gateway, pending, transaction)).await?;
             Box::pin(crate::index::index_renewal::run(place, pending, table.id, actions)).await?;
+        } else if pass == AlterTablePass::SetExpression && passes[&pass].is_empty() {
+            Box::pin(altering.conversions.run(gateway, pending, transaction)).await?;
         }
     }
     for action in actions {
-        if let AlterAction::AlterColumn(name, ColumnAction::SetType { .. }) = action {
+        if let AlterAction::AlterColumn(name, ColumnAction::SetType { .. } | ColumnAction::SetExpression(_)) = action {
             foreign_key::check_retyped(altering.gateway, altering.transaction, &pending.catalog, table.id, name)
                 .await?;
         }

@@ -56,8 +56,8 @@ pub fn read(
         Some(ColumnValue::Serial) => Some(DefaultSequence::New(Box::default())),
         Some(ColumnValue::Default(expr)) => set_default(&mut column, expr),
         Some(ColumnValue::Identity(identity)) => Some(set_identity(&mut column, identity)?),
-        Some(ColumnValue::Generated(text)) => {
-            column.generated = Some(text.clone());
+        Some(ColumnValue::Generated { text, is_virtual }) => {
+            (column.generated, column.is_virtual) = (Some(text.clone()), *is_virtual);
             None
         }
     };
@@ -128,4 +128,23 @@ pub fn indexable(column: &ColumnDescriptor) -> SqlResult<()> {
     let message = format!("data type {name} has no default operator class for access method \"btree\"");
     let hint = "You must specify an operator class for the index or define a default operator class for the data type.";
     Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message).with_hint(hint))
+}
+
+/// Fails with 0A000 for a virtual generated column. `objects` names what cannot use one, in the plural.
+pub fn check_not_virtual(column: &ColumnDescriptor, objects: &str) -> SqlResult<()> {
+    if !column.is_virtual {
+        return Ok(());
+    }
+    Err(SqlError::new(
+        SqlState::FEATURE_NOT_SUPPORTED,
+        format!("{objects} on virtual generated columns are not supported"),
+    ))
+}
+
+/// Like [`check_not_virtual`], for the columns that an expression reads. The whole row counts as all columns.
+pub fn check_reads_no_virtual(table: &TableDescriptor, text: &str, objects: &str) -> SqlResult<()> {
+    let names = pg::binding::columns_of(text);
+    let reads_row = names.iter().any(|name| *name == table.name && table.position(name).is_none());
+    let mut read = table.columns.iter().filter(|column| reads_row || names.contains(&column.name));
+    read.try_for_each(|column| check_not_virtual(column, objects))
 }

@@ -1,5 +1,5 @@
-//! Collects the ALTER COLUMN TYPE subcommands of one statement. Each table is then rewritten once, and every USING
-//! reads the row as it was before the statement.
+//! Collects the ALTER COLUMN TYPE, or the SET EXPRESSION, subcommands of one statement. Each table is then rewritten
+//! once, and every USING reads the row as it was before the statement.
 
 use std::{collections::BTreeMap, sync::Arc};
 

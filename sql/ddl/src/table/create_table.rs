@@ -17,7 +17,6 @@ use catalog::{
 };
 use gateway::Gateway;
 use pg::ddl::{CheckClause, CommitAction, Constraint, CreateTable, ForeignKeyClause, KeyClause, SequenceOptions};
-use table::expression::Expression;
 
 use super::column::{self, DefaultSequence};
 use crate::{
@@ -309,15 +308,6 @@ fn dedup_unique_clauses(key: &mut Option<Key>, clauses: Vec<UniqueClause>) -> Ve
         }
     }
     distinct_clauses
-}
-
-/// Compiles the expression of a generated column. Fails with 42P17 if it is volatile.
-pub fn generation(text: &str, table: &TableDescriptor, column: &ColumnDescriptor) -> SqlResult<Expression> {
-    let computed = Expression::assigned(text, table, column)?;
-    match computed.is_volatile() {
-        true => Err(SqlError::new(SqlState("42P17"), "generation expression is not immutable")),
-        false => Ok(computed),
-    }
 }
 
 /// A PRIMARY KEY clause with its columns resolved.

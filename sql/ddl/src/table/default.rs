@@ -1,7 +1,7 @@
 //! Resolves the names in DEFAULT and GENERATED expressions when they are defined.
 
 use catalog::{
-    ReferencedRoutines, TableDescriptor,
+    ColumnDescriptor, ReferencedRoutines, TableDescriptor,
     error::{SqlError, SqlResult, SqlState},
 };
 use pg::binding::{columns_of, has_subquery};
@@ -22,15 +22,31 @@ pub fn bind(pending: &PendingDdl, table: &mut TableDescriptor, at: usize) -> Sql
         (_, Some(text)) | (Some(text), _) if column.sequence.is_none() => text,
         _ => return Ok(()),
     };
+    let is_copied = crate::expressions::is_copied(text);
     *text = pending.bind(table, kind, text)?;
     table.columns[at] = column;
     table.family.callable = ReferencedRoutines::of_table(table, &pending.catalog);
     let (column, callable) = (&table.columns[at], &table.family.callable);
     match (&column.default, &column.generated) {
-        (_, Some(text)) => super::create_table::generation(text, table, column).map(drop),
+        // A partition must be able to take the expression of a table from before casts were tested.
+        (_, Some(text)) if is_copied => Expression::assigned(text, table, column).map(drop),
+        (_, Some(text)) => generation(text, table, column).map(drop),
         // Validate the default by compiling it. If evaluating it needs a session, it is not validated until the end of
         // the statement.
         (Some(text), _) if !callable.needs_session(text) => Expression::default(text, column, callable).map(drop),
         _ => Ok(()),
+    }
+}
+
+/// Compiles the expression of a generated column. Fails with 42P17 if it is volatile or if its cast to the column's
+/// type is not immutable, and with 0A000 if a virtual column would depend on a user-defined object.
+pub fn generation(text: &str, table: &TableDescriptor, column: &ColumnDescriptor) -> SqlResult<Expression> {
+    if column.is_virtual {
+        table::virtual_columns::analyze(table, column)?;
+    }
+    let computed = Expression::assigned(text, table, column)?;
+    match computed.is_volatile() || computed.has_mutable_cast() {
+        true => Err(SqlError::new(SqlState("42P17"), "generation expression is not immutable")),
+        false => Ok(computed),
     }
 }

@@ -278,7 +278,9 @@ fn copied_column_value(
     like: &LikeClause,
 ) -> SqlResult<Option<ColumnValue>> {
     if let Some(expr) = &column.generated {
-        return Ok(like.generated.then(|| ColumnValue::Generated(copied(expr))));
+        return Ok(like
+            .generated
+            .then(|| ColumnValue::Generated { text: copied(expr), is_virtual: column.is_virtual }));
     }
     let default = match (column.identity, column.sequence.and_then(|id| catalog.sequence(id))) {
         (Some(identity), Some(sequence)) => {

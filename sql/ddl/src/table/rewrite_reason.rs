@@ -33,6 +33,8 @@ pub fn of(
         {
             DEFAULT_VALUE
         }
+        AlterAction::AlterColumn(name, _) if table.position(name).is_some_and(|at| table.columns[at].is_virtual) => 0,
+        AlterAction::AlterColumn(_, ColumnAction::SetExpression(_)) => DEFAULT_VALUE,
         AlterAction::AlterColumn(name, change) if converts_values(catalog, table, name.as_str(), change, is_utc) => {
             COLUMN_TYPE
         }
@@ -65,6 +67,7 @@ fn needs_per_row_value(
         _ if column_type.is_some_and(|column_type| pg::types::has_constraints(column_type.pg_type.oid())) => true,
         None => column_type.is_some_and(|column_type| has_volatile_default(column_type, catalog)),
         Some(ColumnValue::Default(expression)) => is_volatile(&expression.text) == Some(true),
+        Some(ColumnValue::Generated { is_virtual, .. }) => !is_virtual,
         Some(_) => true,
     }
 }

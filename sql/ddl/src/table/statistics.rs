@@ -13,6 +13,22 @@ pub fn storage_moves(before: &CatalogSnapshot, pending: &PendingDdl) -> Vec<(u32
     pending.tables_since(before).filter_map(ids).filter(|(old, new)| old != new).collect()
 }
 
+/// Fails with 0A000 if the new statistics object `id` in `names` reads a virtual column of one of its `tables`.
+pub(crate) fn check_keys(
+    catalog: &CatalogSnapshot,
+    names: &pg::AnalyzerCatalog,
+    id: u32,
+    tables: impl Iterator<Item = u32>,
+) -> SqlResult<()> {
+    for table in tables.filter_map(|table| catalog.by_id(table)).filter(|table| table.has_virtual_columns()) {
+        let definition = names.statistics_definition(id, &[])?;
+        let mut keys =
+            definition.columns.iter().map(|name| pg::quoted(name)).chain(definition.expressions.iter().cloned());
+        keys.try_for_each(|text| super::column::check_reads_no_virtual(table, &text, "statistics objects"))?;
+    }
+    Ok(())
+}
+
 /// Resets the target of each statistics object that reads a column whose type has changed since `before`. PostgreSQL
 /// creates such an object anew.
 pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<()> {

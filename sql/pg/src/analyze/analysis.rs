@@ -2,7 +2,7 @@
 
 use std::{borrow::Cow, sync::Arc};
 
-use rupg_analyze::{CastForm, Expr, ExprKind, Func, FuncForm, MatchKind, MergeClause, Params, Query};
+use rupg_analyze::{CastForm, Expr, ExprKind, Func, FuncForm, Params, Query};
 use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin;
 use rupg_sql::nodes::{ColumnRef, Node, ResTarget, RowExpr, SelectStmt};
@@ -14,13 +14,10 @@ use crate::{
         binding::{ProductQuery, RuleRewriter},
         compat::column_privileges,
         privileges::{self, StatementOrigin},
-        row_security,
+        returning, row_security,
     },
     compat::{
-        any_array, column_definitions, function_alias, group_keys,
-        rows::row_domains,
-        version::{merge_target, pg15},
-        wait_policy,
+        any_array, column_definitions, function_alias, group_keys, rows::row_domains, version::pg15, wait_policy,
     },
     extensions::base_type,
     functions::{collations, overrides},
@@ -221,8 +218,8 @@ impl Statement {
         }
         let (mut node, names) = with_pg15_system_tables(parsed, names, &session_snapshot.schemas)?;
         let new_runtime = || Runtime::for_analysis(session_snapshot, &names);
-        if let Node::MergeStmt(merge) = &*node {
-            merge_target::check(merge, &new_runtime())?;
+        if matches!(&*node, Node::MergeStmt(merge) if merge.withClause.as_ref().is_some_and(|with| with.recursive)) {
+            return Err(Error::new(SqlState::SYNTAX_ERROR, "WITH RECURSIVE is not supported for MERGE statement"));
         }
         if has_rules(&names) {
             check_rules(node.to_mut(), &new_runtime())?;
@@ -242,6 +239,8 @@ impl Statement {
             let analysed =
                 Self::from_parsed(parsed, &names, session_snapshot, declared, &StatementOrigin::User, |runtime| {
                     let mut query = rupg_analyze::analyze(&node, runtime, &parameters)?;
+                    returning::check_view_upsert(&node, &query, runtime)?;
+                    returning::separate_rows(&mut query);
                     column_privileges::exempt_defaulted_columns(&mut query, Some(&*node), &names, runtime);
                     wait_policy::restore(query, &node, names.catalog())
                 });
@@ -293,7 +292,8 @@ impl Statement {
         let (mut node, names) = with_pg15_system_tables(parsed, names, &session_snapshot.schemas)?;
         let rules = RuleRewriter::new(parsed.source().0, &names, session_snapshot)?;
         if let Some(with) = rules.analyse_with(&node, &parameters).map_err(pg15::worded)? {
-            let (product, query) = (with.product, with.query);
+            let (product, mut query) = (with.product, with.query);
+            returning::separate_rows(&mut query);
             let restored = |_: &Runtime<'_>| wait_policy::restore(query, &product.stmt, names.catalog());
             let statement = Self::from_parsed(parsed, &names, session_snapshot, declared, &with.authorship, restored)?;
             return Ok(Some((
@@ -308,6 +308,7 @@ impl Statement {
         let statement = |product: &ProductQuery| {
             let query = rules.analyse(|runtime| product.analyse(runtime, &parameters));
             let mut query = query.map_err(pg15::worded)?;
+            returning::separate_rows(&mut query);
             let authorship = rules.assign_privileges(&node, product, &mut query)?;
             returning.iter().filter(|_| product.sets_tag).try_for_each(|clause| clause.add_privileges(&mut query))?;
             crate::compat::rules::rule_rows::inline_new_columns(&mut query);
@@ -360,7 +361,10 @@ impl Statement {
         declared: Option<&[u32]>,
         authorship: &StatementOrigin,
     ) -> Result<Self> {
+        returning::separate_rows(&mut query);
         nested_aggregate_error(&query).map_or(Ok(()), Err)?;
+        crate::compat::views::merge_barrier::add_gates(&mut query, names);
+        record_transition_origins(&mut query, runtime);
         if !matches!(authorship, StatementOrigin::Rules { .. } | StatementOrigin::RulesAndWith { .. }) {
             crate::compat::views::view_defaults::check(&query, runtime)?;
         }
@@ -424,22 +428,21 @@ impl Statement {
         of_users.try_for_each(|(oid, value)| rupg_exec::check_input(*oid, value, runtime))
     }
 
-    /// Rejects syntax newer than PostgreSQL 15 with 42601, and unsupported features with 0A000.
+    /// Rejects unsupported features with 0A000.
     fn check_supported(&self) -> Result<()> {
-        let query = &self.query;
-        match &query.write {
-            Some(write)
-                if write.merge.as_ref().is_some_and(|merge| merge.clauses.iter().any(is_not_matched_by_source)) =>
-            {
-                Err(Error::new(SqlState::SYNTAX_ERROR, "syntax error at or near \"BY\""))
+        if compares_records(&self.query) { Err(not_yet("a comparison of rows in a list")) } else { Ok(()) }
+    }
+}
+
+/// Records in each reference to a transition table which table its rows come from; see [`crate::tree::row_table`].
+fn record_transition_origins(query: &mut Query, runtime: &Runtime<'_>) {
+    let scope = runtime.call_scope();
+    if !scope.transition_tables.is_empty() {
+        crate::parse::walk::each_relation(query, &mut |relation| {
+            if let Some(reference) = relation.cte.as_mut().filter(|reference| reference.transition) {
+                reference.origins = vec![scope.transition_relation(&reference.name).map(|table| (table, 0))];
             }
-            Some(write) if write.merge.is_some() && write.returning.is_some() => {
-                Err(Error::new(SqlState::SYNTAX_ERROR, "syntax error at or near \"RETURNING\""))
-            }
-            Some(write) if write.merge.is_some() && write.instead => Err(not_yet("MERGE into a view")),
-            _ if compares_records(query) => Err(not_yet("a comparison of rows in a list")),
-            _ => Ok(()),
-        }
+        });
     }
 }
 
@@ -530,10 +533,6 @@ fn element_typmod_coercion((base, type_mod): (u32, i32), form: CastForm) -> Expr
     let mut args = vec![element, constant(type_mod, oid::INT4), constant(is_explicit, oid::BOOL)];
     args.truncate(fits.argtypes.len());
     Expr::new(ExprKind::Func(Func { oid: fits.oid, args, form: FuncForm::Call, variadic: false, retset: false }), base)
-}
-
-fn is_not_matched_by_source(clause: &MergeClause) -> bool {
-    clause.kind == MatchKind::NotMatchedBySource
 }
 
 /// Returns the error 42803 if an aggregate's argument has a subquery with another aggregate of the same query level, as

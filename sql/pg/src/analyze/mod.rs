@@ -14,6 +14,7 @@ pub mod fold;
 pub mod objects;
 pub(crate) mod privileges;
 mod renamed_labels;
+pub(crate) mod returning;
 mod row_filter;
 pub(crate) mod row_security;
 mod row_types;

@@ -273,7 +273,8 @@ impl PolicyRewriter<'_> {
                 BeforeUpdate => (UPDATE, PolicyClause::Using),
                 BeforeDelete => (DELETE, PolicyClause::Using),
             };
-            let visible = (reads && (!merges || *check == Updated)).then_some((SELECT, PolicyClause::Using));
+            let is_read = !merges || *check == Updated || (*check == Inserted && write.returning.is_some());
+            let visible = (reads && is_read).then_some((SELECT, PolicyClause::Using));
             let required: Vec<_> = [own_clause].into_iter().chain(visible).collect();
             let (row, clause) = match own_clause.1 {
                 PolicyClause::Check => ("new", ""),

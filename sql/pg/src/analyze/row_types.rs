@@ -63,7 +63,7 @@ mod tests {
     #[test]
     fn only_a_statement_that_needs_a_row_type_registers_it() {
         let (name, default, identity, generated) = ("a".to_owned(), None, None, None);
-        let column = NewColumn { name, oid: oid::INT4, type_mod: -1, default, identity, generated };
+        let column = NewColumn { name, oid: oid::INT4, type_mod: -1, default, identity, generated, is_virtual: false };
         let mut names = AnalyzerCatalog::new();
         names.add_table(100, ("public", "t"), &[column], &[]).unwrap();
         let names = Arc::new(names);

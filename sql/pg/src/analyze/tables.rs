@@ -127,6 +127,9 @@ impl AnalyzerCatalog {
                 self.apply_table_ddl(&format!("ALTER TABLE {table} ALTER COLUMN {column} SET DEFAULT {default}"))?;
             }
         }
+        for (number, _) in (1..).zip(columns).filter(|(_, column)| column.is_virtual) {
+            self.catalog_mut().set_column_generated(oid_of(id), number, b'v')?;
+        }
         for (number, always) in (1..).zip(columns).filter_map(|(number, column)| Some((number, column.identity?))) {
             self.catalog_mut().set_identity(oid_of(id), number, if always { b'a' } else { b'd' })?;
         }

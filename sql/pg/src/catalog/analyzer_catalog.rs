@@ -54,8 +54,10 @@ pub struct NewColumn {
     pub default: Option<String>,
     /// `Some` for an identity column; the value is true for GENERATED ALWAYS.
     pub identity: Option<bool>,
-    /// GENERATED ALWAYS AS (…) STORED: the expression.
+    /// GENERATED ALWAYS AS (…): the expression.
     pub generated: Option<String>,
+    /// True if the generated column is VIRTUAL, false if it is STORED.
+    pub is_virtual: bool,
 }
 
 /// A unique constraint or index of a table. It is not enforced here; the analyser needs it for ON CONFLICT.

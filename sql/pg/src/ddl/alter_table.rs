@@ -116,6 +116,8 @@ pub enum ColumnAction {
     SetIdentity(Box<SequenceOptions>),
     /// The action DROP IDENTITY of ALTER TABLE … ALTER COLUMN.
     DropIdentity { if_exists: bool },
+    /// SET EXPRESSION of a generated column, with the new expression's source text.
+    SetExpression(String),
     /// DROP EXPRESSION: turns a generated column into an ordinary one.
     DropExpression { if_exists: bool },
 }
@@ -253,6 +255,7 @@ impl ColumnAction {
             Self::AddIdentity(_) => "ADD IDENTITY",
             Self::SetIdentity(_) => "SET",
             Self::DropIdentity { .. } => "DROP IDENTITY",
+            Self::SetExpression(_) => "SET EXPRESSION",
             Self::DropExpression { .. } => "DROP EXPRESSION",
         }
     }
@@ -387,6 +390,9 @@ fn column_action(
             ColumnAction::SetIdentity(Box::new(SequenceOptions::read(options, false, source)?))
         }
         (T::AT_DropIdentity, _) => ColumnAction::DropIdentity { if_exists: command.missing_ok },
+        (T::AT_SetExpression, _) => {
+            ColumnAction::SetExpression(source.text(source.parenthesized(tokens.start)).to_owned())
+        }
         (T::AT_DropExpression, _) => ColumnAction::DropExpression { if_exists: command.missing_ok },
         _ => return Ok(None),
     }))
@@ -428,7 +434,6 @@ fn read_storage_hint(command: &AlterTableCmd) -> Result<Hint> {
 
 fn unsupported_error(subcommand: T) -> Error {
     let words = match subcommand {
-        T::AT_SetExpression => "SET EXPRESSION",
         T::AT_GenericOptions | T::AT_AlterColumnGenericOptions => "OPTIONS",
         _ => return not_yet("this subcommand of ALTER TABLE"),
     };

@@ -44,8 +44,13 @@ pub enum ColumnValue {
     Serial,
     /// GENERATED … AS IDENTITY.
     Identity(Box<IdentityClause>),
-    /// GENERATED ALWAYS AS (…) STORED, with the expression's source text.
-    Generated(String),
+    /// GENERATED ALWAYS AS (…).
+    Generated {
+        /// The expression's source text.
+        text: String,
+        /// True for VIRTUAL, false for STORED.
+        is_virtual: bool,
+    },
 }
 
 /// GENERATED … AS IDENTITY.
@@ -95,7 +100,9 @@ impl ColumnDefinition {
                     let text = source.text(source.behind(at, token::DEFAULT)..end);
                     (Some(ColumnValue::Default(Expression::new(clause.raw_expr.as_ref(), text))), None)
                 }
-                ConstrType::CONSTR_IDENTITY | ConstrType::CONSTR_GENERATED if column.type_name.is_none() => {
+                ConstrType::CONSTR_IDENTITY | ConstrType::CONSTR_GENERATED
+                    if column.type_name.is_none() && (is_typed || clause.contype == ConstrType::CONSTR_IDENTITY) =>
+                {
                     let kind = if clause.contype == ConstrType::CONSTR_IDENTITY { "identity" } else { "generated" };
                     let tables = if is_typed { "typed tables" } else { "partitions" };
                     let message = format!("{kind} columns are not supported on {tables}");
@@ -104,10 +111,10 @@ impl ColumnDefinition {
                 ConstrType::CONSTR_IDENTITY => {
                     (Some(ColumnValue::Identity(IdentityClause::read(clause, source)?)), Some(true))
                 }
-                ConstrType::CONSTR_GENERATED if clause.generated_kind == b's' => {
-                    (Some(ColumnValue::Generated(source.text(source.parenthesized(at)).to_owned())), None)
+                ConstrType::CONSTR_GENERATED => {
+                    let text = source.text(source.parenthesized(at)).to_owned();
+                    (Some(ColumnValue::Generated { text, is_virtual: clause.generated_kind != b's' }), None)
                 }
-                ConstrType::CONSTR_GENERATED => return Err(not_yet("a virtual generated column")),
                 _ => {
                     constraints.push(Constraint::read(clause, Some(name), source)?);
                     continue;
@@ -173,12 +180,12 @@ fn value_conflict_message(first: &ColumnValue, second: &ColumnValue) -> &'static
     use ColumnValue::{Generated, Identity};
     match (first, second) {
         (Identity(_), Identity(_)) => "multiple identity specifications",
-        (Generated(_), Generated(_)) => "multiple generation clauses specified",
-        (Identity(_), Generated(_)) | (Generated(_), Identity(_)) => {
+        (Generated { .. }, Generated { .. }) => "multiple generation clauses specified",
+        (Identity(_), Generated { .. }) | (Generated { .. }, Identity(_)) => {
             "both identity and generation expression specified"
         }
         (Identity(_), _) | (_, Identity(_)) => "both default and identity specified",
-        (Generated(_), _) | (_, Generated(_)) => "both default and generation expression specified",
+        (Generated { .. }, _) | (_, Generated { .. }) => "both default and generation expression specified",
         _ => "multiple default values specified",
     }
 }

@@ -81,7 +81,7 @@ impl AnalyzerCatalog {
 }
 
 /// Removes one level of indentation from each line of a deparsed text. Line breaks in constants stay as they are.
-fn unindented(text: &str) -> String {
+pub(super) fn unindented(text: &str) -> String {
     let (tokens, mut edits) = (Tokens::new(text), Edits::default());
     for gap in tokens.all.windows(2).map(|pair| pair[0].end..pair[1].start).filter(|gap| gap.len() > 1) {
         edits.replace(gap.clone(), text[gap].replace("\n        ", "\n"));

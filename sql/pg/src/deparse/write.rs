@@ -1,6 +1,6 @@
 //! Deparses INSERT, UPDATE, DELETE and MERGE, clause by clause.
 
-use std::ops::Range;
+use std::{collections::BTreeSet, ops::Range};
 
 use rupg_catalog::Relation;
 use rupg_common::Result;
@@ -10,12 +10,16 @@ use rupg_types::{Value, oid};
 use super::statement::{StatementDeparser, list_item_ranges, select_list, source_text, unsupported_error};
 use crate::{
     Runtime, SessionSnapshot,
+    analyze::returning,
     catalog::types,
     parse::{
-        parsed::quoted,
+        parsed::{parse, quoted},
         tokens::{Edits, Tokens},
     },
 };
+
+/// The column that stands for `merge_action()` while RETURNING is deparsed as a select list.
+const ACTION_COLUMN: [&str; 3] = ["\"*merge*\"", ".", "\"*action*\""];
 
 /// A statement that writes, or one WHEN clause of MERGE.
 #[derive(Clone)]
@@ -66,9 +70,29 @@ fn until_outside_case(tokens: &Tokens<'_>, mut at: usize, word: &str) -> usize {
     }
 }
 
+/// Returns whether the WHEN clause of MERGE at token `when` is NOT MATCHED BY SOURCE.
+fn is_by_source(tokens: &Tokens<'_>, when: usize) -> bool {
+    tokens.is_any_of(when + 3, &["by"]) && tokens.is_any_of(when + 4, &["source"])
+}
+
 /// Returns the index of the token after the possibly qualified name that begins at token `at`.
 fn name_end(tokens: &Tokens<'_>, at: usize) -> usize {
     (at + 1..=tokens.all.len()).step_by(2).find(|next| tokens.word(*next) != ".").unwrap_or(at + 1)
+}
+
+/// Replaces each [`ACTION_COLUMN`] in a deparsed select list with the call that it stands for.
+fn restore_merge_action(list: &str) -> String {
+    let (tokens, mut edits) = (Tokens::new(list), Edits::default());
+    for at in (0..tokens.all.len()).filter(|at| tokens.word(*at) == ACTION_COLUMN[2]) {
+        if at < 2 || tokens.word(at - 2) != ACTION_COLUMN[0] {
+            edits.replace(tokens.span(at..at + 1), "\"merge_action\"".to_owned());
+            continue;
+        }
+        let is_item = list_item_ranges(&tokens, 0).contains(&(at - 2..at + 1));
+        let alias = if is_item { " AS \"merge_action\"" } else { "" };
+        edits.replace(tokens.span(at - 2..at + 1), format!("MERGE_ACTION(){alias}"));
+    }
+    edits.apply(list).unwrap_or_else(|| list.to_owned())
 }
 
 impl StatementDeparser<'_> {
@@ -145,8 +169,7 @@ impl StatementDeparser<'_> {
             _ => action.deparse_update_or_delete(next, &mut text)?,
         }
         if returning < whole.all.len() {
-            let list = action.deparse_select(source_text(&whole, returning + 1..whole.all.len()), "")?;
-            text += &format!("\n  RETURNING {}", select_list(&list));
+            text += &format!("\n  RETURNING {}", action.deparse_returning(&whole, returning + 1, name)?);
         }
         Ok(text)
     }
@@ -155,6 +178,40 @@ impl StatementDeparser<'_> {
 impl DmlDeparser<'_> {
     fn deparse_select(&self, list: &str, rest: &str) -> Result<String> {
         self.deparser.deparse_query(&format!("{} SELECT {list} {} {rest}", self.with_clause, self.from_clause))
+    }
+
+    /// Deparses the RETURNING clause of `statement`, from its token `first` after the keyword. `table` is the source
+    /// text of the table's name. OLD, NEW and `merge_action()` are supplied by an outer query, which `*` does not see.
+    fn deparse_returning(&self, statement: &Tokens<'_>, mut first: usize, table: &str) -> Result<String> {
+        let parsed = parse(statement.text)?.pop().ok_or_else(unsupported_error)?;
+        let (clause, _) = returning::clause_and_items(&parsed.node).ok_or_else(unsupported_error)?;
+        let aliases = returning::row_aliases(clause).into_iter().zip(["OLD", "NEW"]);
+        let aliases = Vec::from_iter(aliases.filter_map(|(alias, row)| {
+            Some(format!("{row} AS {}", quoted(&alias.filter(|alias| *alias != row.to_lowercase())?)))
+        }));
+        let head = if aliases.is_empty() { String::new() } else { format!("WITH ({}) ", aliases.join(", ")) };
+        if !clause.options.is_empty() {
+            first = statement.scan_until(first + 2, &[]) + 1;
+        }
+        let (list, mut edits) = (Tokens::new(source_text(statement, first..statement.all.len())), Edits::default());
+        for at in (0..list.all.len()).filter(|at| list.is_any_of(*at, &["merge_action"]) && list.word(at + 1) == "(") {
+            edits.replace(list.span(at..at + 3), ACTION_COLUMN.concat());
+        }
+        let rows = returning::row_references(&parsed.node).into_iter();
+        let mut outer = BTreeSet::from_iter(rows.map(|row| format!("{table} {}", quoted(&row.name))));
+        let [relation, _, column] = ACTION_COLUMN;
+        outer.extend((!edits.is_empty()).then(|| format!("(SELECT ''::pg_catalog.text AS {column}) {relation}")));
+        let list = edits.apply(list.text).unwrap_or_else(|| list.text.to_owned());
+        if outer.is_empty() {
+            return Ok(head + select_list(&self.deparse_select(&list, "")?));
+        }
+        let (with, from, outer) = (self.with_clause, &self.from_clause, Vec::from_iter(outer).join(", "));
+        let deparsed =
+            self.deparser.deparse_query(&format!("{with} SELECT EXISTS (SELECT {list} {from}) FROM {outer}"))?;
+        let tokens = Tokens::new(&deparsed);
+        let start = tokens.scan_until(0, &["select"]) + ["SELECT", "(", "EXISTS", "("].len();
+        let inner = super::query::unindented(source_text(&tokens, start..tokens.scan_until(start, &[])));
+        Ok(head + restore_merge_action(select_list(&inner)).as_str())
     }
 
     fn deparse_expression(&self, range: Range<usize>) -> Result<String> {
@@ -441,7 +498,12 @@ impl DmlDeparser<'_> {
         });
         let on = keywords.last().unwrap_or(using);
         let rows = source_text(tokens, using + 1..on);
+        let target = self.from_clause.clone();
         self.from_clause += &format!(", {rows}");
+        let mut clauses = std::iter::successors(Some(when), |at| {
+            Some(until_outside_case(tokens, at + 1, "when")).filter(|next| *next < tokens.all.len())
+        });
+        let has_by_source = clauses.any(|at| is_by_source(tokens, at));
         text.push_str(&format!(
             "\n   USING {}\n   ON {}",
             self.deparse_from_items()?,
@@ -450,8 +512,12 @@ impl DmlDeparser<'_> {
         while when < tokens.all.len() {
             let end = until_outside_case(tokens, when + 1, "when");
             let clause = &Tokens::new(source_text(tokens, when..end));
-            let from =
-                if clause.is_any_of(1, &["not"]) { format!("{hidden}, {rows}") } else { self.from_clause.clone() };
+            let from = match clause.is_any_of(1, &["not"]) {
+                // The second item makes the deparser qualify the columns.
+                true if is_by_source(clause, 0) => format!("{target}, (SELECT) {}", ACTION_COLUMN[0]),
+                true => format!("{hidden}, {rows}"),
+                false => self.from_clause.clone(),
+            };
             let DmlDeparser { deparser, table, table_alias: reference, with_clause: with, .. } = *self;
             DmlDeparser {
                 deparser,
@@ -461,18 +527,25 @@ impl DmlDeparser<'_> {
                 with_clause: with,
                 from_clause: from,
             }
-            .deparse_merge_clause(text)?;
+            .deparse_merge_clause(has_by_source, text)?;
             when = end;
         }
+        // In RETURNING, `*` begins with the source's columns.
+        self.from_clause = target.replacen("FROM", &format!("FROM {rows},"), 1);
         Ok(())
     }
 
-    /// Deparses a WHEN clause of MERGE into `text`.
-    fn deparse_merge_clause(&mut self, text: &mut String) -> Result<()> {
+    /// Deparses a WHEN clause of MERGE into `text`. BY TARGET is shown only if the statement `has_by_source`.
+    fn deparse_merge_clause(&mut self, has_by_source: bool, text: &mut String) -> Result<()> {
         let tokens = self.tokens;
         let (is_matched, then) = (!tokens.is_any_of(1, &["not"]), until_outside_case(tokens, 0, "then"));
-        text.push_str(if is_matched { "\n   WHEN MATCHED" } else { "\n   WHEN NOT MATCHED" });
-        let condition = if is_matched { 3 } else { 4 };
+        text.push_str(match (is_matched, has_by_source) {
+            (true, _) => "\n   WHEN MATCHED",
+            _ if is_by_source(tokens, 0) => "\n   WHEN NOT MATCHED BY SOURCE",
+            (false, true) => "\n   WHEN NOT MATCHED BY TARGET",
+            (false, false) => "\n   WHEN NOT MATCHED",
+        });
+        let condition = tokens.scan_until(0, &["and", "then"]) + 1;
         if condition < then {
             text.push_str("\n    AND ");
             append(text, &self.deparse_expression(condition..then)?);

@@ -60,9 +60,6 @@ impl Copy {
     /// Converts a parsed COPY, whose text is `text`.
     pub fn of(parsed: &ParsedStatement, text: &str) -> Result<Self> {
         let Node::CopyStmt(copy) = &parsed.node else { return Err(Error::internal("no COPY")) };
-        if matches!(copy.query, Some(Node::MergeStmt(_))) {
-            return Err(Error::new(rupg_common::SqlState::FEATURE_NOT_SUPPORTED, "MERGE not supported in COPY"));
-        }
         let ((query, query_at), condition) = query_and_where_text(text, copy)?;
         let table = match &copy.relation {
             Some(name) if name.catalogname.is_some() => return Err(not_yet("a table name with a database")),

@@ -251,6 +251,7 @@ fn push_dml_children<'a>(node: &'a mut Node, out: &mut Vec<&'a mut Node>) {
             out.extend(merge.sourceRelation.iter_mut().chain(&mut merge.joinCondition));
             push_list(&mut merge.mergeWhenClauses, out);
             push_ctes(&mut merge.withClause, out);
+            merge.returningClause.iter_mut().for_each(|returning| push_list(&mut returning.exprs, out));
         }
         Node::MergeWhenClause(clause) => {
             out.extend(&mut clause.condition);

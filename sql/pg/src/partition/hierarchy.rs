@@ -310,7 +310,15 @@ mod tests {
     use crate::NewColumn;
 
     fn column(name: &str, oid: u32) -> NewColumn {
-        NewColumn { name: name.into(), oid, type_mod: -1, default: None, identity: None, generated: None }
+        NewColumn {
+            name: name.into(),
+            oid,
+            type_mod: -1,
+            default: None,
+            identity: None,
+            generated: None,
+            is_virtual: false,
+        }
     }
 
     #[test]

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use rupg_analyze::ExprKind;
+use rupg_analyze::{Expr, ExprKind};
 use rupg_catalog::{
     Relation, TRIGGER_BEFORE, TRIGGER_DELETE, TRIGGER_INSERT, TRIGGER_INSTEAD, TRIGGER_ROW, TRIGGER_TRUNCATE,
     TRIGGER_UPDATE, Trigger as TriggerRow,
@@ -107,8 +107,16 @@ pub struct Trigger {
 /// The compiled WHEN condition of a trigger.
 #[derive(Debug)]
 struct WhenCondition {
-    test: Scalar,
-    /// For each column that the condition reads: whether it comes from NEW rather than OLD, and its `attnum`.
+    test: RowExpression,
+    /// The expression of each virtual generated column that the condition may read, with the column's `attnum`.
+    virtual_columns: Vec<(i16, RowExpression)>,
+}
+
+/// A compiled expression over the rows of a trigger.
+#[derive(Debug)]
+struct RowExpression {
+    value: Scalar,
+    /// For each column that the expression reads: whether it comes from NEW rather than OLD, and its `attnum`.
     columns: Vec<(bool, i16)>,
 }
 
@@ -161,7 +169,7 @@ impl AnalyzerCatalog {
         rows.sort_by(|a, b| a.name.cmp(&b.name));
         let prepare = |row: &TriggerRow| {
             let condition = thread_types::with_types_restored(|| self.trigger_condition(row.oid))?.map(Arc::new);
-            let mut columns = condition.iter().flat_map(|condition| &condition.columns);
+            let mut columns = condition.iter().flat_map(|condition| &condition.test.columns);
             let reads_versions = columns.any(|(_, attnum)| VERSION_COLUMNS.contains(&system_column(*attnum)))
                 || (row.kind & TRIGGER_ROW != 0 && self.may_read_version_columns(row.function));
             Ok(Trigger {
@@ -185,23 +193,39 @@ impl AnalyzerCatalog {
 
     fn trigger_condition(&self, trigger: u32) -> Result<Option<WhenCondition>> {
         let session_snapshot = SessionSnapshot::default();
-        let Some((_, mut test)) = rupg_analyze::trigger_when(&Runtime::for_analysis(&session_snapshot, self), trigger)?
+        let Some((_, test)) = rupg_analyze::trigger_when(&Runtime::for_analysis(&session_snapshot, self), trigger)?
         else {
             return Ok(None);
         };
-        base_type::prepare_expression(&mut test, self.catalog())?;
-        crate::functions::overrides::replace_calls(&mut test);
         let table = self.catalog().trigger(trigger).map_or(0, |trigger_row| trigger_row.relation);
-        crate::functions::collations::apply_to_expression(&mut test, table, self)?;
+        let (test, mut virtual_columns) = (self.row_expression(test, table)?, Vec::new());
+        let columns = self.catalog().relation(table).into_iter().flat_map(|relation| &relation.columns);
+        for (attnum, column) in (1_i16..).zip(columns) {
+            if column.generated == b'v'
+                && test.columns.iter().any(|(_, read)| [0, attnum].contains(read))
+                && let Some(generation) = self.catalog().default_of(table, attnum)
+            {
+                virtual_columns
+                    .push((attnum, self.row_expression(rupg_analyze::node::read(&generation.expr)?, table)?));
+            }
+        }
+        Ok(Some(WhenCondition { test, virtual_columns }))
+    }
+
+    /// Compiles an expression over the old and the new row of the table with this oid.
+    fn row_expression(&self, mut value: Expr, table: u32) -> Result<RowExpression> {
+        base_type::prepare_expression(&mut value, self.catalog())?;
+        crate::functions::overrides::replace_calls(&mut value);
+        crate::functions::collations::apply_to_expression(&mut value, table, self)?;
         let mut columns = Vec::new();
-        test.each_mut(0, &mut |expr, _| {
+        value.each_mut(0, &mut |expr, _| {
             if let ExprKind::Var(var) = expr.kind {
                 *expr = eval::column(ColumnId(columns.len() as u32), expr.ty, expr.typmod);
                 columns.push((var.relation == 1, var.attnum));
             }
             false
         });
-        Ok(Some(WhenCondition { test: Scalar::new(test), columns }))
+        Ok(RowExpression { value: Scalar::new(value), columns })
     }
 }
 
@@ -274,22 +298,35 @@ impl Trigger {
     /// columns of the trigger's table; see also [`Trigger::reads_versions`].
     pub fn condition_holds(&self, old: Option<&[Value]>, new: Option<&[Value]>, runtime: &Runtime<'_>) -> Result<bool> {
         let Some(condition) = &self.condition else { return Ok(true) };
-        let value = |&(is_new, attnum): &(bool, i16)| match (if is_new { new } else { old }, attnum) {
-            (None, _) => Ok(Value::Null),
-            (Some(row), 1..) => Ok(row.get(attnum as usize - 1).cloned().unwrap_or(Value::Null)),
-            (Some(row), 0) => {
+        let runtime = Runtime::new(runtime.session_snapshot, &self.names, runtime.host());
+        let value = |&(is_new, attnum): &(bool, i16)| {
+            let row = if is_new { new } else { old };
+            row.map_or(Ok(Value::Null), |row| self.column_value(row, is_new, attnum, &runtime))
+        };
+        let registers = condition.test.columns.iter().map(value).collect::<Result<Vec<_>>>()?;
+        condition.test.value.is_true(&mut RowEnvironment::new(&registers, &[], &runtime))
+    }
+
+    /// Returns a column of NEW, or else of OLD, for the WHEN condition. The `attnum` 0 means the whole row.
+    fn column_value(&self, row: &[Value], is_new: bool, attnum: i16, runtime: &Runtime<'_>) -> Result<Value> {
+        let column = |attnum: i16| self.column_value(row, is_new, attnum, runtime);
+        let mut virtual_columns = self.condition.iter().flat_map(|condition| &condition.virtual_columns);
+        if let Some((_, generation)) = virtual_columns.find(|(number, _)| *number == attnum) {
+            let registers = generation.columns.iter().map(|(_, input)| column(*input)).collect::<Result<Vec<_>>>()?;
+            return generation.value.eval(&mut RowEnvironment::new(&registers, &[], runtime));
+        }
+        match attnum {
+            1.. => Ok(row.get(attnum as usize - 1).cloned().unwrap_or(Value::Null)),
+            0 => {
                 let types = Vec::from_iter(self.table()?.columns.iter().map(|column| column.ty));
-                let values = row.iter().take(types.len()).cloned().collect();
+                let values = (1_i16..).take(types.len()).map(column).collect::<Result<Vec<_>>>()?;
                 Ok(Value::Record(Box::new(Record::new(types, values))))
             }
-            (Some(row), _) => {
+            _ => {
                 let version = row.get(self.table()?.columns.len()..).unwrap_or_default();
                 self.system_columns(is_new, version).get(system_column(attnum))
             }
-        };
-        let registers = condition.columns.iter().map(value).collect::<Result<Vec<_>>>()?;
-        let runtime = Runtime::new(runtime.session_snapshot, &self.names, runtime.host());
-        condition.test.is_true(&mut RowEnvironment::new(&registers, &[], &runtime))
+        }
     }
 
     /// Calls the trigger function, and returns the row that it returned, or `None` for NULL. `transition` holds the

@@ -65,6 +65,7 @@ impl Binder<'_, '_> {
                     let message = format!("cannot lock rows in sequence \"{}\"", sequence.name);
                     return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
                 }
+                scope.virtual_columns = self.state.virtual_columns(relation.oid)?;
                 scope.presence = scope.columns.get(&TABLE_OID).filter(|_| position.is_nullable).cloned();
                 self.level.relations[at] = scope;
                 return Ok(tree);
@@ -72,6 +73,7 @@ impl Binder<'_, '_> {
         };
         let mut scope = RelationScope::new(relation, (1..=i16::MAX).zip(values));
         scope.origin = origin;
+        scope.virtual_columns = self.state.virtual_columns(tree::row_table(relation))?;
         if position.is_nullable {
             let presence = self.state.new_column(oid::BOOL);
             scope.presence = Some(self.state.column_expr(presence));

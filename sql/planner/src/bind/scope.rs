@@ -1,16 +1,17 @@
 //! The binder's scopes, which map the analyser's column references to expressions over registers (value slots).
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use catalog::error::{SqlError, SqlResult};
 use pg::{
     Value, oid,
     tree::{Case, Expr, ExprKind, Relation},
 };
+use table::virtual_columns::VirtualColumns;
 
 use crate::{
     access::TableRelation,
-    expression::{Assignments, is_not_null},
+    expression::{Assignments, is_not_null, try_walk},
     logical::{BlockOrigin, RowMark},
     plan::{ColumnId, SubplanId},
 };
@@ -52,6 +53,8 @@ pub(super) struct GroupKey {
 pub(super) struct RelationScope {
     /// The bound expression of each column, by attribute number.
     pub columns: BTreeMap<i16, Expr>,
+    /// The expressions of the virtual generated columns. They take precedence over `columns`.
+    pub virtual_columns: Option<Arc<VirtualColumns>>,
     /// The attribute number and name of each field of a whole-row reference such as `t.*`.
     fields: Vec<(i16, String)>,
     /// An expression that is NULL exactly when an outer join has NULL-extended this relation. `None` if the relation is
@@ -83,12 +86,15 @@ impl RelationScope {
         let name = |at: usize| if relation.oid == 0 { column_name(relation, at) } else { &relation.columns[at].name };
         let live = (0..relation.columns.len()).filter(|at| relation.columns[*at].ty != 0);
         let fields = live.map(|at| (at as i16 + 1, name(at).to_owned())).collect();
-        RelationScope { columns: columns.into_iter().collect(), fields, presence: None, table: None, origin: None }
+        RelationScope { columns: columns.into_iter().collect(), fields, ..RelationScope::default() }
     }
 
     /// Returns the expression for the column with this attribute number; 0 means the whole row. Fails with 0A000 for a
     /// system column that is not available in this place.
     pub fn attribute(&self, number: i16, type_oid: u32) -> SqlResult<Expr> {
+        if let Some(generation) = self.virtual_columns.as_ref().and_then(|columns| columns.get(&number)) {
+            return self.virtual_value(generation);
+        }
         // In UPDATE and DELETE, the analysed query identifies the old row by a special `ctid` reference, whose type is
         // not `tid`. Bind that reference to the row's storage key.
         let is_version = number == CTID && type_oid != oid::TID;
@@ -101,6 +107,17 @@ impl RelationScope {
                 None => SqlError::internal("an expression reads a column that is not in scope"),
             }),
         }
+    }
+
+    /// Binds the expression of a virtual generated column to this relation's row.
+    fn virtual_value(&self, generation: &Expr) -> SqlResult<Expr> {
+        let mut value = generation.clone();
+        try_walk::<SqlError>(&mut value, |part| {
+            let ExprKind::Var(var) = part.kind else { return Ok(false) };
+            *part = self.attribute(var.attnum, part.ty)?;
+            Ok(true)
+        })?;
+        Ok(self.null_if_unmatched(value))
     }
 
     fn whole_row(&self, type_oid: u32) -> SqlResult<Expr> {

@@ -12,7 +12,7 @@ use crate::{
     logical::{reduce_outer_joins, table_columns},
     plan::Branch,
     rewrite,
-    source::{FoldedClause, QueryPlanner, WriteSource},
+    source::{FoldedClause, PRESENCE, QueryPlanner, WriteSource},
     state::PlannerState,
     upper,
 };
@@ -45,8 +45,13 @@ impl<'a> QueryPlanner<'a> for Binder<'_, 'a> {
             // The columns in `rows` were allocated before this clause's scope began, so their low ids would look like
             // references to an outer query. Let the scope start at id 0 instead.
             binder.level.start = crate::plan::ColumnId(0);
-            let relations = clause.relations.iter().zip(rows);
-            binder.level.relations = relations.map(|(relation, row)| RelationScope::new(relation, row)).collect();
+            binder.level.relations.clear();
+            for (relation, row) in clause.relations.iter().zip(rows) {
+                let mut scope = RelationScope::new(relation, row);
+                scope.presence = scope.columns.remove(&PRESENCE);
+                scope.virtual_columns = binder.state.virtual_columns(relation.oid)?;
+                binder.level.relations.push(scope);
+            }
             let targets = binder.folded_targets(clause)?;
             let mut filter = binder.bind_optional(&clause.filter)?;
             filter.iter_mut().try_for_each(|filter| rewrite::fold(binder.state, filter))?;

@@ -30,6 +30,7 @@ pub(super) fn prepare(state: &PlannerState, mut query: Query, scans: &[&Scan]) -
     let (mut tables, mut is_closed) = (BTreeMap::new(), !tree::reads_outer(&query));
     tree::visit_queries(&query, &mut |query| {
         is_closed &= query.relations.len() <= MAX_RELATIONS;
+        is_closed &= !(0..query.relations.len()).any(|at| state.reads_virtual_column(query, at));
         is_closed &= query.row_marks.is_empty() && !query.exprs().into_iter().any(tree::is_volatile);
         is_closed =
             is_closed && query.relations.iter().all(|relation| add_relation(state, relation, scans, &mut tables));

@@ -1,15 +1,19 @@
 //! The clauses that read a written row: ON CONFLICT, policies, check options and RETURNING.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use catalog::error::{SqlError, SqlResult};
 use pg::{
     RowCheck, Value, eval, oid,
-    tree::{Expr, ExprKind, FromItem, Query, Var},
+    tree::{Expr, ExprKind, FromItem, MERGE_ACTION_ATTNUM, Query, Var},
 };
 
 use super::WritePlanner;
-use crate::plan::{OnConflict, Returning, RowColumn, RowConditions, RowRegisters, Scalar};
+use crate::{
+    expression::attributes_read,
+    plan::{OnConflict, Returning, RowColumn, RowConditions, RowRegisters, Scalar},
+    source::PRESENCE,
+};
 
 /// `pg_attribute.attnum` of system columns.
 pub(super) const CTID: i16 = -1;
@@ -25,22 +29,6 @@ pub(super) fn assignments(query: &Query, values: Vec<Expr>, width: usize) -> Vec
     };
     let changed = values.into_iter().take(width).enumerate().filter(|(at, _)| !is_kept(*at));
     changed.map(|(at, value)| (at, Scalar::new(value))).collect()
-}
-
-/// Returns the attribute numbers of the columns that `clause` reads from its relation number `relation`.
-fn attributes_read(clause: &Query, relation: usize) -> BTreeSet<i16> {
-    let mut read = BTreeSet::new();
-    for (expr, depth) in clause.all_exprs(0) {
-        expr.find(depth, &mut |part, depth| {
-            if let ExprKind::Var(var) = part.kind
-                && (var.relation, var.levels_up) == (relation, depth)
-            {
-                read.insert(var.attnum);
-            }
-            None::<()>
-        });
-    }
-    read
 }
 
 impl WritePlanner<'_, '_> {
@@ -63,20 +51,41 @@ impl WritePlanner<'_, '_> {
             (XMIN, RowColumn::Xmin, "xmin", oid::XID, -1),
             (XMAX, RowColumn::Xmax, "xmax", oid::XID, -1),
         ];
-        let alias = if relation == 0 { &self.relation.alias } else { "excluded" };
+        let alias = if relation == 0 { &self.relation.alias } else { &clause.relations[relation].name };
+        let reads_virtual = self.planner.state().reads_virtual_column(clause, relation);
         let (mut registers, mut exprs) = (Vec::new(), BTreeMap::new());
         for (attnum, column, name, type_oid, typmod) in user_columns.chain(system) {
-            if read.contains(&attnum) || (read.contains(&0) && matches!(column, RowColumn::Column(_))) {
+            let is_input = match column {
+                RowColumn::Column(_) => reads_virtual || read.contains(&0),
+                other => reads_virtual && other == RowColumn::TableOid,
+            };
+            if is_input || read.contains(&attnum) {
                 let register = self.planner.state().named_column(type_oid, alias, name);
                 registers.push((register, column));
                 exprs.insert(attnum, eval::column(register, type_oid, typmod));
             }
         }
+        if let Some(value) = exprs.get(&table_oid).cloned() {
+            exprs.insert(TABLE_OID, value);
+        }
+        (registers, exprs)
+    }
+
+    /// Like `allocate_row_registers`, for the row OLD or NEW of RETURNING, which may be missing.
+    fn allocate_optional_row(&mut self, clause: &Query, relation: usize) -> (RowRegisters, BTreeMap<i16, Expr>) {
+        if relation >= clause.relations.len() {
+            return Default::default();
+        }
+        let (mut registers, mut exprs) = self.allocate_row_registers(clause, relation, TABLE_OID);
+        let presence = self.planner.state().named_column(oid::BOOL, &clause.relations[relation].name, "exists");
+        registers.push((presence, RowColumn::Presence));
+        exprs.insert(PRESENCE, eval::column(presence, oid::BOOL, -1));
         (registers, exprs)
     }
 
     /// Plans the RETURNING clause. `carried` are the values that it reads from other tables, as in `UPDATE … FROM`. The
     /// SQL analyser numbers `tableoid` and these values as extra columns after the written row's last column.
+    /// The clause's second and third relation, if it has them, are OLD and NEW.
     pub(super) fn plan_returning(&mut self, carried: Vec<Expr>) -> SqlResult<Option<Returning>> {
         let Some(clause) = self.write.returning.as_deref() else { return Ok(None) };
         let next = clause.relations[0].columns.len() as i16 + 1;
@@ -87,9 +96,14 @@ impl WritePlanner<'_, '_> {
             };
         let (row, mut exprs) = self.allocate_row_registers(clause, 0, table_oid);
         exprs.extend((first_carried..).zip(carried));
-        let targets = self.planner.plan_clause(clause, vec![exprs])?.targets.into_iter();
+        let reads_action = attributes_read(clause, 0).contains(&MERGE_ACTION_ATTNUM);
+        let action =
+            reads_action.then(|| self.planner.state().named_column(oid::TEXT, &self.relation.alias, "merge_action"));
+        exprs.extend(action.map(|register| (MERGE_ACTION_ATTNUM, eval::column(register, oid::TEXT, -1))));
+        let [(old, old_exprs), (new, new_exprs)] = [1, 2].map(|relation| self.allocate_optional_row(clause, relation));
+        let targets = self.planner.plan_clause(clause, vec![exprs, old_exprs, new_exprs])?.targets.into_iter();
         let columns = targets.map(|value| (self.planner.state().new_column(value.ty), Scalar::new(value))).collect();
-        Ok(Some(Returning { row, columns }))
+        Ok(Some(Returning { row, old, new, action, columns }))
     }
 
     pub(super) fn plan_on_conflict(&mut self) -> SqlResult<Option<OnConflict>> {
@@ -125,11 +139,12 @@ impl WritePlanner<'_, '_> {
     }
 
     pub(super) fn plan_view_checks(&mut self) -> SqlResult<Option<RowConditions>> {
-        self.write
-            .view_check
-            .as_ref()
-            .map(|check| self.plan_row_conditions(&check.query, check.views.iter()))
-            .transpose()
+        let write = self.write;
+        let Some(check) = &write.view_check else { return Ok(None) };
+        // The SQL analyser does not say of which table the row is.
+        let mut query = Query::clone(&check.query);
+        query.relations[0].oid = write.table;
+        self.plan_row_conditions(&query, check.views.iter()).map(Some)
     }
 
     fn plan_row_conditions<'n>(

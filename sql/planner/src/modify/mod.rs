@@ -6,8 +6,10 @@
 //!   INSERT   new row
 //!   UPDATE   new row, what RETURNING reads of other relations, [tableoid], row id   (a view ends with its old row)
 //!   DELETE   [old row, what RETURNING reads of other relations], [tableoid], row id
-//!   MERGE    old row, [tableoid], row id, a marker, what the WHEN clauses read of the source
+//!   MERGE    old row, [tableoid], row id, a marker, what the WHEN clauses and RETURNING read of the source
 //! ```
+//!
+//! In a row of MERGE, the row id is NULL without a target row, and the marker is NULL without a source row.
 
 mod clause;
 mod relation;
@@ -23,7 +25,7 @@ use pg::{
 use crate::{
     access::TableRelation,
     cost,
-    expression::has_subplan,
+    expression::{conjunction, has_subplan, is_not_null, is_null},
     plan::{
         Access, Branch, ColumnId, LockReadAhead, LockRows, LockedTable, ModifyTable, Node, NodeKind, OldRow,
         RecheckStep, ResultRelation, RowIdentity, Scalar, ScanColumn, WriteAction, WriteCommand,
@@ -50,7 +52,8 @@ struct WriteInput {
     old_row: OldRow,
     recheck: Vec<RecheckStep>,
     actions: Vec<WriteAction>,
-    /// The values that RETURNING reads from joined tables (UPDATE … FROM, DELETE … USING), not from the target table.
+    source_marker: Option<ColumnId>,
+    /// The values that RETURNING reads from joined tables (UPDATE … FROM, DELETE … USING, MERGE), not from the target table.
     returning_values: Vec<Expr>,
 }
 
@@ -62,10 +65,11 @@ pub(crate) fn plan(planner: &mut dyn QueryPlanner<'_>, query: &Query) -> SqlResu
     planner.state().request.runtime.activate();
     let mut planner = WritePlanner { planner, write, relation };
     let rows = planner.source_query(query);
-    let WriteInput { node: input, old_row, recheck, actions, returning_values: carried } =
-        match write.kind == WriteKind::Insert || write.instead {
-            true => planner.plan_computed_input(rows)?,
-            false => planner.plan_table_input(rows)?,
+    let WriteInput { node: input, old_row, recheck, actions, source_marker, returning_values: carried } =
+        match (write.kind, write.instead) {
+            (WriteKind::Merge, true) => planner.plan_view_merge_input(rows)?,
+            (WriteKind::Insert, _) | (_, true) => planner.plan_computed_input(rows)?,
+            _ => planner.plan_table_input(rows)?,
         };
     let returning = planner.plan_returning(carried)?;
     let columns = returning.iter().flat_map(|returning| &returning.columns).map(|(column, _)| *column).collect();
@@ -77,6 +81,7 @@ pub(crate) fn plan(planner: &mut dyn QueryPlanner<'_>, query: &Query) -> SqlResu
         old_row,
         recheck,
         actions,
+        source_marker,
         on_conflict: planner.plan_on_conflict()?,
         policies: planner.plan_policies(query)?,
         view_checks: planner.plan_view_checks()?,
@@ -120,75 +125,118 @@ impl WritePlanner<'_, '_> {
             .map_or(self.write.width, |view| view.columns.len());
         let old_row = match kind {
             WriteKind::Insert => OldRow::None,
-            _ => OldRow::View(columns.split_off(columns.len().saturating_sub(width))),
+            _ => OldRow::View { columns: columns.split_off(columns.len().saturating_sub(width)), marker: None },
         };
         let mut exprs = columns.into_iter().map(|column| state.column_expr(column));
         let values = Vec::from_iter(exprs.by_ref().take(width).map(Scalar::new));
         let command = match kind {
             WriteKind::Insert => WriteCommand::Insert(values),
             WriteKind::Update => WriteCommand::Update(values.into_iter().enumerate().collect()),
-            WriteKind::Delete => WriteCommand::Delete,
-            WriteKind::Merge => return Err(SqlError::unsupported("MERGE into a view")),
+            WriteKind::Delete | WriteKind::Merge => WriteCommand::Delete,
         };
         let actions = vec![WriteAction { is_matched: kind != WriteKind::Insert, condition: None, command }];
-        Ok(WriteInput { node, old_row, recheck: Vec::new(), actions, returning_values: exprs.collect() })
+        let returning_values = exprs.collect();
+        Ok(WriteInput { node, old_row, recheck: Vec::new(), actions, source_marker: None, returning_values })
+    }
+
+    /// Plans the input of a MERGE whose actions go to the INSTEAD OF triggers of a view.
+    fn plan_view_merge_input(&mut self, query: &Query) -> SqlResult<WriteInput> {
+        let (Branch { node, mut columns }, width) = (self.planner.plan_rows(query)?, self.write.width);
+        let state = self.planner.state();
+        let mut old = Vec::from_iter(columns.iter().map(|column| state.column_expr(*column)));
+        let (source, marker) = (old.split_off(width + 2), old.swap_remove(width + 1));
+        let actions = self.merge_actions((1..).zip(old).take(width).collect(), &source, &marker)?;
+        let marker = Some(columns[width]);
+        columns.truncate(width);
+        let old_row = OldRow::View { columns, marker };
+        Ok(WriteInput { node, old_row, recheck: Vec::new(), actions, source_marker: None, returning_values: source })
     }
 
     fn plan_table_input(&mut self, query: &Query) -> SqlResult<WriteInput> {
-        let WriteSource { node, mut targets, table, recheck } = self.planner.plan_source(query, 0)?;
+        let WriteSource { node, mut targets, table, mut recheck } = self.planner.plan_source(query, 0)?;
         let (width, identity) = (table.table.visible().count(), 1 + usize::from(self.has_table_oid()));
-        let mut carried = targets.split_off(width.min(targets.len()));
-        let only = |command| vec![WriteAction { is_matched: true, condition: None, command }];
-        let actions = match self.write.kind {
-            WriteKind::Merge => self.merge_actions(&table, targets, carried.drain(..).skip(identity + 1).collect())?,
-            WriteKind::Update => only(WriteCommand::Update(clause::assignments(query, targets, width))),
-            _ => only(WriteCommand::Delete),
+        let (mut carried, mut source_marker) = (targets.split_off(width.min(targets.len())), None);
+        let actions = if self.write.kind == WriteKind::Merge {
+            let marker = carried.remove(identity);
+            carried.drain(..identity);
+            source_marker = pg::eval::as_column(&marker);
+            source_marker.into_iter().for_each(|marker| keep_source_row(&mut recheck, marker));
+            let mut old = BTreeMap::from_iter((1..).zip(targets));
+            for (attnum, column) in [
+                (clause::TABLE_OID, ScanColumn::TableOid),
+                (clause::CTID, ScanColumn::Ctid),
+                (clause::XMIN, ScanColumn::Xmin),
+            ] {
+                old.insert(attnum, self.planner.state().column_expr(register(&table, column)?));
+            }
+            self.merge_actions(old, &carried, &marker)?
+        } else {
+            carried.truncate(carried.len().saturating_sub(identity));
+            let command = match self.write.kind {
+                WriteKind::Update => WriteCommand::Update(clause::assignments(query, targets, width)),
+                _ => WriteCommand::Delete,
+            };
+            vec![WriteAction { is_matched: true, condition: None, command }]
         };
-        carried.truncate(carried.len().saturating_sub(identity));
         let (value, may_repeat) = (register(&table, ScanColumn::RowValue)?, query.relations.len() > 1);
         Ok(WriteInput {
             node,
             old_row: OldRow::Stored { row: row_identity(table)?, value, may_repeat },
             recheck,
             actions,
+            source_marker,
             returning_values: carried,
         })
     }
 
+    /// Plans the WHEN clauses of MERGE. `old` has the target row's values by attribute number, `source` has the values
+    /// of the source row, and `marker` is NULL if there is no source row.
     fn merge_actions(
         &mut self,
-        table: &TableRelation,
-        old: Vec<Expr>,
-        source: Vec<Expr>,
+        old: BTreeMap<i16, Expr>,
+        source: &[Expr],
+        marker: &Expr,
     ) -> SqlResult<Vec<WriteAction>> {
         let (write, mut actions) = (self.write, Vec::new());
-        let mut rows = [old, source].map(|row| BTreeMap::from_iter((1..).zip(row)));
-        for (attnum, column) in [
-            (clause::TABLE_OID, ScanColumn::TableOid),
-            (clause::CTID, ScanColumn::Ctid),
-            (clause::XMIN, ScanColumn::Xmin),
-        ] {
-            rows[0].insert(attnum, self.planner.state().column_expr(register(table, column)?));
-        }
+        let rows = [old, (1..).zip(source.iter().cloned()).collect()];
         for when in write.merge.iter().flat_map(|merge| &merge.clauses) {
-            if when.kind == MatchKind::NotMatchedBySource || write.returning.is_some() {
-                return Err(SqlError::unsupported("MERGE with NOT MATCHED BY SOURCE or RETURNING"));
-            }
             let query = self.source_query(&when.query);
             let clause = self.planner.plan_clause(query, rows.to_vec())?;
+            let values = clause.targets;
             let command = match when.command {
-                MergeCommand::Insert => WriteCommand::Insert(clause.targets.into_iter().map(Scalar::new).collect()),
-                MergeCommand::Update => WriteCommand::Update(clause::assignments(query, clause.targets, write.width)),
+                MergeCommand::Insert => WriteCommand::Insert(values.into_iter().map(Scalar::new).collect()),
+                MergeCommand::Update if write.instead => {
+                    WriteCommand::Update(values.into_iter().map(Scalar::new).enumerate().collect())
+                }
+                MergeCommand::Update => WriteCommand::Update(clause::assignments(query, values, write.width)),
                 MergeCommand::Delete => WriteCommand::Delete,
                 MergeCommand::Nothing => WriteCommand::Nothing,
             };
+            let source_test = match when.kind {
+                MatchKind::NotMatchedBySource => Some(is_null(marker.clone())),
+                MatchKind::Matched if marker.as_const().is_none() => Some(is_not_null(marker.clone())),
+                _ => None,
+            };
+            let conditions = Vec::from_iter(source_test.into_iter().chain(clause.filter));
             actions.push(WriteAction {
-                is_matched: when.kind == MatchKind::Matched,
-                condition: clause.filter.map(Scalar::new),
+                is_matched: when.kind != MatchKind::NotMatchedByTarget,
+                condition: (!conditions.is_empty()).then(|| Scalar::new(conjunction(conditions))),
                 command,
             });
         }
         Ok(actions)
+    }
+}
+
+/// Makes the recheck of MERGE's join clear only the `marker` of a source row that no longer matches. The row's values
+/// stay for RETURNING, and for the INSERT that is then due.
+fn keep_source_row(recheck: &mut [RecheckStep], marker: ColumnId) {
+    for step in recheck {
+        if let RecheckStep::OuterJoin(_, columns) = step
+            && columns.contains(&marker)
+        {
+            *columns = vec![marker];
+        }
     }
 }
 

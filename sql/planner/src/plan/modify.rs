@@ -101,6 +101,8 @@ pub struct ModifyTable {
     pub recheck: Vec<RecheckStep>,
     /// The possible actions; the first that applies to a row is taken. Only MERGE has several.
     pub actions: Vec<WriteAction>,
+    /// For a MERGE with WHEN NOT MATCHED BY SOURCE: the input column that is NULL in a row without a source row.
+    pub source_marker: Option<ColumnId>,
     /// The ON CONFLICT clause of an INSERT, if any.
     pub on_conflict: Option<OnConflict>,
     /// The row-level security checks, grouped by the row that they test, such as the inserted or the updated one. Each
@@ -129,8 +131,13 @@ pub enum OldRow {
         /// Whether the input is a join, and so may yield the same target row more than once.
         may_repeat: bool,
     },
-    /// The existing row is a row of a view. These registers (value slots) hold its columns.
-    View(Vec<ColumnId>),
+    /// The existing row is a row of a view.
+    View {
+        /// The registers (value slots) that hold its columns.
+        columns: Vec<ColumnId>,
+        /// For MERGE, the register (value slot) that is NULL if the input row has no row of the view.
+        marker: Option<ColumnId>,
+    },
 }
 
 /// The side effects that a write statement's functions and triggers may have. They limit how far its row locks and
@@ -153,10 +160,10 @@ pub struct Effects {
 /// The action for an input row: one WHEN clause of MERGE, or the only action of another statement.
 #[derive(Clone, Debug)]
 pub struct WriteAction {
-    /// True if the action applies to input rows that matched an existing row (WHEN MATCHED, UPDATE, DELETE). False if
-    /// it applies to the other rows (WHEN NOT MATCHED, INSERT).
+    /// True if the action applies to input rows that have an existing row (WHEN MATCHED, WHEN NOT MATCHED BY SOURCE,
+    /// UPDATE, DELETE). False if it applies to the other rows (WHEN NOT MATCHED, INSERT).
     pub is_matched: bool,
-    /// The extra condition of `WHEN … AND condition`.
+    /// The extra condition of `WHEN … AND condition`. It also tells WHEN MATCHED from WHEN NOT MATCHED BY SOURCE.
     pub condition: Option<Scalar>,
     /// The write to perform.
     pub command: WriteCommand,
@@ -209,6 +216,8 @@ pub enum RowColumn {
     Xmin,
     /// `xmax`: the writer's `xmin` for a row that was deleted or that ON CONFLICT has updated, otherwise 0.
     Xmax,
+    /// True, or NULL like all other values if the row is missing, as OLD of an INSERT is.
+    Presence,
 }
 
 /// Conditions that a written row must meet.
@@ -226,6 +235,12 @@ pub struct Returning {
     /// The columns of the written row that RETURNING reads, with their registers (value slots). RETURNING may also read
     /// columns of the node's input.
     pub row: RowRegisters,
+    /// Like `row`, for OLD.
+    pub old: RowRegisters,
+    /// Like `row`, for NEW.
+    pub new: RowRegisters,
+    /// The register (value slot) for the result of `merge_action()`, if RETURNING calls it.
+    pub action: Option<ColumnId>,
     /// The returned columns: each one's output register (value slot) and expression.
     pub columns: Vec<(ColumnId, Scalar)>,
 }
@@ -258,19 +273,22 @@ impl ModifyTable {
     pub fn reads(&self) -> Vec<ColumnId> {
         match &self.old_row {
             OldRow::None => Vec::new(),
-            OldRow::Stored { row, value, .. } => vec![row.key, row.table_oid, *value],
-            OldRow::View(columns) => columns.clone(),
+            OldRow::Stored { row, value, .. } => {
+                [row.key, row.table_oid, *value].into_iter().chain(self.source_marker).collect()
+            }
+            OldRow::View { columns, marker } => columns.iter().chain(marker).copied().collect(),
         }
     }
 
     /// Returns the columns that this node itself produces, excluding those of its input.
     pub fn assigns(&self) -> Vec<ColumnId> {
         let mut rows = Vec::from_iter(self.row_conditions().map(|check| &check.row));
-        rows.extend(self.returning.iter().map(|returning| &returning.row));
+        rows.extend(self.returning.iter().flat_map(|returning| [&returning.row, &returning.old, &returning.new]));
         if let Some(OnConflict::Update { existing, excluded, .. }) = &self.on_conflict {
             rows.extend([existing, excluded]);
         }
         let returned = self.returning.iter().flat_map(|returning| &returning.columns).map(|(column, _)| *column);
-        rows.into_iter().flatten().map(|(column, _)| *column).chain(returned).collect()
+        let action = self.returning.as_ref().and_then(|returning| returning.action);
+        rows.into_iter().flatten().map(|(column, _)| *column).chain(action).chain(returned).collect()
     }
 }

@@ -73,6 +73,15 @@ impl RecheckBuilder<'_> {
             }
             // As in PostgreSQL, an anti join is not rechecked: a row that had no match is assumed to still have none.
             JoinTree::Outer { join_type: JoinType::Anti, left, .. } => self.visit(left),
+            // Only MERGE locks rows of a full join, on its right side. Such a row outlasts the loss of its source row.
+            JoinTree::Outer { join_type: JoinType::Full, left, right, conditions }
+                if !tree_columns(right).is_disjoint(&self.changeable_columns) =>
+            {
+                let (below, on) = (self.visit(right), self.add_affected_conditions(Vec::new(), conditions));
+                let columns = Vec::from_iter(tree_columns(left));
+                self.steps.push(RecheckStep::OuterJoin(Scalar::new(conjunction(on)), columns));
+                below
+            }
             JoinTree::Outer { join_type, left, right, conditions } => {
                 let (mut below, of_right) = (self.visit(left), self.visit(right));
                 let on = self.add_affected_conditions(of_right, conditions);

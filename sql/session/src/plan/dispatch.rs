@@ -62,6 +62,7 @@ impl StatementPlanner {
         (fits
             && !has_triggers_or_rules(&plan, catalog)
             && !returns_oid_alias(&plan)
+            && !has_virtual_columns(&plan)
             && check_materialized(&plan, catalog).is_ok())
         .then_some(plan)
     }
@@ -140,7 +141,8 @@ impl StatementPlanner {
             Ok(compiled) if is_permitted(&compiled.plan, catalog) => {
                 let plan = StatementPlan::from_key_plan(compiled.plan, compiled.params, catalog);
                 check_materialized(&plan, catalog)?;
-                let needs_executor = has_triggers_or_rules(&plan, catalog) || returns_oid_alias(&plan);
+                let needs_executor =
+                    has_triggers_or_rules(&plan, catalog) || returns_oid_alias(&plan) || has_virtual_columns(&plan);
                 return if needs_executor { self.analyze(sql, catalog, options, None) } else { Ok(plan) };
             }
             Err(CompileError::Error(error)) => return self.analyze(sql, catalog, options, Some(error)),
@@ -263,4 +265,9 @@ fn may_be_compiler_limit(error: &SqlError) -> bool {
 /// Returns whether a result column is a `regclass` or another OID alias type, whose names only the executor resolves.
 fn returns_oid_alias(plan: &StatementPlan) -> bool {
     plan.fields.iter().flat_map(|fields| fields.iter()).any(|field| field.column_type.pg_type.is_named())
+}
+
+/// Returns whether the table of a key plan has virtual generated columns, which only the executor computes.
+fn has_virtual_columns(plan: &StatementPlan) -> bool {
+    matches!(&plan.kind, PlanKind::Key(plan) if plan.target().table.has_virtual_columns())
 }

@@ -151,7 +151,7 @@ fn push_attribute(rows: &mut SystemTable, relation: u32, number: u32, column: &C
         ("atthasdef", truth(column.default.is_some() || column.generated.is_some())),
         ("atthasmissing", truth(false)),
         ("attidentity", text(identity_code(column))),
-        ("attgenerated", text(if column.generated.is_some() { "s" } else { "" })),
+        ("attgenerated", text(column.generated.as_ref().map_or("", |_| if column.is_virtual { "v" } else { "s" }))),
         ("attisdropped", truth(false)),
         ("attislocal", truth(true)),
         ("attinhcount", int2(0)),

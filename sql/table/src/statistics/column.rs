@@ -159,7 +159,7 @@ pub(super) fn compute_column_stats(
     for (at, column) in table.visible().filter(|(_, column)| names.is_empty() || names.contains(&column.name)) {
         let target = column_target(table, column).unwrap_or(default_target);
         let column_summary = summary.and_then(|summary| summary.columns.get(&column.id));
-        if target == 0 || (summary.is_some() && column_summary.is_none()) {
+        if target == 0 || column.is_virtual || (summary.is_some() && column_summary.is_none()) {
             continue;
         }
         let column_type = column.column_type;

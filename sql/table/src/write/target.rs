@@ -40,6 +40,8 @@ pub struct Target {
     pub checks: Vec<Check>,
     /// The positions of the columns whose NOT NULL constraint is NOT VALID.
     pub not_valid_not_nulls: Vec<usize>,
+    /// The NOT NULL constraints of the virtual columns, with the positions of those.
+    virtual_not_null: Arc<Vec<(usize, Check)>>,
     /// The partition constraint, if the table is a partition.
     partition_check: Option<Check>,
     /// Whether the rows are existing rows that a table rewrite copies. Errors are then worded as for ALTER TABLE.
@@ -74,8 +76,8 @@ impl Target {
         let on_expressions = expression_indexes::of(&table).into_iter().map(Arc::unwrap_or_clone);
         let indexes = table.indexes.iter().map(|index| IndexCodec::new(&table, index)).chain(on_expressions).collect();
         let (checks, partition) = compile_checks(&table);
-        let not_valid_not_nulls = table.not_valid_not_nulls();
-        Target { codec: TableCodec::new(&table), indexes, checks, not_valid_not_nulls, partition_check: partition, is_rewrite: false, table }
+        let (not_valid_not_nulls, virtual_not_null) = (table.not_valid_not_nulls(), crate::virtual_columns::not_null_checks(&table));
+        Target { codec: TableCodec::new(&table), indexes, checks, not_valid_not_nulls, virtual_not_null, partition_check: partition, is_rewrite: false, table }
     }
 
     /// Like [`Target::new`], but cached for each descriptor.
@@ -143,9 +145,11 @@ impl Target {
         evaluator: &'a dyn Evaluator,
     ) -> impl Iterator<Item = (Violation<'a>, Option<SqlError>)> {
         let columns = self.table.columns.iter().zip(row).enumerate();
-        let nulls = columns.filter(|(at, (column, value))| value.is_null() && (!column.nullable || self.not_valid_not_nulls.contains(at)));
+        let nulls = columns.filter(|(at, (column, value))| value.is_null() && !column.is_virtual && (!column.nullable || self.not_valid_not_nulls.contains(at)));
+        let computed = self.virtual_not_null.iter().map(|(at, check)| (Violation::NotNull(*at), check));
         let checks = self.checks.iter().map(|check| (Violation::Check(&check.name), check));
-        let conditions = checks.chain(self.partition_check.iter().map(|bound| (Violation::Partition, bound)));
+        let conditions =
+            computed.chain(checks).chain(self.partition_check.iter().map(|bound| (Violation::Partition, bound)));
         let failed = conditions.filter_map(move |(violation, check)| match check.holds(row, evaluator) {
             Ok(true) => None,
             other => Some((violation, other.err())),
@@ -286,7 +290,7 @@ pub fn violated_by_some_row(table: &TableDescriptor, name: &str) -> SqlError {
 /// Formats a value for an error message, and truncates it if it is long.
 pub(crate) fn format_truncated(datum: &Datum, column: &catalog::ColumnDescriptor) -> String {
     if datum.is_null() {
-        return "null".into();
+        return if column.is_virtual { "virtual" } else { "null" }.into();
     }
     let mut out = String::new();
     text::format(datum, column.column_type, &FormatSettings::default(), &mut out);

@@ -7,7 +7,7 @@ use catalog::{
     types::{Datum, values},
 };
 use pg::{Operation, RowCheck, Timing, Trigger, Value, WriteKind};
-use planner::plan::{OldRow, ResultTable, RowColumn, RowConditions, RowRegisters, WriteCommand};
+use planner::plan::{OldRow, ResultTable, RowColumn, RowConditions, RowRegisters, WriteAction, WriteCommand};
 use proto::version::Feature;
 use table::{codec::Xmin, constraint::RowChange, write::target::failing_row};
 
@@ -182,6 +182,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         for (register, column) in registers {
             let value = match (*column, row) {
                 (RowColumn::Column(at), WrittenRow::View(values)) => values[at].clone(),
+                (RowColumn::Presence, _) => Value::Bool(true),
                 (_, WrittenRow::View(_)) => Value::Null,
                 (RowColumn::Column(at), WrittenRow::Stored(table, row) | WrittenRow::Old(table, row)) => {
                     let at = table.positions[at];
@@ -244,15 +245,33 @@ impl<'a> ModifyTableCall<'a, '_> {
     }
 
     /// Runs the last steps for a written row: checks WITH CHECK OPTION, which fails with 44000, and computes RETURNING.
-    pub(super) fn finish_row(&mut self, row: WrittenRow<'_>, operation: Operation) -> SqlResult<()> {
-        if let Some(check) = self.node.view_checks.as_ref().filter(|_| operation != Operation::Delete)
+    /// `old` is missing after an insert, and `new` after a delete.
+    pub(super) fn finish_row<'r>(&mut self, old: Option<WrittenRow<'r>>, new: Option<WrittenRow<'r>>) -> SqlResult<()> {
+        if let Some((check, row)) = self.node.view_checks.as_ref().zip(new)
             && let Some(view) = self.failed_condition(check, row)?
         {
             let error = SqlError::new(SqlState("44000"), format!("new row violates check option for view \"{view}\""));
             return Err(error.with_detail(self.failing_row(row)?));
         }
         let Some(returning) = &self.node.returning else { return Ok(()) };
-        self.assign_row(&returning.row, row, operation != Operation::Insert && self.node.kind != WriteKind::Update)?;
+        let (old_version, new_version) = ((old, true), (new, old.is_some() && self.node.kind == WriteKind::Insert));
+        let default = if new.is_some() { new_version } else { old_version };
+        for (registers, (row, xmax)) in
+            [(&returning.row, default), (&returning.old, old_version), (&returning.new, new_version)]
+        {
+            match row {
+                Some(row) => self.assign_row(registers, row, xmax)?,
+                None => registers.iter().for_each(|(register, _)| self.execution.set(*register, Value::Null)),
+            }
+        }
+        if let Some(register) = returning.action {
+            let action = match (old, new) {
+                (None, _) => "INSERT",
+                (_, None) => "DELETE",
+                _ => "UPDATE",
+            };
+            self.execution.set(register, Value::text(action));
+        }
         for (register, value) in &returning.columns {
             let value = self.execution.eval(value)?;
             self.execution.set(*register, value);
@@ -275,11 +294,12 @@ impl<'a> ModifyTableCall<'a, '_> {
                 return Ok(failing_row(named_table, &as_named));
             }
         };
-        let columns = match &self.node.actions[0].command {
-            WriteCommand::Insert(values) => Vec::from_iter(values),
-            WriteCommand::Update(assignments) => assignments.iter().map(|(_, value)| value).collect(),
-            WriteCommand::Delete | WriteCommand::Nothing => Vec::new(),
-        };
+        let new_row = self.node.actions.iter().find_map(|action| match &action.command {
+            WriteCommand::Insert(values) => Some(Vec::from_iter(values)),
+            WriteCommand::Update(assignments) => Some(assignments.iter().map(|(_, value)| value).collect()),
+            WriteCommand::Delete | WriteCommand::Nothing => None,
+        });
+        let columns = new_row.unwrap_or_default();
         let (names, session_snapshot) = (&self.node.relation.names, self.execution.runtime.session_snapshot);
         let texts = columns.iter().zip(values).map(|(column, value)| {
             Ok(names.output(column.expr().ty, value, session_snapshot)?.unwrap_or("null".into()))
@@ -287,28 +307,34 @@ impl<'a> ModifyTableCall<'a, '_> {
         Ok(format!("Failing row contains ({}).", texts.collect::<SqlResult<Vec<String>>>()?.join(", ")))
     }
 
-    /// Passes the current row to a view's INSTEAD OF triggers. Returns `false` if one of them skipped it.
+    /// Passes the current row to a view's INSTEAD OF triggers. Returns `false` if no action applies to it, or if a
+    /// trigger skipped it.
     pub(super) fn write_view(&mut self) -> SqlResult<bool> {
-        let (node, triggers) = (self.node, &self.node.relation.operations[0]);
-        let old = if let OldRow::View(columns) = &node.old_row {
-            Some(self.execution.values(columns).cloned().collect())
-        } else {
-            None
-        };
-        let new = match &node.actions[0].command {
-            WriteCommand::Insert(values) => Some(self.eval_all(values)?),
-            WriteCommand::Update(assignments) => {
-                Some(assignments.iter().map(|(_, value)| self.execution.eval(value)).collect::<SqlResult<_>>()?)
+        let node = self.node;
+        let old: Option<Vec<Value>> = match &node.old_row {
+            OldRow::View { columns, marker } if marker.is_none_or(|marker| !self.execution.get(marker).is_null()) => {
+                Some(self.execution.values(columns).cloned().collect())
             }
-            WriteCommand::Delete | WriteCommand::Nothing => None,
+            _ => None,
         };
-        let was_handled = trigger::fire_for_row(
-            &triggers.instead,
-            [old, new],
-            self.session.constraints.replica,
-            self.execution.runtime,
-        )?;
-        was_handled.map_or(Ok(false), |row| self.finish_row(WrittenRow::View(&row), triggers.operation).map(|()| true))
+        let Some(WriteAction { command, .. }) = self.choose_action(old.is_some())? else { return Ok(false) };
+        let (operation, new) = match command {
+            WriteCommand::Insert(values) => (Operation::Insert, Some(self.eval_all(values)?)),
+            WriteCommand::Update(assignments) => {
+                let values = assignments.iter().map(|(_, value)| self.execution.eval(value));
+                (Operation::Update, Some(values.collect::<SqlResult<Vec<_>>>()?))
+            }
+            WriteCommand::Delete => (Operation::Delete, None),
+            WriteCommand::Nothing => return Ok(false),
+        };
+        let triggers = node.relation.operations.iter().find(|triggers| triggers.operation == operation);
+        let triggers = triggers.ok_or_else(|| SqlError::internal("an action without its triggers"))?;
+        let (is_replica, runtime) = (self.session.constraints.replica, self.execution.runtime);
+        let Some(row) = trigger::fire_for_row(&triggers.instead, [old.clone(), new], is_replica, runtime)? else {
+            return Ok(false);
+        };
+        let new = (operation != Operation::Delete).then_some(WrittenRow::View(&row));
+        self.finish_row(old.as_deref().map(WrittenRow::View), new).map(|()| true)
     }
 }
 

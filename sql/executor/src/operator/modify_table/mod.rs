@@ -49,6 +49,9 @@ pub(super) struct ModifyTableState {
     is_only_write: bool,
     /// Whether rows are written without locking them. Conflicts and duplicate keys are then detected at commit.
     is_optimistic: bool,
+    /// Whether a concurrent update has taken the target row from the current source row of MERGE. After the target
+    /// row's WHEN NOT MATCHED BY SOURCE, the source row still needs its WHEN NOT MATCHED.
+    has_pending_insert: bool,
     /// The tables locked for this node, by OID, each with its counts of inserted, updated and deleted rows.
     tables: BTreeMap<u32, (Arc<ResultTable>, [usize; 3])>,
     router: PartitionRouter,
@@ -77,7 +80,7 @@ impl Operator for ModifyTableState {
     fn rescan(&mut self, node: NodeRef<ModifyTable>, execution: &mut Execution, _: Demand) -> SqlResult<()> {
         let (effects, is_root) = (node.effects, node.header.id == execution.plan.root.id);
         self.rows.rescan(Demand::All);
-        self.write_ahead = None;
+        (self.write_ahead, self.has_pending_insert) = (None, false);
         self.is_only_write = modify_nodes(execution.plan).count() == 1;
         self.is_optimistic = execution.state.writes.is_repeatable
             && match node.kind {
@@ -178,10 +181,11 @@ fn is_plain_insert(node: &ModifyTable) -> bool {
 impl ModifyTableCall<'_, '_> {
     /// Writes rows until RETURNING yields one (`true`) or the input ends (`false`).
     fn run(&mut self, is_root: bool) -> SqlResult<bool> {
-        while self.next_row()? {
+        while self.state.has_pending_insert || self.next_row()? {
             self.state.row_number += 1;
             self.execution.state.writes.input_rows += u64::from(is_root);
             let is_written = match (&self.node.relation.table, &self.node.old_row) {
+                _ if std::mem::take(&mut self.state.has_pending_insert) => self.write_unmatched()?,
                 (None, _) => self.write_view()?,
                 (_, OldRow::Stored { row, value, .. }) => self.write_joined(row, *value)?,
                 _ => self.write_unmatched()?,

@@ -130,17 +130,27 @@ impl<'a> ModifyTableCall<'a, '_> {
                 }
                 ModifyOutcome::Stale(RowVersion::Updated(key, value)) => {
                     self.state.rows.replace(&node.input, identity, table.table(), &key, &value, self.execution)?;
-                    if recheck(&node.recheck, &node.input, self.execution)? {
+                    let (had_source, passes) =
+                        (self.has_source_row(), recheck(&node.recheck, &node.input, self.execution)?);
+                    self.state.has_pending_insert |=
+                        node.source_marker.is_some() && had_source && !(passes && self.has_source_row());
+                    if passes {
                         continue;
                     }
                     key
                 }
+                ModifyOutcome::Stale(_) if !self.has_source_row() => return Ok(false),
                 ModifyOutcome::Stale(_) => break,
             };
             self.record_unwritten(unwritten);
             return Ok(false);
         }
         self.write_unmatched()
+    }
+
+    /// Returns false for a target row of MERGE that no source row matches.
+    fn has_source_row(&self) -> bool {
+        self.node.source_marker.is_none_or(|marker| !self.execution.get(marker).is_null())
     }
 
     /// Handles a row that this statement reaches after it was already modified. If the statement itself modified it,
@@ -213,9 +223,13 @@ impl<'a> ModifyTableCall<'a, '_> {
         self.node.relation.table.as_ref().is_some_and(|named_table| named_table.family.partitioned_by.is_some())
     }
 
+    /// Computes the stored generated columns, and discards what a trigger has assigned to virtual ones.
     pub(super) fn compute_generated(&self, table: &ResultTable, row: &mut [Datum]) -> SqlResult<()> {
         for (at, expression) in &table.generated {
-            row[*at] = expression.eval(row, self.execution.runtime)?;
+            row[*at] = match table.table().columns[*at].is_virtual {
+                true => Datum::Null,
+                false => expression.eval(row, self.execution.runtime)?,
+            };
         }
         Ok(())
     }
@@ -297,7 +311,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         if self.node.effects.is_observed {
             self.check_recorded_exclusions(table)?;
         }
-        self.finish_row(WrittenRow::Stored(table, row), Operation::Insert)
+        self.finish_row(None, Some(WrittenRow::Stored(table, row)))
     }
 
     /// Locks and deletes a row. With `moves`, the delete is the first half of a cross-partition update.
@@ -319,7 +333,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         self.count_written_row(table, Operation::Delete, row_bytes(row))?;
         self.queue_events(table, Operation::Delete, [Some(row), None], moves)?;
         if !moves {
-            self.finish_row(WrittenRow::Old(table, row), Operation::Delete)?;
+            self.finish_row(Some(WrittenRow::Old(table, row)), None)?;
         }
         Ok(ModifyOutcome::Written)
     }
@@ -367,16 +381,16 @@ impl<'a> ModifyTableCall<'a, '_> {
             && self.state.is_only_write
             && !self.node.effects.is_observed
             && !table.triggers(Operation::Update).after.iter().any(pg::Trigger::reads_versions);
+        let (old_row, new_row) =
+            (Some(WrittenRow::Old(table, &change.old)), Some(WrittenRow::Stored(table, &change.row)));
         if !may_wait || (self.state.unfinished_updates.is_empty() && !new.takes_keys()) {
             record_updates(self.finish_update(table, &change, new)?.as_slice())?;
             if self.node.effects.is_observed {
                 self.check_recorded_exclusions(table)?;
             }
-            return self
-                .finish_row(WrittenRow::Stored(table, &change.row), Operation::Update)
-                .map(|()| ModifyOutcome::Written);
+            return self.finish_row(old_row, new_row).map(|()| ModifyOutcome::Written);
         }
-        let finished = self.finish_row(WrittenRow::Stored(table, &change.row), Operation::Update);
+        let finished = self.finish_row(old_row, new_row);
         self.state.unfinished_updates.rows.push((Arc::clone(table), change, new));
         self.state.unfinished_updates.bytes += 3 * bytes;
         finished?;
@@ -448,6 +462,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         table.positions.iter().zip(&new_table.positions).for_each(|(old, new)| as_old[*old] = row[*new].clone());
         let target = self.node.relation.table.as_ref().map_or(table.table().id, |target| target.id);
         self.queue_constraints(table, RowChange::Move(&change.old, &as_old, target))?;
-        self.finish_row(WrittenRow::Stored(&new_table, &row), Operation::Update).map(|()| ModifyOutcome::Written)
+        self.finish_row(Some(WrittenRow::Old(table, &change.old)), Some(WrittenRow::Stored(&new_table, &row)))
+            .map(|()| ModifyOutcome::Written)
     }
 }

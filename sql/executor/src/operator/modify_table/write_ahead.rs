@@ -262,15 +262,13 @@ impl ModifyTableCall<'_, '_> {
             self.spill_buffer()?;
             self.run_writer(&table).map_or(Ok(()), |writer| backend.wait(writer.make_room())?)?;
         }
-        let (operation, rows, row) = match &update {
-            None => (Operation::Delete, [Some(&deleted_row[..]), None], WrittenRow::Old(&table, &deleted_row)),
-            Some(Change { old, row, .. }) => {
-                (Operation::Update, [Some(&old[..]), Some(&row[..])], WrittenRow::Stored(&table, row))
-            }
+        let (operation, old, new) = match &update {
+            None => (Operation::Delete, &deleted_row[..], None),
+            Some(Change { old, row, .. }) => (Operation::Update, &old[..], Some(&row[..])),
         };
         self.count_written_row(&table, operation, 0)?;
-        self.queue_events(&table, operation, rows, false)?;
-        self.finish_row(row, operation)?;
+        self.queue_events(&table, operation, [Some(old), new], false)?;
+        self.finish_row(Some(WrittenRow::Old(&table, old)), new.map(|row| WrittenRow::Stored(&table, row)))?;
         self.write_ahead().deleted_row = deleted_row;
         Ok(())
     }

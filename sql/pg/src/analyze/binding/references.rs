@@ -225,7 +225,9 @@ impl<'a> ReferenceCollector<'a> {
         self.visit_query_level(rows, if rows.ctes.is_empty() { &query.ctes } else { &rows.ctes }, outer);
         self.visit_assignments(rows, write);
         for clause in clauses(query).map(|clause| without_checks(clause, write)) {
-            let levels = [&[clause], outer].concat();
+            let mut clause = clause.clone();
+            crate::analyze::returning::separate_rows_of_clause(&mut clause, write.kind);
+            let levels = [&[&clause], outer].concat();
             clause
                 .exprs()
                 .into_iter()

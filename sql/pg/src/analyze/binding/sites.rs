@@ -198,6 +198,7 @@ impl NameLocations {
             }
             Node::MergeStmt(merge) => {
                 self.visit_with_clause(merge.withClause.take());
+                merge.returningClause.iter().for_each(|clause| self.record_unnamed_targets(&clause.exprs));
                 for clause in merge.mergeWhenClauses.iter().flatten() {
                     if let Node::MergeWhenClause(clause) = clause {
                         self.record_write_target(merge.relation.as_deref(), &clause.targetList);

@@ -42,7 +42,7 @@ fn check_returning_allowed(rule: &RuleStmt) -> Result<()> {
         0 => return Ok(()),
         _ if rule.whereClause.is_some() => "RETURNING lists are not supported in conditional rules",
         _ if !rule.instead => "RETURNING lists are not supported in non-INSTEAD rules",
-        1 => return Err(not_yet("RETURNING * in a rule's action with FROM or USING")),
+        1 => return Err(not_yet("RETURNING WITH in a rule's action, or RETURNING * there with FROM or USING")),
         _ => "cannot have multiple RETURNING lists in a rule",
     };
     Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))

@@ -47,13 +47,14 @@ impl<'a> WriteParts<'a> {
     }
 }
 
-/// Returns the action with RETURNING of an unconditional INSTEAD rule, if there is exactly one. No other rule may have
-/// such an action.
+/// Returns the action with RETURNING of an unconditional INSTEAD rule, if there is exactly one and it has no WITH
+/// options. No other rule may have such an action.
 fn returning_action(rule: &mut RuleStmt) -> Option<WriteParts<'_>> {
     let is_allowed = rule.instead && rule.whereClause.is_none();
     let mut all =
         rule.actions.iter_mut().flatten().filter_map(WriteParts::from_node).filter(|write| write.returning.is_some());
-    all.next().filter(|_| is_allowed && all.next().is_none())
+    let has_options = |write: &WriteParts<'_>| write.returning.iter().any(|clause| !clause.options.is_empty());
+    all.next().filter(|write| is_allowed && !has_options(write) && all.next().is_none())
 }
 
 /// Adds the edits that turn the RETURNING clause of a CREATE RULE into the marked action.
@@ -120,6 +121,8 @@ pub(crate) fn is_returning_marker(tokens: &Tokens<'_>, mut action: Range<usize>)
 pub(crate) struct ReturningList {
     /// The source location of the target of the action that has the list.
     pub action: i32,
+    /// The name by which the list refers to that target.
+    pub target: String,
     /// The list's items, one for each column of the rule's relation.
     pub items: List,
 }
@@ -138,8 +141,9 @@ impl ReturningList {
             let Some(Node::ResTarget(first)) = select.targetList.first()? else { return None };
             let start = tokens.token_index(first.location)? - 1;
             let range = start..tokens.scan_until(start, &[]);
-            let action = WriteParts::from_node(rule.actions[at - 1].as_mut()?)?.table.location;
-            let list = ReturningList { action, items: select.targetList };
+            let table = WriteParts::from_node(rule.actions[at - 1].as_mut()?)?.table;
+            let target = table.alias.as_ref().map_or(&table.relname, |alias| &alias.aliasname).as_deref()?.to_owned();
+            let list = ReturningList { action: table.location, target, items: select.targetList };
             is_returning_marker(&tokens, range.clone()).then(|| (list, tokens.span(range)))
         })?;
         text.replace_range(span.clone(), &" ".repeat(span.len()));

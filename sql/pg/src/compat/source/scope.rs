@@ -85,7 +85,7 @@ fn calls(function: &RangeFunction) -> impl Iterator<Item = (&Node, &List)> {
 
 /// Returns the FROM item called `name`: either `item` itself or, if `item` is a join without an alias, one of the items
 /// that it joins.
-fn find_from_item<'n>(item: &'n Node, name: &str) -> Option<&'n Node> {
+pub(crate) fn find_from_item<'n>(item: &'n Node, name: &str) -> Option<&'n Node> {
     let is_named = match (alias(item), item) {
         (Some(alias), _) => alias.aliasname.as_deref() == Some(name),
         (_, Node::RangeVar(table)) => table.relname.as_deref() == Some(name),
@@ -174,18 +174,11 @@ impl<'a> NameScope<'a> {
 
     /// The result columns of a statement.
     fn output_columns(&self, statement: &Node) -> ColumnNames {
-        let (table, others, returning) = match statement {
-            Node::SelectStmt(select) => return self.select_output(select),
-            Node::InsertStmt(insert) => (&insert.relation, &[][..], &insert.returningClause),
-            Node::UpdateStmt(update) => (&update.relation, &update.fromClause[..], &update.returningClause),
-            Node::DeleteStmt(delete) => (&delete.relation, &delete.usingClause[..], &delete.returningClause),
-            _ => return vec![None],
-        };
-        self.select_output(&SelectStmt {
-            targetList: returning.as_ref().map(|returning| returning.exprs.clone()).unwrap_or_default(),
-            fromClause: [&[table.clone().map(Node::RangeVar)], others].concat(),
-            ..SelectStmt::default()
-        })
+        if let Node::SelectStmt(select) = statement {
+            return self.select_output(select);
+        }
+        let Some((clause, items)) = crate::analyze::returning::clause_and_items(statement) else { return Vec::new() };
+        self.select_output(&SelectStmt { targetList: clause.exprs.clone(), fromClause: items, ..SelectStmt::default() })
     }
 
     /// The result columns of a query.

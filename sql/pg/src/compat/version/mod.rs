@@ -4,6 +4,5 @@
 pub mod errors;
 pub(crate) mod lenient_definitions;
 pub(crate) mod lsn_output;
-pub(crate) mod merge_target;
 pub mod pg15;
 pub mod pg19;

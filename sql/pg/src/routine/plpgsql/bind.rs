@@ -22,7 +22,7 @@ use rupg_types::{Value, oid};
 
 use super::{FunctionCall, types::RowShape};
 use crate::{
-    analyze::compat::utility_parameters::variable_reference,
+    analyze::{compat::utility_parameters::variable_reference, returning::row_references},
     compat::source::scope::{NameScope, is_star},
     functions::trigger_functions::SystemColumns,
     parse::{
@@ -122,6 +122,8 @@ struct NameReferences {
     relations: Vec<Node>,
     /// The names that can qualify a column.
     qualifiers: BTreeSet<String>,
+    /// The references in RETURNING that may mean its row OLD or NEW.
+    returned_rows: BTreeSet<i32>,
     with_queries: Vec<CommonTableExpr>,
     /// The name behind WHERE CURRENT OF.
     cursor: Option<String>,
@@ -169,6 +171,7 @@ impl NameReferences {
     }
 
     fn record_node(&mut self, node: &Node) {
+        self.returned_rows.extend(row_references(node).into_iter().map(|reference| reference.location));
         match node {
             Node::ColumnRef(_) | Node::ParamRef(_) => self.references.extend(variable_reference(node)),
             Node::ResTarget(target) if target.name.is_none() => match &target.val {
@@ -474,7 +477,8 @@ impl FunctionCall<'_, '_> {
             }
             let yields = mentions.possible_output_keys.contains(location);
             let asks = !is_numbered && program.options.variable_conflict != VariableConflict::UseVariable;
-            let is_replaced = !(yields || is_probe || asks && (mentions.qualifiers.contains(parts[0]) || is_column()));
+            let is_relation = mentions.qualifiers.contains(parts[0]) || mentions.returned_rows.contains(location);
+            let is_replaced = !(yields || is_probe || asks && (is_relation || is_column()));
             if is_replaced {
                 parameter.clone()?;
             }

@@ -130,8 +130,9 @@ pub(super) fn run_trigger(
 ) -> Result<Option<Vec<Value>>> {
     let TriggerCall { trigger, when, level, op, table, schema, mut new, old, system_columns } = event;
     // Generated columns are not computed yet, whatever an earlier trigger has assigned to them.
-    if let ("BEFORE", "UPDATE", Some(row)) = (when, op, &mut new) {
-        let generated = row.iter_mut().zip(&table.columns).filter(|(_, column)| column.generated != 0);
+    if let ("BEFORE", Some(row)) = (when, &mut new) {
+        let is_reset = |kind: u8| kind == b'v' || (kind != 0 && op == "UPDATE");
+        let generated = row.iter_mut().zip(&table.columns).filter(|(_, column)| is_reset(column.generated));
         generated.for_each(|(value, _)| *value = Value::Null);
     }
     let function = CompiledFunction::get_or_compile(frame, known_function, &[], oid::TRIGGER, None, Some(trigger.oid))?;

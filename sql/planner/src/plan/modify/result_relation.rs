@@ -75,7 +75,7 @@ pub struct ResultTable {
     /// For each visible column of the statement's target table, its position in this table. A partition or child table
     /// may order its columns differently.
     pub positions: Vec<usize>,
-    /// The generated columns, with their positions.
+    /// The stored and the virtual generated columns, with their positions.
     pub generated: Vec<(usize, Expression)>,
     /// The unique indexes that detect conflicts for ON CONFLICT.
     pub arbiters: Arbiters,

@@ -121,7 +121,7 @@ impl Session {
     ) -> SqlResult<RunningStatement> {
         let (catalog, session_snapshot) = (self.snapshot(), self.view().session_snapshot());
         let mistake = || located_analyzer_error(sql, &catalog, &session_snapshot);
-        if create.columns.iter().any(|column| matches!(column.value, Some(ColumnValue::Generated(_)))) {
+        if create.columns.iter().any(|column| matches!(column.value, Some(ColumnValue::Generated { .. }))) {
             let is_of_clause =
                 |error: &SqlError| matches!(error.sqlstate.0, "42601" | "42P10" | "42P17" | "42P20" | "42803");
             mistake().filter(is_of_clause).map_or(Ok(()), Err)?;

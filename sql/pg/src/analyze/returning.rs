@@ -1,0 +1,176 @@
+//! The rows OLD and NEW of RETURNING, and `merge_action()`.
+//!
+//! The rupg library expresses them by the layout of its own executor's rows, which loses system columns and cannot tell
+//! a missing row from a row of NULLs. [`separate_rows`] gives each row a relation of the clause instead:
+//!
+//! ```text
+//!   relation 0   the new row, or else the old one; then [tableoid] and the values of other tables
+//!   relation 1   OLD
+//!   relation 2   NEW
+//! ```
+
+use rupg_analyze::{
+    CastForm, Env, Expr, ExprKind, FuncForm, MERGE_ACTION, Query, RETURNING_NEW, RETURNING_OLD, Relation, Var,
+    WriteKind,
+};
+use rupg_common::Result;
+use rupg_sql::nodes::{List, Node, ReturningClause, ReturningOptionKind};
+
+use crate::{
+    compat::source::scope::{find_from_item, strings},
+    parse::{
+        parsed::not_yet,
+        walk::{each_node, each_query},
+    },
+    tree::MERGE_ACTION_ATTNUM,
+};
+
+/// Returns the RETURNING clause of a parsed write, and the FROM items that it can read, in the order of `*`.
+pub(crate) fn clause_and_items(statement: &Node) -> Option<(&ReturningClause, List)> {
+    let (clause, source, table, others) = match statement {
+        Node::InsertStmt(insert) => (&insert.returningClause, None, &insert.relation, &[][..]),
+        Node::UpdateStmt(update) => (&update.returningClause, None, &update.relation, &update.fromClause[..]),
+        Node::DeleteStmt(delete) => (&delete.returningClause, None, &delete.relation, &delete.usingClause[..]),
+        Node::MergeStmt(merge) => (&merge.returningClause, merge.sourceRelation.as_ref(), &merge.relation, &[][..]),
+        _ => return None,
+    };
+    let clause = clause.as_deref()?;
+    let items = source.cloned().into_iter().chain(table.clone().map(Node::RangeVar));
+    Some((clause, items.map(Some).chain(others.iter().cloned()).collect()))
+}
+
+/// Returns the names that the options of a clause give to the old and the new row.
+pub(crate) fn row_aliases(clause: &ReturningClause) -> [Option<String>; 2] {
+    [ReturningOptionKind::RETURNING_OPTION_OLD, ReturningOptionKind::RETURNING_OPTION_NEW].map(|row| {
+        clause.options.iter().find_map(|option| match option {
+            Some(Node::ReturningOption(option)) if option.option == row => option.value.as_deref().map(str::to_owned),
+            _ => None,
+        })
+    })
+}
+
+/// A column reference in RETURNING that begins with the name of the old or the new row.
+pub(crate) struct RowReference {
+    /// The reference's source location.
+    pub location: i32,
+    /// The name of the row.
+    pub name: String,
+    /// True for the old row.
+    pub is_old: bool,
+}
+
+/// Returns the references to OLD and NEW in the RETURNING clause of a parsed write. The FROM items of subqueries are
+/// not considered, although they can hide these rows.
+pub(crate) fn row_references(statement: &Node) -> Vec<RowReference> {
+    let mut found = Vec::new();
+    let Some((clause, items)) = clause_and_items(statement) else { return found };
+    let unless_taken =
+        |name: &str| items.iter().flatten().all(|item| find_from_item(item, name).is_none()).then(|| name.to_owned());
+    let [old, new] = row_aliases(clause);
+    let names = [old.or_else(|| unless_taken("old")), new.or_else(|| unless_taken("new"))];
+    for mut item in clause.exprs.iter().flatten().cloned() {
+        each_node(&mut item, &mut |node| {
+            if let Node::ColumnRef(column) = node
+                && let Some(name) = strings(&column.fields).next()
+                && let Some(at) = names.iter().position(|row| row.as_deref() == Some(name))
+            {
+                found.push(RowReference { location: column.location, name: name.to_owned(), is_old: at == 0 });
+            }
+        });
+    }
+    found
+}
+
+/// Gives OLD and NEW their relations in each RETURNING clause of an analysed statement. Call it before any change to
+/// those clauses. A second call does nothing.
+pub(crate) fn separate_rows(query: &mut Query) {
+    each_query(query, &mut |query| {
+        if let Some(write) = &mut query.write
+            && let Some(clause) = &mut write.returning
+        {
+            separate_rows_of_clause(clause, write.kind);
+        }
+    });
+}
+
+/// Like [`separate_rows`], for one clause of a write of this `kind`. Does nothing to a clause other than RETURNING.
+pub(crate) fn separate_rows_of_clause(clause: &mut Query, kind: WriteKind) {
+    let (Some(list), Some(table)) = (clause.shown.take(), clause.relations.first()) else { return };
+    let list = *list;
+    let mut is_row = |expr: &Expr, _: usize| {
+        matches!(expr.kind, ExprKind::Var(var) if [RETURNING_OLD, RETURNING_NEW].contains(&var.relation)).then_some(())
+    };
+    if kind != WriteKind::Merge && list.targets.iter().all(|expr| expr.find(0, &mut is_row).is_none()) {
+        return;
+    }
+    // For MERGE, the library puts two more rows and the action between the columns and the further values.
+    let width = table.columns.len() as i16;
+    let action = (kind == WriteKind::Merge).then_some(3 * width + 1);
+    let rows = [list.old, list.new].map(|name| Relation { name, alias: Some(Vec::new()), ..table.clone() });
+    clause.relations.extend(rows);
+    for (target, mut expr) in clause.targets.iter_mut().zip(list.targets) {
+        expr.each_mut(0, &mut |part, depth| {
+            if let ExprKind::Var(var) = &mut part.kind
+                && var.levels_up == depth
+            {
+                let (relation, attnum) = match (var.relation, action) {
+                    (RETURNING_OLD, _) => (1, var.attnum),
+                    (RETURNING_NEW, _) => (2, var.attnum),
+                    (MERGE_ACTION, _) => (0, MERGE_ACTION_ATTNUM),
+                    (_, Some(action)) if var.attnum == action => (0, MERGE_ACTION_ATTNUM),
+                    (_, Some(action)) if var.attnum > action => (0, var.attnum - action + width),
+                    (relation, _) => (relation, var.attnum),
+                };
+                *var = Var { relation, attnum, levels_up: depth };
+            }
+            false
+        });
+        replace_below_casts(&mut target.expr, expr);
+    }
+}
+
+/// Replaces `target` with `value`, but keeps the casts by which an SQL function converts it to its result type.
+fn replace_below_casts(target: &mut Expr, value: Expr) {
+    let is_converted = (target.ty, target.typmod) != (value.ty, value.typmod);
+    let operand = match &mut target.kind {
+        ExprKind::Func(call) if call.form == FuncForm::ImplicitCast => call.args.first_mut(),
+        ExprKind::Relabel(arg, CastForm::Implicit)
+        | ExprKind::CoerceViaIo(arg, CastForm::Implicit)
+        | ExprKind::CoerceToDomain(arg, CastForm::Implicit)
+        | ExprKind::ArrayCoerce { arg, form: CastForm::Implicit, .. } => Some(&mut **arg),
+        _ => None,
+    };
+    match operand.filter(|_| is_converted) {
+        Some(operand) => replace_below_casts(operand, value),
+        None => *target = value,
+    }
+}
+
+/// Returns whether a view, or a view below it, has a column that is not a plain column of its table.
+fn has_computed_column(view: &Query) -> bool {
+    view.targets.iter().any(|target| !matches!(target.expr.kind, ExprKind::Var(_)))
+        || view.relations.iter().filter_map(|relation| relation.subquery.as_deref()).any(has_computed_column)
+}
+
+/// Fails with 0A000 if INSERT … ON CONFLICT DO UPDATE returns OLD of a view with computed columns. The rupg library
+/// computes those columns even if there is no old row. `query` is the analysed form of `statement`.
+pub(crate) fn check_view_upsert(statement: &Node, query: &Query, env: &dyn Env) -> Result<()> {
+    let mut writes = query.ctes.iter().map(|cte| &*cte.query).chain([query]).filter_map(|part| part.write.as_ref());
+    if !writes.any(|write| write.views > 0 && write.on_conflict.as_ref().is_some_and(|clause| clause.update.is_some()))
+    {
+        return Ok(());
+    }
+    let mut is_refused = false;
+    each_node(&mut statement.clone(), &mut |node| {
+        if let Node::InsertStmt(insert) = &*node
+            && let (Some(name), Some(_)) = (&insert.relation, &insert.onConflictClause)
+            && row_references(node).iter().any(|reference| reference.is_old)
+        {
+            let parts = Vec::from_iter(name.schemaname.as_deref().into_iter().chain(name.relname.as_deref()));
+            let relation = rupg_analyze::relation_by_names(env, &parts).ok().flatten();
+            let view = relation.and_then(|oid| rupg_analyze::view_query(env, oid).ok().flatten());
+            is_refused |= view.is_some_and(|view| has_computed_column(&view));
+        }
+    });
+    if is_refused { Err(not_yet("RETURNING OLD from ON CONFLICT of a view with computed columns")) } else { Ok(()) }
+}
