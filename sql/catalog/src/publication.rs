@@ -50,8 +50,7 @@ impl TableDescriptor {
         };
         let plain =
             self.indexes.iter().map(|index| (oids::of(index.id), index.columns.iter().map(|key| key.at).collect()));
-        let others = (self.expression_indexes.iter())
-            .map(|index| (oids::of(index.id), self.key_columns(index)));
+        let others = (self.expression_indexes.iter()).map(|index| (oids::of(index.id), self.key_columns(index)));
         primary.into_iter().chain(plain).chain(others).find(|(oid, _)| *oid == chosen)
     }
 }
@@ -61,7 +60,7 @@ impl Publication {
     pub fn sends(&self, column: &ColumnDescriptor, listed: Option<&PublishedTable>) -> bool {
         match listed.filter(|listed| !listed.columns.is_empty()) {
             Some(listed) => listed.columns.contains(&column.id),
-            None => column.generated.is_none() || self.generated_columns,
+            None => column.generated.is_none() || (self.generated_columns && !column.is_virtual),
         }
     }
 }

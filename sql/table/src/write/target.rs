@@ -76,8 +76,18 @@ impl Target {
         let on_expressions = expression_indexes::of(&table).into_iter().map(Arc::unwrap_or_clone);
         let indexes = table.indexes.iter().map(|index| IndexCodec::new(&table, index)).chain(on_expressions).collect();
         let (checks, partition) = compile_checks(&table);
-        let (not_valid_not_nulls, virtual_not_null) = (table.not_valid_not_nulls(), crate::virtual_columns::not_null_checks(&table));
-        Target { codec: TableCodec::new(&table), indexes, checks, not_valid_not_nulls, virtual_not_null, partition_check: partition, is_rewrite: false, table }
+        let (not_valid_not_nulls, virtual_not_null) =
+            (table.not_valid_not_nulls(), crate::virtual_columns::not_null_checks(&table));
+        Target {
+            codec: TableCodec::new(&table),
+            indexes,
+            checks,
+            not_valid_not_nulls,
+            virtual_not_null,
+            partition_check: partition,
+            is_rewrite: false,
+            table,
+        }
     }
 
     /// Like [`Target::new`], but cached for each descriptor.
@@ -90,7 +100,13 @@ impl Target {
     /// valid NOT NULL and the given `checks`, because the rewrite cannot violate the others.
     pub fn for_rewrite(table: Table, checks: Vec<Check>) -> Self {
         tracing::trace!(write_path = "rewrite");
-        Target { checks, not_valid_not_nulls: Vec::new(), partition_check: None, is_rewrite: true, ..Target::new(table) }
+        Target {
+            checks,
+            not_valid_not_nulls: Vec::new(),
+            partition_check: None,
+            is_rewrite: true,
+            ..Target::new(table)
+        }
     }
 
     /// Flushes the transaction's write buffer to the stores if it is full. Fails with 23505 if the flush finds that a
@@ -145,8 +161,14 @@ impl Target {
         evaluator: &'a dyn Evaluator,
     ) -> impl Iterator<Item = (Violation<'a>, Option<SqlError>)> {
         let columns = self.table.columns.iter().zip(row).enumerate();
-        let nulls = columns.filter(|(at, (column, value))| value.is_null() && !column.is_virtual && (!column.nullable || self.not_valid_not_nulls.contains(at)));
-        let computed = self.virtual_not_null.iter().map(|(at, check)| (Violation::NotNull(*at), check));
+        let rejects_null = move |at: usize| !self.table.columns[at].nullable || self.not_valid_not_nulls.contains(&at);
+        let nulls =
+            columns.filter(move |(at, (column, value))| value.is_null() && !column.is_virtual && rejects_null(*at));
+        let computed = self
+            .virtual_not_null
+            .iter()
+            .filter(move |(at, _)| rejects_null(*at))
+            .map(|(at, check)| (Violation::NotNull(*at), check));
         let checks = self.checks.iter().map(|check| (Violation::Check(&check.name), check));
         let conditions =
             computed.chain(checks).chain(self.partition_check.iter().map(|bound| (Violation::Partition, bound)));

@@ -171,7 +171,10 @@ impl NameReferences {
     }
 
     fn record_node(&mut self, node: &Node) {
-        self.returned_rows.extend(row_references(node).into_iter().map(|reference| reference.location));
+        // In PostgreSQL 15, RETURNING has no rows OLD and NEW that could hide those of a trigger.
+        if !crate::dialect::is_postgres15() {
+            self.returned_rows.extend(row_references(node).into_iter().map(|reference| reference.location));
+        }
         match node {
             Node::ColumnRef(_) | Node::ParamRef(_) => self.references.extend(variable_reference(node)),
             Node::ResTarget(target) if target.name.is_none() => match &target.val {
