@@ -115,7 +115,7 @@ impl CatalogChanges {
                 Feature::ExclusionConstraints,
                 self.put.iter().any(|table| table.has_exclusion() || has_class_terms(table)),
             ),
-            (Feature::SpatialAndSparseTypes, has_extension("cube")),
+            (Feature::SpatialAndSparseTypes, has_extension("cube") || has_extension("postgis")),
             (Feature::CronJobs, has_extension(pg::extensions::pg_cron::NAME)),
             (Feature::Postgres18, self.put.iter().any(has_newer_constraint)),
             (Feature::Postgres18, self.put.iter().any(|table| table.has_virtual_columns())),

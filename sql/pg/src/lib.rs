@@ -138,7 +138,7 @@ pub use values::{
     builtin::{Builtin, CastContext},
     embedded_oids, io, keys, spatial_terms, terms,
 };
-pub use values::{exclusion, extents, index_classes};
+pub use values::{exclusion, extents, index_classes, spatial_index};
 
 /// A compile-time check that these types can be shared between threads.
 const _: () = {

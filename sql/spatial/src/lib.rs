@@ -1,1 +1,49 @@
-//! Geometries and geographies.
+//! The shapes of the extension `postgis`, after OGC Simple Features and the PostGIS manual. Pure logic, without I/O.
+//!
+//! ```text
+//!   shape       points, lines, polygons and collections, with Z, M and an SRID
+//!   format      WKT, WKB, GeoJSON, GML, KML, SVG, geohashes        modifier   `geometry(Point, 4326)`
+//!   construct   shapes from parts, and their editors               linear     positions along a line
+//!   planar      measures and predicates in the plane               sphere     the same on the globe, for `geography`
+//!   overlay     intersections, unions and differences              buffer     the area within a distance
+//!   reference   the EPSG's reference systems, and transforms       cells      the cells of spatial indexes
+//! ```
+//!
+//! The libraries `geo` and `i_overlay` decide the topology, GeographicLib measures on the ellipsoid, and `proj4rs`
+//! projects. Their shapes have only X and Y, so this crate has its own, and its own formats.
+//!
+//! Not here: SQL, curved shapes, surfaces in three dimensions, rasters and topologies.
+
+pub mod buffer;
+pub mod cells;
+pub mod construct;
+pub mod format;
+pub mod linear;
+pub mod modifier;
+pub mod overlay;
+pub mod planar;
+pub mod reference;
+mod shape;
+pub mod sphere;
+
+pub use shape::{Axes, Bounds, Geometry, Kind, Position, Shape};
+
+/// The reason why an operation has no result.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Error {
+    /// The input is wrong. The text is a whole message.
+    Invalid(String),
+    /// PostGIS has a result, and this crate cannot compute it. The text names the feature.
+    Unsupported(String),
+}
+
+/// The result of an operation on shapes.
+pub type Result<T> = std::result::Result<T, Error>;
+
+fn invalid(message: impl Into<String>) -> Error {
+    Error::Invalid(message.into())
+}
+
+fn unsupported(feature: impl Into<String>) -> Error {
+    Error::Unsupported(feature.into())
+}

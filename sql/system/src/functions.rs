@@ -492,7 +492,7 @@ impl FunctionCatalog {
         let schema = if visible { String::new() } else { format!("{}.", quoted(&object.schema)) };
         let array = if pg::types::is_array(oid) { "[]" } else { "" };
         let name = if pg::types::is_multirange(oid) { object.others.first() } else { None };
-        let modifier = as_oid(type_mod).map_or_else(String::new, |number| format!("({number})"));
+        let modifier = as_oid(type_mod).map_or_else(String::new, |number| pg::types::modifier_text(oid, number as i32));
         Datum::text(format!("{schema}{}{modifier}{array}", quoted(name.unwrap_or(&object.name))))
     }
 

@@ -5,7 +5,7 @@
 //! | btree, hash, brin; spgist over text | the values of the keys |
 //! | gin, gist over a type that splits into search terms | one for each term ([`pg::terms`]) |
 //! | gist, spgist over a point or a network address | one for each spatial term ([`pg::spatial_terms`]) |
-//! | gist, spgist over a range or a cube; trigram classes; exclusion constraints other than btree | terms by operator class |
+//! | gist, spgist over a range, a cube or a shape of PostGIS; trigram classes; exclusion constraints other than btree | terms by operator class |
 //! | hnsw, ivfflat | the vector ([`table::codec::vector`]) |
 //! | any other | none: the index exists only in the catalog, and a notice says so |
 
@@ -183,7 +183,12 @@ fn build_descriptor(
         None if create.temporal_key() == Some(TemporalKey::Primary) => {
             catalog.free_name(&table.schema, [&table.name, ""], "pkey", &[])
         }
-        None => catalog.free_name(&table.schema, [&table.name, &parts.join("_")], name_label(create.exclusion.as_ref()), &[]),
+        None => catalog.free_name(
+            &table.schema,
+            [&table.name, &parts.join("_")],
+            name_label(create.exclusion.as_ref()),
+            &[],
+        ),
     };
     let definition = definition(table, create, [&name, &method, &key_texts.join(", ")]);
     // Make sure that the definition parses, because later schema changes parse it again.
@@ -243,7 +248,10 @@ async fn has_class_terms(gateway: &Gateway, create: &CreateIndex, index: &Expres
     let has_range_or_path =
         types.any(|type_oid| pg::extents::is_range(type_oid) || pg::eval::class_terms::is_path(type_oid));
     let has_cube = index.keys.iter().any(|key| pg::eval::class_terms::is_cube(key.column_type.pg_type.oid()));
-    let is_useful = ((has_range_or_path || has_cube) && matches!(create.method.as_str(), "gist" | "spgist"))
+    let has_shape =
+        index.keys.iter().any(|key| pg::spatial_index::SpatialKey::of(key.column_type.pg_type.oid(), -1).is_some());
+    let is_useful = ((has_range_or_path || has_cube || has_shape)
+        && matches!(create.method.as_str(), "gist" | "spgist"))
         || create
             .keys
             .iter()

@@ -163,6 +163,18 @@ impl TransitionState {
 }
 
 fn advance_state(function: &Function, state: &mut Value, arguments: &[Value], runtime: &Runtime<'_>) -> Result<()> {
+    /// `pg_proc.oid` of `array_append`.
+    const ARRAY_APPEND: u32 = 378;
+    // A call would copy the state, and so take quadratic time for the group.
+    if let (ARRAY_APPEND, Value::Array(array), [element]) = (function.row.oid, &mut *state, arguments)
+        && let [dimension] = array.dims.as_mut_slice()
+        && dimension.lower == 1
+        && dimension.len < i32::MAX - 1
+    {
+        dimension.len += 1;
+        array.values.push(Some(element.clone()).filter(|element| !element.is_null()));
+        return Ok(());
+    }
     let old = std::mem::replace(state, Value::Null);
     *state = match arguments {
         [only] if function.fast_path.is_some() => function.call_binary(&old, only, runtime)?,

@@ -140,6 +140,7 @@ fn drop_void_arguments(statement: &mut Node, declared: &[u32]) {
 /// two can differ if the statement has several mistakes, because rupg checks in a different order.
 fn first_error(statement: &Node, error: Error, analyse: impl Fn(&Node) -> Result<Query>) -> Error {
     let fails = |node: &Node| analyse(node).err();
+    let error = missing_function_error(statement, &error).unwrap_or(error);
     let error = crate::compat::recursive_writes::translate_error(statement, &error).unwrap_or(error);
     let error = json_subscripts::slice_error(statement, &error).unwrap_or(error);
     let error = in_lists::error_of_item(statement, &error, fails).map_or(error, pg15::worded);
@@ -147,6 +148,23 @@ fn first_error(statement: &Node, error: Error, analyse: impl Fn(&Node) -> Result
     let mut nested =
         calls_over_subqueries(statement).into_iter().filter_map(|call| nested_aggregate_error(&analyse(&call).ok()?));
     nested.find(is_before).unwrap_or(error)
+}
+
+/// Returns 0A000 if `error` is about the call of a function of PostGIS that FlareDB's extension lacks.
+fn missing_function_error(statement: &Node, error: &Error) -> Option<Error> {
+    let place = error.position().filter(|_| error.state() == SqlState::UNDEFINED_FUNCTION)?;
+    let mut name = None;
+    each_node(&mut statement.clone(), &mut |node| {
+        if let Node::FuncCall(call) = node
+            && usize::try_from(call.location) == Ok(place)
+        {
+            name = Some(crate::parse::parsed::name_of(&call.funcname).1);
+        }
+    });
+    // The statement's own catalog has the extension's types only if the statement uses them.
+    let all_types = crate::catalog::types::catalog_for_type(oid::TEXT)?;
+    crate::extensions::postgis::missing_function(&name?, all_types.catalog())
+        .map(|error| error.with_position(Some(place)))
 }
 
 /// Finds the first few function calls with a subquery among their arguments, in select lists and HAVING. Returns each

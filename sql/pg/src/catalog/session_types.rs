@@ -43,6 +43,7 @@ pub(crate) fn from_catalog(names: &crate::AnalyzerCatalog, is_shown: bool) -> Ve
     base_type::catalog::add_extension_entries(&mut all, catalog);
     all.iter_mut().for_each(|session_type| domain_checks::use_overrides(session_type, names));
     add_aliases(&mut all, catalog, is_shown);
+    crate::extensions::postgis::overloads::add_forms(&mut all, catalog);
     all
 }
 

@@ -314,6 +314,12 @@ pub fn shown(oid: u32) -> String {
     rupg_analyze::types::name(oid)
 }
 
+/// Returns what `format_type` writes after the name of a user-defined type with this modifier, such as `(3)`.
+pub fn modifier_text(oid: u32, type_mod: i32) -> String {
+    install_types_for(oid);
+    crate::extensions::postgis::modifier_text(oid, type_mod).unwrap_or_else(|| format!("({type_mod})"))
+}
+
 /// `pg_proc.oid` of `format_type`.
 const FORMAT_TYPE: u32 = 1081;
 

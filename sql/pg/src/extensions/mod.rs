@@ -25,10 +25,13 @@ pub mod pg_cron;
 mod pg_stat_statements;
 pub(crate) mod pg_trgm;
 mod pgcrypto;
+pub(crate) mod postgis;
 pub(crate) mod unaccent;
 mod uuid_ossp;
 pub(crate) mod vector;
 pub mod vector_index;
+
+use std::{collections::HashMap, sync::LazyLock};
 
 use rupg_catalog::{Catalog, TsDictionary, TsTemplate};
 use rupg_common::{Error, Result, SqlState};
@@ -76,7 +79,7 @@ pub struct Extension {
 }
 
 /// All available extensions, sorted by name.
-pub static ALL: [Extension; 15] = [
+pub static ALL: [Extension; 16] = [
     btree_gin::EXTENSION,
     btree_gist::EXTENSION,
     citext::EXTENSION,
@@ -89,6 +92,7 @@ pub static ALL: [Extension; 15] = [
     pg_stat_statements::EXTENSION,
     pg_trgm::EXTENSION,
     pgcrypto::EXTENSION,
+    postgis::EXTENSION,
     unaccent::EXTENSION,
     uuid_ossp::EXTENSION,
     vector::EXTENSION,
@@ -387,8 +391,11 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Optio
 }
 
 fn call_by_symbol(symbol: &str, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let mut all = base_type::runtime::FUNCTIONS.iter().chain(ALL.iter().flat_map(|extension| extension.functions));
-    if let Some((_, body)) = all.find(|(candidate, _)| *candidate == symbol) {
+    static BODIES: LazyLock<HashMap<&str, NativeFunction>> = LazyLock::new(|| {
+        let of_extensions = ALL.iter().flat_map(|extension| extension.functions).copied();
+        base_type::runtime::FUNCTIONS.into_iter().chain(of_extensions).rev().collect()
+    });
+    if let Some(body) = BODIES.get(symbol) {
         return body(call, arguments);
     }
     let distance = distance(symbol).ok_or_else(|| not_yet(&format!("the function {symbol}")))?;
@@ -443,10 +450,10 @@ mod tests {
     #[test]
     fn scripts_name_the_functions_that_there_are() {
         // Give each extension its own range of object ids, because the oids of their types stay registered for the
-        // whole process. Skip `pg_stat_statements`, whose view needs a running cluster, and `pg_cron`.
+        // whole process. Skip `pg_stat_statements`, `pg_cron` and `postgis`, whose views need a running cluster.
         for (first, extension) in (1000..)
             .step_by(200)
-            .zip(ALL.iter().filter(|candidate| !["pg_stat_statements", "pg_cron"].contains(&candidate.name)))
+            .zip(ALL.iter().filter(|candidate| !["pg_stat_statements", "pg_cron", "postgis"].contains(&candidate.name)))
         {
             let (mut names, mut found) = (AnalyzerCatalog::new(), Vec::new());
             let scripts = extension.requires.and_then(named).into_iter().chain([extension]);

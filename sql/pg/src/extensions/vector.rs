@@ -31,7 +31,7 @@ macro_rules! vector_type {
             canonical: |text| $of.output(&$of.parse(text)?.iter().map(|element| element + 0.0).collect::<Vec<_>>()),
             modifier: Some(TypmodChecks {
                 check: |dimensions| $of.check_modifier(dimensions),
-                fit: |text, wanted| check_dimensions(text.split(',').count(), wanted),
+                fit: |text, wanted| check_dimensions(text.split(',').count(), wanted).map(|()| None),
             }),
             casts_from: &[
                 (oid::INT4_ARRAY, |array| $of.cast_array(array)),

@@ -17,6 +17,7 @@ pub(crate) mod plpgsql;
 pub(crate) mod regex_locale;
 pub(crate) mod row_text;
 pub mod settings;
+pub(crate) mod spatial_modifiers;
 pub(crate) mod sql_json;
 pub(crate) mod subject;
 pub(crate) mod tokens;

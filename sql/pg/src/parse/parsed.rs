@@ -96,6 +96,7 @@ fn parse_verbatim(text: &str) -> Result<Vec<ParsedStatement>> {
             Ok(length) => (start + length).min(text.len()),
         };
         if let Some(mut node) = raw.stmt {
+            super::spatial_modifiers::resolve(&mut node, false)?;
             in_lists::expand_in_lists(&mut node);
             let has_collate = super::collate::may_have_clause(&text[start..end]);
             let (text, range) = (Arc::clone(&text), start..end);

@@ -9,5 +9,6 @@ pub mod extents;
 pub mod index_classes;
 pub mod io;
 pub mod keys;
+pub mod spatial_index;
 pub mod spatial_terms;
 pub mod terms;

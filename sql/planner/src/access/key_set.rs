@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use pg::{
     eval::as_column,
-    operators::Strategy,
+    operators::{Strategy, is_same},
+    spatial_index::SpatialCondition,
     spatial_terms, terms,
     tree::{BoolOp, Expr, ExprKind},
 };
@@ -50,7 +51,9 @@ impl<'a> ScanPlanner<'a> {
         parts.retain(|part| clauses.iter().any(|clause| contains_by_address(&part.used_conditions, clause.expr)));
         for clause in clauses {
             let inverted = self.table.inverted.iter().filter(|index| self.has_all_rows(index.predicate.as_ref(), &all));
-            parts.extend(inverted.filter_map(|index| self.inverted_index_path(index, clause)));
+            parts.extend(inverted.filter_map(|index| {
+                self.spatial_index_path(index, clause).or_else(|| self.inverted_index_path(index, clause))
+            }));
             parts.extend(self.ctid_path(clause).or_else(|| self.union(clause, &all)));
             parts.extend(self.current_of_path(clause));
         }
@@ -113,6 +116,28 @@ impl<'a> ScanPlanner<'a> {
         })
     }
 
+    /// Matches a condition on the box of a `geometry` or a `geography`.
+    pub(super) fn spatial_index_path(&self, index: &InvertedIndex, clause: &IndexClause<'a>) -> Option<KeySetPath<'a>> {
+        let is_spatial = |key: &usize| matches!(index.terms[*key], Some(TermKind::Cells(_)));
+        let (key, operand) = (0..index.keys.len()).filter(is_spatial).find_map(|key| {
+            let condition = SpatialCondition::of(clause.expr)?;
+            let subject = condition.operands.iter().position(|operand| is_same(operand, &index.keys[key]))?;
+            Some((key, condition.search_operand(subject))).filter(|(_, operand)| !self.reads_row(operand))
+        })?;
+        let search = TermSearch {
+            index: Arc::clone(&index.codec),
+            key,
+            kind: index.terms[key]?,
+            key_type: index.keys[key].ty,
+            operator: "&&",
+            operand: Scalar::new(operand),
+            condition: clause.expr.clone(),
+        };
+        let rows = self.rows_for(&[clause.expr]);
+        let cost = TERMS * SEEK + rows * (SCAN_ROW + HASH_BUILD);
+        Some(KeySetPath { set: KeySet::Terms(search), rows, cost, used_conditions: vec![clause.expr] })
+    }
+
     fn inverted_index_path(&self, index: &InvertedIndex, clause: &IndexClause<'a>) -> Option<KeySetPath<'a>> {
         let predicate = clause.predicate.as_ref()?;
         let (operator, operand) = match predicate.test {
@@ -125,6 +150,7 @@ impl<'a> ScanPlanner<'a> {
             TermKind::Parts => terms::serves(index.keys[key].ty, operator),
             TermKind::Spatial => spatial_terms::serves(index.keys[key].ty, operator, operand.ty),
             TermKind::Ranges => pg::extents::serves(operator),
+            TermKind::Cells(_) => false,
             TermKind::Trigrams => pg::eval::class_terms::serves_trigrams(operator),
             TermKind::Cube => operator == pg::eval::class_terms::MEETS_CUBE,
             TermKind::Path => pg::eval::class_terms::serves_paths(operator),

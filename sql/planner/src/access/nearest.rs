@@ -1,4 +1,4 @@
-//! The access path through a vector index, for `ORDER BY key <-> query LIMIT n`.
+//! The access path through a vector index or a spatial index, for `ORDER BY key <-> query LIMIT n`.
 
 use pg::{
     Value,
@@ -8,12 +8,12 @@ use pg::{
     operators::is_same,
     tree::{self, BoolOp, Expr, ExprKind},
 };
-use table::write::expression_indexes;
+use table::{codec::TermKind, write::expression_indexes};
 
 use super::{Condition, PathGoal, index::bind_to_registers, scan::ScanPlanner};
 use crate::{
     cost::ROUND_TRIP,
-    plan::{Access, ColumnId, Estimate, NearestScan, Scalar},
+    plan::{Access, ColumnId, DistanceKey, Estimate, NearestIndex, NearestScan, Scalar},
     predicate::operands,
 };
 
@@ -23,9 +23,11 @@ const SEARCH_STEP: f64 = 10.0;
 const CANDIDATE_DIMENSION: f64 = 0.02;
 /// The cost of computing the distance of a row without an index, per dimension. The executor converts vectors to text.
 const ROW_DIMENSION: f64 = 0.15;
+/// The cost of computing the distance of two shapes.
+const SHAPE_DISTANCE: f64 = 1.0;
 
 impl ScanPlanner<'_> {
-    /// Returns the search of a vector index that serves the first key of `goal`, with its estimate. `rows` of the
+    /// Returns the search of an index that serves the first key of `goal`, with its estimate. `rows` of the
     /// table's rows pass the filter, whose test costs `test_cost`. A partial index is preferred.
     pub(super) fn nearest_scan(&self, goal: &PathGoal, rows: f64, test_cost: f64) -> Option<(NearestScan, Estimate)> {
         let distance = goal.distance.as_ref()?;
@@ -35,6 +37,9 @@ impl ScanPlanner<'_> {
             [key, query] | [query, key] if !self.reads_row(query) => (key, query),
             _ => return None,
         };
+        if let Some(found) = self.spatial_scan(distance, call.oid, [key, query], rows, test_cost) {
+            return Some(found);
+        }
         let (metric, columns) = (Metric::of_function(call.oid)?, &self.table.columns);
         let searches = expression_indexes::of(&self.table.table).into_iter().filter_map(|index| {
             let definition =
@@ -52,9 +57,44 @@ impl ScanPlanner<'_> {
             let startup = 2.0 * ROUND_TRIP + entries.log2() * SEARCH_STEP;
             let estimate = Estimate { rows, width: 0.0, startup, total: startup + entries * per_entry };
             let (query, distance) = (Scalar::new(query.clone()), distance.clone());
+            let definition = NearestIndex::Vector(definition);
             Some((NearestScan { index, definition, query, distance, bounds: Vec::new() }, estimate))
         });
         searches.min_by(|(_, left), (_, right)| left.total.total_cmp(&right.total))
+    }
+
+    /// Like [`ScanPlanner::nearest_scan`], for a spatial index and the operator with the oid `function`. A condition
+    /// that the index serves is preferred, because this scan would go on beyond it if too few rows pass.
+    fn spatial_scan(
+        &self,
+        distance: &DistanceKey,
+        function: u32,
+        [key, query]: [&Expr; 2],
+        rows: f64,
+        test_cost: f64,
+    ) -> Option<(NearestScan, Estimate)> {
+        self.table.inverted.iter().find_map(|index| {
+            let place = index.keys.iter().position(|candidate| is_same(candidate, key))?;
+            let Some(TermKind::Cells(spatial_key)) = index.terms[place] else { return None };
+            if !spatial_key.orders_by(function)
+                || !self.has_all_rows(index.predicate.as_ref(), &[])
+                || self.clauses.iter().any(|clause| self.spatial_index_path(index, clause).is_some())
+            {
+                return None;
+            }
+            let predicate = index.predicate.iter().flat_map(|predicate| operands(BoolOp::And, predicate));
+            let entries = self.rows_for(&Vec::from_iter(predicate));
+            let startup = 3.0 * ROUND_TRIP;
+            let total = startup + entries * (SHAPE_DISTANCE + self.fetch_cost() + test_cost);
+            let scan = NearestScan {
+                index: index.codec.clone(),
+                definition: NearestIndex::Spatial(place, spatial_key),
+                query: Scalar::new(query.clone()),
+                distance: distance.clone(),
+                bounds: Vec::new(),
+            };
+            Some((scan, Estimate { rows, width: 0.0, startup, total }))
+        })
     }
 
     /// Returns the filter of a scan with these conditions. For a search of a vector index, the filter reads the
@@ -102,5 +142,8 @@ fn increases_with_distance(expr: &Expr, distance: ColumnId) -> Option<bool> {
 
 /// Returns the cost of computing the distances of `rows` rows, which the search `scan` saves.
 pub(super) fn saved_cost(scan: &NearestScan, rows: f64) -> f64 {
-    rows * f64::from(scan.definition.dimensions) * ROW_DIMENSION
+    match scan.definition {
+        NearestIndex::Vector(index) => rows * f64::from(index.dimensions) * ROW_DIMENSION,
+        NearestIndex::Spatial(..) => rows * SHAPE_DISTANCE,
+    }
 }

@@ -4,6 +4,7 @@
 use pg::{
     Value, oid,
     operators::{Operator, Strategy, is_same},
+    spatial_index::SpatialCondition,
     tree::{BoolOp, Expr, ExprKind},
 };
 
@@ -53,6 +54,10 @@ impl SelectivityModel<'_> {
                         ranges.iter().position(|(candidate, _)| is_same(candidate, subject)).unwrap_or(ranges.len());
                     ranges.resize(ranges.len().max(at + 1), (subject, [false; 2]));
                     ranges[at].1[usize::from(strategy.is_upper_bound())] = true;
+                }
+                _ if let Some(spatial) = SpatialCondition::of(condition) => {
+                    let shapes = spatial.operands.into_iter().filter(|operand| (self.reads_row)(operand));
+                    share *= shapes.map(|shape| self.narrow_selectivity(shape)).fold(0.5, f64::min);
                 }
                 Some(predicate) => share *= self.predicate_selectivity(&predicate).clamp(0.0, 1.0),
                 None => share *= self.other_selectivity(condition),

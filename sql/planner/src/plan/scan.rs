@@ -68,7 +68,7 @@ pub enum Access {
     Index(IndexScan),
     /// Collects row keys, and reads each of these rows once, in the order of the primary key (PostgreSQL's bitmap scan).
     KeySet(KeySet),
-    /// Reads rows by their distance from a vector, through a vector index.
+    /// Reads rows by their distance from a vector or a shape, through an index.
     Nearest(NearestScan),
 }
 

@@ -21,7 +21,8 @@ pub(super) fn distance_key(state: &mut PlannerState, block: &QueryBlock, goal: &
             && window.frame.start.is_none()
             && window.frame.end.is_none()
     };
-    let is_search = Metric::of_function(call.oid).is_some()
+    let is_assigned = Metric::of_function(call.oid).is_some();
+    let is_search = (is_assigned || pg::spatial_index::is_distance(call.oid))
         && *order == SortOrder::ascending(oid::FLOAT8)
         && goal.rows.is_some()
         && !state.estimator.is_volatile(expr)
@@ -30,7 +31,7 @@ pub(super) fn distance_key(state: &mut PlannerState, block: &QueryBlock, goal: &
         && block.grouping.is_none()
         && block.distinct.is_empty()
         && block.windows.iter().all(ranks_results);
-    is_search.then(|| DistanceKey { expr: expr.clone(), column: state.new_column(oid::FLOAT8) })
+    is_search.then(|| DistanceKey { expr: expr.clone(), column: state.new_column(oid::FLOAT8), is_assigned })
 }
 
 /// Makes `assignments` read the distance that the scan of a vector index has computed, instead of computing it again.

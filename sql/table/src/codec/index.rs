@@ -37,6 +37,7 @@ use catalog::{
     types::{ColumnType, Datum, PgType, values},
 };
 use pg::extensions::vector_index::VectorIndex;
+use pg::spatial_index::SpatialKey;
 use pg::tree::{BoolOp, Expr, ExprKind};
 use proto::{
     KeyRange,
@@ -183,6 +184,8 @@ pub enum TermKind {
     Path,
     /// The terms are coordinates of a `cube` ([`pg::eval::class_terms`]).
     Cube,
+    /// The terms are the cells of a `geometry` or a `geography` ([`pg::spatial_index`]).
+    Cells(SpatialKey),
     /// The only term is derived from the whole value ([`pg::eval::class_terms`]).
     Scalar,
 }
@@ -203,6 +206,9 @@ impl TermKind {
                 pg::oid::TEXT | pg::oid::VARCHAR if has_trigrams => Some(TermKind::Trigrams),
                 pg::oid::TEXT | pg::oid::VARCHAR => scalar,
                 _ if index.method() == "hash" => scalar,
+                _ if let Some(spatial_key) = SpatialKey::of(type_oid, key.gives().type_mod) => {
+                    Some(TermKind::Cells(spatial_key))
+                }
                 _ if pg::extents::is_range(type_oid) => Some(TermKind::Ranges),
                 _ if pg::eval::class_terms::is_cube(type_oid) => Some(TermKind::Cube),
                 _ if pg::eval::class_terms::is_path(type_oid) => Some(TermKind::Path),
@@ -314,6 +320,7 @@ impl IndexExpressions {
                 TermKind::Parts => pg::terms::of(key.gives().pg_type.oid(), &value)?,
                 TermKind::Spatial => pg::spatial_terms::of(&value),
                 TermKind::Ranges => pg::extents::terms(key.gives().pg_type.oid(), &value),
+                TermKind::Cells(spatial_key) => spatial_key.terms(&value)?,
                 TermKind::Trigrams => pg::eval::class_terms::trigrams(&value)?,
                 TermKind::Cube => pg::eval::class_terms::cube_terms(&value)?.into_iter().collect(),
                 TermKind::Path => pg::eval::class_terms::path(&value).into_iter().collect(),
@@ -504,6 +511,33 @@ impl IndexCodec {
     /// and a search `term` that was extracted from it.
     pub fn term(key: usize, term: &[u8]) -> Vec<Datum> {
         vec![Datum::Int2(key as i16), Datum::Bytea(Bytes::copy_from_slice(term))]
+    }
+
+    /// Returns the range of an inverted index's entries for key number `key`, from the term `first` to the term `last`.
+    pub fn term_range(&self, key: usize, first: &[u8], last: &[u8]) -> SqlResult<KeyRange> {
+        let [first, last] = [first, last].map(|term| self.form.key_of(&IndexCodec::term(key, term)));
+        Ok(KeyRange::new(first?, key::prefix_end(&last?)))
+    }
+
+    /// Returns the term in the key of an inverted index's entry. Fails with XX001 if the entry is corrupt.
+    pub fn term_in(&self, entry_key: &[u8]) -> SqlResult<Bytes> {
+        let (mut rest, mut last) = (entry_key.get(PREFIX_LEN..).unwrap_or_default(), Datum::Null);
+        for (_, column) in &self.form.columns {
+            last = key::decode(&mut rest, *column)?;
+        }
+        if let Datum::Bytea(term) = last { Ok(term) } else { Err(corrupt("it has no term")) }
+    }
+
+    /// Computes key number `key` of an expression, partial or inverted index for a row. It is NULL for a row that the
+    /// index's predicate leaves out.
+    pub fn key_value(&self, key: usize, row: &[Datum], evaluator: &dyn Evaluator) -> SqlResult<pg::Value> {
+        let Some(computed) = self.compiled_expressions() else { return Ok(pg::Value::Null) };
+        if let Some(predicate) = &computed.predicate
+            && predicate.eval(row, evaluator)? != Datum::Bool(true)
+        {
+            return Ok(pg::Value::Null);
+        }
+        values::value(&computed.keys[key].eval(row, evaluator)?, computed.keys[key].gives())
     }
 
     /// Returns the number of characters to which this index truncates the texts in `column`, or `None` if it stores

@@ -44,6 +44,7 @@ const GATED: &[(u32, &str)] = &[
     (3, "CREATE TABLE visits (e timestamptz) WITH (ttl_expiration_expression = 'e')"),
     (3, "CREATE TABLE days (day date PRIMARY KEY, start timestamp REFERENCES days)"),
     (4, "GRANT MAINTAIN ON t TO PUBLIC"),
+    (4, "CREATE EXTENSION postgis"),
     (4, "CREATE ROLE observer; GRANT pg_monitor TO observer WITH SET FALSE"),
 ];
 

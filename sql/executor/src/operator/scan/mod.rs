@@ -6,6 +6,7 @@
 mod corrections;
 mod key_set;
 mod nearest;
+mod neighbours;
 mod output;
 mod sample;
 
@@ -16,7 +17,7 @@ use catalog::{
     error::{SqlError, SqlResult},
     oids,
 };
-use planner::plan::{Access, IndexScan, Scan, Spans};
+use planner::plan::{Access, IndexScan, NearestIndex, Scan, Spans};
 use smallvec::SmallVec;
 use table::{
     codec::IndexCodec,
@@ -25,8 +26,8 @@ use table::{
 };
 
 use self::{
-    corrections::CorrectionMerge, key_set::SortedRowKeys, nearest::VectorSearch, output::ScanProjection,
-    sample::Sampler,
+    corrections::CorrectionMerge, key_set::SortedRowKeys, nearest::VectorSearch, neighbours::NeighbourSearch,
+    output::ScanProjection, sample::Sampler,
 };
 use crate::execution::{Demand, Execution, LockingRead, NodeRef, Operator};
 
@@ -56,6 +57,8 @@ pub(super) struct ScanState {
     row_keys: Option<Box<SortedRowKeys>>,
     /// For a scan of a vector index: the search that supplies the keys for `cursor`.
     nearest: Option<Box<VectorSearch>>,
+    /// For a scan of a spatial index by distance: the search that supplies the rows for `cursor`.
+    neighbours: Option<Box<NeighbourSearch>>,
     /// Whether the filter's last condition is skipped, because the inverted index search already guarantees it; see
     /// [`Scan::proves_last_condition`].
     skips_last_condition: bool,
@@ -95,7 +98,15 @@ impl Operator for ScanState {
             }
             Access::Nearest(scan) => {
                 count_scan(&node, Some(&*scan.index), false, execution);
-                self.nearest = Some(Box::new(VectorSearch::new(&node, scan, demand, rows, execution)?));
+                match scan.definition {
+                    NearestIndex::Vector(index) => {
+                        self.nearest = Some(Box::new(VectorSearch::new(&node, scan, index, demand, rows, execution)?));
+                    }
+                    NearestIndex::Spatial(place, key) => {
+                        let search = NeighbourSearch::new(node, scan, (place, key), rows, execution)?;
+                        self.neighbours = Some(Box::new(search));
+                    }
+                }
                 IndexCursor::default()
             }
             Access::KeySet(set) => {
@@ -144,6 +155,10 @@ impl Operator for ScanState {
                     let Some(cursor) = nearest.next_cursor(node, scan, needs_rows, execution)? else {
                         return Ok(false);
                     };
+                    self.cursor = cursor;
+                }
+                Step::End if let (Some(search), Access::Nearest(scan)) = (&mut self.neighbours, &node.access) => {
+                    let Some(cursor) = search.next_cursor(node, scan, execution)? else { return Ok(false) };
                     self.cursor = cursor;
                 }
                 Step::End => match self.row_keys.as_mut().map_or(Ok(None), |keys| keys.next_cursor())? {

@@ -15,7 +15,7 @@ use std::collections::{HashSet, VecDeque};
 
 use bytes::Bytes;
 use catalog::error::SqlResult;
-use pg::Value;
+use pg::{Value, extensions::vector_index::VectorIndex};
 use planner::plan::{NearestScan, Scan};
 use proto::wire::NearestSearch;
 use table::{
@@ -44,14 +44,14 @@ const CURSOR_KEYS: usize = 1024;
 
 /// A distance as an integer with the order of ORDER BY: numbers, then NaN, then NULL.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Distance(u64);
+pub(super) struct Distance(pub(super) u64);
 
 impl Distance {
     const NAN: Distance = Distance(u64::MAX - 1);
-    const NULL: Distance = Distance(u64::MAX);
+    pub(super) const NULL: Distance = Distance(u64::MAX);
     const SIGN: u64 = 1 << 63;
 
-    fn from_f64(number: f64) -> Self {
+    pub(super) fn from_f64(number: f64) -> Self {
         match number.to_bits() {
             _ if number.is_nan() => Distance::NAN,
             bits if number.is_sign_negative() => Distance(!bits),
@@ -84,6 +84,7 @@ enum Phase {
 }
 
 pub(super) struct VectorSearch {
+    definition: VectorIndex,
     /// The query in its binary format; `None` for NULL.
     query: Option<Bytes>,
     phase: Phase,
@@ -102,18 +103,19 @@ impl VectorSearch {
     pub(super) fn new(
         node: &Scan,
         scan: &NearestScan,
+        definition: VectorIndex,
         demand: Demand,
         batch_rows: usize,
         execution: &mut Execution,
     ) -> SqlResult<Self> {
-        let query = scan.definition.send(&execution.eval(&scan.query)?)?.map(Bytes::from);
+        let query = definition.send(&execution.eval(&scan.query)?)?.map(Bytes::from);
         let corrections = match execution.state.reader.needs_corrections() {
             true => execution.wait(Box::pin(RowCorrections::load(&execution.state.reader, &node.table)))?,
             false => RowCorrections::default(),
         };
         let can_search =
-            corrections.is_empty() && query.as_ref().is_some_and(|query| scan.definition.coordinates(query).is_some());
-        let breadth = scan.definition.search_breadth(execution.runtime).filter(|_| can_search);
+            corrections.is_empty() && query.as_ref().is_some_and(|query| definition.coordinates(query).is_some());
+        let breadth = definition.search_breadth(execution.runtime).filter(|_| can_search);
         let phase = breadth.map_or(Phase::Sort, |breadth| {
             let count = match demand {
                 Demand::AtMost(rows) if node.filter.is_empty() => rows.max(1),
@@ -124,6 +126,7 @@ impl VectorSearch {
         let batch_rows =
             if demand.rows().is_some() { batch_rows } else { breadth.map_or(batch_rows, |rows| rows as usize) };
         Ok(VectorSearch {
+            definition,
             query,
             phase,
             returned_keys: HashSet::new(),
@@ -186,7 +189,7 @@ impl VectorSearch {
     /// dimensions.
     fn entry_distance(&self, scan: &NearestScan, key: &[u8], value: &[u8]) -> SqlResult<(Distance, Bytes)> {
         let distance = match (vector_in(value), &self.query) {
-            (Some(vector), Some(query)) => Distance::from_f64(scan.definition.distance(vector, query)?),
+            (Some(vector), Some(query)) => Distance::from_f64(self.definition.distance(vector, query)?),
             _ => Distance::NULL,
         };
         Ok((distance, scan.index.row_key(key, value)?))
@@ -207,7 +210,7 @@ impl VectorSearch {
         if count > MAX_COUNT || (count * query.len()) as u64 > PAGE_BYTES / 8 * 7 {
             return Ok(());
         }
-        let search = NearestSearch { index: scan.definition.encode().into(), query, count: count as u32, breadth };
+        let search = NearestSearch { index: self.definition.encode().into(), query, count: count as u32, breadth };
         let (txn, mut found) = (txn_of(node, execution), Vec::new());
         let regions = execution.wait(txn.client().regions(&scan.index.form().range()))?;
         for regions in regions.chunks(PARALLEL_REGIONS) {
@@ -285,8 +288,8 @@ impl VectorSearch {
     }
 }
 
-/// Starts a scan of the index entries in `range`.
-fn scan_entries(txn: &kv::Txn, range: proto::KeyRange) -> kv::Scan {
+/// Starts a scan of the index entries or rows in `range`.
+pub(super) fn scan_entries(txn: &kv::Txn, range: proto::KeyRange) -> kv::Scan {
     txn.scan(kv::ScanOptions { range, page_bytes: PAGE_BYTES, ..Default::default() })
 }
 

@@ -53,7 +53,7 @@ pub(super) fn transform_each(
 /// Checks a value, or an array of values, against a type modifier.
 pub(crate) fn check_typmod(type_oid: u32, mut value: Value, type_mod: i32) -> Result<Value> {
     let check = |base: &BaseType, text: &str| match &base.modifier {
-        Some(modifier) if type_mod >= 0 => (modifier.fit)(text, type_mod).map(|()| None),
+        Some(modifier) if type_mod >= 0 => (modifier.fit)(text, type_mod).map(|new| new.map(Value::Text)),
         _ => Ok(None),
     };
     transform_each(type_oid, &mut value, &check, |field_type| field_type)?;

@@ -18,7 +18,10 @@ use super::{
     COMPARISONS, LIKES, MATCHES, catalog, each_child, each_set_operation, element_type, find_through_arrays,
     find_through_domains, forms, is_non_text_type, operator_name, replace, retype, runtime, runtime::HelperFunction,
 };
-use crate::parse::{parsed::not_yet, walk::clauses_mut};
+use crate::{
+    extensions::postgis,
+    parse::{parsed::not_yet, walk::clauses_mut},
+};
 
 /// The functions that compare array elements without returning any of them.
 const SEARCHES: [&str; 6] =
@@ -82,6 +85,7 @@ fn is_assignable(from: u32, to: u32) -> bool {
         find_through_arrays(to).is_some_and(|(base, _)| crate::extensions::vector::are_vector_types(base, base));
     from == oid::UNKNOWN
         || base(from) == base(to)
+        || postgis::has_implicit_cast(from, to)
         || (is_vector
             && (is_non_text_type(from) || types::category(element_type(from).unwrap_or(from)) != types::STRING))
 }
@@ -101,8 +105,40 @@ pub(super) fn lower_expression(expr: &mut Expr, catalog: &Catalog) -> Result<()>
     });
     done?;
     let pass = LoweringPass { catalog };
+    cast_spatial_arguments(expr)?;
     lower_cast(expr, &pass)?;
     pass.lower_comparison(expr)
+}
+
+/// Adds the implicit casts to `geometry` and `geography` that the analyser has left out of a call; see
+/// [`postgis::overloads`]. Fails with 42883 if there is no such cast.
+fn cast_spatial_arguments(expr: &mut Expr) -> Result<()> {
+    let ExprKind::Func(call) = &mut expr.kind else { return Ok(()) };
+    let Some(row) = crate::extensions::symbol(call.oid).and_then(|_| builtin::proc_by_oid(call.oid)) else {
+        return Ok(());
+    };
+    let given = Vec::from_iter(call.args.iter().map(|argument| argument.ty));
+    for (at, argument) in call.args.iter_mut().enumerate() {
+        let place = if let ExprKind::NamedArg(named) = &argument.kind { named.number } else { at };
+        let (from, to) = (given[at], row.argtypes.get(place).copied().unwrap_or_default());
+        if postgis::space_of(to).is_none() || postgis::space_of(from) == postgis::space_of(to) {
+            continue;
+        }
+        if !postgis::has_implicit_cast(from, to) {
+            let names = Vec::from_iter(given.iter().map(|type_oid| types::name(*type_oid)));
+            let message = format!("function {}({}) does not exist", row.name, names.join(", "));
+            return Err(Error::new(SqlState::UNDEFINED_FUNCTION, message).with_position(expr.location));
+        }
+        let no_modifier = Expr::constant(Value::Int4(-1), oid::INT4, -1, None);
+        let cast = |value: Expr| HelperFunction::Cast.make_call(vec![value, no_modifier], to);
+        if let ExprKind::NamedArg(named) = &mut argument.kind {
+            replace(&mut named.arg, cast);
+        } else {
+            replace(argument, cast);
+        }
+        argument.ty = to;
+    }
+    Ok(())
 }
 
 fn lower_cast(expr: &mut Expr, pass: &LoweringPass<'_>) -> Result<()> {
@@ -120,7 +156,10 @@ fn lower_cast(expr: &mut Expr, pass: &LoweringPass<'_>) -> Result<()> {
         catalog::check_modifier(to, type_mod)?;
     }
     let inner = match &expr.kind {
-        ExprKind::Const(value) if is_modified => return forms::check_typmod(to, value.clone(), type_mod).map(drop),
+        ExprKind::Const(value) if is_modified => {
+            expr.kind = ExprKind::Const(forms::check_typmod(to, value.clone(), type_mod)?);
+            return Ok(());
+        }
         ExprKind::Relabel(inner, _) if is_modified => inner,
         ExprKind::CoerceViaIo(inner, _) if crate::extensions::vector::are_vector_types(inner.ty, to) => inner,
         ExprKind::CoerceViaIo(inner, _) if is_string(inner.ty) && pass.has_extension_type(to) => inner,

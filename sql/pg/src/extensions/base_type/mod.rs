@@ -39,7 +39,7 @@ use crate::oids::object_of;
 pub(crate) use retype::{mark_casts, retype_expr};
 
 /// A cast between an extension-defined type and the type with this oid. The function is never called with NULL.
-type Cast = (u32, fn(&Value) -> Result<Value>);
+pub(super) type Cast = (u32, fn(&Value) -> Result<Value>);
 
 /// The definition of a data type that an extension adds. Values are held in their text form, so the callbacks below
 /// take and return strings.
@@ -71,7 +71,8 @@ pub(crate) struct TypmodChecks {
     /// Returns an error if the type modifier is too large.
     pub check: fn(i32) -> Result<()>,
     /// Returns an error if the value does not fit the type modifier, such as a `vector` with other dimensions.
-    pub fit: fn(&str, i32) -> Result<()>,
+    /// Returns the new value if the modifier completes it, as it does the SRID of a `geometry`.
+    pub fit: fn(&str, i32) -> Result<Option<String>>,
 }
 
 /// The installed base types of all databases, by oid. Oids are never reused.

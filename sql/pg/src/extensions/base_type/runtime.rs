@@ -130,6 +130,7 @@ pub(super) fn declared_cast(from: u32, to: u32) -> Option<&'static Cast> {
     find_through_domains(to)
         .and_then(|(_, base)| among(base.casts_from, from))
         .or_else(|| among(find_through_domains(from)?.1.casts_to, to))
+        .or_else(|| crate::extensions::postgis::cast_between(from, to))
 }
 
 fn cast(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {

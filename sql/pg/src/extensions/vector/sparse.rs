@@ -25,7 +25,7 @@ pub(super) const TYPE: BaseType = BaseType {
             ..=MAX_DIMENSIONS => Ok(()),
             _ => Err(invalid_parameter_error(format!("dimensions for type sparsevec cannot exceed {MAX_DIMENSIONS}"))),
         },
-        fit: |text, wanted| check_dimensions(SparseVector::parse(text)?.dimensions as usize, wanted),
+        fit: |text, wanted| check_dimensions(SparseVector::parse(text)?.dimensions as usize, wanted).map(|()| None),
     }),
     casts_from: &[
         (oid::INT4_ARRAY, cast_array),

@@ -17,11 +17,7 @@ use pg::{
     terms::{self, TermQuery},
     tree::Expr,
 };
-use proto::KeyRange;
-use table::{
-    codec::{IndexCodec, TermKind, locator::Locator},
-    read::bounds::prefix_end,
-};
+use table::codec::{IndexCodec, TermKind, locator::Locator};
 
 use super::bounds::{IndexBounds, KeyBound, Spans};
 
@@ -156,6 +152,7 @@ impl TermSearch {
             TermKind::Parts => terms::search(self.key_type, self.operator, operand),
             TermKind::Spatial => spatial_terms::search(self.operator, operand),
             TermKind::Ranges => pg::extents::search(self.key_type, self.operator, operand),
+            TermKind::Cells(spatial_key) => spatial_key.search(operand),
             TermKind::Trigrams => pg::eval::class_terms::search_trigrams(self.operator, operand, runtime),
             TermKind::Cube => pg::eval::class_terms::search_cubes(operand),
             TermKind::Path => pg::eval::class_terms::search_paths(self.operator, operand),
@@ -165,9 +162,7 @@ impl TermSearch {
 
     fn spans(&self, search: &TermQuery) -> Option<KeySpans> {
         let between = |first: &[u8], last: &[u8]| {
-            let [first, last] =
-                [first, last].map(|term| self.index.form().key_of(&IndexCodec::term(self.key, term)).ok());
-            let range = KeyRange::new(first?, prefix_end(&last?));
+            let range = self.index.term_range(self.key, first, last).ok()?;
             Some(KeySpans::Index(Some(Arc::clone(&self.index)), Spans::Ranges(vec![range])))
         };
         match search {

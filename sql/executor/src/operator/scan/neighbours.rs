@@ -1,0 +1,299 @@
+//! The scan of a spatial index for nearest neighbours: a best-first search (Hjaltason and Samet, 1999), whose order is
+//! exact.
+//!
+//! ```text
+//!   radius ─► runs of terms ─► index entries ─► rows ─► the nearest row, once nothing unread can be nearer
+//! ```
+//!
+//! Each stage is a queue by a lower bound of the distance. The entries next to the query's own term suggest the first
+//! radius, and a cell with many entries is split. A search that grows too large sorts the rest of the table instead.
+//! That also finds the rows without a distance, which are in no cell.
+
+use std::{
+    cmp::Reverse,
+    collections::{BinaryHeap, HashSet},
+};
+
+use bytes::Bytes;
+use catalog::error::{SqlError, SqlResult};
+use kv::SpanOptions;
+use pg::spatial_index::{Cell, NeighbourQuery, SpatialKey};
+use planner::plan::{NearestScan, Scan};
+use proto::KeyRange;
+use table::{
+    dead_rows::{RowCorrections, dead_key},
+    read::cursor::IndexCursor,
+    spill::Sorter,
+    write::Target,
+};
+
+use super::{
+    nearest::{Distance, scan_entries},
+    txn_of,
+};
+use crate::execution::{Execution, NodeRef};
+
+/// The factor by which the radius grows when everything within it has been returned.
+const GROWTH: f64 = 4.0;
+/// The maximum number of radii. That many span the whole grid of an index's usual coordinates.
+const MAX_ROUNDS: usize = 16;
+/// The maximum size of the entries and rows that a search reads, in bytes. It bounds the memory of the queues.
+const MAX_BYTES: usize = 16 << 20;
+/// The maximum number of runs in one request.
+const MAX_RUNS: usize = 64;
+/// The maximum number of rows that the first radius is chosen for, and that one request fetches.
+const MAX_BATCH_ROWS: usize = 1024;
+/// A cell is split if it has this many entries more than the wanted rows.
+const SPLIT_ENTRIES: usize = 32;
+/// A bound above all terms.
+const LAST_TERM: [u8; 16] = [u8::MAX; 16];
+
+/// A range of index entries that has not been read.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Run {
+    start: Bytes,
+    end: Bytes,
+    /// The cell, if the range has the terms of all cells within it.
+    cell: Option<Cell>,
+}
+
+/// Items by ascending distance.
+type Queue<T> = BinaryHeap<Reverse<(Distance, T)>>;
+
+fn least<T: Ord>(queue: &Queue<T>) -> Distance {
+    queue.peek().map_or(Distance::NULL, |Reverse((distance, _))| *distance)
+}
+
+pub(super) struct NeighbourSearch {
+    /// The position of the searched key in the index.
+    key: usize,
+    /// `None` if no row has a distance.
+    query: Option<NeighbourQuery>,
+    batch_rows: usize,
+    /// Each row within this distance has been returned, or is in one of the queues.
+    radius: f64,
+    rounds: usize,
+    read_bytes: usize,
+    runs: Queue<Run>,
+    /// The keys of rows.
+    entries: Queue<Bytes>,
+    /// The keys and values of rows, by their exact distance.
+    rows: Queue<(Bytes, Bytes)>,
+    fetched_keys: HashSet<Bytes>,
+    returned_keys: HashSet<Bytes>,
+    /// The remaining rows, once the search has given up. A record's key is the distance and the row key.
+    sorter: Option<Sorter>,
+}
+
+impl NeighbourSearch {
+    /// Starts a scan of the index's key at `key`. `batch_rows` is the number of rows that the consumer likely reads.
+    pub(super) fn new(
+        node: NodeRef<Scan>,
+        scan: &NearestScan,
+        (key, spatial_key): (usize, SpatialKey),
+        batch_rows: usize,
+        execution: &mut Execution,
+    ) -> SqlResult<Self> {
+        let mut search = NeighbourSearch {
+            key,
+            query: NeighbourQuery::new(spatial_key, &execution.eval(&scan.query)?),
+            batch_rows: batch_rows.clamp(1, MAX_BATCH_ROWS),
+            radius: 0.0,
+            rounds: 0,
+            read_bytes: 0,
+            runs: Queue::new(),
+            entries: Queue::new(),
+            rows: Queue::new(),
+            fetched_keys: HashSet::new(),
+            returned_keys: HashSet::new(),
+            sorter: None,
+        };
+        let corrections = match execution.state.reader.needs_corrections() {
+            true => execution.wait(Box::pin(RowCorrections::load(&execution.state.reader, &node.table)))?,
+            false => RowCorrections::default(),
+        };
+        match search.first_radius(node, scan, execution)?.filter(|_| corrections.is_empty()) {
+            Some(radius) => search.begin_round(scan, radius)?,
+            None => search.sort_remaining_rows(node, scan, &corrections, execution)?,
+        }
+        Ok(search)
+    }
+
+    /// Returns a cursor over the next row; `None` when all have been returned.
+    pub(super) fn next_cursor(
+        &mut self,
+        node: NodeRef<Scan>,
+        scan: &NearestScan,
+        execution: &mut Execution,
+    ) -> SqlResult<Option<IndexCursor>> {
+        loop {
+            if let Some(sorter) = &mut self.sorter {
+                let record = sorter.read()?.and_then(|(key, row)| Some((key.get(size_of::<u64>()..)?, row)));
+                return Ok(record
+                    .map(|(key, row)| IndexCursor::of_row(Bytes::copy_from_slice(key), Bytes::copy_from_slice(row))));
+            }
+            let radius = Distance::from_f64(self.radius);
+            let unread = least(&self.runs).min(radius);
+            if least(&self.rows) <= least(&self.entries).min(unread)
+                && let Some(Reverse((_, (key, row)))) = self.rows.pop()
+            {
+                self.returned_keys.insert(key.clone());
+                return Ok(Some(IndexCursor::of_row(key, row)));
+            }
+            if self.read_bytes > MAX_BYTES || self.rounds > MAX_ROUNDS {
+                self.sort_remaining_rows(node, scan, &RowCorrections::default(), execution)?;
+            } else if least(&self.entries) <= unread {
+                self.fetch_rows(node, scan, execution)?;
+            } else if least(&self.runs) <= radius {
+                self.read_runs(node, scan, execution)?;
+            } else {
+                self.begin_round(scan, self.radius * GROWTH)?;
+            }
+            execution.tick()?;
+        }
+    }
+
+    /// Returns a distance within which the wanted rows probably lie; `None` if the index has too few entries.
+    fn first_radius(&self, node: NodeRef<Scan>, scan: &NearestScan, execution: &Execution) -> SqlResult<Option<f64>> {
+        let Some(query) = &self.query else { return Ok(None) };
+        let (txn, own) = (txn_of(node, execution), query.own_term());
+        let (after, before) =
+            ([scan.index.term_range(self.key, &own, &LAST_TERM)?], [scan.index.term_range(self.key, &[], &own)?]);
+        let options = |reverse: bool| SpanOptions { limit: self.batch_rows, reverse };
+        let both =
+            futures::future::try_join(txn.scan_spans(&after, options(false)), txn.scan_spans(&before, options(true)));
+        let (later, earlier) = execution.wait(Box::pin(both))?;
+        let mut distances = Vec::new();
+        for (key, _) in later.iter().chain(&earlier).flat_map(|page| page.rows.iter()) {
+            distances.push(query.likely_distance(cell_of(query, scan, key)?));
+        }
+        distances.sort_by(f64::total_cmp);
+        let has_more = later.iter().chain(&earlier).any(|page| page.rest.is_some());
+        Ok(distances.get(self.batch_rows - 1).or(distances.last().filter(|_| has_more)).copied())
+    }
+
+    fn begin_round(&mut self, scan: &NearestScan, radius: f64) -> SqlResult<()> {
+        (self.radius, self.rounds) = (radius, self.rounds + 1);
+        self.runs.clear();
+        self.entries.clear();
+        let (cells, larger) = self.query.as_ref().map(|query| query.covering(radius)).unwrap_or_default();
+        cells.into_iter().try_for_each(|cell| self.push_run(scan, cell, true))?;
+        larger.into_iter().try_for_each(|cell| self.push_run(scan, cell, false))
+    }
+
+    /// Queues the terms of a cell: with `is_whole` also those of the cells within it.
+    fn push_run(&mut self, scan: &NearestScan, cell: Cell, is_whole: bool) -> SqlResult<()> {
+        let Some(query) = &self.query else { return Ok(()) };
+        let last = if is_whole { cell.last_term() } else { cell.term() };
+        let range = scan.index.term_range(self.key, &cell.term(), &last)?;
+        let run = Run { start: range.start, end: range.end, cell: is_whole.then_some(cell) };
+        self.runs.push(Reverse((Distance::from_f64(query.least_distance(cell)), run)));
+        Ok(())
+    }
+
+    /// Reads the first entries of the nearest runs within the radius.
+    fn read_runs(&mut self, node: NodeRef<Scan>, scan: &NearestScan, execution: &Execution) -> SqlResult<()> {
+        let (mut runs, limit) = (Vec::new(), self.batch_rows + SPLIT_ENTRIES);
+        let farthest = Distance::from_f64(self.radius);
+        while runs.len() < MAX_RUNS
+            && least(&self.runs) <= farthest
+            && let Some(Reverse(run)) = self.runs.pop()
+        {
+            runs.push(run);
+        }
+        let ranges = Vec::from_iter(runs.iter().map(|(_, run)| KeyRange::new(run.start.clone(), run.end.clone())));
+        let txn = txn_of(node, execution);
+        let pages = execution.wait(Box::pin(txn.scan_spans(&ranges, SpanOptions { limit, reverse: false })))?;
+        for ((distance, run), page) in runs.into_iter().zip(pages) {
+            let children = run.cell.filter(|_| page.rest.is_some() && page.rows.len() >= limit).map(Cell::children);
+            if let Some((cell, children)) = run.cell.zip(children).filter(|(_, children)| !children.is_empty()) {
+                self.push_run(scan, cell, false)?;
+                children.into_iter().try_for_each(|child| self.push_run(scan, child, true))?;
+                continue;
+            }
+            let Some(query) = &self.query else { break };
+            for (key, value) in page.rows.iter() {
+                let bound = Distance::from_f64(query.least_distance(cell_of(query, scan, key)?));
+                self.entries.push(Reverse((bound, scan.index.row_key(key, value)?)));
+                self.read_bytes += key.len();
+            }
+            if let Some(rest) = page.rest {
+                self.runs.push(Reverse((distance, Run { start: rest.start, end: rest.end, cell: run.cell })));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fetches the rows of the nearest entries, and computes their distances.
+    fn fetch_rows(&mut self, node: NodeRef<Scan>, scan: &NearestScan, execution: &Execution) -> SqlResult<()> {
+        let (mut keys, count) = (Vec::new(), self.batch_rows.max(self.fetched_keys.len()).min(MAX_BATCH_ROWS) + 1);
+        while keys.len() < count
+            && let Some(Reverse((_, key))) = self.entries.pop()
+        {
+            if self.fetched_keys.insert(key.clone()) {
+                keys.push(key);
+            }
+        }
+        if keys.is_empty() {
+            return Ok(());
+        }
+        let txn = txn_of(node, execution);
+        let rows = execution.wait(Box::pin(txn.get_many(&keys)))?;
+        for (key, row) in keys.into_iter().zip(rows) {
+            // The transaction itself may have deleted the row.
+            let Some(row) = row else { continue };
+            self.read_bytes += key.len() + row.len();
+            let distance = self.row_distance(&node, scan, (&key, &row), execution)?;
+            self.rows.push(Reverse((distance, (key, row))));
+        }
+        Ok(())
+    }
+
+    fn row_distance(
+        &self,
+        node: &Scan,
+        scan: &NearestScan,
+        (key, row): (&Bytes, &Bytes),
+        execution: &Execution,
+    ) -> SqlResult<Distance> {
+        let Some(query) = &self.query else { return Ok(Distance::NULL) };
+        let values = Target::of(&node.table).codec.decode(key, row)?;
+        let value = scan.index.key_value(self.key, &values, execution.runtime)?;
+        Ok(query.distance(&value).map_or(Distance::NULL, Distance::from_f64))
+    }
+
+    /// Sorts the table's rows that have not been returned.
+    fn sort_remaining_rows(
+        &mut self,
+        node: NodeRef<Scan>,
+        scan: &NearestScan,
+        corrections: &RowCorrections,
+        execution: &mut Execution,
+    ) -> SqlResult<()> {
+        (self.runs, self.entries, self.rows) = Default::default();
+        let mut sorter = Sorter::new(&execution.state.spill, None);
+        let mut push = |distance: Distance, key: &[u8], row: &[u8]| {
+            sorter.push(&[&distance.0.to_be_bytes()[..], key].concat(), |payload| payload.extend_from_slice(row))
+        };
+        for row in &corrections.extra {
+            let key = if row.is_dead { dead_key(&row.key) } else { row.key.clone() };
+            push(self.row_distance(&node, scan, (&row.key, &row.value), execution)?, &key, &row.value)?;
+        }
+        let mut all = scan_entries(&txn_of(node, execution), node.table.rows());
+        while let Some(page) = execution.wait(all.next_page())? {
+            for (key, row) in &page.rows {
+                if !self.returned_keys.contains(key) && !corrections.hides(key) {
+                    push(self.row_distance(&node, scan, (key, row), execution)?, key, row)?;
+                }
+                execution.tick()?;
+            }
+        }
+        self.sorter = Some(sorter);
+        Ok(())
+    }
+}
+
+/// Returns the cell of an index entry with this key.
+fn cell_of(query: &NeighbourQuery, scan: &NearestScan, key: &[u8]) -> SqlResult<Cell> {
+    query.cell(&scan.index.term_in(key)?).ok_or_else(|| SqlError::internal("a term of a spatial index is no cell"))
+}

@@ -1,0 +1,210 @@
+//! `postgis`: the types `geometry` and `geography`, their boxes, and the common functions of PostGIS 3.3. The crate
+//! `spatial` computes everything; this module converts the values.
+//!
+//! A geometry or a geography is held as EWKB in hexadecimal digits. [`overloads`] supplies the implicit casts,
+//! `parse::spatial_modifiers` reads the type modifiers, and `values::spatial_index` has the indexes.
+
+mod functions;
+pub(crate) mod overloads;
+
+use rupg_common::{Error, Result};
+use rupg_types::{Recv, Value, oid};
+use spatial::{
+    Axes, Bounds, Geometry,
+    cells::Space,
+    format::{self, geojson, wkb},
+    modifier::Modifier,
+    sphere::{self, Spheroid},
+};
+
+use self::functions::{IntoValue, VERSION, read_wkb};
+use super::{
+    Extension,
+    base_type::{self, BaseType, Cast, TypmodChecks},
+    invalid_parameter_error,
+};
+use crate::parse::spatial_modifiers::sql_error;
+
+pub(super) const EXTENSION: Extension = Extension {
+    name: "postgis",
+    version: VERSION,
+    comment: "PostGIS geometry and geography spatial types and functions",
+    script: include_str!("postgis.sql"),
+    functions: functions::ALL,
+    types: &[
+        GEOMETRY,
+        BaseType {
+            name: "geography",
+            input: |text| encode(format::parse(text).and_then(sphere::to_geography)),
+            receive: |bytes| encode(wkb::parse(bytes.rest()).and_then(sphere::to_geography)),
+            casts_from: &[(oid::BYTEA, |value| convert(from_bytes(value).and_then(sphere::to_geography)))],
+            casts_to: &[(oid::BYTEA, to_bytes)],
+            ..GEOMETRY
+        },
+        BaseType { name: "box2d", input: |text| normalize_box(text, false), ..STORED_AS_TEXT },
+        BaseType { name: "box3d", input: |text| normalize_box(text, true), ..STORED_AS_TEXT },
+        BaseType {
+            name: "spheroid",
+            input: |text| Spheroid::parse(text).map(|(_, inner)| format!("SPHEROID({inner})")).map_err(sql_error),
+            ..STORED_AS_TEXT
+        },
+    ],
+    ..Extension::EMPTY
+};
+
+/// What the types without a binary format in PostGIS have in common.
+const STORED_AS_TEXT: BaseType = BaseType {
+    name: "",
+    is_text: false,
+    input: unchanged,
+    receive: receive_text,
+    send: |text| Ok(text.as_bytes().to_vec()),
+    sort_key: unchanged,
+    canonical: unchanged,
+    modifier: None,
+    casts_from: &[],
+    casts_to: &[],
+};
+
+const GEOMETRY: BaseType = BaseType {
+    name: "geometry",
+    input: |text| encode(format::parse(text)),
+    receive: |bytes| encode(wkb::parse(bytes.rest())),
+    send: |text| wkb::from_hex(text).map(|geometry| wkb::write(&geometry, true, true)).map_err(sql_error),
+    modifier: Some(TypmodChecks { check: check_modifier, fit }),
+    casts_from: &[(oid::BYTEA, |value| convert(from_bytes(value)))],
+    casts_to: &[
+        (oid::BYTEA, to_bytes),
+        (oid::JSON, |value| to_json(value).map(Value::Text)),
+        (oid::JSONB, |value| Ok(Value::Text(rupg_types::jsonb_in(&to_json(value)?)?))),
+    ],
+    ..STORED_AS_TEXT
+};
+
+/// The names of the functions of PostGIS that the script lacks, or of which it lacks some forms.
+const MISSING_FUNCTIONS: &str = include_str!("postgis/missing_functions.txt");
+
+fn unchanged(text: &str) -> Result<String> {
+    Ok(text.to_owned())
+}
+
+fn receive_text(bytes: &mut Recv<'_>) -> Result<String> {
+    String::from_utf8(bytes.rest().to_vec()).map_err(|_| invalid_parameter_error("invalid binary form of a box"))
+}
+
+fn encode(geometry: spatial::Result<Geometry>) -> Result<String> {
+    geometry.map(|geometry| wkb::to_hex(&geometry)).map_err(sql_error)
+}
+
+fn convert(result: spatial::Result<impl IntoValue>) -> Result<Value> {
+    result.and_then(IntoValue::into_value).map_err(sql_error)
+}
+
+/// Decodes a value of the type `geometry` or `geography`.
+pub(crate) fn decode(value: &Value) -> spatial::Result<Geometry> {
+    wkb::from_hex(value.as_str().unwrap_or_default())
+}
+
+fn from_bytes(value: &Value) -> spatial::Result<Geometry> {
+    read_wkb(super::bytes_argument(std::slice::from_ref(value), 0))
+}
+
+fn to_bytes(value: &Value) -> Result<Value> {
+    convert(decode(value).map(|geometry| wkb::write(&geometry, true, true)))
+}
+
+fn to_json(value: &Value) -> Result<String> {
+    let write = |geometry: Geometry| geojson::write(&geometry, format::DEFAULT_DECIMALS, geojson::SHORT_CRS);
+    decode(value).and_then(write).map_err(sql_error)
+}
+
+fn normalize_box(text: &str, has_z: bool) -> Result<String> {
+    format::parse_box(text, has_z).map(|bounds| format::box_text(bounds, has_z)).map_err(sql_error)
+}
+
+fn decode_box(value: &Value, has_z: bool) -> spatial::Result<Bounds> {
+    format::parse_box(value.as_str().unwrap_or_default(), has_z)
+}
+
+fn to_box(value: &Value, has_z: bool) -> Result<Value> {
+    convert(decode(value).map(|geometry| geometry.shape.bounds().map(|bounds| format::box_text(bounds, has_z))))
+}
+
+/// Converts a `box3d` to the envelope of its X and Y, on whose corners its least and greatest Z lie.
+fn from_box3d(value: &Value) -> Result<Value> {
+    let envelope = |bounds: Bounds| Geometry { srid: 0, axes: Axes::XYZ, shape: bounds.envelope() };
+    convert(decode_box(value, true).map(envelope))
+}
+
+fn from_box2d(value: &Value) -> Result<Value> {
+    convert(decode_box(value, false).map(|bounds| Geometry::new(bounds.envelope())))
+}
+
+fn check_modifier(number: i32) -> Result<()> {
+    match Modifier::from_number(number).map(Modifier::number) == Some(number) {
+        true => Ok(()),
+        false => Err(invalid_parameter_error(format!("Invalid geometry type modifier: {number}"))),
+    }
+}
+
+fn fit(text: &str, number: i32) -> Result<Option<String>> {
+    let Some(modifier) = Modifier::from_number(number) else { return Ok(None) };
+    let geometry = wkb::from_hex(text).map_err(sql_error)?;
+    let lacks_srid = geometry.srid == 0;
+    let fitted = modifier.fit(geometry).map_err(sql_error)?;
+    Ok(lacks_srid.then(|| wkb::to_hex(&fitted)))
+}
+
+/// Returns the name of the extension's type that this type is, or is a domain over.
+fn type_name(type_oid: u32) -> Option<&'static str> {
+    base_type::find_through_domains(type_oid).map(|(_, base)| base.name)
+}
+
+/// Returns the space of the type `geometry` or `geography`, or of a domain over one; `None` for any other type.
+pub(crate) fn space_of(type_oid: u32) -> Option<Space> {
+    match type_name(type_oid)? {
+        "geometry" => Some(Space::Plane),
+        "geography" => Some(Space::Sphere),
+        _ => None,
+    }
+}
+
+/// Returns what `format_type` writes after the name of `geometry`, `geography` or their arrays; `None` for other types.
+pub(crate) fn modifier_text(type_oid: u32, number: i32) -> Option<String> {
+    space_of(base_type::find_through_arrays(type_oid)?.0)?;
+    Modifier::from_number(number).map(Modifier::text)
+}
+
+/// Returns the cast between two types of this extension.
+pub(super) fn cast_between(from: u32, to: u32) -> Option<&'static Cast> {
+    /// The oids of these types differ between databases, so each cast has the oid 0.
+    static CASTS: [([&str; 2], Cast); 8] = [
+        (["geometry", "geography"], (0, |value| convert(decode(value).and_then(sphere::to_geography)))),
+        (["geography", "geometry"], (0, |value| Ok(value.clone()))),
+        (["geometry", "box2d"], (0, |value| to_box(value, false))),
+        (["geometry", "box3d"], (0, |value| to_box(value, true))),
+        (["box2d", "geometry"], (0, from_box2d)),
+        (["box3d", "geometry"], (0, from_box3d)),
+        (["box2d", "box3d"], (0, |value| convert(decode_box(value, false).map(|at| format::box_text(at, true))))),
+        (["box3d", "box2d"], (0, |value| convert(decode_box(value, true).map(|at| format::box_text(at, false))))),
+    ];
+    let names = [type_name(from)?, type_name(to)?];
+    CASTS.iter().find(|(between, _)| *between == names).map(|(_, cast)| cast)
+}
+
+/// Returns whether `to` is a type of this extension, and the other type `from` has an implicit cast to it.
+pub(super) fn has_implicit_cast(from: u32, to: u32) -> bool {
+    match (type_name(from), type_name(to)) {
+        (Some("geography"), _) => false,
+        (Some(_), _) => cast_between(from, to).is_some(),
+        (None, Some("geometry")) if matches!(rupg_func::base_type(from), oid::TEXT | oid::VARCHAR) => true,
+        (None, _) => matches!(rupg_func::base_type(from), oid::BYTEA | oid::UNKNOWN) && space_of(to).is_some(),
+    }
+}
+
+/// Returns the error 0A000 if PostGIS has a function of this name that FlareDB lacks, and the extension is in `catalog`.
+pub(crate) fn missing_function(name: &str, catalog: &rupg_catalog::Catalog) -> Option<Error> {
+    let is_missing = MISSING_FUNCTIONS.split_ascii_whitespace().any(|missing| missing == name)
+        && base_type::installed_types(catalog).any(|base| base.name == GEOMETRY.name);
+    is_missing.then(|| crate::parse::parsed::not_yet(&format!("the PostGIS function {name} with these arguments")))
+}

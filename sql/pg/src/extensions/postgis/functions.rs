@@ -1,0 +1,559 @@
+//! The bodies of the functions of `postgis`, by their symbols. The script has their signatures and defaults.
+
+use rupg_types::{Record, Value, oid};
+use spatial::{
+    Axes, Bounds, Error, Geometry, Kind, Position, Result, Shape,
+    buffer::{self, Style},
+    construct,
+    format::{
+        self, geojson,
+        markup::{self, Dialect},
+        wkb, wkt,
+    },
+    linear,
+    modifier::Modifier,
+    overlay::{self, Operation},
+    planar::{self, Relation},
+    reference,
+    sphere::{self, Spheroid},
+};
+
+use crate::{
+    extensions::{NativeFunction, bytes_argument, int_argument, make_array, text_argument},
+    parse::spatial_modifiers::sql_error,
+};
+
+/// The version of PostGIS whose behaviour the extension follows.
+pub(super) const VERSION: &str = "3.3.2";
+
+/// A result of the crate `spatial` that has an SQL value.
+pub(super) trait IntoValue {
+    /// Fails for a geometry beyond the limits of the algorithms.
+    fn into_value(self) -> Result<Value>;
+}
+
+macro_rules! into_value {
+    ($($type:ty => $convert:expr),*) => {
+        $(impl IntoValue for $type {
+            fn into_value(self) -> Result<Value> {
+                Ok($convert(self))
+            }
+        })*
+    };
+}
+
+into_value!(
+    bool => Value::Bool, i16 => Value::Int2, i32 => Value::Int4, f64 => Value::Float8, String => Value::Text,
+    &str => Value::text, Vec<u8> => Value::Bytea, Value => std::convert::identity
+);
+
+impl IntoValue for usize {
+    fn into_value(self) -> Result<Value> {
+        Ok(Value::Int4(self.try_into().unwrap_or(i32::MAX)))
+    }
+}
+
+impl IntoValue for Geometry {
+    fn into_value(self) -> Result<Value> {
+        self.check_limits().map(|()| Value::Text(wkb::to_hex(&self)))
+    }
+}
+
+impl<T: IntoValue> IntoValue for Option<T> {
+    fn into_value(self) -> Result<Value> {
+        self.map_or(Ok(Value::Null), T::into_value)
+    }
+}
+
+/// Builds the table of functions. Each body gets the [`Arguments`], and gives a value that has [`IntoValue`].
+macro_rules! functions {
+    ($($symbol:literal => |$arguments:pat_param| $body:expr,)*) => {
+        &[$(($symbol, |call, values| {
+            fn body($arguments: Arguments<'_>) -> Result<Value> {
+                IntoValue::into_value($body)
+            }
+            body(Arguments { types: call.args, values }).map_err(sql_error)
+        })),*]
+    };
+}
+
+pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
+    "postgis_lib_version" => |_| VERSION,
+    "postgis_version" => |_| "3.3 USE_GEOS=1 USE_PROJ=1 USE_STATS=1",
+    "postgis_full_version" => |_| format!("POSTGIS=\"{VERSION}\" [EXTENSION] FLAREDB"),
+    "postgis_library_version" => |_| Value::Null,
+    "postgis_typmod_dims" => |a| Modifier::from_number(a.int(0)).map(|modifier| modifier.axes.count()),
+    "postgis_typmod_srid" => |a| Modifier::from_number(a.int(0)).unwrap_or_default().srid,
+    "postgis_typmod_type" => |a| Modifier::from_number(a.int(0)).unwrap_or_default().type_name(),
+    "_postgis_srids" => |_| make_array(reference::srids().map(Value::Int4)),
+    "_postgis_srtext" => |a| reference::definition(a.int(0)).map(|[text, _]| text),
+    "_postgis_proj4text" => |a| reference::definition(a.int(0)).map(|[_, text]| text),
+
+    "st_geomfromtext" => |a| a.with_srid(1, wkt::parse(a.text(0))?)?,
+    "st_pointfromtext" => |a| a.parse_kind(Kind::Point)?,
+    "st_linefromtext" => |a| a.parse_kind(Kind::LineString)?,
+    "st_polygonfromtext" => |a| a.parse_kind(Kind::Polygon)?,
+    "st_mpolyfromtext" => |a| a.parse_kind(Kind::MultiPolygon)?,
+    "st_geomfromewkt" => |a| format::parse(a.text(0))?,
+    "st_geomfromwkb" => |a| a.with_srid(1, read_wkb(bytes_argument(a.values, 0))?)?,
+    "st_geomfromgeojson" => |a| geojson::parse(a.text(0), reference::WGS84)?,
+    "st_geogfromtext" => |a| sphere::to_geography(wkt::parse(a.text(0))?)?,
+    "st_geogfromwkb" => |a| sphere::to_geography(read_wkb(bytes_argument(a.values, 0))?)?,
+    "st_astext" => |a| wkt::write(&a.shape(0)?, false, a.int(1)),
+    "st_asewkt" => |a| wkt::write(&a.shape(0)?, true, a.int(1)),
+    "st_asbinary" => |a| a.binary(false)?,
+    "st_asewkb" => |a| a.binary(true)?,
+    "st_ashexewkb" => |a| String::from_iter(a.binary(true)?.iter().map(|byte| format!("{byte:02X}"))),
+    "st_asgeojson" => |a| geojson::write(&a.shape(0)?, a.int(1), a.int(2))?,
+    "st_asgml" => |a| a.gml(0, 2)?,
+    "st_asgml_version" => |a| a.gml(1, a.int(0))?,
+    "st_askml" => |a| markup::xml(&reference::transform(a.shape(0)?, reference::WGS84)?, Dialect::Kml, a.int(1)),
+    "st_assvg" => |a| markup::svg(&a.shape(0)?.shape, a.int(1) != 0, a.int(2)),
+    "st_geohash" => |a| format::geohash(&a.shape(0)?.shape, a.int(1))?,
+
+    "st_point" => |a| a.point(Axes::XY)?,
+    "st_pointz" => |a| a.point(Axes::XYZ)?,
+    "st_pointm" => |a| a.point(Axes::XYM)?,
+    "st_pointzm" => |a| a.point(Axes::XYZM)?,
+    "st_makeenvelope" => |a| {
+        let bounds = Bounds { min: [a.float(0), a.float(1), 0.0], max: [a.float(2), a.float(3), 0.0] };
+        Geometry::new(bounds.rectangle()).with_srid(a.int(4))?
+    },
+    "st_makebox2d" => |a| {
+        let corners = a.positions()?.map(|corners| corners.map(|at| Bounds::at([at.x, at.y, 0.0])));
+        corners.map(|[one, other]| format::box_text(one.union(other), false))
+    },
+    "st_makeline" => |a| construct::make_line(a.members(0)?)?,
+    "st_makepolygon" => |a| construct::make_polygon(&a.shape(0)?, &a.members(1)?)?,
+    "st_collect" => |a| match a.values {
+        [Value::Null, only @ Value::Text(_)] | [only @ Value::Text(_), Value::Null] => only.clone(),
+        _ => construct::collect(a.members(0)?)?.into_value()?,
+    },
+    "st_union_array" => |a| construct::collect(a.members(0)?)?.as_ref().map(union_of_members).transpose()?,
+    "st_combinebbox" => |a| a.extent(false)?,
+    "st_combinebbox3d" => |a| a.extent(true)?,
+
+    "st_srid" => |a| a.shape(0)?.srid,
+    "st_setsrid" => |a| a.shape(0)?.with_srid(a.int(1))?,
+    "geography_setsrid" => |a| sphere::to_geography(a.shape(0)?.with_srid(a.int(1))?)?,
+    "st_transform" => |a| reference::transform(a.shape(0)?, a.int(1))?,
+    "geometrytype" => |a| a.read(|own| {
+        own.shape.kind().name().to_ascii_uppercase() + if own.axes == Axes::XYM { "M" } else { "" }
+    })?,
+    "st_geometrytype" => |a| format!("ST_{}", a.shape(0)?.shape.kind().name()),
+    "st_dimension" => |a| a.shape(0)?.shape.dimension() as usize,
+    "st_ndims" => |a| a.shape(0)?.axes.count() as i16,
+    "st_zmflag" => |a| a.read(|own| 2 * i16::from(own.axes.has_z) + i16::from(own.axes.has_m))?,
+    "st_x" => |a| position(&a.shape(0)?)?.map(|at| at.x),
+    "st_y" => |a| position(&a.shape(0)?)?.map(|at| at.y),
+    "st_z" => |a| a.read(|own| position(own).map(|at| at.filter(|_| own.axes.has_z)))??.map(|at| at.z),
+    "st_m" => |a| a.read(|own| position(own).map(|at| at.filter(|_| own.axes.has_m)))??.map(|at| at.m),
+    "st_xmin" => |a| a.bounds(0)?.map(|bounds| bounds.min[0]),
+    "st_ymin" => |a| a.bounds(0)?.map(|bounds| bounds.min[1]),
+    "st_zmin" => |a| a.bounds(0)?.map(|bounds| bounds.min[2]),
+    "st_xmax" => |a| a.bounds(0)?.map(|bounds| bounds.max[0]),
+    "st_ymax" => |a| a.bounds(0)?.map(|bounds| bounds.max[1]),
+    "st_zmax" => |a| a.bounds(0)?.map(|bounds| bounds.max[2]),
+    "st_isempty" => |a| a.shape(0)?.shape.is_empty(),
+    "st_iscollection" => |a| matches!(a.shape(0)?.shape, Shape::Multi(..)),
+    "st_isclosed" => |a| construct::is_closed(&a.shape(0)?.shape),
+    "st_issimple" => |a| overlay::is_simple(&a.shape(0)?.shape),
+    "st_isring" => |a| {
+        let line = Shape::Line(line(&a.shape(0)?)?.to_vec());
+        construct::is_closed(&line) && overlay::is_simple(&line)
+    },
+    "st_isvalid" => |a| planar::invalidity(&a.shape(0)?.shape).is_none(),
+    "st_isvalidreason" => |a| planar::invalidity(&a.shape(0)?.shape).unwrap_or_else(|| "Valid Geometry".to_owned()),
+    "st_npoints" => |a| a.shape(0)?.shape.positions().count(),
+    "st_numpoints" => |a| line(&a.shape(0)?).ok().map(<[Position]>::len),
+    "st_numinteriorrings" => |a| rings(&a.shape(0)?.shape).map(|rings| rings.len().saturating_sub(1)),
+    "st_numgeometries" => |a| members(&a.shape(0)?.shape).len(),
+    "st_geometryn" => |a| a.part(|shape| numbered(members(shape), a.int(1)).cloned())?,
+    "st_exteriorring" => |a| a.part(|shape| Some(Shape::Line(rings(shape)?.first().cloned().unwrap_or_default())))?,
+    "st_interiorringn" => |a| a.part(|shape| numbered(rings(shape)?.get(1..)?, a.int(1)).cloned().map(Shape::Line))?,
+    "st_pointn" => |a| a.part(|shape| vertex(shape, a.int(1)))?,
+    "st_startpoint" => |a| a.part(|shape| shape.positions().next().map(|at| Shape::Point(Some(at))))?,
+    "st_endpoint" => |a| a.part(|shape| vertex(shape, -1))?,
+    "st_dump" => |a| a.dump(false)?,
+    "st_dumppoints" => |a| a.dump(true)?,
+
+    "st_envelope" => |a| a.read(|own| own.shape.bounds().map_or(own.clone(), |at| own.with_flat(at.envelope())))?,
+    "st_expand" => |a| a.expand()?,
+    "st_expand_box2d" => |a| format::box_text(format::parse_box(a.text(0), false)?.expanded([a.float(1); 3]), false),
+    "st_multi" => |a| a.read(|own| own.with(construct::multi(own.shape.clone())))?,
+    "st_collectionextract" => |a| {
+        let own = a.shape(0)?;
+        Geometry { shape: construct::extract(own.shape, a.int(1))?, ..own }
+    },
+    "st_boundary" => |a| a.read(|own| construct::boundary(&own.shape).map(|new| own.with(new)))??,
+    "st_force2d" => |a| a.shape(0)?.with_axes(Axes::XY, Position::default()),
+    "st_force3d" => |a| a.shape(0)?.with_axes(Axes::XYZ, Position { z: a.float(1), ..Position::default() }),
+    "st_force3dm" => |a| a.shape(0)?.with_axes(Axes::XYM, Position { m: a.float(1), ..Position::default() }),
+    "st_force4d" => |a| a.shape(0)?.with_axes(Axes::XYZM, Position { z: a.float(1), m: a.float(2), x: 0.0, y: 0.0 }),
+    "st_forcepolygoncw" => |a| a.edit(|shape| construct::orient(shape, true))?,
+    "st_forcepolygonccw" => |a| a.edit(|shape| construct::orient(shape, false))?,
+    "st_reverse" => |a| a.edit(|shape| shape.each_line(|line| line.reverse()))?,
+    "st_flipcoordinates" => |a| a.edit(|shape| shape.each_position(|at| (at.x, at.y) = (at.y, at.x)))?,
+    "st_snaptogrid" => |a| a.edit(|shape| match a.values.len() {
+        5 => construct::snap_to_grid(shape, [a.float(1), a.float(2)], [a.float(3), a.float(4)]),
+        count => construct::snap_to_grid(shape, [0.0; 2], [a.float(1), a.float(count - 1)]),
+    })?,
+    "st_simplify" => |a| a.part(|shape| construct::simplify(shape.clone(), a.float(1)))?,
+    "st_segmentize" => |a| {
+        let mut own = a.shape(0)?;
+        linear::segmentize(&mut own.shape, a.float(1))?;
+        own
+    },
+    "st_translate" => |a| {
+        let [x, y, z] = [1, 2, 3].map(|at| a.float(at));
+        construct::affine(a.shape(0)?, [[1.0, 0.0, 0.0, x], [0.0, 1.0, 0.0, y], [0.0, 0.0, 1.0, z]])
+    },
+    "st_scale" => |a| {
+        let [x, y, z] = [1, 2, 3].map(|at| a.float(at));
+        construct::affine(a.shape(0)?, [[x, 0.0, 0.0, 0.0], [0.0, y, 0.0, 0.0], [0.0, 0.0, z, 0.0]])
+    },
+    "st_rotate" => |a| rotate(a.shape(0)?, a.float(1), Position::xy(a.float(2), a.float(3))),
+    "st_rotate_around" => |a| {
+        let own = a.shape(0)?;
+        position(&a.shape(2)?)?.map(|origin| rotate(own, a.float(1), origin))
+    },
+    "st_affine" => |a| {
+        let [xx, xy, yx, yy, x, y] = [1, 2, 3, 4, 5, 6].map(|at| a.float(at));
+        construct::affine(a.shape(0)?, [[xx, xy, 0.0, x], [yx, yy, 0.0, y], [0.0, 0.0, 1.0, 0.0]])
+    },
+    "st_lineinterpolatepoint" => |a| {
+        let own = a.shape(0)?;
+        own.with(Shape::Point(linear::interpolate(line(&own)?, a.float(1))?))
+    },
+    "st_linelocatepoint" => |a| {
+        let [own, point] = a.pair()?;
+        let line = line(&own)?;
+        position(&point)?.and_then(|point| linear::locate(line, point))
+    },
+    "st_linesubstring" => |a| {
+        let own = a.shape(0)?;
+        Some(own.with(linear::substring(line(&own)?, a.float(1), a.float(2))?)).filter(|part| !part.shape.is_empty())
+    },
+
+    "st_area" => |a| planar::area(&a.shape(0)?.shape),
+    "st_length" => |a| planar::length(&a.shape(0)?.shape, false, false),
+    "st_3dlength" => |a| planar::length(&a.shape(0)?.shape, false, true),
+    "st_perimeter" => |a| planar::length(&a.shape(0)?.shape, true, false),
+    "st_3dperimeter" => |a| planar::length(&a.shape(0)?.shape, true, true),
+    "st_distance" => |a| a.of_pair(planar::distance)?,
+    "st_azimuth" => |a| a.positions()?.and_then(|[from, to]| planar::azimuth(from, to)),
+    "st_closestpoint" => |a| a.nearest(|[own, _]| Shape::Point(Some(own)))?,
+    "st_shortestline" => |a| a.nearest(|ends| Shape::Line(ends.to_vec()))?,
+    "st_centroid" => |a| a.read(|own| own.with_flat(Shape::Point(planar::centroid(&own.shape))))?,
+    "st_pointonsurface" => |a| planar::point_on_surface(&a.shape(0)?),
+    "st_convexhull" => |a| construct::convex_hull(&a.shape(0)?),
+    "st_minimumboundingcircle" => |a| construct::bounding_circle(&a.shape(0)?, a.int(1))?,
+    "st_buffer" => |a| buffer::buffer(&a.shape(0)?, a.float(1), a.style()?)?,
+    "st_intersection" => |a| a.overlay(Operation::Intersection)?,
+    "st_union" => |a| a.overlay(Operation::Union)?,
+    "st_difference" => |a| a.overlay(Operation::Difference)?,
+    "st_symdifference" => |a| a.overlay(Operation::SymmetricDifference)?,
+    "st_unaryunion" => |a| overlay::unary_union(&a.shape(0)?)?,
+    "st_makevalid" => |a| overlay::make_valid(&a.shape(0)?)?,
+
+    "st_intersects" => |a| a.of_pair(planar::intersects)?,
+    "st_disjoint" => |a| !a.of_pair(planar::intersects)?,
+    "st_dwithin" => |a| a.is_within(a.of_pair(planar::distance)?)?,
+    "st_contains" => |a| a.of_pair(|one, other| Relation::Contains.holds(one, other))??,
+    "st_within" => |a| a.of_pair(|one, other| Relation::Contains.holds(other, one))??,
+    "st_containsproperly" => |a| a.of_pair(|one, other| Relation::ContainsProperly.holds(one, other))??,
+    "st_covers" => |a| a.of_pair(|one, other| Relation::Covers.holds(one, other))??,
+    "st_coveredby" => |a| a.of_pair(|one, other| Relation::Covers.holds(other, one))??,
+    "st_crosses" => |a| a.of_pair(|one, other| Relation::Crosses.holds(one, other))??,
+    "st_equals" => |a| a.of_pair(|one, other| Relation::Equals.holds(one, other))??,
+    "st_overlaps" => |a| a.of_pair(|one, other| Relation::Overlaps.holds(one, other))??,
+    "st_touches" => |a| a.of_pair(|one, other| Relation::Touches.holds(one, other))??,
+    "st_relate" => |a| a.of_pair(planar::relate)??,
+    "st_relate_pattern" => |a| planar::matches_pattern(&a.of_pair(planar::relate)??, a.text(2))?,
+    "geometry_distance_centroid" => |a| a.of_pair(planar::distance)?,
+    "geometry_overlaps" => |a| a.boxes(|one, other| one.overlaps(other, 2))?,
+    "geometry_contains" => |a| a.boxes(Bounds::contains)?,
+    "geometry_within" => |a| a.boxes(|one, other| other.contains(one))?,
+    "geometry_same" => |a| {
+        a.boxes(|one, other| one.contains(other) && other.contains(one))? || a.bounds(0)?.or(a.bounds(1)?).is_none()
+    },
+    "geometry_left" => |a| a.boxes(|one, other| one.max[0] < other.min[0])?,
+    "geometry_overleft" => |a| a.boxes(|one, other| one.max[0] <= other.max[0])?,
+    "geometry_right" => |a| a.boxes(|one, other| one.min[0] > other.max[0])?,
+    "geometry_overright" => |a| a.boxes(|one, other| one.min[0] >= other.min[0])?,
+    "geometry_below" => |a| a.boxes(|one, other| one.max[1] < other.min[1])?,
+    "geometry_overbelow" => |a| a.boxes(|one, other| one.max[1] <= other.max[1])?,
+    "geometry_above" => |a| a.boxes(|one, other| one.min[1] > other.max[1])?,
+    "geometry_overabove" => |a| a.boxes(|one, other| one.min[1] >= other.min[1])?,
+
+    "geography_area" => |a| a.read(|own| a.spheroid(own, 1).map(|spheroid| spheroid.area(&own.shape)))??,
+    "geography_length" => |a| a.read(|own| a.spheroid(own, 1).map(|spheroid| spheroid.length(&own.shape, false)))??,
+    "geography_perimeter" => |a| a.read(|own| a.spheroid(own, 1).map(|spheroid| spheroid.length(&own.shape, true)))??,
+    "geography_distance" => |a| a.metres(|own| a.spheroid(own, 2))?.map(round_metres),
+    "geography_distance_knn" => |a| a.metres(mean_sphere)?,
+    "geography_dwithin" => |a| a.is_within(a.metres(|own| a.spheroid(own, 3))?)?,
+    "geography_intersects" => |a| a.metres(mean_sphere)?.is_some_and(|metres| metres <= sphere::TOUCHING_METRES),
+    "geography_covers" => |a| a.of_pair(sphere::covers)??,
+    "geography_coveredby" => |a| a.of_pair(|one, other| sphere::covers(other, one))??,
+    "geography_overlaps" => |a| {
+        let boxes = sphere::bounds(&a.shape(0)?.shape).zip(sphere::bounds(&a.shape(1)?.shape));
+        boxes.is_some_and(|(one, other)| one.rounded().overlaps(other.rounded(), 3))
+    },
+    "geography_azimuth" => |a| {
+        let spheroid = Spheroid::of_srid(a.shape(0)?.srid)?;
+        a.positions()?.and_then(|[from, to]| spheroid.azimuth(from, to))
+    },
+    "geography_project" => |a| {
+        let own = a.shape(0)?;
+        let spheroid = Spheroid::of_srid(own.srid)?;
+        position(&own)?.map(|from| own.with(Shape::Point(Some(spheroid.project(from, a.float(1), a.float(2))))))
+    },
+    "geography_buffer" => |a| sphere::to_geography(buffer::buffer_on_globe(&a.shape(0)?, a.float(1), a.style()?)?)?,
+    "st_distancesphere" => |a| a.metres(mean_sphere)?.map(round_metres),
+    "st_distancespheroid" => |a| a.metres(|_| Spheroid::parse(a.text(2)).map(|(spheroid, _)| spheroid))?,
+    "st_lengthspheroid" => |a| {
+        let (own, (spheroid, _)) = (a.shape(0)?, Spheroid::parse(a.text(1))?);
+        spheroid.length(&own.shape, false) + spheroid.length(&own.shape, true)
+    },
+};
+
+/// The arguments of a call, with their types.
+#[derive(Clone, Copy)]
+struct Arguments<'a> {
+    types: &'a [u32],
+    values: &'a [Value],
+}
+
+impl<'a> Arguments<'a> {
+    fn text(self, at: usize) -> &'a str {
+        text_argument(self.values, at)
+    }
+
+    /// Returns an integer argument; 0 if the call has none at this place.
+    fn int(self, at: usize) -> i32 {
+        int_argument(self.values, at)
+    }
+
+    /// Returns an argument of the type `double precision`; 0 if the call has none at this place.
+    fn float(self, at: usize) -> f64 {
+        if let Some(Value::Float8(number)) = self.values.get(at) { *number } else { 0.0 }
+    }
+
+    fn shape(self, at: usize) -> Result<Geometry> {
+        format::parse(self.text(at))
+    }
+
+    fn bounds(self, at: usize) -> Result<Option<Bounds>> {
+        Ok(self.shape(at)?.shape.bounds())
+    }
+
+    /// Returns the geometries among the arguments from `first` on, also those in arrays. NULLs are left out.
+    fn members(self, first: usize) -> Result<Vec<Geometry>> {
+        let values = self.values.iter().skip(first).flat_map(|value| match value {
+            Value::Array(array) => array.values.iter().flatten().collect(),
+            other => vec![other],
+        });
+        values.filter_map(Value::as_str).map(format::parse).collect()
+    }
+
+    /// Computes something of the first argument.
+    fn read<T>(self, compute: impl FnOnce(&Geometry) -> T) -> Result<T> {
+        self.shape(0).map(|own| compute(&own))
+    }
+
+    /// Returns a shape that is derived from the first argument, with its SRID and axes.
+    fn part(self, derive: impl FnOnce(&Shape) -> Option<Shape>) -> Result<Option<Geometry>> {
+        self.read(|own| derive(&own.shape).map(|part| own.with(part)))
+    }
+
+    fn edit(self, change: impl FnOnce(&mut Shape)) -> Result<Geometry> {
+        let mut own = self.shape(0)?;
+        change(&mut own.shape);
+        Ok(own)
+    }
+
+    /// Returns the first two arguments. Fails if their SRIDs differ.
+    fn pair(self) -> Result<[Geometry; 2]> {
+        let (one, other) = (self.shape(0)?, self.shape(1)?);
+        one.check_same_srid(&other).map(|()| [one, other])
+    }
+
+    fn of_pair<T>(self, compute: impl FnOnce(&Shape, &Shape) -> T) -> Result<T> {
+        self.pair().map(|[one, other]| compute(&one.shape, &other.shape))
+    }
+
+    /// Returns the positions of two points; `None` if one is empty.
+    fn positions(self) -> Result<Option<[Position; 2]>> {
+        let [one, other] = self.pair()?;
+        Ok(position(&one)?.zip(position(&other)?).map(Into::into))
+    }
+
+    /// Compares the boxes of two geometries in single precision. The result is false if one is empty.
+    fn boxes(self, test: impl FnOnce(Bounds, Bounds) -> bool) -> Result<bool> {
+        Ok(self.bounds(0)?.zip(self.bounds(1)?).is_some_and(|(one, other)| test(one.rounded(), other.rounded())))
+    }
+
+    /// Gives a geometry the SRID in the argument `at`, unless that is unknown.
+    fn with_srid(self, at: usize, geometry: Geometry) -> Result<Geometry> {
+        if self.int(at) > 0 { geometry.with_srid(self.int(at)) } else { Ok(geometry) }
+    }
+
+    /// Reads WKT and an SRID. Returns `None` for a geometry of another kind.
+    fn parse_kind(self, kind: Kind) -> Result<Option<Geometry>> {
+        Ok(Some(self.with_srid(1, wkt::parse(self.text(0))?)?).filter(|own| own.shape.kind() == kind))
+    }
+
+    /// Builds a point from its coordinates, which an SRID may follow.
+    fn point(self, axes: Axes) -> Result<Geometry> {
+        let z = if axes.has_z { self.float(2) } else { 0.0 };
+        let m = if axes.has_m { self.float(axes.count() - 1) } else { 0.0 };
+        let shape = Shape::Point(Some(Position { x: self.float(0), y: self.float(1), z, m }));
+        self.with_srid(axes.count(), Geometry { srid: 0, axes, shape })
+    }
+
+    fn binary(self, is_extended: bool) -> Result<Vec<u8>> {
+        self.read(|own| wkb::write(own, is_extended, !self.text(1).eq_ignore_ascii_case("xdr")))
+    }
+
+    /// Writes GML. The geometry is the argument `first`; the decimal places and the options follow.
+    fn gml(self, first: usize, version: i32) -> Result<Option<String>> {
+        let dialect = match (version, self.int(first + 2)) {
+            (2, 0) => Dialect::Gml2,
+            (3, 0) => Dialect::Gml3,
+            (2 | 3, _) => return Err(Error::Unsupported("ST_AsGML with options".to_owned())),
+            _ => return Err(Error::Invalid("Only GML 2 and GML 3 are supported".to_owned())),
+        };
+        Ok(markup::xml(&self.shape(first)?, dialect, self.int(first + 1)))
+    }
+
+    /// Adds a geometry to the state of `ST_Extent` or `ST_3DExtent`. Both may be NULL.
+    fn extent(self, has_z: bool) -> Result<Option<String>> {
+        let state = self.values.first().and_then(Value::as_str).map(|text| format::parse_box(text, has_z));
+        let added = self.members(1)?.into_iter().filter_map(|member| member.shape.bounds());
+        Ok(added.chain(state.transpose()?).reduce(Bounds::union).map(|bounds| format::box_text(bounds, has_z)))
+    }
+
+    fn expand(self) -> Result<Geometry> {
+        let own = self.shape(0)?;
+        if own.axes.has_m {
+            return Err(Error::Unsupported("ST_Expand of a geometry with M".to_owned()));
+        }
+        let margins = if self.values.len() == 2 { [self.float(1); 3] } else { [self.float(1), self.float(2), 0.0] };
+        Ok(own.shape.bounds().map_or(own.clone(), |bounds| own.with(bounds.expanded(margins).rectangle())))
+    }
+
+    /// Returns the rows of the type `geometry_dump`.
+    fn dump(self, to_points: bool) -> Result<Value> {
+        let own = self.shape(0)?;
+        let types = vec![oid::INT4_ARRAY, self.types.first().copied().unwrap_or_default()];
+        let row = |(path, part): (Vec<i32>, Shape)| {
+            let values = vec![make_array(path.into_iter().map(Value::Int4)), Value::Text(wkb::to_hex(&own.with(part)))];
+            Value::Record(Box::new(Record::new(types.clone(), values)))
+        };
+        Ok(make_array(construct::dump(&own.shape, to_points).into_iter().map(row)))
+    }
+
+    fn nearest(self, make: impl FnOnce([Position; 2]) -> Shape) -> Result<Option<Geometry>> {
+        let [one, other] = self.pair()?;
+        Ok(planar::nearest_positions(&one.shape, &other.shape).map(|ends| one.with_flat(make(ends))))
+    }
+
+    fn overlay(self, operation: Operation) -> Result<Geometry> {
+        overlay::overlay(&self.shape(0)?, &self.shape(1)?, operation)
+    }
+
+    /// Reads the third argument of `ST_Buffer`: its options, or the number of segments in a quarter circle.
+    fn style(self) -> Result<Style> {
+        match self.values.get(2) {
+            Some(Value::Int4(count)) => Style::parse(&format!("quad_segs={count}")),
+            _ => Style::parse(self.text(2)),
+        }
+    }
+
+    /// Compares a distance with the third argument of `ST_DWithin`.
+    fn is_within(self, distance: Option<f64>) -> Result<bool> {
+        match self.float(2) {
+            ..0.0 => Err(Error::Invalid("Tolerance cannot be less than zero".to_owned())),
+            limit => Ok(distance.is_some_and(|distance| distance <= limit)),
+        }
+    }
+
+    /// Returns the ellipsoid of a geography, or its mean sphere if the argument `use_spheroid` at `at` is false.
+    fn spheroid(self, own: &Geometry, at: usize) -> Result<Spheroid> {
+        if self.values.get(at) == Some(&Value::Bool(false)) { mean_sphere(own) } else { Spheroid::of_srid(own.srid) }
+    }
+
+    /// Returns the distance of the first two arguments on the spheroid that `choose` gives for the first.
+    fn metres(self, choose: impl FnOnce(&Geometry) -> Result<Spheroid>) -> Result<Option<f64>> {
+        let [one, other] = self.pair()?;
+        Ok(choose(&one)?.distance(&one.shape, &other.shape))
+    }
+}
+
+/// Reads WKB or EWKB from a client. Fails for short lines and open rings.
+pub(super) fn read_wkb(bytes: &[u8]) -> Result<Geometry> {
+    let geometry = wkb::parse(bytes)?;
+    geometry.shape.check_paths().map(|()| geometry)
+}
+
+fn mean_sphere(own: &Geometry) -> Result<Spheroid> {
+    Spheroid::of_srid(own.srid).map(Spheroid::sphere)
+}
+
+/// Rounds to 10 nanometres, as `ST_Distance` of geographies does.
+fn round_metres(metres: f64) -> f64 {
+    (metres * 1e8).round() / 1e8
+}
+
+fn position(point: &Geometry) -> Result<Option<Position>> {
+    match point.shape {
+        Shape::Point(position) => Ok(position),
+        _ => Err(Error::Invalid("the argument must have type POINT".to_owned())),
+    }
+}
+
+fn line(own: &Geometry) -> Result<&[Position]> {
+    match &own.shape {
+        Shape::Line(line) => Ok(line),
+        _ => Err(Error::Invalid("the argument must have type LINESTRING".to_owned())),
+    }
+}
+
+fn rings(shape: &Shape) -> Option<&[Vec<Position>]> {
+    if let Shape::Polygon(rings) = shape { Some(rings) } else { None }
+}
+
+/// Returns the members of a collection, or any other shape as the only one. An empty shape has none.
+fn members(shape: &Shape) -> &[Shape] {
+    match shape {
+        _ if shape.is_empty() => &[],
+        Shape::Multi(_, members) => members,
+        part => std::slice::from_ref(part),
+    }
+}
+
+/// Returns the item with this number, counted from 1.
+fn numbered<T>(items: &[T], number: i32) -> Option<&T> {
+    items.get(usize::try_from(number).ok()?.checked_sub(1)?)
+}
+
+/// Returns a vertex of a line. A negative number counts from the end.
+fn vertex(shape: &Shape, number: i32) -> Option<Shape> {
+    let Shape::Line(line) = shape else { return None };
+    let number = if number < 0 { i32::try_from(line.len()).ok()? + 1 + number } else { number };
+    numbered(line, number).map(|at| Shape::Point(Some(*at)))
+}
+
+fn rotate(own: Geometry, angle: f64, Position { x, y, .. }: Position) -> Geometry {
+    let (sin, cos) = angle.sin_cos();
+    let rows = [[cos, -sin, 0.0, x - cos * x + sin * y], [sin, cos, 0.0, y - sin * x - cos * y], [0.0, 0.0, 1.0, 0.0]];
+    construct::affine(own, rows)
+}
+
+/// Returns the union of the members of a collection. An only member stays as it is.
+fn union_of_members(collection: &Geometry) -> Result<Geometry> {
+    match &collection.shape {
+        Shape::Multi(_, members) if members.len() == 1 => Ok(collection.with(members[0].clone())),
+        _ => overlay::unary_union(collection),
+    }
+}

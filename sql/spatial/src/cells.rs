@@ -1,0 +1,186 @@
+//! The cells of spatial indexes: a quadtree over the plane, and an octree around the unit sphere, both in Z-order.
+//!
+//! ```text
+//!   term   the interleaved bits of the cell's least corner (12 bytes) ‖ 255 − its level
+//! ```
+//!
+//! A cell of level n is 2ⁿ steps of the grid wide. A point is stored under its cell of level 0. Any other shape is
+//! stored under the cells that cover its box, at the lowest even level where two on each axis are enough. The terms of
+//! a cell and of all cells within it form one run. So a search scans the runs of the cells that cover its box, and looks
+//! up the larger cells around them.
+//!
+//! A geography's box is that of its unit vectors, so the poles and the date line are no special cases. The grid and the
+//! bytes of a term are part of the storage format.
+
+use crate::{Bounds, Shape, sphere};
+
+/// The number of bytes of a cell's interleaved corner.
+const CORNER_BYTES: usize = 12;
+/// The difference between the levels at which shapes are stored.
+const LEVEL_STEP: usize = 2;
+/// A bound of the rounding error of a distance or a unit vector, relative to the coordinates.
+const ROUNDING: f64 = 1e-9;
+/// A lower bound of the radius of curvature of all ellipsoids of the Earth, in metres.
+const LEAST_RADIUS: f64 = 6_300_000.0;
+
+/// The space that an index divides.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Space {
+    /// X and Y of geometries, in steps of 2⁻²² up to ±2²⁵. The outermost cells reach to infinity.
+    Plane,
+    /// The unit vectors of geographies, in steps of 2⁻³⁰, which is 6 mm on the Earth.
+    Sphere,
+}
+
+impl Space {
+    fn axes(self) -> usize {
+        if self == Space::Plane { 2 } else { 3 }
+    }
+
+    /// Returns the level of the cell that contains all others.
+    fn top_level(self) -> u8 {
+        (8 * CORNER_BYTES / self.axes()) as u8
+    }
+
+    /// Returns the width of a cell of level 0.
+    fn step(self) -> f64 {
+        1.0 / f64::from(if self == Space::Plane { 1 << 22 } else { 1 << 30 })
+    }
+
+    /// Returns the grid coordinates of a point.
+    fn grid(self, point: [f64; 3]) -> [u64; 3] {
+        let half = 1_i64 << (self.top_level() - 1);
+        let on_axis = |axis: usize| (((point[axis] / self.step()).floor() as i64).clamp(-half, half - 1) + half) as u64;
+        std::array::from_fn(|axis| if axis < self.axes() { on_axis(axis) } else { 0 })
+    }
+
+    /// Returns the box of a shape; `None` for an empty one.
+    pub fn bounds(self, shape: &Shape) -> Option<Bounds> {
+        if self == Space::Plane { shape.bounds() } else { sphere::bounds(shape) }
+    }
+
+    /// Returns a box that overlaps the box of each shape within `distance` of `bounds`, which on the sphere is in metres.
+    /// It also overlaps each box for which the box operators, in their single precision, find a common point.
+    pub fn reach(self, bounds: Bounds, distance: f64) -> Bounds {
+        let margin =
+            if self == Space::Plane { distance * (1.0 + ROUNDING) } else { distance / LEAST_RADIUS + ROUNDING };
+        let rounded = bounds.expanded([margin; 3]).rounded();
+        Bounds { min: rounded.min.map(f64::next_down), max: rounded.max.map(f64::next_up) }.rounded()
+    }
+
+    /// Returns how many cells of a level the box touches on each axis.
+    fn counts(self, bounds: Bounds, level: u8) -> [u64; 3] {
+        let (min, max) = (self.grid(bounds.min), self.grid(bounds.max));
+        std::array::from_fn(|axis| (max[axis] >> level).saturating_sub(min[axis] >> level) + 1)
+    }
+
+    /// Returns the cells of a level that the box touches, in the order of their terms.
+    fn cells(self, bounds: Bounds, level: u8) -> Vec<Cell> {
+        let (first, [columns, rows, layers]) = (self.grid(bounds.min), self.counts(bounds, level));
+        let cell = |number: u64| {
+            let offset = [number % columns, number / columns % rows, number / columns / rows];
+            Cell::new(self, std::array::from_fn(|axis| (first[axis] >> level) + offset[axis]), level)
+        };
+        let mut cells = Vec::from_iter((0..columns * rows * layers).map(cell));
+        cells.sort_unstable();
+        cells
+    }
+
+    fn stored_levels(self) -> impl Iterator<Item = u8> {
+        (0..=self.top_level()).step_by(LEVEL_STEP)
+    }
+
+    /// Returns the cells under which an index stores a shape with this box.
+    pub fn stored_cells(self, bounds: Bounds) -> Vec<Cell> {
+        let level = self.stored_levels().find(|level| self.counts(bounds, *level).iter().all(|count| *count <= 2));
+        self.cells(bounds, level.unwrap_or(self.top_level()))
+    }
+
+    /// Returns the smallest cells of which at most `most` cover the box, and the larger cells around them under which
+    /// shapes are stored.
+    pub fn covering(self, bounds: Bounds, most: u64) -> (Vec<Cell>, Vec<Cell>) {
+        let is_coarse = |level: &u8| self.counts(bounds, *level).into_iter().fold(1, u64::saturating_mul) <= most;
+        let level = (0..self.top_level()).find(is_coarse).unwrap_or(self.top_level());
+        let larger =
+            self.stored_levels().filter(|stored| *stored > level).flat_map(|stored| self.cells(bounds, stored));
+        (self.cells(bounds, level), larger.collect())
+    }
+}
+
+/// A square or a cube of the grid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Cell {
+    /// The interleaved bits of the least corner.
+    corner: u128,
+    level: u8,
+    space: Space,
+}
+
+impl Cell {
+    /// Returns the cell with these numbers on the axes of its level.
+    fn new(space: Space, numbers: [u64; 3], level: u8) -> Self {
+        let mut corner = 0;
+        for bit in (0..space.top_level() - level).rev() {
+            corner = numbers[..space.axes()]
+                .iter()
+                .fold(corner, |bits, number| (bits << 1) | u128::from((number >> bit) & 1));
+        }
+        Cell { corner: corner << (usize::from(level) * space.axes()), level, space }
+    }
+
+    /// Decodes a term. Returns `None` for other bytes.
+    pub fn from_term(space: Space, term: &[u8]) -> Option<Self> {
+        let (level, corner) = term.split_last().filter(|(_, corner)| corner.len() == CORNER_BYTES)?;
+        let corner = corner.iter().fold(0, |bits, byte| (bits << 8) | u128::from(*byte));
+        (!level <= space.top_level()).then_some(Cell { corner, level: !level, space })
+    }
+
+    /// Returns the term under which shapes are stored in exactly this cell.
+    pub fn term(self) -> Vec<u8> {
+        [&self.corner.to_be_bytes()[size_of::<u128>() - CORNER_BYTES..], &[!self.level]].concat()
+    }
+
+    /// Returns the number of cells of level 0 within this one.
+    fn volume(self) -> u128 {
+        1 << (usize::from(self.level) * self.space.axes())
+    }
+
+    /// Returns the greatest term of a cell within this one.
+    pub fn last_term(self) -> Vec<u8> {
+        Cell { corner: self.corner + self.volume() - 1, level: 0, ..self }.term()
+    }
+
+    /// Returns whether `next` begins where this cell ends, in the order of terms.
+    pub fn precedes(self, next: Cell) -> bool {
+        self.corner + self.volume() == next.corner
+    }
+
+    /// Returns the four or eight cells of the next lower level; none for a cell of level 0.
+    pub fn children(self) -> Vec<Cell> {
+        let Some(level) = self.level.checked_sub(1) else { return Vec::new() };
+        let first = Cell { level, ..self };
+        (0..1_u128 << self.space.axes())
+            .map(|number| Cell { corner: self.corner + number * first.volume(), ..first })
+            .collect()
+    }
+
+    /// Returns the length of an edge, in the unit of the coordinates.
+    pub fn width(self) -> f64 {
+        (1_u64 << self.level) as f64 * self.space.step()
+    }
+
+    /// Returns a lower bound of the distance between a point of this cell and one of the box. On the sphere, it is the
+    /// length of the chord.
+    pub fn distance(self, other: Bounds) -> f64 {
+        let (axes, top) = (self.space.axes(), usize::from(self.space.top_level()));
+        let mut own = Bounds::default();
+        for axis in 0..axes {
+            let bit = |number: usize| (((self.corner >> (number * axes + axes - 1 - axis)) & 1) as u64) << number;
+            let first = (0..top).map(bit).sum::<u64>();
+            let start = (first as f64 - (1_u64 << (top - 1)) as f64) * self.space.step();
+            own.min[axis] = if first == 0 { f64::NEG_INFINITY } else { start };
+            own.max[axis] = if (first + (1 << self.level)) >> top > 0 { f64::INFINITY } else { start + self.width() };
+        }
+        (own.distance(other, axes) * (1.0 - ROUNDING) - self.space.step() * ROUNDING.sqrt()).max(0.0)
+    }
+}

@@ -1,0 +1,320 @@
+//! Intersections, unions and differences of shapes.
+//!
+//! The library `i_overlay` computes the polygons of a result, on a grid of 61 bits. The lines and points come from
+//! *noding*: all segments are cut where they meet, so that each piece lies wholly inside or outside each operand.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use geo::{Coord, Line, LineIntersection, LineString, line_intersection::line_intersection};
+use i_overlay::{
+    core::{fill_rule::FillRule, overlay::ContourDirection, overlay_rule::OverlayRule, solver::Solver},
+    float::overlay::{FloatOverlay, OverlayOptions},
+};
+
+use crate::{
+    Geometry, Kind, Position, Result, Shape,
+    planar::{self, Figure, each_near_pair, nearest_fraction, position},
+    unsupported,
+};
+
+/// The error of a coordinate after its way through the grid, relative to the greatest coordinate.
+const GRID_ERROR: f64 = 4.0 * f64::EPSILON;
+
+/// A set operation on two shapes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Operation {
+    /// The points of both.
+    Intersection,
+    /// The points of either.
+    Union,
+    /// The points of only the first.
+    Difference,
+    /// The points of only one.
+    SymmetricDifference,
+}
+
+impl Operation {
+    fn includes(self, [first, second]: [bool; 2]) -> bool {
+        match self {
+            Operation::Intersection => first && second,
+            Operation::Union => first || second,
+            Operation::Difference => first && !second,
+            Operation::SymmetricDifference => first != second,
+        }
+    }
+}
+
+/// A ring without its last position.
+pub(crate) type Contour = Vec<[f64; 2]>;
+
+pub(crate) fn contours(figure: &Figure) -> Vec<Contour> {
+    figure.rings().map(|ring| ring.0[1..].iter().map(|vertex| [vertex.x, vertex.y]).collect()).collect()
+}
+
+/// Combines two areas. The outer rings of the result run clockwise.
+pub(crate) fn overlay_areas(
+    operands: &[Vec<Contour>; 2],
+    operation: Operation,
+    fill: FillRule,
+    keeps_collinear: bool,
+) -> Vec<Shape> {
+    if operands.iter().all(Vec::is_empty) {
+        return Vec::new();
+    }
+    let mut options = OverlayOptions::<f64, i64>::ogc();
+    options.output_direction = ContourDirection::Clockwise;
+    (options.preserve_input_collinear, options.preserve_output_collinear) = (keeps_collinear, keeps_collinear);
+    options.clean_result = false;
+    let rule = match operation {
+        Operation::Intersection => OverlayRule::Intersect,
+        Operation::Union => OverlayRule::Union,
+        Operation::Difference => OverlayRule::Difference,
+        Operation::SymmetricDifference => OverlayRule::Xor,
+    };
+    let mut overlay = FloatOverlay::<[f64; 2], i64>::from_subj_and_clip_custom(
+        &operands[0],
+        &operands[1],
+        options,
+        Solver::default(),
+    );
+    let inputs = [0, 1].map(|axis| {
+        let mut coordinates = Vec::from_iter(operands.iter().flatten().flatten().map(|vertex| vertex[axis]));
+        coordinates.sort_by(f64::total_cmp);
+        coordinates
+    });
+    let ring = |contour: Contour| {
+        let closed = contour.iter().chain(contour.first());
+        let mut ring = Vec::from_iter(closed.map(|[x, y]| Position::xy(snap(*x, &inputs[0]), snap(*y, &inputs[1]))));
+        ring.dedup();
+        ring
+    };
+    let polygons = overlay.overlay(rule, fill).into_iter().map(|rings| Vec::from_iter(rings.into_iter().map(ring)));
+    let polygons = polygons.filter(|rings| rings.first().is_some_and(|shell| shell.len() > 3));
+    polygons.map(|rings| Shape::Polygon(rings.into_iter().filter(|ring| ring.len() > 3).collect())).collect()
+}
+
+/// Returns the one of the ascending `inputs` from which the grid has made `coordinate`, if there is one.
+fn snap(coordinate: f64, inputs: &[f64]) -> f64 {
+    let tolerance = GRID_ERROR * inputs[0].abs().max(inputs[inputs.len() - 1].abs());
+    let at = inputs.partition_point(|input| *input < coordinate);
+    let neighbours = inputs[at.saturating_sub(1)..inputs.len().min(at + 1)].iter().copied();
+    let nearest = neighbours.min_by(|one, other| (one - coordinate).abs().total_cmp(&(other - coordinate).abs()));
+    nearest.filter(|input| (input - coordinate).abs() <= tolerance).unwrap_or(coordinate)
+}
+
+/// The bits of a point's coordinates, with both zeros alike.
+type PointKey = [u64; 2];
+
+fn key(point: Coord) -> PointKey {
+    [point.x, point.y].map(|coordinate| (coordinate + 0.0).to_bits())
+}
+
+/// Returns the keys of the ends of a piece in ascending order, and whether that reverses it.
+fn edge_key(piece: Line) -> ([PointKey; 2], bool) {
+    let (start, end) = (key(piece.start), key(piece.end));
+    ([start.min(end), start.max(end)], end < start)
+}
+
+/// A line or ring of an operand.
+struct Path<'a> {
+    operand: usize,
+    is_ring: bool,
+    line: &'a LineString,
+}
+
+fn paths_of(figure: &Figure, operand: usize) -> impl Iterator<Item = Path<'_>> {
+    let lines = figure.lines.iter().map(move |line| Path { operand, is_ring: false, line });
+    lines.chain(figure.rings().map(move |line| Path { operand, is_ring: true, line }))
+}
+
+/// Paths that have been cut where they meet.
+struct Noding {
+    /// The pieces in the order of the paths, each with the place of its path.
+    pieces: Vec<(usize, Line)>,
+    /// The points where segments meet that do not merely follow each other, with the places of their paths.
+    nodes: BTreeMap<PointKey, (Coord, BTreeSet<usize>)>,
+}
+
+impl Noding {
+    fn new(paths: &[Path]) -> Self {
+        let numbered = paths.iter().enumerate().flat_map(|(at, path)| path.line.lines().map(move |line| (at, line)));
+        let (owners, segments): (Vec<usize>, Vec<Line>) = numbered.unzip();
+        let (mut cuts, mut nodes) = (vec![Vec::new(); segments.len()], BTreeMap::new());
+        each_near_pair(&segments, |first, second| {
+            let line = paths[owners[first]].line;
+            let are_neighbours = owners[first] == owners[second]
+                && (second == first + 1 || (line.is_closed() && second - first == line.0.len() - 2));
+            let points = match line_intersection(segments[first], segments[second]) {
+                Some(LineIntersection::Collinear { intersection }) if intersection.start != intersection.end => {
+                    vec![intersection.start, intersection.end]
+                }
+                _ if are_neighbours => return,
+                Some(LineIntersection::Collinear { intersection }) => vec![intersection.start],
+                Some(LineIntersection::SinglePoint { intersection, .. }) => vec![intersection],
+                None => return,
+            };
+            for (point, at) in points.into_iter().flat_map(|point| [(point, first), (point, second)]) {
+                cuts[at].push(point);
+                nodes.entry(key(point)).or_insert((point, BTreeSet::new())).1.insert(owners[at]);
+            }
+        });
+        let mut pieces = Vec::new();
+        for ((owner, segment), mut cuts) in owners.into_iter().zip(segments).zip(cuts) {
+            cuts.retain(|cut| *cut != segment.start && *cut != segment.end);
+            cuts.sort_by(|one, other| nearest_fraction(segment, *one).total_cmp(&nearest_fraction(segment, *other)));
+            cuts.dedup();
+            let vertices = [&[segment.start][..], &cuts, &[segment.end]].concat();
+            pieces.extend(vertices.windows(2).map(|ends| (owner, Line::new(ends[0], ends[1]))));
+        }
+        Noding { pieces, nodes }
+    }
+}
+
+/// What one operand has at a piece.
+#[derive(Clone, Copy, Default)]
+struct Label {
+    is_line: bool,
+    /// Whether a polygon lies to the left and to the right, if the piece is part of a ring.
+    sides: Option<[bool; 2]>,
+}
+
+/// Returns the lines of a result, and the points at which the operands of an intersection only touch or cross.
+fn overlay_lines(figures: &[Figure; 2], operation: Operation) -> (Vec<Shape>, Vec<Coord>) {
+    let paths = Vec::from_iter(paths_of(&figures[0], 0).chain(paths_of(&figures[1], 1)));
+    let Noding { pieces, nodes } = Noding::new(&paths);
+    let mut labels = BTreeMap::<[PointKey; 2], [Label; 2]>::new();
+    for (owner, piece) in &pieces {
+        let (ends, is_reversed) = edge_key(*piece);
+        let label = &mut labels.entry(ends).or_default()[paths[*owner].operand];
+        match paths[*owner].is_ring {
+            true => label.sides.get_or_insert_default()[usize::from(is_reversed)] = true,
+            false => label.is_line = true,
+        }
+    }
+    let is_shared =
+        |owners: &BTreeSet<usize>| (0..2).all(|operand| owners.iter().any(|at| paths[*at].operand == operand));
+    let shared = nodes.iter().filter(|(_, (_, owners))| operation == Operation::Intersection && is_shared(owners));
+    let mut isolated = BTreeMap::from_iter(shared.map(|(key, (point, _))| (*key, *point)));
+    let (mut lines, mut previous) = (Vec::<Vec<Position>>::new(), None);
+    for (at, (owner, piece)) in pieces.iter().enumerate() {
+        let (ends, _) = edge_key(*piece);
+        let Some(labels) = labels.remove(&ends) else { continue };
+        if !labels.iter().any(|label| label.is_line) && !ends.iter().any(|end| nodes.contains_key(end)) {
+            continue;
+        }
+        let middle = (piece.start + piece.end) / 2.0;
+        let sides =
+            [0, 1].map(|operand| labels[operand].sides.unwrap_or_else(|| [figures[operand].area_covers(middle); 2]));
+        let is_by_area = (0..2).any(|side| operation.includes(sides.map(|sides| sides[side])));
+        let is_included =
+            operation.includes([0, 1].map(|operand| labels[operand].is_line || sides[operand] != [false; 2]));
+        if is_included {
+            ends.iter().for_each(|end| _ = isolated.remove(end));
+        }
+        if is_included && !is_by_area {
+            let continues =
+                previous.replace((at + 1, *owner)) == Some((at, *owner)) && !nodes.contains_key(&key(piece.start));
+            match lines.last_mut().filter(|_| continues) {
+                Some(line) => line.push(position(piece.end)),
+                None => lines.push(vec![position(piece.start), position(piece.end)]),
+            }
+        }
+    }
+    (lines.into_iter().map(Shape::Line).collect(), isolated.into_values().collect())
+}
+
+/// Returns the operands' own points that belong to a result, and lie on none of its lines and polygons.
+fn overlay_points(figures: &[Figure; 2], operation: Operation) -> impl Iterator<Item = Coord> {
+    let members = figures.each_ref().map(|figure| BTreeSet::from_iter(figure.points.iter().copied().map(key)));
+    figures.iter().flat_map(|figure| figure.points.iter().copied()).filter(move |point| {
+        let on_extent = figures.each_ref().map(|figure| figure.extent_covers(*point));
+        let is_member = [0, 1].map(|operand| on_extent[operand] || members[operand].contains(&key(*point)));
+        operation.includes(is_member) && !operation.includes(on_extent)
+    })
+}
+
+fn combine(one: &Geometry, other: &Shape, operation: Operation) -> Result<Geometry> {
+    if one.axes.has_z {
+        return Err(unsupported("an intersection, union or difference of geometries with Z"));
+    }
+    let figures = [Figure::of(&one.shape), Figure::of(other)];
+    let polygons = overlay_areas(&figures.each_ref().map(contours), operation, FillRule::NonZero, true);
+    let has_lines = operation == Operation::Intersection || figures.iter().any(|figure| !figure.lines.is_empty());
+    let (lines, mut points) = if has_lines { overlay_lines(&figures, operation) } else { Default::default() };
+    points.extend(overlay_points(&figures, operation));
+    points.sort_by(|one, other| one.x.total_cmp(&other.x).then(one.y.total_cmp(&other.y)));
+    points.dedup();
+    let points = points.into_iter().map(|point| Shape::Point(Some(position(point))));
+    let dimension = match operation {
+        Operation::Intersection => one.shape.dimension().min(other.dimension()),
+        Operation::Difference => one.shape.dimension(),
+        _ => one.shape.dimension().max(other.dimension()),
+    };
+    let empty = Kind::from_code(dimension + 1).unwrap_or(Kind::GeometryCollection);
+    Ok(one.with_flat(Shape::simplest(polygons.into_iter().chain(lines).chain(points).collect(), empty)))
+}
+
+/// Computes a set operation. The result has no M. Fails for different SRIDs, and for geometries with Z.
+pub fn overlay(one: &Geometry, other: &Geometry, operation: Operation) -> Result<Geometry> {
+    one.check_same_srid(other)?;
+    match (operation, one.shape.is_empty(), other.shape.is_empty()) {
+        (Operation::Intersection, _, true) | (Operation::Union | Operation::SymmetricDifference, true, _) => {
+            Ok(other.clone())
+        }
+        (_, true, _) | (_, _, true) => Ok(one.clone()),
+        _ if other.axes.has_z => combine(other, &one.shape, operation),
+        _ => combine(one, &other.shape, operation),
+    }
+}
+
+/// Returns the union of all parts of a geometry. Fails for a geometry with Z.
+pub fn unary_union(geometry: &Geometry) -> Result<Geometry> {
+    combine(geometry, &Shape::Point(None), Operation::Union)
+}
+
+/// Implements `ST_MakeValid`: the area of rings that cross becomes what an odd number of them enclose. Fails if a part
+/// has collapsed, or if rings share a segment.
+pub fn make_valid(geometry: &Geometry) -> Result<Geometry> {
+    if planar::invalidity(&geometry.shape).is_none() {
+        return Ok(geometry.clone());
+    }
+    let figure = Figure::of(&geometry.shape);
+    let pieces = Noding::new(&Vec::from_iter(paths_of(&figure, 0))).pieces;
+    let is_repairable = matches!(geometry.shape.kind(), Kind::Polygon | Kind::MultiPolygon)
+        && !geometry.axes.has_z
+        && figure.points.is_empty()
+        && BTreeSet::from_iter(pieces.iter().map(|(_, piece)| edge_key(*piece).0)).len() == pieces.len();
+    if !is_repairable {
+        return Err(unsupported("ST_MakeValid of this geometry"));
+    }
+    let polygons = overlay_areas(&[contours(&figure), Vec::new()], Operation::Union, FillRule::EvenOdd, true);
+    Ok(geometry.with_flat(match geometry.shape {
+        Shape::Multi(kind, _) => Shape::Multi(kind, polygons),
+        _ => Shape::simplest(polygons, Kind::Polygon),
+    }))
+}
+
+/// Implements `ST_IsSimple`: no point repeats, and lines meet only at ends that are their boundary.
+pub fn is_simple(shape: &Shape) -> bool {
+    let figure = Figure::of(shape);
+    match shape {
+        Shape::Multi(Kind::GeometryCollection, members) => members.iter().all(is_simple),
+        _ if shape.dimension() == 0 => {
+            BTreeSet::from_iter(figure.points.iter().copied().map(key)).len() == figure.points.len()
+        }
+        _ if shape.dimension() == 2 => paths_of(&figure, 0).all(|ring| Noding::new(&[ring]).nodes.is_empty()),
+        _ => {
+            let noding = Noding::new(&Vec::from_iter(paths_of(&figure, 0)));
+            let mut degrees = BTreeMap::<(PointKey, usize), usize>::new();
+            for (owner, piece) in &noding.pieces {
+                [piece.start, piece.end]
+                    .into_iter()
+                    .for_each(|end| *degrees.entry((key(end), *owner)).or_default() += 1);
+            }
+            let is_end = |point: PointKey, owner: usize| degrees.get(&(point, owner)) == Some(&1);
+            let edges = BTreeSet::from_iter(noding.pieces.iter().map(|(_, piece)| edge_key(*piece).0));
+            edges.len() == noding.pieces.len()
+                && noding.nodes.iter().all(|(point, (_, owners))| owners.iter().all(|owner| is_end(*point, *owner)))
+        }
+    }
+}

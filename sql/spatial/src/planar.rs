@@ -1,0 +1,334 @@
+//! Measures and predicates in the plane of X and Y. Predicates follow the DE-9IM of OGC Simple Features.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use geo::{
+    Area, Centroid, Coord, CoordinatePosition, Intersects, Line, LineIntersection, LineString, MultiLineString,
+    MultiPoint, MultiPolygon, Orient, Polygon, Relate, Validation, coordinate_position::CoordPos,
+    dimensions::Dimensions, line_intersection::line_intersection, orient::Direction, relate::IntersectionMatrix,
+};
+
+use crate::{Geometry, Kind, Position, Result, Shape, invalid, unsupported};
+
+pub(crate) fn coord(position: &Position) -> Coord {
+    Coord { x: position.x, y: position.y }
+}
+
+pub(crate) fn position(coord: Coord) -> Position {
+    Position::xy(coord.x, coord.y)
+}
+
+/// Converts a path, without repeated positions.
+fn line_string(path: &[Position]) -> LineString {
+    let mut coords = Vec::from_iter(path.iter().map(coord));
+    coords.dedup();
+    LineString(coords)
+}
+
+/// The parts of a shape as the library `geo` takes them. None is empty, and a line has two different positions.
+#[derive(Default)]
+pub(crate) struct Figure {
+    pub points: Vec<Coord>,
+    pub lines: Vec<LineString>,
+    /// The interior lies to the left of each ring.
+    pub polygons: Vec<Polygon>,
+}
+
+impl Figure {
+    pub fn of(shape: &Shape) -> Self {
+        let mut figure = Figure::default();
+        for part in shape.parts() {
+            let mut paths = part.paths().into_iter().map(line_string);
+            match (part, paths.next()) {
+                (_, None) => {}
+                (_, Some(LineString(coords))) if coords.len() == 1 => figure.points.extend(coords),
+                (Shape::Polygon(_), Some(shell)) => {
+                    let holes = paths.filter(|hole| hole.0.len() > 1).collect();
+                    figure.polygons.push(Polygon::new(shell, holes).orient(Direction::Default));
+                }
+                (_, Some(line)) => figure.lines.push(line),
+            }
+        }
+        figure
+    }
+
+    pub fn rings(&self) -> impl Iterator<Item = &LineString> {
+        self.polygons.iter().flat_map(|polygon| std::iter::once(polygon.exterior()).chain(polygon.interiors()))
+    }
+
+    /// Returns the segments of all lines and rings, and one of length 0 for each point.
+    fn segments(&self) -> Vec<Line> {
+        let points = self.points.iter().map(|point| Line::new(*point, *point));
+        points.chain(self.lines.iter().chain(self.rings()).flat_map(LineString::lines)).collect()
+    }
+
+    /// Returns whether the point lies in a polygon or on its boundary.
+    pub fn area_covers(&self, point: Coord) -> bool {
+        self.polygons.iter().any(|polygon| polygon.coordinate_position(&point) != CoordPos::Outside)
+    }
+
+    /// Returns whether the point lies on a line or a polygon.
+    pub fn extent_covers(&self, point: Coord) -> bool {
+        self.area_covers(point) || self.lines.iter().any(|line| line.intersects(&point))
+    }
+
+    /// Returns the first vertex of a part that lies in a polygon of `other`.
+    fn start_inside(&self, other: &Figure) -> Option<Coord> {
+        let starts = self.lines.iter().chain(self.rings()).map(|path| path.0[0]);
+        self.points.iter().copied().chain(starts).find(|start| other.area_covers(*start))
+    }
+
+    /// Returns the parts of the greatest dimension.
+    fn into_highest(self) -> geo::Geometry {
+        match self {
+            Figure { polygons, .. } if !polygons.is_empty() => MultiPolygon(polygons).into(),
+            Figure { lines, .. } if !lines.is_empty() => MultiLineString(lines).into(),
+            Figure { points, .. } => MultiPoint::from(points).into(),
+        }
+    }
+}
+
+/// Returns the share of a segment at which it is nearest to a point.
+pub(crate) fn nearest_fraction(segment: Line, point: Coord) -> f64 {
+    let (along, offset) = (segment.delta(), point - segment.start);
+    let fraction = (offset.x * along.x + offset.y * along.y) / (along.x * along.x + along.y * along.y);
+    if fraction.is_nan() { 0.0 } else { fraction.clamp(0.0, 1.0) }
+}
+
+pub(crate) fn nearest_on(segment: Line, point: Coord) -> Position {
+    position(segment.start).towards(position(segment.end), nearest_fraction(segment, point))
+}
+
+fn nearest_of_segments(one: Line, other: Line) -> [Position; 2] {
+    match one.intersects(&other).then(|| line_intersection(one, other)).flatten() {
+        Some(LineIntersection::SinglePoint { intersection, .. }) => [position(intersection); 2],
+        Some(LineIntersection::Collinear { intersection }) => [position(intersection.start); 2],
+        None => {
+            let from_one = [one.start, one.end].map(|end| [position(end), nearest_on(other, end)]);
+            let from_other = [other.start, other.end].map(|end| [nearest_on(one, end), position(end)]);
+            from_one.into_iter().chain(from_other).reduce(nearer).unwrap_or_default()
+        }
+    }
+}
+
+fn nearer(first: [Position; 2], second: [Position; 2]) -> [Position; 2] {
+    if second[0].distance(second[1]) < first[0].distance(first[1]) { second } else { first }
+}
+
+/// Returns the position of each shape that is nearest to the other; `None` if one is empty.
+pub fn nearest_positions(one: &Shape, other: &Shape) -> Option<[Position; 2]> {
+    if let (Shape::Point(one), Shape::Point(other)) = (one, other) {
+        return Some([(*one)?, (*other)?]);
+    }
+    let (one, other) = (Figure::of(one), Figure::of(other));
+    if let Some(inside) = one.start_inside(&other).or_else(|| other.start_inside(&one)) {
+        return Some([position(inside); 2]);
+    }
+    let others = other.segments();
+    let pairs =
+        one.segments().into_iter().flat_map(|own| others.iter().map(move |other| nearest_of_segments(own, *other)));
+    pairs.reduce(nearer)
+}
+
+/// Returns the least distance between two shapes; `None` if one is empty.
+pub fn distance(one: &Shape, other: &Shape) -> Option<f64> {
+    nearest_positions(one, other).map(|[from, to]| from.distance(to))
+}
+
+/// Returns whether two shapes have a common point.
+pub fn intersects(one: &Shape, other: &Shape) -> bool {
+    if !one.bounds().zip(other.bounds()).is_some_and(|(one, other)| one.overlaps(other, 2)) {
+        return false;
+    }
+    let (one, other) = (Figure::of(one), Figure::of(other));
+    if one.start_inside(&other).or_else(|| other.start_inside(&one)).is_some() {
+        return true;
+    }
+    let (own, mut is_met) = (one.segments(), false);
+    let all = [&own[..], &other.segments()].concat();
+    each_near_pair(&all, |first, second| {
+        is_met = is_met || ((first < own.len()) != (second < own.len()) && all[first].intersects(&all[second]));
+    });
+    is_met
+}
+
+/// Calls `visit` with the places of each two segments whose boxes overlap, the lower place first.
+pub(crate) fn each_near_pair(segments: &[Line], mut visit: impl FnMut(usize, usize)) {
+    let mut boxes = Vec::from_iter(segments.iter().map(|line| geo::Rect::new(line.start, line.end)).zip(0..));
+    boxes.sort_by(|(one, _), (other, _)| one.min().x.total_cmp(&other.min().x));
+    for (at, (one, first)) in boxes.iter().enumerate() {
+        for (other, second) in boxes[at + 1..].iter().take_while(|(other, _)| other.min().x <= one.max().x) {
+            if other.min().y <= one.max().y && one.min().y <= other.max().y {
+                visit(*first.min(second), *first.max(second));
+            }
+        }
+    }
+}
+
+/// Runs an algorithm of `geo` that asserts what only valid shapes guarantee.
+fn guarded<T>(work: impl FnOnce() -> T) -> Result<T> {
+    catch_unwind(AssertUnwindSafe(work)).map_err(|_| invalid("TopologyException: a geometry is invalid"))
+}
+
+fn intersection_matrix(one: &Shape, other: &Shape) -> Result<IntersectionMatrix> {
+    let convert = |shape: &Shape| match shape.kind() {
+        Kind::GeometryCollection if shape.paths().len() > 1 => {
+            Err(unsupported("this predicate of a GeometryCollection"))
+        }
+        _ => Ok(Figure::of(shape).into_highest()),
+    };
+    let (one, other) = (convert(one)?, convert(other)?);
+    guarded(|| one.relate(&other))
+}
+
+/// Returns the nine characters of the intersection matrix, such as `212101212`.
+pub fn relate(one: &Shape, other: &Shape) -> Result<String> {
+    const SETS: [CoordPos; 3] = [CoordPos::Inside, CoordPos::OnBoundary, CoordPos::Outside];
+    let matrix = intersection_matrix(one, other)?;
+    let letter = |row, column| match matrix.get(row, column) {
+        Dimensions::Empty => 'F',
+        Dimensions::ZeroDimensional => '0',
+        Dimensions::OneDimensional => '1',
+        Dimensions::TwoDimensional => '2',
+    };
+    Ok(SETS.into_iter().flat_map(|row| SETS.map(|column| letter(row, column))).collect())
+}
+
+/// Returns whether the result of [`relate`] matches a pattern such as `T*F**F***`.
+pub fn matches_pattern(matrix: &str, pattern: &str) -> Result<bool> {
+    let matches = |(have, want): (char, char)| want == '*' || want == have || (want == 'T' && have != 'F');
+    match matrix.len() == 9 && pattern.len() == 9 {
+        true => Ok(matrix.chars().zip(pattern.to_ascii_uppercase().chars()).all(matches)),
+        false => Err(invalid("an intersection matrix has 9 characters")),
+    }
+}
+
+/// A named relation between two shapes. Each implies a common point, except that empty shapes are equal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Relation {
+    /// The first has all points of the second, and their interiors meet.
+    Contains,
+    /// The interior of the first has all points of the second.
+    ContainsProperly,
+    /// The first has all points of the second.
+    Covers,
+    /// The interiors meet in a lower dimension, and neither shape covers the other.
+    Crosses,
+    /// Both have the same points.
+    Equals,
+    /// The interiors meet in the dimension of both, and neither shape covers the other.
+    Overlaps,
+    /// The shapes meet, but not their interiors.
+    Touches,
+}
+
+impl Relation {
+    /// Tests the relation. Fails for most collections of mixed kinds.
+    pub fn holds(self, one: &Shape, other: &Shape) -> Result<bool> {
+        let Some((outer, inner)) = one.bounds().zip(other.bounds()) else {
+            return Ok(self == Relation::Equals && one.is_empty() && other.is_empty());
+        };
+        let is_containment = matches!(self, Relation::Contains | Relation::ContainsProperly | Relation::Covers);
+        if !outer.overlaps(inner, 2) || (is_containment && !outer.contains(inner)) {
+            return Ok(false);
+        }
+        if self == Relation::Equals && one == other {
+            return Ok(true);
+        }
+        if let (true, Kind::Polygon | Kind::MultiPolygon, Shape::Point(Some(point))) =
+            (is_containment, one.kind(), other)
+        {
+            let accepts =
+                |place| place == CoordPos::Inside || (place == CoordPos::OnBoundary && self == Relation::Covers);
+            return Ok(Figure::of(one)
+                .polygons
+                .iter()
+                .any(|polygon| accepts(polygon.coordinate_position(&coord(point)))));
+        }
+        let matrix = intersection_matrix(one, other)?;
+        Ok(match self {
+            Relation::Contains => matrix.is_contains(),
+            Relation::ContainsProperly => matrix.is_contains_properly(),
+            Relation::Covers => matrix.is_covers(),
+            Relation::Crosses => matrix.is_crosses(),
+            Relation::Equals => matrix.is_equal_topo(),
+            Relation::Overlaps => matrix.is_overlaps(),
+            Relation::Touches => matrix.is_touches(),
+        })
+    }
+}
+
+/// Returns why a shape is not valid by OGC Simple Features; `None` if it is valid.
+pub fn invalidity(shape: &Shape) -> Option<String> {
+    let is_short = |least: usize| shape.paths().into_iter().any(|path| line_string(path).0.len() < least);
+    match shape {
+        Shape::Multi(Kind::GeometryCollection, members) => members.iter().find_map(invalidity),
+        _ if shape.check_paths().is_err() || is_short([1, 2, 4][shape.dimension() as usize]) => {
+            Some("Too few points in geometry component".to_owned())
+        }
+        _ => {
+            let polygons = MultiPolygon(Figure::of(shape).polygons);
+            guarded(|| polygons.check_validation().err().map(|error| error.to_string()))
+                .unwrap_or_else(|_| Some("Self-intersection".to_owned()))
+        }
+    }
+}
+
+/// Returns the area of all polygons.
+pub fn area(shape: &Shape) -> f64 {
+    Figure::of(shape).polygons.iter().fold(0.0, |sum, polygon| sum + polygon.unsigned_area())
+}
+
+/// Sums `measure` over the segments of all lines, or with `of_rings` over those of all polygons.
+pub fn length_by(shape: &Shape, of_rings: bool, measure: impl Fn(Position, Position) -> f64) -> f64 {
+    let parts = shape.parts().into_iter().filter(|part| matches!(part, Shape::Polygon(_)) == of_rings);
+    parts.flat_map(Shape::paths).flat_map(|path| path.windows(2)).fold(0.0, |sum, ends| sum + measure(ends[0], ends[1]))
+}
+
+/// Returns the length of all lines, or with `of_rings` the perimeter of all polygons. Z counts if `uses_z`.
+pub fn length(shape: &Shape, of_rings: bool, uses_z: bool) -> f64 {
+    length_by(shape, of_rings, |from, to| from.distance(to).hypot(if uses_z { to.z - from.z } else { 0.0 }))
+}
+
+/// Returns the centre of mass of the parts with the greatest dimension.
+pub fn centroid(shape: &Shape) -> Option<Position> {
+    Figure::of(shape).into_highest().centroid().map(|centre| position(centre.0))
+}
+
+/// Implements `ST_PointOnSurface`. For polygons it is the middle of the widest stretch on a line across the middle of
+/// each. Otherwise it is the vertex nearest to the centroid, and if possible no end of a line.
+pub fn point_on_surface(geometry: &Geometry) -> Geometry {
+    let figure = Figure::of(&geometry.shape);
+    let stretches = figure.polygons.iter().flat_map(middle_stretches);
+    let widest = stretches.reduce(|best, next| if next.dx() > best.dx() { next } else { best });
+    let inner = Vec::from_iter(figure.lines.iter().flat_map(|line| &line.0[1..line.0.len() - 1]));
+    let ends = Vec::from_iter(figure.lines.iter().flat_map(|line| [&line.0[0], &line.0[line.0.len() - 1]]));
+    let flat_polygons = Vec::from_iter(figure.rings().take(1).map(|ring| &ring.0[0]));
+    let candidates =
+        [flat_polygons, inner, ends, figure.points.iter().collect()].into_iter().find(|all| !all.is_empty());
+    let nearest = || {
+        let centre = centroid(&geometry.shape)?;
+        let candidates = candidates?.into_iter().map(|vertex| position(*vertex));
+        candidates.min_by(|one, other| one.distance(centre).total_cmp(&other.distance(centre)))
+    };
+    let middle = widest.map(|stretch| Position::xy(stretch.start.x.midpoint(stretch.end.x), stretch.start.y));
+    geometry.with_flat(Shape::Point(middle.or_else(nearest)))
+}
+
+/// Returns the stretches inside a polygon of a horizontal line that passes near its middle, between two vertices.
+fn middle_stretches(polygon: &Polygon) -> Vec<Line> {
+    let rings = || std::iter::once(polygon.exterior()).chain(polygon.interiors());
+    let heights = || rings().flat_map(|ring| ring.0.iter().map(|vertex| vertex.y));
+    let (bottom, top) = (heights().fold(f64::MAX, f64::min), heights().fold(f64::MIN, f64::max));
+    let below = heights().filter(|y| *y <= bottom.midpoint(top)).fold(bottom, f64::max);
+    let y = below.midpoint(heights().filter(|y| *y > bottom.midpoint(top)).fold(top, f64::min));
+    let crossed = rings().flat_map(LineString::lines).filter(|edge| (edge.start.y > y) != (edge.end.y > y));
+    let mut crossings = Vec::from_iter(crossed.map(|edge| edge.start.x + (y - edge.start.y) * edge.dx() / edge.dy()));
+    crossings.sort_by(f64::total_cmp);
+    crossings.as_chunks().0.iter().map(|[from, to]| Line::new((*from, y), (*to, y))).collect()
+}
+
+/// Returns the direction from one position to another, in radians clockwise from north; `None` if they are equal.
+pub fn azimuth(from: Position, to: Position) -> Option<f64> {
+    (from.distance(to) > 0.0).then(|| (to.x - from.x).atan2(to.y - from.y).rem_euclid(std::f64::consts::TAU))
+}
