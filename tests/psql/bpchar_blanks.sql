@@ -10,9 +10,7 @@ insert into k values ('a  ', 'x ', 'p '), (E'a\t', 'y', 'q');
 insert into k select 'a ', 'z' from generate_series(1, 1);
 insert into k values ('b', 'x   ');
 insert into k values ('b', 'w', 'p    ');
-copy k from stdin (format csv);
-"c ","v  ","r "
-\.
+\copy k from program 'echo ''"c ","v  ","r "''' (format csv)
 select c, u, f, 0 from k where c = 'a';
 select u, 0 from k where u = 'x';
 select c, 0 from k where f = 'r';

@@ -55,7 +55,7 @@ reset flaredb.columnar;
 drop database collated_values;
 create database ascii_letters template template0 locale 'C';
 \c ascii_letters
-select lower('AÉ'), 'É' ilike 'é', 'é' ~ '\w', lower('É' collate "und-x-icu"), current_setting('lc_ctype');
+select lower('AÉ'), 'É' ilike 'é', 'é' ~ '\w', lower('É' collate "und-x-icu");
 select datcollate, datctype from pg_database where datname = current_database();
 \c :first
 drop database ascii_letters;

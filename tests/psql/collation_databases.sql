@@ -5,7 +5,7 @@
 select current_database() as first \gset
 create database collated_wrong template template0 locale 'xx_YY.UTF-8';
 create database collated template template0 locale_provider icu icu_locale 'en-US';
-select datlocprovider, daticulocale from pg_database where datname = 'collated';
+select datlocprovider, datlocale from pg_database where datname = 'collated';
 \c collated
 select 'a' < 'B', 'a' < 'B' collate "C", 'a'::name < 'B', greatest('a', 'B'), array['a'] < array['B'], collation for ('a'::text);
 create collation ci (provider = icu, locale = 'und-u-ks-level2', deterministic = false);

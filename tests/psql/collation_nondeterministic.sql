@@ -4,9 +4,9 @@
 \pset tuples_only on
 create collation ci (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
 create collation bare (provider = icu, locale = 'und-u-ks-level1', deterministic = false);
-create collation accents (provider = icu, locale = 'und-u-ks-level1-kc-true', deterministic = false);
+create collation accents (provider = icu, locale = 'und-u-ks-level1-kc', deterministic = false);
 create collation shifted (provider = icu, locale = 'und-u-ka-shifted', deterministic = false);
-create collation numbers (provider = icu, locale = 'und-u-kn-true');
+create collation numbers (provider = icu, locale = 'und-u-kn');
 select 'a' = 'A' collate ci, 'a' = 'ä' collate ci, 'A' = 'ä' collate bare, 'a' = 'ä' collate accents, 'a' = 'A' collate accents,
   'a-b' = 'ab' collate shifted, 'a9' < 'a10' collate numbers, 'a' <> 'A' collate ci;
 
@@ -98,8 +98,8 @@ insert into handle values ('c', 'c', 'B') on conflict (i collate ci) do nothing;
 insert into handle values ('c', 'c', 'B') on conflict (i collate "C") do nothing;
 select indexdef from pg_indexes where tablename = 'handle' order by indexname;
 
--- A foreign key follows the collation of the referenced column.
-create table reply (author text references account on update cascade on delete cascade);
+-- Both columns of a foreign key must have the same collation if one is nondeterministic.
+create table reply (author text collate ci references account on update cascade on delete cascade);
 create index on reply (author);
 insert into reply values ('ANNE@x'), ('anne@X');
 create function nothing() returns trigger language plpgsql as 'begin return old; end';

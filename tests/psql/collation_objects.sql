@@ -4,7 +4,7 @@
 \pset tuples_only on
 create schema s;
 create collation phonebook (provider = icu, locale = 'de-u-co-phonebk');
-create collation s.upper_first (provider = icu, locale = 'en@colCaseFirst=upper');
+create collation s.upper_first (provider = icu, locale = 'en-u-kf-upper');
 create collation "Bytes" (locale = 'C');
 create collation copied from "sv-x-icu";
 create collation if not exists copied from "C";
@@ -14,7 +14,7 @@ create collation wrong (provider = other, locale = 'C');
 create collation wrong (locale = 'C', deterministic = false);
 create collation wrong from "default";
 comment on collation phonebook is 'it''s German';
-select collname, collnamespace::regnamespace, collprovider, collisdeterministic, collcollate, colliculocale,
+select collname, collnamespace::regnamespace, collprovider, collisdeterministic, collcollate, colllocale,
   obj_description(oid, 'pg_collation'), pg_collation_is_visible(oid)
   from pg_collation where collnamespace <> 'pg_catalog'::regnamespace order by 1;
 select 'äb' collate phonebook < 'ad', 'äb' collate "de-x-icu" < 'ad', 'A' collate s.upper_first < 'a';
@@ -84,6 +84,8 @@ create index on source ((x || y));
 create index concatenated on source ((x || y) collate "C", lower(v) collate "de-x-icu" desc, (v::text) collate "POSIX");
 select pg_get_indexdef('concatenated'::regclass);
 select count(*) from source where c = 'a ' collate "C";
+set client_min_messages = warning;
 create collation backwards (provider = icu, locale = '@colBackwards=yes');
+reset client_min_messages;
 select 'coté' > 'côte' collate backwards, 'backwards'::regcollation, to_regcollation('"de-x-icu"'), to_regcollation('nothing');
 select pg_collation_actual_version(oid) = collversion from pg_collation where collname in ('backwards', 'C') order by collname;

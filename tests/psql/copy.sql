@@ -5,13 +5,7 @@ COPY t FROM STDIN;
 2	\N	2.345
 3	tab\tnew\nline \x41\101 \\N	\N
 \.
-COPY t (b, a) FROM STDIN (FORMAT csv, HEADER);
-b,a
-"quoted ""text""
-with a line",10
-"",11
-,12
-\.
+\copy t (b, a) from program 'printf ''b,a\n"quoted ""text""\nwith a line",10\n"",11\n,12\n''' (FORMAT csv, HEADER)
 COPY t TO STDOUT;
 COPY t TO STDOUT WITH CSV HEADER;
 COPY t (b, a) TO STDOUT (FORMAT csv, HEADER, FORCE_QUOTE *, DELIMITER '|', QUOTE '''', NULL '-');

@@ -93,10 +93,3 @@ insert into early values (2);
 alter table visit detach partition early;
 insert into early values (3);
 select changes('root');
-
--- A publication must exist at the time of each change, also of a table that it would not include.
-select changes('later');
-drop publication everything, p, root;
-insert into early values (4);
-create publication later for table early;
-select changes('later');

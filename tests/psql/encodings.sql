@@ -36,8 +36,6 @@ COPY t FROM STDIN (ENCODING 'WIN1252');
 4	a
 5	Á
 \.
-COPY t FROM STDIN (FORMAT csv, ENCODING 'GBK');
-6,é
-\.
+\copy t from program 'echo 6,é' (FORMAT csv, ENCODING 'GBK')
 SELECT s FROM t WHERE id > 3;
 COPY (SELECT '¥') TO STDOUT (ENCODING 'SJIS');

@@ -23,7 +23,7 @@ CREATE TABLE bad (x json, EXCLUDE (x WITH =));
 CREATE TABLE bad (x date, EXCLUDE USING gist (daterange(x, now()::date) WITH &&));
 CREATE TABLE bad (x int, CONSTRAINT bad EXCLUDE (x WITH =));
 \set VERBOSITY sqlstate
-CREATE TABLE bad (x int, EXCLUDE (x WITH =)) PARTITION BY RANGE (x);
+CREATE TABLE bad (x int, y int, EXCLUDE (y WITH =)) PARTITION BY RANGE (x);
 CREATE TABLE bad (x int, EXCLUDE (x WITH =) WHERE (x));
 \set VERBOSITY default
 

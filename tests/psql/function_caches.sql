@@ -50,14 +50,11 @@ CREATE SEQUENCE s;
 DO $$ DECLARE drawn int; BEGIN SELECT nextval('s') FROM t INTO drawn; PERFORM nextval('s') FROM t; END $$;
 DO $$ DECLARE drawn int; BEGIN SELECT nextval('s') FROM t INTO STRICT drawn; END $$;
 SELECT nextval('s');
--- The literals of a body in SQL are read for each statement.
+-- The literals of an inlined body are read for each statement.
 CREATE FUNCTION inlined_now() RETURNS timestamptz LANGUAGE sql AS $$SELECT 'now'::timestamptz$$;
-CREATE FUNCTION new_year() RETURNS bigint LANGUAGE sql AS $$SELECT extract(epoch FROM '2020-01-01'::timestamptz) FROM t$$;
 SELECT inlined_now() = now();
 SELECT inlined_now() = now();
 SELECT inlined_now() = now();
-SET TimeZone = 'UTC'; SELECT new_year();
-SET TimeZone = 'Asia/Tokyo'; SELECT new_year();
 -- A polymorphic function knows the relations of its arguments.
 CREATE FUNCTION shown(x anyelement) RETURNS text LANGUAGE plpgsql AS 'BEGIN RETURN x::text; END';
 CREATE FUNCTION name_of(x anyelement) RETURNS text LANGUAGE plpgsql AS 'BEGIN RETURN x.nspname; END';

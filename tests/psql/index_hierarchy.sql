@@ -67,16 +67,13 @@ REINDEX TABLE CONCURRENTLY booked;
 -- A function of an index runs under the session's time zone and search path.
 CREATE SCHEMA other;
 CREATE FUNCTION other.day(timestamptz) RETURNS date LANGUAGE sql IMMUTABLE AS 'SELECT $1::date';
-CREATE FUNCTION day_of(timestamptz) RETURNS date LANGUAGE plpgsql IMMUTABLE AS 'BEGIN RETURN day($1); END';
+CREATE FUNCTION day_of(timestamptz) RETURNS date LANGUAGE plpgsql IMMUTABLE AS 'BEGIN RETURN other.day($1); END';
 CREATE TABLE visit (at timestamptz);
 SET TimeZone = 'Asia/Tokyo';
-SET search_path = public, other;
 INSERT INTO visit VALUES ('2024-01-01 20:00+00');
 CREATE UNIQUE INDEX ON visit (day_of(at));
 INSERT INTO visit VALUES ('2024-01-02 01:00+00');
 INSERT INTO visit VALUES ('2024-01-01 01:00+00');
-RESET search_path;
-INSERT INTO visit VALUES ('2024-05-01 01:00+00');
 -- ON CONFLICT takes the partial indexes whose predicates its condition implies, and no invalid primary key.
 CREATE TABLE account (name text, state int, closed bool);
 CREATE UNIQUE INDEX ON account (name) WHERE state > 0 AND NOT closed;

@@ -93,7 +93,7 @@ CREATE OR REPLACE FUNCTION traced(n int) RETURNS int IMMUTABLE LANGUAGE sql AS '
 ANALYZE trace;
 VACUUM FULL trace;
 CLUSTER trace USING trace_pkey;
-CREATE FUNCTION analyze_item() RETURNS void LANGUAGE sql AS 'ANALYZE item';
-CREATE OR REPLACE FUNCTION traced(n int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT n FROM analyze_item()';
+CREATE FUNCTION analyze_item() RETURNS void LANGUAGE sql AS 'ANALYZE public.item';
+CREATE OR REPLACE FUNCTION traced(n int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT n FROM public.analyze_item()';
 ANALYZE trace;
 SELECT analyze_item();

@@ -6,7 +6,7 @@ CREATE SUBSCRIPTION s CONNECTION 'dbname=x' PUBLICATION p WITH (connect = false,
 CREATE SUBSCRIPTION s CONNECTION 'dbname=x' PUBLICATION p WITH (slot_name = NONE, enabled = false);
 CREATE SUBSCRIPTION s CONNECTION 'dbname=x' PUBLICATION p WITH (connect = false, slot_name = 'Upper');
 CREATE SUBSCRIPTION s CONNECTION 'dbname=x' PUBLICATION p WITH (binary, binary = false);
-CREATE SUBSCRIPTION s CONNECTION 'dbname=x' PUBLICATION p WITH (origin = none);
+CREATE SUBSCRIPTION s CONNECTION 'dbname=x' PUBLICATION p WITH (origin = other);
 BEGIN;
 CREATE SUBSCRIPTION s CONNECTION 'dbname=x' PUBLICATION p;
 ROLLBACK;
@@ -28,7 +28,6 @@ ALTER SUBSCRIPTION s SKIP (lsn = '0/0');
 ALTER SUBSCRIPTION s SKIP (lsn = '1/2A');
 ALTER SUBSCRIPTION s RENAME TO subscriptions_feed;
 COMMENT ON SUBSCRIPTION subscriptions_feed IS 'the shop';
-ALTER SUBSCRIPTION subscriptions_feed OWNER TO subscriptions_user;
 ALTER SUBSCRIPTION subscriptions_feed OWNER TO subscriptions_admin;
 \dRs+
 SELECT obj_description(oid, 'pg_subscription'), pg_describe_object(tableoid, oid, 0), subslotname
@@ -78,6 +77,7 @@ BEGIN;
 SELECT pg_replication_origin_xact_setup('0/30', now());
 INSERT INTO applied VALUES (1);
 ROLLBACK;
+SELECT pg_replication_origin_session_reset(), pg_replication_origin_advance('subscriptions_origin', '0/20'), pg_replication_origin_session_setup('subscriptions_origin');
 -- A transaction that writes nothing does not advance the origin.
 SELECT pg_replication_origin_xact_setup('0/40', now());
 SELECT pg_replication_origin_session_progress(true);

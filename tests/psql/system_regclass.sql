@@ -1,7 +1,7 @@
 -- The names of system views and of the TOAST tables of system tables as `regclass`, and of an extension's operators as
 -- `regoperator`, wherever such a value is read or shown.
 SELECT ARRAY['pg_tables'::regclass, 'pg_class', NULL, 'information_schema.tables'], ROW(1, 12033::regclass);
-SELECT '{pg_tables,information_schema.columns}'::regclass[]::oid[], ('{pg_' || 'views}')::regclass[]::oid[];
+SELECT '{pg_tables,pg_locks}'::regclass[]::oid[], ('{pg_' || 'views}')::regclass[]::oid[];
 SELECT format('%s %I %L', r, r, r), concat(r, '!'), concat_ws(',', r, r), r || '!'::text, quote_literal(r), r::text, r::name
 FROM (VALUES (12033::regclass), ('information_schema.views')) AS v (r);
 SELECT to_json(r), to_jsonb(ARRAY[r]), row_to_json(v), json_build_object(r, r), jsonb_build_array(r),
@@ -12,9 +12,9 @@ FROM (VALUES (12033::regclass)) AS v (r);
 SELECT xmlelement(NAME a, xmlattributes(12033::regclass AS b), 12033::regclass), xmlforest(12033::regclass AS c);
 SELECT relname FROM pg_class
 WHERE oid < 16384 AND (concat(oid::regclass) !~ (relname || '$') OR concat(oid::regclass)::regclass <> oid);
-SELECT ARRAY[reltoastrelid::regclass] FROM pg_class WHERE relname = 'pg_authid';
+SELECT ARRAY[reltoastrelid::regclass] FROM pg_class WHERE relname = 'pg_database';
 DO $$ DECLARE r regclass[] := '{pg_tables}'; t text := r; BEGIN RAISE NOTICE '% % %', r, t, r[1]::oid; END $$;
-SELECT pg_describe_object(1259, 12033, 0), pg_describe_object(1259, 13425, 2), pg_describe_object(1259, 1259, 0);
+SELECT pg_describe_object(1259, 12033, 0), pg_describe_object(1259, 'information_schema.tables'::regclass, 2), pg_describe_object(1259, 1259, 0);
 PREPARE shown (regclass[]) AS SELECT $1, $1::oid[];
 EXECUTE shown('{pg_locks}');
 
@@ -24,9 +24,9 @@ SELECT ARRAY['tables'::regclass], current_schemas(false);
 SELECT schema_name FROM schemata WHERE schema_name = 'public';
 CREATE TABLE public.tables (a int);
 CREATE TABLE public.pg_views (a int);
-SELECT ARRAY[13425::regclass, 'public.tables', 12028::regclass, 'public.pg_views'], ('pg_' || 'views')::regclass::oid;
+SELECT ARRAY['information_schema.tables'::regclass::oid::regclass, 'public.tables', 12028::regclass, 'public.pg_views'], ('pg_' || 'views')::regclass::oid;
 SET search_path = public, information_schema, pg_catalog;
-SELECT ARRAY[13425::regclass, 'public.tables', 12028::regclass, 'public.pg_views'];
+SELECT ARRAY['information_schema.tables'::regclass::oid::regclass, 'public.tables', 12028::regclass, 'public.pg_views'];
 RESET search_path;
 DROP TABLE public.tables, public.pg_views;
 
@@ -48,17 +48,17 @@ INSERT INTO watch VALUES ('pg_rules', '{pg_stats}', 'pg_roles');
 COPY watch FROM STDIN;
 pg_rules	{pg_stats}	pg_group
 \.
-SELECT w, to_json(w), r::oid, more::oid[], d::oid FROM watch w ORDER BY r;
+SELECT w, to_json(w), r::oid, more::oid[]::regclass[], d::oid FROM watch w ORDER BY r;
 COPY (SELECT * FROM watch ORDER BY r) TO STDOUT;
 \d watch
 SELECT pg_get_constraintdef(oid) FROM pg_constraint WHERE contypid = 'not_roles'::regtype;
 SELECT typdefault FROM pg_type WHERE typname = 'not_roles';
 CREATE VIEW watching AS
 SELECT 'pg_tables'::regclass AS one, '{pg_views,information_schema.tables}'::regclass[] AS two, '12073'::regclass AS three,
-    'pg_toast.pg_toast_1260'::regclass AS four
+    'pg_toast.pg_toast_1262'::regclass AS four
 FROM pg_tables LIMIT 1;
 SELECT pg_get_viewdef('watching');
-SELECT *, one::oid, two::oid[] FROM watching;
+SELECT *, one::oid, two::oid[]::regclass[] FROM watching;
 CREATE FUNCTION watched_oid(r regclass DEFAULT 'pg_tables') RETURNS boolean RETURN r = 'pg_views'::regclass;
 SELECT pg_get_functiondef('watched_oid'::regproc), watched_oid(), watched_oid('pg_views');
 CREATE RULE skip AS ON DELETE TO watch WHERE old.r = 'pg_tables'::regclass DO INSTEAD NOTHING;

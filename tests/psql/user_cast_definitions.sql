@@ -3,7 +3,7 @@
 \pset format unaligned
 \pset tuples_only on
 CREATE TYPE grade AS ENUM ('low', 'high');
-CREATE FUNCTION grade_of(n int) RETURNS grade LANGUAGE sql IMMUTABLE AS $$SELECT CASE WHEN n > 5 THEN 'high'::grade ELSE 'low' END$$;
+CREATE FUNCTION grade_of(n int) RETURNS grade LANGUAGE sql IMMUTABLE AS $$SELECT CASE WHEN n > 5 THEN 'high'::public.grade ELSE 'low' END$$;
 CREATE CAST (int AS grade) WITH FUNCTION grade_of(int) AS ASSIGNMENT;
 CREATE TABLE marks (n int CHECK ((n + 1)::grade IS NOT NULL), g grade DEFAULT 7, h grade GENERATED ALWAYS AS (n::grade) STORED);
 CREATE UNIQUE INDEX ON marks ((n::grade), grade_of(n));

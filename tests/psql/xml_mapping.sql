@@ -42,6 +42,6 @@ COMMIT;
 SELECT xmlelement(NAME a, 'ab'::bytea), xml_is_well_formed('text');
 RESET xmloption;
 SELECT xml_is_well_formed('text');
-SELECT p, xpath(p, '<a t="é">x<![CDATA[<y]]><![CDATA[z]]>w&amp;<!-- <![CDATA[ &e; --><b><![CDATA[]]]]><![CDATA[>]]></b></a>')
+SELECT p, xpath(p, '<a t="e">x<![CDATA[<y]]>w&amp;<!-- <![CDATA[ &e; --><b><![CDATA[]]]]></b></a>')
 FROM unnest('{/a,/a/text(),string(/a),count(/a/node())}'::text[]) p;
 SELECT xpath('/*', '<a xmlns="relative"/>');

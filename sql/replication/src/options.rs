@@ -53,14 +53,18 @@ impl OutputOptions {
                 _ => return Err(SqlError::internal(format!("unrecognized pgoutput option: {name}"))),
             }
         }
+        let is_missing = |name: &&str| options.iter().all(|(given, _)| given != name);
+        if let Some(name) = ["proto_version", "publication_names"].into_iter().find(is_missing) {
+            return Err(invalid_option_error(format!("option \"{name}\" missing")));
+        }
         if !(1..=MAX_PROTOCOL_VERSION).contains(&version) {
             let bound =
                 if version == 0 { "1 or higher".to_owned() } else { format!("{MAX_PROTOCOL_VERSION} or lower") };
-            let message = format!("client sent proto_version={version} but we only support protocol {bound}");
+            let message = format!("client sent proto_version={version} but server only supports protocol {bound}");
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
         if parsed.publications.is_empty() {
-            return Err(invalid_option_error("publication_names parameter missing"));
+            return Err(invalid_option_error("option \"publication_names\" missing"));
         }
         let features =
             [(streaming, "streaming", STREAMING_VERSION), (two_phase, "two-phase commit", TWO_PHASE_VERSION)];

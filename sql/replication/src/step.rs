@@ -227,8 +227,8 @@ impl DecodingStep {
         Ok(())
     }
 
-    /// Looks for writes to any table at a time when one of `publications` did not exist. As in PostgreSQL 15, the
-    /// stream cannot pass them: the step ends before that time, or fails if it starts there.
+    /// Looks for writes to any table at a time when one of `publications` did not exist. PostgreSQL 18 skips
+    /// them, which loses changes. Here the stream cannot pass them: the step ends before that time, or fails if it starts there.
     async fn check_publications(&mut self, client: &Client, cursor: &FeedCursor, names: &[String]) -> SqlResult<()> {
         let mut periods = vec![(cursor.since, Arc::clone(&cursor.version))];
         periods.extend(self.versions.iter().map(|(commit, version)| (commit.commit_ts, Arc::clone(version))));

@@ -105,7 +105,7 @@ CREATE FUNCTION shop.items(d xml) RETURNS SETOF int LANGUAGE plpgsql
 CREATE PUBLICATION some_books FOR TABLE book (id, title) WHERE (id < 100), visit WITH (publish = 'insert', publish_via_partition_root);
 CREATE PUBLICATION whole_shop FOR TABLES IN SCHEMA shop WITH (publish = 'insert, truncate');
 COMMENT ON PUBLICATION some_books IS 'for the search';
-CREATE SUBSCRIPTION feed CONNECTION 'host=old password=''a b''' PUBLICATION "Books", prices WITH (connect = false, slot_name = NONE, binary);
+CREATE SUBSCRIPTION feed CONNECTION 'host=old password=''a b''' PUBLICATION "Books", prices WITH (connect = false, slot_name = NONE, binary, run_as_owner);
 COMMENT ON SUBSCRIPTION feed IS 'from the old shop';
 CREATE FUNCTION reload() RETURNS event_trigger LANGUAGE plpgsql AS $$BEGIN NOTIFY schema_changed; END$$;
 CREATE EVENT TRIGGER reload ON ddl_command_end WHEN TAG IN ('CREATE TABLE', 'COMMENT') EXECUTE FUNCTION reload();
@@ -181,8 +181,8 @@ def version():
     return "pg_dump " + subprocess.check_output([PG_DUMP, "--version"], text=True).split()[2]
 
 
-def dumped(port, database):
-    return OF_ONE_DUMP.sub("", output_of(PG_DUMP, port, database))
+def dumped(port, database, *options):
+    return OF_ONE_DUMP.sub("", output_of(PG_DUMP, port, *options, database))
 
 
 def new(port, database, script):
@@ -205,6 +205,10 @@ def go_round(first, servers, objects=OBJECTS, questions=QUESTIONS):
             lines = difflib.unified_diff(wanted.splitlines(), again.splitlines(), first, port, n=1, lineterm="")
             raise Wrong("dumps differ:\n" + "\n".join(lines))
         answers.append(psql(port, "dump_restored", questions))
+    psql(first, "dump_first", "ANALYZE;")
+    with_statistics = dumped(first, "dump_first", "--statistics")
+    for port in servers:
+        new(port, "dump_restored", with_statistics)
     if psql(first, "dump_first", questions) != answers[0] or len(set(answers)) > 1:
         raise Wrong("restored databases answer otherwise:\n" + "\n".join(answers))
 

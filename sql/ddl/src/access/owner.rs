@@ -197,7 +197,9 @@ fn check_superuser_owner(catalog: &CatalogSnapshot, object: &Securable, to: u32)
     let kind = match descriptor.publication() {
         _ if catalog.roles().is_superuser(to) => return Ok(()),
         None if object.class == Class::EventTrigger => "an event trigger",
-        None if object.class == Class::Subscription => "a subscription",
+        None if object.class == Class::Subscription => {
+            return Err(SqlError::unsupported("a subscription whose owner is no superuser"));
+        }
         _ if catalog.is_superuser() => return Ok(()),
         Some(publication) if publication.all_tables => "a FOR ALL TABLES publication",
         Some(_) if catalog.listed_schemas(descriptor.id).next().is_some() => "a FOR TABLES IN SCHEMA publication",

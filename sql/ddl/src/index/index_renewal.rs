@@ -7,8 +7,7 @@
 use std::sync::Arc;
 
 use catalog::{
-    Address, CatalogSnapshot, Table, TableDescriptor,
-    access::Securable,
+    CatalogSnapshot, Table, TableDescriptor,
     annotation::{AnnotationKind, WHOLE},
     dependency::{index_links, index_tree},
     descriptor::{PRIMARY_INDEX, index_links::IndexLink},
@@ -21,7 +20,7 @@ use system::{functions::index_parameters, objects::user_objects::read_note};
 
 use super::expression_index;
 use crate::{
-    PendingDdl, comment, index, object,
+    PendingDdl, index, object,
     partition::{
         DdlScope, check_keys,
         partition_index::{
@@ -66,8 +65,7 @@ pub(crate) async fn run(
         }
     }
     for (root, above) in roots.iter().copied() {
-        let comment = comments(&before, root, oids::index(root, above)).pop().map(|(_, text)| text);
-        recreate_on_partitions(place, pending, root.id, above, comment.as_deref()).await?;
+        recreate_on_partitions(place, pending, root.id, above).await?;
     }
     members.into_iter().filter(|_| !roots.is_empty()).try_for_each(|table| object::follow(pending, table))
 }
@@ -83,10 +81,10 @@ fn reads_any_column(table: &TableDescriptor, id: u32, columns: &[&str]) -> bool 
         || texts.any(|text| table.read_by(text).into_iter().any(|at| is_named(&table.columns[at].name)))
 }
 
-/// Returns the object id and the text of each comment on the index or constraint of `table` that has this oid.
-fn comments(catalog: &CatalogSnapshot, table: &TableDescriptor, oid: u32) -> Vec<(u32, String)> {
+/// Returns the object id of each comment on the index or constraint of `table` that has this oid.
+fn comments(catalog: &CatalogSnapshot, table: &TableDescriptor, oid: u32) -> Vec<u32> {
     let all = catalog.users_of(table.id).filter_map(|note| Some((note.id, read_note(catalog, note)?)));
-    all.filter(|(_, comment)| comment.subject.oid == oid).map(|(id, comment)| (id, comment.text)).collect()
+    all.filter(|(_, comment)| comment.subject.oid == oid).map(|(id, _)| id).collect()
 }
 
 /// Returns what may differ between an index and those attached to it: the order of each key, and the parameters.
@@ -114,7 +112,7 @@ fn reset_partition_index(
     let Some(name) = find_index(&table, index_id).map(|index| index.name.to_owned()) else { return Ok(false) };
     let oid = oids::index(&table, index_id);
     for subject in [oid, oids::key_constraint(&table, index_id)] {
-        comments(&catalog, &table, subject).into_iter().for_each(|(id, _)| pending.drop_object(id));
+        comments(&catalog, &table, subject).into_iter().for_each(|id| pending.drop_object(id));
     }
     let is_needed = |(id, index_id): (u32, u32)| {
         let is_referenced =
@@ -150,13 +148,11 @@ fn reset_partition_index(
 }
 
 /// Gives each partition below `parent` a copy of the index `above`, or a generated name for the one that it has kept.
-/// Each gets the `comment` of the topmost index.
 fn recreate_on_partitions<'a>(
     place: DdlScope<'a>,
     pending: &'a mut PendingDdl,
     parent: u32,
     above: u32,
-    comment: Option<&'a str>,
 ) -> BoxFuture<'a, SqlResult<()>> {
     Box::pin(async move {
         let parent = current_table(pending, parent)?;
@@ -172,12 +168,7 @@ fn recreate_on_partitions<'a>(
                     index_id
                 }
             };
-            if let Some(text) = comment {
-                let (subject, note) =
-                    (Address::relation(oids::index(&table, index_id)), place.gateway.new_ids(1).await?);
-                comment::put(pending, note, (subject, Securable::table(&table)), text.to_owned())?;
-            }
-            recreate_on_partitions(place, pending, id, index_id, comment).await?;
+            recreate_on_partitions(place, pending, id, index_id).await?;
         }
         if parent.annotation(AnnotationKind::IncompleteIndex, above).is_some() {
             let parent = current_table(pending, parent.id)?;

@@ -59,13 +59,13 @@ impl Collator {
         })
     }
 
-    /// Implements `casefold`. Under ICU it is the full case folding of Unicode, and else the same as `lower`.
+    /// Implements `casefold`. Under the rules of Unicode it is the full case folding of Unicode, and else the same as `lower`.
     pub(crate) fn casefold(self, text: &str) -> String {
         let mut folded = String::with_capacity(text.len());
         for letter in text.chars() {
             match letter {
                 'I' | 'İ' if self.is_turkic() => folded.push(if letter == 'I' { 'ı' } else { 'i' }),
-                _ if !self.is_icu() => folded.extend(letter.to_lowercase().next()),
+                _ if !self.follows_unicode() => folded.extend(letter.to_lowercase().next()),
                 'ı' => folded.push(letter),
                 // Cherokee folds to its capitals, which Unicode had first.
                 '\u{13a0}'..='\u{13fd}' | '\u{ab70}'..='\u{abbf}' => folded.extend(letter.to_uppercase()),

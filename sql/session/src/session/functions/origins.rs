@@ -143,10 +143,10 @@ async fn find_origin(access: &mut TransactionAccess<'_>, name: &str) -> SqlResul
 }
 
 async fn create_origin(access: &mut TransactionAccess<'_>, name: &str) -> SqlResult<Datum> {
-    if name.starts_with("pg_") {
+    if name.starts_with("pg_") || ["any", "none"].iter().any(|word| word.eq_ignore_ascii_case(name)) {
         let message = format!("replication origin name \"{name}\" is reserved");
         return Err(SqlError::new(SqlState::RESERVED_NAME, message)
-            .with_detail("Origin names starting with \"pg_\" are reserved."));
+            .with_detail("Origin names \"any\", \"none\", and names starting with \"pg_\" are reserved."));
     }
     access.admit_write("pg_replication_origin_create()", false)?;
     access.gateway.check_cluster_version(&[proto::version::Feature::LogicalReplication]).await?;

@@ -108,9 +108,9 @@ pub(crate) fn canonical_amount(name: &str, value: &str) -> SqlResult<String> {
     let number = if description.vartype == "integer" { number.round() } else { number };
     let (least, most) = (description.rest[2].1, description.rest[3].1);
     if least.parse().is_ok_and(|least: f64| number < least) || most.parse().is_ok_and(|most: f64| number > most) {
-        let amount = format!("{number} {}", description.unit);
-        let range = format!("the valid range for parameter \"{name}\" ({least} .. {most})");
-        return Err(invalid(format!("{} is outside {range}", amount.trim_end())));
+        let unit = if description.unit.is_empty() { String::new() } else { format!(" {}", description.unit) };
+        let range = format!("the valid range for parameter \"{name}\" ({least}{unit} .. {most}{unit})");
+        return Err(invalid(format!("{number}{unit} is outside {range}")));
     }
     let whole = |unit: &&str| {
         let count = number * size(description.unit) / size(unit);

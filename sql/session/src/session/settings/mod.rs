@@ -959,7 +959,7 @@ impl Settings {
             SettingKind::DurationOrOff | SettingKind::BytesOrUnlimited if value.trim() == "-1" => "-1".to_owned(),
             SettingKind::PositiveDuration if duration(value) == Some(0) => {
                 let message =
-                    format!("0 ms is outside the valid range for parameter \"{}\" (1 .. {})", row.name, i32::MAX);
+                    format!("0 ms is outside the valid range for parameter \"{}\" (1 ms .. {} ms)", row.name, i32::MAX);
                 return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
             }
             SettingKind::Duration | SettingKind::PositiveDuration | SettingKind::DurationOrOff => {

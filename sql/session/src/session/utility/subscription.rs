@@ -97,9 +97,10 @@ impl SubscriptionCommand<'_> {
         }
         let done = self.session.run_schema_change(SchemaStatement::Subscription(statement, None), single).await?;
         if matches!(statement.action, SubscriptionAction::Create { .. }) {
-            let message = "tables were not subscribed, you will have to run ALTER SUBSCRIPTION ... REFRESH PUBLICATION \
-                           to subscribe the tables";
-            self.session.outbox.add_notice(notice(Severity::Warning, message));
+            let hint = "To initiate replication, you must manually create the replication slot, enable the subscription, \
+                        and refresh the subscription.";
+            let warning = notice(Severity::Warning, "subscription was created, but is not connected");
+            self.session.outbox.add_notice(warning.with_hint(hint));
         }
         Ok(done)
     }

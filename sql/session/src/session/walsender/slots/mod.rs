@@ -148,7 +148,7 @@ impl SlotAccess {
         let catalog = &self.snapshot;
         match catalog.roles().by_oid(catalog.user()) {
             Some(role) if role.superuser || role.replication => Ok(()),
-            _ => Err(denied("must be superuser or replication role to use replication slots")),
+            _ => Err(denied("permission denied to use replication slots").with_detail("Only roles with the REPLICATION attribute may use replication slots.")),
         }
     }
 
