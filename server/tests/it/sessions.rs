@@ -16,7 +16,7 @@ async fn encryption_is_declined_and_the_session_goes_on() {
     let greeting = client.until_ready().await;
     let parameters: Vec<String> = greeting.iter().filter(|m| m.kind == 'S').map(|m| text(&m.body)).collect();
     for needed in [
-        "server_version=15",
+        "server_version=18",
         "client_encoding=UTF8",
         "standard_conforming_strings=on",
         "integer_datetimes=on",

@@ -77,7 +77,7 @@ fn login_rules_choose_the_method() {
     );
     psql(&cluster, POSTGRES, &setup).unwrap();
     let row = psql(&cluster, POSTGRES, "SELECT * FROM pg_hba_file_rules WHERE line_number = 2").unwrap();
-    assert_eq!(row, "2|hostssl|{all}|{+staff}|127.0.0.0|255.0.0.0|cert|{clientcert=verify-full}|");
+    assert_eq!(row, "2||2|hostssl|{all}|{+staff}|127.0.0.0|255.0.0.0|cert|{clientcert=verify-full}|");
     assert_eq!(psql(&cluster, &with_certificate("ann"), "SELECT current_user").unwrap(), "ann");
     refused(psql(&cluster, &with_certificate("bob"), "SELECT 1"), "certificate authentication failed");
     refused(psql(&cluster, "user=ann", "SELECT 1"), "requires a valid client certificate");

@@ -116,7 +116,7 @@ def errors(connection):
 
 
 with psycopg.connect(DSN) as connection:
-    assert connection.info.server_version // 10000 == 15
+    assert connection.info.server_version // 10000 == 18
     typed_parameters(connection)
     transactions(connection)
     copying(connection)
