@@ -315,6 +315,11 @@ impl Expression {
         tree::has_mutable_implicit_cast(self.scalar.expr())
     }
 
+    /// Returns true if the expression has SQL/JSON whose result may depend on a setting.
+    pub fn has_mutable_json(&self) -> bool {
+        self.scalar.expr().find(0, &mut |part, _| eval::is_mutable_json(part).then_some(())).is_some()
+    }
+
     /// Returns the positions of the columns that the expression reads. A virtual column counts as those that it reads.
     pub fn columns(&self) -> impl Iterator<Item = usize> {
         self.input_columns.iter().map(|(at, _)| *at)

@@ -78,6 +78,8 @@ fn add_fallback_dependencies(rows: &mut DependencySet, catalog: &CatalogSnapshot
 /// misses: the operators and row types that the object uses, and the tables and columns that it writes.
 fn analyzed_dependencies(object: &Object, names: &AnalyzerCatalog) -> Vec<Dependency> {
     let mut rows = names.dependencies(object.id);
+    // The dependency of a view's column on its type is not reported, so it must not hide that of the query.
+    rows.retain(|row| object.kind != ObjectKind::View || row.dependent.column == 0);
     let is_recorded =
         |id: &u32| rows.iter().any(|row| object_of(row.referenced.oid).or(table_of(row.referenced.oid)) == Some(*id));
     let may_write = matches!(object.kind, ObjectKind::Rule | ObjectKind::Function) && !object.tables.is_empty();

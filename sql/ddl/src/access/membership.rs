@@ -50,6 +50,10 @@ impl Administrator<'_> {
             change.members.iter().map(|name| roles::oid_of(roles, actor, name)).collect::<SqlResult<Vec<u32>>>()?;
         for name in change.roles.iter().filter(|_| !members.is_empty()) {
             let role = roles::oid_of(roles, actor, name)?;
+            if change.grants && role == DATABASE_OWNER {
+                let message = "role \"pg_database_owner\" cannot have explicit members";
+                return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            }
             let grantor = self.grantor(roles, role, named_grantor, change.grants)?;
             if change.options.admin == Some(true) {
                 check_not_granted_back(roles, role, grantor, &members)?;
@@ -120,10 +124,6 @@ fn with_options(grant: Membership, options: MembershipOptions) -> Membership {
 /// Adds the membership with this role, member and grantor, or changes its options. Checks no privilege.
 pub(super) fn grant(roles: &mut Roles, key: [u32; 3], options: MembershipOptions) -> SqlResult<Option<SqlError>> {
     let ([role, member, grantor], [role_name, member_name, grantor_name]) = (key, key.map(|oid| roles.name_of(oid)));
-    if role == DATABASE_OWNER {
-        let message = format!("role \"{role_name}\" cannot have explicit members");
-        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
-    }
     if member == DATABASE_OWNER {
         return Err(invalid_grant_error(format!("role \"{member_name}\" cannot be a member of any role")));
     }

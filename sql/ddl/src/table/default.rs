@@ -45,7 +45,7 @@ pub fn generation(text: &str, table: &TableDescriptor, column: &ColumnDescriptor
         table::virtual_columns::analyze(table, column)?;
     }
     let computed = Expression::assigned(text, table, column)?;
-    match computed.is_volatile() || computed.has_mutable_cast() {
+    match computed.is_volatile() || computed.has_mutable_cast() || computed.has_mutable_json() {
         true => Err(SqlError::new(SqlState("42P17"), "generation expression is not immutable")),
         false => Ok(computed),
     }

@@ -80,7 +80,12 @@ impl ExprPrinter<'_> {
             }
             ExprKind::Xml(xml) => call(&format!("XML{:?}", xml.op).to_uppercase()),
             ExprKind::JsonValue(value) => self.text(&value.raw),
-            ExprKind::IsJson(test) => format!("({} IS JSON)", self.text(&test.expr)),
+            ExprKind::IsJson(test) => {
+                let kind = format!(" {:?}", test.item).to_uppercase();
+                let kind = if test.item == rupg_analyze::JsonItemType::Any { "" } else { &kind };
+                format!("({} IS JSON{kind}{})", self.text(&test.expr), if test.unique { " WITH UNIQUE KEYS" } else { "" })
+            }
+            ExprKind::JsonCtor(json) if json.kind == rupg_analyze::JsonCtorKind::Parse => call("JSON"),
             ExprKind::JsonCtor(json) if let Some(aggregate) = &json.func => self.text(aggregate),
             ExprKind::JsonCtor(json) => {
                 format!("JSON_{:?}", json.kind).to_uppercase() + &format!("({})", self.format_list(&json.args, ", "))

@@ -191,12 +191,14 @@ impl Statement {
         self.query.funcs.iter().any(|oid| object_of(*oid).is_some() && !extensions::is_native(*oid))
     }
 
-    /// Returns whether the statement calls a built-in function that is not IMMUTABLE. The operator `text ||
+    /// Returns whether the statement has a built-in function or SQL/JSON that is not IMMUTABLE. The operator `text ||
     /// anynonarray` is ignored, because PostgreSQL replaces it with a cast and `text || text` before it checks
     /// volatility.
     pub fn is_mutable(&self) -> bool {
+        let mut is_json = |part: &rupg_analyze::Expr, _| crate::eval::is_mutable_json(part).then_some(());
         let mut called = self.query.funcs.iter().filter_map(|oid| rupg_pgcatalog::builtin::proc_by_oid(*oid));
         called.any(|row| row.volatile != b'i' && !matches!(row.name, "textanycat" | "anytextcat"))
+            || self.query.targets.iter().any(|target| target.expr.find(0, &mut is_json).is_some())
     }
 
     /// Returns PostgreSQL's command name if the statement writes or locks rows.
