@@ -173,7 +173,7 @@ SELECT n, local, added, day, min(frozen) OVER () = max(frozen) OVER () AS same F
 DROP TABLE zoned;
 -- The name of a primary key fits into 63 bytes.
 CREATE TABLE a_table_whose_name_has_all_of_the_sixty_three_bytes_that_fit_in (id int PRIMARY KEY);
-SELECT conname FROM pg_constraint WHERE conrelid = 'a_table_whose_name_has_all_of_the_sixty_three_bytes_that_fit_in'::regclass;
+SELECT conname FROM pg_constraint WHERE conrelid = 'a_table_whose_name_has_all_of_the_sixty_three_bytes_that_fit_in'::regclass ORDER BY 1;
 DROP TABLE a_table_whose_name_has_all_of_the_sixty_three_bytes_that_fit_in;
 drop schema altered cascade;
 select count(*) from pg_extension where extname in ('citext', 'pg_trgm');

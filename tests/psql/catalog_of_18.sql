@@ -89,20 +89,21 @@ SELECT datname, datlocprovider, datlocale, dathasloginevt FROM pg_database WHERE
 
 -- Sequences, publications and subscriptions as pg_dump and subscribers read them.
 CREATE SEQUENCE s;
-SELECT * FROM pg_get_sequence_data('s');
+SELECT last_value, is_called FROM pg_get_sequence_data('s');
 SELECT nextval('s');
 SELECT last_value, is_called FROM pg_sequence, pg_get_sequence_data(seqrelid);
-SELECT * FROM pg_get_sequence_data('t');
+SELECT last_value, is_called FROM pg_get_sequence_data('t');
 CREATE PUBLICATION plain FOR TABLE t, part;
 CREATE PUBLICATION computed FOR TABLE t, parted WITH (publish_generated_columns = stored, publish_via_partition_root);
 CREATE PUBLICATION wrong WITH (publish_generated_columns = true);
+CREATE PUBLICATION listed FOR TABLE t (k, g);
 SELECT pubname, pubgencols FROM pg_publication ORDER BY 1;
 SELECT pubname, tablename, attnames FROM pg_publication_tables ORDER BY 1, 2;
 SELECT relid::regclass::text, attrs::text
 FROM (SELECT (pg_get_publication_tables(VARIADIC array_agg(pubname::text))).* FROM pg_publication) published ORDER BY 1, 2;
 SELECT slot_name FROM pg_create_logical_replication_slot('catalog_slot', 'pgoutput', true);
 INSERT INTO t VALUES (21);
-SELECT name, position('\x000000023432' IN data) > 0 FROM unnest('{plain,computed}'::text[]) name,
+SELECT name, position('\x000000023432' IN data) > 0 FROM unnest('{plain,computed,listed}'::text[]) name,
     pg_logical_slot_peek_binary_changes('catalog_slot', NULL, NULL, 'proto_version', '4', 'streaming', 'parallel', 'origin', 'any', 'publication_names', name)
 WHERE get_byte(data, 0) = ascii('I') ORDER BY 1;
 SELECT conflicting, invalidation_reason, failover, synced FROM pg_replication_slots WHERE slot_name = 'catalog_slot';

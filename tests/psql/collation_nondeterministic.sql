@@ -4,7 +4,7 @@
 \pset tuples_only on
 create collation ci (provider = icu, locale = 'und-u-ks-level2', deterministic = false);
 create collation bare (provider = icu, locale = 'und-u-ks-level1', deterministic = false);
-create collation accents (provider = icu, locale = 'und-u-ks-level1-kc', deterministic = false);
+create collation accents (provider = icu, locale = 'und-u-kc-ks-level1', deterministic = false);
 create collation shifted (provider = icu, locale = 'und-u-ka-shifted', deterministic = false);
 create collation numbers (provider = icu, locale = 'und-u-kn');
 select 'a' = 'A' collate ci, 'a' = 'ä' collate ci, 'A' = 'ä' collate bare, 'a' = 'ä' collate accents, 'a' = 'A' collate accents,

@@ -29,7 +29,7 @@ COMMENT ON CONSTRAINT positive ON part IS 'no zero';
 COMMENT ON INDEX by_code IS 'it''s unique';
 COMMENT ON INDEX by_length IS 'short first';
 CREATE TABLE spare (LIKE part INCLUDING ALL);
-SELECT obj_description(oid, 'pg_constraint') FROM pg_constraint WHERE conrelid = 'spare'::regclass;
+SELECT obj_description(oid, 'pg_constraint') FROM pg_constraint WHERE conrelid = 'spare'::regclass ORDER BY 1;
 SELECT indexrelid::regclass::text, obj_description(indexrelid, 'pg_class') FROM pg_index WHERE indrelid = 'spare'::regclass ORDER BY 1;
 -- A column of two parents cannot change through one of them.
 CREATE TABLE coded (code text);

@@ -83,7 +83,7 @@ INSERT INTO stay VALUES (40, '6');
 ROLLBACK;
 INSERT INTO stay VALUES (40, '6');
 ALTER TABLE stay DROP room;
-SELECT conname FROM pg_constraint WHERE conrelid = 'stay'::regclass;
+SELECT conname FROM pg_constraint WHERE conrelid = 'stay'::regclass ORDER BY 1;
 DROP TABLE stay;
 
 -- Existing rows are validated, including those of the same transaction.

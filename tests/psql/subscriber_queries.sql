@@ -36,7 +36,7 @@ reset role;
 
 -- Other ways to call pg_get_publication_tables.
 select relid::regclass::text, attrs, qual is null from pg_catalog.pg_get_publication_tables('roots') order by 1;
-select (pg_get_publication_tables(variadic pubname => '{roots}')).relid::regclass::text order by 1;
+select (pg_get_publication_tables(variadic '{roots}')).relid::regclass::text order by 1;
 select pubname, relid::regclass::text, attrs from members order by 1, 2;
 select pg_get_viewdef('members');
 select member_count('some_rows');

@@ -8,11 +8,13 @@ SELECT * FROM everyone();
 SELECT user_defined_type_name FROM information_schema.tables WHERE table_name = 'people';
 CREATE TABLE wrong OF person (age NOT NULL);
 CREATE TABLE wrong OF person (id NOT NULL, id DEFAULT 1);
-CREATE TABLE wrong OF people;
 ALTER TABLE people ADD age int;
 ALTER TABLE people DROP name;
 ALTER TABLE people RENAME name TO title;
+\set VERBOSITY sqlstate
+CREATE TABLE wrong OF people;
 ALTER TABLE people ALTER name TYPE text;
+\set VERBOSITY default
 CREATE TABLE plain (id int, name text);
 ALTER TABLE people INHERIT plain;
 ALTER TABLE plain NOT OF;

@@ -311,6 +311,15 @@ pub fn for_definition(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<An
     requested_objects.analyzer_catalog()
 }
 
+/// Returns the analyser's catalog for a CREATE STATISTICS that has to choose a name. It has all statistics objects.
+pub fn for_unnamed_statistics(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
+    let mut requested_objects = RequestedObjects::for_ddl(sql, snapshot);
+    snapshot.of_kind(ObjectKind::Statistics).for_each(|object| requested_objects.add_object(object));
+    requested_objects.add_implicit_objects();
+    requested_objects.add_dependencies();
+    requested_objects.analyzer_catalog()
+}
+
 /// Returns the analyser's catalog for a [`pg::OperatorClassStatement`], which has all operator classes and families.
 pub fn for_operator_classes(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
     let mut requested_objects = RequestedObjects::for_ddl(sql, snapshot);

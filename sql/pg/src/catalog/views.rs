@@ -59,8 +59,8 @@ fn load_view(relation: &SystemRelation) -> Option<SystemView> {
     let is_standard = relation.schema == INFORMATION_SCHEMA_NAME;
     let script = if is_standard { rupg_pgcatalog::information_schema() } else { rupg_pgcatalog::system_views() };
     let own_query = find_view_query(include_str!("views.sql"), relation.name);
-    let mut query =
-        own_query.or_else(|| find_view_query(script, relation.name)).filter(|_| relation.is_view)?.to_owned();
+    let query = own_query.or_else(|| find_view_query(script, relation.name)).filter(|_| relation.is_view)?;
+    let mut query = query.replace("::information_schema.", "::");
     for (original, meant) in DOMAINS.iter().chain(&CALLS).filter(|_| is_standard) {
         query = query.replace(original, meant);
     }

@@ -39,7 +39,11 @@ pub(crate) fn call(function: u32, arguments: &[Value], host: &dyn Host) -> Resul
     let row =
         builtin::proc_by_oid(function).ok_or_else(|| Error::internal(format!("function {function} has no body")))?;
     let types = row.allargtypes.unwrap_or_default().get(row.argtypes.len()..).unwrap_or_default();
-    let record = |values: Vec<Value>| Value::Record(Box::new(Record::new(types.to_vec(), values)));
+    // The rupg library's signature may end with columns that only later versions have.
+    let record = |mut values: Vec<Value>| {
+        values.resize(types.len(), Value::Null);
+        Value::Record(Box::new(Record::new(types.to_vec(), values)))
+    };
     let mut rows = host.rows(row.name, arguments)?;
     if let Some((_, _, Some(view))) = SLOT_FUNCTIONS.iter().find(|(oid, ..)| *oid == function) {
         rows = project_view_rows(row, view, rows);

@@ -200,6 +200,11 @@ impl ParsedStatement {
         }
     }
 
+    /// Returns true for a CREATE STATISTICS without a name.
+    pub fn creates_unnamed_statistics(&self) -> bool {
+        matches!(&self.node, Node::CreateStatsStmt(create) if create.defnames.is_empty())
+    }
+
     /// Returns true for the CREATE of a row-level trigger with a transition table.
     pub fn has_row_transition_table(&self) -> bool {
         matches!(&self.node, Node::CreateTrigStmt(create) if create.row && !create.transitionRels.is_empty())
