@@ -2,7 +2,7 @@
 
     ./dev faults upgrade --old BINARY [--seconds 120] [--dir DIR]
 
-The nodes go from BINARY to the current build, back, and forward again, one at a time. BINARY must be a build of cluster version 2.
+The nodes go from BINARY to the current build, back, and forward again, one at a time. BINARY must be a build of cluster version 2 or 3.
 The bank workload and a retrying writer use all nodes meanwhile. Features of the new cluster version must be refused until the upgrade
 is finalized, and finalizing must be refused while an old node runs. Large writes run through a new node before and after finalizing.
 Fails when a check is missed.
@@ -31,9 +31,9 @@ from tests.harness.servers import READY_SECONDS, FlareDB
 from tests.harness.systems import logs_on_failure
 
 NODES = 3
-NEW_CLUSTER_VERSION = 3
+NEW_CLUSTER_VERSION = 4
 # A statement that needs the new cluster version, and its SQLSTATE until the upgrade is finalized.
-GATED_STATEMENT = "SELECT xmin FROM upgrade_writes LIMIT 1"
+GATED_STATEMENT = "CREATE OR REPLACE VIEW upgrade_gate AS SELECT uuidv7()"
 NOT_FINALIZED = "55000"
 # What a client may see while nodes restart. "connection" stands for errors without an SQLSTATE.
 ALLOWED_ERRORS = {"connection", "57P01", "57P03", "40001", "40003", "08007"}
@@ -167,7 +167,7 @@ def roll(cluster, checks, model, name, binary):
         if not new_nodes:
             continue
         step, state = f"{name}, {len(new_nodes)} new", run_gated_statement(cluster, new_nodes[-1])
-        checks.holds(f"{step}: reading xmin fails with {NOT_FINALIZED}", state == NOT_FINALIZED, state)
+        checks.holds(f"{step}: a view of uuidv7() fails with {NOT_FINALIZED}", state == NOT_FINALIZED, state)
         if n in (0, NODES - 1):
             write_large(cluster, checks, model, step, new_nodes[-1])
         if len(new_nodes) < NODES:
@@ -190,7 +190,7 @@ def finish_upgrade(cluster, checks):
     is_new = eventually(lambda: cluster.ctl("cluster", "status").get("cluster_version") == NEW_CLUSTER_VERSION)
     checks.holds(f"the cluster version is {NEW_CLUSTER_VERSION}", is_new)
     for n in range(NODES):
-        checks.holds(f"reading xmin succeeds on node {n + 1}", eventually(lambda: run_gated_statement(cluster, n) == "ok"))
+        checks.holds(f"a view of uuidv7() succeeds on node {n + 1}", eventually(lambda: run_gated_statement(cluster, n) == "ok"))
 
 
 def start_bank(stack, cluster, folder, seconds):

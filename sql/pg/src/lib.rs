@@ -7,7 +7,7 @@
 //!
 //! The `rupg-*` crates ("rupg") supply the grammar, name and type resolution, and the implementations ("kernels") of
 //! types and functions. No other FlareDB crate depends on them. `compat` works around their differences from
-//! PostgreSQL 15. Callers see [`Value`]s, oids and [`Error`]s with SQLSTATE, message and position.
+//! PostgreSQL 18. Callers see [`Value`]s, oids and [`Error`]s with SQLSTATE, message and position.
 //!
 //! A module may import only from the layers below it, which a test checks. The crate root re-exports the public
 //! modules.
@@ -65,7 +65,7 @@ pub use self::analyze::objects::{
     dependencies::{self, Address, Dependency, DependencyKind},
     qualifiers, securables,
 };
-pub use self::compat::version::pg15;
+pub use self::compat::version::{errors, pg19};
 pub use analyze::casts::REPLACES_CONVERSION;
 pub use analyze::current_of;
 pub use analyze::{

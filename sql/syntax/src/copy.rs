@@ -115,7 +115,7 @@ impl Columns {
 
 /// Parses a COPY statement. Fails with 0A000 for files and programs of the server.
 pub(crate) fn parse_copy(parsed: &pg::ParsedStatement, sql: &str) -> SqlResult<CopyStatement> {
-    let what = pg::Copy::of(parsed, sql).map_err(|error| SqlError::located(pg::pg15::worded(error), sql))?;
+    let what = pg::Copy::of(parsed, sql).map_err(|error| SqlError::located(pg::errors::reword(error), sql))?;
     if what.on_server {
         return Err(SqlError::unsupported("COPY with a file or program of the server")
             .with_hint("COPY … FROM STDIN and TO STDOUT, and \\copy of psql, use files of the client."));

@@ -215,7 +215,7 @@ fn parse_with_grammar(sql: &str) -> SqlResult<Command> {
 
 fn parse_without_depth_check(sql: &str) -> SqlResult<Command> {
     let located = |error| SqlError::located(error, sql);
-    let worded = |error| if begins_with(sql, &["COPY"]) { pg::pg15::worded(error) } else { error };
+    let worded = |error| if begins_with(sql, &["COPY"]) { pg::errors::reword(error) } else { error };
     let mut statements = pg::parse(sql).map_err(worded).map_err(located)?;
     let Some(parsed) = statements.pop() else { return Ok(Command::Empty) };
     if !statements.is_empty() {

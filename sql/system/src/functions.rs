@@ -85,7 +85,6 @@ const FUNCTIONS: &[(&str, FunctionImpl)] = &[
         let found = as_oid(&a[0]).filter(|oid| *oid != 0).and_then(PgType::from_oid);
         Ok(found.map_or(Datum::Null, |pg_type| Datum::Oid(pg_type.below_domains().oid())))
     }),
-    ("pg_get_acl", |names, a| privilege_inquiry::acl_of(&names.0, a)),
     ("pg_collation_actual_version", |names, a| {
         crate::objects::pg_collation::actual_version(&names.0, as_oid(&a[0]).unwrap_or(0))
     }),

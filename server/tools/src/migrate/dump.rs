@@ -18,9 +18,6 @@ use super::{
 /// Homebrew's.
 const INSTALLATION_FOLDERS: [&str; 3] = ["/usr/lib/postgresql", "/usr", "/opt/homebrew/opt"];
 
-/// pg_dump 17 and later begin with this statement, about a setting that FlareDB and PostgreSQL 15 do not have.
-const NEWER_PREAMBLE: &str = "SET transaction_timeout = 0";
-
 /// The source's schema, without its publications and subscriptions.
 pub(super) struct SchemaDump(pub Vec<Statement>);
 
@@ -82,9 +79,7 @@ impl PgDump {
         let output = on_thread(move || command.output()).await.context("starting pg_dump")?;
         ensure!(output.status.success(), "pg_dump has failed: {}", String::from_utf8_lossy(&output.stderr).trim_end());
         let text = String::from_utf8(output.stdout).context("the source's schema is not valid UTF-8")?;
-        Ok(SchemaDump(
-            script::split_statements(&text).into_iter().filter(|statement| statement.sql != NEWER_PREAMBLE).collect(),
-        ))
+        Ok(SchemaDump(script::split_statements(&text)))
     }
 }
 

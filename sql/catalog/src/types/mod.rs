@@ -192,7 +192,7 @@ const fn array_row(pg_type: PgType, oid: u32, name: &'static str, sql_name: &'st
     base_type_row(pg_type, oid, 0, name, sql_name, -1, 'A')
 }
 
-/// The properties of the PostgreSQL 15 types that have no `PgType` variant of their own, by oid. They come from the
+/// The properties of the built-in types that have no `PgType` variant of their own, by oid. They come from the
 /// crate `pg`.
 static OTHERS: LazyLock<BTreeMap<u32, TypeRow>> = LazyLock::new(|| {
     let other = |row: &&pg::types::TypeRow| TYPES.iter().all(|known| known.oid != row.oid);

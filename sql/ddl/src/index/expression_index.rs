@@ -312,6 +312,12 @@ pub async fn create(
     }
     let mut new = crate::constraint::foreign_key::next(&calling);
     new.expression_indexes.push(on_expressions.clone());
+    if create.concurrently {
+        // A concurrent build publishes its index before the statement's changes are checked.
+        let mut trial = pending.clone();
+        trial.put(Arc::new(new.clone()));
+        crate::cluster_version::check(gateway, &pending.catalog, &trial).await?;
+    }
     if on_expressions.entries != IndexEntryKind::None {
         match create.concurrently {
             true => {

@@ -17,7 +17,10 @@ use crate::{
         returning, row_security,
     },
     compat::{
-        any_array, column_definitions, function_alias, group_keys, rows::row_domains, version::pg15, wait_policy,
+        any_array, column_definitions, function_alias, group_keys,
+        rows::row_domains,
+        version::{errors, pg19},
+        wait_policy,
     },
     extensions::base_type,
     functions::{collations, overrides},
@@ -31,9 +34,9 @@ use crate::{
     runtime::Runtime,
 };
 
-/// Returns the parse tree with its system tables redirected to their PostgreSQL 15 definitions, and the analyser
+/// Returns the parse tree with its system tables redirected to FlareDB's own definitions, and the analyser
 /// catalog extended with those definitions.
-fn with_pg15_system_tables<'a>(
+fn with_system_tables<'a>(
     parsed: &'a ParsedStatement,
     names: Arc<AnalyzerCatalog>,
     path: &[String],
@@ -143,7 +146,7 @@ fn first_error(statement: &Node, error: Error, analyse: impl Fn(&Node) -> Result
     let error = missing_function_error(statement, &error).unwrap_or(error);
     let error = crate::compat::recursive_writes::translate_error(statement, &error).unwrap_or(error);
     let error = json_subscripts::slice_error(statement, &error).unwrap_or(error);
-    let error = in_lists::error_of_item(statement, &error, fails).map_or(error, pg15::worded);
+    let error = in_lists::error_of_item(statement, &error, fails).map_or(error, errors::reword);
     let is_before = |nested: &Error| error.position().is_some_and(|place| nested.position() < Some(place));
     let mut nested =
         calls_over_subqueries(statement).into_iter().filter_map(|call| nested_aggregate_error(&analyse(&call).ok()?));
@@ -234,7 +237,7 @@ impl Statement {
         if parsed.has_collate && names.has_collations() && collate::has_collated_column_list(&parsed.node) {
             return Err(not_yet("COLLATE in a column definition list"));
         }
-        let (mut node, names) = with_pg15_system_tables(parsed, names, &session_snapshot.schemas)?;
+        let (mut node, names) = with_system_tables(parsed, names, &session_snapshot.schemas)?;
         let new_runtime = || Runtime::for_analysis(session_snapshot, &names);
         if matches!(&*node, Node::MergeStmt(merge) if merge.withClause.as_ref().is_some_and(|with| with.recursive)) {
             return Err(Error::new(SqlState::SYNTAX_ERROR, "WITH RECURSIVE is not supported for MERGE statement"));
@@ -307,9 +310,9 @@ impl Statement {
             return Self::by_rules(&written, names, declared, extended, session_snapshot)
                 .map_err(|error| edits.map_error_position(error));
         }
-        let (mut node, names) = with_pg15_system_tables(parsed, names, &session_snapshot.schemas)?;
+        let (mut node, names) = with_system_tables(parsed, names, &session_snapshot.schemas)?;
         let rules = RuleRewriter::new(parsed.source().0, &names, session_snapshot)?;
-        if let Some(with) = rules.analyse_with(&node, &parameters).map_err(pg15::worded)? {
+        if let Some(with) = rules.analyse_with(&node, &parameters).map_err(errors::reword)? {
             let (product, mut query) = (with.product, with.query);
             returning::separate_rows(&mut query);
             let restored = |_: &Runtime<'_>| wait_policy::restore(query, &product.stmt, names.catalog());
@@ -320,12 +323,12 @@ impl Statement {
                 ProductQuery::copy_error(&[product]),
             )));
         }
-        let returning = rules.take_returning(node.to_mut(), &parameters).map_err(pg15::worded)?;
-        let Some(mut products) = rules.rewrite(&node).map_err(pg15::worded)? else { return Ok(None) };
+        let returning = rules.take_returning(node.to_mut(), &parameters).map_err(errors::reword)?;
+        let Some(mut products) = rules.rewrite(&node).map_err(errors::reword)? else { return Ok(None) };
         returning.iter().try_for_each(|clause| clause.attach(&mut products))?;
         let statement = |product: &ProductQuery| {
             let query = rules.analyse(|runtime| product.analyse(runtime, &parameters));
-            let mut query = query.map_err(pg15::worded)?;
+            let mut query = query.map_err(errors::reword)?;
             returning::separate_rows(&mut query);
             let authorship = rules.assign_privileges(&node, product, &mut query)?;
             returning.iter().filter(|_| product.sets_tag).try_for_each(|clause| clause.add_privileges(&mut query))?;
@@ -351,19 +354,17 @@ impl Statement {
         analyse: impl FnOnce(&Runtime<'_>) -> Result<Query>,
     ) -> Result<Self> {
         let runtime = Runtime::for_analysis(session_snapshot, names);
-        let query = analyse(&runtime).map_err(pg15::worded)?;
+        let query = analyse(&runtime).map_err(errors::reword)?;
         // Reject calls of functions that PostgreSQL 18 lacks. The rupg library's system views call some such `pg_…`
         // functions, so reject those only if their name appears in the user's SQL text.
         let is_mentioned = |oid: u32| {
             let name = builtin::proc_by_oid(oid).map_or("", |row| row.name);
             !name.starts_with("pg_") || parsed.text().to_ascii_lowercase().contains(name)
         };
-        if let Some(function) = query.funcs.iter().find(|oid| pg15::later_function(**oid) && is_mentioned(**oid)) {
-            return Err(crate::compat::version::pg19::undefined(*function));
+        if let Some(function) = query.funcs.iter().find(|oid| pg19::later_function(**oid) && is_mentioned(**oid)) {
+            return Err(pg19::undefined(*function));
         }
-        if let Some(error) =
-            crate::compat::version::pg19::newer_cast_error(&query).or_else(|| late_parameter_type_error(&query))
-        {
+        if let Some(error) = pg19::newer_cast_error(&query).or_else(|| late_parameter_type_error(&query)) {
             return Err(error);
         }
         json_subscripts::type_error(&query).map_or(Ok(()), Err)?;

@@ -7,7 +7,7 @@ use rupg_sql::nodes::Node;
 
 use crate::{
     AnalyzerCatalog, SessionSnapshot,
-    compat::version::pg15,
+    compat::version::errors,
     ddl::RowFilter,
     oids::{definer_of_type, object_of, oid_of},
     parse::{
@@ -48,7 +48,7 @@ impl AnalyzerCatalog {
             .map_err(|error| match error.message().strip_prefix("argument of WHERE") {
                 Some(rest) => Error::new(error.state(), format!("argument of PUBLICATION WHERE{rest}"))
                     .with_position(error.position()),
-                None => pg15::worded(error),
+                None => errors::reword(error),
             })?;
         let Some(condition) = &query.filter else { return Ok(()) };
         condition

@@ -8,7 +8,7 @@ use rupg_types::{ArrayDim, Value};
 use crate::{
     AnalyzerCatalog, SessionSnapshot,
     catalog::types,
-    compat::version::pg15::{is_listed_function, later_function, later_type},
+    compat::version::pg19::{later_function, later_type},
     extensions::base_type::{
         self,
         members::{self, TypeCast, TypeOperator},
@@ -19,27 +19,8 @@ use crate::{
     values::index_classes::{GIST, is_builtin_default, is_undeclared_default},
 };
 
-/// The `pg_proc.oid` of `gen_random_uuid`, which PostgreSQL 15 declares LEAKPROOF.
-const RANDOM_UUID: u32 = 3432;
-/// The oids of the operator families of the type `oid8`, which PostgreSQL 15 lacks.
+/// The oids of the operator families of the type `oid8`, which PostgreSQL 18 lacks.
 const LATER_FAMILIES: [u32; 2] = [6459, 6460];
-/// The hash functions that later versions have added, each with the one that PostgreSQL 15 has in its place.
-const EARLIER_HASH_FUNCTIONS: [(u32, u32); 14] = [
-    (6413, 456),
-    (6414, 772),
-    (6415, 450),
-    (6416, 425),
-    (6417, 454),
-    (6418, 446),
-    (6419, 450),
-    (6420, 425),
-    (6421, 949),
-    (6422, 442),
-    (6423, 450),
-    (6424, 425),
-    (6425, 2039),
-    (6426, 3411),
-];
 
 impl AnalyzerCatalog {
     /// Returns the operators and the casts that come with the extension-defined types in this catalog.
@@ -48,12 +29,11 @@ impl AnalyzerCatalog {
     }
 }
 
-/// Changes a value of a system table's column to that of PostgreSQL 15. `oid` is that of its row. Returns false if
-/// PostgreSQL 15 has no such row.
-fn adapt_value_to_pg15(names: &AnalyzerCatalog, column: &str, oid: u32, value: &mut Value) -> bool {
+/// Changes a value of a system table's column to that of PostgreSQL 18. `oid` is that of its row. Returns false if
+/// PostgreSQL 18 has no such row.
+fn adapt_value(names: &AnalyzerCatalog, column: &str, oid: u32, value: &mut Value) -> bool {
     let is_later = value.as_oid().is_some_and(later_function);
     match (column, &mut *value) {
-        ("proleakproof", _) if oid == RANDOM_UUID => *value = Value::Bool(true),
         // An `oidvector` has one dimension even if it is empty.
         ("proargtypes", Value::Array(types)) if types.dims.is_empty() => types.dims.push(ArrayDim { len: 0, lower: 0 }),
         ("opcdefault", Value::Bool(is_default)) => {
@@ -66,12 +46,7 @@ fn adapt_value_to_pg15(names: &AnalyzerCatalog, column: &str, oid: u32, value: &
         }
         ("aggtransspace", Value::Int4(bytes)) => *bytes = (*bytes).max(0),
         ("opfname", _) => return !LATER_FAMILIES.contains(&oid),
-        ("aggfnoid", _) => return !is_later,
-        ("amproc", Value::Oid(function)) if is_later => {
-            let earlier = EARLIER_HASH_FUNCTIONS.iter().find(|(later, _)| *later == *function);
-            let Some((_, earlier)) = earlier else { return false };
-            *function = *earlier;
-        }
+        ("aggfnoid" | "amproc", _) => return !is_later,
         ("prosupport" | "aggcombinefn" | "aggserialfn" | "aggdeserialfn", _) if is_later => *value = Value::Oid(0),
         _ => {}
     }
@@ -108,11 +83,11 @@ pub fn of(names: &Arc<AnalyzerCatalog>, table: &str, columns: &[(&str, u32)], of
     let mut rows = rupg_exec::prepare(query, &runtime)?.run(&[], &runtime)?;
     rows.retain_mut(|row| {
         let oid = row.pop().and_then(|oid| oid.as_oid()).unwrap_or(0);
-        if !columns.iter().zip(row.iter_mut()).all(|((name, _), value)| adapt_value_to_pg15(names, name, oid, value)) {
+        if !columns.iter().zip(row.iter_mut()).all(|((name, _), value)| adapt_value(names, name, oid, value)) {
             return false;
         }
         match table {
-            "pg_proc" => is_listed_function(oid),
+            "pg_proc" => !later_function(oid),
             "pg_type" => {
                 for ((name, _), value) in columns.iter().zip(row) {
                     if let Some(shown_value) = base_type::catalog::pg_type_override(oid, name, names.catalog()) {
@@ -124,7 +99,7 @@ pub fn of(names: &Arc<AnalyzerCatalog>, table: &str, columns: &[(&str, u32)], of
                 }
                 !later_type(oid)
             }
-            // Drop the casts that involve a type or a function newer than PostgreSQL 15.
+            // Drop the casts that involve a type or a function newer than PostgreSQL 18.
             "pg_cast" => {
                 !row.iter().any(|value| value.as_oid().is_some_and(|oid| later_type(oid) || later_function(oid)))
             }

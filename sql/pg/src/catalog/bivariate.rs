@@ -1,8 +1,8 @@
-//! The two-variable aggregates (`corr`, `covar_…`, `regr_…`), with exactly the results of PostgreSQL 15 (manual, 9.21).
+//! The two-variable aggregates (`corr`, `covar_…`, `regr_…`), with exactly the results of PostgreSQL 18 (manual, 9.21).
 //! Pure logic, without I/O.
 //!
 //! Later versions, which the rupg library follows, keep two more numbers in the state to special-case equal inputs, and
-//! round `corr` and `regr_r2` differently. So FlareDB defines its own aggregates over the six numbers of version 15.
+//! round `corr` and `regr_r2` differently. So FlareDB defines its own aggregates over the six numbers of version 18.
 
 use std::ops::RangeInclusive;
 
@@ -53,7 +53,7 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Resul
     if FINALS.contains(&function) {
         return Ok(final_value(function, state).map_or(Value::Null, Value::Float8));
     }
-    // PostgreSQL 15's aggregate state has six numbers. The rupg library expects two more, which it uses to special-case
+    // PostgreSQL 18's aggregate state has six numbers. The rupg library expects two more, which it uses to special-case
     // inputs that are all equal. Pass NaN for both, which disables that special case.
     let widened = |argument: &Value| match argument {
         Value::Array(_) => Ok(encode_state(decode_state(argument)?.into_iter().chain([f64::NAN; 2]))),

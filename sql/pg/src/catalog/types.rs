@@ -19,7 +19,7 @@ use rupg_types::Value;
 use crate::{
     AnalyzerCatalog,
     catalog::thread_types::{self, TypeList},
-    compat::version::pg15,
+    compat::version::pg19,
     extensions::base_type,
     oids::{self, object_of},
 };
@@ -222,9 +222,9 @@ pub fn labels(id: u32) -> Option<(u32, Vec<EnumLabel>)> {
     set.oids.range(oids::object_oid_range(id)).find_map(of_enum)
 }
 
-/// All base types, ranges, multiranges, pseudo-types and their arrays that PostgreSQL 15 has.
+/// All base types, ranges, multiranges, pseudo-types and their arrays that PostgreSQL 18 has.
 pub fn all() -> impl Iterator<Item = &'static TypeRow> {
-    builtin::types().iter().filter(|row| row.kind != b'c' && !pg15::later_type(row.oid))
+    builtin::types().iter().filter(|row| row.kind != b'c' && !pg19::later_type(row.oid))
 }
 
 /// Returns the oid of the rupg library's row type for the system relation with this oid and name.
@@ -261,7 +261,7 @@ pub fn row(oid: u32) -> Option<&'static TypeRow> {
     let is_learned = oid < rupg_catalog::FIRST_NORMAL_OID
         || object_of(oid).is_some()
         || oids::table_of_type(oid).is_some_and(is_stored);
-    builtin::type_by_oid(oid).filter(|row| is_learned && !pg15::later_type(row.oid))
+    builtin::type_by_oid(oid).filter(|row| is_learned && !pg19::later_type(row.oid))
 }
 
 /// Returns the base type and modifier of a possibly nested domain, or any other type unchanged.

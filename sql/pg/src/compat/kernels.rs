@@ -115,22 +115,19 @@ fn uuidv7<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value>
 /// domains within rows.
 fn test_input<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     const TO_REGTYPEMOD: u32 = 6317;
-    let verdict = call_original(OID, call, arguments)?;
-    let is_valid = match &verdict {
-        Value::Record(error) => error.values.iter().all(Value::is_null),
-        other => *other == Value::Bool(true),
+    let [Value::Text(text), name] = arguments else { return call_original(OID, call, arguments) };
+    let found = rupg_func::input_soft(oid::REGTYPE, name.as_str().unwrap_or_default(), -1, call.session)?;
+    let Ok(Value::Oid(type_oid @ rupg_catalog::FIRST_NORMAL_OID..)) = found else {
+        return call_original(OID, call, arguments);
     };
-    let ([Value::Text(text), name], true) = (arguments, is_valid) else { return Ok(verdict) };
-    let type_oid = rupg_func::input(oid::REGTYPE, name.as_str().unwrap_or_default(), -1, call.session)?.as_oid();
-    let Some(type_oid) = type_oid.filter(|found| *found >= rupg_catalog::FIRST_NORMAL_OID) else { return Ok(verdict) };
     let type_mod = call_builtin(TO_REGTYPEMOD, call, std::slice::from_ref(name))?.as_i64().unwrap_or(-1) as i32;
     let error = match forms::input(type_oid, text, type_mod, call.session) {
         Ok(value) => call.session.input_checks(type_oid, &value)?,
         Err(error) => Some(error),
     };
     Ok(match error {
-        None => verdict,
-        Some(_) if call.ret == oid::BOOL => Value::Bool(false),
+        _ if call.ret == oid::BOOL => Value::Bool(error.is_none()),
+        None => Value::Record(Box::new(Record::new(vec![oid::TEXT; 4], vec![Value::Null; 4]))),
         Some(error) => {
             let state = error.state();
             let fields = [Some(error.message()), error.detail(), error.hint(), Some(state.as_str())];

@@ -7,7 +7,7 @@ use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
 use super::{RowEnvironment, Scalar, compiler::Compiler, constructor::as_element, node::CompiledExpr};
-use crate::{compat::version::pg15, functions::overrides};
+use crate::{compat::version::errors, functions::overrides};
 
 /// Compiles a cast between binary-compatible types. Only `integer` and the oid types need their [`Value`] converted.
 pub(super) fn relabel(node: CompiledExpr, from: u32, to: u32) -> CompiledExpr {
@@ -53,7 +53,7 @@ impl Compiler<'_> {
                 let text = scope.runtime().output(from, value)?;
                 match gives_text {
                     true => Ok(Value::Text(text)),
-                    false => crate::compat::kernels::parse_input(to, &text, scope.runtime()).map_err(pg15::worded),
+                    false => crate::compat::kernels::parse_input(to, &text, scope.runtime()).map_err(errors::reword),
                 }
             })
         }))

@@ -6,7 +6,7 @@
 use std::cmp::Ordering;
 
 use rupg_analyze::types::element;
-use rupg_common::Result;
+use rupg_common::{Error, Result, SqlState};
 use rupg_func::{Call, Kernel, base_type, is_row_type};
 use rupg_pgcatalog::builtin::ProcRow;
 use rupg_types::{Array, Value, oid};
@@ -94,13 +94,13 @@ fn extreme(pair: &[Value], keeps: Ordering) -> Result<Value> {
     Ok(if order == keeps { first } else { second }.clone())
 }
 
-/// Implements `array_sort`, which orders the first dimension. Fails with 42883 if the elements have no order.
+/// Implements `array_sort`, which orders the first dimension. Fails with 0A000 if the elements have no order.
 fn array_sort(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let [Value::Array(array), options @ ..] = arguments else { return Ok(Value::Null) };
     let Some(count @ 2..) = array.dims.first().map(|first| first.len as usize) else { return Ok(arguments[0].clone()) };
     let element_type = element(base_type(call.args.first().copied().unwrap_or(0)));
     if incomparable::is_unordered(element_type) {
-        return Err(incomparable::no_comparison(element_type));
+        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, incomparable::no_comparison(element_type).message()));
     }
     let is_descending = options.first() == Some(&Value::Bool(true));
     let has_nulls_first = options.get(1).and_then(Value::as_bool).unwrap_or(is_descending);

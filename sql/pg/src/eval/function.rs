@@ -20,7 +20,7 @@ use crate::{
     Runtime,
     compat::{
         any_array,
-        version::{lsn_output, pg15},
+        version::{errors, lsn_output},
     },
     functions::{collations, overrides},
     parse::parsed::not_yet,
@@ -216,7 +216,7 @@ impl Function {
                 value
             }
             Implementation::Kernel(kernel) => {
-                let value = kernel(&self.call_info(runtime), arguments).map_err(pg15::worded)?;
+                let value = kernel(&self.call_info(runtime), arguments).map_err(errors::reword)?;
                 check_memory_for_copies(&value, runtime).map(|()| value)
             }
             Implementation::Comparison(kernel) => {
@@ -267,7 +267,7 @@ impl Function {
             Implementation::Routine(function) => {
                 runtime.activate();
                 let values = Session::call_function(runtime, *function, &self.argument_types, self.result, arguments);
-                return values.map_err(pg15::worded);
+                return values.map_err(errors::reword);
             }
             Implementation::SetKernel(kernel) => kernel(&self.call_info(runtime), arguments),
             Implementation::Query(query) => {
@@ -279,7 +279,7 @@ impl Function {
             Some(shape) => Value::Record(Box::new(Record { values, ..shape.clone() })),
             None => values.pop().unwrap_or(Value::Null),
         };
-        Ok(rows.map_err(pg15::worded)?.into_iter().map(value).collect())
+        Ok(rows.map_err(errors::reword)?.into_iter().map(value).collect())
     }
 
     /// Starts a user-defined set-returning function, and returns a stream that computes its values on demand. Returns
@@ -295,7 +295,7 @@ impl Function {
                 runtime.activate();
                 functions
                     .stream(runtime, *function, (&self.argument_types, self.result), arguments, is_in_from)
-                    .map_err(pg15::worded)
+                    .map_err(errors::reword)
             }
             _ => Ok(None),
         }

@@ -29,7 +29,11 @@ const fn signature(oid: u32, name: &'static str, has_base: bool, set: bool) -> S
     Signature { oid, name, has_base, returns_set: set }
 }
 
-pub(crate) const FORMS: [Signature; 8] = [
+/// The `pg_proc.oid` of `jsonb_populate_record_valid`.
+const IS_VALID: u32 = 6338;
+
+pub(crate) const FORMS: [Signature; 9] = [
+    signature(IS_VALID, "jsonb_populate_record", true, false),
     signature(3960, "json_populate_record", true, false),
     signature(3961, "json_populate_recordset", true, true),
     signature(3204, "json_to_record", false, false),
@@ -47,6 +51,14 @@ pub(crate) fn populate_rows(
     arguments: &[Value],
     env: &dyn Env,
 ) -> Result<Vec<Value>> {
+    if form.oid == IS_VALID {
+        let of_row = Call { ret: call.args.first().copied().unwrap_or(oid::RECORD), ..*call };
+        return match populate_rows(Signature { oid: 0, ..form }, &of_row, arguments, env) {
+            // Only data exceptions and violations of a domain's constraints are due to the document.
+            Err(error) if !["22", "23"].iter().any(|class| error.state().as_str().starts_with(class)) => Err(error),
+            outcome => Ok(vec![Value::Bool(outcome.is_ok())]),
+        };
+    }
     let at = usize::from(form.has_base);
     let base = arguments.first().filter(|_| form.has_base);
     let base = if let Some(Value::Record(base)) = base { Some(&**base) } else { None };

@@ -168,6 +168,7 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (3783, Implementation::SessionRecords),
     (3784, Implementation::SessionRecords),
     (3785, Implementation::SessionRecords),
+    (6385, Implementation::Session(get_acl)),
     (3035, Implementation::SessionSet(super::host::listening_channels)),
     // `pg_jit_available` and `pg_current_logfile`: FlareDB compiles no expressions, and logs to standard error.
     (315, Implementation::Called(|_, _| Ok(Value::Bool(false)))),
@@ -302,7 +303,6 @@ pub const SESSIONS: &[&str] = &[
     "pg_export_snapshot",
     "pg_filenode_relation",
     "pg_function_is_visible",
-    "pg_get_acl",
     "pg_get_constraintdef",
     "pg_get_expr",
     "pg_get_function*",
@@ -712,6 +712,11 @@ fn current_schemas(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 
 fn is_custom_setting(arguments: &[Value]) -> bool {
     arguments.first().and_then(Value::as_str).is_some_and(|name| name.contains('.') && !name.starts_with("flaredb."))
+}
+
+/// Implements `pg_get_acl`. The session returns it as a row, because `aclitem` has no binary form.
+fn get_acl(arguments: &[Value], around: &CallEnvironment<'_>) -> Result<Value> {
+    Ok(around.host.rows("pg_get_acl", arguments)?.concat().pop().unwrap_or(Value::Null))
 }
 
 /// Checks the arguments of `width_bucket`, and computes it under the dialect of PostgreSQL 15.

@@ -1,4 +1,4 @@
-//! Rewrites `x IN (…)` as explicit comparisons where the rupg library would evaluate it differently from PostgreSQL 15.
+//! Rewrites `x IN (…)` as explicit comparisons where the rupg library would evaluate it differently from PostgreSQL 18.
 //!
 //! ```text
 //!   (a, b) IN ((1, 2), (3, 4))     (a, b) = (1, 2) OR (a, b) = (3, 4)     rows are compared field by field

@@ -26,7 +26,7 @@ pub struct ParsedStatement {
     pub(crate) text: Arc<str>,
     pub(crate) range: Range<usize>,
     /// True if the text has already been rewritten by `compat::source`, which works around the rupg library's
-    /// deviations from PostgreSQL 15.
+    /// deviations from PostgreSQL 18.
     pub(crate) is_corrected: bool,
     /// True if the user-defined casts have been written into the text.
     pub(crate) has_written_casts: bool,

@@ -54,7 +54,7 @@ pub(crate) trait BodyEnv: Env {
     fn named_collation(&self, name: &[String], type_oid: u32) -> Result<u32>;
     /// Returns the oid of the collation of a table's column, unless it has none or the default one.
     fn column_collation(&self, table: u32, column: &str) -> Option<u32>;
-    /// Returns the position of a table of `pg_catalog` among PostgreSQL 15's system relations.
+    /// Returns the position of a table of `pg_catalog` among PostgreSQL 18's system relations.
     fn system_table(&self, name: &str) -> Option<usize>;
     /// Returns the session's settings that have a dot in their names.
     fn custom_settings(&self) -> &BTreeMap<String, String>;

@@ -22,7 +22,7 @@ use rupg_types::Value;
 use self::{frame::CallFrame, stack::StackGuard};
 use crate::{
     AnalyzerCatalog, CallScope, Host, Rows, SessionSnapshot,
-    compat::{call_types, column_definitions, version::pg15},
+    compat::{call_types, column_definitions, version::errors},
     ddl::DdlEvent,
     extensions,
     functions::trigger_functions::TriggerCall,
@@ -45,7 +45,7 @@ impl<'a> Runtime<'a> {
         let function = definition(self, function)?;
         let scope = self.call_scope().for_function(function.volatile == b'v', false);
         let call = || plpgsql::run_event_trigger(&CallFrame::new(self, &scope, None)?, function, [event.name(), tag]);
-        with_settings(self, function, call).map_err(pg15::worded)
+        with_settings(self, function, call).map_err(errors::reword)
     }
 
     /// Creates a runtime for handling values of one type outside a statement.
@@ -171,7 +171,7 @@ impl ValueStream for SqlSetCall {
     fn next(&mut self, most: usize, runtime: &Runtime<'_>) -> Result<Vec<Value>> {
         let function = definition(runtime, self.function)?;
         let read = || std::iter::from_fn(|| self.rows.next(runtime).transpose()).take(most).collect::<Result<Vec<_>>>();
-        let mut values = with_settings(runtime, function, read).map_err(pg15::worded)?;
+        let mut values = with_settings(runtime, function, read).map_err(errors::reword)?;
         if self.rows.has_one_column() {
             call_types::check_whole_rows(
                 &values,

@@ -15,7 +15,7 @@ use rupg_types::{Record, Value};
 use crate::{
     AnalyzerCatalog, SessionSnapshot,
     catalog::thread_types,
-    compat::version::pg15,
+    compat::version::errors,
     eval::{self, ColumnId, RowEnvironment, Scalar},
     extensions::base_type,
     functions::{
@@ -384,6 +384,6 @@ impl Trigger {
         }
         let row = routine::call_trigger(&trigger_runtime, function, &scope, call);
         runtime.activate();
-        row.map_err(pg15::worded)
+        row.map_err(errors::reword)
     }
 }

@@ -16,7 +16,7 @@ use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_types::{Value, oid};
 
 use crate::{
-    AnalyzerCatalog, SessionSnapshot, compat::version::pg15, functions::overrides, parse::parsed::parse,
+    AnalyzerCatalog, SessionSnapshot, compat::version::errors, functions::overrides, parse::parsed::parse,
     runtime::Runtime,
 };
 
@@ -122,7 +122,7 @@ impl Builtin {
             true => NO_SESSION.with(run),
             false => run(&Runtime::without_catalog(&session_snapshot())),
         }
-        .map_err(pg15::worded)
+        .map_err(errors::reword)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Checks the list of missing PostgreSQL 15 functions in `docs/reference/functions.md`. `UPDATE_GOLDENFILES=1`
+//! Checks the list of missing PostgreSQL 18 functions in `docs/reference/functions.md`. `UPDATE_GOLDENFILES=1`
 //! regenerates it.
 
 use std::{fmt::Write, fs, path::Path};
@@ -69,7 +69,7 @@ async fn the_list_of_missing_functions_is_true() {
         }
     }
     let document = format!(
-        "# Functions\n\nStatements can call {} of the {} functions of PostgreSQL 15. The others answer 0A000 with their name:\n\n{missing}\n\
+        "# Functions\n\nStatements can call {} of the {} functions of PostgreSQL 18. The others answer 0A000 with their name:\n\n{missing}\n\
          Left out are functions of access methods, and those that read or write a type's text and binary forms.\n\n\
          A test makes this list: `UPDATE_GOLDENFILES=1 ./dev test -p session -E 'test(missing_functions)'`.\n",
         callable.len() - count,

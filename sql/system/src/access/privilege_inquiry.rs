@@ -1,8 +1,10 @@
 //! The access privilege inquiry functions, such as `has_table_privilege`, `pg_has_role` and `row_security_active`
 //! (PostgreSQL manual, table 9.67).
 
+use std::sync::Arc;
+
 use catalog::{
-    CatalogSnapshot,
+    Address, CatalogSnapshot,
     access::{Class, Securable, all_privileges, roles},
     analyzer_catalog,
     error::{SqlError, SqlResult, SqlState},
@@ -10,7 +12,7 @@ use catalog::{
     role::acl::{self, HeldPrivileges, Privileges},
     types::Datum,
 };
-use pg::{RoleName, authority::Authority};
+use pg::{RoleName, Value, authority::Authority};
 
 /// Maps the `x` in a function name `has_x_privilege` to the class of object that the function checks.
 const CLASSES: [(&str, Class); 9] = [
@@ -46,8 +48,8 @@ pub fn call(name: &str, catalog: &CatalogSnapshot, arguments: &[Datum]) -> Optio
 
 /// Implements `pg_get_acl`: returns the ACL column of the object's row in its system table. Fails with 0A000 for a
 /// large object.
-pub(crate) fn acl_of(catalog: &std::sync::Arc<CatalogSnapshot>, arguments: &[Datum]) -> SqlResult<Datum> {
-    let [class, object, column] = [0, 1, 2].map(|at| oid_argument(&arguments[at]));
+pub fn acl_of(catalog: &Arc<CatalogSnapshot>, arguments: &[Value]) -> SqlResult<Value> {
+    let Address { class, oid: object, column } = crate::object_address::address_in(arguments);
     let (name, key, acl) = match class {
         1259 if column != 0 => ("pg_attribute", "attrelid", "attacl"),
         1259 => ("pg_class", "oid", "relacl"),
@@ -57,15 +59,12 @@ pub(crate) fn acl_of(catalog: &std::sync::Arc<CatalogSnapshot>, arguments: &[Dat
         2612 => ("pg_language", "oid", "lanacl"),
         2615 => ("pg_namespace", "oid", "nspacl"),
         2613 | 2995 => return Err(SqlError::unsupported("pg_get_acl of a large object")),
-        _ => return Ok(Datum::Null),
+        _ => return Ok(Value::Null),
     };
-    let Some(table) = crate::table(catalog, catalog::name::PG_CATALOG, name)? else { return Ok(Datum::Null) };
-    let mut rows = table.find(key, &pg::Value::Oid(object)).into_iter().flatten().map(|at| &table.rows()[at]);
+    let Some(table) = crate::table(catalog, catalog::name::PG_CATALOG, name)? else { return Ok(Value::Null) };
+    let mut rows = table.find(key, &Value::Oid(object)).into_iter().flatten().map(|at| &table.rows()[at]);
     let row = rows.find(|row| table.place("attnum").is_none_or(|at| row[at].as_i64() == Some(column.into())));
-    match row.zip(table.place(acl)).zip(catalog::types::PgType::from_oid(pg::oid::ACLITEM_ARRAY)) {
-        Some(((row, at), pg_type)) => catalog::types::values::datum(row[at].clone(), pg_type.plain()),
-        None => Ok(Datum::Null),
-    }
+    Ok(row.zip(table.place(acl)).map_or(Value::Null, |(row, at)| row[at].clone()))
 }
 
 /// Reads the arguments of `has_largeobject_privilege`: the role, the object's oid, and the privileges asked for. Fails

@@ -39,10 +39,10 @@ pub struct Description {
 pub static BUILTIN_DESCRIPTIONS: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
     let table = SystemTable::of(PG_CATALOG, "pg_description");
     let rows = builtin::own_rows(&table, "pg_description").unwrap_or_default();
-    // Skip the comments on functions newer than PostgreSQL 15. Also skip those on schemas and on PL/pgSQL, because
+    // Skip the comments on functions newer than PostgreSQL 18. Also skip those on schemas and on PL/pgSQL, because
     // `descriptions` supplies them.
     let is_ours = |row: &Vec<Value>| match row[1] {
-        Value::Oid(PG_PROC) => matches!(row[0], Value::Oid(oid) if !pg::pg15::is_listed_function(oid)),
+        Value::Oid(PG_PROC) => matches!(row[0], Value::Oid(oid) if pg::pg19::later_function(oid)),
         Value::Oid(class) => matches!(class, PG_NAMESPACE | PG_LANGUAGE | PG_EXTENSION),
         _ => true,
     };

@@ -13,6 +13,7 @@ use tests::{
 const OLD: &str = "--cluster-versions=1-1";
 const NEW: &str = "--cluster-versions=1-2";
 const NEXT: &str = "--cluster-versions=2-3";
+const NEWEST: &str = "--cluster-versions=3-4";
 
 /// One statement for each gated feature, with the cluster version that it needs.
 const GATED: &[(u32, &str)] = &[
@@ -46,6 +47,10 @@ const GATED: &[(u32, &str)] = &[
     (3, "SELECT xmin FROM t"),
     (3, "CREATE TABLE visits (e timestamptz) WITH (ttl_expiration_expression = 'e')"),
     (3, "CREATE TABLE days (day date PRIMARY KEY, start timestamp REFERENCES days)"),
+    (4, "CREATE TABLE ordered (id uuid DEFAULT uuidv7())"),
+    (4, "CREATE TABLE large (n int CHECK (n > 1_000))"),
+    (4, "CREATE VIEW sample AS SELECT any_value(v) FROM t"),
+    (4, "CREATE INDEX CONCURRENTLY ON t ((v::numeric ^ 2))"),
     (4, "GRANT MAINTAIN ON t TO PUBLIC"),
     (4, "CREATE EXTENSION postgis"),
     (4, "CREATE ROLE observer; GRANT pg_monitor TO observer WITH SET FALSE"),
@@ -58,8 +63,11 @@ async fn finalize_to(cluster: &Cluster, version: u32) {
     for (_, statement) in GATED.iter().filter(|(since, _)| *since >= version) {
         assert_eq!(refusal(&client, statement).await, "55000", "{statement}");
     }
-    let schedule = output(cluster.nodes()[0].command("backup").args(["schedule", "set", "--to"]).arg(cluster.dir()));
-    assert!(schedule.unwrap_err().to_string().contains("needs cluster version 3"));
+    if version <= 3 {
+        let schedule =
+            output(cluster.nodes()[0].command("backup").args(["schedule", "set", "--to"]).arg(cluster.dir()));
+        assert!(schedule.unwrap_err().to_string().contains("needs cluster version 3"));
+    }
     wait::until("the upgrade is finalized", READY_LIMIT, || async {
         let answer = cluster.nodes()[0].ctl(&["cluster", "finalize-upgrade"])?;
         ensure!(answer["cluster_version"] == version, "PD knows no new build yet");
@@ -158,4 +166,31 @@ async fn version_three_enables_its_features() {
     let client = cluster.nodes()[0].connect().await.unwrap();
     rows(&client, "INSERT INTO t (v) VALUES (2)").await;
     assert_eq!(rows(&client, "SELECT v FROM t WHERE xmin = 2").await, "1");
+}
+
+#[tokio::test]
+async fn version_four_changes_the_dialect() {
+    const RESULTS: &str = "SELECT concat_ws(' ', current_setting('server_version'), 10::numeric ^ 10, owner_of(1))";
+    let mut cluster = Cluster::launch_with(1, &[NEXT], false);
+    cluster.wait_ready().await;
+    cluster.nodes()[0].ctl(&["cluster", "wait-ready"]).expect("the node serves");
+    let schema = "CREATE TABLE t (k serial PRIMARY KEY, v int);
+        CREATE TABLE files (k int, system_user text); INSERT INTO files VALUES (1, 'ann');
+        CREATE FUNCTION owner_of(int) RETURNS text LANGUAGE sql AS 'SELECT system_user FROM files WHERE k = $1';
+        CREATE FUNCTION weight(int) RETURNS numeric IMMUTABLE LANGUAGE sql AS 'SELECT 1.0 * $1';
+        CREATE INDEX by_weight ON files (weight(k));
+        CREATE OR REPLACE FUNCTION weight(int) RETURNS numeric IMMUTABLE LANGUAGE sql AS 'SELECT 1.0 ^ $1'";
+    rows(&cluster.nodes()[0].connect().await.unwrap(), schema).await;
+    restart_as(&mut cluster, 0, NEWEST).await;
+
+    let client = cluster.nodes()[0].connect().await.unwrap();
+    assert_eq!(rows(&client, RESULTS).await, "15.0 10000000000.0000000000000000 ann");
+    let blockers = rows(&client, "SELECT object FROM flaredb.upgrade_check WHERE blocks_upgrade").await;
+    assert_eq!(blockers, "index by_weight of table files");
+    let error = cluster.nodes()[0].ctl(&["cluster", "finalize-upgrade"]).unwrap_err();
+    assert!(format!("{error:#}").contains(&blockers), "{error:#}");
+
+    rows(&client, "DROP INDEX by_weight").await;
+    finalize_to(&cluster, 4).await;
+    assert_eq!(rows(&cluster.nodes()[0].connect().await.unwrap(), RESULTS).await, "18.0 10000000000.000000 ann");
 }

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     Address,
-    compat::version::pg15,
+    compat::version::errors,
     dialect::{Differences, differences},
     extensions::base_type,
     oids::object_of,
@@ -208,7 +208,7 @@ impl<'a> ReferenceCollector<'a> {
             let query = rupg_analyze::analyze(&statement, &*self, &Params::default());
             match query.as_ref().err().and_then(json_subscripts::rejected_position) {
                 Some(place) if json_subscripts::rewrite_as_calls(&mut statement, place) => {}
-                _ => break query.map_err(pg15::worded)?,
+                _ => break query.map_err(errors::reword)?,
             }
         };
         crate::analyze::objects::trial::check_expressions(&query, self.runtime)?;

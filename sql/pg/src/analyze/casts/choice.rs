@@ -13,7 +13,7 @@ use super::{
     context_of,
     sites::{CallName, CoercionRule},
 };
-use crate::{compat::version::pg15, oids::PG_CATALOG, parse::parsed::not_yet};
+use crate::{compat::version::pg19, oids::PG_CATALOG, parse::parsed::not_yet};
 
 /// The use of a user-defined cast for one operand.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -200,7 +200,7 @@ impl<'a> CastResolver<'a> {
             [] => return BTreeSet::new(),
         };
         if let CoercionRule::Function { argument_names, is_variadic, .. } = rule {
-            let is_visible = |row: &&ProcRow| schemas.contains(&row.namespace) && !pg15::later_function(row.oid);
+            let is_visible = |row: &&ProcRow| schemas.contains(&row.namespace) && !pg19::later_function(row.oid);
             let visible = builtin::procs_named(name).filter(is_visible);
             return visible.filter_map(|row| parameter_types(row, count, argument_names, *is_variadic)).collect();
         }

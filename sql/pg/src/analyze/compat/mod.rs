@@ -1,4 +1,4 @@
-//! Workarounds for differences between the rupg library and PostgreSQL 15. Those in this module need a session; those
+//! Workarounds for differences between the rupg library and PostgreSQL 18. Those in this module need a session; those
 //! that do not are in [`crate::compat`].
 
 pub(crate) mod column_privileges;

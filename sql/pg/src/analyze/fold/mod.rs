@@ -1,4 +1,4 @@
-//! Constant folding and the inlining of SQL-language functions, as in PostgreSQL 15's planner
+//! Constant folding and the inlining of SQL-language functions, as in PostgreSQL 18's planner
 //! (`eval_const_expressions`).
 //!
 //! Folding determines which errors a statement raises: `1 / 0` fails even without rows, and `a * b < NULL` never

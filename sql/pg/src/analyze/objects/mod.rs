@@ -38,7 +38,7 @@ use crate::{
     AnalyzerCatalog, SessionSnapshot,
     compat::{
         rules::late_arbiters,
-        version::pg15,
+        version::errors,
         views::view_writes::{with_writable_views, without_rules},
     },
     extensions,
@@ -674,7 +674,7 @@ impl AnalyzerCatalog {
         {
             return self.create_then_validate(parsed, create, session_snapshot);
         }
-        defined.result.map_err(pg15::worded)?;
+        defined.result.map_err(errors::reword)?;
         if matches!(node, Node::CreateRangeStmt(_)) {
             self.check_range_collation(&changed)?;
             operator_classes::check_range_classes(&changed)?;
@@ -725,7 +725,7 @@ impl AnalyzerCatalog {
         // - no unique index matches ON CONFLICT (the index may be created before the call).
         let waits_for_call =
             |error: &Error| is_sort_column_cast_error(error) || error.message().ends_with("ON CONFLICT specification");
-        result.err().filter(|error| !waits_for_call(error)).map_or(Ok(()), |error| Err(pg15::worded(error)))?;
+        result.err().filter(|error| !waits_for_call(error)).map_or(Ok(()), |error| Err(errors::reword(error)))?;
         drop(runtime);
         *self = extended;
         Ok(notices)

@@ -29,7 +29,7 @@ use crate::{
 };
 
 impl ParsedStatement {
-    /// Edits this statement's SQL text to work around the rupg library's differences from PostgreSQL 15. Returns the
+    /// Edits this statement's SQL text to work around the rupg library's differences from PostgreSQL 18. Returns the
     /// reparsed statement and the edits, or `None` if no edit is needed.
     pub(crate) fn with_workarounds<E: Env>(
         &self,

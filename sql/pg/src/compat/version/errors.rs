@@ -8,7 +8,7 @@ pub(super) const UNMATCHED_FUNCTION: &str =
     "No function matches the given name and argument types. You might need to add explicit type casts.";
 
 /// Rewords an error to match PostgreSQL 18. For example, version 19 puts into DETAIL what version 18 puts into HINT.
-pub fn worded(error: Error) -> Error {
+pub fn reword(error: Error) -> Error {
     if let Some(refusal) = crate::extensions::base_type::catalog::translate_error(&error) {
         return refusal;
     }

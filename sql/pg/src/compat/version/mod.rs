@@ -4,5 +4,5 @@
 pub mod errors;
 pub(crate) mod lenient_definitions;
 pub(crate) mod lsn_output;
-pub mod pg15;
+pub(crate) mod pg15;
 pub mod pg19;

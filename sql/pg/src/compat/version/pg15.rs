@@ -7,10 +7,6 @@ use bigdecimal::{Signed, Zero, num_bigint::BigInt};
 use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Numeric, Value, oid};
 
-pub use super::{
-    errors::worded,
-    pg19::{later_function, later_type},
-};
 use crate::{
     compat::numeric::{numeric_from_digits, numeric_text},
     dialect::{
@@ -18,11 +14,6 @@ use crate::{
         differences::{NUMBER_TYPES, has_newer_number},
     },
 };
-
-/// Returns true if `pg_proc` lists a built-in function.
-pub fn is_listed_function(oid: u32) -> bool {
-    !later_function(oid)
-}
 
 /// Computes a function as PostgreSQL 15 does. Returns `None` where later versions do the same.
 pub(crate) type OlderResult = fn(&[Value]) -> Result<Option<Value>>;

@@ -10,7 +10,11 @@ use rupg_types::{Record, Value, oid};
 use crate::{
     Column, Statement,
     analyze::privileges::StatementOrigin,
-    compat::{column_definitions::ResultColumn, nested_domains, version::pg15},
+    compat::{
+        column_definitions::ResultColumn,
+        nested_domains,
+        version::{errors, pg15},
+    },
     eval::{RowEnvironment, Scalar, fast_path},
     extensions::base_type::forms,
     relations,
@@ -189,7 +193,7 @@ pub(super) fn read_literal(frame: &CallFrame<'_>, text: &str, (to, type_mod): (u
     runtime.activate();
     let (base, type_mod) = types::base_typmod(to, type_mod);
     let value = runtime.input(base, text, if base == oid::INTERVAL { type_mod } else { -1 });
-    let value = value.map_err(|error| pg15::worded(error).at(0))?;
+    let value = value.map_err(|error| errors::reword(error).at(0))?;
     Ok(TypedValue { value: cast(frame, TypedValue::new(value, base), base, type_mod)?, oid: base, type_mod })
 }
 
@@ -219,7 +223,7 @@ fn cast_slow_path(frame: &CallFrame<'_>, typed: TypedValue, to: u32, type_mod: i
         Value::Null => Value::Null,
         value => {
             let text = runtime.output(from, &value)?;
-            forms::input(base, &pg15::adapt_input_text(base, &text)?, -1, &*runtime).map_err(pg15::worded)?
+            forms::input(base, &pg15::adapt_input_text(base, &text)?, -1, &*runtime).map_err(errors::reword)?
         }
     };
     nested_domains::check_results(std::iter::once((base, &value)), &*runtime)?;

@@ -52,6 +52,7 @@ impl SessionHost<'_> {
         match name {
             "pg_identify_object" => Ok(vec![object_address::identity_values(identity()?)]),
             "pg_identify_object_as_address" => Ok(vec![object_address::name_values(identity()?)]),
+            "pg_get_acl" => Ok(vec![vec![system::access::privilege_inquiry::acl_of(&catalog, arguments)?]]),
             "pg_get_object_address" => {
                 let address = object_address::resolve(&catalog, &object_address::reference_in(arguments)?)?;
                 match self.is_missing_large_object(address)? {
