@@ -64,6 +64,7 @@ sqlstates! {
     CHECK_VIOLATION = "23514";
     /// foreign_key_violation: a referenced row is missing, or a removed row is still referenced.
     FOREIGN_KEY_VIOLATION = "23503";
+    /// restrict_violation: a removed row is referenced by a foreign key with the action RESTRICT.
     RESTRICT_VIOLATION = "23001";
     /// unique_violation: a row duplicates a primary key or a unique value.
     UNIQUE_VIOLATION = "23505";

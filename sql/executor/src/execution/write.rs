@@ -197,7 +197,7 @@ impl Execution<'_> {
                 Ok(Some(Step::Action(statement))) => backend.run_action(statement, &mut self.state.writes.queue)?,
                 Ok(Some(Step::Exclusions(events))) => self.check_exclusions(events)?,
                 // A duplicate key whose check was left to the commit takes precedence over this error.
-                Err(error) if error.sqlstate == SqlState::FOREIGN_KEY_VIOLATION => {
+                Err(error) if [SqlState::FOREIGN_KEY_VIOLATION, SqlState::RESTRICT_VIOLATION].contains(&error.sqlstate) => {
                     return self.verify_keys(false).and(Err(error));
                 }
                 Err(error) => return Err(error),
