@@ -1,3 +1,6 @@
+-- Constraints that are NOT ENFORCED, and foreign keys of partitioned tables that are NOT VALID.
+\set VERBOSITY sqlstate
+\pset format unaligned
 CREATE VIEW cons AS SELECT conrelid::regclass::text AS rel, conname, convalidated AS valid, conenforced AS enforced, conislocal AS local, coninhcount AS parents, pg_get_constraintdef(oid) AS def FROM pg_constraint WHERE connamespace = 'public'::regnamespace AND contype IN ('c', 'f') ORDER BY 1, conname COLLATE "C";
 -- CHECK
 CREATE TABLE t (id int PRIMARY KEY, a int CHECK (a > 0) NOT ENFORCED, b int CHECK (b > 0) ENFORCED, CONSTRAINT small CHECK (a < 10) NO INHERIT NOT ENFORCED);

@@ -1,3 +1,6 @@
+-- NOT NULL as a constraint with a name, in tables, hierarchies and domains.
+\set VERBOSITY sqlstate
+\pset format unaligned
 CREATE VIEW cons AS SELECT conrelid::regclass::text AS rel, conname, contype, conkey, convalidated AS valid, conenforced AS enforced, conislocal AS local, coninhcount AS parents, connoinherit AS noinherit, conperiod, pg_get_constraintdef(oid) AS def FROM pg_constraint WHERE connamespace = 'public'::regnamespace AND conrelid <> 0 ORDER BY 1, conname COLLATE "C";
 -- Names
 CREATE TABLE a (id serial PRIMARY KEY, b int CONSTRAINT b_needed NOT NULL, c int, d int NOT NULL NO INHERIT, e int GENERATED ALWAYS AS IDENTITY, f int, CONSTRAINT c_needed NOT NULL c, NOT NULL f NOT VALID);
@@ -159,3 +162,14 @@ ALTER DOMAIN d2 DROP CONSTRAINT needed;
 SELECT NULL::d2, NULL::d3;
 ALTER DOMAIN d3 SET NOT NULL;
 SELECT * FROM dcons;
+-- Other ways to get a NOT NULL, and names that are cut
+create temp table tt(a int not null, b int constraint bb not null);
+select conname from pg_constraint where conrelid='tt'::regclass order by 1;
+create table ctas as select * from tt;
+create type ct as (a int, b int); create table typed of ct (a not null, constraint z not null b);
+select conname from pg_constraint where conrelid in ('ctas'::regclass,'typed'::regclass) order by 1;
+create table ui(a int); create unique index uix on ui(a); alter table ui add primary key using index uix;
+select conname, contype from pg_constraint where conrelid='ui'::regclass order by 1;
+alter table ui drop constraint uix; select conname, contype from pg_constraint where conrelid='ui'::regclass order by 1;
+create table aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa(bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb1 int not null, bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb2 int not null);
+select conname from pg_constraint where conname like 'aaa%' order by 1;

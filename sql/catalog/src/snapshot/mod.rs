@@ -794,7 +794,7 @@ pub(crate) fn make_object_name(parts: [&str; 2], label: &str) -> String {
     let [mut first, mut second] = parts;
     let separators = usize::from(!second.is_empty()) + 1;
     while first.len() + second.len() + label.len() + separators > MAX_NAME_BYTES {
-        let longer = if first.len() >= second.len() { &mut first } else { &mut second };
+        let longer = if first.len() > second.len() { &mut first } else { &mut second };
         let mut end = longer.len().saturating_sub(1);
         while !longer.is_char_boundary(end) {
             end -= 1;

@@ -206,6 +206,9 @@ fn change_objects(
         let mut next = ObjectDescriptor { version: old.version + 1, ..ObjectDescriptor::clone(old) };
         if parsed.replaces() {
             (next.statements, next.path) = (Vec::new(), session_snapshot.schemas.clone());
+        } else if parsed.renames() && old.is_bindable() && names[0].domain_base(old.id).is_some() {
+            // A constraint without a name in the stored statement would be named for the domain's new name.
+            next.statements = names[0].restated(old.id, &old.statements, names[0])?;
         }
         let (new, bound) = append_statement(next, parsed.text(), session_snapshot, names)?;
         objects.push(new);
