@@ -178,18 +178,13 @@ fn build_descriptor(
     create.included.iter().for_each(|name| index::push_name_part(&mut parts, name));
     let predicate = create.predicate.clone();
     predicate.as_deref().map(|text| immutable(text, "predicate")).transpose()?;
-    let name = match &create.name {
-        Some(name) => name.clone(),
-        None if create.temporal_key() == Some(TemporalKey::Primary) => {
-            catalog.free_name(&table.schema, [&table.name, ""], "pkey", &[])
-        }
-        None => catalog.free_name(
-            &table.schema,
-            [&table.name, &parts.join("_")],
-            name_label(create.exclusion.as_ref()),
-            &[],
-        ),
-    };
+    let name = create.name.clone().unwrap_or_else(|| {
+        let (columns, label) = match create.temporal_key() {
+            Some(TemporalKey::Primary) => (String::new(), "pkey"),
+            _ => (parts.join("_"), name_label(create.exclusion.as_ref())),
+        };
+        catalog.free_name(&table.schema, [&table.name, &columns], label, &[])
+    });
     let definition = definition(table, create, [&name, &method, &key_texts.join(", ")]);
     // Make sure that the definition parses, because later schema changes parse it again.
     pg::parse(&definition).map_err(|_| SqlError::unsupported("this form of an index key"))?;
