@@ -13,6 +13,7 @@ SELECT '-nan'::cube;
 SELECT '1e400'::cube;
 SELECT array_to_string(array_fill(1, ARRAY[101]), ',')::cube;
 SELECT cube(1), cube(1, 2), cube(2, 2), cube('{1,2}'::float8[]), cube('{1,2}'::float8[], '{3,2}'), cube(cube(1), 2), cube(cube(1), 2, 3);
+SELECT cube(1.5), cube(2::bigint), cube(0.5::real), cube(ARRAY[1, 2]), cube(ARRAY[0.1, 2]), cube(ARRAY[1, 2], ARRAY[3, 4]);
 SELECT cube('1,2'), cube('1,2'::text), cube(cube(1, 2), 3), cube('{}'::float8[]);
 SELECT cube(array_fill(1::float8, ARRAY[101]));
 SELECT cube('{1,NULL}'::float8[]);

@@ -3,6 +3,8 @@
 //! Most operations take a missing dimension for 0. Cubes sort by their lower corners, then by their upper corners, and
 //! then by their number of dimensions. PostgreSQL agrees, except for boxes with different numbers of dimensions, where
 //! its order is not transitive.
+//!
+//! The script declares `cube(x)` for every type of number. The analyser would otherwise take `cube(1)` for a cast.
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Recv, Value};
@@ -253,19 +255,25 @@ pub(super) fn cube_argument(arguments: &[Value], at: usize) -> Result<Cube> {
     Cube::parse(text_argument(arguments, at))
 }
 
-pub(super) fn float_argument(arguments: &[Value], at: usize) -> f64 {
-    if let Some(Value::Float8(number)) = arguments.get(at) { *number } else { 0.0 }
+/// Converts a number of any type.
+fn to_float(value: &Value) -> Option<f64> {
+    match value {
+        Value::Float8(number) => Some(*number),
+        Value::Float4(number) => Some(f64::from(*number)),
+        Value::Numeric(number) => Some(number.to_f64()),
+        other => other.as_i64().map(|number| number as f64),
+    }
 }
 
-/// The elements of an argument of type `integer[]` or `double precision[]`.
+pub(super) fn float_argument(arguments: &[Value], at: usize) -> f64 {
+    arguments.get(at).and_then(to_float).unwrap_or_default()
+}
+
+/// The elements of an argument that is an array of numbers.
 fn array_argument(arguments: &[Value], at: usize) -> Result<Vec<f64>> {
     let Some(Value::Array(array)) = arguments.get(at) else { return Ok(Vec::new()) };
-    let number = |element: &Option<Value>| match element {
-        Some(Value::Float8(number)) => Ok(*number),
-        Some(Value::Int4(number)) => Ok(f64::from(*number)),
-        _ => Err(element_error("cannot work with arrays containing NULLs")),
-    };
-    array.values.iter().map(number).collect()
+    let numbers: Option<Vec<f64>> = array.values.iter().map(|element| to_float(element.as_ref()?)).collect();
+    numbers.ok_or_else(|| element_error("cannot work with arrays containing NULLs"))
 }
 
 /// Adds a dimension, whose one or two coordinates are `ends`.

@@ -43,3 +43,13 @@ CREATE OPERATOR <#> (FUNCTION = distance_taxicab, LEFTARG = cube, RIGHTARG = cub
 CREATE FUNCTION distance_chebyshev(cube, cube) RETURNS double precision LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/cube';
 CREATE OPERATOR <=> (FUNCTION = distance_chebyshev, LEFTARG = cube, RIGHTARG = cube);
 CREATE OPERATOR CLASS gist_cube_ops DEFAULT FOR TYPE cube USING gist AS OPERATOR 3 && (cube, cube), OPERATOR 7 @> (cube, cube), OPERATOR 8 <@ (cube, cube);
+CREATE FUNCTION cube(smallint) RETURNS cube LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/cube', 'cube_of_numbers';
+CREATE FUNCTION cube(integer) RETURNS cube LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/cube', 'cube_of_numbers';
+CREATE FUNCTION cube(bigint) RETURNS cube LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/cube', 'cube_of_numbers';
+CREATE FUNCTION cube(real) RETURNS cube LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/cube', 'cube_of_numbers';
+CREATE FUNCTION cube(numeric) RETURNS cube LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/cube', 'cube_of_numbers';
+CREATE FUNCTION cube(smallint[]) RETURNS cube LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/cube', 'cube_of_arrays';
+CREATE FUNCTION cube(integer[]) RETURNS cube LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/cube', 'cube_of_arrays';
+CREATE FUNCTION cube(bigint[]) RETURNS cube LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/cube', 'cube_of_arrays';
+CREATE FUNCTION cube(real[]) RETURNS cube LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/cube', 'cube_of_arrays';
+CREATE FUNCTION cube(numeric[]) RETURNS cube LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/cube', 'cube_of_arrays';

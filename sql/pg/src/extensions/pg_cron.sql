@@ -38,7 +38,7 @@ ALTER TABLE cron.job_run_details ENABLE ROW LEVEL SECURITY;
 ALTER TABLE cron.job_state ENABLE ROW LEVEL SECURITY;
 CREATE POLICY cron_job_policy ON cron.job USING (username OPERATOR(pg_catalog.=) current_user);
 CREATE POLICY cron_job_run_details_policy ON cron.job_run_details USING (username OPERATOR(pg_catalog.=) current_user);
-GRANT SELECT ON cron.job, cron.job_run_details, cron.job_state, cron.jobid_seq, cron.runid_seq TO PUBLIC;
+GRANT SELECT ON cron.job, cron.job_run_details, cron.jobid_seq, cron.runid_seq TO PUBLIC;
 GRANT DELETE ON cron.job_run_details TO PUBLIC;
 
 CREATE FUNCTION cron.invoker() RETURNS name LANGUAGE c AS '$libdir/pg_cron', 'cron_invoker';
@@ -158,4 +158,4 @@ BEGIN
     RETURN true;
 END $$;
 
-REVOKE ALL ON FUNCTION cron.schedule_in_database, cron.alter_job, cron.store_job FROM PUBLIC;
+REVOKE ALL ON FUNCTION cron.schedule_in_database, cron.alter_job FROM PUBLIC;

@@ -11,8 +11,6 @@ SELECT role_oid AS userid, database_oid AS dbid, true AS toplevel, query_id AS q
        NULL::bigint AS temp_blks_read, NULL::bigint AS temp_blks_written,
        NULL::float8 AS shared_blk_read_time, NULL::float8 AS shared_blk_write_time, NULL::float8 AS local_blk_read_time, NULL::float8 AS local_blk_write_time,
        NULL::float8 AS temp_blk_read_time, NULL::float8 AS temp_blk_write_time,
-       NULL::float8 AS shared_blk_read_time, NULL::float8 AS shared_blk_write_time,
-       NULL::float8 AS local_blk_read_time, NULL::float8 AS local_blk_write_time,
        NULL::bigint AS wal_records, NULL::bigint AS wal_fpi, NULL::numeric AS wal_bytes, NULL::bigint AS wal_buffers_full,
        0::bigint AS jit_functions, 0::float8 AS jit_generation_time, 0::bigint AS jit_inlining_count, 0::float8 AS jit_inlining_time,
        0::bigint AS jit_optimization_count, 0::float8 AS jit_optimization_time, 0::bigint AS jit_emission_count, 0::float8 AS jit_emission_time,
