@@ -108,6 +108,9 @@ pub enum Kind {
     /// SQL exclusion constraints.
     #[cfg(feature = "sql")]
     Exclusion,
+    /// SQL prepared transactions, which any session finishes.
+    #[cfg(feature = "sql")]
+    Prepared,
     /// Advisory locks of SQL sessions.
     #[cfg(feature = "sql")]
     Advisory,
@@ -182,6 +185,8 @@ pub const KINDS: &[Kind] = &[
     #[cfg(feature = "sql")]
     Kind::Exclusion,
     #[cfg(feature = "sql")]
+    Kind::Prepared,
+    #[cfg(feature = "sql")]
     Kind::Advisory,
     Kind::FollowerRead,
     Kind::LargeTxn,
@@ -228,6 +233,7 @@ impl Kind {
             | Kind::ForeignKey
             | Kind::DeferredUnique
             | Kind::Exclusion
+            | Kind::Prepared
             | Kind::Migrations
             | Kind::Placement => ([faults::USUAL, &[Fault::Exile]].concat(), LONG_TORMENT),
             #[cfg(feature = "sql")]
@@ -353,6 +359,7 @@ fn run_sql(kind: Kind, world: World, settings: &Settings) -> Report {
         Kind::ForeignKey => run_sql_sessions::<ForeignKeyWorkload>(kind, &world, settings),
         Kind::DeferredUnique => run_sql_sessions::<DeferredConstraintWorkload>(kind, &world, settings),
         Kind::Exclusion => run_sql_sessions::<sql::ExclusionWorkload>(kind, &world, settings),
+        Kind::Prepared => run_sql_sessions::<sql::PreparedWorkload>(kind, &world, settings),
         Kind::Advisory => run_sql_sessions::<AdvisoryLocks>(kind, &world, settings),
         Kind::IndexBuild => {
             let gateways =

@@ -125,6 +125,8 @@ pub const BUGS: &[Bug] = &[
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::LateRunReplacesWrite),
     #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::ForgetDurableLocks),
+    #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::SkipMaxTs),
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::DropSecondaryCommit),

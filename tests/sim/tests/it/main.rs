@@ -5,6 +5,8 @@ mod fixture;
 #[cfg(feature = "planted-bugs")]
 mod planted;
 #[cfg(feature = "sql")]
+mod prepared;
+#[cfg(feature = "sql")]
 mod round_trips;
 #[cfg(feature = "sql")]
 mod runs;

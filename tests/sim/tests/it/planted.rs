@@ -7,6 +7,7 @@
 //! - `SkipGracePeriod` and `CommitPastLockLease` in `kv`'s test `local::shared_keys`
 //! - `CheckLocksBeforeTimestamp`, `TrustUnlockedInsert` and `ShowUndecidedCommit` in `kv`'s test `local::row_locks`
 //! - the bugs of run locks in `runs.rs`, and in `kv`'s test `local::runs`
+//! - `ForgetDurableLocks` in `prepared.rs`
 //! - `ValidateBeforeLocks` in `speculation.rs`
 //! - `ResolveMerging` and `ReadRestoring` in `raftstore`'s golden scripts
 

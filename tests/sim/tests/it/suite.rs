@@ -435,6 +435,20 @@ fn everybody_sees_the_old_tables_or_the_new_ones() {
 
 #[cfg(feature = "sql")]
 #[test]
+fn prepared_transactions_end_as_decided() {
+    suite(
+        Kind::Prepared,
+        &[
+            "transactions prepared",
+            "prepared transactions finished",
+            "waits for prepared transactions",
+            "bookings seen",
+        ],
+    );
+}
+
+#[cfg(feature = "sql")]
+#[test]
 fn children_have_parents() {
     suite(
         Kind::ForeignKey,

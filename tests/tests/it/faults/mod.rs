@@ -3,6 +3,7 @@
 mod damage;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod disks;
+mod prepared;
 mod recovery;
 mod refusals;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]

@@ -16,6 +16,7 @@ use catalog::{
 use futures::{FutureExt, future::BoxFuture};
 use gateway::{statement_statistics, thread};
 use kv::critical_path::PathMark;
+use pg::control::ControlStatement;
 use table::{
     counters::Counter,
     write::{Isolation, RowLocking},
@@ -190,8 +191,16 @@ impl Session {
             let words: Vec<&str> = text.split_whitespace().take(2).collect();
             return Err(SqlError::unsupported(format!("{} in a function", words.join(" ").to_uppercase())));
         }
-        self.transaction.has_lasting_effect |=
-            !crate::session::transaction::retry::is_repeatable_command(&prepared.plan.kind);
+        let is_repeatable = crate::session::transaction::retry::is_repeatable_command(&prepared.plan.kind);
+        if let PlanKind::Control(statement) = &prepared.plan.kind
+            && matches!(&**statement, ControlStatement::Transaction(_))
+            && !is_repeatable
+        {
+            let command = text.split_whitespace().next().unwrap_or_default().to_uppercase();
+            let message = format!("{command} is not allowed in an SQL function");
+            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        self.transaction.has_lasting_effect |= !is_repeatable;
         let running = self.start_command(&mut Portal::new(Arc::new(prepared), Vec::new()), false).await?;
         Ok(running.tag().and_then(|tag| tag.rsplit(' ').next()?.parse().ok()).unwrap_or(0))
     }

@@ -1,0 +1,31 @@
+-- Conditions on a later column of a key whose first column has few values.
+CREATE TYPE mood AS ENUM ('sad', 'fine', 'glad');
+CREATE TABLE s (a int, b int, c text, d int, e mood, PRIMARY KEY (a, b));
+INSERT INTO s SELECT n % 5, n, nullif('c' || n % 4, 'c0'), n * 2, (enum_range(NULL::mood))[n % 3 + 1] FROM generate_series(1, 12000) n;
+CREATE INDEX s_cd ON s (c DESC, d);
+ANALYZE s;
+SELECT * FROM s WHERE b = 77;
+SELECT a, b FROM s WHERE b IN (5, 6, 11999, 20000) ORDER BY a DESC, b DESC;
+SELECT a, b FROM s WHERE a BETWEEN 1 AND 3 AND b > 11990 ORDER BY a, b;
+SELECT a, b FROM s WHERE b < 8 ORDER BY a, b LIMIT 4;
+SELECT c, d FROM s WHERE d BETWEEN 100 AND 110 ORDER BY c DESC, d;
+SELECT c, d FROM s WHERE c > 'c1' AND d <= 14 ORDER BY d;
+SELECT count(*) FROM s WHERE b = NULL::int;
+-- Values that the statistics do not know are found too.
+INSERT INTO s VALUES (-1, 77, 'a', 100), (9, 77, 'c15', 100), (7, 78, NULL, NULL);
+SELECT a FROM s WHERE b = 77 ORDER BY a FOR UPDATE;
+SELECT c FROM s WHERE d = 100 ORDER BY c;
+SELECT a FROM s WHERE d IS NULL;
+PREPARE by_b (int) AS SELECT a FROM s WHERE b = $1 ORDER BY a;
+EXECUTE by_b (78);
+EXECUTE by_b (NULL);
+SELECT n, a FROM (VALUES (3), (77)) v (n) JOIN s ON b = n ORDER BY 1, 2;
+BEGIN;
+INSERT INTO s VALUES (3, 77), (8, 77);
+UPDATE s SET d = 0 WHERE b = 77;
+DELETE FROM s WHERE d = 0 AND a < 3;
+SELECT a, d FROM s WHERE b = 77 ORDER BY a;
+ROLLBACK;
+DROP INDEX s_cd;
+CREATE INDEX s_ed ON s (e, d);
+SELECT e, d FROM s WHERE d BETWEEN 20 AND 28 ORDER BY e, d;

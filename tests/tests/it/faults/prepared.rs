@@ -1,0 +1,66 @@
+//! Prepared transactions on real processes: they keep their locks when all nodes are killed, and any node finishes them.
+
+use tests::{
+    cluster::{Cluster, READY_LIMIT, refusal, rows},
+    wait,
+};
+use tokio_postgres::Client;
+
+const SCHEMA: &str = "CREATE TABLE parent (id int PRIMARY KEY); INSERT INTO parent VALUES (1), (2);
+    CREATE TABLE child (id int PRIMARY KEY REFERENCES parent);
+    CREATE TABLE account (id int PRIMARY KEY, n int); INSERT INTO account VALUES (1, 0), (2, 0), (3, 0);
+    CREATE TABLE guarded (id int PRIMARY KEY)";
+const KEPT: &str = "BEGIN; INSERT INTO child VALUES (1); UPDATE account SET n = n + 1 WHERE id = 1;
+    SELECT FROM account WHERE id = 3 FOR UPDATE; LOCK guarded IN SHARE MODE; PREPARE TRANSACTION 'kept'";
+const UNDONE: &str = "BEGIN; UPDATE account SET n = n + 1 WHERE id = 2; PREPARE TRANSACTION 'undone'";
+/// The statements that must wait for the prepared transactions.
+const BLOCKED: [&str; 6] = [
+    "DELETE FROM parent WHERE id = 1",
+    "INSERT INTO child VALUES (1)",
+    "UPDATE account SET n = 9 WHERE id = 2",
+    "UPDATE account SET n = 9 WHERE id = 3",
+    "INSERT INTO guarded VALUES (1)",
+    "TRUNCATE child",
+];
+
+/// Waits until the node `index` lists both transactions, checks their locks, and returns the session.
+async fn assert_prepared(cluster: &Cluster, index: usize) -> Client {
+    let client = wait::until("the node serves", READY_LIMIT, || async {
+        let client = cluster.nodes()[index].connect().await?;
+        client.batch_execute("TABLE pg_prepared_xacts; TABLE account; TABLE parent; TABLE child").await?;
+        Ok(client)
+    })
+    .await;
+    assert_eq!(rows(&client, "SELECT gid FROM pg_prepared_xacts ORDER BY 1").await, "kept\nundone");
+    assert_eq!(rows(&client, "SELECT sum(n), (SELECT count(*) FROM child) FROM account").await, "0|0");
+    rows(&client, "SET lock_timeout = '500ms'").await;
+    for statement in BLOCKED {
+        assert_eq!(refusal(&client, statement).await, "55P03", "{statement}");
+    }
+    rows(&client, "RESET lock_timeout").await;
+    client
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn prepared_transactions_outlive_all_nodes() {
+    let mut cluster = Cluster::start_ready(3).await;
+    let first = cluster.nodes()[0].connect().await.expect("a session");
+    for script in [SCHEMA, KEPT, UNDONE] {
+        rows(&first, script).await;
+    }
+    cluster.kill(0);
+    assert_prepared(&cluster, 1).await;
+
+    cluster.kill_all(&[1, 2]);
+    (0..3).for_each(|index| cluster.start(index));
+    cluster.wait_ready().await;
+    let client = assert_prepared(&cluster, 2).await;
+    rows(&client, "COMMIT PREPARED 'kept'").await;
+    rows(&client, "ROLLBACK PREPARED 'undone'").await;
+
+    let other = cluster.nodes()[0].connect().await.expect("a session");
+    assert_eq!(refusal(&other, "COMMIT PREPARED 'kept'").await, "42704");
+    assert_eq!(rows(&other, "SELECT n FROM account ORDER BY id FOR UPDATE").await, "1\n0\n0");
+    assert_eq!(refusal(&other, "DELETE FROM parent WHERE id = 1").await, "23503");
+    rows(&other, "INSERT INTO guarded VALUES (1); TRUNCATE child").await;
+}
