@@ -144,11 +144,7 @@ impl AlterScope<'_> {
         let (column, draws) = column::read(definition, table.next_column_id, &pending.catalog)?;
         super::row_type::check_not_recursive(table, column.column_type, &pending.catalog)?;
         let has_domain = pending.catalog.has_domain(column.column_type.pg_type.oid());
-        if draws.is_some()
-            || (column.generated.is_some() && !column.is_virtual)
-            || column.default.is_some()
-            || has_domain
-        {
+        if draws.is_some() || column.generated.is_some() || column.default.is_some() || has_domain {
             super::row_type::check_unused(table, &pending.catalog)?;
         }
         if table.columns.len() >= MAX_COLUMNS {

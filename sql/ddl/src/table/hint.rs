@@ -307,6 +307,7 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
         Hint::IndexStatistics(number, target) => return set_index_statistics(table, relation, *number, *target),
         _ if relation != table.name => return Ok(()),
         Hint::Statistics(name, target) => {
+            super::column::check_not_virtual(&table.columns[table.place_of(name)?], "statistics targets")?;
             (AnnotationKind::Statistics, column(name)?, Some(MAX_TARGET.min(*target).to_string()))
         }
         Hint::Storage(name, mode) => {

@@ -456,13 +456,11 @@ impl Statement {
 /// Records in each reference to a transition table which table its rows come from; see [`crate::tree::row_table`].
 fn record_transition_origins(query: &mut Query, runtime: &Runtime<'_>) {
     let scope = runtime.call_scope();
-    if !scope.transition_tables.is_empty() {
         crate::parse::walk::each_relation(query, &mut |relation| {
             if let Some(reference) = relation.cte.as_mut().filter(|reference| reference.transition) {
                 reference.origins = vec![scope.transition_relation(&reference.name).map(|table| (table, 0))];
             }
         });
-    }
 }
 
 /// Writes the default arguments of users' functions into their calls if they compute with a type of an extension or

@@ -23,6 +23,7 @@ const GATED: &[(u32, &str)] = &[
     (3, "CREATE TABLE collated (k text COLLATE \"de-x-icu\" PRIMARY KEY)"),
     (3, "CREATE TABLE stay (days daterange, EXCLUDE USING gist (days WITH &&))"),
     (3, "CREATE EXTENSION vector; CREATE TABLE near (v vector(2)); CREATE INDEX ON near USING hnsw (v vector_l2_ops)"),
+    (4, "CREATE TABLE doubled (n int, twice int GENERATED ALWAYS AS (n * 2))"),
     (4, "CREATE TABLE lax (n int CHECK (n > 0) NOT ENFORCED)"),
     (4, "CREATE TABLE unchecked (n int); ALTER TABLE unchecked ADD NOT NULL n NOT VALID"),
     (4, "CREATE TABLE temporal (id int4range, days daterange, PRIMARY KEY (id, days WITHOUT OVERLAPS))"),

@@ -113,6 +113,8 @@ pub(super) struct CollationPass<'a> {
     target: Option<(u32, String)>,
     /// The values that the rows of that statement carry for RETURNING or for the clauses of MERGE.
     carried_columns: Vec<ExprCollation>,
+    /// The values that RETURNING reads as further columns of the written row: perhaps `tableoid`, then carried ones.
+    returning_tail: Vec<ExprCollation>,
     /// The columns of the work table of each recursive query, by its number.
     work_tables: BTreeMap<usize, Vec<ExprCollation>>,
     /// The name of each recursive query, by the number of its work table.
@@ -138,6 +140,7 @@ impl<'a> CollationPass<'a> {
             levels: Vec::new(),
             target: None,
             carried_columns: Vec::new(),
+            returning_tail: Vec::new(),
             work_tables: BTreeMap::new(),
             recursive_names: BTreeMap::new(),
             cte_returning: BTreeMap::new(),
@@ -294,11 +297,16 @@ impl<'a> CollationPass<'a> {
     /// those of RETURNING if there is one, or else `rows`.
     fn visit_write_clauses(&mut self, query: &mut Query, rows: Vec<ExprCollation>) -> Result<Vec<ExprCollation>> {
         let Some(write) = &mut query.write else { return Ok(rows) };
+        let table = self.names.catalog().relation(write.table);
         let first = match &write.merge {
             Some(merge) => rows.len().saturating_sub(merge.carried),
+            None if write.kind == rupg_analyze::WriteKind::Delete => table.map_or(0, |table| table.columns.len()),
             None => write.width + write.checks.len(),
         };
         let outer = std::mem::replace(&mut self.carried_columns, rows.get(first..).unwrap_or_default().to_vec());
+        let has_table_oid = write.inherit || table.is_some_and(|table| table.kind == rupg_catalog::RelKind::Partitioned);
+        self.returning_tail = Vec::from_iter(has_table_oid.then(ExprCollation::default));
+        self.returning_tail.extend_from_slice(&self.carried_columns);
         let has_returning = write.returning.is_some();
         let all = clauses_mut(write).map(|clause| self.visit_query(clause)).collect::<Result<Vec<_>>>()?;
         self.carried_columns = outer;
@@ -500,7 +508,10 @@ impl<'a> CollationPass<'a> {
         let columns = self.levels.iter().rev().nth(var.levels_up)?.get(var.relation)?;
         match var.attnum {
             0 => Some(ExprCollation::for_row(columns)),
-            number => columns.get(usize::try_from(number - 1).ok()?).copied(),
+            number => {
+                let at = usize::try_from(number - 1).ok()?;
+                columns.get(at).or_else(|| self.returning_tail.get(at - columns.len())).copied()
+            }
         }
     }
 
