@@ -162,8 +162,7 @@ fn build_descriptor(
             return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
         }
         let class = format_operator_class(key);
-        let order = order_words(key.descending, key.nulls_first);
-        key_texts.push(format!("{label}{class}{order}"));
+        key_texts.push(format!("{label}{class}{}", order_words(key.descending, key.nulls_first)));
         // Some types are indexed by a sort key, because their stored bytes do not sort correctly. A sort key cannot be
         // decoded, so unique indexes never use one: their duplicate-key errors must show the value.
         let pg_type = column_type.pg_type;
@@ -174,8 +173,8 @@ fn build_descriptor(
     }
     for name in &create.included {
         crate::table::column::check_not_virtual(&table.columns[table.place_of(name)?], "indexes")?;
+        index::push_name_part(&mut parts, name);
     }
-    create.included.iter().for_each(|name| index::push_name_part(&mut parts, name));
     let predicate = create.predicate.clone();
     predicate.as_deref().map(|text| immutable(text, "predicate")).transpose()?;
     let name = create.name.clone().unwrap_or_else(|| {

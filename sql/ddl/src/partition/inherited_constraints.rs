@@ -129,12 +129,13 @@ pub fn check_between_parents(
                 let conflict = |description: &str| {
                     SqlError::new(SqlState("42611"), format!("column \"{name}\" inherits conflicting {description}"))
                 };
-                return Err(match column.generated {
-                    Some(_) => conflict("generation expressions"),
-                    None => {
-                        conflict("default values").with_hint("To resolve the conflict, specify a default explicitly.")
-                    }
-                });
+                let (values, value) = match column.generated {
+                    Some(_) => ("generation expressions", "generation expression"),
+                    None => ("default values", "default"),
+                };
+                return Err(
+                    conflict(values).with_hint(format!("To resolve the conflict, specify a {value} explicitly."))
+                );
             }
         }
     }
