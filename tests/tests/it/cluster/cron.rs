@@ -5,6 +5,7 @@ use std::{process::Command, time::Duration};
 use anyhow::ensure;
 use tests::{
     cluster::{Cluster, output, rows},
+    postgres::reference_bin,
     wait,
 };
 use tokio_postgres::Client;
@@ -47,17 +48,19 @@ async fn each_firing_runs_once_and_jobs_outlive_their_node() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL 18: ./dev compat tests"]
 async fn dumps_and_backups_carry_the_jobs() {
     let cluster = Cluster::start_ready(1).await;
     let (node, dump, backup) = (&cluster.nodes()[0], cluster.dir().join("dump.sql"), cluster.dir().join("backup"));
     let client = node.connect().await.expect("the cluster is ready");
     rows(&client, "CREATE EXTENSION pg_cron; SELECT cron.schedule('often', '1 second', 'SELECT 1')").await;
     output(node.command("backup").arg("--to").arg(&backup)).unwrap();
-    output(Command::new("pg_dump").arg("-f").arg(&dump).arg(node.connection())).unwrap();
+    output(Command::new(reference_bin().join("pg_dump")).arg("-f").arg(&dump).arg(node.connection())).unwrap();
 
     rows(&client, "ALTER SYSTEM SET cron.launch_active_jobs = off").await;
     rows(&client, "DROP EXTENSION pg_cron").await;
-    output(Command::new("psql").args(["-Xq", "-v", "ON_ERROR_STOP=1", "-f"]).arg(&dump).arg(node.connection())).unwrap();
+    output(Command::new("psql").args(["-Xq", "-v", "ON_ERROR_STOP=1", "-f"]).arg(&dump).arg(node.connection()))
+        .unwrap();
     rows(&client, "ALTER SYSTEM RESET cron.launch_active_jobs").await;
     let other = Cluster::start_ready(1).await;
     output(other.nodes()[0].command("restore").arg("--from").arg(&backup)).unwrap();
