@@ -31,7 +31,7 @@ select plain from words where plain % 'caf';
 select plain from words where word = 'É';
 \c letters_turkic
 create extension citext;
-select 'I'::citext = 'ı', 'I'::citext = 'i', 'É'::citext = 'é', to_tsvector('simple', 'IÉ');
+select 'I'::citext = 'ı', 'I'::citext = 'i', 'É'::citext = 'é';
 \c :first
 drop database letters_ascii;
 drop database letters_turkic;

@@ -418,12 +418,12 @@ impl FunctionCatalog {
         let row = row.ok_or_else(|| SqlError::internal(format!("could not open relation with OID {oid}")))?;
         let values = &classes.rows()[row];
         let kind = match classes.place("relkind").map(|at| &values[at]) {
-            Some(Value::Char(b'i' | b'I')) => "an index",
-            Some(Value::Char(b'c')) => "a composite type",
+            Some(Value::Char(b'i' | b'I')) => "indexes",
+            Some(Value::Char(b'c')) => "composite types",
             _ => return Ok(Datum::Null),
         };
         let name = classes.place("relname").and_then(|at| values[at].as_str()).unwrap_or_default();
-        Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is {kind}")))
+        Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("cannot open relation \"{name}\"")).with_detail(format!("This operation is not supported for {kind}.")))
     }
 
     /// Returns the index of any kind whose oid is in `datum`.

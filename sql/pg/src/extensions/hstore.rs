@@ -171,12 +171,11 @@ impl HstoreParser<'_> {
         self.rest.peek().copied()
     }
 
-    /// Builds a syntax error. PostgreSQL 15 uses XX000 here, but FlareDB reserves that for its own bugs, and uses 42601
-    /// like PostgreSQL 16.
+    /// Builds a syntax error (42601).
     fn syntax_error(&mut self) -> Error {
         let at = self.length - self.rest.clone().map(char::len_utf8).sum::<usize>();
-        let near = self.rest.peek().map(|next| format!("Syntax error near \"{next}\" at position {at}"));
-        Error::new(SqlState::SYNTAX_ERROR, near.unwrap_or_else(|| "Unexpected end of string".to_owned()))
+        let near = self.rest.peek().map(|next| format!("syntax error in hstore, near \"{next}\" at position {at}"));
+        Error::new(SqlState::SYNTAX_ERROR, near.unwrap_or_else(|| "syntax error in hstore: unexpected end of string".to_owned()))
     }
 
     fn expect(&mut self, expected: char) -> Result<()> {
