@@ -23,7 +23,7 @@
 //!   query  catalog             analysed statements; the analyser's catalog
 //!   compat  ddl  extensions    workarounds for rupg; DDL as typed statements; CREATE EXTENSION
 //!   collation  relations       locales, and the keys that order texts in them; the list of system relations
-//!   parse  dialect  oids       the grammar; PostgreSQL 15 during an upgrade; object ids
+//!   parse  oids                the grammar, and the dialect of PostgreSQL 15 during an upgrade; object ids
 //!   encoding                   the character encodings of clients
 //! ```
 //!
@@ -41,7 +41,6 @@ pub mod collation;
 mod compat;
 pub mod ddl;
 mod deparse;
-pub mod dialect;
 mod encoding;
 pub mod eval;
 pub mod extensions;
@@ -106,6 +105,7 @@ pub use functions::{
     host::{Host, LISTENING_CHANNEL, NoHost},
     interrupt, operators, overrides, partition_tree,
 };
+pub use parse::dialect;
 pub use parse::{
     control, copy,
     copy::Copy,

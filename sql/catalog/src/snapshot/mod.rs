@@ -2,7 +2,6 @@
 //! I/O.
 
 pub(crate) mod callees;
-pub mod dialect;
 pub mod directory;
 mod extension;
 pub mod links;

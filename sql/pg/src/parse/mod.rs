@@ -6,6 +6,7 @@ pub(crate) mod collate;
 pub mod control;
 pub mod copy;
 pub mod cursor;
+pub mod dialect;
 pub(crate) mod in_lists;
 pub mod inner;
 pub(crate) mod input_values;
