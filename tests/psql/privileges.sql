@@ -80,6 +80,7 @@ create extension pgcrypto;
 create database own;
 alter database shop set lock_timeout = '1min';
 grant select on item to clerk;
+\set VERBOSITY terse
 grant staff to clerk;
 create role other;
 alter role clerk superuser;
@@ -87,6 +88,7 @@ alter role keeper password 'x';
 drop role guest;
 drop owned by keeper;
 reassign owned by keeper to clerk;
+\set VERBOSITY default
 set role keeper;
 set session authorization keeper;
 select set_config('role', 'keeper', false);
@@ -160,11 +162,13 @@ grant guest to staff;
 begin; revoke all on tag from clerk; rollback;
 \dp tag
 set role hr;
+\set VERBOSITY sqlstate
 grant postgres to hr;
 create role boss superuser;
 grant pg_read_all_data to staff;
 set role staff;
 select * from vault.gold;
+\set VERBOSITY default
 reset role;
 -- Default privileges, owners, and the end of a role.
 alter default privileges for role keeper in schema vault grant select on tables to guest;
