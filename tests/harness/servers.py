@@ -292,3 +292,10 @@ class Postgres:
 
     def cpu_seconds(self):
         return cpu_seconds(self.pids)
+
+
+class PostGIS(Postgres):
+    """Debian's PostgreSQL 15, for which Debian packages PostGIS."""
+
+    name = "PostGIS"
+    bin = POSTGRES_15

@@ -34,6 +34,12 @@ APPLICATIONS = [
     """),
     Application("pg-boss", Npm("pg-boss@10.4.2"), "node action.js", "node action.js job"),
     Application("optuna", PyPI(f"optuna==5.1.0 {PSYCOPG2}"), 'optuna create-study --storage "$URL_PSYCOPG2" --study-name study'),
+    Application("geodjango", PyPI(f"django==5.2.20 {PSYCOPG2}"), """
+        export PYTHONPATH=. DJANGO_SETTINGS_MODULE=settings
+        django-admin makemigrations places
+        django-admin migrate
+    """, "DJANGO_SETTINGS_MODULE=settings python action.py"),
+    Application("geoalchemy", PyPI(f"geoalchemy2==0.21.0 {PSYCOPG2}"), "python action.py create"),
     Application("dbos", PyPI(f"dbos==3.8.0 {PSYCOPG3}"), 'dbos migrate --sys-db-url "$URL"'),
     Application("kinto", PyPI("kinto[postgresql]==26.5.0"), "kinto migrate --ini kinto.ini", """
         kinto start --ini kinto.ini --port "$PORT" &

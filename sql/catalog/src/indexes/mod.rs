@@ -282,7 +282,12 @@ fn with_deparsed_keys<'a>(
             None => continue,
         };
         let at = from + text[from..].find(&stored)?;
-        text.replace_range(at..at + stored.len(), key_text);
+        // A call of a cast function is deparsed as a cast, which needs parentheses in a key.
+        let became_cast =
+            key.expr.form == pg::ddl::ExpressionForm::Call && pg::binding::called_function(key_text).is_none();
+        let is_bare = became_cast && !text[from..at].ends_with('(');
+        let key_text = if is_bare { format!("({key_text})") } else { key_text.to_owned() };
+        text.replace_range(at..at + stored.len(), &key_text);
         from = at + key_text.len();
     }
     Some(text + &predicate.map_or_else(String::new, |shown_predicate| format!(" WHERE {}", form(shown_predicate))))

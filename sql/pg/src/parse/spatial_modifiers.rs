@@ -4,7 +4,7 @@
 //! That library parses the texts of views and of stored expressions by itself, so a cast there cannot have a modifier.
 
 use rupg_common::{Error, Result, SqlState};
-use rupg_sql::nodes::{A_Const, Node, ObjectType, TypeName};
+use rupg_sql::nodes::{A_Const, AlterTableType, Node, ObjectType, TypeName};
 use spatial::modifier::Modifier;
 
 use crate::parse::{in_lists::push_children, parsed::not_yet};
@@ -56,6 +56,7 @@ fn resolve_type(name: &mut TypeName) -> Result<bool> {
 pub(crate) fn resolve(node: &mut Node, is_stored: bool) -> Result<()> {
     let is_stored = is_stored
         || matches!(node, Node::ViewStmt(_) | Node::Constraint(_) | Node::IndexElem(_))
+        || matches!(node, Node::AlterTableCmd(command) if command.subtype == AlterTableType::AT_ColumnDefault)
         || matches!(node, Node::CreateTableAsStmt(create) if create.objtype == ObjectType::OBJECT_MATVIEW);
     let name = match node {
         Node::TypeCast(cast) => cast.typeName.as_deref_mut(),

@@ -18,7 +18,9 @@ pub(crate) fn parse_tree(text: &str) -> Result<Node> {
         Some(Some(Node::RawStmt(raw))) => raw.stmt,
         _ => None,
     };
-    statement.ok_or_else(|| Error::internal("a definition is empty"))
+    let mut statement = statement.ok_or_else(|| Error::internal("a definition is empty"))?;
+    crate::parse::spatial_modifiers::resolve(&mut statement, false)?;
+    Ok(statement)
 }
 
 /// Returns the first select-list expression of a parsed SELECT.

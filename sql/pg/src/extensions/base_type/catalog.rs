@@ -35,6 +35,9 @@ const SPARE_OIDS: u32 = 900;
 const ENUM_IN: u32 = 3506;
 /// `pg_proc.oid` of `enum_out`.
 const ENUM_OUT: u32 = 3507;
+/// The oids of `textin` and `textout`, which are declared for the spatial types. They are IMMUTABLE, so a generated
+/// column can convert a geometry to a geography.
+const TEXT_IN_AND_OUT: (u32, u32) = (46, 47);
 
 /// Recognises the `CREATE TYPE name` of an extension's base type. Returns the type's definition, and a CREATE DOMAIN
 /// over `text` to run in its place, because the rupg library cannot create base types.
@@ -57,7 +60,9 @@ pub(crate) fn install(base: &'static BaseType, catalog: &Catalog) -> Result<()> 
     };
     runtime::register();
     if !base.is_text {
-        let (first, input, output) = (domain_row.oid + SPARE_OIDS, ENUM_IN, ENUM_OUT);
+        let first = domain_row.oid + SPARE_OIDS;
+        let is_spatial = matches!(base.name, "geometry" | "geography");
+        let (input, output) = if is_spatial { TEXT_IN_AND_OUT } else { (ENUM_IN, ENUM_OUT) };
         let hidden = TypeRow { name: "", namespace: 0, kind: b'e', preferred: false, input, output, ..*text };
         builtin::add_system_type(TypeRow { oid: first, array: first + 1, ..hidden });
         builtin::add_system_type(TypeRow { oid: first + 1, array: domain_row.array, ..hidden });

@@ -62,14 +62,14 @@ fn function_forms(all: &[SessionType], types: [Option<u32>; 2]) -> Vec<SessionTy
             functions.push((function, place, types[place].unwrap_or_default()));
         }
     }
-    let mut arities = BTreeMap::<(u32, &str), [usize; 2]>::new();
+    let mut arities = BTreeMap::<&str, [usize; 2]>::new();
     for (function, place, _) in &functions {
-        let arity = &mut arities.entry((function.namespace, function.name.as_str())).or_default()[*place];
+        let arity = &mut arities.entry(function.name.as_str()).or_default()[*place];
         *arity = function.argtypes.len().max(*arity);
     }
     let mut forms = Vec::new();
     for (function, place, own) in functions {
-        let [of_geometry, of_geography] = arities[&(function.namespace, function.name.as_str())];
+        let [of_geometry, of_geography] = arities[function.name.as_str()];
         let form = |new: u32, kept: Option<usize>| {
             let choose = |(at, old): (usize, &u32)| if *old == own && Some(at) != kept { new } else { *old };
             SessionFunction { argtypes: function.argtypes.iter().enumerate().map(choose).collect(), ..function.clone() }
