@@ -59,7 +59,7 @@ CALLS = [
     ("ST_Buffer(a, r)", 0.02),
     ("ST_Buffer(a, -r / 2)", 0.02),
     "g::text",
-    "ST_GeoHash(ST_ConvexHull(g::geometry), 12)",
+    "ST_GeoHash(coalesce(ST_ExteriorRing(g::geometry), ST_StartPoint(g::geometry)), 12)",
     "ST_AsKML(g, 6)",
     "ST_Length(g)",
     "ST_Perimeter(g, false)",
