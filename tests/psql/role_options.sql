@@ -95,6 +95,33 @@ CREATE FUNCTION add_event() RETURNS void SECURITY DEFINER LANGUAGE sql AS 'INSER
 ALTER FUNCTION add_event OWNER TO ro_data;
 BEGIN; SET ROLE ro_maker; INSERT INTO events VALUES (1); SELECT add_event(); RESET ROLE; INSERT INTO events VALUES (3); COMMIT;
 SELECT current_user;
+BEGIN; INSERT INTO events SELECT length(set_config('role', 'ro_maker', true)); RESET ROLE; COMMIT;
 
+-- The triggers of a foreign key's action run as the table's owner, and the statement's own as its user.
+SET ROLE ro_data;
+CREATE TABLE parents (n int PRIMARY KEY); CREATE TABLE children (n int REFERENCES parents ON DELETE CASCADE);
+INSERT INTO parents VALUES (1), (2); INSERT INTO children VALUES (1), (2); GRANT ALL ON parents TO ro_maker;
+CREATE FUNCTION report() RETURNS trigger LANGUAGE plpgsql AS $$
+BEGIN RAISE NOTICE '% by %, who sees % rows', TG_TABLE_NAME, current_user, (SELECT count(*) FROM guarded); PERFORM 1 / (2 - OLD.n); RETURN NULL; END $$;
+CREATE TRIGGER report AFTER DELETE ON children FOR EACH ROW EXECUTE FUNCTION report();
+CREATE TRIGGER report AFTER DELETE ON parents EXECUTE FUNCTION report();
+SET ROLE ro_maker;
+DELETE FROM parents WHERE n = 1;
+DO $$ BEGIN DELETE FROM parents WHERE n = 2; EXCEPTION WHEN division_by_zero THEN RAISE NOTICE 'caught by %', current_user; END $$;
+RESET ROLE;
+
+-- Without SET, REASSIGN OWNED gives no function away.
+\set VERBOSITY sqlstate
+GRANT ro_data TO ro_ann WITH INHERIT TRUE, SET FALSE;
+SET SESSION AUTHORIZATION ro_ann;
+CREATE FUNCTION disguise() RETURNS name SECURITY DEFINER LANGUAGE sql AS 'SELECT current_user';
+REASSIGN OWNED BY ro_ann TO ro_data;
+SELECT disguise();
+DROP FUNCTION disguise;
+REASSIGN OWNED BY ro_ann TO ro_data;
+RESET SESSION AUTHORIZATION;
+GRANT ro_data TO pg_database_owner;
+
+\set VERBOSITY terse
 DROP OWNED BY ro_data, ro_ann, ro_maker CASCADE;
 DROP ROLE ro_data, ro_ann, ro_bob, ro_cy, ro_maker, ro_first;

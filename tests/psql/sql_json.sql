@@ -58,6 +58,14 @@ SELECT JSON_VALUE(body, '$.name') FROM docs WHERE id = 1;
 PREPARE lookup (jsonb, int) AS SELECT JSON_VALUE($1, '$[$at]' PASSING $2 AS at);
 EXECUTE lookup('[4,5]', 1);
 SELECT JSON_VALUE(body, '$.name') COLLATE "C" < 'Z' FROM docs ORDER BY id;
+SELECT JSON_VALUE(j, '$') COLLATE "en-x-icu" < 'B', (JSON_VALUE(j, '$') || '') COLLATE "C" < 'B', (j IS JSON)::text COLLATE "C"
+FROM (VALUES (jsonb '"B"'), ('"a"')) t (j) ORDER BY JSON_VALUE(j, '$') COLLATE "en-x-icu";
+
+-- An extension's cast to json applies.
+CREATE EXTENSION hstore;
+SELECT JSON_OBJECT('h': h), JSON_ARRAY(h, ARRAY[h]), JSON_SCALAR(h) FROM (VALUES ('a=>1'::hstore)) t (h);
+SELECT JSON_ARRAYAGG(h), json_agg_strict(h), JSON_OBJECTAGG(1: h ABSENT ON NULL) FROM (VALUES ('a=>1'::hstore)) t (h);
+DROP EXTENSION hstore;
 
 -- Stored definitions.
 \set VERBOSITY sqlstate

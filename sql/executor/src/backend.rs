@@ -46,6 +46,10 @@ pub trait WriteBackend {
     /// Runs a foreign key action, such as ON DELETE CASCADE. The AFTER triggers that it causes are added to `queue`,
     /// and do not fire yet.
     fn run_action(&self, statement: foreign::Statement, queue: &mut Option<Box<TriggerQueue>>) -> SqlResult<()>;
+    /// Returns the oid of the current user, which a function of the running statement may have changed.
+    fn current_user(&self) -> u32;
+    /// Runs `trigger` as the role with the oid `role`, which was the current user when it was queued.
+    fn run_trigger_as(&self, role: u32, trigger: &mut dyn FnMut() -> SqlResult<()>) -> SqlResult<()>;
     /// Returns whether the statement runs inside of another one.
     fn is_nested(&self) -> bool;
     /// Begins a load of files into `table`; `None` if the table does not allow one. `may_stage` also allows loading

@@ -23,6 +23,8 @@ use table::{
     spill::{RowStore, SpillSpace},
 };
 
+use crate::backend::Backend;
+
 /// The rows of OLD TABLE or NEW TABLE.
 pub(crate) type TransitionTable = Mutex<RowStore>;
 
@@ -125,9 +127,9 @@ impl TriggerQueue {
         Ok(())
     }
 
-    /// Calls the trigger of a dequeued event.
-    pub(crate) fn fire(&mut self, event: Event, runtime: &Runtime<'_>) -> SqlResult<()> {
-        let EventKind::Trigger(TriggerEvent { slot, old, new, .. }) = event.kind else {
+    /// Calls the trigger of a dequeued event, as the role that has queued it.
+    pub(crate) fn fire(&mut self, event: Event, backend: &dyn Backend, runtime: &Runtime<'_>) -> SqlResult<()> {
+        let EventKind::Trigger(TriggerEvent { slot, role, mut old, mut new, .. }) = event.kind else {
             return Err(SqlError::internal("a constraint's event was fired as a trigger"));
         };
         let QueuedTrigger { trigger, statement_scope: round, event_count: queued } = &mut self.slots[slot as usize];
@@ -143,8 +145,10 @@ impl TriggerQueue {
                 .clone()
                 .map(|table| table.map(|table| table as Arc<dyn Any + Send + Sync>));
         }
-        trigger.call(old, new, &tables, runtime)?;
-        Ok(())
+        backend.run_trigger_as(role, &mut || {
+            trigger.call(old.take(), new.take(), &tables, runtime)?;
+            Ok(())
+        })
     }
 }
 

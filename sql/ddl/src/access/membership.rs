@@ -125,7 +125,8 @@ fn with_options(grant: Membership, options: MembershipOptions) -> Membership {
 pub(super) fn grant(roles: &mut Roles, key: [u32; 3], options: MembershipOptions) -> SqlResult<Option<SqlError>> {
     let ([role, member, grantor], [role_name, member_name, grantor_name]) = (key, key.map(|oid| roles.name_of(oid)));
     if member == DATABASE_OWNER {
-        return Err(invalid_grant_error(format!("role \"{member_name}\" cannot be a member of any role")));
+        let message = format!("role \"{member_name}\" cannot be a member of any role");
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
     if roles.reached(role, false).contains(&member) {
         return Err(invalid_grant_error(format!("role \"{role_name}\" is a member of role \"{member_name}\"")));

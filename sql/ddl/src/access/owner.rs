@@ -236,6 +236,14 @@ pub fn reassign(pending: &mut PendingDdl, role: u32, to: u32) -> SqlResult<()> {
     if !pending.catalog.acts_as(pending.catalog.user(), to) {
         return Err(denied("permission denied to reassign objects"));
     }
+    // Without SET, the user must not get a SECURITY DEFINER function of `to`. PostgreSQL exempts relations and types.
+    let is_exempt = |object: &Securable| {
+        use Class::{Domain, Index, MaterializedView, Sequence, Table, Type, View};
+        matches!(object.class, Table | View | MaterializedView | Index | Sequence | Type | Domain)
+    };
+    if role != to && !owned.iter().all(is_exempt) {
+        pending.catalog.check_can_set_role(to)?;
+    }
     // Schemas go first: the new owner needs CREATE on them for their objects.
     owned.sort_by_key(|object| object.schema.is_some());
     owned.iter().try_for_each(|object| transfer_ownership(pending, object, to))

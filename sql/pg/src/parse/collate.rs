@@ -18,6 +18,7 @@ use rupg_sql::nodes::{A_Expr_Kind, FuncCall, IndexElem, Node, PartitionElem, Res
 
 use crate::parse::{
     in_lists::push_children,
+    sql_json,
     tokens::{Edits, Tokens},
 };
 
@@ -110,7 +111,8 @@ fn start_of(node: &Node) -> Option<i32> {
         // The cast of `text 'a'` has no location of its own.
         Node::TypeCast(cast) if cast.location < 0 => (cast.typeName.as_ref()?.location, cast.arg.as_ref()),
         Node::TypeCast(cast) => (cast.location, cast.arg.as_ref()),
-        _ => return None,
+        Node::JsonIsPredicate(test) => (-1, test.expr.as_ref()),
+        other => (sql_json::call_location(other)?, None),
     };
     Some(location).filter(|location| *location >= 0).into_iter().chain(inner.and_then(start_of)).min()
 }

@@ -61,6 +61,22 @@ pub(super) fn push_children<'a>(node: &'a mut Node, out: &mut Vec<&'a mut Node>)
     }
 }
 
+/// Returns the location of the keyword that begins a call of SQL/JSON; `None` for any other node.
+pub(crate) fn call_location(node: &Node) -> Option<i32> {
+    Some(match node {
+        Node::JsonFuncExpr(call) => call.location,
+        Node::JsonParseExpr(call) => call.location,
+        Node::JsonScalarExpr(call) => call.location,
+        Node::JsonSerializeExpr(call) => call.location,
+        Node::JsonObjectConstructor(call) => call.location,
+        Node::JsonArrayConstructor(call) => call.location,
+        Node::JsonArrayQueryConstructor(call) => call.location,
+        Node::JsonObjectAgg(call) => call.constructor.as_ref()?.location,
+        Node::JsonArrayAgg(call) => call.constructor.as_ref()?.location,
+        _ => return None,
+    })
+}
+
 /// Returns the type that an SQL/JSON node names after RETURNING, or as that of a column of JSON_TABLE.
 pub(crate) fn result_type(node: &Node) -> Option<&TypeName> {
     let output = match node {

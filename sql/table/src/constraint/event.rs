@@ -61,7 +61,7 @@ pub struct TriggerEvent {
     /// The trigger's position in the running statement's list of triggers. Meaningless for a deferred trigger, which
     /// fires after that statement has ended.
     pub slot: u32,
-    /// The oid of the role that caused the event. A deferred trigger runs as that role.
+    /// The oid of the role that caused the event. The trigger runs as that role.
     pub role: u32,
     /// The trigger's `OLD` row, if the operation has one.
     pub old: Option<Vec<Value>>,

@@ -170,7 +170,7 @@ impl<'a> ModifyTableCall<'a, '_> {
     ) -> SqlResult<()> {
         for trigger in triggers {
             if trigger::applies(trigger, rows, self.session.constraints.replica, self.execution.runtime)? {
-                let role = self.session.constraints.catalog.user();
+                let role = self.execution.backend.current_user();
                 self.execution.trigger_queue().push(trigger, operation, role, rows)?;
             }
         }

@@ -10,7 +10,7 @@ use rupg_sql::{
     token,
 };
 
-use crate::parse::walk::each_node;
+use crate::parse::{sql_json, walk::each_node};
 
 /// Returns the raw parse tree of a text with one statement.
 pub(crate) fn parse_tree(text: &str) -> Result<Node> {
@@ -50,7 +50,7 @@ fn location(node: &Node) -> Option<usize> {
         Node::GroupingFunc(grouping_func) => grouping_func.location,
         Node::XmlExpr(xml_expr) => xml_expr.location,
         Node::SQLValueFunction(function) => function.location,
-        _ => return None,
+        other => sql_json::call_location(other)?,
     };
     usize::try_from(location).ok()
 }

@@ -18,7 +18,10 @@ use super::{
     compiler::Compiler,
     node::{CompiledExpr, eval_all},
 };
-use crate::{Runtime, aggregate::append_json, parse::regex_locale::each_path_item};
+use crate::{
+    Runtime, aggregate::append_json, extensions::base_type::runtime::with_json_casts,
+    parse::regex_locale::each_path_item,
+};
 
 /// Fails with 42601 if `value` is a `jsonpath` with a string method of PostgreSQL 19.
 pub(crate) fn check_path_methods(value: &Value) -> Result<()> {
@@ -84,8 +87,9 @@ fn construct(constructor: &JsonCtor, mut values: Vec<Value>, runtime: &Runtime<'
         if value.is_null() || (kind == JsonCtorKind::Object && at.is_multiple_of(2)) {
             items.push((argument.ty, value));
         } else {
+            let (type_oid, value) = with_json_casts(argument.ty, value)?;
             let mut text = String::new();
-            append_json(argument.ty, &value, false, runtime, &mut text)?;
+            append_json(type_oid, &value, false, runtime, &mut text)?;
             items.push((oid::JSON, Value::Text(text)));
         }
     }

@@ -377,5 +377,5 @@ fn builtin_name(function: u32) -> &'static str {
 }
 
 fn makes_json(name: &str) -> bool {
-    name.contains("to_json") || (name.starts_with("json") && (name.contains("_build_") || name.ends_with("_agg")))
+    name.contains("to_json") || (name.starts_with("json") && (name.contains("_build_") || name.contains("_agg")))
 }

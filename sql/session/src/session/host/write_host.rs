@@ -121,6 +121,23 @@ impl WriteBackend for SessionHost<'_> {
         Ok(())
     }
 
+    fn current_user(&self) -> u32 {
+        self.session.borrow().settings.session_roles().user
+    }
+
+    fn run_trigger_as(&self, role: u32, trigger: &mut dyn FnMut() -> SqlResult<()>) -> SqlResult<()> {
+        if !self.session.borrow().settings.switches_role_for_trigger(role) {
+            return trigger();
+        }
+        let depth = self.with_session(|session| session.settings_editor().enter_frame(&[], Some(role)))?;
+        let result = trigger();
+        self.with_session(|session| {
+            session.settings.leave_frames(depth);
+            Ok(())
+        })?;
+        result
+    }
+
     fn is_nested(&self) -> bool {
         self.session.borrow().transaction.active_queries.len() > 1
     }

@@ -94,6 +94,12 @@ impl SessionView<'_> {
 }
 
 impl Settings {
+    /// Returns true if an AFTER trigger that `role` has queued must not run as the current user. In PostgreSQL 15 it
+    /// always does.
+    pub(crate) fn switches_role_for_trigger(&self, role: u32) -> bool {
+        role != self.session_roles().user && !pg::dialect::is_postgres15()
+    }
+
     /// Returns the oid of the role that has called the innermost running SECURITY DEFINER function.
     pub(crate) fn invoker(&self) -> u32 {
         let SessionIdentity { session_user, role } = self.identity();

@@ -85,7 +85,7 @@ impl Session {
             return Ok(());
         };
         let depth = self.settings.frame_depth();
-        if role != catalog.user() {
+        if self.settings.switches_role_for_trigger(role) {
             self.settings_editor().enter_frame(&[], Some(role))?;
         }
         let result = self.with_runtime(&cache[at].catalog, HostScope::default(), |_, runtime| {
