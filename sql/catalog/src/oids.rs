@@ -152,6 +152,16 @@ pub fn column_of_default(snapshot: &CatalogSnapshot, oid: u32) -> Option<(&Table
     Some((ids.find_map(|id| snapshot.by_id(id))?, place % COLUMN_ROOM))
 }
 
+impl CatalogSnapshot {
+    /// Returns the table that has this oid, or whose index, constraint or column default has it.
+    pub fn table_with(&self, oid: u32) -> Option<&Table> {
+        match pg::oids::table_of(oid) {
+            Some(id) => self.table_with_id(id),
+            None => column_of_default(self, oid).map(|(table, _)| table),
+        }
+    }
+}
+
 /// Returns the oid of the unique index that a foreign key references.
 pub fn index_of_key(parent: &TableDescriptor, key: &ForeignKeyDescriptor) -> u32 {
     if key.index == PRIMARY_INDEX { primary_index(parent) } else { of(key.index) }

@@ -54,7 +54,8 @@ fn next_action(job: &Job, now: i64, zone: &Zone) -> Option<Action> {
             let oldest = now - MAX_DELAY_SECONDS;
             let since = if state.alive_at >= oldest { state.fired_at } else { oldest };
             // A direct INSERT can store an invalid schedule, which never fires.
-            let is_due = Schedule::parse(schedule).ok()?.is_due(state.fired_at, since, now, zone);
+            let is_due =
+                Schedule::parse(schedule).ok()?.is_due(state.fired_at, since, now, |time| zone.offset_at(time));
             is_due.then_some(Action::Fire { fired_at: state.fired_at })
         }
         (Some(schedule), _) => Some(Action::Track { schedule: schedule.clone() }),

@@ -23,8 +23,6 @@ use table::{
     spill::{RowStore, SpillSpace},
 };
 
-use crate::backend::Backend;
-
 /// The rows of OLD TABLE or NEW TABLE.
 pub(crate) type TransitionTable = Mutex<RowStore>;
 
@@ -127,8 +125,13 @@ impl TriggerQueue {
         Ok(())
     }
 
-    /// Calls the trigger of a dequeued event, as the role that has queued it.
-    pub(crate) fn fire(&mut self, event: Event, backend: &dyn Backend, runtime: &Runtime<'_>) -> SqlResult<()> {
+    /// Calls the trigger of a dequeued event through `run_as`, with the oid of the role that has queued it.
+    pub(crate) fn fire(
+        &mut self,
+        event: Event,
+        run_as: impl FnOnce(u32, &mut dyn FnMut() -> SqlResult<()>) -> SqlResult<()>,
+        runtime: &Runtime<'_>,
+    ) -> SqlResult<()> {
         let EventKind::Trigger(TriggerEvent { slot, role, mut old, mut new, .. }) = event.kind else {
             return Err(SqlError::internal("a constraint's event was fired as a trigger"));
         };
@@ -145,7 +148,7 @@ impl TriggerQueue {
                 .clone()
                 .map(|table| table.map(|table| table as Arc<dyn Any + Send + Sync>));
         }
-        backend.run_trigger_as(role, &mut || {
+        run_as(role, &mut || {
             trigger.call(old.take(), new.take(), &tables, runtime)?;
             Ok(())
         })

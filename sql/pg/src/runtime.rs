@@ -481,7 +481,7 @@ impl rupg_analyze::Env for Runtime<'_> {
         // `authority`, must stay readable even if a constraint was added to the domain later.
         if self.session_snapshot.user.authority.is_some() {
             crate::compat::nested_domains::check_literal(oid, &value, self)?;
-            crate::eval::sql_json::check_path_methods(&value)?;
+            crate::compat::version::pg19::check_path_methods(&value)?;
         }
         Ok(value)
     }

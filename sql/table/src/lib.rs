@@ -26,5 +26,6 @@ pub mod read;
 pub mod reader;
 pub mod spill;
 pub mod statistics;
-pub mod virtual_columns;
+
+pub use expression::virtual_columns;
 pub mod write;

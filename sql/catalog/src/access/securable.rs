@@ -210,6 +210,22 @@ impl Securable {
     }
 }
 
+impl Protection {
+    /// Writes the owners' MAINTAIN into a record that omits it. `class` is that of the protected object.
+    pub fn list_maintain(&mut self, class: Class) {
+        if std::mem::replace(&mut self.lists_maintain, true) {
+            return;
+        }
+        let of_owner = |owner| acl::AclItem { grantee: owner, grantor: owner, privileges: acl::MAINTAIN, options: 0 };
+        if let Some(list) = self.acl.as_mut().filter(|_| all_privileges(class) & acl::MAINTAIN != 0) {
+            list.add(of_owner(self.owner));
+        }
+        for default in self.defaults.iter_mut().filter(|default| class == Class::Database && default.objects == "r") {
+            default.acl.add(of_owner(default.role));
+        }
+    }
+}
+
 /// Returns a stored record with the owners' MAINTAIN in its ACLs.
 fn with_maintain(record: &Arc<Protection>, class: Class) -> Arc<Protection> {
     let mut record = Arc::clone(record);

@@ -6,11 +6,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use prost::Message;
 
-use super::acl::{Acl, AclItem, MAINTAIN};
-use crate::{
-    access::{Class, all_privileges},
-    role::Roles,
-};
+use super::acl::{Acl, MAINTAIN};
+use crate::role::Roles;
 
 /// The key of an object's owner and privileges: (database id, object oid). The database id is [`SHARED`] if the object
 /// is itself a database.
@@ -53,20 +50,6 @@ impl Protection {
         let defaults = self.defaults.iter().map(|default| (default.role, &default.acl));
         let mut lists = self.acl.iter().map(|acl| (self.owner, acl)).chain(defaults);
         lists.any(|(owner, acl)| acl.items.iter().any(|item| item.grantee != owner && item.privileges & MAINTAIN != 0))
-    }
-
-    /// Writes the owners' MAINTAIN into a record that omits it. `class` is that of the protected object.
-    pub fn list_maintain(&mut self, class: Class) {
-        if std::mem::replace(&mut self.lists_maintain, true) {
-            return;
-        }
-        let of_owner = |owner| AclItem { grantee: owner, grantor: owner, privileges: MAINTAIN, options: 0 };
-        if let Some(acl) = self.acl.as_mut().filter(|_| all_privileges(class) & MAINTAIN != 0) {
-            acl.add(of_owner(self.owner));
-        }
-        for default in self.defaults.iter_mut().filter(|default| class == Class::Database && default.objects == "r") {
-            default.acl.add(of_owner(default.role));
-        }
     }
 
     /// Returns true if the role owns the object, or appears in one of its ACLs or policies.

@@ -33,7 +33,7 @@ use crate::{
     shared_map::SharedMap,
     snapshot::callees::{is_callable, may_call},
     table_locks::{Mode, Modes},
-    types::text::MAX_NAME_BYTES,
+    types::text::make_object_name,
 };
 
 /// The id of the database `postgres`.
@@ -323,11 +323,8 @@ impl CatalogSnapshot {
     pub fn by_id(&self, id: u32) -> Option<&Table> {
         self.by_id.get(&id)
     }
-    /// Returns the table that has this oid, or whose index or constraint has it.
-    pub fn table_with(&self, oid: u32) -> Option<&Table> {
-        let Some(id) = pg::oids::table_of(oid) else {
-            return crate::oids::column_of_default(self, oid).map(|(table, _)| table);
-        };
+    /// Returns the table that has this id, or whose index or constraint has it.
+    pub(crate) fn table_with_id(&self, id: u32) -> Option<&Table> {
         self.by_id(id).or_else(|| self.by_id(self.directory.ids_for_key(DirectoryKey::Member(id)).next()?))
     }
 
@@ -786,24 +783,6 @@ fn has_same_columns(old: &TableDescriptor, new: &TableDescriptor) -> bool {
         column.nullable &= later.nullable;
     }
     columns == new.columns
-}
-
-/// Joins two names and a label, truncating the longer name until the result fits in `MAX_NAME_BYTES`.
-pub(crate) fn make_object_name(parts: [&str; 2], label: &str) -> String {
-    let [mut first, mut second] = parts;
-    let separators = usize::from(!second.is_empty()) + 1;
-    while first.len() + second.len() + label.len() + separators > MAX_NAME_BYTES {
-        let longer = if first.len() > second.len() { &mut first } else { &mut second };
-        let mut end = longer.len().saturating_sub(1);
-        while !longer.is_char_boundary(end) {
-            end -= 1;
-        }
-        *longer = &longer[..end];
-    }
-    match second {
-        "" => format!("{first}_{label}"),
-        second => format!("{first}_{second}_{label}"),
-    }
 }
 
 #[cfg(test)]

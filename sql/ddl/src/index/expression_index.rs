@@ -227,7 +227,7 @@ fn entry_kind(method: &str, keys: &[IndexExpression]) -> IndexEntryKind {
         "gin" | "gist" if types.any(pg::terms::has) => IndexEntryKind::Terms,
         "btree" | "hash" | "brin" if types.all(pg::keys::is_ordered) => IndexEntryKind::Values,
         "spgist" if keys.iter().all(|key| key.column_type.pg_type.below_domains().is_text()) => IndexEntryKind::Values,
-        "hnsw" | "ivfflat" if types.all(pg::extensions::vector_index::has_graph) => IndexEntryKind::Vectors,
+        "hnsw" | "ivfflat" if types.all(pg::index_classes::has_vector_graph) => IndexEntryKind::Vectors,
         _ => IndexEntryKind::None,
     }
 }

@@ -22,7 +22,7 @@ use pg::{DefinitionOutcome, ObjectKind, binding::BoundObject};
 use table::write::expression_indexes;
 
 use super::{PendingDdl, comment, expressions::Dependents};
-use crate::access::authorize;
+use crate::{access::authorize, index::operator_class};
 
 /// Returns the catalog in which the analyser resolves the names of a statement that creates or changes objects. It
 /// includes the temporary schemas.
@@ -78,8 +78,7 @@ pub async fn define(
         return extension::run(gateway, pending, statement, session_snapshot).await;
     }
     if let Some(statement) = pg::OperatorClassStatement::of(&parsed) {
-        crate::index::operator_class::run(gateway, pending, &parsed, statement, session_snapshot).await?;
-        return Ok(Vec::new());
+        return operator_class::run(gateway, pending, &parsed, statement, session_snapshot).await.map(|_| Vec::new());
     }
     let id = gateway.new_ids(1).await?;
     if let Some((commented, text)) = parsed.comment()

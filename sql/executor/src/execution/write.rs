@@ -193,7 +193,9 @@ impl Execution<'_> {
             match backend.wait(session.integrity().advance(&mut queue.events, &settings))? {
                 Ok(None) => return Ok(()),
                 Ok(Some(Step::LockTables(tables))) => _ = self.lock_tables(&tables)?,
-                Ok(Some(Step::Trigger(event))) => queue.fire(event, backend, runtime)?,
+                Ok(Some(Step::Trigger(event))) => {
+                    queue.fire(event, |role, call| backend.run_trigger_as(role, call), runtime)?
+                }
                 Ok(Some(Step::Action(statement))) => backend.run_action(statement, &mut self.state.writes.queue)?,
                 Ok(Some(Step::Exclusions(events))) => self.check_exclusions(events)?,
                 // A duplicate key whose check was left to the commit takes precedence over this error.

@@ -35,7 +35,7 @@
 //! A request at the head of the queue that still waits may be part of a soft deadlock (`kv::deadlock`). It then lowers
 //! its barriers and moves to the end of the queue.
 //!
-//! A prepared transaction has no session, so a request also waits for its record ([`crate::prepared`]).
+//! A prepared transaction has no session, so a request also waits for its record ([`prepared`]).
 //!
 //! Unlike in PostgreSQL, a transaction fails with 40001 if an expired lease may have voided its LOCK TABLE.
 //!
@@ -45,6 +45,7 @@
 //! | `strong` | taking and releasing strong locks |
 //! | `weak` | waiting at a barrier |
 
+pub mod prepared;
 mod strong;
 mod weak;
 
@@ -61,7 +62,8 @@ use futures::future::{BoxFuture, Shared};
 use kv::{CommitOptions, CommitTsFloor, Instant, OnLocked, RowLock, RowLockMode, Txn};
 use parking_lot::Mutex;
 
-use crate::{config::GatewayConfig, prepared::PreparedTransactions};
+use self::prepared::PreparedTransactions;
+use crate::config::GatewayConfig;
 
 pub use self::weak::WeakLockRequest;
 

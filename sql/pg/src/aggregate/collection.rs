@@ -7,9 +7,8 @@ use rupg_types::{Array, Range, Value, oid};
 
 use crate::{
     Runtime,
-    compat::{any_array, version::lsn_output},
     eval::{self, LARGE_VALUE_BYTES},
-    extensions::object_names,
+    values::io::append_json,
 };
 
 #[derive(Clone)]
@@ -44,20 +43,6 @@ enum Items {
         /// The keys so far, for the `_unique` variants.
         keys: Option<HashSet<String>>,
     },
-}
-
-/// Appends the JSON form of a value of the type `type_oid` to `text`. With `is_key`, that is a string.
-pub(crate) fn append_json(
-    type_oid: u32,
-    value: &Value,
-    is_key: bool,
-    runtime: &Runtime<'_>,
-    text: &mut String,
-) -> Result<()> {
-    let value = &*any_array::keep_json_forms(type_oid, value);
-    let value = object_names::to_printable(type_oid, value, runtime);
-    let (printed_type, value) = lsn_output::to_printable(type_oid, &value);
-    rupg_func::json_value(printed_type, &value, is_key, runtime, text)
 }
 
 impl CollectingAggregate {

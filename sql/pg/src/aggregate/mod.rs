@@ -20,7 +20,6 @@ use crate::{
     eval::{ColumnId, Environment, LazyCompiledExpr, Scalar, SortOrder},
     parse::parsed::not_yet,
 };
-pub(crate) use collection::append_json;
 pub use state::Accumulator;
 use state::AggregateState;
 pub use value_list::value_list;

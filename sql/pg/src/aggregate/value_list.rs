@@ -5,8 +5,10 @@ use rupg_common::Result;
 use rupg_pgcatalog::builtin;
 use rupg_types::{Array, Value};
 
-use super::collection::append_json;
-use crate::{Runtime, SessionSnapshot, compat::any_array, extensions::base_type::runtime::with_json_casts};
+use crate::{
+    Runtime, SessionSnapshot, compat::any_array, extensions::base_type::runtime::with_json_casts,
+    values::io::append_json,
+};
 
 /// Returns the `anyarray` with these values of the type `type_oid`, or NULL if there are none. Arrays, and the values
 /// of a user's type, are listed by their texts and their JSON forms under the settings `session_snapshot`.

@@ -382,7 +382,7 @@ impl Statement {
     ) -> Result<Self> {
         returning::separate_rows(&mut query);
         nested_aggregate_error(&query).map_or(Ok(()), Err)?;
-        crate::compat::views::merge_barrier::add_gates(&mut query, names);
+        super::compat::merge_barrier::add_gates(&mut query, names);
         record_transition_origins(&mut query, runtime);
         if !matches!(authorship, StatementOrigin::Rules { .. } | StatementOrigin::RulesAndWith { .. }) {
             crate::compat::views::view_defaults::check(&query, runtime)?;
@@ -456,11 +456,11 @@ impl Statement {
 /// Records in each reference to a transition table which table its rows come from; see [`crate::tree::row_table`].
 fn record_transition_origins(query: &mut Query, runtime: &Runtime<'_>) {
     let scope = runtime.call_scope();
-        crate::parse::walk::each_relation(query, &mut |relation| {
-            if let Some(reference) = relation.cte.as_mut().filter(|reference| reference.transition) {
-                reference.origins = vec![scope.transition_relation(&reference.name).map(|table| (table, 0))];
-            }
-        });
+    crate::parse::walk::each_relation(query, &mut |relation| {
+        if let Some(reference) = relation.cte.as_mut().filter(|reference| reference.transition) {
+            reference.origins = vec![scope.transition_relation(&reference.name).map(|table| (table, 0))];
+        }
+    });
 }
 
 /// Writes the default arguments of users' functions into their calls if they compute with a type of an extension or

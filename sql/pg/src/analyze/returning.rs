@@ -14,30 +14,16 @@ use rupg_analyze::{
     WriteKind,
 };
 use rupg_common::Result;
-use rupg_sql::nodes::{List, Node, ReturningClause, ReturningOptionKind};
+use rupg_sql::nodes::{Node, ReturningClause, ReturningOptionKind};
 
 use crate::{
     compat::source::scope::{find_from_item, strings},
     parse::{
         parsed::not_yet,
-        walk::{each_node, each_query},
+        walk::{each_node, each_query, returning_clause},
     },
     tree::MERGE_ACTION_ATTNUM,
 };
-
-/// Returns the RETURNING clause of a parsed write, and the FROM items that it can read, in the order of `*`.
-pub(crate) fn clause_and_items(statement: &Node) -> Option<(&ReturningClause, List)> {
-    let (clause, source, table, others) = match statement {
-        Node::InsertStmt(insert) => (&insert.returningClause, None, &insert.relation, &[][..]),
-        Node::UpdateStmt(update) => (&update.returningClause, None, &update.relation, &update.fromClause[..]),
-        Node::DeleteStmt(delete) => (&delete.returningClause, None, &delete.relation, &delete.usingClause[..]),
-        Node::MergeStmt(merge) => (&merge.returningClause, merge.sourceRelation.as_ref(), &merge.relation, &[][..]),
-        _ => return None,
-    };
-    let clause = clause.as_deref()?;
-    let items = source.cloned().into_iter().chain(table.clone().map(Node::RangeVar));
-    Some((clause, items.map(Some).chain(others.iter().cloned()).collect()))
-}
 
 /// Returns the names that the options of a clause give to the old and the new row.
 pub(crate) fn row_aliases(clause: &ReturningClause) -> [Option<String>; 2] {
@@ -63,7 +49,7 @@ pub(crate) struct RowReference {
 /// not considered, although they can hide these rows.
 pub(crate) fn row_references(statement: &Node) -> Vec<RowReference> {
     let mut found = Vec::new();
-    let Some((clause, items)) = clause_and_items(statement) else { return found };
+    let Some((clause, items)) = returning_clause(statement) else { return found };
     let unless_taken =
         |name: &str| items.iter().flatten().all(|item| find_from_item(item, name).is_none()).then(|| name.to_owned());
     let [old, new] = row_aliases(clause);

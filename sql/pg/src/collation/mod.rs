@@ -34,8 +34,9 @@ pub use locale::{CollationDefinition, LocaleProvider};
 pub use predefined::{PredefinedCollation, predefined};
 pub(crate) use values::{TextComparison, is_row, key_type, scalar_type};
 
+pub use self::predefined::names_later_collation;
 use crate::oids::OWN_FUNCTIONS;
-pub use crate::parse::collate::{names_later_collation, names_locale};
+pub use crate::parse::collate::names_locale;
 
 /// `pg_collation.oid` of "default", the collation of the database.
 pub const DEFAULT: u32 = 100;

@@ -28,9 +28,10 @@ pub fn is_later(oid: u32) -> bool {
     LATER.iter().any(|later| later.0 == oid)
 }
 
-/// Returns true if the dotted name is that of a collation for which [`is_later`] holds.
-pub(crate) fn is_later_name(name: &[String]) -> bool {
-    LATER.iter().any(|later| name == [later.1] || name == ["pg_catalog", later.1])
+/// Returns true if a COLLATE clause of the text names a collation for which [`is_later`] holds.
+pub fn names_later_collation(text: &str) -> bool {
+    let is_later = |name: &[String]| LATER.iter().any(|later| name == [later.1] || name == ["pg_catalog", later.1]);
+    crate::parse::collate::clause_names(text).iter().any(|(_, name)| is_later(name))
 }
 
 /// A predefined collation other than "default".

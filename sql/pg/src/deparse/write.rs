@@ -184,7 +184,7 @@ impl DmlDeparser<'_> {
     /// text of the table's name. OLD, NEW and `merge_action()` are supplied by an outer query, which `*` does not see.
     fn deparse_returning(&self, statement: &Tokens<'_>, mut first: usize, table: &str) -> Result<String> {
         let parsed = parse(statement.text)?.pop().ok_or_else(unsupported_error)?;
-        let (clause, _) = returning::clause_and_items(&parsed.node).ok_or_else(unsupported_error)?;
+        let (clause, _) = crate::parse::walk::returning_clause(&parsed.node).ok_or_else(unsupported_error)?;
         let aliases = returning::row_aliases(clause).into_iter().zip(["OLD", "NEW"]);
         let aliases = Vec::from_iter(aliases.filter_map(|(alias, row)| {
             Some(format!("{row} AS {}", quoted(&alias.filter(|alias| *alias != row.to_lowercase())?)))

@@ -149,7 +149,10 @@ pub fn cube_terms(value: &Value) -> Result<Vec<Vec<u8>>> {
 
 /// Returns the search of an index for the operator [`MEETS_CUBE`]. Returns `None` if the index cannot help.
 pub fn search_cubes(operand: &Value) -> Option<TermQuery> {
-    cube::index_search(operand.as_str()?)
+    let axis = |[wildcard, first, last]: [Vec<u8>; 3]| {
+        TermQuery::Any(vec![TermQuery::Term(wildcard), TermQuery::Between(first, last)])
+    };
+    Some(TermQuery::All(cube::search_terms(operand.as_str()?)?.into_iter().map(axis).collect()))
 }
 
 /// Returns whether [`scalar`] supports the type.

@@ -28,7 +28,7 @@ mod regex_match;
 mod serialization;
 mod set_call;
 mod sort_order;
-pub(crate) mod sql_json;
+mod sql_json;
 mod subscript;
 #[cfg(test)]
 mod tests;
@@ -42,6 +42,7 @@ use rupg_analyze::{Expr, ExprKind, JoinRow, Var};
 use rupg_common::Result;
 use rupg_types::Value;
 
+pub use crate::query::json_mutability::is_mutable_json;
 use compiler::Compiler;
 pub(crate) use constructor::append_subarray;
 pub use constructor::{array_of, record_of};
@@ -55,7 +56,6 @@ pub use serialization::{deserialize, serialize, value_bytes};
 pub use set_call::{SetCall, SetRows};
 pub use sort_order::SortOrder;
 pub(crate) use sort_order::compare_default;
-pub use sql_json::is_mutable_json;
 
 /// For a function result of at least this size, memory is reserved from the session, which may refuse it.
 pub(crate) const LARGE_VALUE_BYTES: usize = 1 << 20;

@@ -10,7 +10,6 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Recv, Value};
 
 use super::{Extension, base_type::BaseType, int_argument, text_argument};
-use crate::values::terms::TermQuery;
 
 pub(super) const EXTENSION: Extension = Extension {
     name: "cube",
@@ -364,12 +363,13 @@ pub(crate) fn index_terms(text: &str) -> Result<Vec<Vec<u8>>> {
     Ok((0..INDEXED_DIMENSIONS).map(term).collect())
 }
 
-/// Returns a search for the cubes that may overlap this one, contain it or lie in it.
-pub(crate) fn index_search(text: &str) -> Option<TermQuery> {
+/// Returns the terms of the cubes that may overlap this one, contain it or lie in it: for each indexed axis its wildcard,
+/// and the first and the last of a range of terms.
+pub(crate) fn search_terms(text: &str) -> Option<Vec<[Vec<u8>; 3]>> {
     let cube = Cube::parse(text).ok().filter(|cube| !cube.sides.iter().flatten().any(|end| end.is_nan()))?;
-    let axes = (0..INDEXED_DIMENSIONS).zip(cube.bounds()).map(|(axis, [low, high])| {
-        let range = TermQuery::Between(coordinate_term(axis, low), coordinate_term(axis, high));
-        TermQuery::Any(vec![TermQuery::Term(wildcard_term(axis)), range])
-    });
-    Some(TermQuery::All(axes.collect()))
+    let axes = (0..INDEXED_DIMENSIONS).zip(cube.bounds());
+    Some(
+        axes.map(|(axis, [low, high])| [wildcard_term(axis), coordinate_term(axis, low), coordinate_term(axis, high)])
+            .collect(),
+    )
 }

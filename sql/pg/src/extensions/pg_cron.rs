@@ -10,10 +10,7 @@ use rupg_common::Result;
 use rupg_types::Value;
 
 use super::{Extension, invalid_parameter_error, text_argument};
-use crate::{
-    Zone,
-    parse::parsed::{not_yet, parse},
-};
+use crate::parse::parsed::{not_yet, parse};
 
 pub(super) const EXTENSION: Extension = Extension {
     name: NAME,
@@ -193,10 +190,10 @@ impl Schedule {
     /// Returns whether a job that last fired at `fired_at` has a firing after `since` and up to `now`. All are seconds
     /// since 1970, and `since` is not before `fired_at`.
     ///
-    /// A fixed time of day fires once also when `zone` changes its offset: at the change if that skips the time, and
-    /// only the first time if it repeats it.
-    pub fn is_due(&self, fired_at: i64, since: i64, now: i64, zone: &Zone) -> bool {
-        let local = |time: i64| (time + i64::from(zone.offset_at(time))).div_euclid(60);
+    /// A fixed time of day fires once also when the time zone changes its offset: at the change if that skips the
+    /// time, and only the first time if it repeats it. `offset_at` gives the offset at a time, in seconds east of UTC.
+    pub fn is_due(&self, fired_at: i64, since: i64, now: i64, offset_at: impl Fn(i64) -> i32) -> bool {
+        let local = |time: i64| (time + i64::from(offset_at(time))).div_euclid(60);
         match self {
             Schedule::Interval(seconds) => now >= fired_at + i64::from(*seconds),
             Schedule::Calendar(expression) if expression.is_fixed_time => {
@@ -215,13 +212,13 @@ mod tests {
 
     /// Returns the firings in the `days` days from a date, as day of the run, hour and minute in UTC.
     fn firings(text: &str, zone: &str, (year, month, day): (i32, u32, u32), days: i64) -> Vec<(i64, i64, i64)> {
-        let (schedule, zone) = (Schedule::parse(text).unwrap(), Zone::named(zone).unwrap());
+        let (schedule, zone) = (Schedule::parse(text).unwrap(), crate::Zone::named(zone).unwrap());
         let is_first = |number: &i32| rupg_types::j2date(rupg_types::UNIX_EPOCH_JDATE + number) == (year, month, day);
         let start = i64::from((0..30_000).find(is_first).unwrap()) * 86_400;
         let (mut fired_at, mut all) = (start - 1, Vec::new());
         for minute in 0..days * MINUTES_PER_DAY {
             let now = start + minute * 60;
-            if schedule.is_due(fired_at, fired_at.max(now - 300), now, &zone) {
+            if schedule.is_due(fired_at, fired_at.max(now - 300), now, |time| zone.offset_at(time)) {
                 fired_at = now;
                 all.push((minute / MINUTES_PER_DAY + 1, minute / 60 % 24, minute % 60));
             }

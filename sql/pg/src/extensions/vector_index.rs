@@ -109,8 +109,7 @@ impl Metric {
 }
 
 /// Returns whether a graph can index the type. It cannot index `sparsevec`, because it stores every dimension.
-pub fn has_graph(type_oid: u32) -> bool {
-    crate::catalog::types::install_types_for(type_oid);
+pub(crate) fn has_graph(type_oid: u32) -> bool {
     !vector::sparse::is_sparse(type_oid)
 }
 

@@ -108,7 +108,7 @@ pub(crate) fn to_array_or_row(
     tree: &JsonTree<'_>,
     type_oid: u32,
     type_mod: i32,
-    runtime: &crate::Runtime<'_>,
+    runtime: &(impl Session + Env),
 ) -> Option<Result<Value>> {
     let base = rupg_func::base_type(type_oid);
     let state = match builtin::type_by_oid(base)?.category {

@@ -50,7 +50,7 @@ pub(crate) fn name_parts(name: &str) -> Vec<String> {
 
 /// Returns the byte range and the parts of the name in each COLLATE clause of a text, be it of an expression, a column
 /// or a domain.
-fn clause_names(text: &str) -> Vec<(Range<usize>, Vec<String>)> {
+pub(crate) fn clause_names(text: &str) -> Vec<(Range<usize>, Vec<String>)> {
     let tokens = Tokens::new(if may_have_clause(text) { text } else { "" });
     let is_name = |at: usize| tokens.word(at).starts_with(|first: char| first.is_alphabetic() || "\"_".contains(first));
     let clauses = (0..tokens.all.len()).filter(|at| tokens.is_any_of(*at, &["collate"]) && is_name(at + 1));
@@ -62,11 +62,6 @@ fn clause_names(text: &str) -> Vec<(Range<usize>, Vec<String>)> {
 pub(crate) fn is_rupg_collation(name: &[String]) -> bool {
     let is_predefined = name.len() == 1 || name.iter().any(|part| part == "pg_catalog");
     is_predefined && name.last().is_some_and(|name| matches!(name.as_str(), "default" | "C" | "POSIX" | "ucs_basic"))
-}
-
-/// Returns true if a COLLATE clause of the text names a predefined collation that came with cluster version 4.
-pub fn names_later_collation(text: &str) -> bool {
-    clause_names(text).iter().any(|(_, name)| crate::collation::predefined::is_later_name(name))
 }
 
 /// Returns true if a COLLATE clause of the text names a collation other than "default", "C", "POSIX" and "ucs_basic".

@@ -1,7 +1,7 @@
 //! Traversals of parse trees and of analysed statements.
 
 use rupg_analyze::{Expr, ExprKind, Query, Relation, Write};
-use rupg_sql::nodes::Node;
+use rupg_sql::nodes::{List, Node, ReturningClause};
 
 use crate::parse::in_lists::push_children;
 
@@ -128,4 +128,18 @@ pub(crate) fn each_own_expr(query: &mut Query, change: &mut dyn FnMut(&mut Expr)
             });
         }
     });
+}
+
+/// Returns the RETURNING clause of a parsed write, and the FROM items that it can read, in the order of `*`.
+pub(crate) fn returning_clause(statement: &Node) -> Option<(&ReturningClause, List)> {
+    let (clause, source, table, others) = match statement {
+        Node::InsertStmt(insert) => (&insert.returningClause, None, &insert.relation, &[][..]),
+        Node::UpdateStmt(update) => (&update.returningClause, None, &update.relation, &update.fromClause[..]),
+        Node::DeleteStmt(delete) => (&delete.returningClause, None, &delete.relation, &delete.usingClause[..]),
+        Node::MergeStmt(merge) => (&merge.returningClause, merge.sourceRelation.as_ref(), &merge.relation, &[][..]),
+        _ => return None,
+    };
+    let clause = clause.as_deref()?;
+    let items = source.cloned().into_iter().chain(table.clone().map(Node::RangeVar));
+    Some((clause, items.map(Some).chain(others.iter().cloned()).collect()))
 }

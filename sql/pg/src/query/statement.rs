@@ -195,7 +195,7 @@ impl Statement {
     /// anynonarray` is ignored, because PostgreSQL replaces it with a cast and `text || text` before it checks
     /// volatility.
     pub fn is_mutable(&self) -> bool {
-        let mut is_json = |part: &rupg_analyze::Expr, _| crate::eval::is_mutable_json(part).then_some(());
+        let mut is_json = |part: &rupg_analyze::Expr, _| super::json_mutability::is_mutable_json(part).then_some(());
         let mut called = self.query.funcs.iter().filter_map(|oid| rupg_pgcatalog::builtin::proc_by_oid(*oid));
         called.any(|row| row.volatile != b'i' && !matches!(row.name, "textanycat" | "anytextcat"))
             || self.query.targets.iter().any(|target| target.expr.find(0, &mut is_json).is_some())

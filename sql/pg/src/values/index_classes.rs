@@ -191,6 +191,12 @@ pub fn input_types(type_oid: u32) -> Vec<u32> {
     [base].into_iter().chain(polymorphic).chain(coercible).collect()
 }
 
+/// Returns whether the graph of a vector index can hold values of this vector type.
+pub fn has_vector_graph(type_oid: u32) -> bool {
+    crate::catalog::types::install_types_for(type_oid);
+    crate::extensions::vector_index::has_graph(type_oid)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

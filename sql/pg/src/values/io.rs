@@ -7,8 +7,14 @@ use rupg_types::{Range, Record, Recv, Value, array_recv, multirange_recv, oid, r
 use crate::{
     AnalyzerCatalog, SessionSnapshot,
     catalog::types::{self, below_domains, install_types_for},
-    compat::{any_array, nested_domains, version::pg15},
-    extensions::base_type::{catalog, forms},
+    compat::{
+        any_array, nested_domains,
+        version::{lsn_output, pg15},
+    },
+    extensions::{
+        base_type::{catalog, forms},
+        object_names,
+    },
     runtime::Runtime,
 };
 
@@ -270,4 +276,18 @@ impl AnalyzerCatalog {
         }
         Runtime::for_output(session_snapshot, self).output(oid, value).map(Some)
     }
+}
+
+/// Appends the JSON form of a value of the type `type_oid` to `text`. With `is_key`, that is a string.
+pub(crate) fn append_json(
+    type_oid: u32,
+    value: &Value,
+    is_key: bool,
+    runtime: &Runtime<'_>,
+    text: &mut String,
+) -> Result<()> {
+    let value = &*any_array::keep_json_forms(type_oid, value);
+    let value = object_names::to_printable(type_oid, value, runtime);
+    let (printed_type, value) = lsn_output::to_printable(type_oid, &value);
+    rupg_func::json_value(printed_type, &value, is_key, runtime, text)
 }

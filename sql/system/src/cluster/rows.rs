@@ -51,8 +51,7 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
     };
     match view {
         View::Regions => {
-            let operators = pd.operators(false).await?;
-            let busy: BTreeMap<u64, u64> = operators.iter().map(|op| (op.region_id, op.id)).collect();
+            let busy = BTreeMap::from_iter(pd.operators(false).await?.iter().map(|op| (op.region_id, op.id)));
             for status in all_regions(pd).await? {
                 add_region_row(&mut rows, &status, catalog, tables, &busy);
             }

@@ -2,4 +2,5 @@
 //! that do not are in [`crate::compat`].
 
 pub(crate) mod column_privileges;
+pub(crate) mod merge_barrier;
 pub(crate) mod utility_parameters;

@@ -177,7 +177,7 @@ impl<'a> NameScope<'a> {
         if let Node::SelectStmt(select) = statement {
             return self.select_output(select);
         }
-        let Some((clause, items)) = crate::analyze::returning::clause_and_items(statement) else { return Vec::new() };
+        let Some((clause, items)) = crate::parse::walk::returning_clause(statement) else { return Vec::new() };
         self.select_output(&SelectStmt { targetList: clause.exprs.clone(), fromClause: items, ..SelectStmt::default() })
     }
 

@@ -5,9 +5,10 @@
 use rupg_analyze::{Expr, ExprKind, FuncForm, Query};
 use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin;
-use rupg_types::{NumericSign, Value};
+use rupg_types::{NumericSign, PathItem, PathOp, Value};
 
 use super::errors::UNMATCHED_FUNCTION;
+use crate::parse::regex_locale::each_path_item;
 
 /// Returns true if the type was added after PostgreSQL 18.
 pub fn later_type(oid: u32) -> bool {
@@ -68,4 +69,16 @@ pub(crate) fn check_bucket_arguments(arguments: &[Value]) -> Result<()> {
         return Err(Error::new(SqlState::INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION, message));
     }
     Ok(())
+}
+
+/// Fails with 42601 if `value` is a `jsonpath` with a string method of PostgreSQL 19.
+pub(crate) fn check_path_methods(value: &Value) -> Result<()> {
+    use PathOp::{Btrim, Initcap, Lower, Ltrim, Replace, Rtrim, SplitPart, Upper};
+    let Value::JsonPath(path) = value else { return Ok(()) };
+    each_path_item(&mut path.expr.clone(), &mut |item| match item {
+        PathItem::Method(Btrim | Initcap | Lower | Ltrim | Replace | Rtrim | SplitPart | Upper, _) => {
+            Err(Error::new(SqlState::SYNTAX_ERROR, "syntax error at or near \"(\" of jsonpath input"))
+        }
+        _ => Ok(()),
+    })
 }

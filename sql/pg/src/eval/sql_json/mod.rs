@@ -4,36 +4,18 @@
 //! The rupg library builds documents and runs paths. These modules connect its kernels to compiled expressions, and
 //! convert results with FlareDB's input functions, which know extension types and nested domains.
 
-mod mutability;
 mod query;
 mod table;
 
 use rupg_analyze::{Expr, ExprKind, IsJson, JsonCtor, JsonCtorKind, JsonFormatKind};
-use rupg_common::{Error, Result, SqlState};
-use rupg_types::{PathItem, PathOp, Value, oid};
-
-pub use mutability::is_mutable_json;
+use rupg_common::Result;
+use rupg_types::{Value, oid};
 
 use super::{
     compiler::Compiler,
     node::{CompiledExpr, eval_all},
 };
-use crate::{
-    Runtime, aggregate::append_json, extensions::base_type::runtime::with_json_casts,
-    parse::regex_locale::each_path_item,
-};
-
-/// Fails with 42601 if `value` is a `jsonpath` with a string method of PostgreSQL 19.
-pub(crate) fn check_path_methods(value: &Value) -> Result<()> {
-    use PathOp::{Btrim, Initcap, Lower, Ltrim, Replace, Rtrim, SplitPart, Upper};
-    let Value::JsonPath(path) = value else { return Ok(()) };
-    each_path_item(&mut path.expr.clone(), &mut |item| match item {
-        PathItem::Method(Btrim | Initcap | Lower | Ltrim | Replace | Rtrim | SplitPart | Upper, _) => {
-            Err(Error::new(SqlState::SYNTAX_ERROR, "syntax error at or near \"(\" of jsonpath input"))
-        }
-        _ => Ok(()),
-    })
-}
+use crate::{Runtime, extensions::base_type::runtime::with_json_casts, values::io::append_json};
 
 impl Compiler<'_> {
     pub fn is_json(self, test: &IsJson) -> Result<CompiledExpr> {

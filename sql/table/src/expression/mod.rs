@@ -26,7 +26,7 @@ use pg::{
     tree::{self, Expr, ExprKind, Volatility},
 };
 
-use crate::virtual_columns;
+pub mod virtual_columns;
 
 /// The name of a dummy table. Analysing an INSERT of an expression into this table makes the SQL analyser add the
 /// assignment cast to the expression.

@@ -108,7 +108,8 @@ pub(crate) fn not_null_checks(table: &Table) -> Arc<Vec<(usize, Check)>> {
     }
     COMPILED.get(table, || {
         let not_valid = table.not_valid_not_nulls();
-        let columns = table.visible().filter(|(at, column)| column.is_virtual && (!column.nullable || not_valid.contains(at)));
+        let columns =
+            table.visible().filter(|(at, column)| column.is_virtual && (!column.nullable || not_valid.contains(at)));
         columns.map(|(at, _)| (at, Check::not_null(table, at))).collect()
     })
 }
