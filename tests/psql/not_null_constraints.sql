@@ -173,3 +173,8 @@ select conname, contype from pg_constraint where conrelid='ui'::regclass order b
 alter table ui drop constraint uix; select conname, contype from pg_constraint where conrelid='ui'::regclass order by 1;
 create table aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa(bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb1 int not null, bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb2 int not null);
 select conname from pg_constraint where conname like 'aaa%' order by 1;
+-- A key cannot take the name of a NOT NULL constraint.
+CREATE TABLE clash (a int CONSTRAINT taken NOT NULL, b int UNIQUE);
+ALTER TABLE clash ADD CONSTRAINT taken PRIMARY KEY (a);
+ALTER INDEX clash_b_key RENAME TO taken;
+SELECT conname, contype FROM cons WHERE rel = 'clash';

@@ -237,3 +237,17 @@ update p set r='[1.0,5.00)';
 delete from p;
 with d as (delete from p returning *) insert into p select a,b,'[0,9)' from d;
 drop table p,c;
+-- Views and rules that rely on a key
+CREATE TABLE rate (id int, valid int4range, cents int, PRIMARY KEY (id, valid WITHOUT OVERLAPS));
+CREATE VIEW rates AS SELECT id, valid, cents FROM rate GROUP BY id, valid;
+CREATE TABLE inbox (id int);
+CREATE RULE forward AS ON INSERT TO inbox DO INSTEAD INSERT INTO rate VALUES (new.id, '[1,5)', 7) ON CONFLICT ON CONSTRAINT rate_pkey DO NOTHING;
+INSERT INTO inbox VALUES (1), (1);
+SELECT * FROM rates;
+DROP TABLE inbox;
+ALTER TABLE rate DROP CONSTRAINT rate_pkey;
+-- A foreign key without a list of columns means the primary key, although a plain key has the same columns.
+ALTER TABLE rate ADD UNIQUE (id, valid);
+CREATE TABLE bad (id int, valid int4range, FOREIGN KEY (id, valid) REFERENCES rate);
+ALTER TABLE rate DROP CONSTRAINT rate_pkey CASCADE;
+SELECT * FROM rates;

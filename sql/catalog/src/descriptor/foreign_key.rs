@@ -76,6 +76,7 @@ impl ForeignKeyDescriptor {
                 key.on_delete,
                 key.set_on_delete.clone(),
                 key.deferral,
+                key.enforced,
                 key.period,
             )
         };

@@ -14,7 +14,10 @@ use catalog::{
     types::PgType,
 };
 use gateway::Gateway;
-use pg::{CastContext, ddl::{ConstraintChange, ForeignKeyClause}};
+use pg::{
+    CastContext,
+    ddl::{ConstraintChange, ForeignKeyClause},
+};
 
 use super::{DdlTransaction, validate};
 use crate::{PendingDdl, index::joined};
@@ -109,7 +112,7 @@ fn referenced_key(parent: &TableDescriptor, clause: &ForeignKeyClause) -> SqlRes
         (Some(index), true) if index.is_deferrable() => return Err(deferrable_key_error(parent, "unique constraint")),
         (Some(index), true) => index.id,
         (None, true) => return Err(catalog::snapshot::links::no_unique_index(parent)),
-        (Some(_), false) if parent.unique_index(&referenced).is_none() => {
+        (Some(_), false) if clause.referenced.is_empty() || parent.unique_index(&referenced).is_none() => {
             return invalid("foreign key must use PERIOD when referencing a primary key using WITHOUT OVERLAPS");
         }
         (_, false) => unique_index(parent, &referenced)?,
@@ -288,7 +291,8 @@ fn converts_exactly(from: PgType, to: PgType) -> bool {
 fn check_types(name: &str, child_column: (&TableDescriptor, usize), other: (&TableDescriptor, usize)) -> SqlResult<()> {
     let collations = [child_column, other].map(|(table, at)| table.collation_of(&table.columns[at]));
     let [child_column, other] = [child_column, other].map(|(table, at)| &table.columns[at]);
-    let merges_texts = [child_column, other].iter().any(|column| column.collator.is_some_and(|own| !own.is_deterministic()));
+    let merges_texts =
+        [child_column, other].iter().any(|column| column.collator.is_some_and(|own| !own.is_deterministic()));
     if merges_texts && collations[0] != collations[1] && !collations.contains(&0) {
         let message = format!("foreign key constraint \"{name}\" cannot be implemented");
         return Err(SqlError::new(SqlState("42P21"), message)
@@ -373,8 +377,8 @@ pub async fn inherit(
     validate_and_store(gateway, pending, partition, copy, transaction).await
 }
 
-/// If a partition has a foreign key like `key` of the partitioned `table`, makes it at least as valid, and returns
-/// true. Fails with 42P17 if only one of them is enforced.
+/// If a partition has a foreign key that can be its copy of `key` of the partitioned `table`, makes it at least as
+/// valid, and returns true. Equal keys need a copy each. Fails with 42P17 if only the enforcement differs.
 pub(crate) async fn adopt(
     gateway: &Gateway,
     pending: &mut PendingDdl,
@@ -383,8 +387,21 @@ pub(crate) async fn adopt(
     key: &ForeignKeyDescriptor,
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<bool> {
-    let alike = partition.foreign_keys.iter().filter(|own| own.is_like(partition, table, key));
-    let Some(own) = alike.min_by_key(|own| (own.enforced != key.enforced, !own.validated)) else { return Ok(false) };
+    let is_free = |model: &ForeignKeyDescriptor, rivals: &[ForeignKeyDescriptor]| {
+        let copies = partition.foreign_keys.iter().filter(|own| own.is_like(partition, table, model));
+        copies.count() > rivals.iter().filter(|rival| rival.is_like(table, table, model)).count()
+    };
+    let earlier = table.foreign_keys.iter().take_while(|other| other.id != key.id).count();
+    let opposite = ForeignKeyDescriptor { enforced: !key.enforced, ..key.clone() };
+    let model = if is_free(key, &table.foreign_keys[..earlier]) {
+        key
+    } else if is_free(&opposite, &table.foreign_keys) {
+        &opposite
+    } else {
+        return Ok(false);
+    };
+    let alike = partition.foreign_keys.iter().filter(|own| own.is_like(partition, table, model));
+    let Some(own) = alike.min_by_key(|own| !own.validated) else { return Ok(false) };
     if own.enforced != key.enforced {
         let message = format!(
             "constraint \"{}\" enforceability conflicts with constraint \"{}\" on relation \"{}\"",

@@ -48,7 +48,11 @@ pub(crate) fn declared(create: &CreateTable) -> SqlResult<BTreeMap<&str, NotNull
 
 /// Gives the `columns` of a new table, which include the inherited ones, the constraints that `create` declares. An
 /// inherited name that the table uses otherwise is replaced. Fails with 42804 for NO INHERIT of an inherited one.
-pub(crate) fn merge_declared(create: &CreateTable, parents: &[Table], columns: &mut [ColumnDefinition]) -> SqlResult<()> {
+pub(crate) fn merge_declared(
+    create: &CreateTable,
+    parents: &[Table],
+    columns: &mut [ColumnDefinition],
+) -> SqlResult<()> {
     for constraint in &create.constraints {
         if let Constraint::NotNull(name, _) = constraint
             && columns.iter().all(|column| column.name != *name)
@@ -63,7 +67,8 @@ pub(crate) fn merge_declared(create: &CreateTable, parents: &[Table], columns: &
         let inherited = inherited.find(|constraint| !constraint.no_inherit);
         column.not_null = match (declared.get(column.name.as_str()), inherited) {
             (Some(clause), Some(_)) if clause.no_inherit => {
-                let message = format!("cannot define not-null constraint with NO INHERIT on column \"{}\"", column.name);
+                let message =
+                    format!("cannot define not-null constraint with NO INHERIT on column \"{}\"", column.name);
                 return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message)
                     .with_detail("The column has an inherited not-null constraint."));
             }
@@ -124,7 +129,8 @@ pub(crate) fn check_can_inherit(child: &TableDescriptor, parent: &TableDescripto
         };
         if own.no_inherit || (own.not_valid && !inherited.not_valid) {
             let kind = if own.no_inherit { "non-inherited" } else { "NOT VALID" };
-            let message = format!("constraint \"{}\" conflicts with {kind} constraint on child table \"{table}\"", own.name);
+            let message =
+                format!("constraint \"{}\" conflicts with {kind} constraint on child table \"{table}\"", own.name);
             return Err(SqlError::new(SqlState("42P17"), message));
         }
     }
@@ -149,8 +155,14 @@ fn check_compatible(table: &TableDescriptor, column: &str, no_inherit: bool, nee
 
 /// Runs a subcommand of ALTER TABLE on a table and its descendants, if it is about a NOT NULL constraint and not a
 /// rename. Returns whether it was.
-pub(crate) async fn alter(scope: &AlterScope<'_>, pending: &mut PendingDdl, table: &Table, action: &AlterAction) -> SqlResult<bool> {
-    let column_of = |name: &str| table.not_null_named(name).map(|constraint| table.columns[constraint.at].name.as_str());
+pub(crate) async fn alter(
+    scope: &AlterScope<'_>,
+    pending: &mut PendingDdl,
+    table: &Table,
+    action: &AlterAction,
+) -> SqlResult<bool> {
+    let column_of =
+        |name: &str| table.not_null_named(name).map(|constraint| table.columns[constraint.at].name.as_str());
     match action {
         AlterAction::AddConstraint { constraint: Constraint::NotNull(column, clause), not_valid } => {
             add(scope, pending, table, column, clause, *not_valid).await?
@@ -193,7 +205,10 @@ async fn add(
     check_compatible(table, column, clause.no_inherit, !not_valid)?;
     if let Some(existing) = table.not_null(at) {
         if let Some(name) = clause.name.as_ref().filter(|name| *name != existing.name) {
-            let message = format!("cannot create not-null constraint \"{name}\" on column \"{column}\" of table \"{}\"", table.name);
+            let message = format!(
+                "cannot create not-null constraint \"{name}\" on column \"{column}\" of table \"{}\"",
+                table.name
+            );
             let detail = format!("A not-null constraint named \"{}\" already exists for this column.", existing.name);
             return Err(wrong_state_error(message).with_detail(detail));
         }
@@ -265,10 +280,16 @@ async fn set(scope: &AlterScope<'_>, pending: &mut PendingDdl, table: &Table, co
     };
     if existing.no_inherit && !scope.only {
         let (name, table) = (existing.name, &table.name);
-        let message = format!("cannot change NO INHERIT status of NOT NULL constraint \"{name}\" on relation \"{table}\"");
+        let message =
+            format!("cannot change NO INHERIT status of NOT NULL constraint \"{name}\" on relation \"{table}\"");
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
     validate_all(scope, pending, table, column).await?;
+    if !scope.only {
+        // An older release let a child lack the NOT NULL of its parent.
+        let before = Arc::clone(&pending.catalog);
+        pass_down(scope, pending, &before, table.id, column).await?;
+    }
     mark_local(pending, table.id, &[column], true)
 }
 
@@ -291,7 +312,12 @@ async fn validate_all(scope: &AlterScope<'_>, pending: &mut PendingDdl, table: &
 
 /// Gives the columns of a new primary key valid and inheritable constraints. Fails with 55000 if one has another kind,
 /// and under ONLY with 42P16 if a child has none.
-pub(crate) async fn add_for_primary_key(scope: &AlterScope<'_>, pending: &mut PendingDdl, table: &Table, key: &Constraint) -> SqlResult<()> {
+pub(crate) async fn add_for_primary_key(
+    scope: &AlterScope<'_>,
+    pending: &mut PendingDdl,
+    table: &Table,
+    key: &Constraint,
+) -> SqlResult<()> {
     let columns = match key {
         Constraint::Key(pg::ddl::KeyClause { primary: true, using_index: Some(name), .. }) => {
             let indexes = table.public_indexes().filter(|index| index.name == *name);
@@ -323,7 +349,13 @@ pub(crate) async fn add_for_primary_key(scope: &AlterScope<'_>, pending: &mut Pe
 
 /// Drops the constraint on a column, if there is one, and unless `only` from the descendants that just inherit it.
 /// Fails with 42P16 if it is inherited or a key needs it, and with `identity_state` for an identity column.
-fn remove(pending: &mut PendingDdl, table: &Table, column: &str, only: bool, identity_state: SqlState) -> SqlResult<()> {
+fn remove(
+    pending: &mut PendingDdl,
+    table: &Table,
+    column: &str,
+    only: bool,
+    identity_state: SqlState,
+) -> SqlResult<()> {
     let Some(constraint) = table.not_null_on(column) else { return Ok(()) };
     let name = &table.name;
     if pending.catalog.parents_with_not_null(table, column) > 0 {
@@ -337,7 +369,10 @@ fn remove(pending: &mut PendingDdl, table: &Table, column: &str, only: bool, ide
         return Err(invalid_definition_error(format!("column \"{column}\" is in index used as replica identity")));
     }
     if table.columns[constraint.at].identity.is_some() {
-        return Err(SqlError::new(identity_state, format!("column \"{column}\" of relation \"{name}\" is an identity column")));
+        return Err(SqlError::new(
+            identity_state,
+            format!("column \"{column}\" of relation \"{name}\" is an identity column"),
+        ));
     }
     update_descriptor(pending, table, |new| new.drop_not_null(constraint.at));
     for id in table.family.children.iter().filter(|_| !constraint.no_inherit) {
@@ -351,18 +386,27 @@ fn remove(pending: &mut PendingDdl, table: &Table, column: &str, only: bool, ide
 }
 
 /// Runs ALTER CONSTRAINT … INHERIT or NO INHERIT. After NO INHERIT the children keep the constraint as their own.
-async fn set_inheritance(scope: &AlterScope<'_>, pending: &mut PendingDdl, table: &Table, column: &str, no_inherit: bool) -> SqlResult<()> {
+async fn set_inheritance(
+    scope: &AlterScope<'_>,
+    pending: &mut PendingDdl,
+    table: &Table,
+    column: &str,
+    no_inherit: bool,
+) -> SqlResult<()> {
     let before = Arc::clone(&pending.catalog);
     let Some(constraint) = table.not_null_on(column).filter(|own| own.no_inherit != no_inherit) else { return Ok(()) };
     if table.family.partitioned_by.is_some() {
         return Err(partitioned_no_inherit_error());
     }
     if no_inherit && before.parents_with_not_null(table, column) > 0 {
-        let message = format!("cannot alter inherited constraint \"{}\" on relation \"{}\"", constraint.name, table.name);
+        let message =
+            format!("cannot alter inherited constraint \"{}\" on relation \"{}\"", constraint.name, table.name);
         return Err(wrong_state_error(message));
     }
     let id = table.columns[constraint.at].id;
-    update_descriptor(pending, table, |new| new.annotate(AnnotationKind::NotNullNoInherit, id, no_inherit.then(String::new)));
+    update_descriptor(pending, table, |new| {
+        new.annotate(AnnotationKind::NotNullNoInherit, id, no_inherit.then(String::new))
+    });
     for child in table.family.children.iter().filter(|_| no_inherit) {
         mark_local(pending, *child, &[column], true)?;
     }

@@ -30,6 +30,9 @@ pub async fn add_key(
     if table.has_primary_key() {
         return Err(create_table::multiple_keys(&table.name));
     }
+    if let Some(name) = key.name.as_deref().filter(|name| table.has_constraint(name) && !table.has_index(name)) {
+        return Err(super::duplicate_constraint_error(table, name));
+    }
     let key = match key.beside_rows() {
         Ok(unique) => return index::add(gateway, pending, table, unique, transaction).await,
         Err(key) => key,

@@ -30,7 +30,9 @@ pub fn check(catalog: &CatalogSnapshot, table: &Table, operation: &AlterAction) 
     let is_inherited = |name: &str| {
         parents().flat_map(|parent| &parent.checks).any(|check| check.name == name && !check.no_inherit)
             || table.foreign_keys.iter().any(|key| key.name == name && catalog.inherited_key(table, key).is_some())
-            || table.not_null_named(name).is_some_and(|own| catalog.parents_with_not_null(table, &table.columns[own.at].name) > 0)
+            || table
+                .not_null_named(name)
+                .is_some_and(|own| catalog.parents_with_not_null(table, &table.columns[own.at].name) > 0)
     };
     match operation {
         AlterAction::AddColumn { .. } if table.family.partition.is_some() => {
@@ -82,8 +84,7 @@ pub fn check_only(table: &TableDescriptor, operation: &AlterAction) -> SqlResult
         AlterAction::AlterColumn(name, ColumnAction::SetType { .. }) => {
             format!("type of inherited column \"{name}\" must be changed in child tables too")
         }
-        AlterAction::RenameConstraint { old: name, .. } if is_inheritable(table, name) =>
-        {
+        AlterAction::RenameConstraint { old: name, .. } if is_inheritable(table, name) => {
             format!("inherited constraint \"{name}\" must be renamed in child tables too")
         }
         AlterAction::DropColumn { .. } if is_partitioned => {
@@ -165,16 +166,14 @@ pub fn followed(
             if_exists: true,
             cascade: *cascade,
         }),
-        RenameConstraint { old, .. } if is_inheritable(before, old) => {
-            Some(operation.clone())
-        }
+        RenameConstraint { old, .. } if is_inheritable(before, old) => Some(operation.clone()),
         ValidateConstraint(name) => child_constraint_name(before, name, heir).map(ValidateConstraint),
         _ => None,
     })
 }
 
 /// Adapts a constraint that was added to a parent table for its child `heir`. Returns `None` if the child does not
-/// inherit the constraint or already has it.
+/// inherit the constraint, or already has a CHECK of its name.
 fn inherited_constraint(
     mut constraint: Constraint,
     before: &TableDescriptor,
@@ -192,12 +191,6 @@ fn inherited_constraint(
         Constraint::Key(_) | Constraint::Exclusion(_) | Constraint::NotNull(..) => return None,
         Constraint::ForeignKey(key) => {
             let new = now.foreign_keys.last()?;
-            let alike = |table: &TableDescriptor| {
-                table.foreign_keys.iter().filter(|foreign_key| foreign_key.is_like(table, now, new)).count()
-            };
-            if alike(heir) >= alike(now) {
-                return None;
-            }
             key.name = (!heir.has_constraint(&new.name)).then(|| new.name.clone());
         }
     }

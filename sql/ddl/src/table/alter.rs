@@ -715,6 +715,9 @@ pub fn rename_relation(pending: &mut PendingDdl, table: &Table, old: &str, name:
     if pending.catalog.has_relation(&table.schema, name) {
         return Err(store::duplicate_relation(name));
     }
+    if table.index_id(old).is_some_and(|id| table.is_key_index(id)) && table.has_constraint(name) {
+        return Err(constraint::duplicate_constraint_error(table, name));
+    }
     let mut new = foreign_key::next(table);
     let indexes = new
         .indexes

@@ -350,12 +350,14 @@ async fn change_with_children(
         let (Some(now), Some(heir)) = (now, heir) else { continue };
         crate::partition::inherited_constraints::check_added(&pending.catalog, &heir, table, &now)?;
         notices.extend(inheritance::merge(pending, &before, &members, action, &heir));
+        if let AlterAction::AddConstraint { constraint: Constraint::ForeignKey(_), .. } = action
+            && let Some(key) = now.foreign_keys.last().filter(|_| now.family.partitioned_by.is_some())
+            && Box::pin(foreign_key::adopt(altering.gateway, pending, &heir, &now, key, altering.transaction)).await?
+        {
+            continue;
+        }
         if let Some(action) = inheritance::followed(&pending.catalog, action, table, &now, &heir)? {
             notices.extend(Box::pin(altering.change(pending, &heir, &action)).await?);
-        } else if let AlterAction::AddConstraint { constraint: Constraint::ForeignKey(_), .. } = action
-            && let Some(key) = now.foreign_keys.last().filter(|_| now.family.partitioned_by.is_some())
-        {
-            Box::pin(foreign_key::adopt(altering.gateway, pending, &heir, &now, key, altering.transaction)).await?;
         }
     }
     let is_new_column = matches!(action, AlterAction::AddColumn { .. });

@@ -320,9 +320,9 @@ fn reconstruct_object(catalog: &Catalog, id: u32) -> Option<Object> {
         })
         .or_else(operator)
         .or_else(class)?;
-    let made_of = catalog.depends().iter().filter(|row| room.contains(&row.object.oid)).map(|row| row.referenced.oid);
+    let made_of = catalog.depends().iter().filter(|row| room.contains(&row.object.oid)).map(|row| row.referenced);
     let (mut tables, mut objects) = (Vec::new(), Vec::new());
-    for oid in rule.map(|rule| rule.relation).into_iter().chain(made_of) {
+    for oid in rule.map(|rule| rule.relation).into_iter().chain(made_of.map(|used| holder_oid(catalog, used))) {
         match (table_of(oid), object_of(oid)) {
             (Some(table), _) if !tables.contains(&table) => tables.push(table),
             (_, Some(object)) if object != id && !objects.contains(&object) => objects.push(object),
@@ -335,6 +335,15 @@ fn reconstruct_object(catalog: &Catalog, id: u32) -> Option<Object> {
     let fired = || catalog.triggers().find(|trigger| room.contains(&trigger.oid)).map(|trigger| trigger.relation);
     let rule_of = rule.map(|rule| rule.relation).or_else(fired).and_then(table_of);
     Some(Object { kind, schema, name, others, rule_of, tables, objects })
+}
+
+/// Returns the oid of a referenced object, or for a constraint that of its table or domain. The constraint's own oid
+/// may lie among those of its index.
+fn holder_oid(catalog: &Catalog, used: rupg_catalog::ObjRef) -> u32 {
+    match catalog.constraint(used.oid) {
+        Some(constraint) if used.class == PG_CONSTRAINT => constraint.relation.max(constraint.domain),
+        _ => used.oid,
+    }
 }
 
 /// Rewrites the CREATE of a temporary view or composite type to omit TEMP and qualify the name with `schema`. Returns
