@@ -100,13 +100,7 @@ pub async fn define(
         with_temp_schema(analyzer_catalog::for_definition(&statement_text, &pending.catalog)?, session_snapshot)?
             .define(&parsed, id, session_snapshot)?;
     }
-    let is_temporary = |id: &u32| pending.catalog.by_id(*id).is_some_and(|table| table.schema.starts_with(TEMPORARY));
-    let generated = defined.made.as_ref().filter(|created| created.kind.has_generated_definition());
-    if generated
-        .is_some_and(|created| created.tables.iter().any(is_temporary) && !created.schema.starts_with(TEMPORARY))
-    {
-        return Err(SqlError::unsupported("a permanent object that belongs to a temporary table"));
-    }
+    check_persistence(&pending.catalog, &defined)?;
     check_transition_table(&pending.catalog, &parsed)?;
     if let Some(created) = defined.made.as_ref().filter(|created| created.kind == ObjectKind::Statistics) {
         crate::table::statistics::check_keys(&pending.catalog, &names, id, created.tables.iter().copied())?;
@@ -429,4 +423,16 @@ fn check_same_columns(before: &CatalogSnapshot, now: &CatalogSnapshot, tables: B
     };
     Err(SqlError::unsupported(format!("a change of the columns that a list of aliases in {name} counts"))
         .with_hint("Drop the view, and create it again afterwards."))
+}
+
+/// Fails with 0A000 if a permanent object with a generated definition belongs to a temporary table.
+fn check_persistence(catalog: &CatalogSnapshot, defined: &DefinitionOutcome) -> SqlResult<()> {
+    let is_temporary = |id: &u32| catalog.by_id(*id).is_some_and(|table| table.schema.starts_with(TEMPORARY));
+    let generated = defined.made.as_ref().filter(|created| created.kind.has_generated_definition());
+    if generated
+        .is_some_and(|created| created.tables.iter().any(is_temporary) && !created.schema.starts_with(TEMPORARY))
+    {
+        return Err(SqlError::unsupported("a permanent object that belongs to a temporary table"));
+    }
+    Ok(())
 }

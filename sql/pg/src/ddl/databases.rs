@@ -25,7 +25,7 @@ pub enum DatabaseStatement {
         /// The character encoding (ENCODING), as written.
         encoding: Option<String>,
         /// The options that choose the locale.
-        locale: LocaleOptions,
+        locale: Box<LocaleOptions>,
         /// True if the database is marked as a template (IS_TEMPLATE).
         is_template: bool,
         /// The CONNECTION LIMIT, if given. −1 means no limit.
@@ -147,7 +147,7 @@ impl DatabaseStatement {
             owner,
             template,
             encoding,
-            locale,
+            locale: Box::new(locale),
             is_template: boolean_option(options, "is_template")?.unwrap_or(false),
             connection_limit: connection_limit(options)?,
         })
@@ -266,7 +266,7 @@ mod tests {
             owner: some_text("ann"),
             template,
             encoding,
-            locale,
+            locale: Box::new(locale),
             is_template: false,
         };
         assert_eq!(read(create), Some(expected));

@@ -195,18 +195,10 @@ impl RoleStatement {
                 if options.members.is_empty() {
                     return Ok(Some(RoleStatement::Alter { role, options }));
                 }
-                let (grants, members) = (alter.action > 0, options.members);
-                RoleStatement::Membership(
-                    MembershipChange {
-                        grants,
-                        roles: vec![role],
-                        members,
-                        options: MembershipOptions::default(),
-                        cascade: false,
-                        grantor: None,
-                    },
-                    "ALTER ROLE",
-                )
+                let (grants, roles, members) = (alter.action > 0, vec![role], options.members);
+                let options = MembershipOptions::default();
+                let change = MembershipChange { grants, roles, members, options, cascade: false, grantor: None };
+                RoleStatement::Membership(change, "ALTER ROLE")
             }
             Node::RenameStmt(rename) if rename.renameType == ObjectType::OBJECT_ROLE => {
                 RoleStatement::Rename { role: text_of(&rename.subname), to: text_of(&rename.newname) }

@@ -33,11 +33,8 @@ fn int_or_null(value: Option<u64>) -> Datum {
     value.map_or(Datum::Null, int_datum)
 }
 
-/// Fetches the current rows of a monitoring view, such as `flaredb.regions` or `pg_locks`, from PD or the nodes.
-pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -> Result<SystemTable, SqlError> {
-    let tables: &[Table] = &catalog.tables().cloned().collect::<Vec<_>>();
-    let pd = &**client.pd();
-    let mut rows = match view {
+fn empty_table(view: View) -> SystemTable {
+    match view {
         View::PgLocks => SystemTable::of(PG_CATALOG, "pg_locks"),
         View::PgStatActivity => SystemTable::of(PG_CATALOG, "pg_stat_activity"),
         View::PreparedTransactions => SystemTable::of(PG_CATALOG, "pg_prepared_xacts"),
@@ -48,7 +45,14 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
         View::IndexProgress => SystemTable::of(PG_CATALOG, "pg_stat_progress_create_index"),
         View::RewriteProgress => SystemTable::of(PG_CATALOG, "pg_stat_progress_cluster"),
         _ => SystemTable::new(view.columns()),
-    };
+    }
+}
+
+/// Fetches the current rows of a monitoring view, such as `flaredb.regions` or `pg_locks`, from PD or the nodes.
+pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -> Result<SystemTable, SqlError> {
+    let tables: &[Table] = &catalog.tables().cloned().collect::<Vec<_>>();
+    let pd = &**client.pd();
+    let mut rows = empty_table(view);
     match view {
         View::Regions => {
             let busy = BTreeMap::from_iter(pd.operators(false).await?.iter().map(|op| (op.region_id, op.id)));
