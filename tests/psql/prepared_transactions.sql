@@ -15,7 +15,9 @@ TABLE t;
 SELECT gid, owner = current_user AS mine, database = current_database() AS here, prepared <= now() AS past,
     transaction = :'xid'::xid8::xid AS same_id FROM pg_prepared_xacts;
 SELECT pg_xact_status(:'xid');
-SELECT mode, granted FROM pg_locks WHERE pid IS NULL AND relation = 't'::regclass;
+SELECT mode, granted FROM pg_locks WHERE pid IS NULL AND relation = 't'::regclass
+    AND database = (SELECT oid FROM pg_database WHERE datname = current_database());
+SELECT gid, mode FROM pg_locks JOIN pg_prepared_xacts ON transactionid = transaction;
 
 -- The identifier is taken, and only a statement of its own finishes the transaction.
 BEGIN;

@@ -5,7 +5,7 @@ use std::{pin::pin, time::Duration};
 use catalog::error::{SqlError, SqlResult, SqlState};
 use futures::FutureExt;
 use gateway::{backend::SQL_LOG, config::Startup};
-use session::{LocalSession, Step};
+use session::{LocalSession, Step, TransactionStatus};
 
 use crate::{
     launcher::CronSettings,
@@ -68,6 +68,7 @@ fn connect(tables: &CronTables, settings: &CronSettings, claim: &Claim) -> SqlRe
 }
 
 /// Runs a command as a Query message. Returns the number of rows of its last statement, or else that statement's tag.
+/// Fails with 25001 if it leaves a transaction block open, which the end of the session rolls back.
 async fn execute(session: &mut LocalSession, command: &str) -> SqlResult<String> {
     session.simple(command).boxed().await?;
     let (mut message, mut rows) = (String::new(), None);
@@ -82,6 +83,9 @@ async fn execute(session: &mut LocalSession, command: &str) -> SqlResult<String>
             Step::CopyIn(_) | Step::CopyOut(_) => return Err(SqlError::unsupported("COPY with a client in a job")),
             _ => {}
         }
+    }
+    if session.status() != TransactionStatus::Idle {
+        return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, "the job did not commit its transaction"));
     }
     Ok(message)
 }

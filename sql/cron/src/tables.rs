@@ -13,13 +13,14 @@ use crate::plan::{Action, Job, JobState};
 
 /// The session's settings, whatever the defaults of its role and database are. As a replica it fires no triggers,
 /// through which a role with that privilege on the tables could act as `postgres`.
-const SETTINGS: [(&str, &str); 6] = [
+const SETTINGS: [(&str, &str); 7] = [
     ("application_name", "pg_cron scheduler"),
     ("session_replication_role", "replica"),
     ("search_path", "pg_catalog, pg_temp"),
     ("client_encoding", "UTF8"),
     ("default_transaction_isolation", "read committed"),
     ("statement_timeout", "5s"),
+    ("log_statement", "none"),
 ];
 
 const READ: &str = "

@@ -25,7 +25,7 @@ const TRANSIENT_PAUSE: Duration = Duration::from_millis(500);
 /// The pause before a new worker starts after a conflict: PostgreSQL's `wal_retrieve_retry_interval`.
 const FAILURE_PAUSE: Duration = Duration::from_secs(5);
 /// The settings of a worker's session, whatever the defaults of its role and database are.
-const SETTINGS: [(&str, &str); 10] = [
+const SETTINGS: [(&str, &str); 11] = [
     ("role", "none"),
     ("session_replication_role", "replica"),
     ("search_path", ""),
@@ -35,6 +35,7 @@ const SETTINGS: [(&str, &str); 10] = [
     ("default_transaction_isolation", "read committed"),
     ("default_transaction_read_only", "off"),
     ("statement_timeout", "0"),
+    ("transaction_timeout", "0"),
     ("lock_timeout", "0"),
 ];
 

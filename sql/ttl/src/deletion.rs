@@ -19,7 +19,7 @@ use crate::policy::TtlPolicy;
 
 /// The session's settings, whatever the defaults of its role and database are. The formats are those of
 /// [`FormatSettings::default`], with which the scan evaluates the expression and writes keys.
-const SETTINGS: [(&str, &str); 13] = [
+const SETTINGS: [(&str, &str); 14] = [
     ("role", "none"),
     ("session_replication_role", "origin"),
     ("search_path", "pg_catalog, pg_temp"),
@@ -32,6 +32,7 @@ const SETTINGS: [(&str, &str); 13] = [
     ("default_transaction_isolation", "read committed"),
     ("default_transaction_read_only", "off"),
     ("statement_timeout", "5min"),
+    ("transaction_timeout", "0"),
     ("lock_timeout", "250ms"),
 ];
 

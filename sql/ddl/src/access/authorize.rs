@@ -116,9 +116,20 @@ fn check_type_usage(catalog: &CatalogSnapshot, name: &TypeName) -> SqlResult<()>
     catalog.check(&found, acl::USAGE)
 }
 
+/// Fails with 42501 if the relation `oid` belongs to `pg_cron` and the user is no superuser. The extension's functions write
+/// its tables as a superuser, so the triggers that such a write fires, also through a foreign key, would run as one.
+fn check_cron_table(catalog: &CatalogSnapshot, oid: u32) -> SqlResult<()> {
+    let is_member = || catalog.cron_members().iter().any(|(id, _)| pg::oids::oid_of(*id) == oid);
+    if !catalog.is_superuser() && is_member() {
+        return Err(denied("must be superuser to create a trigger on a table of pg_cron, or a foreign key to it"));
+    }
+    Ok(())
+}
+
 fn check_references_privilege(catalog: &CatalogSnapshot, constraints: &[Constraint]) -> SqlResult<()> {
     constraints.iter().filter_map(Constraint::foreign_key).try_for_each(|key| {
         let Ok(parent) = catalog.relation(&key.parent) else { return Ok(()) };
+        check_cron_table(catalog, pg::oids::oid_of(parent.id))?;
         let positions: Vec<usize> = key.referenced.iter().filter_map(|name| parent.position(name)).collect();
         catalog.check_columns(parent, if positions.is_empty() { &parent.key } else { &positions }, acl::REFERENCES)
     })
@@ -186,7 +197,10 @@ fn check_referenced_objects(
             .ok_or_else(|| denied("permission denied for this relation"))
     };
     match object.kind {
-        ObjectKind::Trigger => catalog.check(&relation()?, acl::TRIGGER)?,
+        ObjectKind::Trigger => {
+            catalog.check(&relation()?, acl::TRIGGER)?;
+            names.relation_of(id).map_or(Ok(()), |oid| check_cron_table(catalog, oid))?;
+        }
         ObjectKind::Cast => drop(catalog.holder_of_cast(id, names)?),
         ObjectKind::Statistics if catalog.object(id).is_none() => {
             let mut table = object.tables.iter().take(1).filter_map(|id| catalog.securable(pg::oids::oid_of(*id)));

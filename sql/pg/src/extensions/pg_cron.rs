@@ -128,7 +128,7 @@ fn parse_field(field: &str, bounds: RangeInclusive<usize>, names: &[&str]) -> Op
             None if step.is_none() => number(range)?..=number(range)?,
             None => return None,
         };
-        let step = step.map_or(Some(1), digits).filter(|step| (1..=*bounds.end()).contains(step))?;
+        let step = step.map_or(Some(1), digits).filter(|step| *step > 0)?;
         Some(range.step_by(step).fold(set, |set, member| set | 1 << member))
     })
 }
@@ -234,6 +234,7 @@ mod tests {
         assert_eq!(days("0 12 1,2 * sun"), [1, 2, 6, 13, 20, 27]);
         assert_eq!(days("0 12 */2 * sun"), [13, 27]);
         assert_eq!(days("0 12 3-20/8 * *"), [3, 11, 19]);
+        assert_eq!(days("*/60 */24 */40 * *"), [1]);
         assert!(days("0 12 * mar *").is_empty());
     }
 

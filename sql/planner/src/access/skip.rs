@@ -39,6 +39,10 @@ impl ScanPlanner<'_> {
     /// Returns the skip scan within the bounds `found`, if it is cheaper than reading all their entries. `later` are the
     /// bounds on the index column at position `at`.
     pub fn skip_scan(&self, index: &Index, found: &IndexMatch, (at, later): &(usize, IndexMatch)) -> Option<SkipScan> {
+        // The primary key's columns end each index. Conditions on them are too common to read the sample for every index.
+        if *at >= index.own_keys {
+            return None;
+        }
         let (rows, skipped) = (self.table.estimate.rows, &index.keys[found.equality_count()..*at]);
         let (all_entries, all_cost) = self.entries(index, found);
         let is_varied = |key: &IndexKey| {

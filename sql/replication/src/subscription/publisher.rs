@@ -14,12 +14,14 @@ const TERMINATION_WAIT_MS: u32 = 2000;
 const OLDEST_VERSION: u32 = 15;
 /// The first major version of PostgreSQL that can publish generated columns.
 const GENERATED_COLUMNS_VERSION: u32 = 18;
-/// The settings under which the publisher writes each value in a form that any server reads back unchanged.
+/// The settings under which the publisher writes each value in a form that any server reads back unchanged, and
+/// no timeout cuts off a table's copy. `transaction_timeout` exists since PostgreSQL 17.
 const SETTINGS: &str = "SELECT pg_catalog.set_config('search_path', '', false), \
     pg_catalog.set_config('datestyle', 'ISO', false), pg_catalog.set_config('intervalstyle', 'postgres', false), \
     pg_catalog.set_config('extra_float_digits', '3', false), pg_catalog.set_config('statement_timeout', '0', false), \
     pg_catalog.set_config('idle_in_transaction_session_timeout', '0', false), \
-    pg_catalog.set_config('standard_conforming_strings', 'on', false)";
+    pg_catalog.set_config('standard_conforming_strings', 'on', false), \
+    (SELECT pg_catalog.set_config(name, '0', false) FROM pg_catalog.pg_settings WHERE name = 'transaction_timeout')";
 /// The published tables `t`, each with its row `c` of `pg_class`.
 const PUBLISHED_TABLES: &str = "pg_catalog.pg_publication_tables t \
     JOIN pg_catalog.pg_namespace n ON n.nspname = t.schemaname \

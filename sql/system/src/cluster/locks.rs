@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::{
     CatalogSnapshot, Table, oids,
-    store::{PREPARED_TRANSACTIONS, prepared::PREPARED_PID},
+    store::{
+        PREPARED_TRANSACTIONS,
+        prepared::{PREPARED_PID, PreparedRecord},
+    },
     system_table::{SystemTable, int2, int4, oid, text, truth},
     table_locks::{Mode, Modes, record::table_of_queue},
     types::Datum,
@@ -104,13 +107,8 @@ fn add_pg_advisory_lock(rows: &mut SystemTable, lock: &RowLockStatus, locked: Na
     ]);
 }
 
-/// Adds a row to `pg_locks` for each mode of a table lock that a session holds or waits for.
-pub(super) fn add_pg_table_lock(
-    rows: &mut SystemTable,
-    used: &TableUse,
-    catalog: &CatalogSnapshot,
-    owners: &LockOwners,
-) {
+/// Adds a row to `pg_locks` for each mode of a table lock that is held or awaited. `database` is the oid of its database.
+pub(super) fn add_pg_table_lock(rows: &mut SystemTable, used: &TableUse, catalog: &CatalogSnapshot, database: &Datum) {
     if used.table == PREPARED_TRANSACTIONS {
         return;
     }
@@ -127,7 +125,7 @@ pub(super) fn add_pg_table_lock(
     for (mode, relation) in Modes::from_bits(used.modes as u8).iter().flat_map(relations) {
         rows.push(&[
             ("locktype", text("relation")),
-            ("database", owners.database(used.pid)),
+            ("database", database.clone()),
             ("relation", oid(relation)),
             ("virtualtransaction", transaction.clone()),
             ("pid", if used.pid == PREPARED_PID { Datum::Null } else { int4(used.pid as i32) }),
@@ -137,6 +135,22 @@ pub(super) fn add_pg_table_lock(
             ("fastpath", truth(!mode.is_strong() && !used.waits)),
         ]);
     }
+}
+
+/// Adds the rows of `pg_locks` for a prepared transaction: its table locks, and the lock on its id.
+pub(super) fn add_pg_prepared_locks(rows: &mut SystemTable, record: &PreparedRecord, catalog: &CatalogSnapshot) {
+    let database = Datum::Oid(oids::database(record.database));
+    for used in &record.table_locks {
+        add_pg_table_lock(rows, used, catalog, &database);
+    }
+    rows.push(&[
+        ("locktype", text("transactionid")),
+        ("transactionid", text((record.xid as u32).to_string())),
+        ("virtualtransaction", text(transaction_label(record.start_ts))),
+        ("mode", text("ExclusiveLock")),
+        ("granted", truth(true)),
+        ("fastpath", truth(false)),
+    ]);
 }
 
 /// Returns whether a lock is on a row or an index entry, and not the queue of a table lock or an advisory lock.
@@ -151,13 +165,15 @@ pub(super) fn add_pg_transaction_locks(
     sessions: &[(StoreId, SessionStatus)],
     locks: &[(StoreId, RowLockStatus)],
     uses: &[TableUse],
+    prepared: &[PreparedRecord],
 ) {
     let open = Vec::from_iter(sessions.iter().map(|(_, session)| session).filter(|session| session.transaction != 0));
     let assigned = |session: &SessionStatus| (1..u64::MAX).contains(&session.xid).then_some(session.xid as u32);
     let id_of = |transaction: u64| {
         let assigned_id =
             open.iter().find(|session| session.transaction == transaction).and_then(|session| assigned(session));
-        text(assigned_id.unwrap_or_else(|| Xmin::hashed(transaction).number()).to_string())
+        let prepared_id = prepared.iter().find(|record| record.start_ts == transaction).map(|record| record.xid as u32);
+        text(assigned_id.or(prepared_id).unwrap_or_else(|| Xmin::hashed(transaction).number()).to_string())
     };
     let on_rows = || locks.iter().map(|(_, lock)| lock).filter(|lock| is_row_lock(lock));
     let mut writers = BTreeSet::from_iter(on_rows().map(|lock| lock.owner));

@@ -81,34 +81,49 @@ pub async fn fetch(view: View, client: &kv::Client, catalog: &CatalogSnapshot) -
             }
         }
         View::Locks | View::PgLocks | View::Transactions | View::PgStatActivity => {
-            let (gateways, locks) = (client.gateways().await?, client.row_locks().await?);
-            let (mut sessions, mut uses) = (Vec::new(), Vec::new());
-            for (store, gateway) in gateways {
-                sessions.extend(gateway.sessions.into_iter().map(|session| (store, session)));
-                uses.extend(gateway.uses);
-            }
-            let owners = LockOwners::from_sessions(&sessions);
-            match view {
-                View::Locks => {
-                    for (store, lock) in &locks {
-                        locks::add_row_lock(&mut rows, *store, lock, catalog, tables, &owners);
-                    }
-                    for (store, session) in &sessions {
-                        locks::add_safe_snapshot_wait(&mut rows, *store, session);
-                    }
-                }
-                View::PgLocks => {
-                    uses.extend(super::prepared::table_locks(client).await?);
-                    locks.iter().for_each(|(_, lock)| locks::add_pg_lock(&mut rows, lock, tables, &owners));
-                    uses.iter().for_each(|used| locks::add_pg_table_lock(&mut rows, used, catalog, &owners));
-                    locks::add_pg_transaction_locks(&mut rows, &sessions, &locks, &uses);
-                }
-                View::Transactions => sessions::add_transaction_rows(&mut rows, &sessions, &locks),
-                _ => sessions::add_activity_rows(&mut rows, catalog, &sessions, &locks),
-            }
+            add_session_rows(&mut rows, view, client, catalog, tables).await?;
         }
     }
     Ok(rows)
+}
+
+/// Adds the rows of a view of sessions or of their locks.
+async fn add_session_rows(
+    rows: &mut SystemTable,
+    view: View,
+    client: &kv::Client,
+    catalog: &CatalogSnapshot,
+    tables: &[Table],
+) -> Result<(), SqlError> {
+    let (gateways, locks) = (client.gateways().await?, client.row_locks().await?);
+    let (mut sessions, mut uses) = (Vec::new(), Vec::new());
+    for (store, gateway) in gateways {
+        sessions.extend(gateway.sessions.into_iter().map(|session| (store, session)));
+        uses.extend(gateway.uses);
+    }
+    let owners = LockOwners::from_sessions(&sessions);
+    match view {
+        View::Locks => {
+            for (store, lock) in &locks {
+                locks::add_row_lock(rows, *store, lock, catalog, tables, &owners);
+            }
+            for (store, session) in &sessions {
+                locks::add_safe_snapshot_wait(rows, *store, session);
+            }
+        }
+        View::PgLocks => {
+            let prepared = catalog::store::prepared::read_all(client).await?;
+            locks.iter().for_each(|(_, lock)| locks::add_pg_lock(rows, lock, tables, &owners));
+            for used in &uses {
+                locks::add_pg_table_lock(rows, used, catalog, &owners.database(used.pid));
+            }
+            prepared.iter().for_each(|record| locks::add_pg_prepared_locks(rows, record, catalog));
+            locks::add_pg_transaction_locks(rows, &sessions, &locks, &uses, &prepared);
+        }
+        View::Transactions => sessions::add_transaction_rows(rows, &sessions, &locks),
+        _ => sessions::add_activity_rows(rows, catalog, &sessions, &locks),
+    }
+    Ok(())
 }
 
 fn add_upgrade_check_rows(rows: &mut SystemTable, catalog: &CatalogSnapshot) {

@@ -32,7 +32,12 @@ impl SqlNode {
     /// Creates an internal session in `database` for the superuser `postgres`, without authentication.
     pub fn superuser_session(self: &Arc<Self>, database: &str) -> SqlResult<Session> {
         let catalog = self.gateway.leased_catalog()?;
-        let parameters = [("default_transaction_read_only", "off"), ("statement_timeout", "0"), ("role", "none")];
+        let parameters = [
+            ("default_transaction_read_only", "off"),
+            ("statement_timeout", "0"),
+            ("transaction_timeout", "0"),
+            ("role", "none"),
+        ];
         let parameters = parameters.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
         let startup = Startup { user: POSTGRES.into(), database: database.into(), parameters, ..Startup::default() };
         let database = catalog.current().database(database)?;
