@@ -47,6 +47,8 @@ UPDATE shelf SET n = 51 WHERE id = 5 RETURNING old.*, new.*, old;
 DELETE FROM shelf WHERE id = 5 RETURNING old.*, new.*, new;
 CREATE VIEW counts AS SELECT id AS item, n AS amount FROM stock;
 INSERT INTO counts VALUES (3, 3), (6, 6) ON CONFLICT (item) DO UPDATE SET amount = 33 RETURNING old.*, new.*;
+INSERT INTO counts VALUES (3, 3), (16, 6) ON CONFLICT (item) DO UPDATE SET amount = 33 RETURNING old, to_jsonb(old), (old.item, old.amount), new;
+DELETE FROM counts WHERE item = 16;
 CREATE VIEW fixed AS SELECT 1 AS k, 'v'::text AS v;
 CREATE TRIGGER mark INSTEAD OF INSERT OR UPDATE ON fixed FOR EACH ROW EXECUTE FUNCTION mark();
 CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RETURN old; END $$;

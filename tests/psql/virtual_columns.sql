@@ -185,3 +185,19 @@ CREATE TABLE words (a text COLLATE "C", up text COLLATE "POSIX" GENERATED ALWAYS
   j jsonb GENERATED ALWAYS AS (jsonb_set('{}', '{a}', '1')), l text GENERATED ALWAYS AS (lower(a COLLATE "POSIX")));
 INSERT INTO words VALUES ('Cafés');
 SELECT *, COLLATION FOR (up) FROM words;
+
+-- The row NEW of a rule has its generated columns, also after INSERT and in a partitioned table.
+CREATE TABLE seen (entry text);
+CREATE TABLE plain (a int, v int GENERATED ALWAYS AS (a * 2), s int GENERATED ALWAYS AS (a * 3) STORED);
+CREATE TABLE split (a int, v int GENERATED ALWAYS AS (a * 4), s int GENERATED ALWAYS AS (a * 5) STORED) PARTITION BY LIST (a);
+CREATE TABLE split_rest PARTITION OF split DEFAULT;
+CREATE RULE added AS ON INSERT TO plain WHERE new.v > 2 DO ALSO INSERT INTO seen VALUES (concat('plain ', new.v, ' ', new));
+CREATE RULE added AS ON INSERT TO split DO ALSO INSERT INTO plain VALUES (new.v + new.s);
+CREATE RULE changed AS ON UPDATE TO split DO ALSO INSERT INTO seen VALUES (concat('split ', old, ' ', new));
+CREATE RULE removed AS ON DELETE TO split DO ALSO INSERT INTO seen VALUES (concat('split ', old));
+INSERT INTO plain VALUES (1), (2);
+INSERT INTO plain SELECT 3;
+INSERT INTO split VALUES (1);
+UPDATE split SET a = a + 1;
+DELETE FROM split;
+TABLE seen ORDER BY entry COLLATE "C";

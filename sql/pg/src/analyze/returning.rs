@@ -10,11 +10,12 @@
 //! ```
 
 use rupg_analyze::{
-    CastForm, Env, Expr, ExprKind, FuncForm, MERGE_ACTION, Query, RETURNING_NEW, RETURNING_OLD, Relation, Var,
-    WriteKind,
+    Case, CastForm, Env, Expr, ExprKind, FuncForm, MERGE_ACTION, Query, RETURNING_NEW, RETURNING_OLD, Relation,
+    TABLE_OID_ATTNUM, Var, WriteKind,
 };
 use rupg_common::Result;
 use rupg_sql::nodes::{Node, ReturningClause, ReturningOptionKind};
+use rupg_types::{Value, oid};
 
 use crate::{
     compat::source::scope::{find_from_item, strings},
@@ -74,8 +75,27 @@ pub(crate) fn separate_rows(query: &mut Query) {
         if let Some(write) = &mut query.write
             && let Some(clause) = &mut write.returning
         {
+            if write.views > 0 && write.on_conflict.is_some() {
+                clause.shown.iter_mut().flat_map(|list| &mut list.targets).for_each(guard_old_view_rows);
+            }
             separate_rows_of_clause(clause, write.kind);
         }
+    });
+}
+
+/// Makes the whole row OLD of a view NULL if ON CONFLICT has inserted the row. The library builds it of NULL columns.
+fn guard_old_view_rows(target: &mut Expr) {
+    let is_old = |field: &Expr| matches!(field.kind, ExprKind::Var(var) if var.relation == RETURNING_OLD);
+    target.each_mut(0, &mut |part, depth| {
+        let is_old_row = part.ty != oid::RECORD
+            && matches!(&part.kind, ExprKind::Row(fields, CastForm::Implicit) if fields.iter().all(is_old));
+        if is_old_row {
+            let table = ExprKind::Var(Var { relation: RETURNING_OLD, attnum: TABLE_OID_ATTNUM, levels_up: depth });
+            let is_missing = Expr::new(ExprKind::NullTest(Box::new(Expr::new(table, oid::OID)), true), oid::BOOL);
+            let whens = vec![(is_missing, Expr::new(ExprKind::Const(Value::Null), part.ty))];
+            part.kind = ExprKind::Case(Case { arg: None, whens, default: Box::new(part.clone()) });
+        }
+        is_old_row
     });
 }
 

@@ -6,8 +6,10 @@
 //!   INSERT INTO log SELECT old.a FROM (UPDATE t SET a = 1) AS "*rule*"
 //! ```
 
-use rupg_analyze::{Params, Query};
-use rupg_catalog::{Rule, TRIGGER_DELETE, TRIGGER_INSERT, TRIGGER_INSTEAD, TRIGGER_UPDATE};
+use std::collections::BTreeSet;
+
+use rupg_analyze::{Env, Params, Query};
+use rupg_catalog::{RelKind, Rule, TRIGGER_DELETE, TRIGGER_INSERT, TRIGGER_INSTEAD, TRIGGER_UPDATE};
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::{
     Alias, BoolExpr, BoolExprType, ColumnRef, InsertStmt, List, Node, RangeSubselect, ResTarget, SelectStmt,
@@ -16,7 +18,10 @@ use rupg_sql::nodes::{
 
 use super::{rewrite::relation_oid, rules::RuleRewriter};
 use crate::{
-    compat::rules::{rule_notify, rule_returning::WriteParts, rule_rows},
+    compat::{
+        rules::{rule_notify, rule_returning::WriteParts, rule_rows},
+        source::scope::strings,
+    },
     parse::{parsed::not_yet, walk::each_node},
     runtime::Runtime,
 };
@@ -53,7 +58,25 @@ impl ProductQuery {
             }
             None => rupg_analyze::analyze(&self.stmt, runtime, parameters),
         };
-        query.map_err(|error| if self.origin == QuerySource::Client { error } else { error.with_position(None) })
+        let mut query = query
+            .map_err(|error| if self.origin == QuerySource::Client { error } else { error.with_position(None) })?;
+        if let Some(catalog) = Env::catalog(runtime) {
+            rule_rows::compute_generated_columns(&mut query, &self.inserted_relations(runtime), catalog)?;
+        }
+        Ok(query)
+    }
+
+    /// Returns the oid of each relation whose INSERT supplies NEW to the statement.
+    fn inserted_relations(&self, runtime: &Runtime<'_>) -> BTreeSet<u32> {
+        let mut found = BTreeSet::new();
+        each_node(&mut self.stmt.clone(), &mut |node| {
+            if let Node::RangeSubselect(item) = &*node
+                && let Some(Node::InsertStmt(insert)) = &item.subquery
+            {
+                found.extend(insert.relation.as_deref().and_then(|name| relation_oid(runtime, name)));
+            }
+        });
+        found
     }
 
     /// Names the kind of rules that have made `products` of a statement, for error messages.
@@ -201,6 +224,7 @@ impl RuleRewriter<'_> {
         rules.sort_by(|one, other| one.name.cmp(&other.name));
         if !remainder.is_empty() {
             rules.iter().try_for_each(|rule| self.check_conditional_rule(rule))?;
+            rules.iter().try_for_each(|rule| self.check_generated_condition(rule))?;
         }
         for rule in rules {
             let Some(definition) = self.definitions.get(&rule.oid) else { continue };
@@ -255,6 +279,27 @@ impl RuleRewriter<'_> {
                 "To enable {gerund} the view, provide an INSTEAD OF {event} trigger or an unconditional ON {event} DO \
                  INSTEAD rule."
             )))
+    }
+
+    /// Fails with 0A000 if the condition of an INSTEAD rule reads a generated column of NEW that the rupg library does
+    /// not compute for it: in a partitioned table, or in an UPDATE of a table with children.
+    fn check_generated_condition(&self, rule: &Rule) -> Result<()> {
+        let catalog = self.names.catalog();
+        let condition = self.definitions.get(&rule.oid).and_then(|definition| definition.whereClause.as_ref());
+        let (Some(table), Some(condition)) = (catalog.relation(rule.relation), condition) else { return Ok(()) };
+        let is_parent =
+            table.kind == RelKind::Partitioned || (rule.event == b'2' && !catalog.children(table.oid).is_empty());
+        if !rule.instead || !is_parent {
+            return Ok(());
+        }
+        let mut is_read = false;
+        each_node(&mut condition.clone(), &mut |node| {
+            let Node::ColumnRef(reference) = &*node else { return };
+            let names = Vec::from_iter(strings(&reference.fields));
+            let mut generated = table.columns.iter().filter(|column| column.generated != 0);
+            is_read |= generated.any(|column| names == ["new"] || names == ["new", column.name.as_str()]);
+        });
+        if is_read { Err(not_yet("a generated column in the condition of a parent table's rule")) } else { Ok(()) }
     }
 
     /// Returns an action as it runs for the `firing` statement, under its rule's `condition`.
