@@ -260,7 +260,7 @@ impl Statement {
             let analysed =
                 Self::from_parsed(parsed, &names, session_snapshot, declared, &StatementOrigin::User, |runtime| {
                     let mut query = rupg_analyze::analyze(&node, runtime, &parameters)?;
-                    returning::check_view_upsert(&node, &query, runtime)?;
+                    returning::check_supported(&node, &query, runtime)?;
                     returning::separate_rows(&mut query);
                     column_privileges::exempt_defaulted_columns(&mut query, Some(&*node), &names, runtime);
                     wait_policy::restore(query, &node, names.catalog())

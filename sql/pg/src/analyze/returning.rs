@@ -158,9 +158,45 @@ fn has_computed_column(view: &Query) -> bool {
         || view.relations.iter().filter_map(|relation| relation.subquery.as_deref()).any(has_computed_column)
 }
 
-/// Fails with 0A000 if INSERT … ON CONFLICT DO UPDATE returns OLD of a view with computed columns. The rupg library
-/// computes those columns even if there is no old row. `query` is the analysed form of `statement`.
-pub(crate) fn check_view_upsert(statement: &Node, query: &Query, env: &dyn Env) -> Result<()> {
+/// Fails with 0A000 for the uses of OLD and NEW that the rupg library analyses wrongly. `query` is the analysed form of
+/// `statement`, before [`separate_rows`].
+pub(crate) fn check_supported(statement: &Node, query: &Query, env: &dyn Env) -> Result<()> {
+    check_implicit_rows(statement, query)?;
+    check_view_upsert(statement, query, env)
+}
+
+/// Refuses a `ROW(old.a, …)` that is implicitly cast to a composite type, where OLD or NEW may be missing. The library
+/// takes it for the whole row of a view, and puts a NULL without a source location in its place.
+fn check_implicit_rows(statement: &Node, query: &Query) -> Result<()> {
+    let mut is_null_row = |expr: &Expr, _: usize| {
+        let is_composite = || rupg_pgcatalog::builtin::type_by_oid(expr.ty).is_some_and(|row| row.kind == b'c');
+        (matches!(expr.kind, ExprKind::Const(Value::Null)) && expr.location.is_none() && is_composite()).then_some(())
+    };
+    let writes = query.ctes.iter().map(|cte| &*cte.query).chain([query]).filter_map(|part| part.write.as_ref());
+    let lists = writes.filter_map(|write| write.returning.as_ref()?.shown.as_ref());
+    if lists.flat_map(|list| &list.targets).all(|target| target.find(0, &mut is_null_row).is_none()) {
+        return Ok(());
+    }
+    let (mut references, mut fields) = (Vec::new(), Vec::new());
+    each_node(&mut statement.clone(), &mut |node| {
+        references.extend(row_references(node));
+        if matches!(node, Node::RowExpr(_)) {
+            each_node(node, &mut |field| {
+                if let Node::ColumnRef(column) = field {
+                    fields.push(column.location);
+                }
+            });
+        }
+    });
+    match references.iter().any(|reference| fields.contains(&reference.location)) {
+        true => Err(not_yet("an implicit cast of ROW() with OLD or NEW to a composite type")),
+        false => Ok(()),
+    }
+}
+
+/// Refuses an INSERT … ON CONFLICT DO UPDATE that returns OLD of a view with computed columns. The library computes
+/// those columns even if there is no old row.
+fn check_view_upsert(statement: &Node, query: &Query, env: &dyn Env) -> Result<()> {
     let mut writes = query.ctes.iter().map(|cte| &*cte.query).chain([query]).filter_map(|part| part.write.as_ref());
     if !writes.any(|write| write.views > 0 && write.on_conflict.as_ref().is_some_and(|clause| clause.update.is_some()))
     {

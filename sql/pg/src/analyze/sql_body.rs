@@ -63,7 +63,7 @@ impl SqlBody {
         });
         self.has_time_literal.update(|has| has || (runtime.has_read_time.get() && !self.script.src().is_empty()));
         let mut query = query?.ok_or_else(|| Error::internal("a statement of a function without a query"))?;
-        super::returning::check_view_upsert(&script.statements[at].0, &query, runtime)?;
+        super::returning::check_supported(&script.statements[at].0, &query, runtime)?;
         super::returning::separate_rows(&mut query);
         let mut query = wait_policy::restore(query, &script.statements[at].0, runtime.shared_catalog()?.catalog())?;
         if let Some(collation) = collation {
