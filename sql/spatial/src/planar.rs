@@ -1,6 +1,9 @@
 //! Measures and predicates in the plane of X and Y. Predicates follow the DE-9IM of OGC Simple Features.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::{
+    f64::consts::TAU,
+    panic::{AssertUnwindSafe, catch_unwind},
+};
 
 use geo::{
     Area, Centroid, Coord, CoordinatePosition, Intersects, Line, LineIntersection, LineString, MultiLineString,
@@ -8,7 +11,7 @@ use geo::{
     dimensions::Dimensions, line_intersection::line_intersection, orient::Direction, relate::IntersectionMatrix,
 };
 
-use crate::{Geometry, Kind, Position, Result, Shape, invalid, unsupported};
+use crate::{Bounds, Geometry, Kind, Position, Result, Shape, invalid, unsupported};
 
 pub(crate) fn coord(position: &Position) -> Coord {
     Coord { x: position.x, y: position.y }
@@ -124,10 +127,29 @@ pub fn nearest_positions(one: &Shape, other: &Shape) -> Option<[Position; 2]> {
     if let Some(inside) = one.start_inside(&other).or_else(|| other.start_inside(&one)) {
         return Some([position(inside); 2]);
     }
-    let others = other.segments();
-    let pairs =
-        one.segments().into_iter().flat_map(|own| others.iter().map(move |other| nearest_of_segments(own, *other)));
-    pairs.reduce(nearer)
+    let others = Vec::from_iter(other.segments().into_iter().map(|segment| (segment, segment_bounds(segment))));
+    let around_others = others.iter().map(|(_, bounds)| *bounds).reduce(Bounds::union)?;
+    let (mut nearest, mut least) = (None, f64::INFINITY);
+    for own in one.segments() {
+        let own_bounds = segment_bounds(own);
+        if own_bounds.distance(around_others, 2) > least {
+            continue;
+        }
+        for (segment, bounds) in &others {
+            if own_bounds.distance(*bounds, 2) > least {
+                continue;
+            }
+            let [from, to] = nearest_of_segments(own, *segment);
+            if from.distance(to) < least {
+                (nearest, least) = (Some([from, to]), from.distance(to));
+            }
+        }
+    }
+    nearest
+}
+
+fn segment_bounds(segment: Line) -> Bounds {
+    Bounds::at([segment.start.x, segment.start.y, 0.0]).union(Bounds::at([segment.end.x, segment.end.y, 0.0]))
 }
 
 /// Returns the least distance between two shapes; `None` if one is empty.
@@ -330,5 +352,5 @@ fn middle_stretches(polygon: &Polygon) -> Vec<Line> {
 
 /// Returns the direction from one position to another, in radians clockwise from north; `None` if they are equal.
 pub fn azimuth(from: Position, to: Position) -> Option<f64> {
-    (from.distance(to) > 0.0).then(|| (to.x - from.x).atan2(to.y - from.y).rem_euclid(std::f64::consts::TAU))
+    (from.distance(to) > 0.0).then(|| (to.x - from.x).atan2(to.y - from.y).rem_euclid(TAU) % TAU)
 }

@@ -45,12 +45,22 @@ pub(crate) fn semi_axes(srid: i32) -> Result<(f64, f64)> {
     Ok(projection(proj_text(srid)?)?.ellipse_parameters())
 }
 
+/// Like [`proj_text`], but also fails if the PROJ string leaves out that the system has grads or an axis to the west.
+fn complete_proj_text(srid: i32) -> Result<&'static str> {
+    let (text, wkt) = (proj_text(srid)?, definition(srid).map_or("", |[wkt, _]| wkt));
+    let has_grads = text.starts_with("+proj=longlat") && wkt.contains("UNIT[\"grad\"");
+    match has_grads || (wkt.contains(",WEST]") && !text.contains("+axis=")) {
+        true => Err(unsupported(format!("ST_Transform with the SRID {srid}"))),
+        false => Ok(text),
+    }
+}
+
 /// Implements `ST_Transform`. Fails for an unknown SRID, and for a position outside a projection.
 pub fn transform(geometry: Geometry, srid: i32) -> Result<Geometry> {
     match geometry.srid {
         0 => Err(invalid("ST_Transform: Input geometry has unknown (0) SRID")),
         own if own == srid => Ok(geometry),
-        own => Ok(Geometry { srid, ..reproject(geometry, proj_text(own)?, proj_text(srid)?)? }),
+        own => Ok(Geometry { srid, ..reproject(geometry, complete_proj_text(own)?, complete_proj_text(srid)?)? }),
     }
 }
 

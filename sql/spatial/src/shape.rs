@@ -419,11 +419,11 @@ impl Bounds {
         Shape::Polygon(vec![vec![corner(0, 0), corner(0, 1), corner(1, 1), corner(1, 0), corner(0, 0)]])
     }
 
-    /// Like [`Bounds::rectangle`], but a box without an area becomes a point or a line.
+    /// Like [`Bounds::rectangle`], but a box without an area becomes a point or a line, which may be vertical.
     pub fn envelope(self) -> Shape {
         let [min, max] = [self.min, self.max].map(|[x, y, z]| Position { x, y, z, m: 0.0 });
         match (min.x == max.x, min.y == max.y) {
-            (true, true) => Shape::Point(Some(min)),
+            (true, true) if min.z == max.z => Shape::Point(Some(min)),
             (false, false) => self.rectangle(),
             _ => Shape::Line(vec![min, max]),
         }

@@ -51,17 +51,34 @@ pub(crate) fn position_of([x, y, z]: Vector) -> Position {
     Position::xy(y.atan2(x).to_degrees(), z.atan2(x.hypot(y)).to_degrees())
 }
 
-/// Makes a geography of a geometry: gives it a geographic SRID, and brings its coordinates into their ranges.
+/// Makes a geography of a geometry: gives it a geographic SRID, and brings its coordinates into their ranges. Fails
+/// for an edge between antipodes, which has no shorter arc. As in PostGIS, a line of only that edge is accepted.
 pub fn to_geography(mut geometry: Geometry) -> Result<Geometry> {
     geometry.srid = reference::geography_srid(geometry.srid)?;
+    wrap_degrees(&mut geometry.shape);
+    let has_antipodal_edge =
+        |path: &[Position]| path.len() > 2 && path.windows(2).any(|ends| are_antipodes(ends[0], ends[1]));
+    if geometry.shape.paths().into_iter().any(has_antipodal_edge) {
+        return Err(invalid("Antipodal (180 degrees long) edge detected!"));
+    }
+    Ok(geometry)
+}
+
+/// Returns whether two positions, whose coordinates are in their ranges, lie opposite each other.
+fn are_antipodes(one: Position, other: Position) -> bool {
+    let is_zero = |degrees: f64| degrees.abs() <= TOLERANCE.to_degrees();
+    is_zero(one.y + other.y) && (is_zero(one.y.abs() - 90.0) || is_zero((one.x - other.x).abs() - 180.0))
+}
+
+/// Brings longitudes into ±180° and latitudes into ±90°. As in PostGIS, a latitude beyond a pole keeps its longitude.
+pub fn wrap_degrees(shape: &mut Shape) {
     let wrap =
         |degrees: f64| if degrees.abs() <= 180.0 { degrees } else { 180.0 - (180.0 - degrees).rem_euclid(360.0) };
-    geometry.shape.each_position(|at| {
+    shape.each_position(|at| {
         let latitude = wrap(at.y);
         (at.x, at.y) =
             (wrap(at.x), if latitude.abs() > 90.0 { 180_f64.copysign(latitude) - latitude } else { latitude });
     });
-    Ok(geometry)
 }
 
 /// A position with its unit vector.

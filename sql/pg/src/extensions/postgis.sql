@@ -247,6 +247,7 @@ CREATE FUNCTION st_coveredby(geography, geography) RETURNS boolean LANGUAGE c IM
 CREATE FUNCTION st_azimuth(geography, geography) RETURNS float8 LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis', 'geography_azimuth';
 CREATE FUNCTION st_project(geog geography, distance float8, azimuth float8) RETURNS geography LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis', 'geography_project';
 CREATE FUNCTION st_distancespheroid(geometry, geometry, spheroid) RETURNS float8 LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis';
+CREATE FUNCTION st_distancespheroid(geometry, geometry) RETURNS float8 LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis', 'st_distancespheroid_of_srid';
 CREATE FUNCTION st_lengthspheroid(geometry, spheroid) RETURNS float8 LANGUAGE c IMMUTABLE STRICT PARALLEL SAFE AS '$libdir/postgis';
 CREATE VIEW spatial_ref_sys AS
 SELECT code AS srid, 'EPSG'::varchar(256) AS auth_name, code AS auth_srid, _postgis_srtext(code)::varchar(2048) AS srtext, _postgis_proj4text(code)::varchar(2048) AS proj4text

@@ -55,7 +55,7 @@ fn resolve_type(name: &mut TypeName) -> Result<bool> {
 /// Fails with 22023 for an invalid modifier, and with 0A000 for one in a stored cast.
 pub(crate) fn resolve(node: &mut Node, is_stored: bool) -> Result<()> {
     let is_stored = is_stored
-        || matches!(node, Node::ViewStmt(_) | Node::Constraint(_) | Node::IndexElem(_))
+        || matches!(node, Node::ViewStmt(_) | Node::Constraint(_) | Node::IndexStmt(_))
         || matches!(node, Node::AlterTableCmd(command) if command.subtype == AlterTableType::AT_ColumnDefault)
         || matches!(node, Node::CreateTableAsStmt(create) if create.objtype == ObjectType::OBJECT_MATVIEW);
     let name = match node {
@@ -77,7 +77,7 @@ pub(crate) fn resolve(node: &mut Node, is_stored: bool) -> Result<()> {
         Node::Constraint(constraint) => inner.extend(&mut constraint.raw_expr),
         Node::AlterTableStmt(alter) => inner.extend(alter.cmds.iter_mut().flatten()),
         Node::AlterTableCmd(command) => inner.extend(&mut command.def),
-        Node::IndexStmt(create) => inner.extend(create.indexParams.iter_mut().flatten()),
+        Node::IndexStmt(create) => inner.extend(create.indexParams.iter_mut().flatten().chain(&mut create.whereClause)),
         Node::IndexElem(key) => inner.extend(&mut key.expr),
         Node::CompositeTypeStmt(create) => inner.extend(create.coldeflist.iter_mut().flatten()),
         Node::CreateFunctionStmt(create) => inner.extend(create.parameters.iter_mut().flatten()),

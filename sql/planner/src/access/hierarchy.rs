@@ -255,11 +255,11 @@ impl SharedScanProperties {
     }
 }
 
-/// If some of `paths` search a vector index, makes the others compute the same distance, and returns it as the key by
-/// which to merge them.
+/// If some of `paths` search an index by distance, returns that distance as the key by which to merge them. Each path
+/// whose scan does not assign the distance is made to compute it.
 fn add_distance_key(paths: &mut [Path]) -> Option<SortKey> {
     let distance = paths.iter().find_map(|path| path.node.distance_key())?.clone();
-    for path in paths.iter_mut().filter(|path| path.node.distance_key().is_none()) {
+    for path in paths.iter_mut().filter(|path| path.node.distance_key().is_none_or(|own| !own.is_assigned)) {
         let (input, columns) = (path.node.clone(), vec![(distance.column, Scalar::new(distance.expr.clone()))]);
         path.node = Node::new(NodeKind::Project(Project { input, columns }), path.node.estimate);
     }

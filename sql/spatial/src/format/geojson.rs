@@ -21,7 +21,7 @@ pub fn parse(text: &str, default_srid: i32) -> Result<Geometry> {
     let object: Value = serde_json::from_str(&quote_numbers(text)).map_err(|_| malformed())?;
     let mut axes = Axes::XY;
     let shape = read_object(&object, &mut axes)?;
-    let name = object.pointer("/crs/properties/name").and_then(Value::as_str);
+    let name = object.pointer("/crs/properties/name").and_then(Value::as_str).map(str::to_ascii_uppercase);
     let srid =
         name.map_or(Some(default_srid), |name| name.rsplit(':').next().filter(|_| name.contains("EPSG"))?.parse().ok());
     let geometry = Geometry { srid: 0, axes, shape };

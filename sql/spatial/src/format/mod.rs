@@ -82,9 +82,9 @@ pub fn parse_box(text: &str, has_z: bool) -> Result<Bounds> {
     bounds.ok_or_else(|| invalid(format!("invalid box: \"{text}\"")))
 }
 
-/// Writes what [`parse_box`] reads.
+/// Writes what [`parse_box`] reads. A box is held as this text, so its numbers are not rounded.
 pub fn box_text(bounds: Bounds, has_z: bool) -> String {
-    let corner = |at: [f64; 3]| join(&at[..2 + usize::from(has_z)], " ", |at| number(*at, DEFAULT_DECIMALS));
+    let corner = |at: [f64; 3]| join(&at[..2 + usize::from(has_z)], " ", |at| number(*at, i32::MAX));
     format!("BOX{}({},{})", if has_z { "3D" } else { "" }, corner(bounds.min), corner(bounds.max))
 }
 

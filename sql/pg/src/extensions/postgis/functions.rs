@@ -177,7 +177,11 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_dump" => |a| a.dump(false)?,
     "st_dumppoints" => |a| a.dump(true)?,
 
-    "st_envelope" => |a| a.read(|own| own.shape.bounds().map_or(own.clone(), |at| own.with_flat(at.envelope())))?,
+    "st_envelope" => |a| {
+        let own = a.shape(0)?;
+        let flat = own.clone().with_axes(Axes::XY, Position::default());
+        flat.shape.bounds().map_or(own, |bounds| flat.with(bounds.envelope()))
+    },
     "st_expand" => |a| a.expand()?,
     "st_expand_box2d" => |a| format::box_text(format::parse_box(a.text(0), false)?.expanded([a.float(1); 3]), false),
     "st_multi" => |a| a.read(|own| own.with(construct::multi(own.shape.clone())))?,
@@ -291,7 +295,7 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "geography_perimeter" => |a| a.read(|own| a.spheroid(own, 1).map(|spheroid| spheroid.length(&own.shape, true)))??,
     "geography_distance" => |a| a.metres(|own| a.spheroid(own, 2))?.map(round_metres),
     "geography_distance_knn" => |a| a.metres(mean_sphere)?,
-    "geography_dwithin" => |a| a.is_within(a.metres(|own| a.spheroid(own, 3))?)?,
+    "geography_dwithin" => |a| a.metres(|own| a.spheroid(own, 3))?.is_some_and(|metres| metres <= a.float(2)),
     "geography_intersects" => |a| a.metres(mean_sphere)?.is_some_and(|metres| metres <= sphere::TOUCHING_METRES),
     "geography_covers" => |a| a.of_pair(sphere::covers)??,
     "geography_coveredby" => |a| a.of_pair(|one, other| sphere::covers(other, one))??,
@@ -311,8 +315,9 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "geography_buffer" => |a| sphere::to_geography(buffer::buffer_on_globe(&a.shape(0)?, a.float(1), a.style()?)?)?,
     "st_distancesphere" => |a| a.metres(mean_sphere)?.map(round_metres),
     "st_distancespheroid" => |a| a.metres(|_| Spheroid::parse(a.text(2)).map(|(spheroid, _)| spheroid))?,
+    "st_distancespheroid_of_srid" => |a| a.metres(|own| Spheroid::of_srid(own.srid))?,
     "st_lengthspheroid" => |a| {
-        let (own, (spheroid, _)) = (a.shape(0)?, Spheroid::parse(a.text(1))?);
+        let (own, (spheroid, _)) = (a.edit(sphere::wrap_degrees)?, Spheroid::parse(a.text(1))?);
         spheroid.length(&own.shape, false) + spheroid.length(&own.shape, true)
     },
 };
@@ -470,7 +475,7 @@ impl<'a> Arguments<'a> {
         }
     }
 
-    /// Compares a distance with the third argument of `ST_DWithin`.
+    /// Compares a distance with the third argument of `ST_DWithin` of geometries.
     fn is_within(self, distance: Option<f64>) -> Result<bool> {
         match self.float(2) {
             ..0.0 => Err(Error::Invalid("Tolerance cannot be less than zero".to_owned())),
@@ -485,7 +490,9 @@ impl<'a> Arguments<'a> {
 
     /// Returns the distance of the first two arguments on the spheroid that `choose` gives for the first.
     fn metres(self, choose: impl FnOnce(&Geometry) -> Result<Spheroid>) -> Result<Option<f64>> {
-        let [one, other] = self.pair()?;
+        let [mut one, mut other] = self.pair()?;
+        sphere::wrap_degrees(&mut one.shape);
+        sphere::wrap_degrees(&mut other.shape);
         Ok(choose(&one)?.distance(&one.shape, &other.shape))
     }
 }
