@@ -88,3 +88,6 @@ SELECT min(b), max(b), min(d), max(d), any_value(n) FILTER (WHERE k = 2), sum(d)
 SELECT d, count(*) FROM cases WHERE d > '-1 year' GROUP BY d ORDER BY d;
 SELECT k, at + interval 'infinity', k + 1_000 FROM cases ORDER BY 1;
 SELECT count(DISTINCT uuidv7()), count(DISTINCT random(1,1000000000)) FROM cases;
+-- An argument of EXECUTE with the prefix 0x is a number, not a bit string.
+PREPARE arguments(int, text, varbit) AS SELECT $1, $2, $3;
+EXECUTE arguments(-0x10 + 1, 0x10, x'10');

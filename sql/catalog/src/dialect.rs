@@ -10,7 +10,7 @@ use pg::{
 
 use crate::{
     CatalogSnapshot, ObjectDescriptor, ReferencedRoutines, TableDescriptor, analyzer_catalog, changes::CatalogChanges,
-    error::SqlResult,
+    descriptor::TEMPORARY, error::SqlResult,
 };
 
 const UNREADABLE: Difference = Difference::Behaviour("this release cannot analyse the definition");
@@ -22,8 +22,9 @@ pub struct DialectChange {
     pub object: String,
     /// What changes.
     pub detail: &'static str,
-    /// Whether the change would leave entries of an index, or rows of a partitioned table, where no query finds them.
-    pub affects_keys: bool,
+    /// Whether the change forbids finalizing. It would leave entries of an index, or rows of a partitioned table, where
+    /// no query finds them, or an object that only the earlier release can read.
+    pub blocks_upgrade: bool,
     /// The id of the index, if the definition is one.
     pub index: Option<u32>,
 }
@@ -31,8 +32,8 @@ pub struct DialectChange {
 fn changes(object: &str, found: Differences, is_key: bool, index: Option<u32>) -> Vec<DialectChange> {
     let change = |difference: Difference| {
         let (Difference::Result(detail) | Difference::Behaviour(detail)) = difference else { return None };
-        let affects_keys = is_key && matches!(difference, Difference::Result(_));
-        Some(DialectChange { object: object.to_owned(), detail, affects_keys, index })
+        let blocks_upgrade = is_key && matches!(difference, Difference::Result(_));
+        Some(DialectChange { object: object.to_owned(), detail, blocks_upgrade, index })
     };
     found.into_iter().filter_map(change).collect()
 }
@@ -109,13 +110,35 @@ impl CatalogSnapshot {
         }
     }
 
+    fn is_unreadable(&self, object: &ObjectDescriptor) -> bool {
+        use ObjectKind::{Condition, Function, Query, Rule, View};
+        matches!(object.kind, View | Query | Function | Rule | Condition)
+            && object.is_bindable()
+            && object.is_bound
+            && !object.schema.starts_with(TEMPORARY)
+            && analyzer_catalog::about(object.id, self).is_err()
+    }
+
+    /// Returns the objects whose queries this release cannot load, such as a view of a system column that PostgreSQL 18
+    /// lacks. Queries of the system catalogs fail while there is one.
+    pub fn unreadable_objects(&self) -> Vec<DialectChange> {
+        let change = |object: &ObjectDescriptor| DialectChange {
+            object: self.describe_for_dialect(object),
+            detail: "this release cannot load the definition, which may name a system column that is gone",
+            blocks_upgrade: true,
+            index: None,
+        };
+        self.objects().filter(|object| self.is_unreadable(object)).map(|object| change(object)).collect()
+    }
+
     /// Returns the changes of all definitions of one database. It analyses each of them.
     pub fn dialect_changes(&self) -> Vec<DialectChange> {
         crate::user_types::learn(self);
-        let of_objects = self.objects().flat_map(|object| {
+        let of_objects = self.objects().filter(|object| !self.is_unreadable(object)).flat_map(|object| {
             changes(&self.describe_for_dialect(object), self.differences_of_object(object), false, None)
         });
-        self.tables().flat_map(|table| self.dialect_changes_of_table(table)).chain(of_objects).collect()
+        let of_tables = self.tables().flat_map(|table| self.dialect_changes_of_table(table));
+        of_tables.chain(of_objects).chain(self.unreadable_objects()).collect()
     }
 
     /// Returns whether `table` has an expression that needs PostgreSQL 18, and that it lacked in the catalog `before`.

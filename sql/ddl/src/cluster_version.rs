@@ -32,7 +32,7 @@ pub fn check<'a>(
         }
         // An index that is being built would escape the check of finalizing, unless another key already fails it.
         let changed_key = |catalog: &CatalogSnapshot, table: &Table| {
-            catalog.dialect_changes_of_keys(table).into_iter().find(|change| change.affects_keys)
+            catalog.dialect_changes_of_keys(table).into_iter().find(|change| change.blocks_upgrade)
         };
         let Some(change) = pending.tables_since(before).find_map(|table| changed_key(catalog, table)) else {
             return Ok(());

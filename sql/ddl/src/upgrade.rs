@@ -7,18 +7,23 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use catalog::{
+    Table,
     error::{SqlError, SqlResult, SqlState},
     store,
     types::{FormatSettings, values},
+    user_types,
 };
 use futures::future::BoxFuture;
 use gateway::Gateway;
 use kv::{CommitOptions, CommitTsFloor};
 use proto::version::Feature;
-use table::{expression::DEFAULT_SETTINGS, write::Target};
+use table::{
+    expression::DEFAULT_SETTINGS,
+    write::{Target, target::Violation},
+};
 
 use super::PendingDdl;
-use crate::{index::reindex::Rebuild, partition::partition_constraint};
+use crate::{index::reindex::Rebuild, integrity::index::Batches, partition::partition_constraint};
 
 /// Maximum attempts to upgrade one database's stored definitions. An attempt fails if another gateway changes the
 /// catalog at the same time.
@@ -51,63 +56,103 @@ pub fn upgrade_definitions(gateway: &Gateway) -> BoxFuture<'_, SqlResult<()>> {
 }
 
 /// Prepares all databases for the dialect of PostgreSQL 18. Fails with 55000, and changes nothing, if an index or a
-/// partition key depends on a result that changes.
+/// partition key depends on a result that changes, or if this release cannot load an object.
 pub fn prepare_for_postgres18(gateway: &Gateway) -> BoxFuture<'_, SqlResult<()>> {
-    /// The maximum number of definitions that the error lists.
-    const MAX_LISTED: usize = 20;
     Box::pin(async move {
-        let (databases, mut blockers) = (Vec::from_iter(gateway.known_catalog().databases()), Vec::new());
-        for database in &databases {
-            let catalog = gateway.known_database(database.id);
-            catalog::user_types::learn(&catalog);
-            let changes = catalog.tables().flat_map(|table| catalog.dialect_changes_of_keys(table));
-            for change in changes.filter(|change| change.affects_keys).take(MAX_LISTED - blockers.len()) {
-                blockers.push(format!("{} in database {}: {}", change.object, database.name, change.detail));
+        let (databases, mut blockers) = (databases_named(gateway, None), BTreeSet::new());
+        for (id, name) in &databases {
+            let changes = user_types::in_session(*id, async {
+                let catalog = gateway.known_database(*id);
+                user_types::learn(&catalog);
+                let mut changes = catalog.unreadable_objects();
+                changes.extend(catalog.tables().flat_map(|table| catalog.dialect_changes_of_keys(table)));
+                changes
+            });
+            for change in changes.await.into_iter().filter(|change| change.blocks_upgrade) {
+                blockers.insert(format!("{} in database {name}: {}", change.object, change.detail));
             }
         }
-        if !blockers.is_empty() {
-            let message = "the upgrade cannot be finalized: these keys depend on results that PostgreSQL 18 changes";
-            return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                .with_detail(blockers.join("\n"))
-                .with_hint("Drop them, and create them again afterwards. See the view flaredb.upgrade_check."));
-        }
-        for database in databases {
-            upgrade_database(gateway, database.id, &[Step::Keywords]).await?;
+        refuse_any(
+            blockers,
+            "the upgrade cannot be finalized: these definitions depend on what PostgreSQL 18 changes",
+            "Drop them, and create them again afterwards. See the view flaredb.upgrade_check.",
+        )?;
+        for (id, _) in databases {
+            upgrade_database(gateway, id, &[Step::Keywords]).await?;
         }
         Ok(())
     })
 }
 
 /// Converts what was restored from a backup of the cluster version `version`, if that had the dialect of PostgreSQL 15
-/// and this cluster has not: quotes the newer keywords, and rebuilds the indexes whose entries may differ. Converts the
-/// database `only`, or else all. Fails with 23505 if rows now collide in a unique index.
+/// and this cluster has not: quotes the newer keywords, and then does [`repair_restored`]. Converts the database
+/// `only`, or else all.
 pub fn convert_restored<'a>(gateway: &'a Gateway, version: u32, only: Option<&'a str>) -> BoxFuture<'a, SqlResult<()>> {
     Box::pin(async move {
         if version >= Feature::Postgres18.since() || pg::dialect::is_postgres15() {
             return Ok(());
         }
-        let mut databases = Vec::from_iter(gateway.known_catalog().databases());
-        databases.retain(|database| only.is_none_or(|name| name == database.name));
-        for database in databases {
-            upgrade_database(gateway, database.id, &[Step::Keywords]).await?;
-            catalog::user_types::in_session(database.id, rebuild_changed_indexes(gateway, database.id)).await?;
+        for (id, _) in databases_named(gateway, only) {
+            upgrade_database(gateway, id, &[Step::Keywords, Step::Names, Step::PartitionConstraints]).await?;
         }
-        Ok(())
+        repair_restored(gateway, only).await
     })
 }
 
-async fn rebuild_changed_indexes(gateway: &Gateway, database: u32) -> SqlResult<()> {
+/// Rebuilds the indexes whose entries PostgreSQL 15 may have computed otherwise, in the database `only` or else in all.
+/// It may be repeated at any time. In the end it fails with 55000 if something needs an administrator: an index that
+/// cannot be rebuilt, rows that now belong to another partition, or an object that this release cannot load.
+pub fn repair_restored<'a>(gateway: &'a Gateway, only: Option<&'a str>) -> BoxFuture<'a, SqlResult<()>> {
+    Box::pin(async move {
+        if pg::dialect::is_postgres15() {
+            return Ok(());
+        }
+        let mut faults = BTreeSet::new();
+        for (id, name) in databases_named(gateway, only) {
+            let found = user_types::in_session(id, repair_database(gateway, id)).await?;
+            faults.extend(found.into_iter().map(|fault| format!("database {name}: {fault}")));
+        }
+        refuse_any(
+            faults,
+            "the backup is restored, but queries may fail or miss rows because of what PostgreSQL 18 changes",
+            "Drop these indexes and objects. Delete the rows that flaredb.check_table names, and insert them again.",
+        )
+    })
+}
+
+/// Returns the id and name of the database `only`, or else of all.
+fn databases_named(gateway: &Gateway, only: Option<&str>) -> Vec<(u32, String)> {
+    let catalog = gateway.known_catalog();
+    let mut all = Vec::from_iter(catalog.databases().map(|database| (database.id, database.name)));
+    all.retain(|(_, name)| only.is_none_or(|only| only == name));
+    all
+}
+
+/// Fails with 55000 if there are any `faults`, and lists the first of them.
+fn refuse_any(faults: BTreeSet<String>, message: &str, hint: &str) -> SqlResult<()> {
+    const MAX_LISTED: usize = 20;
+    if faults.is_empty() {
+        return Ok(());
+    }
+    let detail = Vec::from_iter(faults.into_iter().take(MAX_LISTED)).join("\n");
+    Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_detail(detail).with_hint(hint))
+}
+
+/// Does [`repair_restored`] for one database, and describes what it could not repair.
+async fn repair_database(gateway: &Gateway, database: u32) -> SqlResult<Vec<String>> {
     let catalog = gateway.known_database(database);
-    catalog::user_types::learn(&catalog);
+    user_types::learn(&catalog);
+    let unreadable = catalog.unreadable_objects();
+    let mut faults = Vec::from_iter(unreadable.iter().map(|change| format!("{}: {}", change.object, change.detail)));
     for table in Vec::from_iter(catalog.tables()) {
         let mut changes = catalog.dialect_changes_of_keys(table);
-        changes.retain(|change| change.affects_keys);
-        for change in changes.iter().filter(|change| change.index.is_none()) {
-            tracing::warn!(
-                object = change.object,
-                detail = change.detail,
-                "restored rows may lie in the wrong partition"
-            );
+        changes.retain(|change| change.blocks_upgrade);
+        if changes.iter().any(|change| change.index.is_none()) {
+            for partition in catalog.with_partitions(table.id) {
+                if partition.family.partitioned_by.is_none() && has_misplaced_row(gateway, partition).await? {
+                    faults.push(format!("partition {} has rows that belong to another", partition.shown_name()));
+                }
+            }
         }
         let stale = BTreeSet::from_iter(changes.iter().filter_map(|change| change.index));
         if stale.is_empty() || table.family.partitioned_by.is_some() {
@@ -115,12 +160,31 @@ async fn rebuild_changed_indexes(gateway: &Gateway, database: u32) -> SqlResult<
         }
         let target = Target::new(Arc::clone(table));
         for index in &target.indexes {
-            if index.descriptor.public && stale.contains(&index.descriptor.id) {
-                Rebuild { target: &target, index, evaluator: &*DEFAULT_SETTINGS }.beside_writers(gateway).await?;
+            if !index.descriptor.public || !stale.contains(&index.descriptor.id) {
+                continue;
+            }
+            let rebuild = Rebuild { target: &target, index, evaluator: &*DEFAULT_SETTINGS };
+            if let Err(error) = rebuild.beside_writers(gateway).await {
+                faults.push(format!("index {} cannot be rebuilt: {}", index.descriptor.name, error.message));
             }
         }
     }
-    Ok(())
+    Ok(faults)
+}
+
+/// Returns whether a row of `partition` lies outside of its bound.
+async fn has_misplaced_row(gateway: &Gateway, partition: &Table) -> SqlResult<bool> {
+    let txn = gateway.client().begin().await?;
+    let (target, mut batches) = (Target::new(Arc::clone(partition)), Batches::new(&txn, partition.rows()));
+    while let Some(batch) = batches.next().await? {
+        for (key, value) in batch {
+            let row = target.codec.decode(&key, &value)?;
+            if target.violations(&row, &*DEFAULT_SETTINGS).any(|(kind, _)| matches!(kind, Violation::Partition)) {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
 }
 
 async fn upgrade_database(gateway: &Gateway, database: u32, steps: &[Step]) -> SqlResult<()> {

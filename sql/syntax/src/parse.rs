@@ -119,6 +119,10 @@ fn parse_with_sqlparser(sql: &str) -> SqlResult<Command> {
         operator_chains::check_for_grammar(&tokens)?;
         return if as_of::take(tokens)?.1.is_some() { Err(error) } else { parse_with_grammar(sql) };
     }
+    // sqlparser reads the number `0x10` as the bit string `X'10'`. Only a key plan is compared with the grammar's tree.
+    if begins_with(sql, &["EXECUTE"]) && tokens.iter().any(|token| matches!(token.token, Token::HexStringLiteral(_))) {
+        return parse_with_grammar(sql);
+    }
     let (mut as_of_clause, mut locks) = (None, Vec::new());
     if as_of::may_have_clause(sql) {
         (tokens, as_of_clause) = as_of::take(tokens)?;

@@ -85,7 +85,11 @@ fn restored_record(key: &[u8], value: &[u8]) -> SqlResult<Bytes> {
 pub async fn begin_restore(gateway: &Gateway, backup: Timestamp, next_id: u64) -> SqlResult<bool> {
     let txn = gateway.client().begin().await?;
     match read_stage(&txn, backup).await? {
-        RestoreStage::Finished => return gateway.publish(store::version(&txn).await?.into()).await.map(|()| false),
+        RestoreStage::Finished => {
+            gateway.publish(store::version(&txn).await?.into()).await?;
+            // The earlier command may have been interrupted while it rebuilt indexes.
+            return ddl::upgrade::repair_restored(gateway, None).await.map(|()| false);
+        }
         RestoreStage::Loading => {}
         RestoreStage::NotBegun if !is_cluster_empty(&txn).await? => {
             return Err(wrong_state_error(
@@ -145,7 +149,10 @@ pub async fn finish_restore(
     let mut version = store::version(&txn).await?;
     match read_stage(&txn, backup).await? {
         RestoreStage::NotBegun => return Err(wrong_state_error("no restore of this backup is under way")),
-        RestoreStage::Finished => return gateway.publish(version.into()).await,
+        RestoreStage::Finished => {
+            gateway.publish(version.into()).await?;
+            return ddl::upgrade::convert_restored(gateway, cluster_version, None).await;
+        }
         RestoreStage::Loading => {}
     }
     catalog_rows(&txn).await?.into_iter().try_for_each(|(key, _)| txn.delete(key))?;

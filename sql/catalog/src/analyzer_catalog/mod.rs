@@ -213,9 +213,8 @@ pub fn groups(ids: impl Iterator<Item = u32>, snapshot: &CatalogSnapshot) -> Sql
         None => id / (GROUP_IDS * GROUP_IDS),
     };
     let with_hint = |error: crate::error::SqlError, ids: &[u32]| {
-        let mut unbound =
-            ids.iter().filter_map(|id| snapshot.object(*id)).filter(|object| object.is_bindable() && !object.is_bound);
-        match unbound.find(|object| about(object.id, snapshot).is_err()) {
+        let mut objects = ids.iter().filter_map(|id| snapshot.object(*id)).filter(|object| object.is_bindable());
+        match objects.find(|object| about(object.id, snapshot).is_err()) {
             Some(object) => error.with_hint(format!("Drop {}.{}, and create it again.", object.schema, object.name)),
             None => error,
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use catalog::{
     CatalogSnapshot, Table,
+    dialect::DialectChange,
     error::SqlError,
     name::PG_CATALOG,
     snapshot::placement::DEFAULT_REPLICAS,
@@ -14,7 +15,10 @@ use proto::{
     KeyRange, keyspace,
     wire::{OperatorState, PeerRole, PlacementPolicy, RegionPlacement, RegionStatus, StoreState},
 };
-use table::codec::key_text::{HIDDEN, index_name, is_readable, shown_border, visible_part};
+use table::{
+    codec::key_text::{HIDDEN, index_name, is_readable, shown_border, visible_part},
+    expression::Expression,
+};
 
 use super::{
     View, locks,
@@ -126,12 +130,29 @@ async fn add_session_rows(
     Ok(())
 }
 
+/// Returns the generated columns that CREATE TABLE now refuses, because of the cast to their type.
+fn mutable_generated_columns(table: &Table) -> Vec<DialectChange> {
+    let mutable = table.columns.iter().filter(|column| {
+        let expression = column.generated.as_deref().and_then(|sql| Expression::assigned(sql, table, column).ok());
+        expression.is_some_and(|expression| expression.has_mutable_cast())
+    });
+    Vec::from_iter(mutable.map(|column| DialectChange {
+        object: format!("column {} of table {}", column.name, table.shown_name()),
+        detail: "the cast to the generated column's type is not immutable, so its dump cannot be loaded",
+        blocks_upgrade: false,
+        index: None,
+    }))
+}
+
 fn add_upgrade_check_rows(rows: &mut SystemTable, catalog: &CatalogSnapshot) {
-    for change in pg::dialect::is_postgres15().then(|| catalog.dialect_changes()).into_iter().flatten() {
+    if !pg::dialect::is_postgres15() {
+        return;
+    }
+    for change in catalog.dialect_changes().into_iter().chain(catalog.tables().flat_map(mutable_generated_columns)) {
         rows.push(&[
             ("object", text(change.object)),
             ("change", text(change.detail)),
-            ("blocks_upgrade", truth(change.affects_keys)),
+            ("blocks_upgrade", truth(change.blocks_upgrade)),
         ]);
     }
 }

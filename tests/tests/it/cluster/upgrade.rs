@@ -50,6 +50,7 @@ const GATED: &[(u32, &str)] = &[
     (3, "CREATE TABLE days (day date PRIMARY KEY, start timestamp REFERENCES days)"),
     (4, "CREATE TABLE ordered (id uuid DEFAULT uuidv7())"),
     (4, "CREATE TABLE large (n int CHECK (n > 1_000))"),
+    (4, "CREATE TABLE paths (j jsonb CHECK (j @? '$.a.integer()'))"),
     (4, "CREATE VIEW sample AS SELECT any_value(v) FROM t"),
     (4, "CREATE INDEX CONCURRENTLY ON t ((v::numeric ^ 2))"),
     (4, "BEGIN; PREPARE TRANSACTION 'gated'"),
@@ -192,7 +193,17 @@ async fn version_four_changes_the_dialect() {
     let error = cluster.nodes()[0].ctl(&["cluster", "finalize-upgrade"]).unwrap_err();
     assert!(format!("{error:#}").contains(&blockers), "{error:#}");
 
-    rows(&client, "DROP INDEX by_weight").await;
+    let powers = "CREATE TABLE powers (n numeric) PARTITION BY LIST ((n ^ 7));
+        CREATE TABLE zeros PARTITION OF powers FOR VALUES IN (0); INSERT INTO powers VALUES (0.001)";
+    rows(&client, powers).await;
+    let backup = cluster.dir().join("backup");
+    output(cluster.nodes()[0].command("backup").arg("--to").arg(&backup)).expect("the backup succeeds");
+
+    rows(&client, "DROP TABLE powers; DROP INDEX by_weight").await;
     finalize_to(&cluster, 4).await;
     assert_eq!(rows(&cluster.nodes()[0].connect().await.unwrap(), RESULTS).await, "18.0 10000000000.000000 ann");
+
+    let names = ["--database", "postgres", "--as", "earlier", "--from"];
+    let error = output(cluster.nodes()[0].command("restore").args(names).arg(&backup)).unwrap_err();
+    assert!(format!("{error:#}").contains("partition zeros has rows that belong to another"), "{error:#}");
 }

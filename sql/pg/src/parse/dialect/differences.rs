@@ -64,11 +64,31 @@ pub(crate) fn may_contain(type_oid: u32, wanted: &[u32]) -> bool {
 /// The types whose input accepts other bases than ten.
 pub(crate) const NUMBER_TYPES: [u32; 5] = [oid::INT2, oid::INT4, oid::INT8, oid::NUMERIC, oid::OID];
 
+/// Returns whether a `jsonpath` may call a method that came after PostgreSQL 15.
+fn has_newer_path_method(path: &str) -> bool {
+    const METHODS: [&str; 11] = [
+        "bigint",
+        "boolean",
+        "date",
+        "decimal",
+        "integer",
+        "number",
+        "string",
+        "time",
+        "time_tz",
+        "timestamp",
+        "timestamp_tz",
+    ];
+    let compact = String::from_iter(path.split_whitespace()).to_ascii_lowercase();
+    METHODS.iter().any(|method| compact.contains(&format!(".{method}(")))
+}
+
 /// Judges a quoted literal with this text, which has become `value`.
 pub(crate) fn of_literal(type_oid: u32, text: &str, value: &Value) -> Option<Difference> {
     let (type_oid, digits) = (types::base(type_oid), text.trim().trim_start_matches(['+', '-']));
     let is_newer = has_newer_number(text) && may_contain(type_oid, &NUMBER_TYPES)
         || text.to_ascii_lowercase().contains("infinity") && may_contain(type_oid, &[oid::INTERVAL])
+        || type_oid == oid::JSONPATH && has_newer_path_method(text)
         || matches!(value, Value::Array(array) if array.values.is_empty() && text.matches('{').count() > 1);
     let is_octal = type_oid == oid::OID && digits.len() > 1 && digits.starts_with('0');
     is_newer.then_some(Difference::Newer).or(is_octal.then_some(OCTAL_OID))
