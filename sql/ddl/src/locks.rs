@@ -256,68 +256,67 @@ impl<'a> LockCollector<'a> {
 
     /// Locks the other tables and the sequences that a subcommand of ALTER TABLE on `table` affects.
     fn lock_for_subcommand(&mut self, table: &'a Table, action: &AlterAction) {
-            self.lock_referenced_tables(action.constraints());
-            // Adding a primary key removes the hidden row id column, which can shift other columns. Foreign keys refer
-            // to columns by position, so lock the referencing tables too.
-            if action.constraints().iter().any(|new| matches!(new, Constraint::Key(key) if key.primary)) {
-                self.lock_referencing_tables(table);
+        self.lock_referenced_tables(action.constraints());
+        // Adding a primary key removes the hidden row id column, which can shift other columns. Foreign keys refer
+        // to columns by position, so lock the referencing tables too.
+        if action.constraints().iter().any(|new| matches!(new, Constraint::Key(key) if key.primary)) {
+            self.lock_referencing_tables(table);
+        }
+        match action {
+            AlterAction::ValidateConstraint(name) => {
+                let key = table.foreign_keys.iter().find(|key| key.name == *name);
+                key.into_iter().for_each(|key| self.lock_with_partitions(key.parent, Mode::RowShare));
             }
-            match action {
-                AlterAction::ValidateConstraint(name) => {
-                    let key = table.foreign_keys.iter().find(|key| key.name == *name);
-                    key.into_iter().for_each(|key| self.lock_with_partitions(key.parent, Mode::RowShare));
-                }
-                AlterAction::AlterConstraint(name, change) if change.enforced.is_some() => {
-                    let key = table.foreign_keys.iter().find(|key| key.name == *name);
-                    key.into_iter().for_each(|key| self.lock_with_partitions(key.parent, Mode::ShareRowExclusive));
-                }
-                AlterAction::DropConstraint { .. } | AlterAction::DropColumn { .. } => {
-                    alter::dropped_by(table, action).iter().for_each(|request| self.lock_for_drop(request))
-                }
-                AlterAction::AttachIndex(other) => {
-                    // The descriptors of the partition and of all tables above it may change.
-                    let catalog = self.catalog;
-                    let partition = catalog.table_of_index(other.schema.as_deref(), &other.name);
-                    let chain =
-                        Vec::from_iter(partition.into_iter().flat_map(|partition| catalog.upwards(partition.id)));
-                    chain.into_iter().rev().for_each(|member| self.add(member.id, Mode::ShareUpdateExclusive));
-                }
-                AlterAction::AlterColumn(name, change) => {
-                    let mode = match change {
-                        ColumnAction::SetIdentity(_) => Mode::ShareRowExclusive,
-                        ColumnAction::DropIdentity { .. } => Mode::AccessExclusive,
-                        _ => return,
-                    };
-                    let column = table.columns.iter().find(|column| column.name == *name && column.identity.is_some());
-                    if let Some(sequence) = column.and_then(|column| self.catalog.sequence(column.sequence?)) {
-                        self.lock_sequence(sequence, mode);
-                    }
-                }
-                AlterAction::Attach(partition, _) => {
-                    self.lock_for_new_partition(table);
-                    self.lock_by_name(partition, Mode::AccessExclusive);
-                    let referrers = self.catalog.upwards(table.id).flat_map(|above| &above.family.referrers);
-                    Vec::from_iter(referrers.copied())
-                        .into_iter()
-                        .for_each(|child| self.add(child, Mode::ShareRowExclusive));
-                }
-                AlterAction::Detach { partition, mode: DetachMode::Concurrently } => {
-                    self.lock_by_name(partition, Mode::ShareUpdateExclusive);
-                    table.family.referrers.iter().for_each(|child| self.add(*child, Mode::Share));
-                }
-                AlterAction::Detach { partition, mode: DetachMode::Finalize } => {
-                    self.lock_by_name(partition, Mode::AccessExclusive);
-                    self.lock_default_partition(table);
-                }
-                AlterAction::Inherit(parent) if let Ok(parent) = self.catalog.relation(parent) => {
-                    self.add(parent.id, Mode::ShareUpdateExclusive)
-                }
-                _ if let Some(other) = action.relative().and_then(|name| self.catalog.relation(name).ok()) => {
-                    self.lock_parent(table);
-                    self.lock_with_descendants(other.id, Mode::AccessExclusive);
-                }
-                _ => {}
+            AlterAction::AlterConstraint(name, change) if change.enforced.is_some() => {
+                let key = table.foreign_keys.iter().find(|key| key.name == *name);
+                key.into_iter().for_each(|key| self.lock_with_partitions(key.parent, Mode::ShareRowExclusive));
             }
+            AlterAction::DropConstraint { .. } | AlterAction::DropColumn { .. } => {
+                alter::dropped_by(table, action).iter().for_each(|request| self.lock_for_drop(request))
+            }
+            AlterAction::AttachIndex(other) => {
+                // The descriptors of the partition and of all tables above it may change.
+                let catalog = self.catalog;
+                let partition = catalog.table_of_index(other.schema.as_deref(), &other.name);
+                let chain = Vec::from_iter(partition.into_iter().flat_map(|partition| catalog.upwards(partition.id)));
+                chain.into_iter().rev().for_each(|member| self.add(member.id, Mode::ShareUpdateExclusive));
+            }
+            AlterAction::AlterColumn(name, change) => {
+                let mode = match change {
+                    ColumnAction::SetIdentity(_) => Mode::ShareRowExclusive,
+                    ColumnAction::DropIdentity { .. } => Mode::AccessExclusive,
+                    _ => return,
+                };
+                let column = table.columns.iter().find(|column| column.name == *name && column.identity.is_some());
+                if let Some(sequence) = column.and_then(|column| self.catalog.sequence(column.sequence?)) {
+                    self.lock_sequence(sequence, mode);
+                }
+            }
+            AlterAction::Attach(partition, _) => {
+                self.lock_for_new_partition(table);
+                self.lock_by_name(partition, Mode::AccessExclusive);
+                let referrers = self.catalog.upwards(table.id).flat_map(|above| &above.family.referrers);
+                Vec::from_iter(referrers.copied())
+                    .into_iter()
+                    .for_each(|child| self.add(child, Mode::ShareRowExclusive));
+            }
+            AlterAction::Detach { partition, mode: DetachMode::Concurrently } => {
+                self.lock_by_name(partition, Mode::ShareUpdateExclusive);
+                table.family.referrers.iter().for_each(|child| self.add(*child, Mode::Share));
+            }
+            AlterAction::Detach { partition, mode: DetachMode::Finalize } => {
+                self.lock_by_name(partition, Mode::AccessExclusive);
+                self.lock_default_partition(table);
+            }
+            AlterAction::Inherit(parent) if let Ok(parent) = self.catalog.relation(parent) => {
+                self.add(parent.id, Mode::ShareUpdateExclusive)
+            }
+            _ if let Some(other) = action.relative().and_then(|name| self.catalog.relation(name).ok()) => {
+                self.lock_parent(table);
+                self.lock_with_descendants(other.id, Mode::AccessExclusive);
+            }
+            _ => {}
+        }
     }
 }
 

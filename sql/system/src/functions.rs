@@ -423,7 +423,8 @@ impl FunctionCatalog {
             _ => return Ok(Datum::Null),
         };
         let name = classes.place("relname").and_then(|at| values[at].as_str()).unwrap_or_default();
-        Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("cannot open relation \"{name}\"")).with_detail(format!("This operation is not supported for {kind}.")))
+        Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("cannot open relation \"{name}\""))
+            .with_detail(format!("This operation is not supported for {kind}.")))
     }
 
     /// Returns the index of any kind whose oid is in `datum`.

@@ -251,7 +251,9 @@ impl CatalogSnapshot {
         if error.sqlstate == SqlState::EXCLUSION_VIOLATION {
             return error.with_detail("Key conflicts with existing key.");
         }
-        let rest = detail.rsplit_once(") is ").filter(|_| [SqlState::FOREIGN_KEY_VIOLATION, SqlState::RESTRICT_VIOLATION].contains(&error.sqlstate));
+        let rest = detail
+            .rsplit_once(") is ")
+            .filter(|_| [SqlState::FOREIGN_KEY_VIOLATION, SqlState::RESTRICT_VIOLATION].contains(&error.sqlstate));
         match rest.map(|(_, rest)| format!("Key is {rest}")) {
             Some(detail) => error.with_detail(detail),
             None => error.without_detail(),

@@ -51,7 +51,11 @@ impl ExpressionIndex {
     pub fn exclusion_clause(&self) -> Option<pg::ddl::ExclusionClause> {
         let exclusion = self.exclusion.as_ref()?;
         let operators = exclusion.operators.iter().map(|name| RelationName { schema: None, name: name.clone() });
-        Some(pg::ddl::ExclusionClause { operators: operators.collect(), deferral: exclusion.deferral, key: exclusion.key })
+        Some(pg::ddl::ExclusionClause {
+            operators: operators.collect(),
+            deferral: exclusion.deferral,
+            key: exclusion.key,
+        })
     }
 
     /// Parses the clauses out of the index's stored CREATE INDEX statement.

@@ -48,7 +48,9 @@ impl TableDescriptor {
 
     /// Returns whether the index belongs to a PRIMARY KEY, UNIQUE or exclusion constraint.
     pub fn is_key_index(&self, id: u32) -> bool {
-        id == PRIMARY_INDEX || self.indexes.iter().any(|index| index.id == id && index.constraint) || self.exclusions().any(|(index, _)| index.id == id)
+        id == PRIMARY_INDEX
+            || self.indexes.iter().any(|index| index.id == id && index.constraint)
+            || self.exclusions().any(|(index, _)| index.id == id)
     }
 
     /// Returns the recorded links of a partition's indexes, which may include dropped indexes. `None` for a partition

@@ -604,20 +604,42 @@ mod tests {
             entries: IndexEntryKind::Values,
             public: false,
             only_pruned: true,
-            exclusion: Some(crate::descriptor::Exclusion { operators: vec!["=".into()], deferral: Deferral::Deferred, key: Some(TemporalKey::Primary) }),
+            exclusion: Some(crate::descriptor::Exclusion {
+                operators: vec!["=".into()],
+                deferral: Deferral::Deferred,
+                key: Some(TemporalKey::Primary),
+            }),
         }
     }
 
     fn foreign_key() -> ForeignKeyDescriptor {
         ForeignKeyDescriptor {
-            set_on_delete: vec![0], id: 105, name: "t_k_fkey".into(), columns: vec![0], parent: 90, referenced: vec![1],
-            index: 91, match_full: true, on_update: Action::SetDefault, on_delete: Action::Cascade,
-            deferral: Deferral::Deferred, validated: false, enforced: false, period: true,
+            set_on_delete: vec![0],
+            id: 105,
+            name: "t_k_fkey".into(),
+            columns: vec![0],
+            parent: 90,
+            referenced: vec![1],
+            index: 91,
+            match_full: true,
+            on_update: Action::SetDefault,
+            on_delete: Action::Cascade,
+            deferral: Deferral::Deferred,
+            validated: false,
+            enforced: false,
+            period: true,
         }
     }
 
     fn check() -> CheckDescriptor {
-        CheckDescriptor { id: 104, name: "t_k_check".into(), expr: "k > 0".into(), not_valid: true, no_inherit: true, enforced: false }
+        CheckDescriptor {
+            id: 104,
+            name: "t_k_check".into(),
+            expr: "k > 0".into(),
+            not_valid: true,
+            no_inherit: true,
+            enforced: false,
+        }
     }
 
     #[test]

@@ -45,5 +45,12 @@ pub fn described(
             catalog.free_name(&table.schema, [&table.name, column], "check", taken_names)
         }
     };
-    Ok(CheckDescriptor { id, name, expr, not_valid: !clause.enforced, no_inherit: clause.no_inherit, enforced: clause.enforced })
+    Ok(CheckDescriptor {
+        id,
+        name,
+        expr,
+        not_valid: !clause.enforced,
+        no_inherit: clause.no_inherit,
+        enforced: clause.enforced,
+    })
 }

@@ -116,7 +116,10 @@ pub(crate) fn check_partition_key(catalog: &CatalogSnapshot, table: &TableDescri
     for (index, exclusion) in table.exclusions() {
         for (number, collation) in key.columns.iter().zip(&key.collations) {
             let Some((at, column)) = usize::try_from(number - 1).ok().and_then(|at| table.visible().nth(at)) else {
-                return refuse(format!("unsupported constraint \"{}\" with an expression in the partition key", index.name));
+                return refuse(format!(
+                    "unsupported constraint \"{}\" with an expression in the partition key",
+                    index.name
+                ));
             };
             let has_same_collation = *collation == 0 || *collation == table.collation_of(column);
             let elements = index.keys.iter().zip(&exclusion.operators);

@@ -235,7 +235,10 @@ pub async fn validate(
     if table.checks.iter().any(|check| check.name == name && !check.enforced)
         || table.foreign_keys.iter().any(|key| key.name == name && !key.enforced)
     {
-        return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "cannot validate NOT ENFORCED constraint"));
+        return Err(SqlError::new(
+            SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+            "cannot validate NOT ENFORCED constraint",
+        ));
     }
     let Some(key) = table.foreign_keys.iter().find(|key| key.name == name) else {
         if let Some(at) = table.checks.iter().position(|check| check.name == name) {
@@ -248,10 +251,7 @@ pub async fn validate(
             return Ok(());
         }
         if table.has_constraint(name) {
-            let message = format!(
-                "cannot validate constraint \"{name}\" of relation \"{}\"",
-                table.name
-            );
+            let message = format!("cannot validate constraint \"{name}\" of relation \"{}\"", table.name);
             return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
                 .with_detail("This operation is not supported for this type of constraint."));
         }

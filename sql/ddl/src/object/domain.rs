@@ -51,7 +51,13 @@ fn column_has_domain(table: &Table, at: usize, id: u32) -> bool {
 /// Returns the table locks of ALTER DOMAIN. Only the validation of a constraint blocks writers.
 pub fn locks(alter: &AlterDomain, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
     let validates = !alter.is_not_valid
-        && matches!(alter.change, DomainChange::NotNull(true) | DomainChange::NamedNotNull(_) | DomainChange::Add(..) | DomainChange::Validate(_));
+        && matches!(
+            alter.change,
+            DomainChange::NotNull(true)
+                | DomainChange::NamedNotNull(_)
+                | DomainChange::Add(..)
+                | DomainChange::Validate(_)
+        );
     let Some(domain) = find(catalog, alter).ok().filter(|_| validates) else { return Vec::new() };
     let checked = columns(catalog, domain.id).filter(|(table, at)| column_has_domain(table, *at, domain.id));
     checked.map(|(table, _)| (table.id, Mode::Share)).collect()
@@ -146,7 +152,9 @@ async fn check_rows(
     change: &DomainChange,
 ) -> SqlResult<()> {
     let (condition, state, found) = match change {
-        DomainChange::NotNull(true) | DomainChange::NamedNotNull(_) => ("num_nulls(value) = 0", SqlState::NOT_NULL_VIOLATION, "null values"),
+        DomainChange::NotNull(true) | DomainChange::NamedNotNull(_) => {
+            ("num_nulls(value) = 0", SqlState::NOT_NULL_VIOLATION, "null values")
+        }
         DomainChange::Add(_, condition) => {
             (condition.as_str(), SqlState::CHECK_VIOLATION, "values that violate the new constraint")
         }

@@ -30,7 +30,12 @@ pub(crate) fn changed_column(action: &AlterAction) -> Option<&str> {
 }
 
 /// Fails with 42P16 if a subcommand would make the identity of a partitioned table and of a partition differ.
-pub(crate) fn check_alterable(catalog: &CatalogSnapshot, table: &Table, action: &AlterAction, only: bool) -> SqlResult<()> {
+pub(crate) fn check_alterable(
+    catalog: &CatalogSnapshot,
+    table: &Table,
+    action: &AlterAction,
+    only: bool,
+) -> SqlResult<()> {
     let Some(at) = changed_column(action).and_then(|name| table.position(name)) else { return Ok(()) };
     // An older release let a partition have an identity of its own.
     let is_own = sequence_owner(catalog, &table.columns[at]) == Some(table.id);
@@ -64,7 +69,13 @@ pub(crate) async fn inherit(gateway: &Gateway, pending: &mut PendingDdl, parent:
 }
 
 /// Passes on to the partitions of a table what a subcommand has done to the identity of the column `name`.
-pub(crate) async fn follow(gateway: &Gateway, pending: &mut PendingDdl, table: u32, name: &str, is_new_column: bool) -> SqlResult<()> {
+pub(crate) async fn follow(
+    gateway: &Gateway,
+    pending: &mut PendingDdl,
+    table: u32,
+    name: &str,
+    is_new_column: bool,
+) -> SqlResult<()> {
     let table = current_table(pending, table)?;
     let column = &table.columns[table.place_of(name)?];
     match gateway.check_cluster_version(&[Feature::Postgres18]).await {

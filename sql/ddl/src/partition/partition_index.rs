@@ -66,7 +66,8 @@ fn has_same_definition(index: &Index<'_>, above: &Index<'_>) -> bool {
     };
     let (ours, theirs) = (expressions(index), expressions(above));
     shape(index) == shape(above)
-        && index.on_expressions.and_then(|own| own.exclusion.as_ref()) == above.on_expressions.and_then(|own| own.exclusion.as_ref())
+        && index.on_expressions.and_then(|own| own.exclusion.as_ref())
+            == above.on_expressions.and_then(|own| own.exclusion.as_ref())
         && ours.len() == theirs.len()
         && ours.iter().zip(&theirs).all(|(one, other)| pg::binding::same_expression(one, other))
 }

@@ -23,7 +23,9 @@ pub fn changed(catalog: &CatalogSnapshot, statement: &SubscriptionStatement) -> 
             if catalog.acts_as(catalog.user(), catalog::role::CREATE_SUBSCRIPTION) {
                 return Err(SqlError::unsupported("a subscription whose owner is no superuser"));
             }
-            return Err(denied("permission denied to create subscription").with_detail("Only roles with privileges of the \"pg_create_subscription\" role may create subscriptions."));
+            return Err(denied("permission denied to create subscription").with_detail(
+                "Only roles with privileges of the \"pg_create_subscription\" role may create subscriptions.",
+            ));
         }
         check_name_unused(catalog, Class::Subscription, &name)?;
         let mut properties = Subscription {

@@ -49,8 +49,10 @@ pub fn read(
     let missing = || SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist"));
     let column_type = type_name::resolve(definition.type_name.as_ref().ok_or_else(missing)?, catalog)?;
     storable(name, column_type)?;
-    let mut column =
-        ColumnDescriptor { nullable: definition.not_null.is_none(), ..ColumnDescriptor::new(id, name.clone(), column_type) };
+    let mut column = ColumnDescriptor {
+        nullable: definition.not_null.is_none(),
+        ..ColumnDescriptor::new(id, name.clone(), column_type)
+    };
     let draws = match &definition.value {
         None => None,
         Some(ColumnValue::Serial) => Some(DefaultSequence::New(Box::default())),

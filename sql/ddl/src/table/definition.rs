@@ -107,7 +107,12 @@ pub fn of_table(
     let mut all = Definitions { columns, ..Definitions::default() };
     for check in table.checks.iter().filter(|_| like.constraints) {
         let (name, expr) = (Some(check.name.clone()), copied(&check.expr));
-        all.constraints.push(Constraint::Check(CheckClause { name, expr, no_inherit: check.no_inherit, enforced: check.enforced }));
+        all.constraints.push(Constraint::Check(CheckClause {
+            name,
+            expr,
+            no_inherit: check.no_inherit,
+            enforced: check.enforced,
+        }));
     }
     if like.indexes {
         all.constraints.extend(key_constraint_clauses(table).map(Constraint::Key));
@@ -266,7 +271,9 @@ pub fn column(
         collation: collation::of_column(catalog, table, column),
         storage: like.storage.then(|| catalog::toast::storage(table, column).to_string()),
         compression: annotation(AnnotationKind::Compression, like.compression),
-        not_null: table.not_null_on(&column.name).map(|constraint| NotNullClause { name: Some(constraint.name.clone()), no_inherit: constraint.no_inherit }),
+        not_null: table
+            .not_null_on(&column.name)
+            .map(|constraint| NotNullClause { name: Some(constraint.name.clone()), no_inherit: constraint.no_inherit }),
         value: copied_column_value(catalog, column, like)?,
         ..bare_column_definition(column)
     })

@@ -61,12 +61,14 @@ impl DatabaseLocale {
     /// a locale that FlareDB cannot follow.
     pub fn check(&self) -> Result<()> {
         let is_turkic = |name: &String, category: &str| {
-            let invalid = |_| Error::new(SqlState::WRONG_OBJECT_TYPE, format!("invalid {category} locale name: \"{name}\""));
+            let invalid =
+                |_| Error::new(SqlState::WRONG_OBJECT_TYPE, format!("invalid {category} locale name: \"{name}\""));
             let collation =
                 Collation::new(DEFAULT, &CollationDefinition::new(LocaleProvider::Libc, name)).map_err(invalid)?;
             Ok::<_, Error>(collation.collator.is_some_and(|collator| collator.is_turkic()))
         };
-        if is_turkic(&self.collate, "LC_COLLATE")? != is_turkic(&self.ctype, "LC_CTYPE")? && self.of_provider.is_none() {
+        if is_turkic(&self.collate, "LC_COLLATE")? != is_turkic(&self.ctype, "LC_CTYPE")? && self.of_provider.is_none()
+        {
             return Err(not_yet("a Turkic locale for only one of LC_COLLATE and LC_CTYPE"));
         }
         self.collation().map(drop)

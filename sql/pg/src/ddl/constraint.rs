@@ -196,7 +196,12 @@ impl Constraint {
             }),
             ConstrType::CONSTR_CHECK => {
                 let expr = source.text(source.parenthesized(source.at(node.location))).to_owned();
-                Constraint::Check(CheckClause { name, expr, no_inherit: node.is_no_inherit, enforced: node.is_enforced })
+                Constraint::Check(CheckClause {
+                    name,
+                    expr,
+                    no_inherit: node.is_no_inherit,
+                    enforced: node.is_enforced,
+                })
             }
             ConstrType::CONSTR_FOREIGN => Constraint::ForeignKey(ForeignKeyClause {
                 name,

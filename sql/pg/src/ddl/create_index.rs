@@ -139,7 +139,11 @@ impl CreateIndex {
             nulls_not_distinct: false,
             parameters: storage::read_parameters(&node.options),
             predicate: node.where_clause.is_some().then(predicate),
-            exclusion: Some(ExclusionClause { operators, deferral: Deferral::new(node.deferrable, node.initdeferred), key: None }),
+            exclusion: Some(ExclusionClause {
+                operators,
+                deferral: Deferral::new(node.deferrable, node.initdeferred),
+                key: None,
+            }),
         })
     }
 
@@ -151,7 +155,10 @@ impl CreateIndex {
             false => (Some(TemporalKey::Unique), "unique"),
         };
         if columns.len() < 2 {
-            return Err(Error::new(SqlState::SYNTAX_ERROR, "constraint using WITHOUT OVERLAPS needs at least two columns"));
+            return Err(Error::new(
+                SqlState::SYNTAX_ERROR,
+                "constraint using WITHOUT OVERLAPS needs at least two columns",
+            ));
         }
         if let Some(at) = (1..columns.len()).find(|at| columns[..*at].contains(&columns[*at])) {
             let message = format!("column \"{}\" appears twice in {kind} constraint", columns[at]);
@@ -179,7 +186,11 @@ impl CreateIndex {
             nulls_not_distinct: node.nulls_not_distinct,
             parameters: storage::read_parameters(&node.options),
             predicate: None,
-            exclusion: Some(ExclusionClause { operators, deferral: Deferral::new(node.deferrable, node.initdeferred), key }),
+            exclusion: Some(ExclusionClause {
+                operators,
+                deferral: Deferral::new(node.deferrable, node.initdeferred),
+                key,
+            }),
         })
     }
 

@@ -38,9 +38,12 @@ pub use self::{
     alter_table::{AlterAction, AlterTable, ColumnAction, DetachMode, Hint, TriggerSelection},
     column::{ColumnDefinition, ColumnValue, IdentityClause},
     command::{CommandSubject, DdlCommand},
-    constraint::{CheckClause, Constraint, ConstraintChange, ForeignKeyClause, KeyClause, NotNullClause, ReferentialAction},
+    constraint::{
+        CheckClause, Constraint, ConstraintChange, ForeignKeyClause, KeyClause, NotNullClause, ReferentialAction,
+    },
     create_index::{
-        CreateIndex, ExclusionClause, IndexKey, TemporalKey, collated_column, exclusion_definition, with_index_parameters,
+        CreateIndex, ExclusionClause, IndexKey, TemporalKey, collated_column, exclusion_definition,
+        with_index_parameters,
     },
     create_table::{CommitAction, CreateTable, LikeClause},
     create_table_as::CreateTableAs,

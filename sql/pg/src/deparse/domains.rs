@@ -274,8 +274,8 @@ impl AnalyzerCatalog {
             variadic: false,
             want: None,
         };
-        let base = rupg_func::kernel(FORMAT_TYPE)
-            .map(|kernel| kernel(&call, &[Value::Oid(type_oid), Value::Int4(type_mod)]));
+        let base =
+            rupg_func::kernel(FORMAT_TYPE).map(|kernel| kernel(&call, &[Value::Oid(type_oid), Value::Int4(type_mod)]));
         let Some(Value::Text(base)) = base.transpose()? else {
             return Err(Error::internal("a domain's base type has no name"));
         };

@@ -83,7 +83,11 @@ impl ExprPrinter<'_> {
             ExprKind::IsJson(test) => {
                 let kind = format!(" {:?}", test.item).to_uppercase();
                 let kind = if test.item == rupg_analyze::JsonItemType::Any { "" } else { &kind };
-                format!("({} IS JSON{kind}{})", self.text(&test.expr), if test.unique { " WITH UNIQUE KEYS" } else { "" })
+                format!(
+                    "({} IS JSON{kind}{})",
+                    self.text(&test.expr),
+                    if test.unique { " WITH UNIQUE KEYS" } else { "" }
+                )
             }
             ExprKind::JsonCtor(json) if json.kind == rupg_analyze::JsonCtorKind::Parse => call("JSON"),
             ExprKind::JsonCtor(json) if let Some(aggregate) = &json.func => self.text(aggregate),

@@ -175,7 +175,10 @@ impl HstoreParser<'_> {
     fn syntax_error(&mut self) -> Error {
         let at = self.length - self.rest.clone().map(char::len_utf8).sum::<usize>();
         let near = self.rest.peek().map(|next| format!("syntax error in hstore, near \"{next}\" at position {at}"));
-        Error::new(SqlState::SYNTAX_ERROR, near.unwrap_or_else(|| "syntax error in hstore: unexpected end of string".to_owned()))
+        Error::new(
+            SqlState::SYNTAX_ERROR,
+            near.unwrap_or_else(|| "syntax error in hstore: unexpected end of string".to_owned()),
+        )
     }
 
     fn expect(&mut self, expected: char) -> Result<()> {

@@ -5,7 +5,10 @@
 
 use catalog::{
     CatalogSnapshot, ForeignKeyDescriptor, Table,
-    descriptor::{TemporalKey, foreign_key::{Action, Deferral}},
+    descriptor::{
+        TemporalKey,
+        foreign_key::{Action, Deferral},
+    },
     name::quoted,
     oids,
 };
@@ -162,9 +165,9 @@ fn action_triggers<'a>(
 fn recheck_triggers(table: &Table) -> Vec<InternalTrigger<'_>> {
     let keys =
         table.indexes.iter().map(|index| (index.id, oids::unique_constraint(index), index.primary, index.deferral));
-    let exclusions = table
-        .exclusions()
-        .map(|(index, exclusion)| (index.id, oids::exclusion_constraint(index), exclusion.key == Some(TemporalKey::Primary), exclusion.deferral));
+    let exclusions = table.exclusions().map(|(index, exclusion)| {
+        (index.id, oids::exclusion_constraint(index), exclusion.key == Some(TemporalKey::Primary), exclusion.deferral)
+    });
     let deferrable = keys.chain(exclusions).filter(|(.., deferral)| *deferral != Deferral::Never);
     Vec::from_iter(deferrable.map(|(id, constraint, is_primary, deferral)| InternalTrigger {
         oid: oids::of(id) + RECHECK,

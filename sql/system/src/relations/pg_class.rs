@@ -222,7 +222,10 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
             column_count: table.next_column_id.saturating_sub(1) as usize,
             has_index: table.primary_key.is_some() || !table.indexes.is_empty() || !table.expression_indexes.is_empty(),
             check_count: table.checks.len(),
-            has_triggers: table.foreign_keys.iter().any(|key| key.enforced) || snapshot.keys_on(table).iter().any(|(_, key)| key.enforced) || table.has_deferrable_index() || snapshot.has_triggers(table.id),
+            has_triggers: table.foreign_keys.iter().any(|key| key.enforced)
+                || snapshot.keys_on(table).iter().any(|(_, key)| key.enforced)
+                || table.has_deferrable_index()
+                || snapshot.has_triggers(table.id),
             has_rules: snapshot.has_rules(table.id) || table.family.materialized.is_some(),
             row_security: table.family.row_security,
             relationships: Some(&table.family),

@@ -62,7 +62,13 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
 
 /// Adds a row for a valid and immediate constraint of `table`, with this oid and name. The caller adds the columns
 /// about its inheritance, and those of its `kind`.
-fn push_constraint(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescriptor, (id, name): (u32, &String), kind: &str) {
+fn push_constraint(
+    rows: &mut SystemTable,
+    snapshot: &CatalogSnapshot,
+    table: &TableDescriptor,
+    (id, name): (u32, &String),
+    kind: &str,
+) {
     rows.push(&[
         ("oid", oid(id)),
         ("conname", text(name)),

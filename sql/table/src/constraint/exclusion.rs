@@ -143,7 +143,8 @@ impl<E: Evaluator> ExclusionSearch<'_, E> {
             open.extend(self.index.conflict_spans(key)?.into_iter().map(|span| ((at, key), span)));
         }
         while !open.is_empty() {
-            let (probes, spans): (Vec<(usize, &ExclusionKey)>, Vec<KeyRange>) = open.drain(..open.len().min(SPANS_AT_ONCE)).unzip();
+            let (probes, spans): (Vec<(usize, &ExclusionKey)>, Vec<KeyRange>) =
+                open.drain(..open.len().min(SPANS_AT_ONCE)).unzip();
             let options = SpanOptions { limit: ENTRIES_AT_ONCE / spans.len(), reverse: false };
             let pages = txn.scan_spans(&spans, options).await?;
             let (mut finders, mut row_keys) = (Vec::new(), Vec::new());

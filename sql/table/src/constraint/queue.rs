@@ -263,7 +263,10 @@ impl ConstraintEnforcer<'_> {
         let catalog = &self.state.catalog;
         // Skip referencing tables that are partitioned: their partitions hold the rows, and have their own copies of
         // the foreign key.
-        let keys = catalog.keys_on(table).into_iter().filter(|(child, key)| key.enforced && child.family.partitioned_by.is_none());
+        let keys = catalog
+            .keys_on(table)
+            .into_iter()
+            .filter(|(child, key)| key.enforced && child.family.partitioned_by.is_none());
         let mut referrers =
             keys.map(|(child, key)| Ok((child.id, catalog.key_within(key, table)?))).collect::<SqlResult<Vec<_>>>()?;
         referrers.sort_by_key(|(_, key)| key.id);

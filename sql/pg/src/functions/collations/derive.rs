@@ -304,7 +304,8 @@ impl<'a> CollationPass<'a> {
             None => write.width + write.checks.len(),
         };
         let outer = std::mem::replace(&mut self.carried_columns, rows.get(first..).unwrap_or_default().to_vec());
-        let has_table_oid = write.inherit || table.is_some_and(|table| table.kind == rupg_catalog::RelKind::Partitioned);
+        let has_table_oid =
+            write.inherit || table.is_some_and(|table| table.kind == rupg_catalog::RelKind::Partitioned);
         self.returning_tail = Vec::from_iter(has_table_oid.then(ExprCollation::default));
         self.returning_tail.extend_from_slice(&self.carried_columns);
         let has_returning = write.returning.is_some();

@@ -125,7 +125,10 @@ fn check_types(returned: &[u32], expected: &[ResultColumn], message: &str) -> Re
         format!("Number of returned columns ({count}) does not match expected column count ({expected}).")
     } else if let Some(at) = column_definitions::first_mismatch(returned, expected) {
         let ([actual, wanted], column) = ([returned[at], expected[at].oid].map(types::name), &expected[at].name);
-        format!("Returned type {actual} does not match expected type {wanted} in column \"{column}\" (position {}).", at + 1)
+        format!(
+            "Returned type {actual} does not match expected type {wanted} in column \"{column}\" (position {}).",
+            at + 1
+        )
     } else {
         return Ok(());
     };

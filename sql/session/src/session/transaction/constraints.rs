@@ -144,9 +144,7 @@ fn constraints_named(catalog: &CatalogSnapshot, schema: &str, name: &str) -> Sql
         ids.push(key.map(|key| key.id).or(index));
         let Some(index) = index else { continue };
         // Also include the corresponding index of each partition, although it has a different name.
-        ids.extend(
-            catalog::dependency::index_tree(catalog, table, index).into_iter().skip(1).map(|(_, id)| Some(id)),
-        );
+        ids.extend(catalog::dependency::index_tree(catalog, table, index).into_iter().skip(1).map(|(_, id)| Some(id)));
     }
     for trigger in catalog.objects() {
         if trigger.kind == pg::ObjectKind::Trigger && trigger.name == name && trigger.schema == schema {

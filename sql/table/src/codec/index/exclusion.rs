@@ -166,8 +166,14 @@ impl ComparedKey {
 
 impl ExclusionOperators {
     /// Fails with 0A000 for a key whose equality under its collation cannot be computed.
-    pub(super) fn new(table: &TableDescriptor, index: &ExpressionIndex, exclusion: &Exclusion, keys: &[Expression]) -> SqlResult<Self> {
-        let keys = exclusion.operators.iter().zip(keys).map(|(name, key)| ComparedKey::new(name, key, !index.nulls_distinct));
+    pub(super) fn new(
+        table: &TableDescriptor,
+        index: &ExpressionIndex,
+        exclusion: &Exclusion,
+        keys: &[Expression],
+    ) -> SqlResult<Self> {
+        let keys =
+            exclusion.operators.iter().zip(keys).map(|(name, key)| ComparedKey::new(name, key, !index.nulls_distinct));
         let keys = keys.collect::<SqlResult<Vec<_>>>()?;
         let mut with_extents = (0..keys.len()).filter(|at| keys[*at].has_extents());
         let (outer, inner) = (with_extents.next(), with_extents.next());
@@ -178,7 +184,14 @@ impl ExclusionOperators {
             SqlError::new(SqlState::CHECK_VIOLATION, message)
         });
         let (deferral, nulls_distinct) = (exclusion.deferral, index.nulls_distinct);
-        Ok(ExclusionOperators { keys, outer_position: outer, inner_position: inner, deferral, nulls_distinct, empty_period_error })
+        Ok(ExclusionOperators {
+            keys,
+            outer_position: outer,
+            inner_position: inner,
+            deferral,
+            nulls_distinct,
+            empty_period_error,
+        })
     }
 
     /// Returns `None` if a row with these values conflicts with no row, because of a NULL or an empty range. Fails

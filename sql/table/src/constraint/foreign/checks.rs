@@ -109,8 +109,10 @@ impl ConstraintEnforcer<'_> {
             return Box::pin(self.check_gaps(parent, child, key, &old)).await;
         }
         let mut is_back = vec![false; old.len()];
-        let restricts =
-            matches!(events.first().map(|event| &event.kind), Some(EventKind::Removal { action: Action::Restrict, .. }));
+        let restricts = matches!(
+            events.first().map(|event| &event.kind),
+            Some(EventKind::Removal { action: Action::Restrict, .. })
+        );
         if !restricts {
             for holder in catalog.referenced_partitions(parent.id) {
                 if holder.family.partitioned_by.is_none() {
@@ -163,13 +165,22 @@ pub fn orphan(
 }
 
 /// Returns error 23001 for a removed key that a foreign key with RESTRICT references.
-fn restricted(child: &TableDescriptor, parent: &TableDescriptor, key: &ForeignKeyDescriptor, values: &[Datum]) -> SqlError {
+fn restricted(
+    child: &TableDescriptor,
+    parent: &TableDescriptor,
+    key: &ForeignKeyDescriptor,
+    values: &[Datum],
+) -> SqlError {
     let message = format!(
         "update or delete on table \"{}\" violates RESTRICT setting of foreign key constraint \"{}\" on table \"{}\"",
         parent.name, key.name, child.name
     );
-    let detail = format!("{} is referenced from table \"{}\".", format_key(parent, &key.referenced, values), child.name);
-    SqlError::new(SqlState::RESTRICT_VIOLATION, message).with_detail(detail).with_table(&child.schema, &child.name).with_constraint(&key.name)
+    let detail =
+        format!("{} is referenced from table \"{}\".", format_key(parent, &key.referenced, values), child.name);
+    SqlError::new(SqlState::RESTRICT_VIOLATION, message)
+        .with_detail(detail)
+        .with_table(&child.schema, &child.name)
+        .with_constraint(&key.name)
 }
 
 /// Returns error 23503 for a removed key that is still referenced.

@@ -114,7 +114,7 @@ impl ChildScan<'_> {
         let row = self.target.codec.decode(&old_key, &value)?;
         let is_child =
             self.lookup_keys.contains(&encode_lookup_key(&project_columns(&row, &self.key.columns), &self.encodings))
- && self.filter.map_or(Ok(true), |filter| filter(&row))?;
+                && self.filter.map_or(Ok(true), |filter| filter(&row))?;
         Ok(is_child.then_some(Change { old_key, old: Vec::new(), row }))
     }
 

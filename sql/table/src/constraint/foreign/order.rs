@@ -45,7 +45,8 @@ impl ActionWrites<'_> {
 
     /// Returns whether a changed row may violate a NOT NULL or CHECK constraint.
     fn may_fail(&self) -> bool {
-        let has_not_null = |columns: &[usize]| columns.iter().any(|at| self.child.rejects_null(&self.child.columns[*at]));
+        let has_not_null =
+            |columns: &[usize]| columns.iter().any(|at| self.child.rejects_null(&self.child.columns[*at]));
         self.columns.as_deref().is_some_and(|columns| {
             !self.child.checks.is_empty() || (self.action != Action::Cascade && has_not_null(columns))
         })

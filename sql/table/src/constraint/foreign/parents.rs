@@ -68,7 +68,12 @@ impl ParentLookup {
 }
 
 /// Returns for each of `keys` whether `parent`, a table that stores rows, has it as `txn` sees it.
-async fn has_parents(txn: &Txn, parent: &Table, key: &ForeignKeyDescriptor, keys: &[Vec<Datum>]) -> SqlResult<Vec<bool>> {
+async fn has_parents(
+    txn: &Txn,
+    parent: &Table,
+    key: &ForeignKeyDescriptor,
+    keys: &[Vec<Datum>],
+) -> SqlResult<Vec<bool>> {
     match key.period {
         true => Box::pin(super::period::covered(txn, parent, key, keys)).await,
         false => ParentLookup::new(parent, key)?.present(txn, keys).await,
@@ -91,8 +96,7 @@ pub async fn orphans<'t>(
     }
     for (holder, key) in catalog.holders(key)? {
         let parent_keys = Vec::from_iter(open.iter().filter_map(|(parent_key, _)| parent_key.clone()));
-        let mut found =
-            has_parents(txn(holder.storage_id), holder, &key, &parent_keys).await?.into_iter();
+        let mut found = has_parents(txn(holder.storage_id), holder, &key, &parent_keys).await?.into_iter();
         open.retain(|(parent_key, _)| parent_key.is_none() || found.next() != Some(true));
     }
     Ok(open.into_iter().map(|(_, values)| values).collect())

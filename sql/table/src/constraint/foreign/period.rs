@@ -54,11 +54,17 @@ fn period_of(value: &Datum, column: &ColumnDescriptor) -> SqlResult<Period> {
 }
 
 /// Returns the coverage in `parent` of each of `keys`, which have values for the referenced columns and no NULL.
-async fn coverage(txn: &Txn, parent: &Table, key: &ForeignKeyDescriptor, keys: &[Vec<Datum>]) -> SqlResult<Vec<Coverage>> {
+async fn coverage(
+    txn: &Txn,
+    parent: &Table,
+    key: &ForeignKeyDescriptor,
+    keys: &[Vec<Datum>],
+) -> SqlResult<Vec<Coverage>> {
     let (target, last) = (Target::of(parent), key.referenced.len() - 1);
     let index = target.indexes.iter().find(|index| index.descriptor.id == key.index);
     let index = index.ok_or_else(|| SqlError::internal(format!("constraint {} has lost its index", key.name)))?;
-    let (search, at) = (ExclusionSearch { target: &target, index, evaluator: &*DEFAULT_SETTINGS }, key.referenced[last]);
+    let (search, at) =
+        (ExclusionSearch { target: &target, index, evaluator: &*DEFAULT_SETTINGS }, key.referenced[last]);
     let mut all = Vec::with_capacity(keys.len());
     for some in keys.chunks(ROWS_AT_ONCE) {
         let (mut periods, mut probes) = (Vec::new(), Vec::new());
@@ -81,7 +87,12 @@ async fn coverage(txn: &Txn, parent: &Table, key: &ForeignKeyDescriptor, keys: &
 }
 
 /// Returns for each of `keys` whether the rows of `parent` that `txn` sees cover it. Takes no locks.
-pub(super) async fn covered(txn: &Txn, parent: &Table, key: &ForeignKeyDescriptor, keys: &[Vec<Datum>]) -> SqlResult<Vec<bool>> {
+pub(super) async fn covered(
+    txn: &Txn,
+    parent: &Table,
+    key: &ForeignKeyDescriptor,
+    keys: &[Vec<Datum>],
+) -> SqlResult<Vec<bool>> {
     Ok(coverage(txn, parent, key, keys).await?.iter().map(Coverage::is_complete).collect())
 }
 
@@ -99,7 +110,8 @@ impl ConstraintEnforcer<'_> {
         let (target, lock) = (Target::of(parent), locking.request(RowLockMode::KeyShare, OnLocked::Wait));
         for _ in 0..MAX_ROUNDS {
             let fresh = self.reader.at_fresh_snapshot();
-            let view = if locking.isolation.keeps_snapshot() && !is_index_newer { txn } else { fresh.txn(parent.storage_id) };
+            let view =
+                if locking.isolation.keeps_snapshot() && !is_index_newer { txn } else { fresh.txn(parent.storage_id) };
             let found = coverage(view, parent, key, keys).await?;
             let uncovered = Vec::from_iter(found.iter().map(|coverage| !coverage.is_complete()));
             if self.reader.is_unpublished(parent.storage_id) {
@@ -166,17 +178,28 @@ impl ConstraintEnforcer<'_> {
         children.filter = Some(&is_in_gap);
         let Some(row) = children.any(&self.state.locking).await? else { return Ok(()) };
         let (child, key) = catalog.declared_key(child, key);
-        Err(referenced(child, parent, &catalog.constraint_within(key, parent)?, &removed_key_of(&row)?.unwrap_or_default()))
+        Err(referenced(
+            child,
+            parent,
+            &catalog.constraint_within(key, parent)?,
+            &removed_key_of(&row)?.unwrap_or_default(),
+        ))
     }
 
     /// Returns for each of the `removed` keys the part of its period that `parent` and its partitions now lack.
-    async fn remaining_gaps(&self, parent: &Table, key: &ForeignKeyDescriptor, removed: &[Vec<Datum>]) -> SqlResult<Vec<Period>> {
+    async fn remaining_gaps(
+        &self,
+        parent: &Table,
+        key: &ForeignKeyDescriptor,
+        removed: &[Vec<Datum>],
+    ) -> SqlResult<Vec<Period>> {
         let (catalog, last, fresh) = (&self.state.catalog, key.columns.len() - 1, self.reader.at_fresh_snapshot());
         let column = &self.parent(key)?.columns[key.referenced[last]];
         let mut gaps = removed.iter().map(|old| period_of(&old[last], column)).collect::<SqlResult<Vec<_>>>()?;
         for holder in catalog.referenced_partitions(parent.id) {
             if holder.family.partitioned_by.is_none() {
-                let found = coverage(fresh.txn(holder.storage_id), holder, &catalog.key_within(key, holder)?, removed).await?;
+                let found =
+                    coverage(fresh.txn(holder.storage_id), holder, &catalog.key_within(key, holder)?, removed).await?;
                 for (gap, found) in gaps.iter_mut().zip(found).filter(|(_, found)| !found.parents.is_empty()) {
                     *gap = found.gap;
                 }

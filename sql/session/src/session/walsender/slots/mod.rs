@@ -148,7 +148,8 @@ impl SlotAccess {
         let catalog = &self.snapshot;
         match catalog.roles().by_oid(catalog.user()) {
             Some(role) if role.superuser || role.replication => Ok(()),
-            _ => Err(denied("permission denied to use replication slots").with_detail("Only roles with the REPLICATION attribute may use replication slots.")),
+            _ => Err(denied("permission denied to use replication slots")
+                .with_detail("Only roles with the REPLICATION attribute may use replication slots.")),
         }
     }
 
