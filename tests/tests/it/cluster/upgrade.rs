@@ -181,9 +181,12 @@ async fn version_four_changes_the_dialect() {
         CREATE TABLE files (k int, system_user text); INSERT INTO files VALUES (1, 'ann');
         CREATE FUNCTION owner_of(int) RETURNS text LANGUAGE sql AS 'SELECT system_user FROM files WHERE k = $1';
         CREATE FUNCTION weight(int) RETURNS numeric IMMUTABLE LANGUAGE sql AS 'SELECT 1.0 * $1';
-        CREATE INDEX by_weight ON files (weight(k));
-        CREATE OR REPLACE FUNCTION weight(int) RETURNS numeric IMMUTABLE LANGUAGE sql AS 'SELECT 1.0 ^ $1'";
-    rows(&cluster.nodes()[0].connect().await.unwrap(), schema).await;
+        CREATE INDEX by_weight ON files (weight(k))";
+    let client = cluster.nodes()[0].connect().await.unwrap();
+    rows(&client, schema).await;
+    // This build refuses to create an index over a power, which an older one has accepted.
+    let power = "CREATE OR REPLACE FUNCTION weight(int) RETURNS numeric IMMUTABLE LANGUAGE sql AS 'SELECT 1.0 ^ $1'";
+    rows(&client, power).await;
     restart_as(&mut cluster, 0, NEWEST).await;
 
     let client = cluster.nodes()[0].connect().await.unwrap();
