@@ -120,6 +120,7 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (3184, Implementation::Called(|_, rows| super::record_image::has_order(rows, std::cmp::Ordering::is_gt))),
     (3185, Implementation::Called(|_, rows| super::record_image::has_order(rows, std::cmp::Ordering::is_le))),
     (3186, Implementation::Called(|_, rows| super::record_image::has_order(rows, std::cmp::Ordering::is_ge))),
+    (4100, Implementation::Set(|_| Err(crate::parse::parsed::not_yet("function pg_get_shmem_allocations_numa")))),
     (super::column_size::OID, Implementation::Called(super::column_size::computed_value_size)),
     (super::column_size::STORED_OID, Implementation::Called(super::column_size::stored_value_size)),
     (super::conversion::LENGTH, Implementation::Called(super::conversion::length)),
