@@ -14,6 +14,8 @@ pub(crate) struct TableHistory {
     pub(crate) changed_at: Timestamp,
     /// The timestamp at which the table last got a new key range (storage id) or new primary key columns.
     pub(crate) replaced_at: Timestamp,
+    /// The timestamp at which a column last became NOT NULL. An older snapshot may see NULLs in that column.
+    pub(crate) not_null_at: Timestamp,
     /// For each index id, the earliest timestamp at which the index is known to be fully built.
     pub(crate) indexed_at: BTreeMap<u32, Timestamp>,
 }

@@ -661,6 +661,10 @@ impl CatalogSnapshot {
                     if !old.family.has_same_children(&new.family) {
                         self.made_by.insert(id, ts);
                     }
+                    if has_new_not_null(old, new) {
+                        let history = self.histories.get(&id).cloned().unwrap_or_default();
+                        self.histories.insert(id, TableHistory { not_null_at: ts, ..history });
+                    }
                     (Change::between(old, new), new.has_index_beyond(old))
                 }
                 (Some(_), None) => {
@@ -706,6 +710,10 @@ impl CatalogSnapshot {
     /// Whether a table was truncated, loaded in bulk or rewritten after `ts`.
     pub fn is_replaced_since(&self, table: u32, ts: Timestamp) -> bool {
         self.histories.get(&table).is_some_and(|history| history.replaced_at > ts)
+    }
+    /// Whether a column of a table became NOT NULL after `ts`.
+    pub fn has_not_null_since(&self, table: u32, ts: Timestamp) -> bool {
+        self.histories.get(&table).is_some_and(|history| history.not_null_at > ts)
     }
     /// Returns true if the index may lack entries at `read_ts`, because its build finished later. `read_ts` is `None`
     /// if the transaction has not taken its snapshot yet.
@@ -774,6 +782,12 @@ impl Change {
             Change::Rows => true,
         }
     }
+}
+
+/// Returns whether a column that may have NULLs in the table version `old` has none in `new`.
+fn has_new_not_null(old: &TableDescriptor, new: &TableDescriptor) -> bool {
+    let mut nullable = old.columns.iter().filter(|column| column.nullable);
+    nullable.any(|column| new.columns.iter().any(|later| later.id == column.id && !later.nullable))
 }
 
 /// Returns whether two versions of a table have the same columns, apart from validated NOT NULL constraints.

@@ -34,7 +34,8 @@ pub(super) struct Index {
     /// Whether no two rows have the same non-NULL key values.
     pub is_unique: bool,
     /// Whether a scan may return two rows with the same unique key. That happens if the transaction has reused the key
-    /// of a deleted row that its snapshot still sees (`table::dead_rows`).
+    /// of a deleted row that its snapshot still sees (`table::dead_rows`). Such a row may also have NULL in a column
+    /// that has become NOT NULL.
     pub has_dead_rows: bool,
     pub predicate: Option<Expr>,
 }
@@ -244,7 +245,7 @@ impl Index {
                 .filter(|predicate| predicate.is_equality() || matches!(predicate.test, Test::IsNull(true)))
         };
         let has_nulls = |key: &IndexKey| {
-            key.is_nullable
+            (key.is_nullable || self.has_dead_rows)
                 && !predicates
                     .iter()
                     .any(|predicate| !matches!(predicate.test, Test::IsNull(true)) && key.is_tested_by(predicate))

@@ -16,11 +16,13 @@ use crate::session::TransactionAccess;
 impl Transaction {
     /// Returns whether a lookup by key could miss a row that the transaction's snapshot must see. That can happen if
     /// the table was rewritten after the snapshot. It can also happen if another transaction deleted the row, and this
-    /// one then reused its key ([`table::dead_rows`]).
+    /// one then reused its key ([`table::dead_rows`]). Also returns true if the snapshot may see NULLs in a column that
+    /// has become NOT NULL.
     pub(crate) fn may_have_dead_rows(&mut self, tables: &[Table], catalog: &CatalogSnapshot) -> bool {
         let Some(open) = self.as_open_mut() else { return false };
         let Some((txn, read_ts)) = open.txn.as_ref().zip(open.fixed_snapshot()) else { return false };
-        tables.iter().any(|table| txn.has_reinserted() || catalog.is_replaced_since(table.id, read_ts))
+        let is_changed = |id: u32| catalog.is_replaced_since(id, read_ts) || catalog.has_not_null_since(id, read_ts);
+        tables.iter().any(|table| txn.has_reinserted() || is_changed(table.id))
     }
 
     /// Tells `reader` how to read the tables that were rewritten after the transaction's snapshot, from the
