@@ -142,7 +142,7 @@ INSERT INTO public.book (title, author) VALUES ('next', 3) RETURNING *;
 # A second database, for the servers that have pgvector.
 VECTORS = """
 CREATE EXTENSION vector;
-CREATE TABLE place (id int PRIMARY KEY, v vector(3), h halfvec(3) DEFAULT '[1,1,1]'::halfvec(3));
+CREATE TABLE place (id int PRIMARY KEY, v vector(3), h halfvec(3) DEFAULT '[1,1,1]');
 INSERT INTO place SELECT n, ARRAY[n, 0.5, -1], ARRAY[1, n, 0.25] FROM generate_series(1, 50) n;
 CREATE INDEX place_v ON place USING hnsw (v vector_l2_ops) WITH (m = 8, ef_construction = 32);
 CREATE INDEX place_h ON place USING hnsw (h halfvec_cosine_ops) WHERE id > 0;

@@ -1,7 +1,7 @@
 //! Deparses object definitions from the catalog, for `pg_get_viewdef` and similar functions. Also builds the catalog as
 //! it will be after ALTER TABLE has renamed a table or its columns.
 
-use rupg_analyze::{Query, view_query};
+use rupg_analyze::{Expr, ExprKind, Query, node, view_query};
 use rupg_catalog::{Column, RelKind};
 use rupg_common::{Error, Result};
 use rupg_func::Call;
@@ -19,6 +19,7 @@ use crate::{
         query::with_wait_policies,
         statement::{EnclosingDefinition, StatementDeparser},
     },
+    extensions::base_type,
     oids,
     oids::{INFORMATION_SCHEMA_NAME, OWN, object_of, oid_of},
     parse::{
@@ -111,6 +112,16 @@ pub struct AlteredNames {
     pub constraints: Vec<(String, String)>,
 }
 
+/// Removes the type modifier from a default that is a constant of an extension's type. The rupg library's analyser
+/// gives it the column's modifier, which PostgreSQL applies in a cast that it does not show.
+fn remove_extension_modifier(default: &mut Expr) {
+    match &mut default.kind {
+        ExprKind::CoerceToDomain(inner, _) => remove_extension_modifier(inner),
+        ExprKind::Const(_) if base_type::find_through_arrays(default.ty).is_some() => default.typmod = -1,
+        _ => {}
+    }
+}
+
 impl AnalyzerCatalog {
     /// Runs `function`, such as `pg_get_viewdef`, for the object with this oid. Returns `None` if there is no such
     /// object. Names in the search path `schemas` are left unqualified, and `pretty` selects the pretty-printed form.
@@ -186,7 +197,7 @@ impl AnalyzerCatalog {
     /// Deparses the DEFAULT of the domain with this type oid; `None` if it has none.
     pub fn shown_domain_default(&self, domain: u32, schemas: &[String]) -> Result<Option<ShownExpression>> {
         let stored = self.catalog().type_by_oid(domain).and_then(|row| row.domain.as_ref()?.default.as_ref());
-        stored.map(|stored| self.deparse_expression(stored, 0, schemas)).transpose()
+        stored.map(|stored| self.deparse_default(stored, 0, schemas)).transpose()
     }
 
     /// Returns the comma-separated argument defaults of a function, or `None` if the oid is not a function.
@@ -204,9 +215,19 @@ impl AnalyzerCatalog {
     /// Types and functions in the search path `schemas` are unqualified.
     pub fn shown_defaults(&self, oid: u32, schemas: &[String]) -> Result<Vec<(i16, ShownExpression)>> {
         let own_defaults = self.catalog().defaults().filter(|default| default.relation == oid);
-        own_defaults
-            .map(|default| Ok((default.column, self.deparse_expression(&default.expr, oid, schemas)?)))
-            .collect()
+        own_defaults.map(|default| Ok((default.column, self.deparse_default(&default.expr, oid, schemas)?))).collect()
+    }
+
+    /// Like [`Self::deparse_expression`], for the default of a column or of a domain.
+    fn deparse_default(&self, stored: &str, table: u32, schemas: &[String]) -> Result<ShownExpression> {
+        types::install_catalog_types(self);
+        if base_type::installed_types(self.catalog()).next().is_some()
+            && let Ok(mut default) = node::read(stored)
+        {
+            remove_extension_modifier(&mut default);
+            return self.deparse_expression(&node::write(&default)?, table, schemas);
+        }
+        self.deparse_expression(stored, table, schemas)
     }
 
     /// Deparses a table's CHECK condition, given as the SQL text `expr`.
@@ -399,11 +420,11 @@ impl AnalyzerCatalog {
     /// Like [`Self::columns_of_view`], with `citext` where the analyser has chosen `text` and queries get `citext`.
     pub fn shown_columns_of_view(&self, id: u32) -> Vec<(String, u32, i32)> {
         let (mut columns, session_snapshot) = (self.columns_of_view(id), SessionSnapshot::without_path());
-        if crate::extensions::base_type::has_citext(self.catalog())
+        if base_type::has_citext(self.catalog())
             && let Ok(Some(mut query)) =
                 view_query(&Runtime::for_analysis(&session_snapshot, self), oids::oid_of_relation(id))
         {
-            crate::extensions::base_type::retype(&mut query, self.catalog(), None);
+            base_type::retype(&mut query, self.catalog(), None);
             columns
                 .iter_mut()
                 .zip(&query.targets)
