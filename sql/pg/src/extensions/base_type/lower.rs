@@ -55,7 +55,8 @@ fn check_assignments(query: &Query, catalog: &Catalog) -> Result<()> {
         for (target, column) in
             part.targets.iter().zip(&table.columns).filter(|(target, _)| is_non_text_type(target.expr.ty))
         {
-            let listed = match &target.expr.strip_implicit().kind {
+            let (part, value) = written_value(part, &target.expr, &write.name);
+            let listed = match &value.strip_implicit().kind {
                 ExprKind::Var(var) => {
                     part.relations.get(var.relation).and_then(|relation| relation.values.as_ref()).zip(Some(var.attnum))
                 }
@@ -64,7 +65,7 @@ fn check_assignments(query: &Query, catalog: &Catalog) -> Result<()> {
             let listed = listed.into_iter().flat_map(|(rows, number)| {
                 rows.iter().filter_map(move |row| row.get(usize::try_from(number - 1).ok()?))
             });
-            for source in listed.chain([&target.expr]).map(Expr::strip_implicit) {
+            for source in listed.chain([value]).map(Expr::strip_implicit) {
                 // A column's default has no place in the statement.
                 if source.place().is_some() && !is_assignable(source.ty, target.expr.ty) {
                     let (name, to, from) = (&column.name, types::name(column.ty), types::name(source.ty));
@@ -76,6 +77,23 @@ fn check_assignments(query: &Query, catalog: &Catalog) -> Result<()> {
         }
     }
     Ok(())
+}
+
+/// Returns the expression that computes the target `value` of a write, and its query. For a table with generated
+/// columns, the analyser moves the written row into a subquery that is named after the `table`.
+fn written_value<'a>(part: &'a Query, value: &'a Expr, table: &str) -> (&'a Query, &'a Expr) {
+    if let ExprKind::Var(var) = &value.kind
+        && let Some(relation) = part.relations.get(var.relation)
+        && relation.oid == 0
+        && relation.name == table
+        && relation.alias.is_none()
+        && relation.cte.is_none()
+        && let Some(inner) = relation.subquery.as_deref()
+        && let Some(target) = usize::try_from(var.attnum - 1).ok().and_then(|at| inner.targets.get(at))
+    {
+        return written_value(inner, &target.expr, table);
+    }
+    (part, value)
 }
 
 /// Returns whether the type `from` has an assignment cast to `to`, which is an extension's type or an array of one.
