@@ -38,3 +38,9 @@ create policy p on stored using (lower(d collate "C") = 'É');
 set role collations_reader;
 select d from stored;
 rollback;
+-- A literal with a COLLATE clause takes its type from the other operand, also in the text of a check or an index.
+create table padded (c char(3) constraint lowest check (c >= 'a' collate "C"));
+create index padded_late on padded (c) where c > 'm' collate "C";
+select pg_get_constraintdef(oid) from pg_constraint where conrelid = 'padded'::regclass;
+select pg_get_expr(indpred, indrelid) from pg_index where indexrelid = 'padded_late'::regclass;
+drop table padded;

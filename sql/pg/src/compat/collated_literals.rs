@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use rupg_analyze::{Env, Expr, ExprKind, Query, types};
-use rupg_sql::nodes::Node;
+use rupg_sql::nodes::{Node, ResTarget, SelectStmt};
 use rupg_types::oid;
 
 use super::source::scope::NameScope;
@@ -61,6 +61,33 @@ fn literal_type(type_oid: u32, env: &dyn Env) -> Option<LiteralType> {
     };
     let schema = catalog.schema(type_row.namespace).map_or("public", |schema| &schema.name);
     Some(LiteralType::Collatable(qualified_name(schema, &type_row.name)))
+}
+
+/// Returns the expression that a key of an index, or a subcommand that adds a constraint, has.
+fn expression_of(part: &Node) -> Option<&Node> {
+    match part {
+        Node::AlterTableCmd(command) => expression_of(command.def.as_ref()?),
+        Node::Constraint(constraint) => constraint.raw_expr.as_ref(),
+        Node::IndexElem(key) => key.expr.as_ref(),
+        _ => None,
+    }
+}
+
+/// Returns a query that selects the expressions of a CREATE INDEX, or the checks of an ALTER TABLE, from their table.
+/// Returns `None` for any other statement.
+pub(crate) fn select_table_expressions(statement: &Node) -> Option<Node> {
+    let (table, parts, predicate) = match statement {
+        Node::AlterTableStmt(alter) => (alter.relation.clone()?, &alter.cmds, None),
+        Node::IndexStmt(index) => (index.relation.clone()?, &index.indexParams, index.whereClause.as_ref()),
+        _ => return None,
+    };
+    let target =
+        |value: &Node| Some(Node::ResTarget(Box::new(ResTarget { val: Some(value.clone()), ..ResTarget::default() })));
+    Some(Node::SelectStmt(Box::new(SelectStmt {
+        targetList: parts.iter().flatten().filter_map(expression_of).chain(predicate).map(target).collect(),
+        fromClause: vec![Some(Node::RangeVar(table))],
+        ..SelectStmt::default()
+    })))
 }
 
 /// Finds the types of the untyped operands of the COLLATE clauses in a query or a write. The result is empty if the
