@@ -146,7 +146,7 @@ impl CatalogSnapshot {
     }
 
     /// Checks that subscribers could apply an UPDATE or DELETE. Fails with 55000 if the table is published without
-    /// a replica identity, and with 42P10 if a row filter or a column list does not fit the replica identity.
+    /// a replica identity, and with 42P10 if a row filter or the published columns do not fit the replica identity.
     pub fn check_replica_identity(&self, table: &TableDescriptor, operation: Operation) -> SqlResult<()> {
         let (verb, plural, gerund) = match operation {
             _ if table.family.partitioned_by.is_some() => return Ok(()),
@@ -157,13 +157,15 @@ impl CatalogSnapshot {
         let publishing = self.publications().filter(|(_, publication)| {
             if operation == Operation::Update { publication.update } else { publication.delete }
         });
-        let inclusions = Vec::from_iter(publishing.filter_map(|(object, _)| self.inclusion(object, table.id)));
+        let inclusions = Vec::from_iter(
+            publishing.filter_map(|(object, publication)| Some((publication, self.inclusion(object, table.id)?))),
+        );
         if inclusions.is_empty() {
             return Ok(());
         }
         let (is_full, index) = (table.has_full_replica_identity(), table.replica_identity_index());
         let key = Vec::from_iter(index.iter().flat_map(|(_, key)| key).map(|at| table.columns[*at].name.as_str()));
-        let lists = || inclusions.iter().filter_map(|inclusion| Some((inclusion.published_as, inclusion.listed?)));
+        let lists = || inclusions.iter().filter_map(|(_, inclusion)| Some((inclusion.published_as, inclusion.listed?)));
         let refusal = format!("cannot {verb} table \"{}\"", table.name);
         let mismatch =
             |detail: &str| Err(SqlError::new(SqlState::INVALID_COLUMN_REFERENCE, &*refusal).with_detail(detail));
@@ -180,7 +182,14 @@ impl CatalogSnapshot {
         if column_lists.any(|listed| is_full || key.iter().any(|name| !listed.contains(name))) {
             return mismatch("Column list used by the publication does not cover the replica identity.");
         }
-        if is_full && table.has_virtual_columns() {
+        // A column list has all columns of the identity by now, so only the publications without one remain.
+        let is_unpublished = |column: &ColumnDescriptor| {
+            inclusions.iter().any(|(publication, inclusion)| {
+                inclusion.listed.is_none_or(|listed| listed.columns.is_empty()) && !publication.sends(column, None)
+            })
+        };
+        if table.visible().any(|(_, column)| (is_full || key.contains(&column.name.as_str())) && is_unpublished(column))
+        {
             return mismatch("Replica identity must not contain unpublished generated columns.");
         }
         if is_full || index.is_some() {
