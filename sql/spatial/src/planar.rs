@@ -11,7 +11,7 @@ use geo::{
     dimensions::Dimensions, line_intersection::line_intersection, orient::Direction, relate::IntersectionMatrix,
 };
 
-use crate::{Bounds, Geometry, Kind, Position, Result, Shape, invalid, unsupported};
+use crate::{Axes, Bounds, Geometry, Kind, Position, Result, Shape, invalid, unsupported};
 
 pub(crate) fn coord(position: &Position) -> Coord {
     Coord { x: position.x, y: position.y }
@@ -318,11 +318,15 @@ pub fn centroid(shape: &Shape) -> Option<Position> {
 }
 
 /// Implements `ST_PointOnSurface`. For polygons it is the middle of the widest stretch on a line across the middle of
-/// each. Otherwise it is the vertex nearest to the centroid, and if possible no end of a line.
+/// each. Otherwise it is the vertex nearest to the centroid, and if possible no end of a line. A vertex keeps its Z.
 pub fn point_on_surface(geometry: &Geometry) -> Geometry {
     let figure = Figure::of(&geometry.shape);
     let stretches = figure.polygons.iter().flat_map(middle_stretches);
     let widest = stretches.reduce(|best, next| if next.dx() > best.dx() { next } else { best });
+    if let Some(stretch) = widest {
+        let middle = Position::xy(stretch.start.x.midpoint(stretch.end.x), stretch.start.y);
+        return geometry.with_flat(Shape::Point(Some(middle)));
+    }
     let inner = Vec::from_iter(figure.lines.iter().flat_map(|line| &line.0[1..line.0.len() - 1]));
     let ends = Vec::from_iter(figure.lines.iter().flat_map(|line| [&line.0[0], &line.0[line.0.len() - 1]]));
     let flat_polygons = Vec::from_iter(figure.rings().take(1).map(|ring| &ring.0[0]));
@@ -333,8 +337,15 @@ pub fn point_on_surface(geometry: &Geometry) -> Geometry {
         let candidates = candidates?.into_iter().map(|vertex| position(*vertex));
         candidates.min_by(|one, other| one.distance(centre).total_cmp(&other.distance(centre)))
     };
-    let middle = widest.map(|stretch| Position::xy(stretch.start.x.midpoint(stretch.end.x), stretch.start.y));
-    geometry.with_flat(Shape::Point(middle.or_else(nearest)))
+    let vertex = nearest().map(|flat| with_height(flat, &geometry.shape));
+    Geometry { srid: geometry.srid, axes: Axes { has_m: false, ..geometry.axes }, shape: Shape::Point(vertex) }
+}
+
+/// Gives a position the Z of the shape's vertex at the same place. A vertex within a path comes before an end.
+fn with_height(flat: Position, shape: &Shape) -> Position {
+    let inner = shape.paths().into_iter().flat_map(|path| path.iter().skip(1).take(path.len().saturating_sub(2)));
+    let vertex = inner.copied().chain(shape.positions()).find(|vertex| coord(vertex) == coord(&flat));
+    Position { z: vertex.map_or(0.0, |vertex| vertex.z), ..flat }
 }
 
 /// Returns the stretches inside a polygon of a horizontal line that passes near its middle, between two vertices.
