@@ -268,15 +268,31 @@ pub(super) fn float_argument(arguments: &[Value], at: usize) -> f64 {
     arguments.get(at).and_then(to_float).unwrap_or_default()
 }
 
+/// Fails with 22003 if one of the values is a `numeric` outside the range of `double precision`.
+fn check_float_range<'a>(values: impl Iterator<Item = &'a Value>) -> Result<()> {
+    for value in values {
+        if let Value::Numeric(number) = value
+            && !number.to_f64().is_normal()
+        {
+            let mut text = Vec::new();
+            rupg_types::numeric_out(number, &mut text);
+            rupg_types::float8_in(&String::from_utf8_lossy(&text))?;
+        }
+    }
+    Ok(())
+}
+
 /// The elements of an argument that is an array of numbers.
 fn array_argument(arguments: &[Value], at: usize) -> Result<Vec<f64>> {
     let Some(Value::Array(array)) = arguments.get(at) else { return Ok(Vec::new()) };
+    check_float_range(array.values.iter().flatten())?;
     let numbers: Option<Vec<f64>> = array.values.iter().map(|element| to_float(element.as_ref()?)).collect();
     numbers.ok_or_else(|| element_error("cannot work with arrays containing NULLs"))
 }
 
 /// Adds a dimension, whose one or two coordinates are `ends`.
 fn extend(mut cube: Cube, ends: &[Value]) -> Result<Value> {
+    check_float_range(ends.iter())?;
     let side = [float_argument(ends, 0), float_argument(ends, ends.len().saturating_sub(1))];
     cube.is_point &= ends.len() == 1 || side[0] == side[1];
     cube.sides.push(side);
