@@ -34,6 +34,21 @@ use crate::{
     runtime::Runtime,
 };
 
+/// Returns whether a statement, or one of its WITH queries, is a MERGE with WITH RECURSIVE.
+fn has_recursive_merge(statement: &Node) -> bool {
+    let with = match statement {
+        Node::CommonTableExpr(query) => return query.ctequery.as_ref().is_some_and(has_recursive_merge),
+        Node::SelectStmt(select) => select.withClause.as_deref(),
+        Node::InsertStmt(insert) => insert.withClause.as_deref(),
+        Node::UpdateStmt(update) => update.withClause.as_deref(),
+        Node::DeleteStmt(delete) => delete.withClause.as_deref(),
+        Node::MergeStmt(merge) => merge.withClause.as_deref(),
+        _ => None,
+    };
+    let is_merge = matches!(statement, Node::MergeStmt(_));
+    with.is_some_and(|with| (is_merge && with.recursive) || with.ctes.iter().flatten().any(has_recursive_merge))
+}
+
 /// Returns the parse tree with its system tables redirected to FlareDB's own definitions, and the analyser
 /// catalog extended with those definitions.
 fn with_system_tables<'a>(
@@ -239,7 +254,7 @@ impl Statement {
         }
         let (mut node, names) = with_system_tables(parsed, names, &session_snapshot.schemas)?;
         let new_runtime = || Runtime::for_analysis(session_snapshot, &names);
-        if matches!(&*node, Node::MergeStmt(merge) if merge.withClause.as_ref().is_some_and(|with| with.recursive)) {
+        if has_recursive_merge(&node) {
             return Err(Error::new(SqlState::SYNTAX_ERROR, "WITH RECURSIVE is not supported for MERGE statement"));
         }
         if has_rules(&names) {
