@@ -56,7 +56,7 @@ pub(crate) fn check_attachable(table: &TableDescriptor) -> SqlResult<()> {
 }
 
 /// Gives the table `first` and its partitions the identity columns of `parent`. Does nothing while the cluster has
-/// nodes that would take the sequence for a partition's own.
+/// nodes that would take the sequence for a partition's own. Fails with 0A000 if such a column has its own default.
 pub(crate) async fn inherit(gateway: &Gateway, pending: &mut PendingDdl, parent: &Table, first: u32) -> SqlResult<()> {
     if parent.columns.iter().all(|column| column.identity.is_none()) {
         return Ok(());
@@ -65,7 +65,23 @@ pub(crate) async fn inherit(gateway: &Gateway, pending: &mut PendingDdl, parent:
         Err(error) if error.sqlstate == SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE => return Ok(()),
         checked => checked?,
     }
-    parent.columns.iter().filter(|column| column.identity.is_some()).try_for_each(|column| copy(pending, column, first))
+    for column in parent.columns.iter().filter(|column| column.identity.is_some()) {
+        check_no_own_default(&pending.catalog, column, first)?;
+        copy(pending, column, first)?;
+    }
+    Ok(())
+}
+
+/// Fails with 0A000 if the identity of `column` would replace a default of the table `first` or of its partitions.
+fn check_no_own_default(catalog: &CatalogSnapshot, column: &ColumnDescriptor, first: u32) -> SqlResult<()> {
+    for member in catalog.descendants(first) {
+        let own = &member.columns[member.place_of(&column.name)?];
+        if own.sequence.is_none() && own.default.is_some() && own.default != column.default {
+            return Err(SqlError::unsupported("a partition with a default for an identity column of its table")
+                .with_hint("Drop the partition's default."));
+        }
+    }
+    Ok(())
 }
 
 /// Passes on to the partitions of a table what a subcommand has done to the identity of the column `name`.
