@@ -64,6 +64,9 @@ CREATE TEMP TABLE scratch (n int);
 BEGIN;
 INSERT INTO scratch VALUES (1);
 PREPARE TRANSACTION 'xa_none';
+BEGIN ISOLATION LEVEL REPEATABLE READ;
+SELECT pg_export_snapshot() IS NOT NULL AS is_exported;
+PREPARE TRANSACTION 'xa_none';
 SELECT repeat('x', 200) AS long \gset
 BEGIN;
 PREPARE TRANSACTION :'long';

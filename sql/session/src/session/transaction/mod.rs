@@ -239,6 +239,8 @@ pub(super) struct RoutineState {
     pub ddl_commands: Vec<super::utility::event_triggers::EventTriggerState>,
     /// Whether the session has called `setseed`, so that each call of `random` changes what later ones return.
     pub is_seeded: bool,
+    /// The start timestamp of the session's last transaction that has called `pg_export_snapshot`.
+    pub snapshot_exporter: Option<Timestamp>,
     /// The replication origin that the session has set up.
     pub origin: Option<Box<super::functions::origins::SessionOrigin>>,
 }

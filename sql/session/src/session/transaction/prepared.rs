@@ -101,7 +101,9 @@ impl Session {
         let (notifications, listens) = self.backend.pending.lock().take();
         let changes_schema =
             self.open_transaction(false)?.pending.as_ref().is_some_and(|pending| !pending.changes.is_empty());
+        let start_ts = self.open_transaction(false)?.txn.as_ref().map(Txn::start_ts);
         let obstacles = [
+            (start_ts.is_some() && start_ts == self.transaction.routines.snapshot_exporter, "an exported snapshot"),
             (self.portals.iter().any(|(_, portal)| portal.hold == HoldState::Declared), "a cursor WITH HOLD"),
             (
                 uses.iter().filter_map(|used| catalog.by_id(used.table)).any(|table| table.is_temporary()),

@@ -96,6 +96,8 @@ impl Session {
             // A change of these is a lasting effect.
             origin: _,
             is_seeded: _,
+            // A retry has another start timestamp.
+            snapshot_exporter: _,
             // These end with the command that sets them.
             is_in_vacuum: _,
             ddl_commands: _,

@@ -34,6 +34,7 @@ impl TransactionAccess<'_> {
         if self.open(false)?.reads_nearest || txn.first_snapshot() < txn.start_ts() {
             return Err(SqlError::unsupported("an export of an imported or past snapshot"));
         }
+        self.transaction.routines.snapshot_exporter = Some(txn.start_ts());
         Ok(format_snapshot_id(self.backend.pid, txn.read_ts().await?))
     }
 
