@@ -108,3 +108,10 @@ SELECT encode('a', 'base64url');
 SELECT width_bucket('NaN'::float8, 0, 1, 2);
 SELECT lag(n) IGNORE NULLS OVER () FROM samples;
 SELECT '0/1'::pg_lsn;
+
+-- A type's name that is known only at run time, and the row type of a table.
+CREATE TABLE measures (n int);
+SELECT pg_input_is_valid('(1)', 'measures'), pg_input_is_valid('(x)', 'measures');
+PREPARE is_valid AS SELECT pg_input_is_valid($1, $2);
+EXECUTE is_valid('sad', 'mood');
+EXECUTE is_valid('-1', 'amount');

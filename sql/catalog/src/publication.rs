@@ -188,7 +188,9 @@ impl CatalogSnapshot {
                 inclusion.listed.is_none_or(|listed| listed.columns.is_empty()) && !publication.sends(column, None)
             })
         };
-        if table.visible().any(|(_, column)| (is_full || key.contains(&column.name.as_str())) && is_unpublished(column))
+        let is_identity = |column: &ColumnDescriptor| is_full || key.contains(&column.name.as_str());
+        if !pg::dialect::is_postgres15()
+            && table.visible().any(|(_, column)| is_identity(column) && is_unpublished(column))
         {
             return mismatch("Replica identity must not contain unpublished generated columns.");
         }

@@ -38,6 +38,7 @@ fn kind_implied_by(word: &str) -> Option<ObjectKind> {
     let of_type = word.strip_suffix("out").or(word.strip_suffix("in")).filter(|_| word.starts_with("reg"));
     match of_type.or(word.strip_prefix("to_")).unwrap_or(word) {
         "regtype" | "regclass" | "format_type" | "oidvectortypes" => Some(ObjectKind::Type),
+        "regtypemod" | "pg_input_is_valid" | "pg_input_error_info" => Some(ObjectKind::Type),
         "regproc" | "regprocedure" => Some(ObjectKind::Function),
         // The system tables and columns whose `regproc` values can be functions of users.
         "pg_aggregate" | "pg_amproc" | "pg_operator" | "rngcanonical" | "rngsubdiff" => Some(ObjectKind::Function),

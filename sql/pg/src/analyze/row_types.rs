@@ -42,7 +42,10 @@ impl Statement {
     }
 
     fn needs_row_types(&self) -> bool {
-        let mut is_needed = self.parameters().iter().any(|parameter| is_row_or_type_name(*parameter))
+        /// `pg_input_is_valid` and `pg_input_error_info`, which take a type's name as text.
+        const INPUT_TESTS: [u32; 2] = [6210, 6211];
+        let mut is_needed = self.query.funcs.iter().any(|function| INPUT_TESTS.contains(function))
+            || self.parameters().iter().any(|parameter| is_row_or_type_name(*parameter))
             || self.arbiter_condition.as_deref().is_some_and(needs_row_type);
         visit(&self.query, &mut |query| {
             let mut columns = query.relations.iter().flat_map(|relation| &relation.columns);

@@ -123,6 +123,7 @@ fn test_input<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Va
     let type_mod = call_builtin(TO_REGTYPEMOD, call, std::slice::from_ref(name))?.as_i64().unwrap_or(-1) as i32;
     let error = match forms::input(type_oid, text, type_mod, call.session) {
         Ok(value) => call.session.input_checks(type_oid, &value)?,
+        Err(error) if error.state() == SqlState::FEATURE_NOT_SUPPORTED => return Err(error),
         Err(error) => Some(error),
     };
     Ok(match error {
