@@ -121,13 +121,14 @@ impl SessionActions for PreparedWorkload {
     }
 
     async fn judge(&self, client: &mut SqlClient, world: &World) -> Result<Result<(), String>, SqlError> {
-        let connection = client.connection()?;
+        // A session's last action may still prepare a transaction. A wait for it fails, and the next attempt finishes it.
+        let (connection, acknowledged) = (client.connection()?, self.acknowledged.lock().clone());
+        connection.query("SET lock_timeout = '1s'").await?;
         connection.finish_prepared().await?;
         connection.check_bookings(world).await?;
         // No lock may be left.
         connection.query("SELECT id FROM seat FOR UPDATE").await?;
         let booked = BTreeSet::from_iter(connection.query("SELECT id FROM booking").await?.rows.concat());
-        let acknowledged = self.acknowledged.lock().clone();
         Ok(match booked.union(&acknowledged).find(|id| booked.contains(*id) != must_commit(**id)) {
             Some(id) => Err(format!("the prepared transaction {id} has the wrong outcome")),
             None => Ok(()),
