@@ -167,7 +167,10 @@ impl Session {
         self.transaction.update_timer(&self.settings, &self.gateway, &self.backend);
         self.transaction.cumulative.counters.end_subtransactions(at, false);
         self.transaction.cumulative.counters.begin_subtransaction(at + 1);
-        self.transaction().restore_schema(at, restored, moves).await
+        self.transaction().restore_schema(at, restored, moves).await?;
+        // Another session that hears of the rollback from the client must find the locks free.
+        self.transaction.locks_released(&self.backend).await;
+        Ok(())
     }
 
     /// Sets the savepoint of a PL/pgSQL block with EXCEPTION, and returns its position.
