@@ -194,6 +194,8 @@ fn volatility(expr: &Expr, depth: usize) -> Volatility {
                 _ => return Volatility::Volatile,
             }
         }
+        // A cast to an extension's type counts as immutable, but may read its text by the session's settings.
+        ExprKind::Func(call) if crate::extensions::immutable_kernel(call.oid).is_some() => Volatility::Stable,
         _ => return Volatility::Volatile,
     };
     expr.children().into_iter().map(|child| volatility(child, depth + 1)).fold(own_level, Volatility::max)

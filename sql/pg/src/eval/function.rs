@@ -35,7 +35,7 @@ enum Implementation {
     /// values, so [`container::replace_with_sort_keys`] first replaces them with sort keys.
     Comparison(Kernel),
     SetKernel(SetKernel),
-    /// The oid of a function that needs the session: a user-defined function, an extension's function, or one of
+    /// The oid of a function that needs the session: a user-defined function, some of an extension's, or one of
     /// FlareDB's [`overrides`] of built-in functions.
     Routine(u32),
     /// A built-in function whose body is an SQL expression.
@@ -113,6 +113,8 @@ impl Function {
             }
         } else if let Some(kernel) = rupg_func::set_kernel(function) {
             Implementation::SetKernel(kernel)
+        } else if let Some(kernel) = crate::extensions::immutable_kernel(function) {
+            Implementation::Kernel(kernel)
         } else if function >= FIRST_NORMAL_OID {
             Implementation::Routine(function)
         } else {

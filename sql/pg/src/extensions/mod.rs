@@ -390,12 +390,23 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Optio
     }))
 }
 
-fn call_by_symbol(symbol: &str, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+/// Returns the body of an extension's immutable function that returns one value, so that a caller can look it up once.
+/// Returns `None` for any other function.
+pub(crate) fn immutable_kernel(function: u32) -> Option<rupg_func::Kernel> {
+    let row = object_of(function).and_then(|_| builtin::proc_by_oid(function))?;
+    body_of(row.src).filter(|_| row.volatile == b'i' && !row.retset)
+}
+
+fn body_of(symbol: &str) -> Option<NativeFunction> {
     static BODIES: LazyLock<HashMap<&str, NativeFunction>> = LazyLock::new(|| {
         let of_extensions = ALL.iter().flat_map(|extension| extension.functions).copied();
         base_type::runtime::FUNCTIONS.into_iter().chain(of_extensions).rev().collect()
     });
-    if let Some(body) = BODIES.get(symbol) {
+    BODIES.get(symbol).copied()
+}
+
+fn call_by_symbol(symbol: &str, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    if let Some(body) = body_of(symbol) {
         return body(call, arguments);
     }
     let distance = distance(symbol).ok_or_else(|| not_yet(&format!("the function {symbol}")))?;
