@@ -1,9 +1,10 @@
 """Searches through a GiST index of points: three nodes, compared with Debian's PostGIS with two synchronous standbys.
 
-    ./dev bench spatial [--rows 1000000] [--seconds 5] [--dir FOLDER]
+    ./dev bench spatial [--rows 1000000] [--seconds 3] [--dir FOLDER]
 
 Prints the queries a second of one client for ST_DWithin, which finds about 20 rows, and for the ten nearest neighbours, each as geometry
-and as geography. Fails when the answers differ, or FlareDB has less than 0.5 of PostGIS's speed in one of them. The aim is 1.5.
+and as geography. Both systems get the same 500 places in turn, as prepared statements, and the median of three rounds counts.
+Fails when the answers differ, or FlareDB has less than 0.5 of PostGIS's speed in one of them. The aim is 1.5.
 """
 
 import argparse
@@ -25,6 +26,7 @@ ROUNDS = 3
 QUERIES = 500
 CHECKED_QUERIES = 20
 MATCHES = 20
+BLOCK_ROWS = 1000
 # The points lie in a square of this many degrees at the equator.
 DEGREES = 10
 METRES_A_DEGREE = 111_000
@@ -36,18 +38,24 @@ def places(source):
         yield source.uniform(0, DEGREES), source.uniform(0, DEGREES)
 
 
-def load(session, rows):
+def copy_data(rows):
+    """Returns the table's rows in COPY's text format, in blocks."""
+    lines = (f"{number}\tPOINT({x} {y})\tPOINT({x} {y})\n" for number, (x, y) in zip(range(rows), places(random.Random(1))))
+    return list(iter(lambda: "".join(itertools.islice(lines, BLOCK_ROWS)), ""))
+
+
+def load(session, blocks):
     """Returns the seconds that both indexes take to build."""
     session.execute("CREATE EXTENSION postgis")
     session.execute("CREATE TABLE place (id int PRIMARY KEY, geom geometry(Point, 4326), geog geography(Point))")
     with session.cursor().copy("COPY place FROM STDIN") as copy:
-        for number, (x, y) in zip(range(rows), places(random.Random(1))):
-            copy.write(f"{number}\tPOINT({x} {y})\tPOINT({x} {y})\n")
+        for block in blocks:
+            copy.write(block)
     began = time.monotonic()
     for column in ("geom", "geog"):
         session.execute(f"CREATE INDEX ON place USING gist ({column})")
     seconds = time.monotonic() - began
-    session.execute("ANALYZE place")
+    session.execute("VACUUM ANALYZE place")
     return seconds
 
 
@@ -72,7 +80,7 @@ def rate(session, search, queries, seconds):
 def main():
     parser = argparse.ArgumentParser(prog="./dev bench spatial", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rows", type=int, default=1_000_000)
-    parser.add_argument("--seconds", type=float, default=5, help="the length of one round of queries")
+    parser.add_argument("--seconds", type=float, default=3, help="the length of one round of queries")
     parser.add_argument("--dir", help="where data goes; must be a disk, not memory")
     options = parser.parse_args()
     queries, ratios = list(itertools.islice(places(random.Random(2)), QUERIES)), []
@@ -81,7 +89,8 @@ def main():
         folder.chmod(0o755)
         systems = [FlareDB(folder / "flaredb"), PostGIS(folder / "postgres")]
         sessions = [stack.enter_context(pgbench.connect(stack.enter_context(system))) for system in systems]
-        builds = [load(session, options.rows) for session in sessions]
+        blocks = copy_data(options.rows)
+        builds = [load(session, blocks) for session in sessions]
         print(f"{'':<26}{'FlareDB':>10}{'PostGIS':>10}{'ratio':>8}")
         print(f"{'index builds, s':<26}{builds[0]:10.1f}{builds[1]:10.1f}")
         for session in sessions:
