@@ -10,8 +10,8 @@ use i_overlay::core::fill_rule::FillRule;
 
 use crate::{
     Geometry, Kind, Position, Result, Shape, invalid,
-    overlay::{Contour, Operation, contours, overlay_areas},
-    planar::Figure,
+    overlay::{Contour, OverlayOperation, contours, overlay_areas},
+    planar::PlanarComponents,
     reference, sphere, unsupported,
 };
 
@@ -27,16 +27,16 @@ enum EndCap {
 
 /// The form of a buffer's corners and ends.
 #[derive(Clone, Copy, Debug)]
-pub struct Style {
+pub struct BufferStyle {
     quarter_segments: i32,
     end_cap: EndCap,
     has_round_joins: bool,
 }
 
-impl Style {
+impl BufferStyle {
     /// Reads the options of `ST_Buffer`, such as `quad_segs=4 endcap=flat`. Mitred joins and sides are unsupported.
     pub fn parse(options: &str) -> Result<Self> {
-        let mut style = Style { quarter_segments: 8, end_cap: EndCap::Round, has_round_joins: true };
+        let mut style = BufferStyle { quarter_segments: 8, end_cap: EndCap::Round, has_round_joins: true };
         for option in options.split_ascii_whitespace() {
             match option.split_once('=').unwrap_or((option, "")) {
                 ("quad_segs", count) if let Ok(count @ 1..=MAX_QUARTER_SEGMENTS) = count.parse() => {
@@ -101,17 +101,17 @@ impl Style {
 }
 
 /// Returns the polygons within `radius` of a geometry. A negative radius shrinks polygons.
-pub fn buffer(geometry: &Geometry, radius: f64, style: Style) -> Result<Geometry> {
+pub fn buffer(geometry: &Geometry, radius: f64, style: BufferStyle) -> Result<Geometry> {
     Geometry::new(Shape::Point(Some(Position::xy(radius, 0.0)))).check_limits()?;
-    let (figure, mut pieces) = (Figure::of(&geometry.shape), Vec::new());
+    let (components, mut pieces) = (PlanarComponents::of(&geometry.shape), Vec::new());
     if radius > 0.0 {
-        pieces.extend(figure.points.iter().filter_map(|point| style.around_point(*point, radius)));
+        pieces.extend(components.points.iter().filter_map(|point| style.around_point(*point, radius)));
         if let (Shape::Point(_), [ring]) = (&geometry.shape, &pieces[..]) {
             let ring = ring.iter().chain(ring.first()).map(|[x, y]| Position::xy(*x, *y));
             return Ok(geometry.with_flat(Shape::Polygon(vec![ring.collect()])));
         }
         pieces.iter_mut().for_each(|ring| ring.reverse());
-        for line in &figure.lines {
+        for line in &components.lines {
             let (forth, back) = (&line.0[..line.0.len() - 1], Vec::from_iter(line.0[1..].iter().rev().copied()));
             match line.is_closed() && forth.len() > 2 {
                 true => [forth, &back].into_iter().for_each(|walk| style.add_strip(walk, false, radius, &mut pieces)),
@@ -119,7 +119,7 @@ pub fn buffer(geometry: &Geometry, radius: f64, style: Style) -> Result<Geometry
             }
         }
     }
-    for ring in figure.rings().filter(|_| radius != 0.0) {
+    for ring in components.rings().filter(|_| radius != 0.0) {
         let mut walk = ring.0[1..].to_vec();
         if radius < 0.0 {
             walk.reverse();
@@ -129,14 +129,14 @@ pub fn buffer(geometry: &Geometry, radius: f64, style: Style) -> Result<Geometry
     if pieces.iter().flatten().flatten().any(|coordinate| !coordinate.is_finite()) {
         return Err(unsupported("a buffer of segments as short as these"));
     }
-    let operation = if radius < 0.0 { Operation::Difference } else { Operation::Union };
-    let polygons = overlay_areas(&[contours(&figure), pieces], operation, FillRule::NonZero, false);
+    let operation = if radius < 0.0 { OverlayOperation::Difference } else { OverlayOperation::Union };
+    let polygons = overlay_areas(&[contours(&components), pieces], operation, FillRule::NonZero, false);
     Ok(geometry.with_flat(Shape::simplest(polygons, Kind::Polygon)))
 }
 
 /// Like [`buffer`] for a geography, with a radius in metres. It is computed in the shape's zone of UTM, or near a pole
 /// in an azimuthal projection. Fails for a shape that is wider than such a zone.
-pub fn buffer_on_globe(geography: &Geometry, radius: f64, style: Style) -> Result<Geometry> {
+pub fn buffer_on_globe(geography: &Geometry, radius: f64, style: BufferStyle) -> Result<Geometry> {
     const ZONE_DEGREES: f64 = 6.0;
     const POLAR_LATITUDE: f64 = 70.0;
     let Some(bounds) = sphere::bounds(&geography.shape) else { return buffer(geography, radius, style) };

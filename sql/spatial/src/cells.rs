@@ -22,19 +22,48 @@ const LEVEL_STEP: usize = 2;
 const ROUNDING: f64 = 1e-9;
 /// A lower bound of the radius of curvature of all ellipsoids of the Earth, in metres.
 const LEAST_RADIUS: f64 = 6_300_000.0;
+/// The masks that interleave the coordinates of two and of three axes.
+const MORTON_MASKS: [[u128; 7]; 2] = [morton_masks(2), morton_masks(3)];
+
+/// Returns where the bits of a coordinate lie once they are spread in groups of 1, 2, 4 … 64.
+const fn morton_masks(axes: usize) -> [u128; 7] {
+    let (mut masks, mut bit) = ([0_u128; 7], 0_usize);
+    while bit < 8 * CORNER_BYTES / axes {
+        let mut step = 0_usize;
+        while step < 7 {
+            let group = 1_usize << step;
+            masks[step] |= 1_u128 << (bit / group * group * axes + bit % group);
+            step += 1;
+        }
+        bit += 1;
+    }
+    masks
+}
+
+/// Moves bit n of a grid coordinate to the place n · `axes`.
+fn spread_bits(number: u64, axes: usize) -> u128 {
+    let masks = &MORTON_MASKS[axes - 2];
+    (0..6_usize).rev().fold(u128::from(number), |bits, step| (bits | (bits << ((axes - 1) << step))) & masks[step])
+}
+
+/// The inverse of [`spread_bits`]. It ignores the bits of the other axes.
+fn gather_bits(bits: u128, axes: usize) -> u64 {
+    let masks = &MORTON_MASKS[axes - 2];
+    (0..6_usize).fold(bits & masks[0], |bits, step| (bits | (bits >> ((axes - 1) << step))) & masks[step + 1]) as u64
+}
 
 /// The space that an index divides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Space {
+pub enum CoordinateSpace {
     /// X and Y of geometries, in steps of 2⁻²² up to ±2²⁵. The outermost cells reach to infinity.
     Plane,
     /// The unit vectors of geographies, in steps of 2⁻³⁰, which is 6 mm on the Earth.
     Sphere,
 }
 
-impl Space {
+impl CoordinateSpace {
     fn axes(self) -> usize {
-        if self == Space::Plane { 2 } else { 3 }
+        if self == CoordinateSpace::Plane { 2 } else { 3 }
     }
 
     /// Returns the level of the cell that contains all others.
@@ -44,7 +73,7 @@ impl Space {
 
     /// Returns the width of a cell of level 0.
     fn step(self) -> f64 {
-        1.0 / f64::from(if self == Space::Plane { 1 << 22 } else { 1 << 30 })
+        1.0 / f64::from(if self == CoordinateSpace::Plane { 1 << 22 } else { 1 << 30 })
     }
 
     /// Returns the grid coordinates of a point.
@@ -56,15 +85,18 @@ impl Space {
 
     /// Returns the box of a shape; `None` for an empty one.
     pub fn bounds(self, shape: &Shape) -> Option<Bounds> {
-        if self == Space::Plane { shape.bounds() } else { sphere::bounds(shape) }
+        if self == CoordinateSpace::Plane { shape.bounds() } else { sphere::bounds(shape) }
+    }
+
+    /// Returns an upper bound of the length in this space that a distance spans. On the sphere, that is in metres.
+    pub fn margin(self, distance: f64) -> f64 {
+        if self == CoordinateSpace::Plane { distance * (1.0 + ROUNDING) } else { distance / LEAST_RADIUS + ROUNDING }
     }
 
     /// Returns a box that overlaps the box of each shape within `distance` of `bounds`, which on the sphere is in metres.
     /// It also overlaps each box for which the box operators, in their single precision, find a common point.
     pub fn reach(self, bounds: Bounds, distance: f64) -> Bounds {
-        let margin =
-            if self == Space::Plane { distance * (1.0 + ROUNDING) } else { distance / LEAST_RADIUS + ROUNDING };
-        let rounded = bounds.expanded([margin; 3]).rounded();
+        let rounded = bounds.expanded([self.margin(distance); 3]).rounded();
         Bounds { min: rounded.min.map(f64::next_down), max: rounded.max.map(f64::next_up) }.rounded()
     }
 
@@ -97,8 +129,9 @@ impl Space {
     }
 
     /// Returns the smallest cells of which at most `most` cover the box, and the larger cells around them under which
-    /// shapes are stored.
+    /// shapes are stored. The sphere gets three times as many, because its surface cuts only one layer of them.
     pub fn covering(self, bounds: Bounds, most: u64) -> (Vec<Cell>, Vec<Cell>) {
+        let most = if self == CoordinateSpace::Plane { most } else { 3 * most };
         let is_coarse = |level: &u8| self.counts(bounds, *level).into_iter().fold(1, u64::saturating_mul) <= most;
         let level = (0..self.top_level()).find(is_coarse).unwrap_or(self.top_level());
         let larger =
@@ -113,23 +146,19 @@ pub struct Cell {
     /// The interleaved bits of the least corner.
     corner: u128,
     level: u8,
-    space: Space,
+    space: CoordinateSpace,
 }
 
 impl Cell {
     /// Returns the cell with these numbers on the axes of its level.
-    fn new(space: Space, numbers: [u64; 3], level: u8) -> Self {
-        let mut corner = 0;
-        for bit in (0..space.top_level() - level).rev() {
-            corner = numbers[..space.axes()]
-                .iter()
-                .fold(corner, |bits, number| (bits << 1) | u128::from((number >> bit) & 1));
-        }
-        Cell { corner: corner << (usize::from(level) * space.axes()), level, space }
+    fn new(space: CoordinateSpace, numbers: [u64; 3], level: u8) -> Self {
+        let axes = space.axes();
+        let interleave = |bits: u128, number: &u64| (bits << 1) | spread_bits(*number << level, axes);
+        Cell { corner: numbers[..axes].iter().fold(0, interleave), level, space }
     }
 
     /// Decodes a term. Returns `None` for other bytes.
-    pub fn from_term(space: Space, term: &[u8]) -> Option<Self> {
+    pub fn from_term(space: CoordinateSpace, term: &[u8]) -> Option<Self> {
         let (level, corner) = term.split_last().filter(|(_, corner)| corner.len() == CORNER_BYTES)?;
         let corner = corner.iter().fold(0, |bits, byte| (bits << 8) | u128::from(*byte));
         (!level <= space.top_level()).then_some(Cell { corner, level: !level, space })
@@ -169,18 +198,48 @@ impl Cell {
         (1_u64 << self.level) as f64 * self.space.step()
     }
 
+    /// Returns whether a point can be stored within this cell. Most cubes do not touch the sphere.
+    pub fn can_hold_points(self) -> bool {
+        if self.space == CoordinateSpace::Plane {
+            return true;
+        }
+        let own = self.bounds();
+        let farthest = Bounds::at(std::array::from_fn(|axis| own.min[axis].abs().max(own.max[axis].abs())));
+        let from_centre = |bounds: Bounds| bounds.distance(Bounds::default(), 3);
+        from_centre(own) <= 1.0 + ROUNDING && from_centre(farthest) >= 1.0 - ROUNDING
+    }
+
     /// Returns a lower bound of the distance between a point of this cell and one of the box. On the sphere, it is the
     /// length of the chord.
     pub fn distance(self, other: Bounds) -> f64 {
+        let exact = self.bounds().distance(other, self.space.axes());
+        (exact * (1.0 - ROUNDING) - self.space.step() * ROUNDING.sqrt()).max(0.0)
+    }
+
+    fn bounds(self) -> Bounds {
         let (axes, top) = (self.space.axes(), usize::from(self.space.top_level()));
         let mut own = Bounds::default();
         for axis in 0..axes {
-            let bit = |number: usize| (((self.corner >> (number * axes + axes - 1 - axis)) & 1) as u64) << number;
-            let first = (0..top).map(bit).sum::<u64>();
+            let first = gather_bits(self.corner >> (axes - 1 - axis), axes);
             let start = (first as f64 - (1_u64 << (top - 1)) as f64) * self.space.step();
             own.min[axis] = if first == 0 { f64::NEG_INFINITY } else { start };
             own.max[axis] = if (first + (1 << self.level)) >> top > 0 { f64::INFINITY } else { start + self.width() };
         }
-        (own.distance(other, axes) * (1.0 - ROUNDING) - self.space.step() * ROUNDING.sqrt()).max(0.0)
+        own
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bits_are_interleaved_in_z_order() {
+        for (axes, number) in [(2_usize, 0xfedc_ba98_7651_u64), (2, (1 << 48) - 1), (3, 0x8765_4321), (3, 0xffff_ffff)]
+        {
+            let expected: u128 = (0..96 / axes).map(|bit| u128::from((number >> bit) & 1) << (bit * axes)).sum();
+            assert_eq!(spread_bits(number, axes), expected);
+            assert_eq!(gather_bits(expected | (expected << 1), axes), number);
+        }
     }
 }

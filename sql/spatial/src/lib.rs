@@ -7,6 +7,7 @@
 //!   planar      measures and predicates in the plane               sphere     the same on the globe, for `geography`
 //!   overlay     intersections, unions and differences              buffer     the area within a distance
 //!   reference   the EPSG's reference systems, and transforms       cells      the cells of spatial indexes
+//!   box_tree    the closest pair of edges of two shapes
 //! ```
 //!
 //! The libraries `geo` and `i_overlay` decide the topology, GeographicLib measures on the ellipsoid, and `proj4rs`
@@ -14,6 +15,7 @@
 //!
 //! Not here: SQL, curved shapes, surfaces in three dimensions, rasters and topologies.
 
+mod box_tree;
 pub mod buffer;
 pub mod cells;
 pub mod construct;

@@ -13,7 +13,7 @@ use i_overlay::{
 
 use crate::{
     Geometry, Kind, Position, Result, Shape,
-    planar::{self, Figure, each_near_pair, nearest_fraction, position},
+    planar::{self, PlanarComponents, each_near_pair, nearest_fraction, position},
     unsupported,
 };
 
@@ -22,7 +22,7 @@ const GRID_ERROR: f64 = 4.0 * f64::EPSILON;
 
 /// A set operation on two shapes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Operation {
+pub enum OverlayOperation {
     /// The points of both.
     Intersection,
     /// The points of either.
@@ -33,13 +33,13 @@ pub enum Operation {
     SymmetricDifference,
 }
 
-impl Operation {
+impl OverlayOperation {
     fn includes(self, [first, second]: [bool; 2]) -> bool {
         match self {
-            Operation::Intersection => first && second,
-            Operation::Union => first || second,
-            Operation::Difference => first && !second,
-            Operation::SymmetricDifference => first != second,
+            OverlayOperation::Intersection => first && second,
+            OverlayOperation::Union => first || second,
+            OverlayOperation::Difference => first && !second,
+            OverlayOperation::SymmetricDifference => first != second,
         }
     }
 }
@@ -47,14 +47,14 @@ impl Operation {
 /// A ring without its last position.
 pub(crate) type Contour = Vec<[f64; 2]>;
 
-pub(crate) fn contours(figure: &Figure) -> Vec<Contour> {
-    figure.rings().map(|ring| ring.0[1..].iter().map(|vertex| [vertex.x, vertex.y]).collect()).collect()
+pub(crate) fn contours(components: &PlanarComponents) -> Vec<Contour> {
+    components.rings().map(|ring| ring.0[1..].iter().map(|vertex| [vertex.x, vertex.y]).collect()).collect()
 }
 
 /// Combines two areas. The outer rings of the result run clockwise.
 pub(crate) fn overlay_areas(
     operands: &[Vec<Contour>; 2],
-    operation: Operation,
+    operation: OverlayOperation,
     fill: FillRule,
     keeps_collinear: bool,
 ) -> Vec<Shape> {
@@ -66,10 +66,10 @@ pub(crate) fn overlay_areas(
     (options.preserve_input_collinear, options.preserve_output_collinear) = (keeps_collinear, keeps_collinear);
     options.clean_result = false;
     let rule = match operation {
-        Operation::Intersection => OverlayRule::Intersect,
-        Operation::Union => OverlayRule::Union,
-        Operation::Difference => OverlayRule::Difference,
-        Operation::SymmetricDifference => OverlayRule::Xor,
+        OverlayOperation::Intersection => OverlayRule::Intersect,
+        OverlayOperation::Union => OverlayRule::Union,
+        OverlayOperation::Difference => OverlayRule::Difference,
+        OverlayOperation::SymmetricDifference => OverlayRule::Xor,
     };
     let mut overlay = FloatOverlay::<[f64; 2], i64>::from_subj_and_clip_custom(
         &operands[0],
@@ -122,9 +122,9 @@ struct Path<'a> {
     line: &'a LineString,
 }
 
-fn paths_of(figure: &Figure, operand: usize) -> impl Iterator<Item = Path<'_>> {
-    let lines = figure.lines.iter().map(move |line| Path { operand, is_ring: false, line });
-    lines.chain(figure.rings().map(move |line| Path { operand, is_ring: true, line }))
+fn paths_of(components: &PlanarComponents, operand: usize) -> impl Iterator<Item = Path<'_>> {
+    let lines = components.lines.iter().map(move |line| Path { operand, is_ring: false, line });
+    lines.chain(components.rings().map(move |line| Path { operand, is_ring: true, line }))
 }
 
 /// Paths that have been cut where they meet.
@@ -179,8 +179,8 @@ struct Label {
 }
 
 /// Returns the lines of a result, and the points at which the operands of an intersection only touch or cross.
-fn overlay_lines(figures: &[Figure; 2], operation: Operation) -> (Vec<Shape>, Vec<Coord>) {
-    let paths = Vec::from_iter(paths_of(&figures[0], 0).chain(paths_of(&figures[1], 1)));
+fn overlay_lines(operands: &[PlanarComponents; 2], operation: OverlayOperation) -> (Vec<Shape>, Vec<Coord>) {
+    let paths = Vec::from_iter(paths_of(&operands[0], 0).chain(paths_of(&operands[1], 1)));
     let Noding { pieces, nodes } = Noding::new(&paths);
     let mut labels = BTreeMap::<[PointKey; 2], [Label; 2]>::new();
     for (owner, piece) in &pieces {
@@ -193,7 +193,8 @@ fn overlay_lines(figures: &[Figure; 2], operation: Operation) -> (Vec<Shape>, Ve
     }
     let is_shared =
         |owners: &BTreeSet<usize>| (0..2).all(|operand| owners.iter().any(|at| paths[*at].operand == operand));
-    let shared = nodes.iter().filter(|(_, (_, owners))| operation == Operation::Intersection && is_shared(owners));
+    let shared =
+        nodes.iter().filter(|(_, (_, owners))| operation == OverlayOperation::Intersection && is_shared(owners));
     let mut isolated = BTreeMap::from_iter(shared.map(|(key, (point, _))| (*key, *point)));
     let (mut lines, mut previous) = (Vec::<Vec<Position>>::new(), None);
     for (at, (owner, piece)) in pieces.iter().enumerate() {
@@ -204,7 +205,7 @@ fn overlay_lines(figures: &[Figure; 2], operation: Operation) -> (Vec<Shape>, Ve
         }
         let middle = (piece.start + piece.end) / 2.0;
         let sides =
-            [0, 1].map(|operand| labels[operand].sides.unwrap_or_else(|| [figures[operand].area_covers(middle); 2]));
+            [0, 1].map(|operand| labels[operand].sides.unwrap_or_else(|| [operands[operand].area_covers(middle); 2]));
         let is_by_area = (0..2).any(|side| operation.includes(sides.map(|sides| sides[side])));
         let is_included =
             operation.includes([0, 1].map(|operand| labels[operand].is_line || sides[operand] != [false; 2]));
@@ -224,30 +225,31 @@ fn overlay_lines(figures: &[Figure; 2], operation: Operation) -> (Vec<Shape>, Ve
 }
 
 /// Returns the operands' own points that belong to a result, and lie on none of its lines and polygons.
-fn overlay_points(figures: &[Figure; 2], operation: Operation) -> impl Iterator<Item = Coord> {
-    let members = figures.each_ref().map(|figure| BTreeSet::from_iter(figure.points.iter().copied().map(key)));
-    figures.iter().flat_map(|figure| figure.points.iter().copied()).filter(move |point| {
-        let on_extent = figures.each_ref().map(|figure| figure.extent_covers(*point));
+fn overlay_points(operands: &[PlanarComponents; 2], operation: OverlayOperation) -> impl Iterator<Item = Coord> {
+    let members = operands.each_ref().map(|components| BTreeSet::from_iter(components.points.iter().copied().map(key)));
+    operands.iter().flat_map(|components| components.points.iter().copied()).filter(move |point| {
+        let on_extent = operands.each_ref().map(|components| components.extent_covers(*point));
         let is_member = [0, 1].map(|operand| on_extent[operand] || members[operand].contains(&key(*point)));
         operation.includes(is_member) && !operation.includes(on_extent)
     })
 }
 
-fn combine(one: &Geometry, other: &Shape, operation: Operation) -> Result<Geometry> {
+fn combine(one: &Geometry, other: &Shape, operation: OverlayOperation) -> Result<Geometry> {
     if one.axes.has_z {
         return Err(unsupported("an intersection, union or difference of geometries with Z"));
     }
-    let figures = [Figure::of(&one.shape), Figure::of(other)];
-    let polygons = overlay_areas(&figures.each_ref().map(contours), operation, FillRule::NonZero, true);
-    let has_lines = operation == Operation::Intersection || figures.iter().any(|figure| !figure.lines.is_empty());
-    let (lines, mut points) = if has_lines { overlay_lines(&figures, operation) } else { Default::default() };
-    points.extend(overlay_points(&figures, operation));
+    let operands = [PlanarComponents::of(&one.shape), PlanarComponents::of(other)];
+    let polygons = overlay_areas(&operands.each_ref().map(contours), operation, FillRule::NonZero, true);
+    let has_lines =
+        operation == OverlayOperation::Intersection || operands.iter().any(|components| !components.lines.is_empty());
+    let (lines, mut points) = if has_lines { overlay_lines(&operands, operation) } else { Default::default() };
+    points.extend(overlay_points(&operands, operation));
     points.sort_by(|one, other| one.x.total_cmp(&other.x).then(one.y.total_cmp(&other.y)));
     points.dedup();
     let points = points.into_iter().map(|point| Shape::Point(Some(position(point))));
     let dimension = match operation {
-        Operation::Intersection => one.shape.dimension().min(other.dimension()),
-        Operation::Difference => one.shape.dimension(),
+        OverlayOperation::Intersection => one.shape.dimension().min(other.dimension()),
+        OverlayOperation::Difference => one.shape.dimension(),
         _ => one.shape.dimension().max(other.dimension()),
     };
     let empty = Kind::from_code(dimension + 1).unwrap_or(Kind::GeometryCollection);
@@ -255,12 +257,11 @@ fn combine(one: &Geometry, other: &Shape, operation: Operation) -> Result<Geomet
 }
 
 /// Computes a set operation. The result has no M. Fails for different SRIDs, and for geometries with Z.
-pub fn overlay(one: &Geometry, other: &Geometry, operation: Operation) -> Result<Geometry> {
+pub fn overlay(one: &Geometry, other: &Geometry, operation: OverlayOperation) -> Result<Geometry> {
     one.check_same_srid(other)?;
     match (operation, one.shape.is_empty(), other.shape.is_empty()) {
-        (Operation::Intersection, _, true) | (Operation::Union | Operation::SymmetricDifference, true, _) => {
-            Ok(other.clone())
-        }
+        (OverlayOperation::Intersection, _, true)
+        | (OverlayOperation::Union | OverlayOperation::SymmetricDifference, true, _) => Ok(other.clone()),
         (_, true, _) | (_, _, true) => Ok(one.clone()),
         _ if other.axes.has_z => combine(other, &one.shape, operation),
         _ => combine(one, &other.shape, operation),
@@ -269,7 +270,7 @@ pub fn overlay(one: &Geometry, other: &Geometry, operation: Operation) -> Result
 
 /// Returns the union of all parts of a geometry. Fails for a geometry with Z.
 pub fn unary_union(geometry: &Geometry) -> Result<Geometry> {
-    combine(geometry, &Shape::Point(None), Operation::Union)
+    combine(geometry, &Shape::Point(None), OverlayOperation::Union)
 }
 
 /// Implements `ST_MakeValid`: the area of rings that cross becomes what an odd number of them enclose. Fails if a part
@@ -278,16 +279,17 @@ pub fn make_valid(geometry: &Geometry) -> Result<Geometry> {
     if planar::invalidity(&geometry.shape).is_none() {
         return Ok(geometry.clone());
     }
-    let figure = Figure::of(&geometry.shape);
-    let pieces = Noding::new(&Vec::from_iter(paths_of(&figure, 0))).pieces;
+    let components = PlanarComponents::of(&geometry.shape);
+    let pieces = Noding::new(&Vec::from_iter(paths_of(&components, 0))).pieces;
     let is_repairable = matches!(geometry.shape.kind(), Kind::Polygon | Kind::MultiPolygon)
         && !geometry.axes.has_z
-        && figure.points.is_empty()
+        && components.points.is_empty()
         && BTreeSet::from_iter(pieces.iter().map(|(_, piece)| edge_key(*piece).0)).len() == pieces.len();
     if !is_repairable {
         return Err(unsupported("ST_MakeValid of this geometry"));
     }
-    let polygons = overlay_areas(&[contours(&figure), Vec::new()], Operation::Union, FillRule::EvenOdd, true);
+    let polygons =
+        overlay_areas(&[contours(&components), Vec::new()], OverlayOperation::Union, FillRule::EvenOdd, true);
     Ok(geometry.with_flat(match geometry.shape {
         Shape::Multi(kind, _) => Shape::Multi(kind, polygons),
         _ => Shape::simplest(polygons, Kind::Polygon),
@@ -296,15 +298,15 @@ pub fn make_valid(geometry: &Geometry) -> Result<Geometry> {
 
 /// Implements `ST_IsSimple`: no point repeats, and lines meet only at ends that are their boundary.
 pub fn is_simple(shape: &Shape) -> bool {
-    let figure = Figure::of(shape);
+    let components = PlanarComponents::of(shape);
     match shape {
         Shape::Multi(Kind::GeometryCollection, members) => members.iter().all(is_simple),
         _ if shape.dimension() == 0 => {
-            BTreeSet::from_iter(figure.points.iter().copied().map(key)).len() == figure.points.len()
+            BTreeSet::from_iter(components.points.iter().copied().map(key)).len() == components.points.len()
         }
-        _ if shape.dimension() == 2 => paths_of(&figure, 0).all(|ring| Noding::new(&[ring]).nodes.is_empty()),
+        _ if shape.dimension() == 2 => paths_of(&components, 0).all(|ring| Noding::new(&[ring]).nodes.is_empty()),
         _ => {
-            let noding = Noding::new(&Vec::from_iter(paths_of(&figure, 0)));
+            let noding = Noding::new(&Vec::from_iter(paths_of(&components, 0)));
             let mut degrees = BTreeMap::<(PointKey, usize), usize>::new();
             for (owner, piece) in &noding.pieces {
                 [piece.start, piece.end]

@@ -11,7 +11,7 @@ use geo::{
     dimensions::Dimensions, line_intersection::line_intersection, orient::Direction, relate::IntersectionMatrix,
 };
 
-use crate::{Axes, Bounds, Geometry, Kind, Position, Result, Shape, invalid, unsupported};
+use crate::{Axes, Bounds, Geometry, Kind, Position, Result, Shape, box_tree, invalid, unsupported};
 
 pub(crate) fn coord(position: &Position) -> Coord {
     Coord { x: position.x, y: position.y }
@@ -30,29 +30,29 @@ fn line_string(path: &[Position]) -> LineString {
 
 /// The parts of a shape as the library `geo` takes them. None is empty, and a line has two different positions.
 #[derive(Default)]
-pub(crate) struct Figure {
+pub(crate) struct PlanarComponents {
     pub points: Vec<Coord>,
     pub lines: Vec<LineString>,
     /// The interior lies to the left of each ring.
     pub polygons: Vec<Polygon>,
 }
 
-impl Figure {
+impl PlanarComponents {
     pub fn of(shape: &Shape) -> Self {
-        let mut figure = Figure::default();
+        let mut components = PlanarComponents::default();
         for part in shape.parts() {
             let mut paths = part.paths().into_iter().map(line_string);
             match (part, paths.next()) {
                 (_, None) => {}
-                (_, Some(LineString(coords))) if coords.len() == 1 => figure.points.extend(coords),
+                (_, Some(LineString(coords))) if coords.len() == 1 => components.points.extend(coords),
                 (Shape::Polygon(_), Some(shell)) => {
                     let holes = paths.filter(|hole| hole.0.len() > 1).collect();
-                    figure.polygons.push(Polygon::new(shell, holes).orient(Direction::Default));
+                    components.polygons.push(Polygon::new(shell, holes).orient(Direction::Default));
                 }
-                (_, Some(line)) => figure.lines.push(line),
+                (_, Some(line)) => components.lines.push(line),
             }
         }
-        figure
+        components
     }
 
     pub fn rings(&self) -> impl Iterator<Item = &LineString> {
@@ -76,7 +76,7 @@ impl Figure {
     }
 
     /// Returns the first vertex of a part that lies in a polygon of `other`.
-    fn start_inside(&self, other: &Figure) -> Option<Coord> {
+    fn start_inside(&self, other: &PlanarComponents) -> Option<Coord> {
         let starts = self.lines.iter().chain(self.rings()).map(|path| path.0[0]);
         self.points.iter().copied().chain(starts).find(|start| other.area_covers(*start))
     }
@@ -84,9 +84,9 @@ impl Figure {
     /// Returns the parts of the greatest dimension.
     fn into_highest(self) -> geo::Geometry {
         match self {
-            Figure { polygons, .. } if !polygons.is_empty() => MultiPolygon(polygons).into(),
-            Figure { lines, .. } if !lines.is_empty() => MultiLineString(lines).into(),
-            Figure { points, .. } => MultiPoint::from(points).into(),
+            PlanarComponents { polygons, .. } if !polygons.is_empty() => MultiPolygon(polygons).into(),
+            PlanarComponents { lines, .. } if !lines.is_empty() => MultiLineString(lines).into(),
+            PlanarComponents { points, .. } => MultiPoint::from(points).into(),
         }
     }
 }
@@ -123,29 +123,17 @@ pub fn nearest_positions(one: &Shape, other: &Shape) -> Option<[Position; 2]> {
     if let (Shape::Point(one), Shape::Point(other)) = (one, other) {
         return Some([(*one)?, (*other)?]);
     }
-    let (one, other) = (Figure::of(one), Figure::of(other));
+    let (one, other) = (PlanarComponents::of(one), PlanarComponents::of(other));
     if let Some(inside) = one.start_inside(&other).or_else(|| other.start_inside(&one)) {
         return Some([position(inside); 2]);
     }
-    let others = Vec::from_iter(other.segments().into_iter().map(|segment| (segment, segment_bounds(segment))));
-    let around_others = others.iter().map(|(_, bounds)| *bounds).reduce(Bounds::union)?;
-    let (mut nearest, mut least) = (None, f64::INFINITY);
-    for own in one.segments() {
-        let own_bounds = segment_bounds(own);
-        if own_bounds.distance(around_others, 2) > least {
-            continue;
-        }
-        for (segment, bounds) in &others {
-            if own_bounds.distance(*bounds, 2) > least {
-                continue;
-            }
-            let [from, to] = nearest_of_segments(own, *segment);
-            if from.distance(to) < least {
-                (nearest, least) = (Some([from, to]), from.distance(to));
-            }
-        }
-    }
-    nearest
+    let (segments, others) = (one.segments(), other.segments());
+    let boxes = [&segments, &others].map(|set| Vec::from_iter(set.iter().copied().map(segment_bounds)));
+    let distance = |own: usize, place: usize| {
+        let [from, to] = nearest_of_segments(segments[own], others[place]);
+        from.distance(to)
+    };
+    box_tree::closest_pair(boxes, &distance).map(|[own, place]| nearest_of_segments(segments[own], others[place]))
 }
 
 fn segment_bounds(segment: Line) -> Bounds {
@@ -162,7 +150,7 @@ pub fn intersects(one: &Shape, other: &Shape) -> bool {
     if !one.bounds().zip(other.bounds()).is_some_and(|(one, other)| one.overlaps(other, 2)) {
         return false;
     }
-    let (one, other) = (Figure::of(one), Figure::of(other));
+    let (one, other) = (PlanarComponents::of(one), PlanarComponents::of(other));
     if one.start_inside(&other).or_else(|| other.start_inside(&one)).is_some() {
         return true;
     }
@@ -197,7 +185,7 @@ fn intersection_matrix(one: &Shape, other: &Shape) -> Result<IntersectionMatrix>
         Kind::GeometryCollection if shape.paths().len() > 1 => {
             Err(unsupported("this predicate of a GeometryCollection"))
         }
-        _ => Ok(Figure::of(shape).into_highest()),
+        _ => Ok(PlanarComponents::of(shape).into_highest()),
     };
     let (one, other) = (convert(one)?, convert(other)?);
     guarded(|| one.relate(&other))
@@ -227,7 +215,7 @@ pub fn matches_pattern(matrix: &str, pattern: &str) -> Result<bool> {
 
 /// A named relation between two shapes. Each implies a common point, except that empty shapes are equal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Relation {
+pub enum SpatialPredicate {
     /// The first has all points of the second, and their interiors meet.
     Contains,
     /// The interior of the first has all points of the second.
@@ -244,38 +232,40 @@ pub enum Relation {
     Touches,
 }
 
-impl Relation {
+impl SpatialPredicate {
     /// Tests the relation. Fails for most collections of mixed kinds.
     pub fn holds(self, one: &Shape, other: &Shape) -> Result<bool> {
         let Some((outer, inner)) = one.bounds().zip(other.bounds()) else {
-            return Ok(self == Relation::Equals && one.is_empty() && other.is_empty());
+            return Ok(self == SpatialPredicate::Equals && one.is_empty() && other.is_empty());
         };
-        let is_containment = matches!(self, Relation::Contains | Relation::ContainsProperly | Relation::Covers);
+        let is_containment =
+            matches!(self, SpatialPredicate::Contains | SpatialPredicate::ContainsProperly | SpatialPredicate::Covers);
         if !outer.overlaps(inner, 2) || (is_containment && !outer.contains(inner)) {
             return Ok(false);
         }
-        if self == Relation::Equals && one == other {
+        if self == SpatialPredicate::Equals && one == other {
             return Ok(true);
         }
         if let (true, Kind::Polygon | Kind::MultiPolygon, Shape::Point(Some(point))) =
             (is_containment, one.kind(), other)
         {
-            let accepts =
-                |place| place == CoordPos::Inside || (place == CoordPos::OnBoundary && self == Relation::Covers);
-            return Ok(Figure::of(one)
+            let accepts = |place| {
+                place == CoordPos::Inside || (place == CoordPos::OnBoundary && self == SpatialPredicate::Covers)
+            };
+            return Ok(PlanarComponents::of(one)
                 .polygons
                 .iter()
                 .any(|polygon| accepts(polygon.coordinate_position(&coord(point)))));
         }
         let matrix = intersection_matrix(one, other)?;
         Ok(match self {
-            Relation::Contains => matrix.is_contains(),
-            Relation::ContainsProperly => matrix.is_contains_properly(),
-            Relation::Covers => matrix.is_covers(),
-            Relation::Crosses => matrix.is_crosses(),
-            Relation::Equals => matrix.is_equal_topo(),
-            Relation::Overlaps => matrix.is_overlaps(),
-            Relation::Touches => matrix.is_touches(),
+            SpatialPredicate::Contains => matrix.is_contains(),
+            SpatialPredicate::ContainsProperly => matrix.is_contains_properly(),
+            SpatialPredicate::Covers => matrix.is_covers(),
+            SpatialPredicate::Crosses => matrix.is_crosses(),
+            SpatialPredicate::Equals => matrix.is_equal_topo(),
+            SpatialPredicate::Overlaps => matrix.is_overlaps(),
+            SpatialPredicate::Touches => matrix.is_touches(),
         })
     }
 }
@@ -289,7 +279,7 @@ pub fn invalidity(shape: &Shape) -> Option<String> {
             Some("Too few points in geometry component".to_owned())
         }
         _ => {
-            let polygons = MultiPolygon(Figure::of(shape).polygons);
+            let polygons = MultiPolygon(PlanarComponents::of(shape).polygons);
             guarded(|| polygons.check_validation().err().map(|error| error.to_string()))
                 .unwrap_or_else(|_| Some("Self-intersection".to_owned()))
         }
@@ -298,7 +288,7 @@ pub fn invalidity(shape: &Shape) -> Option<String> {
 
 /// Returns the area of all polygons.
 pub fn area(shape: &Shape) -> f64 {
-    Figure::of(shape).polygons.iter().fold(0.0, |sum, polygon| sum + polygon.unsigned_area())
+    PlanarComponents::of(shape).polygons.iter().fold(0.0, |sum, polygon| sum + polygon.unsigned_area())
 }
 
 /// Sums `measure` over the segments of all lines, or with `of_rings` over those of all polygons.
@@ -314,24 +304,24 @@ pub fn length(shape: &Shape, of_rings: bool, uses_z: bool) -> f64 {
 
 /// Returns the centre of mass of the parts with the greatest dimension.
 pub fn centroid(shape: &Shape) -> Option<Position> {
-    Figure::of(shape).into_highest().centroid().map(|centre| position(centre.0))
+    PlanarComponents::of(shape).into_highest().centroid().map(|centre| position(centre.0))
 }
 
 /// Implements `ST_PointOnSurface`. For polygons it is the middle of the widest stretch on a line across the middle of
 /// each. Otherwise it is the vertex nearest to the centroid, and if possible no end of a line. A vertex keeps its Z.
 pub fn point_on_surface(geometry: &Geometry) -> Geometry {
-    let figure = Figure::of(&geometry.shape);
-    let stretches = figure.polygons.iter().flat_map(middle_stretches);
+    let components = PlanarComponents::of(&geometry.shape);
+    let stretches = components.polygons.iter().flat_map(middle_stretches);
     let widest = stretches.reduce(|best, next| if next.dx() > best.dx() { next } else { best });
     if let Some(stretch) = widest {
         let middle = Position::xy(stretch.start.x.midpoint(stretch.end.x), stretch.start.y);
         return geometry.with_flat(Shape::Point(Some(middle)));
     }
-    let inner = Vec::from_iter(figure.lines.iter().flat_map(|line| &line.0[1..line.0.len() - 1]));
-    let ends = Vec::from_iter(figure.lines.iter().flat_map(|line| [&line.0[0], &line.0[line.0.len() - 1]]));
-    let flat_polygons = Vec::from_iter(figure.rings().take(1).map(|ring| &ring.0[0]));
+    let inner = Vec::from_iter(components.lines.iter().flat_map(|line| &line.0[1..line.0.len() - 1]));
+    let ends = Vec::from_iter(components.lines.iter().flat_map(|line| [&line.0[0], &line.0[line.0.len() - 1]]));
+    let flat_polygons = Vec::from_iter(components.rings().take(1).map(|ring| &ring.0[0]));
     let candidates =
-        [flat_polygons, inner, ends, figure.points.iter().collect()].into_iter().find(|all| !all.is_empty());
+        [flat_polygons, inner, ends, components.points.iter().collect()].into_iter().find(|all| !all.is_empty());
     let nearest = || {
         let centre = centroid(&geometry.shape)?;
         let candidates = candidates?.into_iter().map(|vertex| position(*vertex));

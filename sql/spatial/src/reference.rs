@@ -1,7 +1,7 @@
 //! The reference systems of the EPSG, and transforms between them. An SRID is an EPSG code.
 //!
-//! A change of datum uses the one Helmert transform of each system's definition, and no grids. PROJ chooses among
-//! several by area, so results between different datums may differ from PostGIS's by some metres.
+//! A transform keeps the datum, or goes between datums that coincide with WGS 84, such as ETRS89 and NAD83. Any other
+//! change of datum is refused: it needs grids or a choice among Helmert transforms by area, or it is metres off.
 
 use proj4rs::Proj;
 
@@ -9,6 +9,14 @@ use crate::{Error, Geometry, Result, invalid, unsupported};
 
 /// The SRID of longitudes and latitudes on WGS 84.
 pub const WGS84: i32 = 4326;
+/// The datums whose PROJ strings disagree with PROJ 9.1 on whether they coincide with WGS 84, and PROJ's answer.
+const DATUM_CORRECTIONS: [(&str, bool); 5] = [
+    ("China 2000", true),
+    ("Costa Rica 2005", false),
+    ("Geocentric Datum of Australia 2020", true),
+    ("NAD83 Canadian Spatial Reference System", false),
+    ("Posiciones Geodesicas Argentinas 2007", false),
+];
 
 /// Returns all SRIDs in ascending order.
 pub fn srids() -> impl Iterator<Item = i32> {
@@ -55,12 +63,40 @@ fn complete_proj_text(srid: i32) -> Result<&'static str> {
     }
 }
 
-/// Implements `ST_Transform`. Fails for an unknown SRID, and for a position outside a projection.
+/// Returns the name of a system's datum.
+fn datum_name(srid: i32) -> Option<String> {
+    let [wkt, _] = definition(srid)?;
+    Some(wkt.split_once(",DATUM[\"")?.1.split('"').next()?.replace('_', " "))
+}
+
+/// Returns whether the system with this datum and PROJ string needs no shift to WGS 84.
+fn coincides_with_wgs84(datum: Option<&str>, text: &str) -> bool {
+    if let Some((_, coincides)) = DATUM_CORRECTIONS.iter().find(|(name, _)| datum == Some(*name)) {
+        return *coincides;
+    }
+    text.split_ascii_whitespace().any(|option| match option.strip_prefix("+towgs84=") {
+        Some(shifts) => shifts.split(',').all(|shift| shift == "0"),
+        None => matches!(option, "+datum=WGS84" | "+datum=NAD83" | "+nadgrids=@null"),
+    })
+}
+
+/// Implements `ST_Transform`. Fails for an unknown SRID, for a shift of the datum, and for a position outside a
+/// projection.
 pub fn transform(geometry: Geometry, srid: i32) -> Result<Geometry> {
     match geometry.srid {
         0 => Err(invalid("ST_Transform: Input geometry has unknown (0) SRID")),
         own if own == srid => Ok(geometry),
-        own => Ok(Geometry { srid, ..reproject(geometry, complete_proj_text(own)?, complete_proj_text(srid)?)? }),
+        own => {
+            let (from, to) = (complete_proj_text(own)?, complete_proj_text(srid)?);
+            let (source, target) = (datum_name(own), datum_name(srid));
+            if (source.is_some() && source == target)
+                || (coincides_with_wgs84(source.as_deref(), from) && coincides_with_wgs84(target.as_deref(), to))
+            {
+                Ok(Geometry { srid, ..reproject(geometry, from, to)? })
+            } else {
+                Err(unsupported(format!("ST_Transform between the datums of the SRIDs {own} and {srid}")))
+            }
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use std::f64::consts::{PI, TAU};
 
 use geographiclib_rs::{DirectGeodesic, Geodesic, InverseGeodesic, PolygonArea, Winding};
 
-use crate::{Bounds, Geometry, Position, Result, Shape, invalid, planar, reference, unsupported};
+use crate::{Bounds, Geometry, Position, Result, Shape, box_tree, invalid, planar, reference, unsupported};
 
 /// The angle, in radians, below which two points count as one. It is 0.06 µm on the Earth.
 const TOLERANCE: f64 = 1e-14;
@@ -94,6 +94,12 @@ impl Vertex {
     }
 }
 
+/// Returns the length of the straight line between two points of the unit sphere.
+fn chord([from, to]: [Vertex; 2]) -> f64 {
+    let offset = minus(from.vector, to.vector);
+    dot(offset, offset).sqrt()
+}
+
 /// An edge, or a point as an edge of length 0.
 #[derive(Clone, Copy)]
 struct Edge {
@@ -126,6 +132,23 @@ impl Edge {
     fn candidates(&self, target: Vertex) -> impl Iterator<Item = Vertex> + use<> {
         let foot = self.foot(target.vector).map(|vector| Vertex { position: position_of(vector), vector });
         self.ends.into_iter().chain(foot)
+    }
+
+    /// Returns a box around the arc, which rises above its chord by at most a quarter of the chord's square.
+    fn bounds(&self) -> Bounds {
+        let [start, end] = self.ends.map(|end| end.vector);
+        Bounds::at(start).union(Bounds::at(end)).expanded([chord(self.ends).powi(2) / 4.0 + TOLERANCE; 3])
+    }
+
+    /// Returns the point of each edge that is nearest to the other. For edges that cross, it returns one point twice.
+    fn nearest_vertices(&self, other: &Edge) -> [Vertex; 2] {
+        if self.crosses(other) {
+            return [self.ends[0]; 2];
+        }
+        let from_own = self.ends.into_iter().flat_map(|end| other.candidates(end).map(move |near| [end, near]));
+        let from_other = other.ends.into_iter().flat_map(|end| self.candidates(end).map(move |near| [near, end]));
+        let nearer = |best: [Vertex; 2], pair: [Vertex; 2]| if chord(pair) < chord(best) { pair } else { best };
+        from_own.chain(from_other).fold([self.ends[0], other.ends[0]], nearer)
     }
 
     /// Returns whether the edges cross at a point inside both.
@@ -183,21 +206,10 @@ fn nearest_vertices(one: &Shape, other: &Shape) -> Option<[Vertex; 2]> {
     if let Some(inside) = start_inside(one, other).or_else(|| start_inside(other, one)) {
         return Some([inside; 2]);
     }
-    let (others, mut best) = (Edge::all(other), None);
-    for (own, other) in Edge::all(one).iter().flat_map(|own| others.iter().map(move |other| (own, other))) {
-        if own.crosses(other) {
-            return Some([own.ends[0]; 2]);
-        }
-        let from_own = own.ends.into_iter().flat_map(|end| other.candidates(end).map(move |near| [end, near]));
-        let from_other = other.ends.into_iter().flat_map(|end| own.candidates(end).map(move |near| [near, end]));
-        for pair in from_own.chain(from_other) {
-            let chord = minus(pair[0].vector, pair[1].vector);
-            if best.is_none_or(|(least, _)| dot(chord, chord) < least) {
-                best = Some((dot(chord, chord), pair));
-            }
-        }
-    }
-    best.map(|(_, pair)| pair)
+    let (edges, others) = (Edge::all(one), Edge::all(other));
+    let boxes = [&edges, &others].map(|set| Vec::from_iter(set.iter().map(Edge::bounds)));
+    let distance = |own: usize, place: usize| chord(edges[own].nearest_vertices(&others[place]));
+    box_tree::closest_pair(boxes, &distance).map(|[own, place]| edges[own].nearest_vertices(&others[place]))
 }
 
 /// Returns whether all points of `inner` belong to `outer`. Fails unless `inner` consists of points, or `outer` is one

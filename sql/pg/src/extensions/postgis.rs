@@ -11,7 +11,7 @@ use rupg_common::{Error, Result};
 use rupg_types::{Recv, Value, oid};
 use spatial::{
     Axes, Bounds, Geometry,
-    cells::Space,
+    cells::CoordinateSpace,
     format::{self, geojson, wkb},
     modifier::Modifier,
     sphere::{self, Spheroid},
@@ -161,10 +161,10 @@ fn type_name(type_oid: u32) -> Option<&'static str> {
 }
 
 /// Returns the space of the type `geometry` or `geography`, or of a domain over one; `None` for any other type.
-pub(crate) fn space_of(type_oid: u32) -> Option<Space> {
+pub(crate) fn space_of(type_oid: u32) -> Option<CoordinateSpace> {
     match type_name(type_oid)? {
-        "geometry" => Some(Space::Plane),
-        "geography" => Some(Space::Sphere),
+        "geometry" => Some(CoordinateSpace::Plane),
+        "geography" => Some(CoordinateSpace::Sphere),
         _ => None,
     }
 }

@@ -9,7 +9,7 @@ use rupg_analyze::{CastForm, Expr, ExprKind};
 use rupg_common::Result;
 use rupg_types::{Value, oid};
 pub use spatial::cells::Cell;
-use spatial::{Bounds, Kind, Shape, cells::Space, modifier::Modifier, planar, sphere::Spheroid};
+use spatial::{Bounds, Kind, Shape, cells::CoordinateSpace, modifier::Modifier, planar, sphere::Spheroid};
 
 use super::terms::TermQuery;
 use crate::{
@@ -18,15 +18,16 @@ use crate::{
     parse::spatial_modifiers::sql_error,
 };
 
-/// The greatest number of cells that cover the box of a search. More cells fit it better, and cost more seeks.
-const SEARCH_CELLS: u64 = 48;
+/// The greatest number of cells that cover the box of a search in the plane. More cells fit it better, and cost more
+/// seeks. A loose fit is cheap, because entries outside the [`SearchArea`] are dropped before their rows are read.
+const SEARCH_CELLS: u64 = 16;
 /// The same for a round of a search for nearest neighbours, which splits the cells that it needs to.
 const NEIGHBOUR_CELLS: u64 = 12;
 
 /// What an index knows about one of its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SpatialKey {
-    space: Space,
+    space: CoordinateSpace,
     /// Whether the key's type modifier allows only points. Then all terms are cells of the lowest level.
     has_only_points: bool,
 }
@@ -56,31 +57,59 @@ impl SpatialKey {
 
     /// Returns the cells around a box whose whole runs of terms must be read, and those of which only the own term.
     fn covering(self, bounds: Bounds, distance: f64, most: u64) -> (Vec<Cell>, Vec<Cell>) {
-        let (cells, larger) = self.space.covering(self.space.reach(bounds, distance), most);
-        (cells, if self.has_only_points { Vec::new() } else { larger })
+        let (mut cells, mut larger) = self.space.covering(self.space.reach(bounds, distance), most);
+        if self.has_only_points {
+            cells.retain(|cell| cell.can_hold_points());
+            larger.clear();
+        }
+        (cells, larger)
     }
 
-    /// Returns the search for a value of [`SpatialCondition::search_operand`]; `None` if the index cannot help.
-    pub fn search(self, operand: &Value) -> Option<TermQuery> {
+    /// Returns the terms to read for a value of [`SpatialCondition::search_operand`], and the area that their entries
+    /// must touch, unless there are no terms. Returns `None` if the index cannot help.
+    pub fn search(self, operand: &Value) -> Option<(TermQuery, Option<SearchArea>)> {
         let Value::Record(record) = operand else { return None };
         let (shape, distance) = match &record.values[..] {
-            values if values.iter().any(Value::is_null) => return Some(TermQuery::Any(Vec::new())),
+            values if values.iter().any(Value::is_null) => return Some((TermQuery::Any(Vec::new()), None)),
             [shape] => (shape, 0.0),
             [shape, Value::Float8(distance)] if *distance >= 0.0 => (shape, *distance),
             _ => return None,
         };
         let bounds = self.space.bounds(&postgis::decode(shape).ok()?.shape)?;
-        let (cells, larger) = self.covering(bounds, distance, SEARCH_CELLS);
+        let space = self.space;
+        let area = SearchArea { space, bounds: space.reach(bounds, 0.0), margin: space.margin(distance) };
+        let (mut cells, larger) = self.covering(bounds, distance, SEARCH_CELLS);
+        cells.retain(|cell| area.touches(*cell));
         let runs = cells.chunk_by(|one, next| one.precedes(*next));
         let runs = runs.map(|run| TermQuery::Between(run[0].term(), run[run.len() - 1].last_term()));
-        Some(TermQuery::Any(runs.chain(larger.into_iter().map(|cell| TermQuery::Term(cell.term()))).collect()))
+        let terms = runs.chain(larger.into_iter().map(|cell| TermQuery::Term(cell.term())));
+        Some((TermQuery::Any(terms.collect()), Some(area)))
     }
 }
 
-fn distance_space(function: u32) -> Option<Space> {
+/// The points within a margin of a box. Each shape that satisfies a search is stored under a cell that touches them.
+#[derive(Clone, Copy, Debug)]
+pub struct SearchArea {
+    space: CoordinateSpace,
+    bounds: Bounds,
+    margin: f64,
+}
+
+impl SearchArea {
+    fn touches(&self, cell: Cell) -> bool {
+        cell.distance(self.bounds) <= self.margin
+    }
+
+    /// Returns whether the row of an index entry with this term must be read. True for bytes that are no term.
+    pub fn admits(&self, term: &[u8]) -> bool {
+        Cell::from_term(self.space, term).is_none_or(|cell| self.touches(cell))
+    }
+}
+
+fn distance_space(function: u32) -> Option<CoordinateSpace> {
     match extensions::symbol(function)? {
-        "geometry_distance_centroid" => Some(Space::Plane),
-        "geography_distance_knn" => Some(Space::Sphere),
+        "geometry_distance_centroid" => Some(CoordinateSpace::Plane),
+        "geography_distance_knn" => Some(CoordinateSpace::Sphere),
         _ => None,
     }
 }
@@ -149,7 +178,8 @@ impl NeighbourQuery {
     /// Returns `None` for NULL and for an empty shape, from which nothing has a distance.
     pub fn new(key: SpatialKey, value: &Value) -> Option<Self> {
         let own = postgis::decode(value).ok()?;
-        let sphere = if key.space == Space::Sphere { Some(Spheroid::of_srid(own.srid).ok()?.sphere()) } else { None };
+        let sphere =
+            if key.space == CoordinateSpace::Sphere { Some(Spheroid::of_srid(own.srid).ok()?.sphere()) } else { None };
         Some(NeighbourQuery { key, bounds: key.space.bounds(&own.shape)?, shape: own.shape, sphere })
     }
 

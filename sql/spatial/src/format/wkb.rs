@@ -16,7 +16,9 @@ pub fn parse(bytes: &[u8]) -> Result<Geometry> {
 
 /// Like [`parse`], for hexadecimal digits.
 pub fn from_hex(text: &str) -> Result<Geometry> {
-    parse(&hex::decode(text).map_err(|_| invalid("invalid hexadecimal digits in a geometry"))?)
+    let mut bytes = vec![0_u8; text.len() / 2];
+    hex::decode_to_slice(text, &mut bytes).map_err(|_| invalid("invalid hexadecimal digits in a geometry"))?;
+    parse(&bytes)
 }
 
 /// Writes the output of the types `geometry` and `geography`: EWKB in hexadecimal digits.

@@ -11,6 +11,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::BytesMut;
 use catalog::error::SqlResult;
+use pg::spatial_index::SearchArea;
 use planner::plan::{KeySet, KeySpans, Scan, Spans};
 use proto::KeyRange;
 use table::{
@@ -143,14 +144,16 @@ fn are_dense(first: &[u8], last: &[u8], count: usize) -> bool {
 
 /// Counts one scan of each index used, for the statistics views.
 fn count_scans(node: &Scan, spans: &KeySpans, counted: &mut Vec<Option<u32>>, execution: &Execution) {
-    match spans {
-        KeySpans::Index(index, _) => {
-            let id = index.as_ref().map(|index| index.descriptor.id);
-            if !counted.contains(&id) {
-                counted.push(id);
-                count_scan(node, index.as_deref(), false, execution);
-            }
+    let mut count = |index: Option<&IndexCodec>| {
+        let id = index.map(|index| index.descriptor.id);
+        if !counted.contains(&id) {
+            counted.push(id);
+            count_scan(node, index, false, execution);
         }
+    };
+    match spans {
+        KeySpans::Index(index, _) => count(index.as_deref()),
+        KeySpans::Cells(index, ..) => count(Some(&**index)),
         KeySpans::Locators(_) => {}
         KeySpans::AtLeast(_, part) => count_scans(node, part, counted, execution),
         KeySpans::And(parts) | KeySpans::Or(parts) => {
@@ -169,7 +172,10 @@ fn visit_row_keys(
 ) -> SqlResult<bool> {
     match spans {
         KeySpans::Index(None, Spans::Keys(keys)) => try_all(keys, |key| sink(key)),
-        KeySpans::Index(index, spans) => visit_index(node, index.as_deref(), spans.clone(), execution, sink),
+        KeySpans::Index(index, spans) => visit_index(node, index.as_deref(), spans.clone(), None, execution, sink),
+        KeySpans::Cells(index, spans, area) => {
+            visit_index(node, Some(&**index), spans.clone(), Some(area), execution, sink)
+        }
         KeySpans::Locators(locators) => visit_locators(node, locators, execution, sink),
         KeySpans::AtLeast(count, part) => visit_repeated(node, *count, part, execution, sink),
         KeySpans::Or(parts) => try_all(parts, |part| visit_row_keys(node, part, execution, sink)),
@@ -213,6 +219,7 @@ fn visit_index(
     node: NodeRef<Scan>,
     index: Option<&IndexCodec>,
     spans: Spans,
+    area: Option<&SearchArea>,
     execution: &mut Execution,
     sink: KeySink<'_>,
 ) -> SqlResult<bool> {
@@ -221,6 +228,11 @@ fn visit_index(
         execution.tick()?;
         match cursor[0].step() {
             Step::Row(key, value) => {
+                if let (Some(index), Some(area)) = (index, area)
+                    && !area.admits(&index.term_in(key)?)
+                {
+                    continue;
+                }
                 row_key.clear();
                 match index {
                     Some(index) => index.append_row_key(key, value, &mut row_key)?,

@@ -214,7 +214,10 @@ impl NeighbourSearch {
             let Some(query) = &self.query else { break };
             for (key, value) in page.rows.iter() {
                 let bound = Distance::from_f64(query.least_distance(cell_of(query, scan, key)?));
-                self.entries.push(Reverse((bound, scan.index.row_key(key, value)?)));
+                // A round with a greater radius reads the other entries again.
+                if bound <= farthest {
+                    self.entries.push(Reverse((bound, scan.index.row_key(key, value)?)));
+                }
                 self.read_bytes += key.len();
             }
             if let Some(rest) = page.rest {

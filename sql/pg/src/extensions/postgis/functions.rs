@@ -3,7 +3,7 @@
 use rupg_types::{Record, Value, oid};
 use spatial::{
     Axes, Bounds, Error, Geometry, Kind, Position, Result, Shape,
-    buffer::{self, Style},
+    buffer::{self, BufferStyle},
     construct,
     format::{
         self, geojson,
@@ -12,8 +12,8 @@ use spatial::{
     },
     linear,
     modifier::Modifier,
-    overlay::{self, Operation},
-    planar::{self, Relation},
+    overlay::{self, OverlayOperation},
+    planar::{self, SpatialPredicate},
     reference,
     sphere::{self, Spheroid},
 };
@@ -253,25 +253,25 @@ pub(super) const ALL: &[(&str, NativeFunction)] = functions! {
     "st_convexhull" => |a| construct::convex_hull(&a.shape(0)?),
     "st_minimumboundingcircle" => |a| construct::bounding_circle(&a.shape(0)?, a.int(1))?,
     "st_buffer" => |a| buffer::buffer(&a.shape(0)?, a.float(1), a.style()?)?,
-    "st_intersection" => |a| a.overlay(Operation::Intersection)?,
-    "st_union" => |a| a.overlay(Operation::Union)?,
-    "st_difference" => |a| a.overlay(Operation::Difference)?,
-    "st_symdifference" => |a| a.overlay(Operation::SymmetricDifference)?,
+    "st_intersection" => |a| a.overlay(OverlayOperation::Intersection)?,
+    "st_union" => |a| a.overlay(OverlayOperation::Union)?,
+    "st_difference" => |a| a.overlay(OverlayOperation::Difference)?,
+    "st_symdifference" => |a| a.overlay(OverlayOperation::SymmetricDifference)?,
     "st_unaryunion" => |a| overlay::unary_union(&a.shape(0)?)?,
     "st_makevalid" => |a| overlay::make_valid(&a.shape(0)?)?,
 
     "st_intersects" => |a| a.of_pair(planar::intersects)?,
     "st_disjoint" => |a| !a.of_pair(planar::intersects)?,
     "st_dwithin" => |a| a.is_within(a.of_pair(planar::distance)?)?,
-    "st_contains" => |a| a.of_pair(|one, other| Relation::Contains.holds(one, other))??,
-    "st_within" => |a| a.of_pair(|one, other| Relation::Contains.holds(other, one))??,
-    "st_containsproperly" => |a| a.of_pair(|one, other| Relation::ContainsProperly.holds(one, other))??,
-    "st_covers" => |a| a.of_pair(|one, other| Relation::Covers.holds(one, other))??,
-    "st_coveredby" => |a| a.of_pair(|one, other| Relation::Covers.holds(other, one))??,
-    "st_crosses" => |a| a.of_pair(|one, other| Relation::Crosses.holds(one, other))??,
-    "st_equals" => |a| a.of_pair(|one, other| Relation::Equals.holds(one, other))??,
-    "st_overlaps" => |a| a.of_pair(|one, other| Relation::Overlaps.holds(one, other))??,
-    "st_touches" => |a| a.of_pair(|one, other| Relation::Touches.holds(one, other))??,
+    "st_contains" => |a| a.of_pair(|one, other| SpatialPredicate::Contains.holds(one, other))??,
+    "st_within" => |a| a.of_pair(|one, other| SpatialPredicate::Contains.holds(other, one))??,
+    "st_containsproperly" => |a| a.of_pair(|one, other| SpatialPredicate::ContainsProperly.holds(one, other))??,
+    "st_covers" => |a| a.of_pair(|one, other| SpatialPredicate::Covers.holds(one, other))??,
+    "st_coveredby" => |a| a.of_pair(|one, other| SpatialPredicate::Covers.holds(other, one))??,
+    "st_crosses" => |a| a.of_pair(|one, other| SpatialPredicate::Crosses.holds(one, other))??,
+    "st_equals" => |a| a.of_pair(|one, other| SpatialPredicate::Equals.holds(one, other))??,
+    "st_overlaps" => |a| a.of_pair(|one, other| SpatialPredicate::Overlaps.holds(one, other))??,
+    "st_touches" => |a| a.of_pair(|one, other| SpatialPredicate::Touches.holds(one, other))??,
     "st_relate" => |a| a.of_pair(planar::relate)??,
     "st_relate_pattern" => |a| planar::matches_pattern(&a.of_pair(planar::relate)??, a.text(2))?,
     "geometry_distance_centroid" => |a| a.of_pair(planar::distance)?,
@@ -463,15 +463,15 @@ impl<'a> Arguments<'a> {
         Ok(planar::nearest_positions(&one.shape, &other.shape).map(|ends| one.with_flat(make(ends))))
     }
 
-    fn overlay(self, operation: Operation) -> Result<Geometry> {
+    fn overlay(self, operation: OverlayOperation) -> Result<Geometry> {
         overlay::overlay(&self.shape(0)?, &self.shape(1)?, operation)
     }
 
     /// Reads the third argument of `ST_Buffer`: its options, or the number of segments in a quarter circle.
-    fn style(self) -> Result<Style> {
+    fn style(self) -> Result<BufferStyle> {
         match self.values.get(2) {
-            Some(Value::Int4(count)) => Style::parse(&format!("quad_segs={count}")),
-            _ => Style::parse(self.text(2)),
+            Some(Value::Int4(count)) => BufferStyle::parse(&format!("quad_segs={count}")),
+            _ => BufferStyle::parse(self.text(2)),
         }
     }
 

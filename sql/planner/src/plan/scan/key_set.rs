@@ -13,6 +13,7 @@ use catalog::{Table, error::SqlResult};
 use pg::{
     Value,
     eval::{Environment, Scalar},
+    spatial_index::SearchArea,
     spatial_terms,
     terms::{self, TermQuery},
     tree::Expr,
@@ -69,6 +70,8 @@ pub enum KeySpans {
     /// The rows within these key ranges of an index. The first field is the secondary index, or `None` for the primary
     /// key.
     Index(Option<Arc<IndexCodec>>, Spans),
+    /// The rows of those entries within these key ranges of a spatial index whose cells touch the area.
+    Cells(Arc<IndexCodec>, Spans, SearchArea),
     /// The intersection of two or more parts.
     And(Vec<KeySpans>),
     /// The union of the parts.
@@ -118,7 +121,7 @@ impl KeySet {
             }
             KeySet::Terms(search) => match search.operand.eval(environment)? {
                 Value::Null => Some(KeySpans::Or(Vec::new())),
-                value => search.terms(&value, environment.runtime()).and_then(|terms| search.spans(&terms)),
+                value => search.resolve(&value, environment.runtime()),
             },
             KeySet::RowKey(key) => {
                 let key = if let Value::Bytea(key) = key.eval(environment)? { Some(key.into()) } else { None };
@@ -147,17 +150,24 @@ impl KeySet {
 }
 
 impl TermSearch {
-    fn terms(&self, operand: &Value, runtime: &pg::Runtime<'_>) -> Option<TermQuery> {
-        match self.kind {
+    fn resolve(&self, operand: &Value, runtime: &pg::Runtime<'_>) -> Option<KeySpans> {
+        let terms = match self.kind {
             TermKind::Parts => terms::search(self.key_type, self.operator, operand),
             TermKind::Spatial => spatial_terms::search(self.operator, operand),
             TermKind::Ranges => pg::extents::search(self.key_type, self.operator, operand),
-            TermKind::Cells(spatial_key) => spatial_key.search(operand),
+            TermKind::Cells(spatial_key) => {
+                let (terms, area) = spatial_key.search(operand)?;
+                return Some(match (self.spans(&terms)?, area) {
+                    (KeySpans::Index(Some(index), spans), Some(area)) => KeySpans::Cells(index, spans, area),
+                    (other, _) => other,
+                });
+            }
             TermKind::Trigrams => pg::eval::class_terms::search_trigrams(self.operator, operand, runtime),
             TermKind::Cube => pg::eval::class_terms::search_cubes(operand),
             TermKind::Path => pg::eval::class_terms::search_paths(self.operator, operand),
             TermKind::Scalar => pg::eval::class_terms::scalar(self.key_type, operand).ok()?.map(TermQuery::Term),
-        }
+        };
+        self.spans(&terms?)
     }
 
     fn spans(&self, search: &TermQuery) -> Option<KeySpans> {

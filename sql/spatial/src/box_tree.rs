@@ -1,0 +1,92 @@
+//! Finds the closest pair among two sets of edges: branch and bound over two bounding volume hierarchies.
+
+use crate::Bounds;
+
+/// The greatest number of items in a leaf.
+const LEAF_ITEMS: usize = 16;
+
+/// The box of an edge, and its place in its set.
+type Item = (Bounds, usize);
+
+/// A node of a hierarchy. It has either items or two children.
+struct BoxTree<'a> {
+    bounds: Bounds,
+    items: &'a [Item],
+    children: Vec<BoxTree<'a>>,
+}
+
+impl<'a> BoxTree<'a> {
+    /// Halves the items along their widest axis, until at most `leaf_items` are left.
+    fn new(items: &'a mut [Item], leaf_items: usize) -> Self {
+        let bounds = items.iter().map(|item| item.0).reduce(Bounds::union).unwrap_or_default();
+        if items.len() <= leaf_items {
+            return BoxTree { bounds, items, children: Vec::new() };
+        }
+        let width = |axis: &usize| bounds.max[*axis] - bounds.min[*axis];
+        let axis = (0..3_usize).max_by(|one, other| width(one).total_cmp(&width(other))).unwrap_or(0);
+        let middle = items.len() / 2;
+        items.select_nth_unstable_by(middle, |one, other| one.0.min[axis].total_cmp(&other.0.min[axis]));
+        let (low, high) = items.split_at_mut(middle);
+        BoxTree { bounds, items: &[], children: vec![BoxTree::new(low, leaf_items), BoxTree::new(high, leaf_items)] }
+    }
+
+    fn diagonal(&self) -> f64 {
+        Bounds::at(self.bounds.min).distance(Bounds::at(self.bounds.max), 3)
+    }
+}
+
+struct ClosestPairSearch<'a> {
+    distance: &'a dyn Fn(usize, usize) -> f64,
+    /// The least distance so far, and the places of its pair.
+    best: (f64, [usize; 2]),
+}
+
+impl ClosestPairSearch<'_> {
+    fn visit<'t>(&mut self, one: &BoxTree<'t>, other: &BoxTree<'t>) {
+        if one.bounds.distance(other.bounds, 3) > self.best.0 {
+            return;
+        }
+        let mut pairs = match (&one.children[..], &other.children[..]) {
+            ([low, high], others) if others.is_empty() || one.diagonal() > other.diagonal() => {
+                [(low, other), (high, other)]
+            }
+            (_, [low, high]) => [(one, low), (one, high)],
+            _ => return self.visit_leaves(one.items, other.items),
+        };
+        if pairs[1].0.bounds.distance(pairs[1].1.bounds, 3) < pairs[0].0.bounds.distance(pairs[0].1.bounds, 3) {
+            pairs.swap(0, 1);
+        }
+        for (first, second) in pairs {
+            self.visit(first, second);
+        }
+    }
+
+    fn visit_leaves(&mut self, one: &[Item], other: &[Item]) {
+        for &(own_bounds, own) in one {
+            for &(bounds, place) in other {
+                if own_bounds.distance(bounds, 3) > self.best.0 {
+                    continue;
+                }
+                let candidate = ((self.distance)(own, place), [own, place]);
+                if candidate < self.best {
+                    self.best = candidate;
+                }
+            }
+        }
+    }
+}
+
+/// Returns the places of the two items with the least `distance`, the first such pair if there are several; `None` if
+/// a set is empty. The `distance` of two items must be at least that of their boxes.
+pub(crate) fn closest_pair(boxes: [Vec<Bounds>; 2], distance: &dyn Fn(usize, usize) -> f64) -> Option<[usize; 2]> {
+    let [mut one, mut other] = boxes.map(|set| Vec::<Item>::from_iter(set.into_iter().zip(0_usize..)));
+    // Beside a small set, a hierarchy costs more to build than it saves.
+    let leaf_items = match one.len().min(other.len()) {
+        0 => return None,
+        1..=LEAF_ITEMS => usize::MAX,
+        _ => LEAF_ITEMS,
+    };
+    let mut search = ClosestPairSearch { distance, best: (f64::INFINITY, [0, 0]) };
+    search.visit(&BoxTree::new(&mut one, leaf_items), &BoxTree::new(&mut other, leaf_items));
+    Some(search.best.1)
+}
