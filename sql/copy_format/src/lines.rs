@@ -80,7 +80,7 @@ impl Lines {
                 Ok(None)
             }
             Some(line) if self.quotes.is_none() && has_end_marker(&line) => {
-                Err(bad_format("end-of-copy marker corrupt"))
+                Err(bad_format("end-of-copy marker is not alone on its line"))
             }
             other => Ok(other),
         }
@@ -293,7 +293,7 @@ mod tests {
         assert_eq!(lines(&[b"a\n\\.\nb\n", b"c\n"]).unwrap(), ["a"]);
         assert_eq!(lines(&[b"a\r\n\\", b".\r", b"\nb"]).unwrap(), ["a"]);
         assert_eq!(lines(&[b"\\\\.\n"]).unwrap(), ["\\\\."]);
-        assert_eq!(lines(&[b"a\\.\n"]).unwrap_err(), "end-of-copy marker corrupt");
+        assert_eq!(lines(&[b"a\\.\n"]).unwrap_err(), "end-of-copy marker is not alone on its line");
     }
 
     #[test]

@@ -136,6 +136,10 @@ async fn add_using_index(
     if name != old && (pending.catalog.has_relation(&table.schema, &name) || table.has_constraint(&name)) {
         return Err(store::duplicate_relation(&name));
     }
+    if primary && !found.nulls_distinct {
+        let message = "primary keys cannot use NULLS NOT DISTINCT indexes";
+        return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
+    }
     if !primary && deferral == Deferral::Never {
         let mut new = foreign_key::next(table);
         new.indexes

@@ -20,6 +20,10 @@ use crate::{
     table::{alter::AlterScope, column::is_system, hint},
 };
 
+const INHERIT_HINT: &str =
+    "You might need to make the existing constraint inheritable using ALTER TABLE ... ALTER CONSTRAINT ... INHERIT.";
+const VALIDATE_HINT: &str = "You might need to validate it using ALTER TABLE ... VALIDATE CONSTRAINT.";
+
 fn wrong_state_error(message: String) -> SqlError {
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
@@ -142,15 +146,25 @@ fn check_compatible(table: &TableDescriptor, column: &str, no_inherit: bool, nee
     let Some(existing) = table.not_null_on(column) else { return Ok(()) };
     let subject = format!("constraint \"{}\" on relation \"{}\"", existing.name, table.name);
     if existing.no_inherit != no_inherit {
-        return Err(wrong_state_error(format!("cannot change NO INHERIT status of NOT NULL {subject}")).with_hint(
-            "You might need to make the existing constraint inheritable using ALTER TABLE ... ALTER CONSTRAINT ... INHERIT.",
-        ));
+        let message = format!("cannot change NO INHERIT status of NOT NULL {subject}");
+        return Err(wrong_state_error(message).with_hint(INHERIT_HINT));
     }
     if existing.not_valid && needs_valid {
-        return Err(wrong_state_error(format!("incompatible NOT VALID {subject}"))
-            .with_hint("You might need to validate it using ALTER TABLE ... VALIDATE CONSTRAINT."));
+        return Err(wrong_state_error(format!("incompatible NOT VALID {subject}")).with_hint(VALIDATE_HINT));
     }
     Ok(())
+}
+
+/// Fails with 55000 if a column of a new primary key has a constraint that is NO INHERIT or NOT VALID.
+fn check_key_column(table: &TableDescriptor, column: &str) -> SqlResult<()> {
+    let Some(unfit) = table.not_null_on(column).filter(|existing| existing.no_inherit || existing.not_valid) else {
+        return Ok(());
+    };
+    let (mark, hint) = if unfit.no_inherit { ("NO INHERIT", INHERIT_HINT) } else { ("NOT VALID", VALIDATE_HINT) };
+    let subject = format!("The constraint \"{}\" on column \"{column}\" of table \"{}\"", unfit.name, table.name);
+    Err(wrong_state_error(format!("cannot create primary key on column \"{column}\""))
+        .with_detail(format!("{subject}, marked {mark}, is incompatible with a primary key."))
+        .with_hint(hint))
 }
 
 /// Runs a subcommand of ALTER TABLE on a table and its descendants, if it is about a NOT NULL constraint and not a
@@ -331,7 +345,7 @@ pub(crate) async fn add_for_primary_key(
     }
     for column in columns {
         let (before, table) = (Arc::clone(&pending.catalog), current_table(pending, table.id)?);
-        check_compatible(&table, column, false, true)?;
+        check_key_column(&table, column)?;
         if table.not_null_on(column).is_some() {
             continue;
         }
@@ -339,6 +353,9 @@ pub(crate) async fn add_for_primary_key(
         if let Some(heir) = heirs.iter().skip(1).find(|heir| scope.only && heir.not_null_on(column).is_none()) {
             let message = format!("column \"{column}\" of table \"{}\" is not marked NOT NULL", heir.name);
             return Err(invalid_definition_error(message));
+        }
+        if scope.only {
+            heirs.iter().skip(1).try_for_each(|heir| check_key_column(heir, column))?;
         }
         let at = table.place_of(column)?;
         create(scope, pending, &table, at, &NotNullClause::default(), false).await?;

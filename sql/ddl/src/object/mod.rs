@@ -220,7 +220,9 @@ fn change_objects(
     dependents.objects.retain(|id| !changed.contains(id));
     dependents.follow(pending, objects, names)?;
     if let Some(added) = parsed.added_label() {
-        let labels = changed.iter().filter_map(|id| pg::types::labels(*id)).flat_map(|(_, labels)| labels);
+        // The labels of a type that this transaction has created are usable at once, as a rollback drops the type too.
+        let older = changed.iter().filter(|id| !pending.created_objects.contains(*id));
+        let labels = older.filter_map(|id| pg::types::labels(*id)).flat_map(|(_, labels)| labels);
         labels
             .filter(|label| label.label == added)
             .for_each(|label| catalog::user_types::add_uncommitted_label(label.oid));

@@ -474,6 +474,15 @@ fn set_missing_value(table: &mut TableDescriptor, at: usize, value: &Datum) {
 }
 
 fn set_hint(pending: &mut PendingDdl, table: &Table, hint: &pg::ddl::Hint) -> SqlResult<()> {
+    if let pg::ddl::Hint::Unlogged(unlogged) = hint
+        && table.family.partitioned_by.is_some()
+        && !pg::dialect::is_postgres15()
+    {
+        let action = if *unlogged { "SET UNLOGGED" } else { "SET LOGGED" };
+        let message = format!("ALTER action {action} cannot be performed on relation \"{}\"", table.name);
+        return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
+            .with_detail("This operation is not supported for partitioned tables."));
+    }
     let mut new = foreign_key::next(table);
     hint::alter(&mut new, &table.name, hint)?;
     if let pg::ddl::Hint::Parameters(parameters) = hint {

@@ -332,6 +332,13 @@ async fn change_with_children(
     }
     let before = Arc::clone(&pending.catalog);
     let mut notices = Box::pin(altering.change(pending, table, action)).await?;
+    if let AlterAction::AddConstraint { constraint: Constraint::Key(key), .. } = action
+        && let (Some(old), Some(new)) = (&key.using_index, &key.name)
+        && old != new
+    {
+        let message = format!("ALTER TABLE / ADD CONSTRAINT USING INDEX will rename index \"{old}\" to \"{new}\"");
+        notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
+    }
     if !table.family.has_others_rows() || !action.recurses() {
         return Ok(notices);
     }

@@ -56,6 +56,12 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut PendingDdl, create: &C
         let message = "only temporary relations may be created in temporary schemas";
         return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
     }
+    if create.partition_key.is_some() {
+        if create.unlogged && !pg::dialect::is_postgres15() {
+            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "partitioned tables cannot be unlogged"));
+        }
+        super::hint::check_partitioned_parameters(&create.parameters)?;
+    }
     design.table.annotate(AnnotationKind::Unlogged, WHOLE, create.unlogged.then(String::new));
     super::typed_table::record_of_type(&mut design.table, create.of_type.as_ref(), &pending.catalog)?;
     for (at, definition) in create.columns.iter().enumerate() {

@@ -46,6 +46,18 @@ pub fn set_parameters(table: &mut TableDescriptor, part: u32, parameters: &[Para
     update_parameter_list(table, AnnotationKind::Parameters, part, &hints, if part == WHOLE { TABLE } else { BTREE })
 }
 
+/// Fails with 42809 if `parameters` set one of PostgreSQL's storage parameters, which a partitioned table lacks. Those
+/// of placement and of row-level TTL are accepted.
+pub(super) fn check_partitioned_parameters(parameters: &[Parameter]) -> SqlResult<()> {
+    let is_of_storage = |name: &str| !ttl::PARAMETERS.contains(&name) && TABLE.iter().any(|(known, _)| *known == name);
+    if parameters.iter().any(|(name, value)| value.is_some() && is_of_storage(name.as_str())) {
+        let message = "cannot specify storage parameters for a partitioned table";
+        return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
+            .with_hint("Specify storage parameters for its leaf partitions instead."));
+    }
+    Ok(())
+}
+
 /// Applies SET and RESET to the parameters in an annotation.
 fn update_parameter_list(
     table: &mut TableDescriptor,
@@ -285,7 +297,12 @@ pub fn alter(table: &mut TableDescriptor, relation: &str, hint: &Hint) -> SqlRes
         )),
     };
     let (topic, part, text) = match hint {
-        Hint::Parameters(requested) if relation == table.name => return set_parameters(table, WHOLE, requested),
+        Hint::Parameters(requested) if relation == table.name => {
+            if table.family.partitioned_by.is_some() {
+                check_partitioned_parameters(requested)?;
+            }
+            return set_parameters(table, WHOLE, requested);
+        }
         Hint::Parameters(requested) if requested.iter().any(|(name, _)| name == HASH_SHARDS) => {
             let hint = "Drop the index or its constraint, and create it again.";
             return Err(SqlError::unsupported("changing the hash shards of an index").with_hint(hint));

@@ -169,6 +169,16 @@ impl ColumnDefinition {
 /// Merges the NOT NULL clauses of a column with the one that a serial type or an identity implies.
 fn not_null_clause(column: &ColumnDefinition, clauses: &[nodes::Constraint]) -> Result<Option<NotNullClause>> {
     let is_implied = matches!(column.value, Some(ColumnValue::Serial | ColumnValue::Identity(_)));
+    let is_inheritable = |clause: &nodes::Constraint| {
+        matches!(clause.contype, ConstrType::CONSTR_NOTNULL | ConstrType::CONSTR_PRIMARY) && !clause.is_no_inherit
+    };
+    if clauses.iter().any(|clause| clause.contype == ConstrType::CONSTR_NOTNULL && clause.is_no_inherit)
+        && (is_implied || clauses.iter().any(is_inheritable))
+    {
+        let name = &column.name;
+        let message = format!("conflicting NO INHERIT declarations for not-null constraints on column \"{name}\"");
+        return Err(Error::new(SqlState::SYNTAX_ERROR, message));
+    }
     let mut merged = is_implied.then(NotNullClause::default);
     for clause in clauses.iter().filter(|clause| clause.contype == ConstrType::CONSTR_NOTNULL) {
         merged = Some(NotNullClause::read(clause).merge(merged.as_ref(), &column.name)?);

@@ -32,11 +32,11 @@ pub fn mcv_list(items: &[McvItem]) -> Value {
     Value::Bytea(bytes)
 }
 
-/// Answers a call that would restore dumped statistics with false and a notice. The planner estimates from a sample of
+/// Answers a call that would restore dumped statistics with false and a warning. The planner estimates from a sample of
 /// the rows, which a dump does not have.
 pub(crate) fn decline_restored(host: &dyn crate::Host) -> Value {
-    let notice = Error::new(SqlState::FEATURE_NOT_SUPPORTED, "statistics are not restored in FlareDB");
-    host.notice(notice.with_hint("Run ANALYZE.").as_notice());
+    let warning = Error::new(SqlState::FEATURE_NOT_SUPPORTED, "statistics are not restored in FlareDB");
+    host.notice(warning.with_hint("Run ANALYZE."));
     Value::Bool(false)
 }
 

@@ -3,17 +3,29 @@
 use rupg_common::{Error, Result, SqlState};
 use rupg_sql::nodes::{DefElem, List, Node};
 
-use crate::extensions;
+use crate::{extensions, parse::parsed::not_yet};
 
 fn options(list: &List) -> impl Iterator<Item = &DefElem> {
     list.iter().flatten().filter_map(|node| if let Node::DefElem(option) = node { Some(&**option) } else { None })
 }
 
+/// Returns whether a node is RETURN, or a list that contains one at any depth.
+fn has_return(node: &Node) -> bool {
+    match node {
+        Node::List(list) => list.iter().flatten().any(has_return),
+        other => matches!(other, Node::ReturnStmt(_)),
+    }
+}
+
 /// Fails with 58P01 for a function of a C library that is no extension, and with 42P13 for an attribute that a
-/// procedure cannot have. rupg has stand-ins for the functions of PostgreSQL's test library.
+/// procedure cannot have. rupg has stand-ins for the functions of PostgreSQL's test library. Fails with 0A000 for RETURN
+/// within BEGIN ATOMIC, which rupg does not analyse.
 pub(crate) fn check(node: &Node) -> Result<()> {
     match node {
         Node::CreateFunctionStmt(create) if extensions::recognize_native_object(node).is_none() => {
+            if create.sql_body.as_ref().is_some_and(|body| matches!(body, Node::List(_)) && has_return(body)) {
+                return Err(not_yet("RETURN within BEGIN ATOMIC"));
+            }
             let argument = |name: &str| {
                 options(&create.options).find(|candidate| candidate.defname.as_deref() == Some(name))?.arg.as_ref()
             };
