@@ -10,6 +10,9 @@ ALTER TABLE events SET (autovacuum_enabled = off);
 ALTER TABLE events RESET (fillfactor);
 CREATE UNLOGGED TABLE events_1 PARTITION OF events FOR VALUES IN (1) WITH (fillfactor = 70);
 SELECT relname, relpersistence, reloptions FROM pg_class WHERE relname IN ('events', 'events_1') ORDER BY 1;
+VACUUM ONLY events;
+VACUUM (BUFFER_USAGE_LIMIT 64) events;
+VACUUM (BUFFER_USAGE_LIMIT 0) events;
 
 CREATE TABLE items (id int, code int);
 CREATE UNIQUE INDEX by_id ON items (id) NULLS NOT DISTINCT;
@@ -23,6 +26,13 @@ ALTER TABLE events_1 ADD CONSTRAINT has_day NOT NULL day NOT VALID;
 ALTER TABLE ONLY events ADD PRIMARY KEY (day);
 CREATE TABLE refused (id int PRIMARY KEY NOT NULL NO INHERIT);
 CREATE TABLE refused (id serial NOT NULL NO INHERIT);
+
+CREATE TABLE stock (amount int CONSTRAINT positive CHECK (amount > 0) NOT ENFORCED);
+CREATE TABLE own_stock () INHERITS (stock);
+ALTER TABLE own_stock ADD CONSTRAINT positive CHECK (amount > 0) ENFORCED;
+INSERT INTO stock VALUES (0);
+INSERT INTO own_stock VALUES (0);
+SELECT conrelid::regclass::text, conislocal, conenforced, convalidated FROM pg_constraint WHERE conname = 'positive' ORDER BY 1;
 
 BEGIN;
 CREATE TYPE mood AS ENUM ('calm');

@@ -202,6 +202,23 @@ async fn add_check(
     Ok(())
 }
 
+/// Enforces the CHECK constraint `name`, if it is NOT ENFORCED. Fails with 23514 for a row that breaks it.
+pub(crate) async fn enforce_check(
+    gateway: &Gateway,
+    pending: &mut PendingDdl,
+    table: &Table,
+    name: &str,
+    transaction: &DdlTransaction<'_>,
+) -> SqlResult<()> {
+    let Some(at) = table.checks.iter().position(|check| check.name == name && !check.enforced) else { return Ok(()) };
+    let enforced = CheckDescriptor { enforced: true, not_valid: false, ..table.checks[at].clone() };
+    check_rows(gateway, pending, table, &enforced, transaction).await?;
+    let mut new = foreign_key::next(table);
+    new.checks[at] = enforced;
+    pending.put(Arc::new(new));
+    Ok(())
+}
+
 pub(crate) fn constraint_names(table: &TableDescriptor) -> Vec<String> {
     let checks = table.checks.iter().map(|check| &check.name);
     let keys = table.foreign_keys.iter().map(|key| &key.name);

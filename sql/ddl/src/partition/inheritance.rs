@@ -352,10 +352,10 @@ pub fn merge_local(pending: &mut PendingDdl, table: &Table, operation: &AlterAct
     let parents = Vec::from_iter(table.family.parents.iter().filter_map(|id| pending.catalog.by_id(*id)).cloned());
     super::inherited_constraints::check_declared(pending, table, &parents, std::slice::from_ref(constraint))?;
     let name = &existing.name;
-    if check.enforced && !existing.enforced {
-        return Err(SqlError::unsupported("enforcing an inherited CHECK constraint that is NOT ENFORCED"));
+    if check.enforced && !existing.enforced && !table.family.children.is_empty() {
+        return Err(SqlError::unsupported("enforcing an inherited CHECK constraint in a table with children"));
     }
-    if existing.not_valid && check.enforced && !not_valid {
+    if existing.enforced && existing.not_valid && check.enforced && !not_valid {
         let message =
             format!("constraint \"{name}\" conflicts with NOT VALID constraint on relation \"{}\"", table.name);
         return Err(SqlError::new(SqlState("42P17"), message));

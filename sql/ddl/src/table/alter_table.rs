@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     PendingDdl,
-    constraint::{foreign_key, not_null},
+    constraint::{enforce_check, foreign_key, not_null},
     object::sequence,
     partition::{self, DdlScope, identity, inheritance, partition_index::current_table},
 };
@@ -314,6 +314,13 @@ async fn change_with_children(
     action: &AlterAction,
 ) -> SqlResult<Vec<SqlError>> {
     if let Some(notice) = inheritance::merge_local(pending, table, action)? {
+        if let AlterAction::AddConstraint { constraint: Constraint::Check(check), .. } = action
+            && check.enforced
+            && let Some(name) = check.name.as_deref()
+        {
+            let merged = current_table(pending, table.id)?;
+            Box::pin(enforce_check(altering.gateway, pending, &merged, name, altering.transaction)).await?;
+        }
         return Ok(vec![notice]);
     }
     if Box::pin(not_null::alter(altering, pending, table, action)).await? {

@@ -137,8 +137,13 @@ const VACUUM_OPTIONS: [&str; 11] = [
 ];
 /// The greatest value of the option PARALLEL.
 const MAX_WORKERS: i32 = 1024;
+/// The least value of the option BUFFER_USAGE_LIMIT besides 0, in kilobytes.
+const MIN_BUFFER_KB: i32 = 128;
+/// The greatest value of the option BUFFER_USAGE_LIMIT, in kilobytes.
+const MAX_BUFFER_KB: i32 = 16 << 20;
 
-/// Fails with 42601 for an unknown option of VACUUM or ANALYZE, and with 0A000 for options that exclude each other.
+/// Fails with 42601 for an unknown option of VACUUM or ANALYZE, with 22023 for a number of kilobytes that is out of
+/// range, and with 0A000 for options that exclude each other.
 fn check_options(statement: &VacuumStmt, analyzes: bool, full: bool) -> Result<()> {
     let refuse = |message: &str| Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     for option in statement.options.iter().flatten() {
@@ -146,6 +151,13 @@ fn check_options(statement: &VacuumStmt, analyzes: bool, full: bool) -> Result<(
         let place = usize::try_from(option.location).ok();
         let syntax = |message: String| Err(Error::new(SqlState::SYNTAX_ERROR, message).with_position(place));
         match (option.defname.as_deref().unwrap_or_default(), option.arg.as_ref()) {
+            ("buffer_usage_limit", Some(Node::Integer(size)))
+                if *size != 0 && !(MIN_BUFFER_KB..=MAX_BUFFER_KB).contains(size) =>
+            {
+                let message =
+                    format!("BUFFER_USAGE_LIMIT option must be 0 or between {MIN_BUFFER_KB} kB and {MAX_BUFFER_KB} kB");
+                return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+            }
             ("buffer_usage_limit", _) if full && !analyzes => {
                 return refuse("BUFFER_USAGE_LIMIT cannot be specified for VACUUM FULL");
             }

@@ -60,6 +60,13 @@ impl UtilityStatement for Maintenance {
             for target in self.kept.iter().filter(|_| self.tag != CLUSTER) {
                 check_system_table(&session.backend, &mut session.outbox, self, &target.table, &catalog);
             }
+            for target in self.kept.iter().filter(|target| target.only && self.tag == "VACUUM") {
+                let (schema, name) = &target.table;
+                if catalog.resolve(schema.as_deref(), name).is_ok_and(|table| table.family.partitioned_by.is_some()) {
+                    let message = format!("VACUUM ONLY of partitioned table \"{name}\" has no effect");
+                    session.outbox.add_notice(SqlError::notice(Severity::Warning, SqlState::WARNING, message));
+                }
+            }
             session.transaction.routines.is_in_vacuum |= is_vacuum;
             let result = session.maintain_all(self, &catalog, single).await;
             session.transaction.routines.is_in_vacuum = was_in_vacuum;
