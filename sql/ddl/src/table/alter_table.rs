@@ -307,6 +307,14 @@ fn existing_column_notice(table: &Table, action: &AlterAction) -> SqlResult<Opti
     }
 }
 
+/// Returns the notice for ADD CONSTRAINT … USING INDEX, if the constraint has another name than the index.
+fn index_rename_notice(action: &AlterAction) -> Option<SqlError> {
+    let AlterAction::AddConstraint { constraint: Constraint::Key(key), .. } = action else { return None };
+    let (old, new) = (key.using_index.as_ref()?, key.name.as_ref()?);
+    let message = format!("ALTER TABLE / ADD CONSTRAINT USING INDEX will rename index \"{old}\" to \"{new}\"");
+    (old != new).then(|| SqlError::notice(Severity::Notice, SqlState::SUCCESS, message))
+}
+
 async fn change_with_children(
     altering: &AlterScope<'_>,
     pending: &mut PendingDdl,
@@ -339,13 +347,7 @@ async fn change_with_children(
     }
     let before = Arc::clone(&pending.catalog);
     let mut notices = Box::pin(altering.change(pending, table, action)).await?;
-    if let AlterAction::AddConstraint { constraint: Constraint::Key(key), .. } = action
-        && let (Some(old), Some(new)) = (&key.using_index, &key.name)
-        && old != new
-    {
-        let message = format!("ALTER TABLE / ADD CONSTRAINT USING INDEX will rename index \"{old}\" to \"{new}\"");
-        notices.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
-    }
+    notices.extend(index_rename_notice(action));
     if !table.family.has_others_rows() || !action.recurses() {
         return Ok(notices);
     }

@@ -18,8 +18,8 @@ fn has_return(node: &Node) -> bool {
 }
 
 /// Fails with 58P01 for a function of a C library that is no extension, and with 42P13 for an attribute that a
-/// procedure cannot have. rupg has stand-ins for the functions of PostgreSQL's test library. Fails with 0A000 for RETURN
-/// within BEGIN ATOMIC, which rupg does not analyse.
+/// procedure cannot have. rupg has stand-ins for the functions of PostgreSQL's test library. Fails with 0A000 for
+/// RETURN within BEGIN ATOMIC, which rupg does not analyse.
 pub(crate) fn check(node: &Node) -> Result<()> {
     match node {
         Node::CreateFunctionStmt(create) if extensions::recognize_native_object(node).is_none() => {
