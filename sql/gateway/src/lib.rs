@@ -24,6 +24,7 @@ pub mod login;
 pub mod notification;
 pub mod notify;
 mod placement;
+pub mod prepared;
 mod seen_catalogs;
 pub mod sequence;
 pub mod setting_units;
@@ -64,7 +65,6 @@ use table::{
     write::RowIds,
 };
 
-pub use self::table_locks::prepared;
 use self::{
     advisory::SessionAdvisoryLocks,
     backend::{Backend, Backends},

@@ -35,7 +35,7 @@
 //! A request at the head of the queue that still waits may be part of a soft deadlock (`kv::deadlock`). It then lowers
 //! its barriers and moves to the end of the queue.
 //!
-//! A prepared transaction has no session, so a request also waits for its record ([`prepared`]).
+//! A prepared transaction has no session, so a request also waits for its record ([`crate::prepared`]).
 //!
 //! Unlike in PostgreSQL, a transaction fails with 40001 if an expired lease may have voided its LOCK TABLE.
 //!
@@ -44,8 +44,9 @@
 //! | `catalog::table_locks` | the modes and their conflicts, the record, and a gateway's barriers |
 //! | `strong` | taking and releasing strong locks |
 //! | `weak` | waiting at a barrier |
+//! | `prepared` | prepared transactions as holders |
 
-pub mod prepared;
+pub(crate) mod prepared;
 mod strong;
 mod weak;
 
