@@ -42,9 +42,6 @@ pub struct CatalogChanges {
     pub dropped_objects: Vec<u32>,
     /// The new record of all roles, if the transaction has changed any role.
     pub roles: Option<Arc<Roles>>,
-    /// The committed roles from which the transaction's new `roles` were derived. They are the base of the three-way
-    /// merge with concurrent role changes.
-    pub base_roles: Option<Arc<Roles>>,
     /// Changes of owners, ACLs and policies.
     pub protections: BTreeMap<ProtectionKey, ProtectionChange>,
     /// The ids (`value_id`) under which sequences stored their current values, and which the commit deletes.
@@ -54,9 +51,43 @@ pub struct CatalogChanges {
     pub namesakes: BTreeSet<u32>,
     /// Versions of the table descriptors and object descriptors that the changes started from, by id.
     pub expected: BTreeMap<u32, u64>,
-    /// The committed descriptors from which those in `put` were derived, by id. They are the base of the three-way
-    /// merge with concurrent changes of the same tables. A table that is not listed is not merged.
-    pub base_tables: BTreeMap<u32, Table>,
+    /// What the transaction saw when it made the changes.
+    pub base: ChangeBase,
+}
+
+/// The parts of the catalog that [`CatalogChanges`] rely on, for merging them with concurrent changes and for finding
+/// conflicts.
+#[derive(Clone, Debug, Default)]
+pub struct ChangeBase {
+    /// The committed roles from which the new ones were derived. They are the base of a three-way merge.
+    pub roles: Option<Arc<Roles>>,
+    /// The committed descriptors from which those in `put` were derived, by id. They are the base of a three-way merge.
+    /// A table that is not listed is not merged.
+    pub tables: BTreeMap<u32, Table>,
+    /// The ids of the schemas and other objects that new descriptors refer to. They must still exist at the commit.
+    pub required_objects: BTreeSet<u32>,
+    /// The ids of what depended on the dropped objects when they were dropped. A later dependent makes the commit fail.
+    pub dependents: BTreeSet<u32>,
+}
+
+impl ChangeBase {
+    /// Records that a new descriptor lies in `schema` and refers to `objects`, as far as `catalog` has them.
+    pub fn require(&mut self, catalog: &CatalogSnapshot, schema: &str, objects: &[u32]) {
+        let objects = objects.iter().filter_map(|id| catalog.object(*id)).chain(catalog.schema(schema));
+        self.required_objects.extend(objects.map(|object| object.id));
+    }
+
+    /// Records that the transaction drops `object` from `catalog`.
+    pub fn record_drop(&mut self, catalog: &CatalogSnapshot, object: &Object) {
+        self.required_objects.remove(&object.id);
+        self.dependents.extend(dependents_of(catalog, object));
+    }
+}
+
+/// Returns the ids of the objects that refer to `object`, and for a schema those of its members.
+fn dependents_of(catalog: &CatalogSnapshot, object: &Object) -> Vec<u32> {
+    let members = if object.kind == ObjectKind::Schema { catalog.members_of(&object.schema) } else { Vec::new() };
+    catalog.users_of(object.id).map(|user| user.id).chain(members).collect()
 }
 
 fn concurrent_change_error(description: &str) -> SqlError {
@@ -208,18 +239,18 @@ impl CatalogChanges {
             let Some(theirs) = newest.by_id(ours.id).filter(is_changed) else { continue };
             // A merge that has failed is not tried again: the transaction may go on to write rows, and would not add
             // them to the other side's indexes.
-            let base = self.base_tables.remove(&ours.id);
+            let base = self.base.tables.remove(&ours.id);
             if let Some(merged) = base.and_then(|base| crate::descriptor::table_merge::merge(&base, ours, theirs)) {
                 self.expected.insert(ours.id, theirs.version);
-                self.base_tables.insert(ours.id, Arc::clone(theirs));
+                self.base.tables.insert(ours.id, Arc::clone(theirs));
                 *ours = Arc::new(merged);
             }
         }
-        if let (Some(base), Some(ours)) = (&self.base_roles, &self.roles)
+        if let (Some(base), Some(ours)) = (&self.base.roles, &self.roles)
             && base.version < newest.roles().version
             && let Some(merged) = crate::role::merge::merge(base, ours, newest.roles())
         {
-            (self.base_roles, self.roles) = (Some(Arc::clone(newest.roles())), Some(Arc::new(merged)));
+            (self.base.roles, self.roles) = (Some(Arc::clone(newest.roles())), Some(Arc::new(merged)));
         }
     }
 
@@ -253,6 +284,7 @@ impl CatalogChanges {
             }
         }
         self.check_row_types(newest, &merged)?;
+        self.check_dependencies(newest, &merged)?;
         let has_lost_type = |table: &&Table| {
             let mut types =
                 table.columns.iter().filter_map(|column| pg::oids::object_of(column.column_type.pg_type.oid()));
@@ -267,6 +299,26 @@ impl CatalogChanges {
             Some(_) => Err(concurrent_change_error("a publication or an event trigger")),
             None => Ok(()),
         }
+    }
+
+    /// Fails with 40001 if another transaction has dropped an object that these changes refer to, or has made something
+    /// depend on one that they drop. `merged` is `newest` with the changes.
+    fn check_dependencies(&self, newest: &CatalogSnapshot, merged: &CatalogSnapshot) -> SqlResult<()> {
+        if !self.base.required_objects.iter().all(|id| merged.has(*id)) {
+            return Err(concurrent_change_error("a schema, type or function that this one uses"));
+        }
+        let is_known = |id: u32| {
+            self.base.dependents.contains(&id)
+                || self.put.iter().any(|table| table.id == id)
+                || self.put_sequences.iter().any(|sequence| sequence.id == id)
+                || self.put_objects.iter().any(|object| object.id == id)
+        };
+        for object in self.dropped_objects.iter().filter_map(|id| newest.object(*id)) {
+            if !dependents_of(merged, object).into_iter().all(is_known) {
+                return Err(concurrent_change_error(&format!("what depends on \"{}\"", object.name)));
+            }
+        }
+        Ok(())
     }
 
     /// Fails with 40001 if these changes drop a table or alter its columns, while another transaction has made a column

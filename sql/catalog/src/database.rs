@@ -166,7 +166,7 @@ impl CatalogChanges {
         }
         let stored_schema = |schema: &str| stored(database, schema);
         let mut changes = self.clone();
-        for descriptor in changes.put.iter_mut().chain(&mut changes.dropped).chain(changes.base_tables.values_mut()) {
+        for descriptor in changes.put.iter_mut().chain(&mut changes.dropped).chain(changes.base.tables.values_mut()) {
             *descriptor = table_with_schema(descriptor, &stored_schema(&descriptor.schema));
         }
         changes

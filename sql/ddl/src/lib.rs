@@ -143,6 +143,7 @@ impl PendingDdl {
             Arc::make_mut(&mut table).name_not_nulls(|name| self.catalog.has_not_null_named(&schema, name, id));
         }
         self.record_base_descriptor(table.id);
+        self.changes.base.require(&self.catalog, &table.schema, &[]);
         Arc::make_mut(&mut self.catalog).put(Arc::clone(&table));
         self.changes.put.retain(|earlier| earlier.id != table.id);
         self.changes.put.push(table);
@@ -199,6 +200,7 @@ impl PendingDdl {
     /// Adds a new sequence.
     pub fn create_sequence(&mut self, sequence: Sequence) {
         self.created_sequences.push(sequence.id);
+        self.changes.base.require(&self.catalog, &sequence.schema, &[]);
         Arc::make_mut(&mut self.catalog).put_sequence(Arc::clone(&sequence));
         self.changes.put_sequences.push(sequence);
     }
@@ -207,6 +209,7 @@ impl PendingDdl {
         if old.value_id != new.value_id {
             self.changes.ended_values.push(old.value_id);
         }
+        self.changes.base.require(&self.catalog, &new.schema, &[]);
         Arc::make_mut(&mut self.catalog).put_sequence(Arc::clone(&new));
         self.changes.put_sequences.retain(|sequence| sequence.id != new.id);
         self.changes.put_sequences.push(new);
@@ -234,6 +237,7 @@ impl PendingDdl {
                 Some(known_object) => _ = self.changes.expected.entry(known_object.id).or_insert(known_object.version),
             }
             self.changes.namesakes.extend(self.catalog.namesakes(&object).chain([object.id]));
+            self.changes.base.require(&self.catalog, &object.schema, &object.objects);
             self.changes.put_objects.retain(|candidate| candidate.id != object.id);
             self.changes.put_objects.push(Arc::clone(&object));
             Arc::make_mut(&mut self.catalog).put_object(object);
@@ -242,9 +246,8 @@ impl PendingDdl {
     }
     /// Drops a catalog object other than a table or a sequence, such as a view, a type or a function.
     pub fn drop_object(&mut self, id: u32) {
-        if Arc::make_mut(&mut self.catalog).remove_object(id).is_none() {
-            return;
-        }
+        let Some(dropped) = Arc::make_mut(&mut self.catalog).remove_object(id) else { return };
+        self.changes.base.record_drop(&self.catalog, &dropped);
         self.changes.put_objects.retain(|object| object.id != id);
         if !self.created_objects.contains(&id) {
             self.changes.dropped_objects.push(id);
@@ -253,7 +256,7 @@ impl PendingDdl {
     /// Replaces the catalog record that stores all roles and the cluster-wide settings.
     pub fn put_roles(&mut self, mut roles: Roles) {
         if self.changes.roles.is_none() {
-            self.changes.base_roles = Some(Arc::clone(self.catalog.roles()));
+            self.changes.base.roles = Some(Arc::clone(self.catalog.roles()));
             roles.version += 1;
         }
         let roles = Arc::new(roles);
@@ -286,7 +289,7 @@ impl PendingDdl {
             && let Entry::Vacant(expected) = self.changes.expected.entry(table)
         {
             expected.insert(descriptor.version);
-            self.changes.base_tables.insert(table, Arc::clone(descriptor));
+            self.changes.base.tables.insert(table, Arc::clone(descriptor));
         }
     }
     fn discard_storage(&mut self, storage_id: u32) {
