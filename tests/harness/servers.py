@@ -233,6 +233,8 @@ class Postgres:
         with open(primary / "postgresql.conf", "a") as conf:
             conf.write(f"wal_level = replica\nmax_wal_senders = 4\nmax_connections = {self.connections}\nshared_buffers = 256MB\n")
             conf.write("max_wal_size = 4GB\n")
+            # The default is 0, with which PostgreSQL's tests of prepared transactions skip themselves or fail.
+            conf.write("max_prepared_transactions = 20\n")
             # With the default, eight SERIALIZABLE readers can run out of shared memory.
             conf.write("max_pred_locks_per_transaction = 1024\n")
         self.start(primary, self.ports[0])
