@@ -514,6 +514,7 @@ impl kv::GatewayService for Gateway {
             }
             Some(Body::Counters(request)) if request.analysed_oid != 0 => {
                 self.counters().clear(Counter::ModifiedRows, request.analysed_oid);
+                self.counters().clear(Counter::DeadRows, request.analysed_oid);
                 GatewayResponse::default()
             }
             Some(Body::Counters(request)) if request.reset || request.reset_oid != 0 => {

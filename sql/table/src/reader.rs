@@ -5,7 +5,7 @@ use std::sync::Arc;
 use catalog::TableDescriptor;
 
 use crate::{
-    counters::{Counter, SessionCounters},
+    counters::{Counter, ScanCounter, SessionCounters},
     old_snapshot::OldSnapshot,
 };
 
@@ -69,7 +69,13 @@ impl Reader {
     }
     /// Adds `count` to the session's statistics counter for the object `oid`.
     pub fn count(&self, counter: Counter, oid: u32, count: usize) {
-        self.counters.add(counter, oid, count as u64);
+        if self.counters.tracks_counts() {
+            self.counters.add(counter, oid, count as u64);
+        }
+    }
+    /// Returns a counter for the rows of a full scan of the table with this oid, or `None` if `track_counts` is off.
+    pub fn scan_counter(&self, oid: u32) -> Option<ScanCounter> {
+        self.counters.scan_counter(oid)
     }
     /// Counts rows that were written to a table.
     pub fn wrote(&self, counter: Counter, table: &TableDescriptor, rows: usize) {

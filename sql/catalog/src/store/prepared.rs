@@ -61,6 +61,9 @@ pub struct PreparedRecord {
     pub protects_reads: bool,
     #[prost(message, repeated, tag = "12")]
     reads: Vec<wire::KeyRange>,
+    /// Its counts of written rows, which join the cumulative statistics when it ends.
+    #[prost(message, repeated, tag = "13")]
+    pub row_counts: Vec<wire::CounterStatus>,
 }
 
 impl PreparedRecord {

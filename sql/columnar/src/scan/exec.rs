@@ -234,12 +234,16 @@ impl ExecutionPlan for RegionScan {
         let reader = reader.ok_or_else(|| external(SqlError::internal("a scan runs without a transaction")))?;
         let scanned = if self.bounds.is_all() { oids::of(self.table.id) } else { oids::primary_index(&self.table) };
         reader.count(Counter::Scans, scanned, usize::from(partition == 0));
+        let mut scan_counter = if self.bounds.is_all() { reader.scan_counter(scanned) } else { None };
         let metric = || MetricBuilder::new(&self.metrics);
         let (rows, bytes) = (metric().output_rows(partition), metric().output_bytes(partition));
         let txn = reader.txn(self.table.storage_id).counting(&self.round_trips);
         let share = ScanPartition { scan: self.clone(), partition, txn };
         let batches = stream::once(share.batches()).try_flatten().map_ok(move |(batch, read)| {
             rows.add(read);
+            if let Some(counter) = scan_counter.as_mut() {
+                counter.rows += read as u64;
+            }
             bytes.add(batch.get_array_memory_size());
             batch
         });

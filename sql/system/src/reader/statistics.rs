@@ -28,9 +28,9 @@ pub async fn with_sizes(
         if table.family.partitioned_by.is_some() {
             return Some((oids::of(table.id), (*partitioned_rows.get(&table.id)?, -1)));
         }
-        let summary = summaries.get(&table.storage_id)?;
-        let pages = i32::try_from(summary.bytes.div_ceil(PAGE_BYTES)).unwrap_or(i32::MAX);
-        Some((oids::of(table.id), (summary.rows, pages)))
+        let (rows, bytes) = summaries.get(&table.storage_id)?.latest_size();
+        let pages = i32::try_from(bytes.div_ceil(PAGE_BYTES)).unwrap_or(i32::MAX);
+        Some((oids::of(table.id), (rows, pages)))
     };
     let by_oid = BTreeMap::from_iter(snapshot.tables().filter_map(size));
     let [oid, tuples, pages] =

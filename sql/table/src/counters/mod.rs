@@ -18,7 +18,7 @@ use catalog::{CatalogSnapshot, error::SqlResult, oids};
 use dashmap::DashMap;
 use proto::wire::{CounterStatus, CountersRequest, gateway_request::Body};
 
-pub use self::session::SessionCounters;
+pub use self::session::{ScanCounter, SessionCounters};
 
 /// The kinds of counters. Each counter belongs to an oid. The numeric values are part of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -78,6 +78,13 @@ pub enum Counter {
     TemporaryFiles = 24,
     /// The total size of those files, in bytes.
     TemporaryBytes = 25,
+    /// The number of rows that the full scans of a table have read.
+    ScannedRows = 26,
+    /// The row versions of a table that were replaced, deleted or rolled back since its last analysis, modulo 2⁶⁴.
+    /// VACUUM subtracts the sum of all nodes on its own node.
+    DeadRows = 27,
+    /// The number of times that VACUUM without FULL has run on a table.
+    Vacuums = 28,
 }
 
 /// The cumulative statistics counters of one SQL node.
@@ -160,7 +167,7 @@ fn is_function(catalog: &CatalogSnapshot, oid: u32) -> bool {
         .is_some_and(|object| object.kind == pg::ObjectKind::Function)
 }
 
-/// Sets [`Counter::ModifiedRows`] of an analysed table to zero on all gateways that answer.
+/// Sets [`Counter::ModifiedRows`] and [`Counter::DeadRows`] of an analysed table to zero on all gateways that answer.
 pub async fn clear_modified_rows(client: &kv::Client, table: &catalog::TableDescriptor) -> SqlResult<()> {
     let request = CountersRequest { analysed_oid: oids::of(table.id), ..CountersRequest::default() };
     Ok(client.ask_gateways(Body::Counters(request)).await.map(drop)?)

@@ -1,14 +1,30 @@
 //! The counts of a session's open transaction. They join the gateway's counters when the transaction ends.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
 use catalog::{TableDescriptor, oids};
 use parking_lot::Mutex;
+use proto::wire::CounterStatus;
 
 use super::{Counter, Counters};
 
 /// The counters of written rows.
 const WRITES: [Counter; 3] = [Counter::Inserted, Counter::Updated, Counter::Deleted];
+/// The counters that a prepared transaction keeps in its record until it has an outcome.
+const TRANSACTIONAL: [Counter; 6] = [
+    Counter::Inserted,
+    Counter::Updated,
+    Counter::Deleted,
+    Counter::LiveRows,
+    Counter::ModifiedRows,
+    Counter::DeadRows,
+];
 
 /// The counts of a transaction or a subtransaction, without those of its open subtransactions.
 #[derive(Debug, Default)]
@@ -28,6 +44,7 @@ impl SubtransactionCounts {
     fn truncate(&mut self, oid: u32) {
         let before = WRITES.map(|counter| self.counts.remove(&(counter, oid)).unwrap_or(0));
         self.counts.remove(&(Counter::ModifiedRows, oid));
+        self.counts.remove(&(Counter::DeadRows, oid));
         self.pre_truncate_counts.entry(oid).or_insert(before);
     }
 
@@ -40,8 +57,28 @@ impl SubtransactionCounts {
             if counter == Counter::NetRows {
                 node.add(counter, id, count.wrapping_neg());
             }
-            !matches!(counter, Counter::NetRows | Counter::LiveRows | Counter::ModifiedRows)
+            !matches!(counter, Counter::NetRows | Counter::LiveRows | Counter::ModifiedRows | Counter::DeadRows)
         });
+        let new_versions = self.counts.iter().filter(|(key, _)| matches!(key.0, Counter::Inserted | Counter::Updated));
+        for (oid, count) in Vec::from_iter(new_versions.map(|(key, count)| (key.1, *count))) {
+            self.add(Counter::DeadRows, oid, count);
+        }
+    }
+}
+
+/// Counts the rows that one full scan reads. They join the session's counts when it is dropped.
+#[derive(Debug)]
+pub struct ScanCounter {
+    session: Arc<SessionCounters>,
+    /// The oid of the table.
+    table: u32,
+    /// The number of rows read so far.
+    pub rows: u64,
+}
+
+impl Drop for ScanCounter {
+    fn drop(&mut self) {
+        self.session.add(Counter::ScannedRows, self.table, self.rows);
     }
 }
 
@@ -53,13 +90,31 @@ pub struct SessionCounters {
     database: u32,
     /// The transaction, and then the subtransaction that each of its savepoints has begun. Never empty.
     levels: Mutex<Vec<SubtransactionCounts>>,
+    /// The value of `track_counts`.
+    tracks_counts: AtomicBool,
 }
 
 impl SessionCounters {
     /// Counts a new session in the database with this oid. `node` are the counters of its gateway.
     pub fn new(node: Arc<Counters>, database: u32) -> Self {
         node.add(Counter::Sessions, database, 1);
-        SessionCounters { node, database, levels: Mutex::new(vec![SubtransactionCounts::default()]) }
+        let levels = Mutex::new(vec![SubtransactionCounts::default()]);
+        SessionCounters { node, database, levels, tracks_counts: AtomicBool::new(true) }
+    }
+
+    /// Turns the counting of scans and written rows on or off. The counters that the planner reads always count.
+    pub fn set_track_counts(&self, is_on: bool) {
+        self.tracks_counts.store(is_on, Ordering::Relaxed);
+    }
+
+    /// Returns whether scans and written rows are counted.
+    pub fn tracks_counts(&self) -> bool {
+        self.tracks_counts.load(Ordering::Relaxed)
+    }
+
+    /// Returns a counter for a full scan of the table with this oid, or `None` if `track_counts` is off.
+    pub fn scan_counter(self: &Arc<Self>, table: u32) -> Option<ScanCounter> {
+        self.tracks_counts().then(|| ScanCounter { session: Arc::clone(self), table, rows: 0 })
     }
 
     /// Adds to a counter of the object `oid`.
@@ -74,13 +129,21 @@ impl SessionCounters {
         let oid = oids::of(table.id);
         let mut levels = self.levels.lock();
         let Some(level) = levels.last_mut() else { return };
-        level.add(counter, oid, rows);
-        level.add(Counter::ModifiedRows, oid, rows);
+        let change = if counter == Counter::Inserted { rows } else { rows.wrapping_neg() };
         self.node.add(Counter::Unanalysed, oid, rows);
         if counter != Counter::Updated {
-            let change = if counter == Counter::Inserted { rows } else { rows.wrapping_neg() };
-            level.add(Counter::LiveRows, table.contents_id(), change);
             self.add_net_rows(level, oid, change);
+        }
+        if !self.tracks_counts() {
+            return;
+        }
+        level.add(counter, oid, rows);
+        level.add(Counter::ModifiedRows, oid, rows);
+        if counter != Counter::Updated {
+            level.add(Counter::LiveRows, table.contents_id(), change);
+        }
+        if counter != Counter::Inserted {
+            level.add(Counter::DeadRows, oid, rows);
         }
     }
 
@@ -148,10 +211,42 @@ impl SessionCounters {
     pub fn end_transaction(&self, committed: bool) {
         let mut levels = self.levels.lock();
         self.merge(&mut levels, 0, committed);
-        let Some(mut level) = levels.first_mut().map(std::mem::take) else { return };
+        if let Some(level) = levels.first_mut().map(std::mem::take) {
+            self.flush(level, committed);
+        }
+    }
+
+    /// Ends all subtransactions, and returns the counts that depend on the outcome, for PREPARE TRANSACTION.
+    pub fn transactional_counts(&self) -> Vec<CounterStatus> {
+        let mut levels = self.levels.lock();
+        self.merge(&mut levels, 0, true);
+        let counts = levels.iter().flat_map(|level| &level.counts).filter(|(key, _)| TRANSACTIONAL.contains(&key.0));
+        counts.map(|(key, value)| CounterStatus { counter: key.0 as u32, oid: key.1, value: *value }).collect()
+    }
+
+    /// Discards the [`Self::transactional_counts`], once the record of the prepared transaction has them.
+    pub fn discard_transactional_counts(&self) {
+        for level in self.levels.lock().iter_mut() {
+            level.counts.retain(|key, _| !TRANSACTIONAL.contains(&key.0));
+        }
+    }
+
+    /// Adds the [`Self::transactional_counts`] of a prepared transaction that has ended to the gateway's counters.
+    pub fn end_prepared(&self, counts: &[CounterStatus], committed: bool) {
+        let mut level = SubtransactionCounts::default();
+        for status in counts {
+            if let Some(counter) = TRANSACTIONAL.into_iter().find(|counter| *counter as u32 == status.counter) {
+                level.add(counter, status.oid, status.value);
+            }
+        }
+        self.flush(level, committed);
+    }
+
+    fn flush(&self, mut level: SubtransactionCounts, committed: bool) {
         if !committed {
             level.roll_back(&self.node);
         }
+        level.pre_truncate_counts.keys().for_each(|oid| self.node.clear(Counter::DeadRows, *oid));
         for ((counter, oid), count) in level.counts.into_iter().filter(|((counter, _), _)| *counter != Counter::NetRows)
         {
             self.node.add(counter, oid, count);

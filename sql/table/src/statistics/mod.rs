@@ -478,11 +478,30 @@ impl Statistics {
         column::commit(&txn).await
     }
 
+    /// Counts the committed rows of a table for VACUUM, and stores the result in its summary. Does nothing for a table
+    /// that was never analysed. An analysis that ends meanwhile takes precedence.
+    pub async fn refresh_size(&self, table: &Table) -> SqlResult<()> {
+        let (txn, key) = (self.client.begin().await?, statistics_key(SUMMARIES, table.storage_id));
+        let Some(stored) = txn.get(&key).await? else { return Ok(()) };
+        let mut summary: Summary = record::record_of(&stored)?;
+        let (mut rows, mut bytes) = (0, 0);
+        let mut scan = txn.scan(ScanOptions { range: table.rows(), page_bytes: PAGE_BYTES, ..Default::default() });
+        while let Some(page) = scan.next_page().await? {
+            for (row_key, value) in page.rows {
+                rows += 1;
+                bytes += (row_key.len() + value.len()) as u64;
+            }
+        }
+        (summary.vacuum_rows, summary.vacuum_bytes) = (Some(rows), Some(bytes));
+        txn.put(key, record::versioned(&summary))?;
+        column::commit(&txn).await
+    }
+
     /// Stores the statistics of `new`, the result of a rewrite, from a sample of its rows. `before` are those of the
     /// original table. That counts as no analysis.
     pub async fn follow_rewrite(&self, before: TableStatistics, new: &Table, sampler: Sampler) -> SqlResult<()> {
         let (Summary { rows, bytes, columns, .. }, sample) = sampler.finish(new)?;
-        let summary = Summary { rows, bytes, columns, ..before.summary };
+        let summary = Summary { rows, bytes, columns, vacuum_rows: None, vacuum_bytes: None, ..before.summary };
         let txn = self.client.begin().await?;
         txn.put(statistics_key(SUMMARIES, new.storage_id), record::versioned(&summary))?;
         txn.put(statistics_key(SAMPLES, new.storage_id), sample.bytes().clone())?;

@@ -48,6 +48,19 @@ pub struct Summary {
     /// The value of `default_statistics_target`. `None` in records of older FlareDB versions.
     #[prost(uint32, optional, tag = "7")]
     pub target: Option<u32>,
+    /// The number of rows that a VACUUM has counted after the analysis. The planner does not use it.
+    #[prost(uint64, optional, tag = "8")]
+    pub vacuum_rows: Option<u64>,
+    /// The size of those rows, measured like `bytes`.
+    #[prost(uint64, optional, tag = "9")]
+    pub vacuum_bytes: Option<u64>,
+}
+
+impl Summary {
+    /// Returns the rows and bytes that ANALYZE or VACUUM has counted last.
+    pub fn latest_size(&self) -> (u64, u64) {
+        (self.vacuum_rows.unwrap_or(self.rows), self.vacuum_bytes.unwrap_or(self.bytes))
+    }
 }
 
 /// Estimates for one column.

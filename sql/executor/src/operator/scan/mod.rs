@@ -21,7 +21,7 @@ use planner::plan::{Access, IndexScan, NearestIndex, Scan, Spans};
 use smallvec::SmallVec;
 use table::{
     codec::IndexCodec,
-    counters::Counter,
+    counters::{Counter, ScanCounter},
     read::cursor::{FIRST_BATCH_ROWS, IndexCursor, IndexRead, Step},
 };
 
@@ -66,6 +66,8 @@ pub(super) struct ScanState {
     output: Option<ScanProjection>,
     corrections: Option<Box<CorrectionMerge>>,
     row_bytes: usize,
+    /// For a full scan that has not ended: the count of its rows for `seq_tup_read`.
+    scan_counter: Option<ScanCounter>,
 }
 
 impl Operator for ScanState {
@@ -84,9 +86,13 @@ impl Operator for ScanState {
             self.sampler = Some(Sampler::new(sample, self.sampler, execution)?);
         }
         self.row_keys = None;
+        self.scan_counter = None;
         self.cursor = match &node.access {
             Access::Index(scan) => {
                 count_scan(&node, scan.bounds.index.as_deref(), scan.is_unbounded(), execution);
+                if scan.bounds.index.is_none() && scan.is_unbounded() {
+                    self.scan_counter = execution.state.reader.scan_counter(oids::of(node.table.id));
+                }
                 let cursor = self
                     .take_prefetched_cursor(node, execution)
                     .unwrap_or_else(|| open_cursor(scan, rows, execution))?;
@@ -119,6 +125,7 @@ impl Operator for ScanState {
                     }
                     None => {
                         count_scan(&node, None, true, execution);
+                        self.scan_counter = execution.state.reader.scan_counter(oids::of(node.table.id));
                         IndexCursor::of_ranges(vec![node.table.rows()], rows)
                     }
                 }
@@ -132,7 +139,11 @@ impl Operator for ScanState {
             if self.corrections.is_some() && self.next_merged(&node, execution)? {
                 return Ok(true);
             }
-            match self.cursor.step() {
+            let step = self.cursor.step();
+            if let (Step::Row(..), Some(counter)) = (&step, &mut self.scan_counter) {
+                counter.rows += 1;
+            }
+            match step {
                 Step::Row(key, _) if self.row_keys.as_mut().is_some_and(|keys| !keys.contains(key)) => {}
                 Step::Row(key, value) if let Some(merge) = &mut self.corrections => {
                     merge.push(&node, key, value, execution)?
@@ -164,7 +175,10 @@ impl Operator for ScanState {
                 Step::End => match self.row_keys.as_mut().map_or(Ok(None), |keys| keys.next_cursor())? {
                     Some(cursor) => self.cursor = cursor,
                     None if self.corrections.as_mut().is_some_and(|merge| merge.finish()) => {}
-                    None => return Ok(false),
+                    None => {
+                        self.scan_counter = None;
+                        return Ok(false);
+                    }
                 },
             }
             execution.tick()?;

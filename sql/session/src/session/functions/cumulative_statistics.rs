@@ -111,8 +111,11 @@ impl CumulativeStatistics {
 }
 
 /// Maps the name of each `pg_stat_get_<name>` function to the counter that it returns.
-const COUNTERS: [(&str, Counter); 25] = [
+const COUNTERS: [(&str, Counter); 28] = [
     ("numscans", Counter::Scans),
+    ("tuples_returned", Counter::ScannedRows),
+    ("dead_tuples", Counter::DeadRows),
+    ("vacuum_count", Counter::Vacuums),
     ("tuples_inserted", Counter::Inserted),
     ("tuples_updated", Counter::Updated),
     ("tuples_deleted", Counter::Deleted),
@@ -235,6 +238,13 @@ impl StatisticsFunctions<'_> {
             }
             _ => return Ok(Datum::Null),
         };
+        // The entries that index scans read are not counted.
+        if what.ends_with("tuples_returned")
+            && self.catalog.table_with(oid).is_none_or(|table| oids::of(table.id) != oid)
+            && self.has_statistics(oid)
+        {
+            return Ok(Datum::Null);
+        }
         if let Some(counter) = what.strip_prefix("xact_").and_then(counter_named) {
             let count = self.cumulative.counters.get(counter, oid);
             return Ok(counter_datum(counter, count.filter(|_| object_exists(&self.catalog, oid))));
@@ -271,7 +281,7 @@ impl StatisticsFunctions<'_> {
         match what {
             "live_tuples" => {
                 let counted = table.and_then(|table| snapshot.totals.get(Counter::LiveRows, table.contents_id()));
-                counter_datum(Counter::LiveRows, summary.map(|summary| summary.rows).or(counted))
+                counter_datum(Counter::LiveRows, summary.map(|summary| summary.latest_size().0).or(counted))
             }
             "last_analyze_time" => analysed(false),
             "last_autoanalyze_time" => analysed(true),

@@ -77,6 +77,7 @@ impl Session {
         self.transaction.routines.is_in_vacuum = false;
         self.transaction.routines.ddl_commands.clear();
         self.transaction.cumulative.begin_statement();
+        self.transaction.cumulative.counters.set_track_counts(self.settings.parsed.track_counts);
         self.deadline =
             self.settings.parsed.statement_timeout.map(|timeout| self.gateway.config().clock.now() + timeout);
         self.backend.advisory.check()
@@ -451,7 +452,9 @@ impl Session {
             }
         }
         self.transaction.check_schema_current(&self.catalog)?;
-        self.gateway.counters().add(Counter::Scans, key_plan.scanned(), 1);
+        if self.settings.parsed.track_counts {
+            self.gateway.counters().add(Counter::Scans, key_plan.scanned(), 1);
+        }
         self.reset_after_transaction(true);
         self.transaction.tables.end(None);
         Ok(Some(completed_with_rows(shape, rows, CommandTag::Select)))

@@ -191,7 +191,7 @@ const ROWS: &[SettingDefinition] = &[
     define("plan_cache_mode", "auto", SettingKind::OneOf(&["auto", "force_generic_plan", "force_custom_plan"]), false),
     define(STATISTICS_TARGET, "100", SettingKind::Integer(1, 10_000), false),
     define(FETCH_CONSISTENCY, "cache", SettingKind::OneOf(&["none", "cache", "snapshot"]), false),
-    define("track_counts", "on", SettingKind::DefaultOnly, false),
+    define("track_counts", "on", BOOL, false),
     define("track_functions", "none", SettingKind::OneOf(&["none", "pl", "all"]), false),
     define(SEED, "unavailable", SettingKind::Seed, false),
     define("deadlock_timeout", "1s", SettingKind::PositiveDuration, false),
@@ -344,6 +344,7 @@ pub(super) struct ParsedSettings {
     pub plan_cache_mode: PlanCacheMode,
     pub client_encoding: pg::Encoding,
     pub log: LogSettings,
+    pub track_counts: bool,
     pub track_functions: TrackFunctions,
     row_security: bool,
     is_replica_role: bool,
@@ -498,6 +499,7 @@ impl Default for Settings {
             plan_cache_mode: PlanCacheMode::Auto,
             client_encoding: pg::Encoding::default(),
             log: LogSettings::parse(default),
+            track_counts: true,
             track_functions: TrackFunctions::None,
             row_security: true,
             is_replica_role: false,
@@ -886,6 +888,7 @@ impl Settings {
                     _ => PlanCacheMode::Auto,
                 }
             }
+            "track_counts" => self.parsed.track_counts = value == "on",
             "track_functions" => {
                 self.parsed.track_functions = match value.as_str() {
                     "pl" => TrackFunctions::Procedural,

@@ -110,6 +110,7 @@ impl TransactionAccess<'_> {
     /// Returns the reader through which a statement accesses rows. If the transaction has created or rewritten tables,
     /// also returns a separate KV transaction in which the statement writes to those tables.
     pub async fn reader(&mut self) -> SqlResult<(Reader, Option<Txn>)> {
+        self.transaction.cumulative.counters.set_track_counts(self.settings.parsed.track_counts);
         let mut reader = Reader::new(self.txn().await?, Arc::clone(&self.transaction.cumulative.counters));
         self.transaction.add_old_snapshots(&mut reader);
         if let Some(trips) = &self.transaction.round_trips {

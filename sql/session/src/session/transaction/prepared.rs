@@ -68,6 +68,7 @@ impl Session {
         record.xid = xid::assign_xid(&self.gateway, &self.backend).await?;
         (record.owner, record.database) = (self.snapshot().user(), self.backend.database.id);
         (record.prepared_us, record.table_locks) = (self.gateway.now_us(), self.transaction.fence.uses());
+        record.row_counts = self.transaction.cumulative.counters.transactional_counts();
         self.transaction.tables.left().await;
         self.transaction.fence.begin_commit()?;
         if let Some(recorder) = ChangeRecorder::of(&txn) {
@@ -84,7 +85,8 @@ impl Session {
             gateway.collect(pending.discarded);
             gateway.collect_indexes(pending.discarded_indexes);
         }
-        // Settings and statistics treat PREPARE as a commit, but the transaction's id has no outcome yet.
+        // Settings treat PREPARE as a commit, but the transaction's id and its written rows have no outcome yet.
+        self.transaction.cumulative.counters.discard_transactional_counts();
         self.backend.set_xid(0);
         self.reset_after_transaction(true);
         self.transaction.tables.end(queues);
@@ -147,6 +149,7 @@ impl Session {
         let transactions = self.gateway.prepared()?;
         let record = transactions.finish(gid, commits, &authorize).await?;
         xid::record_outcome(&self.gateway, record.xid, commits);
+        self.transaction.cumulative.counters.end_prepared(&record.row_counts, commits);
         Ok(tag)
     }
 }

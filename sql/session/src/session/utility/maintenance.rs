@@ -1,5 +1,6 @@
 //! ANALYZE, VACUUM, CLUSTER and CHECKPOINT. ANALYZE collects statistics. The others take PostgreSQL's table locks, and
-//! the store does their work by itself. VACUUM FULL and CLUSTER also rebuild the indexes that call a user's function.
+//! the store does their work by itself. VACUUM counts a table's rows again.
+//! VACUUM FULL and CLUSTER also rebuild the indexes that call a user's function.
 
 use std::sync::Arc;
 
@@ -19,6 +20,7 @@ use pg::{
     maintenance::{Maintenance, MaintenanceTarget, RelationName},
 };
 use table::{
+    counters::{Counter, Totals},
     expression::SharedEvaluator,
     statistics::{AnalyzeOptions, distribution::DEFAULT_TARGET, partitioned::store_row_counts},
 };
@@ -136,8 +138,11 @@ impl Session {
         single: bool,
     ) -> SqlResult<()> {
         let (mut parents, mut partitioned) = (Vec::new(), Vec::new());
+        let client = self.gateway.client().clone();
+        let totals =
+            if statement.tag == "VACUUM" { Some(self.guard().run(Totals::fetch(&client)).await?) } else { None };
         for (table, is_named, columns) in target_tables(statement, catalog) {
-            let is_analysed = self.maintain_table(statement, &table, is_named, columns).await?;
+            let is_analysed = self.maintain_table(statement, &table, is_named, columns, totals.as_ref()).await?;
             partitioned.extend((is_analysed && table.family.partitioned_by.is_some()).then_some(table.id));
             if is_analysed && !table.family.children.is_empty() {
                 parents.push((table.id, columns));
@@ -159,12 +164,14 @@ impl Session {
 
     /// Runs VACUUM, ANALYZE or CLUSTER on one table. Skips the table if the user may not maintain it, if it was
     /// dropped, or if it is locked and the statement says SKIP_LOCKED. Returns whether it was analysed.
+    /// `totals` are the counters at the start of a VACUUM, and `None` for the other statements.
     async fn maintain_table(
         &mut self,
         statement: &Maintenance,
         table: &Table,
         is_named: bool,
         columns: &[String],
+        totals: Option<&Totals>,
     ) -> SqlResult<bool> {
         let (catalog, verb, name) = (self.snapshot(), statement.tag.to_lowercase(), &table.name);
         if let Err(error) = catalog.check_maintain(&Securable::table(table)) {
@@ -202,8 +209,20 @@ impl Session {
                 if rewrites {
                     self.rebuild_function_indexes(table.id).await?;
                 }
+                if let Some(totals) = totals {
+                    let (counters, oid) = (self.gateway.counters(), catalog::oids::of(table.id));
+                    counters.add(
+                        Counter::DeadRows,
+                        oid,
+                        totals.get(Counter::DeadRows, oid).unwrap_or(0).wrapping_neg(),
+                    );
+                    counters.add(Counter::Vacuums, oid, u64::from(!statement.full));
+                }
                 if statement.analyzes {
                     self.analyze_table(table.id, columns).await?;
+                } else if totals.is_some() {
+                    let (current, statistics) = (self.snapshot(), Arc::clone(self.gateway.statistics()));
+                    self.guard().run(statistics.refresh_size(current.by_id(table.id).unwrap_or(table))).await?;
                 }
                 return Ok(statement.analyzes);
             }
