@@ -53,6 +53,9 @@ impl UtilityStatement for Reindex {
                 if single {
                     session.commit().await?;
                 }
+                if self.concurrently {
+                    session.wait_for_index_users(table).await?;
+                }
             }
             if single {
                 session.commit().await?;
@@ -140,6 +143,19 @@ impl Session {
                 }
             }
         }
+        Ok(())
+    }
+
+    /// Ends REINDEX CONCURRENTLY of the table `id`: waits for the transactions that use the table, because their
+    /// snapshots may show its indexes before the repair. The session must hold no lock on it.
+    async fn wait_for_index_users(&mut self, id: u32) -> SqlResult<()> {
+        if self.snapshot().by_id(id).is_none_or(|table| table.relation_names().count() == 1) {
+            return Ok(());
+        }
+        let waiter = self.transaction().locking_txn().await?;
+        let (gateway, lock_request) = (Arc::clone(&self.gateway), self.settings.lock_request(TAG));
+        self.guard().run(gateway.users_ended(id, &waiter, &lock_request)).await?;
+        self.rollback();
         Ok(())
     }
 
