@@ -40,6 +40,40 @@ APPLICATIONS = [
         django-admin migrate
     """, "DJANGO_SETTINGS_MODULE=settings python action.py"),
     Application("geoalchemy", PyPI(f"geoalchemy2==0.21.0 {PSYCOPG2}"), "python action.py create"),
+    # UUID7 and virtual columns need PostgreSQL 18, and AnyValue needs 16.
+    Application("django", PyPI(f"django==6.1.4 {PSYCOPG3}", python="3.13"), """
+        export PYTHONPATH=. DJANGO_SETTINGS_MODULE=settings
+        django-admin makemigrations ledger
+        django-admin migrate
+    """, "DJANGO_SETTINGS_MODULE=settings python action.py"),
+    # Plain's preflight check refuses a PostgreSQL before 16. With --check, sync fails if the catalogs differ from the models.
+    Application("plain", PyPI(f"plain==0.164.1 plain-postgres==0.120.0 plain-jobs==0.57.5 plain-cache==0.31.3 plain-sessions==0.46.3 {PSYCOPG3}", python="3.13"), """
+        plain preflight
+        plain migrations create notes
+        plain postgres sync
+        plain postgres sync --check
+    """, """
+        plain shell < action.py
+        plain jobs worker --max-processes 1 &
+        eventually answers 'SELECT status FROM plainjobs_jobresult' SUCCESSFUL
+        answers 'SELECT key, value FROM plaincache_cacheditem' 'words|5'
+    """),
+    # TaskQ asks for the SET option of a role, which came with PostgreSQL 16. Its migrations stop halfway, until the database is bound to an environment.
+    Application("taskq", PyPI("outlabs-taskq==0.1.0a41", python="3.13"), """
+        . ./environment.sh
+        migrate && exit 1
+        identity=$(command taskq --dsn-env URL --output json target show | field installation_id)
+        taskq --expected-installation-id "$identity" target bind test --expected-binding-version 0
+        migrate
+    """, """
+        . ./environment.sh
+        echo '{}' > profile.json
+        taskq queue ensure sums --input profile.json
+        for _ in 1 2; do taskq job enqueue --queue sums --type add --payload '{"a": 1, "b": 2}' --idempotency-key once; done
+        taskq worker run --registry tasks:registry --queue sums --environment test &
+        eventually answers 'SELECT status, result FROM taskq.jobs' 'succeeded|{"total": 3}'
+        taskq db verify
+    """),
     Application("dbos", PyPI(f"dbos==3.8.0 {PSYCOPG3}"), 'dbos migrate --sys-db-url "$URL"'),
     Application("kinto", PyPI("kinto[postgresql]==26.5.0"), "kinto migrate --ini kinto.ini", """
         kinto start --ini kinto.ini --port "$PORT" &

@@ -40,16 +40,30 @@ class Packages:
         return []
 
 
+@dataclasses.dataclass
 class PyPI(Packages):
+    """Packages for the Python that runs this program, or for conda-forge's in the version `python`."""
+
+    python: str = ""
+
     def install(self, target):
         # pip needs minutes for some of the applications.
         uv = target.parent / "uv/bin/uv"
         if not uv.exists():
             venv.create(target.parent / "uv", with_pip=True)
             subprocess.run([uv.with_name("pip"), "install", "--quiet", UV], check=True)
-        subprocess.run([uv, "venv", "--quiet", "--clear", "--python", sys.executable, target], check=True)
+        subprocess.run([uv, "venv", "--quiet", "--clear", "--python", self.interpreter(target.parent), target], check=True)
         quiet = ["--quiet", "--exclude-newer", PACKAGES_BEFORE, "--python", target]
         subprocess.run([uv, "pip", "install", *quiet, *self.names.split()], check=True)
+
+    def interpreter(self, folder):
+        """The path of Python. One from conda-forge is installed into `folder`, once for all applications."""
+        if not self.python:
+            return sys.executable
+        target = folder / f"python-{self.python}"
+        if not (target / "bin/python").exists():
+            CondaForge(f"python={self.python}").install(target)
+        return target / "bin/python"
 
 
 class Npm(Packages):
