@@ -8,6 +8,7 @@ import dataclasses
 from tests.compat.apps.packages import CondaForge, Debian, Npm, Packages, PyPI
 
 PSYCOPG2, PSYCOPG3 = "psycopg2-binary==2.9.13", "psycopg[binary,pool]==3.3.10"
+PLAIN = "plain==0.164.1 plain-postgres==0.120.0 plain-jobs==0.57.5 plain-cache==0.31.3 plain-sessions==0.46.3"
 
 
 @dataclasses.dataclass
@@ -47,7 +48,7 @@ APPLICATIONS = [
         django-admin migrate
     """, "DJANGO_SETTINGS_MODULE=settings python action.py"),
     # Plain's preflight check refuses a PostgreSQL before 16. With --check, sync fails if the catalogs differ from the models.
-    Application("plain", PyPI(f"plain==0.164.1 plain-postgres==0.120.0 plain-jobs==0.57.5 plain-cache==0.31.3 plain-sessions==0.46.3 {PSYCOPG3}", python="3.13"), """
+    Application("plain", PyPI(f"{PLAIN} {PSYCOPG3}", python="3.13"), """
         plain preflight
         plain migrations create notes
         plain postgres sync
