@@ -407,6 +407,7 @@ impl Statement {
         super::ctid_scans::add_ctid_order(&mut query);
         let mut refusal = None;
         if let Some(authority) = runtime.authority() {
+            column_privileges::require_subquery_select(&mut query, runtime);
             names.apply_casts(&mut query);
             column_privileges::require_excluded_select(&mut query, runtime);
             privileges::add_element_cast_functions(&mut query);

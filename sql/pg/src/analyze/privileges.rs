@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// The mask of the INSERT, UPDATE and DELETE privilege bits.
-const WRITE_PRIVILEGES: u32 = 1 | 4 | 8;
+pub(crate) const WRITE_PRIVILEGES: u32 = 1 | 4 | 8;
 
 /// Where a statement's text came from: the user, or a stored definition. Stored text needs no schema USAGE check,
 /// because that was done when it was stored.

@@ -1,5 +1,6 @@
-//! Corrects two faults in the rupg library's column privileges. For an INSERT without a column list, rupg requires the
-//! INSERT privilege on all columns. It also fails to require SELECT on the columns read from EXCLUDED.
+//! Corrects three faults in the rupg library's column privileges. For an INSERT without a column list, rupg requires the
+//! INSERT privilege on all columns. It fails to require SELECT on the columns read from EXCLUDED. In a write through a
+//! view, it infers the view's columns that are read from those of the base table, which misjudges subqueries.
 
 use std::collections::BTreeSet;
 
@@ -135,4 +136,65 @@ fn base_column(view: &Query, number: i16, table: u32) -> Option<i16> {
     let ExprKind::Var(var) = &view.targets.get(usize::try_from(number - 1).ok()?)?.expr.kind else { return None };
     let relation = view.relations.get(var.relation)?;
     if relation.oid == table { Some(var.attnum) } else { base_column(relation.subquery.as_deref()?, var.attnum, table) }
+}
+
+/// The result type of a subquery and the oids of its relations. Both stay the same in every copy of the subquery.
+type SubquerySignature = (u32, Vec<u32>);
+
+fn subquery_signature(expr: &Expr) -> Option<SubquerySignature> {
+    let ExprKind::SubLink(link) = &expr.kind else { return None };
+    Some((expr.ty, link.query.relations.iter().map(|relation| relation.oid).collect()))
+}
+
+/// Makes a write through a view require SELECT on a column with subqueries if, and only if, it has such subqueries.
+/// They run with the privileges of the view's owner.
+pub(crate) fn require_subquery_select(query: &mut Query, env: &dyn Env) {
+    if writes(query).all(|(_, write)| write.views == 0) {
+        return;
+    }
+    let tables = Vec::from_iter(writes(query).map(|(_, write)| write.table));
+    let mut present = BTreeSet::new();
+    visit(query, &mut |query| {
+        for expr in query.exprs() {
+            expr.find(0, &mut |expr, _| {
+                present.extend(subquery_signature(expr));
+                None::<()>
+            });
+        }
+    });
+    for perm in &mut query.perms {
+        let is_target = perm.required & privileges::WRITE_PRIVILEGES != 0 && perm.check_as == 0 && !perm.invoker;
+        if is_target
+            && !tables.contains(&perm.relid)
+            && let Ok(Some(view)) = rupg_analyze::view_query(env, perm.relid)
+        {
+            for (number, target) in (1i16..).zip(&view.targets).filter(|(_, target)| !target.junk) {
+                let mut own = BTreeSet::new();
+                add_subqueries(&view, &target.expr, &tables, &mut own);
+                if !own.is_subset(&present) {
+                    perm.selected.remove(&number);
+                } else if !own.is_empty() {
+                    perm.selected.insert(number);
+                    perm.required |= SELECT;
+                }
+            }
+        }
+    }
+}
+
+/// Adds to `found` the subqueries of `column`, an expression of `view`, and those of the columns that it reads from the
+/// views between `view` and one of the written `tables`.
+fn add_subqueries(view: &Query, column: &Expr, tables: &[u32], found: &mut BTreeSet<SubquerySignature>) {
+    column.find(0, &mut |expr, depth| {
+        found.extend(subquery_signature(expr));
+        if let ExprKind::Var(var) = &expr.kind
+            && var.levels_up == depth
+            && let Some(relation) = view.relations.get(var.relation).filter(|inner| !tables.contains(&inner.oid))
+            && let Some(inner) = relation.subquery.as_deref()
+            && let Some(target) = usize::try_from(var.attnum - 1).ok().and_then(|at| inner.targets.get(at))
+        {
+            add_subqueries(inner, &target.expr, tables, found);
+        }
+        None::<()>
+    });
 }
