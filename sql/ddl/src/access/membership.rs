@@ -34,9 +34,12 @@ impl Administrator<'_> {
         let roles = self.catalog.roles();
         let detail = match roles.is_superuser(role) {
             _ if self.catalog.is_superuser() => return Ok(()),
-            true => "That takes SUPERUSER, because the role has it.".to_owned(),
+            true => format!("Only roles with the SUPERUSER attribute may {verb} roles with the SUPERUSER attribute."),
             false if roles.may_create_roles(self.catalog.user()) && self.is_admin(roles, role) => return Ok(()),
-            false => format!("That takes CREATEROLE and the ADMIN option on role \"{}\".", roles.name_of(role)),
+            false => format!(
+                "Only roles with the CREATEROLE attribute and the ADMIN option on role \"{}\" may {verb} this role.",
+                roles.name_of(role)
+            ),
         };
         Err(denied(format!("permission denied to {verb} role")).with_detail(detail))
     }
@@ -71,7 +74,16 @@ impl Administrator<'_> {
     /// Returns the role in whose name the user grants or revokes `role`. `named` is the role after GRANTED BY.
     fn grantor(self, roles: &Roles, role: u32, named: Option<u32>, grants: bool) -> SqlResult<u32> {
         let (user, verb) = (self.catalog.user(), if grants { "grant" } else { "revoke" });
-        let refusal = || denied(format!("permission denied to {verb} role \"{}\"", roles.name_of(role)));
+        let name = roles.name_of(role);
+        let refusal = || {
+            let detail = match roles.is_superuser(role) {
+                true => {
+                    format!("Only roles with the SUPERUSER attribute may {verb} roles with the SUPERUSER attribute.")
+                }
+                false => format!("Only roles with the ADMIN option on role \"{name}\" may {verb} this role."),
+            };
+            denied(format!("permission denied to {verb} role \"{name}\"")).with_detail(detail)
+        };
         if !self.is_admin(roles, role) || (roles.is_superuser(role) && !roles.is_superuser(user)) {
             return Err(refusal());
         }

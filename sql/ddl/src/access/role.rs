@@ -102,7 +102,11 @@ pub async fn run(
         }
         RoleStatement::ResetSystemSettings => reset_system_settings(&catalog, &mut roles)?,
         RoleStatement::Drop { roles: names, if_exists } => {
-            names.iter().try_for_each(|name| drop_role(admin, &mut roles, name, *if_exists, &mut notices))?;
+            for (at, name) in names.iter().enumerate() {
+                if !names[..at].contains(name) || before.named(name).is_none() {
+                    drop_role(admin, &mut roles, name, *if_exists, &mut notices)?;
+                }
+            }
             check_grantors_exist(&before, &roles)?;
             "DROP ROLE"
         }
@@ -268,8 +272,11 @@ fn check_attributes(
         ("BYPASSRLS", options.bypass_rls, own.bypass_rls && admin.has_options),
     ];
     match attributes.into_iter().find(|(_, value, is_allowed)| value.is_some_and(counts) && !is_allowed) {
-        Some((name, ..)) if !own.superuser => Err(denied(format!("permission denied to {verb} role"))
-            .with_detail(format!("The user lacks the attribute {name}."))),
+        Some((name, ..)) if !own.superuser => {
+            let action = if verb == "create" { "create roles with" } else { "change" };
+            let detail = format!("Only roles with the {name} attribute may {action} the {name} attribute.");
+            Err(denied(format!("permission denied to {verb} role")).with_detail(detail))
+        }
         _ => Ok(()),
     }
 }
