@@ -734,8 +734,20 @@ impl FunctionCatalog {
             };
         match column.and_then(Datum::as_i64) {
             Some(at) if at > 0 => columns.get(at as usize - 1).map_or(Datum::Null, |name| Datum::text(name.as_str())),
+            _ if pretty => Datum::text(self.with_visible_table(datum, definition)),
             _ => Datum::text(definition),
         }
+    }
+
+    /// Removes the table's schema from the `definition` of an index, if the search path finds the table without it.
+    fn with_visible_table(&self, index: &Datum, definition: String) -> String {
+        let (schema, name) = match self.owning_table(index) {
+            Some(table) if self.is_visible(&Datum::Oid(oids::of(table.id))) => {
+                (quoted(&table.schema), quoted(&table.name))
+            }
+            _ => return definition,
+        };
+        definition.replacen(&format!(" {schema}.{name} USING "), &format!(" {name} USING "), 1)
     }
 
     fn serial_sequence(&self, table: &Datum, column: &Datum) -> SqlResult<Datum> {
