@@ -17,7 +17,7 @@ use crate::session::Session;
 /// read tables, sequences and settings.
 pub struct SessionEvaluator<'a> {
     session: Mutex<&'a mut Session>,
-    /// The role as which the expressions run, if it is not the session's user.
+    /// The role as which the expressions run, in a security-restricted operation.
     run_as_role: Option<u32>,
 }
 
@@ -31,7 +31,8 @@ impl<'a> SessionEvaluator<'a> {
     /// the owner cannot gain the privileges of the user who maintains the table.
     pub(crate) fn for_indexes(session: &'a mut Session, table: &TableDescriptor) -> Self {
         let catalog = session.snapshot();
-        let owner = Some(catalog.protection(&Securable::table(table)).owner).filter(|owner| *owner != catalog.user());
+        let owner = Some(catalog.protection(&Securable::table(table)).owner)
+            .filter(|owner| *owner != catalog.user() || !pg::dialect::is_postgres15());
         SessionEvaluator { session: Mutex::new(session), run_as_role: owner }
     }
 

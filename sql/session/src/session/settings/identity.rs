@@ -167,9 +167,11 @@ impl SettingsEditor<'_> {
     /// Begins a security-restricted operation, in which the code of a table's owner runs as that owner whoever has
     /// asked for it. Returns the depth to pass to [`Settings::leave_frames`].
     pub(crate) fn enter_restricted(&mut self, owner: u32) -> SqlResult<usize> {
-        // A user who may only maintain the table must not choose what the names in the owner's functions mean.
+        // The caller must not choose what the names in the owner's functions mean. Before cluster version 4 the owner
+        // may, as in PostgreSQL 15.
         let catalog = self.snapshot();
-        let path = (!catalog.acts_as(catalog.user(), owner)).then(|| "search_path=pg_catalog, pg_temp".to_owned());
+        let keeps_path = pg::dialect::is_postgres15() && catalog.acts_as(catalog.user(), owner);
+        let path = (!keeps_path).then(|| "search_path=pg_catalog, pg_temp".to_owned());
         self.enter_frame(path.as_slice(), Some(owner)).inspect(|_| self.settings.restrict())
     }
 }

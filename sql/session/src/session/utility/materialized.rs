@@ -33,7 +33,7 @@ impl UtilityStatement for CreateMaterializedView {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             session.open_transaction(false)?;
-            let tag = match session.make_and_fill(&self.0, &[], &[], true).await? {
+            let tag = match session.create_materialized_view(&self.0).await? {
                 CreateAsOutcome::Filled(count) => format!("SELECT {count}"),
                 CreateAsOutcome::Nothing | CreateAsOutcome::Empty => "CREATE MATERIALIZED VIEW".to_owned(),
             };
@@ -62,6 +62,17 @@ impl UtilityStatement for Refresh {
 }
 
 impl Session {
+    /// Creates a materialized view without rows and refreshes it, so that its query runs as in every later refresh.
+    async fn create_materialized_view(&mut self, create: &CreateTableAs) -> SqlResult<CreateAsOutcome> {
+        let (name, _) = self.view().resolve_new_name(&create.table)?;
+        let empty = CreateTableAs { with_data: false, ..create.clone() };
+        let outcome = self.make_and_fill(&empty, &[], &[], true).await?;
+        if !create.with_data || matches!(outcome, CreateAsOutcome::Nothing) {
+            return Ok(outcome);
+        }
+        self.refresh_materialized_view(&name, false, true).await.map(CreateAsOutcome::Filled)
+    }
+
     /// Runs a statement, and returns its first value. An error does not end the transaction by itself.
     fn first_value(&mut self, sql: &str) -> SqlResult<Option<Value>> {
         loop {
@@ -98,12 +109,13 @@ impl Session {
         Err(SqlError::new(SqlState::CARDINALITY_VIOLATION, message).with_detail(format!("Row: {row}")))
     }
 
+    /// Runs REFRESH MATERIALIZED VIEW. Returns the number of rows that it inserted, or 0 if `concurrently`.
     async fn refresh_materialized_view(
         &mut self,
         name: &RelationName,
         concurrently: bool,
         with_data: bool,
-    ) -> SqlResult<()> {
+    ) -> SqlResult<u64> {
         let snapshot = self.snapshot();
         let table = materialized::resolve(&snapshot, name).map_err(|error| match error.sqlstate {
             SqlState::WRONG_OBJECT_TYPE => SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, error.message.as_str()),
@@ -140,17 +152,20 @@ impl Session {
         let deferred = self.open_transaction(false)?.deferred.lock().count();
         let depth = self.settings_editor().enter_restricted(snapshot.protection(&Securable::table(&table)).owner)?;
         let filled = match (concurrently, with_data) {
-            (true, _) => self.replace_rows(&shown, &query),
-            (false, true) => self.fill_table(format!("INSERT INTO {shown} {query}"), &[], &[]).await.map(drop),
-            (false, false) => Ok(()),
+            (true, _) => self.replace_rows(&shown, &query).map(|()| 0),
+            (false, true) => {
+                let insert = self.fill_table(format!("INSERT INTO {shown} {query}"), &[], &[]).await;
+                insert.and_then(|insert| insert.inserted_rows())
+            }
+            (false, false) => Ok(0),
         };
         // A deferred trigger would run as the user who commits.
         let has_deferred = self.open_transaction(false).is_ok_and(|open| open.deferred.lock().count() > deferred);
-        let filled =
-            filled.and(if has_deferred { self.settings.check_unrestricted("fire deferred trigger") } else { Ok(()) });
+        let allowed = if has_deferred { self.settings.check_unrestricted("fire deferred trigger") } else { Ok(()) };
         self.settings.leave_frames(depth);
         let is_own = |error: &SqlError| !concurrently && error.object.table.as_deref() == Some(table.name.as_str());
-        filled.map_err(|error| if is_own(&error) { ddl::index::not_created(error) } else { error })?;
+        let count = filled.map_err(|error| if is_own(&error) { ddl::index::not_created(error) } else { error })?;
+        allowed?;
         set_protection(&mut self.transaction(), lifted)?;
         let has_key = |now: &catalog::Table| now.indexes.iter().any(|index| index.unique);
         if concurrently && has_key(&table) && !self.snapshot().by_id(table.id).is_some_and(has_key) {
@@ -159,6 +174,6 @@ impl Session {
         }
         let change = Change::Close { name: &shown, query: None, populated: with_data };
         self.run_schema_change(SchemaStatement::Materialized(&change), false).await?;
-        Ok(())
+        Ok(count)
     }
 }
