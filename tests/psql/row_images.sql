@@ -15,3 +15,10 @@ UPDATE t SET j = '{ }';
 UPDATE t SET l = '[0:0]={1}';
 SELECT count(*) FROM t a JOIN t b ON a *= b;
 SELECT t *= '(1,a)'::pair FROM t;
+-- A comparison of images applies after rows have been grouped by equality.
+CREATE TYPE amount AS (x numeric);
+CREATE TABLE amounts (id int PRIMARY KEY, a amount);
+INSERT INTO amounts VALUES (1, '(1.00)'), (2, '(1.0)');
+SELECT * FROM (SELECT DISTINCT ON (a) * FROM amounts ORDER BY a, id) s WHERE a *= '(1.0)'::amount;
+SELECT * FROM (SELECT *, count(*) OVER (PARTITION BY a) FROM amounts) s WHERE a *= '(1.0)'::amount;
+SELECT count(*) FROM amounts GROUP BY a HAVING a *= ANY (ARRAY['(1.00)'::amount]);

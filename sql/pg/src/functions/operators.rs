@@ -265,6 +265,17 @@ pub fn case_folded(expr: &Expr) -> Option<&Expr> {
     base_type::sort_key_operand(expr).filter(|argument| ignores_case(argument.ty))
 }
 
+/// Returns whether `expr` compares rows by their stored bytes, as `*=` does. That tells apart rows which are equal.
+pub fn compares_record_images(expr: &Expr) -> bool {
+    let is_image = |oid: u32| crate::tree::function(oid).is_some_and(|found| found.body.starts_with("record_image_"));
+    let found = expr.find(0, &mut |part, _| match &part.kind {
+        ExprKind::Func(call) => is_image(call.oid).then_some(()),
+        ExprKind::ScalarArrayOp { func, .. } => is_image(*func).then_some(()),
+        _ => None,
+    });
+    found.is_some()
+}
+
 /// Strips binary-compatible casts from an expression.
 pub fn without_relabeling(mut expr: &Expr) -> &Expr {
     while let ExprKind::Relabel(inner, _) = &expr.kind {

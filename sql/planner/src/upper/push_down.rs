@@ -6,7 +6,12 @@
 use std::{borrow::Cow, mem};
 
 use catalog::error::SqlResult;
-use pg::{collation::Collator, eval::as_column, operators::without_relabeling, tree::Expr};
+use pg::{
+    collation::Collator,
+    eval::as_column,
+    operators::{compares_record_images, without_relabeling},
+    tree::Expr,
+};
 
 use crate::{
     access::Condition,
@@ -141,6 +146,7 @@ pub(super) fn is_constant_per_group(condition: &Expr, keys: &[SortKey]) -> bool 
     }
     let mut merging = keys.iter().filter(|key| key.order.merges_texts());
     merging.all(|key| !has_subplan(condition) && !reads_bytes(condition, key))
+        && (keys.is_empty() || !compares_record_images(condition))
 }
 
 /// Returns whether a condition on the operation's result may be applied to each input instead.
