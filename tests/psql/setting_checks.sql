@@ -43,3 +43,5 @@ SELECT peek();
 ALTER SYSTEM RESET ALL;
 RESET SESSION AUTHORIZATION;
 DROP ROLE setting_user;
+-- A function cannot undo these settings when it returns.
+CREATE FUNCTION reads_only() RETURNS int LANGUAGE sql SET transaction_read_only = on AS 'SELECT 1';

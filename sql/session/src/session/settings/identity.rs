@@ -143,6 +143,11 @@ impl SettingsEditor<'_> {
         for Assignment { name, value } in Assignment::of_routine(&parsed)? {
             let (Some(name), Some(value)) = (name, value) else { continue };
             self.view().check_setting(&name, self.settings.session_roles().user)?;
+            let without_reset = ["transaction_isolation", "transaction_read_only", "transaction_deferrable", "seed"];
+            if is_strict && without_reset.contains(&name.as_str()) && !pg::dialect::is_postgres15() {
+                let message = format!("parameter \"{name}\" cannot be set locally in functions");
+                return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            }
             let (kind, found) = match identity_setting(&name) {
                 Some(setting) => ("role", self.view().new_identity(setting, Some(&value)).map(drop)),
                 None if name == TEXT_SEARCH => {
