@@ -27,6 +27,8 @@ use crate::PendingDdl;
 
 /// The prefix of role names that PostgreSQL reserves.
 const RESERVED: &str = "pg_";
+/// The maximum length of a stored password, as in PostgreSQL.
+const MAX_VERIFIER_BYTES: usize = 512;
 
 /// The session's settings that apply to the options of a role.
 #[derive(Clone, Copy)]
@@ -35,6 +37,8 @@ pub struct RoleSettings<'a> {
     pub format: &'a FormatSettings,
     /// True if `password_encryption` is `md5`.
     pub hashes_by_md5: bool,
+    /// The value of `md5_password_warnings`.
+    pub warns_of_md5: bool,
     /// The value of `createrole_self_grant`.
     pub self_grant: &'a str,
     /// True if the cluster version allows the options of memberships. Until then, roles follow PostgreSQL 15.
@@ -418,6 +422,11 @@ fn apply_options(
         Some(Password::Removed) => role.verifier = None,
         Some(Password::Said(password)) => {
             role.verifier = stored_password(password, &role.name, settings.hashes_by_md5);
+            if role.verifier.as_ref().is_some_and(|verifier| verifier.len() > MAX_VERIFIER_BYTES) {
+                return Err(SqlError::new(SqlState("54000"), "encrypted password is too long")
+                    .with_detail(format!("Encrypted passwords must be no longer than {MAX_VERIFIER_BYTES} bytes.")));
+            }
+            notices.extend((settings.warns_of_md5 && role.has_md5_password()).then(md5_warning));
             notices.extend(
                 role.verifier.is_none().then(|| notice("empty string is not a valid password, clearing password")),
             );
@@ -427,6 +436,12 @@ fn apply_options(
         return Err(SqlError::unsupported("the role postgres without SUPERUSER"));
     }
     Ok(())
+}
+
+fn md5_warning() -> SqlError {
+    SqlError::notice(Severity::Warning, SqlState("01P01"), "setting an MD5-encrypted password")
+        .with_detail("MD5 password support is deprecated and will be removed in a future release of PostgreSQL.")
+        .with_hint("Refer to the PostgreSQL documentation for details about migrating to another password type.")
 }
 
 /// Returns the text to store for the password of `user`, or `None` for the empty password. A password that already is

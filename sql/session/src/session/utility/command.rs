@@ -554,10 +554,16 @@ async fn change_roles(
     statement: &pg::RoleStatement,
 ) -> SqlResult<(&'static str, Vec<SqlError>)> {
     let hashes_by_md5 = access.settings.show("password_encryption")? == "md5";
+    let warns_of_md5 = access.settings.show("md5_password_warnings").is_ok_and(|value| value == "on");
     let has_membership_options = access.gateway.is_feature_active(proto::version::Feature::Postgres18).await?;
     let (client, self_grant) = (access.gateway.client(), access.settings.show("createrole_self_grant")?);
-    let settings =
-        role::RoleSettings { format: &access.settings.format, hashes_by_md5, self_grant, has_membership_options };
+    let settings = role::RoleSettings {
+        format: &access.settings.format,
+        hashes_by_md5,
+        warns_of_md5,
+        self_grant,
+        has_membership_options,
+    };
     let done = role::run(client, pending, statement, settings, crate::session::settings::needs_superuser).await?;
     if let pg::RoleStatement::Drop { roles, .. } = statement {
         check_roles_without_large_objects(access, roles).await?;
