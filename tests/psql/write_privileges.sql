@@ -52,3 +52,10 @@ GRANT SELECT (free) ON lookups TO pg_monitor;
 SET ROLE pg_monitor;
 UPDATE lookups SET b = 9 WHERE a = 1 RETURNING free;
 RESET ROLE;
+-- A type in a table's expressions needs USAGE.
+CREATE TYPE private AS (n int);
+REVOKE USAGE ON TYPE private FROM PUBLIC;
+SET ROLE pg_monitor;
+CREATE TABLE with_default (n int DEFAULT ('(1)'::private).n);
+ALTER TABLE mine OF private;
+RESET ROLE;

@@ -48,8 +48,6 @@ pub fn statement(catalog: &CatalogSnapshot, statement: &Ddl) -> SqlResult<()> {
                 .iter()
                 .flat_map(|column| &column.type_name)
                 .try_for_each(|name| check_type_usage(catalog, name))?;
-            let named_type =
-                |name: &RelationName| TypeName::Named { name: name.clone(), modifiers: Vec::new(), is_array: false };
             create.of_type.iter().try_for_each(|name| check_type_usage(catalog, &named_type(name)))?;
             check_references_privilege(catalog, &create.constraints)
         }
@@ -99,11 +97,16 @@ fn authorize_alter_relation(catalog: &CatalogSnapshot, alter: &AlterTable) -> Sq
             AlterAction::AlterColumn(_, ColumnAction::SetType { type_name, .. }) => {
                 check_type_usage(catalog, type_name)?
             }
+            AlterAction::OfType(Some(name)) => check_type_usage(catalog, &named_type(name))?,
             AlterAction::AttachIndex(other) => owner(catalog, Class::Index, other)?,
             _ => action.relative().map_or(Ok(()), |other| owner(catalog, Class::Table, other))?,
         }
     }
     Ok(())
+}
+
+fn named_type(name: &RelationName) -> TypeName {
+    TypeName::Named { name: name.clone(), modifiers: Vec::new(), is_array: false }
 }
 
 fn check_type_usage(catalog: &CatalogSnapshot, name: &TypeName) -> SqlResult<()> {
@@ -233,10 +236,14 @@ fn check_referenced_objects(
     Ok(())
 }
 
-/// Checks that the user has USAGE on the schema of each object that an expression (such as a new default) names.
+/// Checks that the user has USAGE on each type that an expression (such as a new default) names, and on the schema of
+/// each object that it names.
 pub fn expression(catalog: &CatalogSnapshot, bound: &str) -> SqlResult<()> {
     let mut referenced = pg::aliases::ids(bound).into_iter().filter_map(|id| Securable::object(catalog.object(id)?));
-    referenced.try_for_each(|part| catalog.check_schema_usage(&part))
+    referenced.try_for_each(|part| {
+        catalog.check_schema_usage(&part)?;
+        if part.class == Class::Type { catalog.check(&part, acl::USAGE) } else { Ok(()) }
+    })
 }
 
 /// Fails with 42501 unless the table's owner may execute the functions that an index expression calls, directly or
