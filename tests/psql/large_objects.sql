@@ -59,3 +59,12 @@ SELECT oid, lomacl, description FROM pg_largeobject_metadata JOIN pg_description
 \lo_unlink 4002
 \lo_unlink 4002
 SELECT count(*) FROM pg_largeobject;
+-- Default privileges.
+ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT SELECT ON LARGE OBJECTS TO PUBLIC;
+ALTER DEFAULT PRIVILEGES GRANT SELECT ON LARGE OBJECTS TO pg_monitor;
+SELECT defaclobjtype, defaclacl FROM pg_default_acl;
+SELECT lo_create(4101);
+ALTER DEFAULT PRIVILEGES REVOKE ALL ON LARGE OBJECTS FROM pg_monitor;
+SELECT lo_create(4102);
+SELECT oid, lomacl FROM pg_largeobject_metadata ORDER BY 1;
+SELECT count(*) FROM pg_default_acl;

@@ -55,3 +55,4 @@ drop access method if exists nothing;
 drop conversion if exists nowhere.nothing;
 drop subscription if exists nothing;
 drop trigger if exists nothing on nowhere.t;
+SELECT (pg_identify_object(class, 0, 0)).type FROM unnest('{pg_auth_members,pg_parameter_acl}'::regclass[]) AS class;

@@ -105,7 +105,7 @@ const DEFAULT_PRIVILEGE_RESETS: &str = "
         SELECT d.*, objects, concat('ALTER DEFAULT PRIVILEGES FOR ROLE ', defaclrole::regrole::text,
                                     ' IN SCHEMA ' || nullif(defaclnamespace, 0)::regnamespace::text) AS head
         FROM pg_default_acl d JOIN (VALUES ('r', 'TABLES'), ('S', 'SEQUENCES'), ('f', 'FUNCTIONS'), ('T', 'TYPES'),
-            ('n', 'SCHEMAS')) AS kinds (letter, objects) ON letter = defaclobjtype::text)
+            ('n', 'SCHEMAS'), ('L', 'LARGE OBJECTS')) AS kinds (letter, objects) ON letter = defaclobjtype::text)
     SELECT statement FROM (
         SELECT 1, format('%s REVOKE ALL ON %s FROM %s', head, objects,
             CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END) FROM defaults, aclexplode(defaclacl)

@@ -109,7 +109,7 @@ pub struct DefaultAcl {
     /// The oid of the role to whose new objects these default privileges apply.
     #[prost(uint32, tag = "1")]
     pub role: u32,
-    /// `defaclobjtype`: `r` relations, `S` sequences, `f` functions, `T` types, `n` schemas.
+    /// `defaclobjtype`: `r` relations, `S` sequences, `f` functions, `T` types, `n` schemas, `L` large objects.
     #[prost(string, tag = "2")]
     pub objects: String,
     /// The privileges that new objects get. If set for the whole database, they replace the built-in defaults. If set
@@ -121,7 +121,8 @@ pub struct DefaultAcl {
 impl DefaultAcl {
     /// Describes the default privileges for a schema, or for the whole database, as PostgreSQL's messages do.
     pub fn described(&self, roles: &Roles, schema: Option<&str>) -> String {
-        let nouns = [("r", "relations"), ("S", "sequences"), ("f", "functions"), ("T", "types")];
+        let nouns =
+            [("r", "relations"), ("S", "sequences"), ("f", "functions"), ("T", "types"), ("L", "large objects")];
         let objects = nouns.iter().find(|(letter, _)| *letter == self.objects).map_or("schemas", |(_, noun)| noun);
         let place = schema.map(|name| format!(" in schema {name}")).unwrap_or_default();
         format!("default privileges on new {objects} belonging to role {}{place}", roles.name_of(self.role))

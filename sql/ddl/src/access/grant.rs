@@ -322,7 +322,8 @@ fn default_acl_object_type(class: Class) -> &'static str {
     match class {
         Class::Table | Class::View | Class::MaterializedView => "r",
         Class::Sequence => "S",
-        Class::Statistics | Class::TextSearchConfiguration | Class::TextSearchDictionary | Class::LargeObject => "",
+        Class::Statistics | Class::TextSearchConfiguration | Class::TextSearchDictionary => "",
+        Class::LargeObject => "L",
         Class::Function | Class::Procedure | Class::Routine | Class::Aggregate => "f",
         Class::Type | Class::Domain => "T",
         Class::Schema => "n",
@@ -353,6 +354,8 @@ pub fn alter_defaults(
         places.push(catalog.own_database());
     } else if change.class == Class::Schema {
         return Err(invalid_grant_error("cannot use IN SCHEMA clause when using GRANT/REVOKE ON SCHEMAS"));
+    } else if change.class == Class::LargeObject {
+        return Err(invalid_grant_error("cannot use IN SCHEMA clause when using GRANT/REVOKE ON LARGE OBJECTS"));
     }
     let objects = default_acl_object_type(change.class);
     for role in if roles.is_empty() { &[RoleName::Current] } else { roles } {
@@ -376,16 +379,15 @@ pub fn alter_defaults(
 
 /// Returns the ACL that ALTER DEFAULT PRIVILEGES gives to a new object of `owner`. Returns `None` if that equals the
 /// built-in default ACL.
-pub fn first_acl(catalog: &CatalogSnapshot, object: &Securable, owner: u32) -> Option<Acl> {
+pub fn first_acl(catalog: &CatalogSnapshot, class: Class, schema: Option<&str>, owner: u32) -> Option<Acl> {
     let defaults_of = |place: Securable| {
-        let is_it = |known_acl: &&DefaultAcl| {
-            known_acl.role == owner && known_acl.objects == default_acl_object_type(object.class)
-        };
+        let is_it =
+            |known_acl: &&DefaultAcl| known_acl.role == owner && known_acl.objects == default_acl_object_type(class);
         catalog.protection(&place).defaults.iter().find(is_it).map(|default| default.acl.clone())
     };
-    let initial = default_acl(object.class, owner);
+    let initial = default_acl(class, owner);
     let mut acl = defaults_of(catalog.own_database()).unwrap_or_else(|| initial.clone());
-    let added = object.schema.as_ref().and_then(|schema| defaults_of(catalog.securable_schema(schema).ok()?));
+    let added = schema.and_then(|schema| defaults_of(catalog.securable_schema(schema).ok()?));
     added.into_iter().flat_map(|added| added.items).for_each(|item| acl.add(item));
     Some(acl.sorted()).filter(|acl| *acl != initial)
 }
@@ -416,9 +418,11 @@ pub fn revoke_all(pending: &mut PendingDdl, role: u32) -> SqlResult<()> {
                 };
                 let is_idle = match object.class {
                     Class::Schema => default.acl.items.is_empty(),
-                    _ => [Class::Table, Class::Sequence, Class::Function, Class::Type, Class::Schema]
-                        .into_iter()
-                        .any(is_initial),
+                    _ => {
+                        [Class::Table, Class::Sequence, Class::Function, Class::Type, Class::Schema, Class::LargeObject]
+                            .into_iter()
+                            .any(is_initial)
+                    }
                 };
                 default.role != role && !is_idle
             });

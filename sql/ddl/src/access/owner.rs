@@ -61,7 +61,7 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
                 &object,
                 Protection {
                     owner,
-                    acl: grant::first_acl(&now, &object, owner),
+                    acl: grant::first_acl(&now, object.class, object.schema.as_deref(), owner),
                     lists_maintain: true,
                     ..Protection::default()
                 },

@@ -303,9 +303,6 @@ fn default_privileges_change(alter: &AlterDefaultPrivilegesStmt) -> Result<Optio
         }
     }
     let change = alter.action.as_deref().map(AclChange::from_grant).transpose()?;
-    if change.as_ref().is_some_and(|change| change.class == Class::LargeObject) {
-        return Err(not_yet("ALTER DEFAULT PRIVILEGES for large objects"));
-    }
     Ok(change.map(|change| AccessChange::Defaults { roles, schemas, change }))
 }
 

@@ -17,8 +17,8 @@ use pg::{
 };
 
 use super::{
-    DEFAULT_ACL_KINDS, NAMED_KINDS, PG_AMOP, PG_AMPROC, PG_CAST, PG_DEFAULT_ACL, PG_LARGEOBJECT, PG_TRANSFORM,
-    PG_USER_MAPPING, Row, class_of,
+    DEFAULT_ACL_KINDS, NAMED_KINDS, PG_AMOP, PG_AMPROC, PG_AUTH_MEMBERS, PG_CAST, PG_DEFAULT_ACL, PG_LARGEOBJECT,
+    PG_PARAMETER_ACL, PG_TRANSFORM, PG_USER_MAPPING, Row, class_of,
 };
 
 /// The types that have a name in the SQL standard, which needs no schema.
@@ -112,6 +112,8 @@ pub fn identify(catalog: &Arc<CatalogSnapshot>, address: Address) -> SqlResult<(
             ("publication namespace", with("pg_publication_namespace", &read)?)
         }
         PG_LARGEOBJECT => ("large object", Some(unquoted_identity(address.oid.to_string()))),
+        PG_AUTH_MEMBERS => ("role membership", with("pg_auth_members", &|row| Ok(Some(names.membership(row))))?),
+        PG_PARAMETER_ACL => ("parameter ACL", None),
         PG_TRANSFORM => ("transform", None),
         PG_USER_MAPPING => ("user mapping", None),
         other => return Err(SqlError::internal(format!("unrecognized object class: {other}"))),
@@ -290,6 +292,11 @@ impl IdentityReader<'_> {
                 ..ObjectIdentity::default()
             }
         }))
+    }
+
+    fn membership(&self, row: &Row) -> ObjectIdentity {
+        let [member, role] = ["member", "roleid"].map(|column| self.0.roles().name_of(row.oid(column)));
+        ObjectIdentity { text: format!("membership of role {member} in role {role}"), ..ObjectIdentity::default() }
     }
 
     fn default_acl(&self, row: &Row) -> IdentityResult {

@@ -378,7 +378,7 @@ impl NameResolver<'_> {
             DEFAULT_ACL_KINDS.into_iter().find(|(candidate, _)| char::from(*candidate) == written)
         else {
             return Err(invalid_parameter_error(format!("unrecognized default ACL object type \"{written}\""))
-                .with_hint("Valid object types are \"r\", \"S\", \"f\", \"T\", \"n\"."));
+                .with_hint("Valid object types are \"r\", \"S\", \"f\", \"T\", \"n\", \"L\"."));
         };
         let (role, schema) = (names.first().map_or("", String::as_str), names.get(1));
         let namespace = schema.map_or(0, |name| oids::schema_of(self.0, name));

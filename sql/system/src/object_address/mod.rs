@@ -23,6 +23,8 @@ pub use self::lookup::resolve;
 
 /// `pg_class.oid` of `pg_largeobject`. Large objects are not in the catalog, so the caller must check that one exists.
 pub const PG_LARGEOBJECT: u32 = 2613;
+const PG_AUTH_MEMBERS: u32 = 1261;
+const PG_PARAMETER_ACL: u32 = 6243;
 const PG_USER_MAPPING: u32 = 1418;
 const PG_AMOP: u32 = 2602;
 const PG_AMPROC: u32 = 2603;
@@ -71,8 +73,14 @@ const NAMED_KINDS: &[NamedObjectKind] = &[
 ];
 
 /// The letters of `pg_default_acl.defaclobjtype`, each with the objects that it stands for.
-const DEFAULT_ACL_KINDS: [(u8, &str); 5] =
-    [(b'r', "tables"), (b'S', "sequences"), (b'f', "functions"), (b'T', "types"), (b'n', "schemas")];
+const DEFAULT_ACL_KINDS: [(u8, &str); 6] = [
+    (b'r', "tables"),
+    (b'S', "sequences"),
+    (b'f', "functions"),
+    (b'T', "types"),
+    (b'n', "schemas"),
+    (b'L', "large objects"),
+];
 
 /// Returns the `pg_class.oid` of a system table.
 fn class_of(table: &str) -> u32 {

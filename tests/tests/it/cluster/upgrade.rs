@@ -55,6 +55,7 @@ const GATED: &[(u32, &str)] = &[
     (4, "CREATE INDEX CONCURRENTLY ON t ((v::numeric ^ 2))"),
     (4, "BEGIN; PREPARE TRANSACTION 'gated'"),
     (4, "GRANT MAINTAIN ON t TO PUBLIC"),
+    (4, "ALTER DEFAULT PRIVILEGES GRANT SELECT ON LARGE OBJECTS TO PUBLIC"),
     (4, "CREATE EXTENSION postgis"),
     (4, "CREATE ROLE observer; GRANT pg_monitor TO observer WITH SET FALSE"),
 ];

@@ -251,7 +251,9 @@ async fn create_large_object(
         }
         let objects = lock_large_object(access, oid).await?;
         if objects.metadata(oid).await?.is_none() {
-            let metadata = Metadata { owner: access.snapshot().user(), acl: None, length: 0 };
+            let (catalog, owner) = (access.snapshot(), access.snapshot().user());
+            let metadata =
+                Metadata { owner, acl: grant::first_acl(&catalog, Class::LargeObject, None, owner), length: 0 };
             return write(&objects, oid, metadata, 0, data).await.map(|()| Datum::Oid(oid));
         }
     }

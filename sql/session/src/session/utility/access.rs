@@ -123,6 +123,9 @@ pub(crate) async fn change_access(
             if change.grants { "GRANT" } else { "REVOKE" }
         }
         AccessChange::Defaults { roles, schemas, change } => {
+            if change.class == Class::LargeObject {
+                access.gateway.check_cluster_version(&[Feature::Postgres18]).await?;
+            }
             let has_maintain = access.gateway.is_feature_active(Feature::Postgres18).await?;
             grant::alter_defaults(pending, roles, schemas, change, has_maintain)?;
             "ALTER DEFAULT PRIVILEGES"

@@ -169,8 +169,8 @@ impl Session {
         set_protection(&mut self.transaction(), lifted)?;
         let has_key = |now: &catalog::Table| now.indexes.iter().any(|index| index.unique);
         if concurrently && has_key(&table) && !self.snapshot().by_id(table.id).is_some_and(has_key) {
-            let message = "could not find suitable unique index on materialized view";
-            return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+            let message = format!("could not find suitable unique index on materialized view \"{}\"", table.name);
+            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
         let change = Change::Close { name: &shown, query: None, populated: with_data };
         self.run_schema_change(SchemaStatement::Materialized(&change), false).await?;
