@@ -39,3 +39,5 @@ drop database letters_turkic;
 create table codes (code text check (code collate "en-x-icu" < 'Z'));
 insert into codes values ('a') returning code;
 insert into codes values ('zz');
+-- Title case, and the simple folding and ASCII digits of the builtin C.UTF-8.
+select initcap('ǄxxǄ ǆx １a' collate pg_unicode_fast), initcap('ǄxxǄ ǆx １a 1a' collate pg_c_utf8), casefold('ıiIİ ẞ Σσς µ' collate pg_c_utf8);

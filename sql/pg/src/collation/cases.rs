@@ -9,6 +9,13 @@ impl Collator {
     /// Returns true if letters have the full cases and classes of Unicode, as opposed to those of the C library.
     pub(crate) fn follows_unicode(self) -> bool {
         self.definition().is_some_and(|definition| definition.provider != LocaleProvider::Libc)
+            && !self.is_simple_builtin()
+    }
+
+    /// Returns true for the builtin locale `C.UTF-8`, which maps each letter to one letter and has only ASCII digits.
+    fn is_simple_builtin(self) -> bool {
+        self.definition()
+            .is_some_and(|definition| definition.provider == LocaleProvider::Builtin && definition.is_bytewise())
     }
 
     fn is_icu(self) -> bool {
@@ -59,12 +66,14 @@ impl Collator {
         })
     }
 
-    /// Implements `casefold`. Under the rules of Unicode it is the full case folding of Unicode, and else the same as `lower`.
+    /// Implements `casefold`. It is Unicode's full case folding under the rules of Unicode, its simple one under the
+    /// builtin `C.UTF-8`, and else the same as `lower`.
     pub(crate) fn casefold(self, text: &str) -> String {
         let mut folded = String::with_capacity(text.len());
         for letter in text.chars() {
             match letter {
                 'I' | 'İ' if self.is_turkic() => folded.push(if letter == 'I' { 'ı' } else { 'i' }),
+                _ if self.is_simple_builtin() => folded.push(fold_simply(letter)),
                 _ if !self.follows_unicode() => folded.extend(letter.to_lowercase().next()),
                 'ı' => folded.push(letter),
                 // Cherokee folds to its capitals, which Unicode had first.
@@ -79,6 +88,10 @@ impl Collator {
     /// two letters or two digits (Unicode Standard Annex 29).
     pub(crate) fn initcap(self, text: &str) -> Result<String> {
         let (letters, mut result, mut at) = (Vec::from_iter(text.chars()), String::new(), 0);
+        let is_alphanumeric = |letter: char| match self.is_simple_builtin() {
+            true => letter.is_alphabetic() || letter.is_ascii_digit(),
+            false => letter.is_alphanumeric(),
+        };
         let continues = |at: usize| {
             let is_between = |test: fn(char) -> bool| {
                 test(letters[at - 1]) && letters.get(at + 1).is_some_and(|letter| test(*letter))
@@ -88,14 +101,17 @@ impl Collator {
                 '\'' | '’' | '.' => {
                     self.is_icu() && (is_between(char::is_alphabetic) || is_between(char::is_numeric))
                 }
-                other => other.is_alphanumeric(),
+                other => is_alphanumeric(other),
             }
         };
         while let Some(first) = letters.get(at) {
-            let is_word = first.is_alphanumeric();
+            let is_word = is_alphanumeric(*first);
             let end = (at + 1..letters.len()).find(|at| !(is_word && continues(*at))).unwrap_or(letters.len());
-            let initial =
-                if self.language() == "el" { first.to_uppercase().collect() } else { self.upper(&first.to_string())? };
+            let initial: String = match special_titlecase(*first).filter(|_| self.follows_unicode()) {
+                Some(title) => title.to_string(),
+                None if self.language() == "el" => first.to_uppercase().collect(),
+                None => self.upper(&first.to_string())?,
+            };
             let (mut initial, word) = (initial.chars(), self.lower(&String::from_iter(&letters[at..end]))?);
             result.extend(initial.next().into_iter().chain(initial.flat_map(char::to_lowercase)));
             let rest = word.get(self.lower(&first.to_string())?.len()..).unwrap_or_default();
@@ -107,4 +123,33 @@ impl Collator {
         }
         Ok(result)
     }
+}
+
+/// Returns the simple case folding of a letter (Unicode's `CaseFolding.txt`, statuses C and S).
+fn fold_simply(letter: char) -> char {
+    match letter {
+        'İ' | 'ı' => letter,
+        '\u{1fd3}' => '\u{390}',
+        '\u{1fe3}' => '\u{3b0}',
+        '\u{fb05}' => '\u{fb06}',
+        '\u{13a0}'..='\u{13fd}' | '\u{ab70}'..='\u{abbf}' => letter.to_uppercase().next().unwrap_or(letter),
+        _ => {
+            let lower = |letter: char| letter.to_lowercase().next().unwrap_or(letter);
+            let mut upper = lower(letter).to_uppercase();
+            lower(if upper.len() == 1 { upper.next().unwrap_or(letter) } else { letter })
+        }
+    }
+}
+
+/// Returns the title case of a letter if that is one letter other than its capital: for digraphs, Georgian, and Greek
+/// with a subscript iota.
+fn special_titlecase(letter: char) -> Option<char> {
+    char::from_u32(match u32::from(letter) {
+        code @ 0x1c4..=0x1cc => 0x1c5 + (code - 0x1c4) / 3 * 3,
+        0x1f1..=0x1f3 => 0x1f2,
+        code @ (0x10d0..=0x10ff | 0x1fbc | 0x1fcc | 0x1ffc) => code,
+        code @ 0x1f80..=0x1faf => code | 8,
+        code @ (0x1fb3 | 0x1fc3 | 0x1ff3) => code + 9,
+        _ => return None,
+    })
 }

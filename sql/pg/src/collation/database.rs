@@ -51,7 +51,7 @@ impl DatabaseLocale {
         let ctype = LetterRules::of_locale(&classes);
         if let Some(definition) = &self.of_provider {
             let order = Collation::new(DEFAULT, definition)?;
-            return Ok(Collation { ctype, ..order });
+            return Ok(Collation { ctype, is_builtin: false, ..order });
         }
         let order = Collation::new(DEFAULT, &CollationDefinition::new(LocaleProvider::Libc, &self.collate))?;
         Ok(Collation { is_ascii: classes.has_ascii_ctype(), ctype, ..order })

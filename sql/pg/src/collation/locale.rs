@@ -137,8 +137,10 @@ impl CollationDefinition {
         let mut options = CollatorOptions::default();
         let (mut tag, keywords) = match self.provider {
             LocaleProvider::Icu => split_icu_locale(&self.locale),
-            // This locale has a collator only for its cases of letters.
-            LocaleProvider::Builtin if self.locale == "PG_UNICODE_FAST" => ("und".to_owned(), Vec::new()),
+            // These locales have a collator only for their cases of letters.
+            LocaleProvider::Builtin if matches!(self.locale.as_str(), "PG_UNICODE_FAST" | "C.UTF-8") => {
+                ("und".to_owned(), Vec::new())
+            }
             LocaleProvider::Builtin => return Err(self.invalid_locale_error()),
             LocaleProvider::Libc => {
                 // The GNU C library passes over blanks, punctuation and symbols, except those of currencies.

@@ -69,6 +69,9 @@ pub struct Collation {
     pub collator: Option<Collator>,
     /// Only ASCII letters have a case and a character class, as under "C".
     pub is_ascii: bool,
+    /// The provider is `builtin`. False for the collation of a database, whose bytewise texts skip the derivation of
+    /// collations.
+    pub is_builtin: bool,
     /// For the collation of a database: the rules of its LC_CTYPE, which an ICU locale does not replace.
     pub ctype: LetterRules,
 }
@@ -85,20 +88,28 @@ pub struct ViewColumn {
 impl Default for Collation {
     /// The collation of a database without a locale.
     fn default() -> Self {
-        Collation { oid: DEFAULT, collator: None, is_ascii: false, ctype: LetterRules::Unicode }
+        Collation { oid: DEFAULT, collator: None, is_ascii: false, is_builtin: false, ctype: LetterRules::Unicode }
     }
 }
 
 impl Collation {
     /// The collation "C".
     pub(crate) const BYTEWISE: Collation =
-        Collation { oid: C, collator: None, is_ascii: true, ctype: LetterRules::Unicode };
+        Collation { oid: C, collator: None, is_ascii: true, is_builtin: false, ctype: LetterRules::Unicode };
 
     /// Creates the collation with this oid. Fails with 22023 for an invalid locale, and with 0A000 for an option that
     /// the collator lacks.
     pub fn new(oid: u32, definition: &CollationDefinition) -> Result<Self> {
         let collator = (!definition.is_bytewise()).then(|| Collator::new(definition)).transpose()?;
-        Ok(Collation { oid, collator, is_ascii: definition.has_ascii_ctype(), ..Collation::default() })
+        let (is_ascii, is_builtin) = (definition.has_ascii_ctype(), definition.provider == LocaleProvider::Builtin);
+        Ok(Collation { oid, collator, is_ascii, is_builtin, ..Collation::default() })
+    }
+
+    /// For the builtin locale `C.UTF-8`, returns the collator that has its rules for `initcap` and `casefold`, which
+    /// differ from those of the C library.
+    pub(crate) fn simple_cases(self) -> Result<Option<Collator>> {
+        let is_simple = self.is_builtin && self.collator.is_none() && !self.is_ascii;
+        is_simple.then(|| Collator::new(&CollationDefinition::new(LocaleProvider::Builtin, "C.UTF-8"))).transpose()
     }
 
     /// Returns false if texts with different bytes may be equal.

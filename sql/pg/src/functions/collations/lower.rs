@@ -289,6 +289,10 @@ impl CollatedOperation<'_> {
             true => candidate.has_special_casing(),
             false => candidate.follows_unicode() && has_pattern(call, regex_locale::may_have_class),
         });
+        let own_cases = match builtin_name(call.oid) {
+            "initcap" | "casefold" => own_cases.or(collation.simple_cases()?),
+            _ => own_cases,
+        };
         let ascii = collation.is_ascii.then(|| Expr::new(ExprKind::Const(Value::Oid(C)), oid::OID));
         if let Some(argument) = ascii.or(own_cases.map(Collator::to_argument))
             && written_arguments(call).len() == call.args.len()
