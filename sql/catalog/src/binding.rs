@@ -126,11 +126,20 @@ impl CatalogSnapshot {
         text: (TextKind, &str),
         session_snapshot: &SessionSnapshot,
     ) -> SqlResult<String> {
+        let names = self.names_for_new_text(table, text)?;
+        Ok(names.bind_text(Some(table.id), text, session_snapshot, &names)?)
+    }
+
+    /// Returns the analyser's catalog for a new expression of `table`, which need not be in the catalog yet.
+    pub fn names_for_new_text(
+        &self,
+        table: &TableDescriptor,
+        text: (TextKind, &str),
+    ) -> SqlResult<Arc<AnalyzerCatalog>> {
         let (mut catalog, mut bare) = (self.clone(), table.without_expressions());
         bare.family = self.by_id(table.id).map(|current| current.family.clone()).unwrap_or_default();
         catalog.put(Arc::new(bare));
-        let names = analyzer_catalog::for_text(text, table.id, &catalog)?;
-        Ok(names.bind_text(Some(table.id), text, session_snapshot, &names)?)
+        analyzer_catalog::for_text(text, table.id, &catalog)
     }
 
     /// Verifies that rewriting the names in the definition of object `id` has preserved its meaning. Analyses the

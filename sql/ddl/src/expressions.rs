@@ -31,13 +31,13 @@ pub fn is_copied(text: &str) -> bool {
 
 impl PendingDdl {
     /// Resolves the names in a table's new expression (such as a default or a CHECK), and returns the text to store.
-    /// Fails with 42501 if it names an object in a schema that the user may not use.
+    /// Fails with 42501 if it names a type, or an object in a schema, that the user may not use.
     pub fn bind(&self, table: &TableDescriptor, kind: TextKind, text: &str) -> SqlResult<String> {
         if let Some(text) = text.strip_prefix(COPIED) {
             return self.catalog.bind(table, (kind, text), &SessionSnapshot::without_path());
         }
         let bound = self.catalog.bind(table, (kind, text), &self.session_snapshot)?;
-        crate::access::authorize::expression(&self.catalog, &bound).map(|()| bound)
+        crate::access::authorize::expression(&self.catalog, table, kind, &bound).map(|()| bound)
     }
 }
 

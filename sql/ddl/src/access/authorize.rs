@@ -5,7 +5,7 @@
 //! CREATE privilege afterwards.
 
 use catalog::{
-    CatalogSnapshot, Entity, Table,
+    CatalogSnapshot, Entity, Table, TableDescriptor,
     access::{Class, Securable, denied},
     error::SqlResult,
     name::RelationName,
@@ -13,7 +13,9 @@ use catalog::{
 };
 use pg::{
     DatabaseStatement, DefinitionOutcome, ObjectKind,
+    binding::TextKind,
     ddl::{AlterAction, AlterTable, ColumnAction, Constraint, Ddl, Truncate, TypeName},
+    dependencies::PG_TYPE,
 };
 
 use crate::{locks, table::alter_table, type_name};
@@ -237,13 +239,19 @@ fn check_referenced_objects(
 }
 
 /// Checks that the user has USAGE on each type that an expression (such as a new default) names, and on the schema of
-/// each object that it names.
-pub fn expression(catalog: &CatalogSnapshot, bound: &str) -> SqlResult<()> {
+/// each function and operator.
+pub fn expression(catalog: &CatalogSnapshot, table: &TableDescriptor, kind: TextKind, bound: &str) -> SqlResult<()> {
     let mut referenced = pg::aliases::ids(bound).into_iter().filter_map(|id| Securable::object(catalog.object(id)?));
-    referenced.try_for_each(|part| {
-        catalog.check_schema_usage(&part)?;
-        if part.class == Class::Type { catalog.check(&part, acl::USAGE) } else { Ok(()) }
-    })
+    referenced.try_for_each(|part| catalog.check_schema_usage(&part))?;
+    let types = catalog.of_kind(ObjectKind::Type).filter_map(|object| Securable::object(object));
+    let closed = Vec::from_iter(types.filter(|found| catalog.check(found, acl::USAGE).is_err()));
+    if closed.is_empty() {
+        return Ok(());
+    }
+    let references = catalog.names_for_new_text(table, (kind, bound))?.references(table.id, (kind, bound))?;
+    let types = references.into_iter().filter(|address| address.class == PG_TYPE);
+    let refused = types.filter_map(|address| catalog.securable(address.oid)).find(|found| closed.contains(found));
+    refused.map_or(Ok(()), |found| Err(found.refusal()))
 }
 
 /// Fails with 42501 unless the table's owner may execute the functions that an index expression calls, directly or
