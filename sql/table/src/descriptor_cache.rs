@@ -1,5 +1,5 @@
-//! Caches values compiled from a table's descriptor, for as long as that descriptor and the user-defined types are
-//! unchanged.
+//! Caches values compiled from a table's descriptor, for as long as that descriptor, the user-defined types and the
+//! dialect are unchanged.
 
 use std::sync::{Arc, Once, Weak};
 
@@ -35,6 +35,8 @@ struct Entry<T> {
     /// The version counter of the user-defined types ([`pg::types::generation`]) from just before `value` was compiled.
     /// The entry is stale once that counter has changed.
     generation: u64,
+    /// The [dialect](pg::dialect) at that time, in which literals were read and constants folded.
+    is_postgres15: bool,
     value: Arc<T>,
 }
 
@@ -67,14 +69,16 @@ impl<T: Send + Sync> DescriptorCache<T> {
     /// Returns the cached value for a descriptor, or compiles and caches it.
     pub fn get(&'static self, table: &Table, compile: impl FnOnce() -> T) -> Arc<T> {
         let (address, generation) = (Arc::as_ptr(table).addr(), pg::types::generation());
-        if let Some(entry) = self.entries.lock().get(&address).filter(|entry| entry.generation == generation) {
+        let is_postgres15 = pg::dialect::is_postgres15();
+        if let Some(entry) = self.entries.lock().get(&address)
+            && (entry.generation, entry.is_postgres15) == (generation, is_postgres15)
+        {
             return Arc::clone(&entry.value);
         }
         let value = Arc::new(compile());
         self.registration.call_once(|| CACHES.lock().push(self));
-        self.entries
-            .lock()
-            .push(address, Entry { descriptor: Arc::downgrade(table), generation, value: Arc::clone(&value) });
+        let entry = Entry { descriptor: Arc::downgrade(table), generation, is_postgres15, value: Arc::clone(&value) };
+        self.entries.lock().push(address, entry);
         value
     }
 }

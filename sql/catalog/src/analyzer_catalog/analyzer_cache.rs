@@ -36,6 +36,8 @@ pub(crate) struct CacheKey {
     pub default_collation: pg::collation::Collation,
     /// Whether the catalog has the names of all collations, for `regcollation`.
     pub names_collations: bool,
+    /// The [dialect](pg::dialect) in which the literals of the definitions are read.
+    pub is_postgres15: bool,
     /// All relations of the catalog, if a `regclass` value may refer to any of them.
     pub relations: Option<(Vec<Table>, Vec<Sequence>, Vec<Object>)>,
 }

@@ -662,6 +662,7 @@ impl<'a> RequestedObjects<'a> {
                 .map(|table| table.id)
                 .chain(self.omitted_partitions())
                 .collect(),
+            is_postgres15: pg::dialect::is_postgres15(),
             objects: self.objects.values().copied().cloned().collect(),
             sequences: self.sequences.iter().filter_map(|id| snapshot.sequence(*id)).cloned().collect(),
             system: self.system_table_names.clone(),

@@ -52,6 +52,7 @@ struct CacheKey {
     types: Vec<PgType>,
     path_and_role: SearchPathAndRole,
     settings: Arc<str>,
+    is_postgres15: bool,
 }
 
 impl CacheScope<'_> {
@@ -59,7 +60,8 @@ impl CacheScope<'_> {
     fn key(&self, text: impl Into<String> + AsRef<str>, is_shape: bool, types: Vec<PgType>) -> Option<CacheKey> {
         (!self.catalog.private && text.as_ref().len() <= normalise::MAX_SHAPE_BYTES).then(|| {
             let (searched, settings) = (self.catalog.searched().clone(), Arc::clone(self.settings_key));
-            CacheKey { text: text.into(), is_shape, types, path_and_role: searched, settings }
+            let is_postgres15 = pg::dialect::is_postgres15();
+            CacheKey { text: text.into(), is_shape, types, path_and_role: searched, settings, is_postgres15 }
         })
     }
 
