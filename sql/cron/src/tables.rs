@@ -12,14 +12,16 @@ use session::{Session, SqlNode, Step};
 use crate::plan::{Action, Job, JobState};
 
 /// The session's settings, whatever the defaults of its role and database are. As a replica it fires no triggers,
-/// through which a role with that privilege on the tables could act as `postgres`.
-const SETTINGS: [(&str, &str); 7] = [
+/// through which a role with that privilege on the tables could act as `postgres`. A job's owner can lock its
+/// rows of `cron.job_run_details`, so waits for locks are too short to pile up.
+const SETTINGS: [(&str, &str); 8] = [
     ("application_name", "pg_cron scheduler"),
     ("session_replication_role", "replica"),
     ("search_path", "pg_catalog, pg_temp"),
     ("client_encoding", "UTF8"),
     ("default_transaction_isolation", "read committed"),
     ("statement_timeout", "5s"),
+    ("lock_timeout", "1s"),
     ("log_statement", "none"),
 ];
 
@@ -34,7 +36,8 @@ const FORGET: &str = "DELETE FROM cron.job_state WHERE jobid = $1 AND runid IS N
 const EXPIRE: &str = "
     WITH expired AS (UPDATE cron.job_state SET runid = NULL WHERE jobid = $1 AND runid = $2 AND alive_at = $3 RETURNING jobid)
     UPDATE cron.job_run_details SET status = 'failed', return_message = 'server restarted', end_time = now()
-    WHERE runid = $2 AND EXISTS (SELECT FROM expired)";
+    WHERE runid = (
+        SELECT runid FROM cron.job_run_details WHERE runid = $2 AND EXISTS (SELECT FROM expired) FOR UPDATE SKIP LOCKED)";
 const CLAIM: &str = "
     WITH claim AS (
         UPDATE cron.job_state s SET fired_at = $3, alive_at = $3, runid = nextval('cron.runid_seq') FROM cron.job j

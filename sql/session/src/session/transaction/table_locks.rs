@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use catalog::{
     CatalogSnapshot, FenceOutcome, LeasedCatalog,
-    access::Class,
+    access::{Class, denied},
     analyzer_catalog,
     error::{SqlError, SqlResult, SqlState},
     name::RelationName,
@@ -72,6 +72,18 @@ fn lock_targets(
     Ok(targets)
 }
 
+/// Fails with 42501 if a user other than a superuser would lock a table of `pg_cron` against its scheduler. Everybody
+/// may delete from the table of runs, which would otherwise allow any mode.
+fn check_cron_lock(catalog: &CatalogSnapshot, targets: &[(u32, String)], mode: Mode) -> SqlResult<()> {
+    if mode < Mode::Share || catalog.is_superuser() {
+        return Ok(());
+    }
+    match catalog.cron_members().iter().any(|(member, _)| targets.iter().any(|(id, _)| id == member)) {
+        true => Err(denied("must be superuser to lock a table of pg_cron in this mode")),
+        false => Ok(()),
+    }
+}
+
 impl Transaction {
     /// Tries to take the table locks of a query or DML statement without waiting. `snapshot` is the catalog that the
     /// statement was planned against.
@@ -120,6 +132,7 @@ impl TransactionAccess<'_> {
             // replaced a relation during the lock wait.
             loop {
                 let targets = lock_targets(&self.snapshot(), &target.name, target.only, mode)?;
+                check_cron_lock(&self.snapshot(), &targets, mode)?;
                 if targets == locked {
                     break;
                 }
