@@ -51,7 +51,24 @@ impl CatalogSnapshot {
         found
     }
 
+    /// Returns the differences in a publication's row filter, or in the expressions of a statistics object.
+    fn differences_of_row_expressions(&self, object: &ObjectDescriptor) -> Differences {
+        let Some(table) = object.tables.first() else { return Differences::new() };
+        let texts = match object.published_table() {
+            Some(listed) => Vec::from_iter(listed.filter.clone()),
+            None => analyzer_catalog::about(object.id, self)
+                .ok()
+                .and_then(|names| names.statistics_definition(object.id, &[]).ok())
+                .map(|definition| definition.expressions)
+                .unwrap_or_default(),
+        };
+        texts.iter().flat_map(|text| self.differences_of_text(*table, (TextKind::Expression, text.as_str()))).collect()
+    }
+
     fn differences_of_object(&self, object: &ObjectDescriptor) -> Differences {
+        if matches!(object.kind, ObjectKind::PublishedTable | ObjectKind::Statistics) {
+            return self.differences_of_row_expressions(object);
+        }
         if !object.is_bindable() {
             return Differences::new();
         }
@@ -103,7 +120,9 @@ impl CatalogSnapshot {
     }
 
     fn describe_for_dialect(&self, object: &ObjectDescriptor) -> String {
-        match (object.kind, object.rule_of.and_then(|id| self.by_id(id))) {
+        let published = object.published_table().and(object.tables.first().copied());
+        match (object.kind, published.or(object.rule_of).and_then(|id| self.by_id(id))) {
+            (ObjectKind::PublishedTable, Some(table)) => format!("a row filter of table {}", table.shown_name()),
             (ObjectKind::Query, Some(table)) => format!("materialized view {}", table.shown_name()),
             (ObjectKind::Condition, Some(table)) => format!("a policy of table {}", table.shown_name()),
             (kind, _) => format!("{} {}.{}", format!("{kind:?}").to_lowercase(), object.schema, object.name),
@@ -154,7 +173,7 @@ impl CatalogSnapshot {
             catalog.differences_of_object(object).contains(&Difference::Newer)
         };
         let old = before.object(object.id);
-        old.is_none_or(|old| old.statements != object.statements)
+        old.is_none_or(|old| old.statements != object.statements || old.published_table() != object.published_table())
             && is_newer(self, object)
             && !old.is_some_and(|old| is_newer(before, old))
     }

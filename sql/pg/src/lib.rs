@@ -22,8 +22,9 @@
 //!   functions                  FlareDB's replacements for built-in functions, and the Host
 //!   query  catalog             analysed statements; the analyser's catalog
 //!   compat  ddl  extensions    workarounds for rupg; DDL as typed statements; CREATE EXTENSION
-//!   collation  relations       locales, and the keys that order texts in them; the list of system relations
-//!   parse  oids                the grammar, and the dialect of PostgreSQL 15 during an upgrade; object ids
+//!   collation                  locales, and the keys that order texts in them
+//!   parse                      the grammar, and the dialect of PostgreSQL 15 during an upgrade
+//!   relations  oids            the list of system relations; object ids
 //!   encoding                   the character encodings of clients
 //! ```
 //!

@@ -52,6 +52,12 @@ const GATED: &[(u32, &str)] = &[
     (4, "CREATE TABLE large (n int CHECK (n > 1_000))"),
     (4, "CREATE TABLE paths (j jsonb CHECK (j @? '$.a.integer()'))"),
     (4, "CREATE VIEW sample AS SELECT any_value(v) FROM t"),
+    (4, "CREATE VIEW reads AS SELECT count(*) FROM pg_stat_io"),
+    (4, "CREATE VIEW scans AS SELECT last_seq_scan FROM pg_stat_user_tables"),
+    (4, "CREATE VIEW zoned AS SELECT to_timestamp(v::text, 'HH24 TZ') FROM t"),
+    (4, "CREATE PUBLICATION filtered FOR TABLE t WHERE (to_bin(v) = '1') WITH (publish = 'insert')"),
+    (4, "CREATE STATISTICS bits ON (to_bin(v)) FROM t"),
+    (4, "CREATE OPERATOR ### (FUNCTION = to_bin, RIGHTARG = bigint)"),
     (4, "CREATE INDEX CONCURRENTLY ON t ((v::numeric ^ 2))"),
     (4, "BEGIN; PREPARE TRANSACTION 'gated'"),
     (4, "GRANT MAINTAIN ON t TO PUBLIC"),
@@ -204,7 +210,13 @@ async fn version_four_changes_the_dialect() {
     output(cluster.nodes()[0].command("backup").arg("--to").arg(&backup)).expect("the backup succeeds");
 
     rows(&client, "DROP TABLE powers; DROP INDEX by_weight").await;
+    let insert = "INSERT INTO codes (k) VALUES (1) RETURNING code";
+    rows(&client, "CREATE TABLE codes (k int, code oid DEFAULT '010')").await;
+    for _ in 0..3 {
+        assert_eq!(rows(&client, insert).await, "10");
+    }
     finalize_to(&cluster, 4).await;
+    assert_eq!(rows(&client, insert).await, "8");
     assert_eq!(rows(&cluster.nodes()[0].connect().await.unwrap(), RESULTS).await, "18.0 10000000000.000000 ann");
 
     let names = ["--database", "postgres", "--as", "earlier", "--from"];

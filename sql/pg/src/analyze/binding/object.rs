@@ -22,7 +22,7 @@ use crate::{
         rules::late_arbiters,
         views::view_writes::{with_writable_views, without_rules},
     },
-    dialect::Differences,
+    dialect::{Differences, differences::of_call},
     oids::{self, INLINE_CODE, PG_CATALOG, object_of, table_of},
     parse::{
         collate::{self, ParenthesesMode},
@@ -114,6 +114,8 @@ impl AnalyzerCatalog {
         }
         if object.kind == ObjectKind::Operator {
             texts = new.operators_of(id)?;
+            let own = new.catalog().operators().filter(|row| object_of(row.oid) == Some(id));
+            differences.extend(own.filter_map(|row| of_call(row.code, &[])));
         }
         let is_generated = object.kind == ObjectKind::Operator || object.kind.has_generated_definition();
         for (text, session_snapshot) in statements.iter().filter(|_| !is_generated) {

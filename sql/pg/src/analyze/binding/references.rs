@@ -242,6 +242,7 @@ impl<'a> ReferenceCollector<'a> {
         let sort_keys = query.sort.iter().chain(&query.group).chain(&query.distinct).map(|key| key.target).collect();
         self.add_to_fingerprint(FingerprintNode::Query { sort_keys, row_marks: query.row_marks.len() });
         for relation in query.relations.iter().filter(|relation| relation.cte.is_none()) {
+            self.differences.get_mut().extend(differences::of_column(relation.oid, 0));
             match &relation.subquery {
                 Some(inner) if relation.oid == 0 => self.visit_query(inner, &levels),
                 _ => self.add_to_fingerprint(FingerprintNode::Relation { oid: relation.oid, only: relation.only }),
@@ -387,6 +388,7 @@ impl<'a> ReferenceCollector<'a> {
             return;
         }
         let origin = range_table::column_origin(catalog, relation, number);
+        self.differences.get_mut().extend(differences::of_column(origin.0, origin.1));
         // A function in FROM may have extra columns that are not attributes of its result type, such as the WITH
         // ORDINALITY column. Number them -1, -2, …, so that their numbers stay the same when the type gains an
         // attribute.

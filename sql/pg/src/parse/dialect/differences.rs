@@ -11,12 +11,16 @@ use rupg_sql::token;
 use rupg_types::{Value, oid};
 
 use super::keywords;
-use crate::{oids::OWN_FUNCTIONS, parse::tokens::Tokens};
+use crate::{
+    oids::{self, OWN_FUNCTIONS},
+    parse::tokens::Tokens,
+    relations,
+};
 
 /// A way in which a definition depends on the release of PostgreSQL. The texts describe the change to an administrator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Difference {
-    /// It has syntax or a function that came after PostgreSQL 15.
+    /// It has syntax, a function or a part of a system view that came after PostgreSQL 15.
     Newer,
     /// It may compute another value from the same input.
     Result(&'static str),
@@ -42,6 +46,51 @@ const HIDDEN_FUNCTION: Difference = Difference::Behaviour("a new built-in functi
 fn is_newer_function(function: u32) -> bool {
     const SCATTERED: [u32; 13] = [2599, 2769, 2770, 2771, 3160, 3161, 3813, 4099, 4100, 4549, 6099, 6105, 6107];
     SCATTERED.contains(&function) || matches!(function, 6208..=6223 | 6273..=6301 | 6305..=6516)
+}
+
+/// The system views that came after PostgreSQL 15.
+const NEWER_VIEWS: [&str; 5] =
+    ["pg_aios", "pg_shmem_allocations_numa", "pg_stat_checkpointer", "pg_stat_io", "pg_wait_events"];
+
+/// The columns that system views have got after PostgreSQL 15, each list with the start of those views' names. System
+/// tables are left out, because older nodes load definitions with their newer columns.
+const NEWER_COLUMNS: [(&str, &str); 17] = [
+    ("pg_backend_memory_contexts", "type path"),
+    ("pg_hba_file_rules", "rule_number file_name"),
+    ("pg_ident_file_mappings", "map_number file_name"),
+    ("pg_prepared_statements", "result_types"),
+    ("pg_replication_slots", "two_phase_at inactive_since conflicting invalidation_reason failover synced"),
+    ("pg_stat_", "last_idx_scan last_seq_scan n_tup_newpage_upd"),
+    ("pg_stat_", "total_vacuum_time total_autovacuum_time total_analyze_time total_autoanalyze_time"),
+    ("pg_stat_database", "parallel_workers_to_launch parallel_workers_launched confl_active_logicalslot"),
+    ("pg_stat_gssapi", "credentials_delegated"),
+    ("pg_stat_progress_analyze", "delay_time"),
+    ("pg_stat_progress_copy", "tuples_skipped"),
+    ("pg_stat_progress_vacuum", "max_dead_tuple_bytes dead_tuple_bytes num_dead_item_ids"),
+    ("pg_stat_progress_vacuum", "indexes_total indexes_processed delay_time"),
+    ("pg_stat_subscription", "worker_type leader_pid confl_insert_exists confl_multiple_unique_conflicts"),
+    ("pg_stat_subscription", "confl_update_origin_differs confl_update_exists confl_update_missing"),
+    ("pg_stat_subscription", "confl_delete_origin_differs confl_delete_missing"),
+    ("pg_stats", "range_length_histogram range_empty_frac range_bounds_histogram"),
+];
+
+/// Judges the use of the column `attnum` of a relation in an analysed tree, or with 0 that of the relation itself.
+pub(crate) fn of_column(relation: u32, attnum: i16) -> Option<Difference> {
+    let place = oids::system_relation_index(relation)?.checked_sub(oids::OWN)?;
+    let view = relations::all().get(place as usize)?;
+    let column = usize::try_from(attnum - 1).ok().and_then(|at| view.columns.get(at));
+    let is_newer_column = column.is_some_and(|(name, _)| {
+        NEWER_COLUMNS
+            .iter()
+            .any(|(start, names)| view.name.starts_with(*start) && names.split(' ').any(|one| one == *name))
+    });
+    (is_newer_column || NEWER_VIEWS.contains(&view.name)).then_some(Difference::Newer)
+}
+
+/// Returns whether a `regclass` value names one of [`NEWER_VIEWS`].
+fn names_newer_view(relation: u32) -> bool {
+    let mut views = NEWER_VIEWS.iter().filter_map(|name| relations::named(relations::PG_CATALOG, name));
+    views.any(|view| view.oid == relation) || of_column(relation, 0).is_some()
 }
 
 /// Returns whether a text has a digit before an underscore, or one of the prefixes `0x`, `0o` and `0b`.
@@ -89,6 +138,7 @@ pub(crate) fn of_literal(type_oid: u32, text: &str, value: &Value) -> Option<Dif
     let is_newer = has_newer_number(text) && may_contain(type_oid, &NUMBER_TYPES)
         || text.to_ascii_lowercase().contains("infinity") && may_contain(type_oid, &[oid::INTERVAL])
         || type_oid == oid::JSONPATH && has_newer_path_method(text)
+        || type_oid == oid::REGCLASS && value.as_oid().is_some_and(names_newer_view)
         || matches!(value, Value::Array(array) if array.values.is_empty() && text.matches('{').count() > 1);
     let is_octal = type_oid == oid::OID && digits.len() > 1 && digits.starts_with('0');
     is_newer.then_some(Difference::Newer).or(is_octal.then_some(OCTAL_OID))
@@ -98,11 +148,22 @@ fn is_quarter(field: &str) -> bool {
     ["quarter", "qtr"].iter().any(|name| field.eq_ignore_ascii_case(name))
 }
 
-fn of_call(function: u32, arguments: &[Expr]) -> Option<Difference> {
+/// Returns whether a template for reading a time has the pattern `TZ` or `OF` outside of quotes.
+fn has_newer_pattern(template: &str) -> bool {
+    let upper = template.to_ascii_uppercase().replace("TZH", "").replace("TZM", "");
+    upper.split('"').step_by(2).any(|patterns| patterns.contains("TZ") || patterns.contains("OF"))
+}
+
+/// Judges a call of the function with this oid. `arguments` is empty if they are not known.
+pub(crate) fn of_call(function: u32, arguments: &[Expr]) -> Option<Difference> {
     match function.checked_sub(OWN_FUNCTIONS).unwrap_or(function) {
         1738 | 1739 | 2169 => Some(POWER),
         320 => Some(BUCKET),
         1172 | 6204 => arguments.first()?.as_const().and_then(Value::as_str).is_none_or(is_quarter).then_some(QUARTER),
+        1778 | 1780 => {
+            let template = arguments.get(1)?.as_const().and_then(Value::as_str)?;
+            has_newer_pattern(template).then_some(Difference::Newer)
+        }
         3743 | 3744 | 3754 | 3755 | 4201..=4208 => Some(HEADLINE),
         2580 | 3449..=3453 | 3556 => Some(JSON_NULL),
         other => is_newer_function(other).then_some(Difference::Newer),
@@ -196,6 +257,12 @@ mod tests {
         assert_eq!(of_body("UPDATE t SET v = 1 RETURNING old.v INTO n"), [RETURNING_VARIABLE]);
         assert_eq!(of_body("EXECUTE 'SELECT system_user FROM t'"), [KEYWORD_IN_STRING]);
         assert!(of_body("INSERT INTO t VALUES (power, a ~ '^x') RETURNING id INTO new.id; -- a ^ 2").is_empty());
+    }
+
+    #[test]
+    fn only_the_patterns_of_a_whole_zone_are_newer() {
+        assert!(has_newer_pattern("HH24 tz") && has_newer_pattern("\"at\" HH24OF"));
+        assert!(!has_newer_pattern("HH24 TZH:TZM") && !has_newer_pattern("DD \"of\" Month"));
     }
 
     #[test]
