@@ -41,3 +41,10 @@ insert into codes values ('a') returning code;
 insert into codes values ('zz');
 -- Title case, and the simple folding and ASCII digits of the builtin C.UTF-8.
 select initcap('ǄxxǄ ǆx １a' collate pg_unicode_fast), initcap('ǄxxǄ ǆx １a 1a' collate pg_c_utf8), casefold('ıiIİ ẞ Σσς µ' collate pg_c_utf8);
+
+-- A collated literal in a domain's check takes the type of VALUE.
+create domain padded_code as char(5) check (value <= 'b ' collate "C" and value <> 'a ' collate "C");
+select 'b'::padded_code;
+select 'a'::padded_code;
+alter domain padded_code add constraint not_ab check (value <> 'ab ' collate "C");
+select 'ab'::padded_code;

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 
 use rupg_analyze::{Env, Expr, ExprKind, Query, types};
-use rupg_sql::nodes::{Node, ResTarget, SelectStmt};
+use rupg_sql::nodes::{A_Const, Alias, Node, RangeSubselect, ResTarget, SelectStmt, TypeCast, TypeName};
 use rupg_types::oid;
 
 use super::source::scope::NameScope;
@@ -73,19 +73,35 @@ fn expression_of(part: &Node) -> Option<&Node> {
     }
 }
 
-/// Returns a query that selects the expressions of a CREATE INDEX, or the checks of an ALTER TABLE, from their table.
-/// Returns `None` for any other statement.
+/// Builds the FROM item `(SELECT NULL::base AS value) AS own`, which supplies the VALUE of a domain's checks.
+fn domain_value_source(base: Option<Box<TypeName>>) -> Node {
+    let null = Node::A_Const(Box::new(A_Const { val: None, isnull: true, location: -1 }));
+    let value = Node::TypeCast(Box::new(TypeCast { arg: Some(null), typeName: base, location: -1 }));
+    let target = ResTarget { name: Some("value".into()), val: Some(value), ..ResTarget::default() };
+    let select = SelectStmt { targetList: vec![Some(Node::ResTarget(Box::new(target)))], ..SelectStmt::default() };
+    Node::RangeSubselect(Box::new(RangeSubselect {
+        lateral: false,
+        subquery: Some(Node::SelectStmt(Box::new(select))),
+        alias: Some(Box::new(Alias { aliasname: Some("own".into()), ..Alias::default() })),
+    }))
+}
+
+/// Returns a query that selects the expressions of a CREATE INDEX, or the checks of an ALTER TABLE or a CREATE DOMAIN,
+/// from their table or value. Returns `None` for any other statement.
 pub(crate) fn select_table_expressions(statement: &Node) -> Option<Node> {
-    let (table, parts, predicate) = match statement {
-        Node::AlterTableStmt(alter) => (alter.relation.clone()?, &alter.cmds, None),
-        Node::IndexStmt(index) => (index.relation.clone()?, &index.indexParams, index.whereClause.as_ref()),
+    let (source, parts, predicate) = match statement {
+        Node::AlterTableStmt(alter) => (Node::RangeVar(alter.relation.clone()?), &alter.cmds, None),
+        Node::CreateDomainStmt(domain) => (domain_value_source(domain.typeName.clone()), &domain.constraints, None),
+        Node::IndexStmt(index) => {
+            (Node::RangeVar(index.relation.clone()?), &index.indexParams, index.whereClause.as_ref())
+        }
         _ => return None,
     };
     let target =
         |value: &Node| Some(Node::ResTarget(Box::new(ResTarget { val: Some(value.clone()), ..ResTarget::default() })));
     Some(Node::SelectStmt(Box::new(SelectStmt {
         targetList: parts.iter().flatten().filter_map(expression_of).chain(predicate).map(target).collect(),
-        fromClause: vec![Some(Node::RangeVar(table))],
+        fromClause: vec![Some(source)],
         ..SelectStmt::default()
     })))
 }

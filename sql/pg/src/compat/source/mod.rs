@@ -94,7 +94,7 @@ fn is_definition(statement: &Node) -> bool {
 }
 
 /// Finds the types of the literals and parameters with a COLLATE clause in the [`inner_queries`] of a statement, or in
-/// the expressions of the check or the index that it creates.
+/// the expressions of the checks or the index that it creates.
 fn literal_types(statement: &mut Node, scope: &NameScope<'_>) -> crate::parse::collate::LiteralTypes {
     if let Some(query) = super::collated_literals::select_table_expressions(statement) {
         return super::collated_literals::collate_operand_types(&query, scope);
