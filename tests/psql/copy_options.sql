@@ -94,3 +94,23 @@ COPY texts TO stdout (LOG_VERBOSITY loud);
 COPY texts TO stdout (FORMAT csv, FORCE_NULL *);
 COPY texts TO stdout (FORMAT csv, NULL ',');
 COPY texts TO stdout (FORMAT csv, NULL '"');
+
+-- ON_ERROR skips a violation of a domain's check, but not an error within the check.
+CREATE DOMAIN divisor AS int CHECK (10 / coalesce(VALUE, 0) > 1);
+CREATE TABLE divisors (one divisor, many divisor[]);
+COPY divisors FROM stdin (ON_ERROR ignore);
+2	{2}
+20	{2}
+2	{20}
+x	{2}
+\.
+COPY divisors FROM stdin (ON_ERROR ignore);
+0	{2}
+\.
+COPY divisors FROM stdin (ON_ERROR ignore);
+2	{0}
+\.
+COPY divisors FROM stdin (ON_ERROR ignore);
+\N	{2}
+\.
+TABLE divisors;

@@ -293,6 +293,9 @@ pub struct Report {
     /// Whether deadlock detection has raised the error, and not a function. [`outside`] drops the flag, so that each
     /// deadlock is counted once, however many functions its error passes through.
     pub is_new_deadlock: bool,
+    /// Whether the expression of a domain's CHECK has raised the error during input. Unlike a violation of the check,
+    /// it ends a COPY with ON_ERROR ignore.
+    pub is_from_domain_check: bool,
 }
 
 impl From<pg::Error> for SqlError {
@@ -353,7 +356,14 @@ impl SqlError {
             inner: None,
             object: ErrorObject::default(),
             is_new_deadlock: false,
+            is_from_domain_check: false,
         }))
+    }
+    /// Converts an error that the expression of a domain's CHECK has raised.
+    pub(crate) fn of_domain_check(error: pg::Error) -> Self {
+        let mut converted = SqlError::from(error);
+        converted.0.is_from_domain_check = true;
+        converted
     }
     /// Sets the severity.
     pub fn with_severity(mut self, severity: Severity) -> Self {

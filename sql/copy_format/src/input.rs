@@ -4,7 +4,7 @@ use bytes::Bytes;
 use catalog::{
     Table,
     error::{SqlError, SqlResult, SqlState},
-    types::{ColumnType, Datum, Format, FormatSettings, PgType, binary, text, values},
+    types::{ColumnType, Datum, Format, FormatSettings, PgType, binary, opaque, text, values},
 };
 use syntax::{
     CopyStatement,
@@ -349,10 +349,10 @@ impl Input {
     fn checked_null(&self, column: &CopyColumn) -> SqlResult<Datum> {
         let oid = column.column_type.pg_type.oid();
         let check = || {
-            pg::io::check_domain(oid, &pg::Value::Null, &values::session_snapshot(&self.settings, self.settings.now_us))
+            opaque::check_domain(oid, &pg::Value::Null, &values::session_snapshot(&self.settings, self.settings.now_us))
                 .err()
         };
-        match pg::types::is_domain(oid).then(check).flatten().map(SqlError::from) {
+        match pg::types::is_domain(oid).then(check).flatten() {
             Some(error) if error.sqlstate != SqlState::FEATURE_NOT_SUPPORTED => Err(error.with_place(format!(
                 "{}, column {}: null input",
                 self.error_context(),
@@ -395,9 +395,10 @@ impl Input {
 }
 
 /// Returns true for the errors with which input functions and domains refuse a value. Invalid bytes are not among
-/// them: they are a fault of the whole input.
+/// them: they are a fault of the whole input. Neither is a domain's check that cannot be evaluated.
 fn is_refusal_by_type(error: &SqlError) -> bool {
     ["22", "23", "3F", "42"].iter().any(|class| error.sqlstate.0.starts_with(class))
+        && !error.is_from_domain_check
         && ![SqlState::CHARACTER_NOT_IN_REPERTOIRE, SqlState::INSUFFICIENT_PRIVILEGE].contains(&error.sqlstate)
 }
 

@@ -8,7 +8,7 @@ use catalog::{
     CatalogSnapshot, TableDescriptor, analyzer_catalog,
     error::SqlResult,
     name::quoted,
-    types::{ColumnType, Datum, PgType, text, values},
+    types::{ColumnType, Datum, PgType, opaque, text, values},
 };
 use pg::{AnalyzerCatalog, SessionSnapshot};
 
@@ -48,7 +48,7 @@ impl NameParser {
     pub fn parse(&self, input: &Bytes, of: ColumnType, session_snapshot: &SessionSnapshot) -> SqlResult<Datum> {
         let oid = of.pg_type.oid();
         let value = self.catalog.input(oid, text::checked_text(input)?.as_str(), session_snapshot)?;
-        pg::io::check_domain(oid, &value, session_snapshot)?;
+        opaque::check_domain(oid, &value, session_snapshot)?;
         values::datum(value, of)
     }
 }

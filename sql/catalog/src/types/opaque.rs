@@ -47,8 +47,15 @@ pub fn input(text: &Text, column_type: ColumnType, settings: &FormatSettings) ->
     }
     let session_snapshot = session_snapshot(settings);
     let value = pg::io::input(pg_type.oid(), type_mod, text.as_str(), &session_snapshot)?;
-    pg::io::check_domain(pg_type.oid(), &value, &session_snapshot)?;
+    check_domain(pg_type.oid(), &value, &session_snapshot)?;
     Ok(value)
+}
+
+/// Checks an input value against the domains of the type `oid`. Fails with 23514 or 23502 for a violation, or with the
+/// error of a CHECK's expression, which has `is_from_domain_check` set.
+pub fn check_domain(oid: u32, value: &Value, session_snapshot: &pg::SessionSnapshot) -> SqlResult<()> {
+    let violation = pg::io::domain_violation(oid, value, session_snapshot).map_err(SqlError::of_domain_check)?;
+    violation.map_or(Ok(()), |error| Err(SqlError::from(error)))
 }
 
 /// Parses text into an opaque datum, which holds the value in PostgreSQL's binary format.
@@ -62,7 +69,7 @@ pub fn receive(bytes: &Bytes, column_type: ColumnType, session_snapshot: &pg::Se
     let ColumnType { pg_type, type_mod } = column_type;
     let value = pg::io::receive(pg_type.oid(), type_mod, bytes, session_snapshot)?;
     pg::io::check_received(pg_type.oid(), &value)?;
-    pg::io::check_domain(pg_type.oid(), &value, session_snapshot)?;
+    check_domain(pg_type.oid(), &value, session_snapshot)?;
     Ok(Datum::Other(pg::io::send(pg_type.oid(), &value)?.into()))
 }
 

@@ -1,6 +1,6 @@
 //! Converts values to and from their text and binary forms outside statements, and parses type names.
 
-use rupg_common::Result;
+use rupg_common::{Error, Result};
 use rupg_pgcatalog::builtin;
 use rupg_types::{Range, Record, Recv, Value, array_recv, multirange_recv, oid, range_recv};
 
@@ -96,11 +96,16 @@ pub fn builtin_parts(oid: u32) -> Vec<u32> {
 /// Checks the domain constraints of a value and of its nested values. Fails with 23514 if a CHECK is violated, and with
 /// 23502 if NOT NULL is.
 pub fn check_domain(oid: u32, value: &Value, session_snapshot: &SessionSnapshot) -> Result<()> {
+    domain_violation(oid, value, session_snapshot)?.map_or(Ok(()), Err)
+}
+
+/// Like [`check_domain`], but returns a violation as a value. Fails only if a CHECK cannot be evaluated.
+pub fn domain_violation(oid: u32, value: &Value, session_snapshot: &SessionSnapshot) -> Result<Option<Error>> {
     if crate::oids::object_of(oid).is_none() && !types::is_stored_row_type(oid) {
-        return Ok(());
+        return Ok(None);
     }
     let runtime = Runtime::for_type(session_snapshot, oid);
-    let check = || nested_domains::find_violation(oid, value, &runtime)?.map_or(Ok(()), Err);
+    let check = || nested_domains::find_violation(oid, value, &runtime);
     check().or_else(|error| match types::catalog_for_type(oid) {
         // These errors may mean that the constraint calls a user-defined function. Such functions are not registered
         // with the rupg library up front, because that is slow. Register them and retry.
@@ -196,7 +201,7 @@ pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], session_snapshot: &Session
                 if let Value::Range(range) = receive_range(range, bytes, session_snapshot)? {
                     ranges.push(*range);
                 }
-                Ok::<(), rupg_common::Error>(())
+                Ok::<(), Error>(())
             })?;
             Ok(Value::Multirange(ranges))
         }
