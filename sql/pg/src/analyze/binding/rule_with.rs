@@ -144,7 +144,7 @@ impl RuleRewriter<'_> {
             rules.iter().filter_map(|rule| self.definitions.get(&rule.oid)).flat_map(|definition| &definition.actions);
         if actions.any(|action| action.as_ref().is_some_and(is_insert_select)) {
             return Err(unsupported_error(
-                "INSERT...SELECT rule actions are not supported for queries having data-modifying statements in WITH",
+                "INSERT ... SELECT rule actions are not supported for queries having data-modifying statements in WITH",
             ));
         }
         let relation = self.fired_relation(&main);
