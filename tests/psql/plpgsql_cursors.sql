@@ -75,3 +75,31 @@ begin
   id := 0; return next;
 end $$;
 select count(*), sum(id), count(filler), bool_and(id = place % 20001) from many(20000) with ordinality m (id, filler, place);
+-- A bound cursor has no name until it is opened, so two of the same name can be open.
+do $$
+declare c cursor (low int, high int) for select generate_series(low, high) as n; total int := 0;
+begin
+  raise notice '%', c is null;
+  for a in c(high => 3, low := 1) loop
+    declare c cursor for values (10), (20);
+    begin for b in c loop total := total + a.n * b.column1; end loop; end;
+  end loop;
+  raise notice '% %', total, c is null;
+end $$;
+-- Arrays of %TYPE and %ROWTYPE, and the oid of the running function.
+create table labels (id int, name varchar(3));
+insert into labels values (1, 'one');
+do $$
+declare
+  n int; numbers n%type[] := '{1,2}'; same numbers%type[3][] := '{3}';
+  names labels.name%type array := '{a}'; whole labels%rowtype[];
+begin
+  whole := array(select l from labels l);
+  raise notice '% % % %', numbers, same, names, whole;
+  names := array['long'];
+exception when string_data_right_truncation then raise notice 'too long';
+end $$;
+create function own_oid() returns oid language plpgsql as $$
+declare found_oid oid; begin get diagnostics found_oid = pg_routine_oid; return found_oid; end $$;
+select own_oid() = oid as is_same from pg_proc where proname = 'own_oid';
+do $$ declare found_oid oid; begin get diagnostics found_oid = pg_routine_oid; raise notice '%', found_oid; end $$;

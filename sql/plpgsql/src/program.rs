@@ -123,7 +123,7 @@ impl SqlMode {
     pub fn describe(self, text: &str) -> String {
         match self {
             SqlMode::Statement => format!("SQL statement \"{text}\""),
-            SqlMode::Expression => format!("SQL expression \"{text}\""),
+            SqlMode::Expression => format!("PL/pgSQL expression \"{text}\""),
             SqlMode::Assignment => format!("PL/pgSQL assignment \"{text}\""),
         }
     }
@@ -401,6 +401,7 @@ pub(crate) struct Raise {
 pub(crate) enum Diagnostic {
     RowCount,
     CallStack,
+    RoutineOid,
     /// An item of the error that is being handled.
     Stacked(Item),
 }

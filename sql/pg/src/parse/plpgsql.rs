@@ -165,6 +165,28 @@ impl Resolver for CatalogResolver<'_> {
         Ok(found)
     }
 
+    fn array_type(&self, element: Type) -> Result<Type, Report> {
+        let base = types::row(types::base(element.oid));
+        if base.is_some_and(|row| row.category == b'A' && row.array == 0) {
+            return Ok(element);
+        }
+        match types::array_of(element.oid) {
+            0 => {
+                let message = format!("could not find array type for data type {}", types::name(element.oid));
+                Err(error_to_report(&Error::new(SqlState::UNDEFINED_OBJECT, message)))
+            }
+            array => Ok(Type { oid: array, class: TypeClass::Scalar, ..element }),
+        }
+    }
+
+    fn check_newer_syntax(&self, feature: &str) -> Result<(), Report> {
+        if !crate::dialect::is_postgres15() {
+            return Ok(());
+        }
+        let message = format!("{feature} is not available until the upgrade is finalized");
+        Err(error_to_report(&Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)))
+    }
+
     fn check_variable(&self, name: &str, data_type: Type) -> Result<(), Report> {
         if data_type.oid == oid::RECORD || types::row(data_type.oid).is_none_or(|row| row.kind != b'p') {
             return Ok(());

@@ -142,6 +142,7 @@ impl<H: Host> Interpreter<'_, H> {
             let value = match *diagnostic {
                 Diagnostic::RowCount => Constant::BigInteger(self.row_count.cast_signed()),
                 Diagnostic::CallStack => Constant::Text(call_stack()),
+                Diagnostic::RoutineOid => Constant::Oid(self.host.routine_oid()),
                 Diagnostic::Stacked(item) => Constant::Text(
                     self.caught_error.as_ref().and_then(|caught| caught.report.get(item)).unwrap_or("").into(),
                 ),

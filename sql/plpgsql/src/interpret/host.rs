@@ -18,6 +18,8 @@ pub enum Constant {
     Integer(i32),
     /// A `bigint`.
     BigInteger(i64),
+    /// An `oid`.
+    Oid(u32),
     /// A `text`.
     Text(String),
 }
@@ -77,6 +79,10 @@ pub trait Host {
 
     /// Fails if the statement has been cancelled or has timed out.
     fn check_interrupts(&self) -> Result<(), Self::Error>;
+    /// Returns the oid of the running function; 0 for the code of DO.
+    fn routine_oid(&self) -> u32;
+    /// Returns whether a bound cursor's variable starts with its own name, as in PostgreSQL 15, and not with NULL.
+    fn names_bound_cursors(&self) -> bool;
     /// Returns the setting `plpgsql.check_asserts`.
     fn checks_assertions(&self) -> bool;
     /// Returns what the extra check with this name does; `None` if it is off.

@@ -115,8 +115,10 @@ impl<H: Host> Interpreter<'_, H> {
             self.set_position(variable.line, "during statement block local variable initialization");
             match (&variable.default, &variable.cursor) {
                 (Some(default), _) => self.host.assign_expression(&target, default)?,
-                (None, Some(_)) => self.host.set(id, Constant::Text(variable.name.clone())),
-                (None, None) => self.host.assign(&target, H::constant(Constant::Null))?,
+                (None, Some(_)) if self.host.names_bound_cursors() => {
+                    self.host.set(id, Constant::Text(variable.name.clone()));
+                }
+                (None, _) => self.host.assign(&target, H::constant(Constant::Null))?,
             }
         }
         let flow = match &block.exceptions {

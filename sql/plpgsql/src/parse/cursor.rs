@@ -51,7 +51,10 @@ impl Parser<'_> {
         let mut arguments: Vec<Option<Sql>> = vec![None; names.len()];
         for number in 0..names.len() {
             let (start, mut position) = (self.position, number);
-            if self.is_name(start) && self.keyword(start + 1) == ":=" {
+            if self.is_name(start) && matches!(self.keyword(start + 1), ":=" | "=>") {
+                if self.keyword(start + 1) == "=>" {
+                    self.resolver.check_newer_syntax("=> in a cursor's arguments")?;
+                }
                 let name = self.name()?;
                 let unknown = || refuse(self, start, format!("{cursor} has no argument named \"{name}\""));
                 position = names.iter().position(|candidate| candidate == name).ok_or_else(unknown)?;

@@ -148,7 +148,7 @@ impl<'a> Parser<'a> {
     /// Parses the type of the variable `name`.
     fn data_type(&mut self, name: &str) -> Result<Type> {
         let data_type = match self.percent_type()? {
-            Some(data_type) => data_type,
+            Some(element) => self.with_array_bounds(element)?,
             None => self.explicit_type()?,
         };
         self.resolver.check_variable(name, data_type).map(|()| data_type)
@@ -175,6 +175,21 @@ impl<'a> Parser<'a> {
             self.position = word + 1;
         }
         Ok(found)
+    }
+
+    /// Parses the ARRAY or the brackets that may follow `%TYPE` or `%ROWTYPE`. The bounds have no effect.
+    fn with_array_bounds(&mut self, element: Type) -> Result<Type> {
+        let mut is_array = self.eat("array");
+        while self.eat("[") {
+            is_array = true;
+            self.position += usize::from(self.peek().parse::<u32>().is_ok());
+            self.expect("]")?;
+        }
+        if !is_array {
+            return Ok(element);
+        }
+        self.resolver.check_newer_syntax("an array of %TYPE or %ROWTYPE")?;
+        self.resolver.array_type(element)
     }
 
     fn explicit_type(&mut self) -> Result<Type> {

@@ -71,6 +71,11 @@ pub trait Resolver {
     /// Looks up a type. Returns `None` for a column that does not exist, and fails for another unknown name. The
     /// position of an error refers to the text of [`TypeName::Written`].
     fn data_type(&self, name: &TypeName) -> std::result::Result<Option<Type>, Report>;
+    /// Returns the array type of `element`, with its modifier and collation. An array is its own array type. Fails if
+    /// there is none.
+    fn array_type(&self, element: Type) -> std::result::Result<Type, Report>;
+    /// Fails while the cluster follows PostgreSQL 15, which lacks the syntax `feature`.
+    fn check_newer_syntax(&self, feature: &str) -> std::result::Result<(), Report>;
     /// Fails unless the variable `name` may have this type.
     fn check_variable(&self, name: &str, data_type: Type) -> std::result::Result<(), Report>;
     /// Returns the oid of the collation with this dotted name. Fails if there is none, or if the type has no collations.

@@ -28,9 +28,10 @@ const RAISE_OPTIONS: [(&str, Item); 9] = [
     ("schema", Item::Schema),
 ];
 
-const DIAGNOSTICS: [(&str, Diagnostic); 12] = [
+const DIAGNOSTICS: [(&str, Diagnostic); 13] = [
     ("row_count", Diagnostic::RowCount),
     ("pg_context", Diagnostic::CallStack),
+    ("pg_routine_oid", Diagnostic::RoutineOid),
     ("returned_sqlstate", Diagnostic::Stacked(Item::SqlState)),
     ("message_text", Diagnostic::Stacked(Item::Message)),
     ("pg_exception_detail", Diagnostic::Stacked(Item::Detail)),
@@ -118,8 +119,11 @@ impl Parser<'_> {
             let choice = self.parse_one_of(&DIAGNOSTICS);
             let (keyword, item) =
                 choice.ok_or_else(|| self.error_near(self.position, "unrecognized GET DIAGNOSTICS item"))?;
+            if matches!(item, Diagnostic::RoutineOid) {
+                self.resolver.check_newer_syntax("PG_ROUTINE_OID")?;
+            }
             let area = match (item, is_stacked) {
-                (Diagnostic::RowCount, true) => "STACKED",
+                (Diagnostic::RowCount | Diagnostic::RoutineOid, true) => "STACKED",
                 (Diagnostic::Stacked(_), false) => "CURRENT",
                 _ => {
                     items.push((target, item));

@@ -9,6 +9,12 @@ impl Resolver for AnyType {
     fn data_type(&self, name: &TypeName) -> Result<Option<Type>> {
         Ok(Some(if *name == TypeName::Written("record".to_owned()) { Type::RECORD } else { Type::INTEGER }))
     }
+    fn array_type(&self, element: Type) -> Result<Type> {
+        Ok(element)
+    }
+    fn check_newer_syntax(&self, _: &str) -> Result<()> {
+        Ok(())
+    }
     fn check_variable(&self, _: &str, _: Type) -> Result<()> {
         Ok(())
     }

@@ -149,6 +149,11 @@ impl CompiledFunction {
         Ok(compiled)
     }
 
+    /// Returns the function's `pg_proc.oid`; 0 for the code of DO.
+    pub(super) fn oid(&self) -> u32 {
+        self.definition.as_ref().map_or(0, |definition| definition.oid)
+    }
+
     /// Parses the code of DO, which is not cached.
     pub(super) fn compile_inline(frame: &CallFrame<'_>, code: &str, checks_syntax: bool) -> Result<Self> {
         CompiledFunction::parse(frame, code, &parser::inline_signature(options(&frame.runtime())), checks_syntax)

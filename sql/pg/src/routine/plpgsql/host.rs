@@ -42,12 +42,19 @@ impl Host for FunctionCall<'_, '_> {
             Constant::Boolean(value) => TypedValue::new(Value::Bool(value), oid::BOOL),
             Constant::Integer(value) => TypedValue::new(Value::Int4(value), oid::INT4),
             Constant::BigInteger(value) => TypedValue::new(Value::Int8(value), oid::INT8),
+            Constant::Oid(value) => TypedValue::new(Value::Oid(value), oid::OID),
             Constant::Text(value) => TypedValue::new(Value::Text(value), oid::TEXT),
         }
     }
 
     fn check_interrupts(&self) -> Result<()> {
         self.frame.runtime().host().interrupted()
+    }
+    fn routine_oid(&self) -> u32 {
+        self.function.oid()
+    }
+    fn names_bound_cursors(&self) -> bool {
+        crate::dialect::is_postgres15()
     }
     fn checks_assertions(&self) -> bool {
         is_on("plpgsql.check_asserts", true, &self.frame.runtime())
