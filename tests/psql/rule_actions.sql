@@ -89,3 +89,6 @@ SELECT pass();
 TABLE copies ORDER BY n;
 DROP TRIGGER keep ON later;
 SELECT rulename FROM pg_rules WHERE tablename = 'early';
+-- A rule cannot turn a table into a view.
+CREATE TABLE stays_a_table (n int);
+CREATE RULE "_RETURN" AS ON SELECT TO stays_a_table DO INSTEAD SELECT 1 AS n;

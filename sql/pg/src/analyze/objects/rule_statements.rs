@@ -3,7 +3,7 @@
 
 use rupg_analyze::Query;
 use rupg_catalog::{
-    DepKind, NewRule, ObjRef, PG_REWRITE, Relation, Rule, TRIGGER_DELETE, TRIGGER_INSERT, TRIGGER_INSTEAD,
+    DepKind, NewRule, ObjRef, PG_REWRITE, RelKind, Relation, Rule, TRIGGER_DELETE, TRIGGER_INSERT, TRIGGER_INSTEAD,
     TRIGGER_UPDATE, Target,
 };
 use rupg_common::{Error, Result, SqlState};
@@ -121,8 +121,8 @@ impl AnalyzerCatalog {
                     &rule.relation.as_deref().map(name_parts).unwrap_or_default(),
                     session_snapshot,
                 ) {
-                    Ok(table) if table.view.is_none() => {
-                        Err(not_yet("converting a table to a view with a rule ON SELECT"))
+                    Ok(table) if table.kind == RelKind::MatView && table.view.is_none() => {
+                        Err(not_yet("a rule ON SELECT of a materialized view"))
                     }
                     _ => Ok(false),
                 }
