@@ -1,6 +1,6 @@
 """A rolling upgrade, a rollback and a second upgrade of three nodes under load.
 
-    ./dev faults upgrade --old BINARY [--seconds 120] [--dir DIR]
+    ./dev faults upgrade --old BINARY [--seconds 240] [--dir DIR]
 
 The nodes go from BINARY to the current build, back, and forward again, one at a time. BINARY must be a build of cluster version 2 or 3.
 The bank workload and a retrying writer use all nodes meanwhile. Features of the new cluster version must be refused until the upgrade
@@ -223,7 +223,7 @@ def upgrade(stack, cluster, folder, checks, seconds):
 def main():
     parser = argparse.ArgumentParser(prog="./dev faults upgrade", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--old", type=pathlib.Path, required=True, metavar="BINARY", help="the build to upgrade from")
-    parser.add_argument("--seconds", type=int, default=120, help="the duration of the bank workload; it must outlast all restarts")
+    parser.add_argument("--seconds", type=int, default=240, help="the duration of the bank workload; it must outlast all restarts")
     parser.add_argument("--dir", help="where data goes; must be a disk, not memory")
     options, checks = parser.parse_args(), Checks()
     # SIGTERM unwinds the stack as Ctrl-C does, so that the servers are stopped.
