@@ -51,11 +51,12 @@ fn resolve_type(name: &mut TypeName) -> Result<bool> {
     Ok(true)
 }
 
-/// Resolves the modifiers in a statement or one of its parts. `is_stored` is true within a part that is kept as text.
-/// Fails with 22023 for an invalid modifier, and with 0A000 for one in a stored cast.
+/// Resolves the modifiers in a statement or one of its parts. `is_stored` is true within a part that is kept as text,
+/// and in CALL. Fails with 22023 for an invalid modifier, and with 0A000 for one in a cast of such a part.
 pub(crate) fn resolve(node: &mut Node, is_stored: bool) -> Result<()> {
     let is_stored = is_stored
         || matches!(node, Node::ViewStmt(_) | Node::Constraint(_) | Node::IndexStmt(_))
+        || matches!(node, Node::RuleStmt(_) | Node::CallStmt(_))
         || matches!(node, Node::AlterTableCmd(command) if command.subtype == AlterTableType::AT_ColumnDefault)
         || matches!(node, Node::CreateTableAsStmt(create) if create.objtype == ObjectType::OBJECT_MATVIEW);
     let name = match node {
@@ -67,7 +68,7 @@ pub(crate) fn resolve(node: &mut Node, is_stored: bool) -> Result<()> {
         _ => None,
     };
     if name.map_or(Ok(false), resolve_type)? && is_stored {
-        let error = not_yet("a cast to a spatial type with a modifier in a view or a stored expression");
+        let error = not_yet("a cast to a spatial type with a modifier in CALL or in a stored definition");
         return Err(error.with_hint("Leave the modifier out."));
     }
     let mut inner: Vec<&mut Node> = Vec::new();
@@ -80,7 +81,12 @@ pub(crate) fn resolve(node: &mut Node, is_stored: bool) -> Result<()> {
         Node::IndexStmt(create) => inner.extend(create.indexParams.iter_mut().flatten().chain(&mut create.whereClause)),
         Node::IndexElem(key) => inner.extend(&mut key.expr),
         Node::CompositeTypeStmt(create) => inner.extend(create.coldeflist.iter_mut().flatten()),
-        Node::CreateFunctionStmt(create) => inner.extend(create.parameters.iter_mut().flatten()),
+        Node::CreateFunctionStmt(create) => {
+            create.sql_body.iter_mut().try_for_each(|body| resolve(body, true))?;
+            inner.extend(create.parameters.iter_mut().flatten());
+        }
+        Node::RuleStmt(rule) => inner.extend(rule.actions.iter_mut().flatten().chain(&mut rule.whereClause)),
+        Node::CallStmt(call) => inner.extend(call.funccall.iter_mut().flat_map(|call| &mut call.args).flatten()),
         Node::RangeFunction(from) => inner.extend(from.functions.iter_mut().chain(&mut from.coldeflist).flatten()),
         Node::ViewStmt(create) => inner.extend(&mut create.query),
         Node::CreateTableAsStmt(create) => inner.extend(&mut create.query),
