@@ -1,7 +1,8 @@
 //! The reference systems of the EPSG, and transforms between them. An SRID is an EPSG code.
 //!
-//! A transform keeps the datum, or goes between datums that coincide with WGS 84, such as ETRS89 and NAD83. Any other
-//! change of datum is refused: it needs grids or a choice among Helmert transforms by area, or it is metres off.
+//! A transform keeps the datum, goes between datums that coincide with WGS 84, such as ETRS89 and NAD83, or goes
+//! between WGS 84 and one of the `NATIONAL_GRIDS`. Any other change of datum is refused: it needs grid files or a
+//! choice among Helmert transforms by area, or it is metres off.
 
 use proj4rs::Proj;
 
@@ -17,6 +18,72 @@ const DATUM_CORRECTIONS: [(&str, bool); 5] = [
     ("NAD83 Canadian Spatial Reference System", false),
     ("Posiciones Geodesicas Argentinas 2007", false),
 ];
+/// The SRID of the spherical Mercator projection of web maps, whose datum is WGS 84.
+const WEB_MERCATOR: i32 = 3857;
+
+/// Projected systems that PROJ 9.1 without grid files shifts to WGS 84 by one Helmert transform in all their area.
+struct NationalGrid {
+    srids: &'static [i32],
+    /// The PROJ options of the ellipsoid and the shift, if those of the system's PROJ string are not PROJ's choice.
+    datum: Option<&'static str>,
+    /// The west, south, east and north of the area, in degrees. Outside it, PROJ may choose another shift, or none.
+    area: [f64; 4],
+}
+
+const NATIONAL_GRIDS: [NationalGrid; 8] = [
+    NationalGrid { srids: &[2056, 21781], datum: None, area: [5.97, 45.83, 10.48, 47.8] },
+    NationalGrid { srids: &[2100], datum: None, area: [19.58, 34.89, 28.29, 41.74] },
+    NationalGrid { srids: &[3021], datum: None, area: [10.04, 54.97, 24.16, 69.06] },
+    NationalGrid { srids: &[23700], datum: None, area: [16.12, 45.75, 22.89, 48.57] },
+    NationalGrid {
+        srids: &[27700],
+        datum: Some("+a=6377563.396 +rf=299.3249646 +towgs84=446.448,-125.157,542.06,0.15,0.247,0.842,-20.489"),
+        area: [-8.81, 49.8, 1.91, 60.93],
+    },
+    NationalGrid {
+        srids: &[28992],
+        datum: Some("+ellps=bessel +towgs84=565.4171,50.3319,465.5524,-0.3989574,0.3439878,-1.8774016,4.0725"),
+        area: [3.21, 50.76, 7.21, 53.69],
+    },
+    NationalGrid {
+        srids: &[29902, 29903],
+        datum: Some("+a=6377340.189 +rf=299.3249646 +towgs84=482.5,-130.6,564.6,-1.042,-0.214,-0.631,8.15"),
+        area: [-10.55, 51.4, -5.35, 55.42],
+    },
+    NationalGrid { srids: &[31370], datum: None, area: [2.51, 49.51, 6.39, 51.5] },
+];
+
+impl NationalGrid {
+    /// Returns the grid of a transform between these systems, in either direction.
+    fn between(one: i32, other: i32) -> Option<&'static NationalGrid> {
+        let srid = match (one, other) {
+            (WGS84 | WEB_MERCATOR, srid) | (srid, WGS84 | WEB_MERCATOR) => srid,
+            _ => return None,
+        };
+        NATIONAL_GRIDS.iter().find(|grid| grid.srids.contains(&srid))
+    }
+
+    /// Returns the PROJ string of one of the two systems of a transform.
+    fn proj_text(&self, srid: i32) -> Result<String> {
+        let text = proj_text(srid)?;
+        let Some(datum) = self.datum.filter(|_| self.srids.contains(&srid)) else { return Ok(text.to_owned()) };
+        let is_kept = |option: &&str| !matches!(option.split_once('='), Some(("+datum" | "+ellps" | "+towgs84", _)));
+        Ok(Vec::from_iter(text.split_ascii_whitespace().filter(is_kept).chain([datum])).join(" "))
+    }
+
+    /// Converts the positions to the system `srid`. Fails if one lies outside the area.
+    fn transform(&self, geometry: Geometry, srid: i32) -> Result<Geometry> {
+        let (from, to) = (self.proj_text(geometry.srid)?, self.proj_text(srid)?);
+        let [west, south, east, north] = self.area;
+        if let Some(bounds) = reproject(geometry.clone(), &from, proj_text(WGS84)?)?.shape.bounds()
+            && (bounds.min[0] < west || bounds.min[1] < south || bounds.max[0] > east || bounds.max[1] > north)
+        {
+            let own = geometry.srid;
+            return Err(unsupported(format!("ST_Transform from the SRID {own} to {srid} outside the grid's area")));
+        }
+        Ok(Geometry { srid, ..reproject(geometry, &from, &to)? })
+    }
+}
 
 /// Returns all SRIDs in ascending order.
 pub fn srids() -> impl Iterator<Item = i32> {
@@ -80,7 +147,7 @@ fn coincides_with_wgs84(datum: Option<&str>, text: &str) -> bool {
     })
 }
 
-/// Implements `ST_Transform`. Fails for an unknown SRID, for a shift of the datum, and for a position outside a
+/// Implements `ST_Transform`. Fails for an unknown SRID, for most shifts of the datum, and for a position outside a
 /// projection.
 pub fn transform(geometry: Geometry, srid: i32) -> Result<Geometry> {
     match geometry.srid {
@@ -93,6 +160,8 @@ pub fn transform(geometry: Geometry, srid: i32) -> Result<Geometry> {
                 || (coincides_with_wgs84(source.as_deref(), from) && coincides_with_wgs84(target.as_deref(), to))
             {
                 Ok(Geometry { srid, ..reproject(geometry, from, to)? })
+            } else if let Some(grid) = NationalGrid::between(own, srid) {
+                grid.transform(geometry, srid)
             } else {
                 Err(unsupported(format!("ST_Transform between the datums of the SRIDs {own} and {srid}")))
             }
