@@ -11,7 +11,7 @@ use pg::ObjectKind;
 use crate::{
     CatalogSnapshot, Object, Roles, Sequence, Table,
     error::{SqlError, SqlResult, SqlState},
-    role::protection::{ProtectionChange, ProtectionKey},
+    role::protection::{Protection, ProtectionChange, ProtectionKey},
     snapshot::Record,
 };
 
@@ -68,6 +68,10 @@ pub struct ChangeBase {
     pub required_objects: BTreeSet<u32>,
     /// The ids of what depended on the dropped objects when they were dropped. A later dependent makes the commit fail.
     pub dependents: BTreeSet<u32>,
+    /// The oids of the roles that new owners, ACLs and policies name. They must still exist at the commit.
+    pub required_roles: BTreeSet<u32>,
+    /// The records that named a role when it was dropped. A later record that names it makes the commit fail.
+    pub role_dependents: BTreeSet<ProtectionKey>,
 }
 
 impl ChangeBase {
@@ -82,6 +86,26 @@ impl ChangeBase {
         self.required_objects.remove(&object.id);
         self.dependents.extend(dependents_of(catalog, object));
     }
+
+    /// Records the roles of `catalog` that a new record of an owner, ACLs and policies names.
+    pub fn require_roles(&mut self, catalog: &CatalogSnapshot, record: &Protection) {
+        let oids = catalog.roles().all.iter().map(|role| role.oid);
+        self.required_roles.extend(oids.filter(|oid| record.mentions(*oid)));
+    }
+
+    /// Records that the transaction drops those roles of `catalog` that `remaining` lacks.
+    pub fn record_dropped_roles(&mut self, catalog: &CatalogSnapshot, remaining: &Roles) {
+        for role in dropped_roles(catalog.roles(), remaining) {
+            let records = catalog.protections().iter().filter(|(_, record)| record.mentions(role));
+            self.role_dependents.extend(records.map(|(key, _)| *key));
+        }
+    }
+}
+
+/// Returns the oids of the roles that `before` has and `after` lacks.
+fn dropped_roles(before: &Roles, after: &Roles) -> Vec<u32> {
+    let remaining = BTreeSet::from_iter(after.all.iter().map(|role| role.oid));
+    before.all.iter().map(|role| role.oid).filter(|oid| !remaining.contains(oid)).collect()
 }
 
 /// Returns the ids of the objects that refer to `object`, and for a schema those of its members.
@@ -285,6 +309,7 @@ impl CatalogChanges {
         }
         self.check_row_types(newest, &merged)?;
         self.check_dependencies(newest, &merged)?;
+        self.check_role_dependencies(newest, &merged)?;
         let has_lost_type = |table: &&Table| {
             let mut types =
                 table.columns.iter().filter_map(|column| pg::oids::object_of(column.column_type.pg_type.oid()));
@@ -316,6 +341,20 @@ impl CatalogChanges {
         for object in self.dropped_objects.iter().filter_map(|id| newest.object(*id)) {
             if !dependents_of(merged, object).into_iter().all(is_known) {
                 return Err(concurrent_change_error(&format!("what depends on \"{}\"", object.name)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails with 40001 if an owner, an ACL or a policy would name a role that these changes or concurrent ones drop.
+    /// `merged` is `newest` with the changes.
+    fn check_role_dependencies(&self, newest: &CatalogSnapshot, merged: &CatalogSnapshot) -> SqlResult<()> {
+        let mut missing = dropped_roles(newest.roles(), merged.roles());
+        missing.extend(self.base.required_roles.iter().copied().filter(|oid| merged.roles().by_oid(*oid).is_none()));
+        for role in missing {
+            let mut records = merged.protections().iter();
+            if records.any(|(key, record)| record.mentions(role) && !self.base.role_dependents.contains(key)) {
+                return Err(concurrent_change_error("a role, or what depends on it"));
             }
         }
         Ok(())

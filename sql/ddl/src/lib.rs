@@ -259,6 +259,7 @@ impl PendingDdl {
             self.changes.base.roles = Some(Arc::clone(self.catalog.roles()));
             roles.version += 1;
         }
+        self.changes.base.record_dropped_roles(&self.catalog, &roles);
         let roles = Arc::new(roles);
         Arc::make_mut(&mut self.catalog).set_roles(Arc::clone(&roles));
         self.changes.roles = Some(roles);
@@ -274,6 +275,9 @@ impl PendingDdl {
     fn stage_owner_and_acls(&mut self, key: ProtectionKey, after: Option<Arc<Protection>>) {
         let before = self.catalog.protections().get(&key).cloned();
         if before != after {
+            if let Some(record) = &after {
+                self.changes.base.require_roles(&self.catalog, record);
+            }
             Arc::make_mut(&mut self.catalog).put_protection(key, after.clone());
             self.changes.protections.entry(key).or_insert(ProtectionChange { before, after: None }).after = after;
         }
