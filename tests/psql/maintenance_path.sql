@@ -21,3 +21,10 @@ CREATE INDEX by_range ON t USING gist (r);
 SELECT pg_get_indexdef('t_pkey'::regclass, 0, true), pg_get_indexdef('by_range'::regclass, 0, true);
 CREATE TEMP TABLE t ();
 SELECT pg_get_indexdef('t_pkey'::regclass, 0, true), pg_get_indexdef('by_range'::regclass, 0, true);
+-- The creator of a materialized view fills it even without MAINTAIN.
+GRANT CREATE ON SCHEMA public TO pg_monitor;
+ALTER DEFAULT PRIVILEGES FOR ROLE pg_monitor REVOKE MAINTAIN ON TABLES FROM pg_monitor;
+SET ROLE pg_monitor;
+CREATE MATERIALIZED VIEW unmaintained AS SELECT 1 AS n;
+SELECT n, has_table_privilege('unmaintained', 'MAINTAIN') FROM unmaintained;
+RESET ROLE;

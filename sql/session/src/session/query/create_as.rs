@@ -167,7 +167,7 @@ pub(crate) fn allow_owner_to_fill(
     access: &mut TransactionAccess<'_>,
     name: &RelationName,
 ) -> SqlResult<Option<(Securable, Protection)>> {
-    const NEEDED: acl::Privileges = acl::INSERT | acl::DELETE;
+    const NEEDED: acl::Privileges = acl::INSERT | acl::DELETE | acl::MAINTAIN;
     let catalog = access.snapshot();
     let table = Securable::table(catalog.relation(name)?);
     let protection = Protection::clone(&catalog.protection(&table));

@@ -70,7 +70,10 @@ impl Session {
         if !create.with_data || matches!(outcome, CreateAsOutcome::Nothing) {
             return Ok(outcome);
         }
-        self.refresh_materialized_view(&name, false, true).await.map(CreateAsOutcome::Filled)
+        let lifted = allow_owner_to_fill(&mut self.transaction(), &name)?;
+        let count = self.refresh_materialized_view(&name, false, true).await?;
+        set_protection(&mut self.transaction(), lifted)?;
+        Ok(CreateAsOutcome::Filled(count))
     }
 
     /// Runs a statement, and returns its first value. An error does not end the transaction by itself.
