@@ -205,7 +205,12 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
         true => format!("\"{name}={value}\""),
         false => format!("{name}={value}"),
     });
+    // Older releases stored storage parameters for partitioned tables. A dump with them could not be restored.
+    let is_of_ttl = |pair: &str| {
+        pair.split_once('=').is_some_and(|(name, _)| catalog::descriptor::ttl::PARAMETERS.contains(&name))
+    };
     let hints = table.annotations(AnnotationKind::Parameters, WHOLE).map(str::to_owned);
+    let hints = hints.filter(|pair| !partitioned || is_of_ttl(pair.as_str()));
     let options = Vec::from_iter(hints.chain(placement).chain(ttl_option(snapshot, table))).join(",");
     push_relation(
         rows,
