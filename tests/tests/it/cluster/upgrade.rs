@@ -66,6 +66,14 @@ const GATED: &[(u32, &str)] = &[
     (4, "CREATE ROLE observer; GRANT pg_monitor TO observer WITH SET FALSE"),
 ];
 
+/// Routines that a node refuses while it follows PostgreSQL 15.
+const NEWER_ROUTINES: [&str; 4] = [
+    "CREATE FUNCTION timed() RETURNS int SET transaction_timeout = '1h' RETURN 1",
+    "DO 'DECLARE keys t.k%TYPE[]; BEGIN END'",
+    "DO 'DECLARE own oid; BEGIN GET DIAGNOSTICS own = PG_ROUTINE_OID; END'",
+    "DO 'DECLARE c CURSOR (n int) FOR SELECT n; BEGIN OPEN c (n => 1); END'",
+];
+
 /// Finalizes the upgrade to `version`, which all nodes must support. Asserts that this enables the statements of that
 /// version, and no others.
 async fn finalize_to(cluster: &Cluster, version: u32) {
@@ -215,8 +223,14 @@ async fn version_four_changes_the_dialect() {
     for _ in 0..3 {
         assert_eq!(rows(&client, insert).await, "10");
     }
+    for statement in NEWER_ROUTINES {
+        assert_eq!(refusal(&client, statement).await, "55000", "{statement}");
+    }
     finalize_to(&cluster, 4).await;
     assert_eq!(rows(&client, insert).await, "8");
+    for statement in NEWER_ROUTINES {
+        rows(&client, statement).await;
+    }
     assert_eq!(rows(&cluster.nodes()[0].connect().await.unwrap(), RESULTS).await, "18.0 10000000000.000000 ann");
 
     let names = ["--database", "postgres", "--as", "earlier", "--from"];

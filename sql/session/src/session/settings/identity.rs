@@ -143,6 +143,10 @@ impl SettingsEditor<'_> {
         for Assignment { name, value } in Assignment::of_routine(&parsed)? {
             let (Some(name), Some(value)) = (name, value) else { continue };
             self.view().check_setting(&name, self.settings.session_roles().user)?;
+            if name == "transaction_timeout" && pg::dialect::is_postgres15() {
+                let message = format!("a function cannot set \"{name}\" until the upgrade is finalized");
+                return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+            }
             let without_reset = ["transaction_isolation", "transaction_read_only", "transaction_deferrable", "seed"];
             if is_strict && without_reset.contains(&name.as_str()) && !pg::dialect::is_postgres15() {
                 let message = format!("parameter \"{name}\" cannot be set locally in functions");
