@@ -198,6 +198,17 @@ fn ttl_option(snapshot: &CatalogSnapshot, table: &TableDescriptor) -> Option<Str
     Some(format!("\"{}={expression}\"", catalog::descriptor::ttl::EXPIRATION_EXPRESSION))
 }
 
+/// Returns the table's parameters as `name=value`. Omits the storage parameters that older releases accepted for a
+/// partitioned table, because a dump with them could not be restored.
+fn stored_options(table: &TableDescriptor) -> Vec<String> {
+    let is_of_ttl = |name: &str| catalog::descriptor::ttl::PARAMETERS.contains(&name);
+    let mut pairs = Vec::from_iter(table.annotations(AnnotationKind::Parameters, WHOLE).map(str::to_owned));
+    if table.family.partitioned_by.is_some() {
+        pairs.retain(|pair| pair.split_once('=').is_some_and(|(name, _)| is_of_ttl(name)));
+    }
+    pairs
+}
+
 fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescriptor) {
     let (namespace, persistence) = (oids::schema_of(snapshot, &table.schema), persistence(&table.schema, Some(table)));
     let partitioned = table.family.partitioned_by.is_some();
@@ -205,12 +216,7 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
         true => format!("\"{name}={value}\""),
         false => format!("{name}={value}"),
     });
-    // Older releases stored storage parameters for partitioned tables. A dump with them could not be restored.
-    let is_of_ttl = |pair: &str| {
-        pair.split_once('=').is_some_and(|(name, _)| catalog::descriptor::ttl::PARAMETERS.contains(&name))
-    };
-    let hints = table.annotations(AnnotationKind::Parameters, WHOLE).map(str::to_owned);
-    let hints = hints.filter(|pair| !partitioned || is_of_ttl(pair.as_str()));
+    let hints = stored_options(table).into_iter();
     let options = Vec::from_iter(hints.chain(placement).chain(ttl_option(snapshot, table))).join(",");
     push_relation(
         rows,
