@@ -1,7 +1,7 @@
 //! Expressions inside DDL statements: defaults, CHECK conditions, index keys and predicates, and USING clauses.
 
 use rupg_common::Result;
-use rupg_sql::nodes::{FuncCall, Node};
+use rupg_sql::nodes::{CoercionForm, FuncCall, Node};
 
 use super::source::require_node;
 use crate::{
@@ -29,7 +29,7 @@ pub enum ExpressionForm {
     ColumnCast(String),
     /// `nextval` of this string constant.
     NextValue(String),
-    /// A function call other than `nextval` of a string constant.
+    /// A function call other than `nextval` of a string constant. It can be an index key without parentheses.
     Call,
     /// Any expression that none of the other variants describes.
     Other,
@@ -67,10 +67,17 @@ fn classify_expression(node: Option<&Node>) -> ExpressionForm {
             ExpressionForm::Column(name) => ExpressionForm::ColumnCast(name),
             _ => ExpressionForm::Other,
         },
+        Some(Node::FuncCall(call)) if has_operator_syntax(call) => ExpressionForm::Other,
         Some(Node::FuncCall(call)) => sequence_of(call).map_or(ExpressionForm::Call, ExpressionForm::NextValue),
         Some(Node::CoalesceExpr(_) | Node::MinMaxExpr(_)) => ExpressionForm::Call,
         _ => ExpressionForm::Other,
     }
+}
+
+/// Returns true for `AT TIME ZONE`, `AT LOCAL`, `OVERLAPS` and `IS NORMALIZED`, which the parser turns into calls.
+fn has_operator_syntax(call: &FuncCall) -> bool {
+    call.funcformat == CoercionForm::COERCE_SQL_SYNTAX
+        && matches!(name_of(&call.funcname).1.as_str(), "timezone" | "overlaps" | "is_normalized")
 }
 
 fn sequence_of(call: &FuncCall) -> Option<String> {
