@@ -14,7 +14,7 @@ use catalog::{
 };
 use pg::{ObjectKind, Value};
 
-use super::functions::expression_placeholder;
+use super::functions::{CONDITION_OF, expression_placeholder};
 
 /// The system tables whose rows the PostgreSQL emulation (crate `pg`) supplies, both for built-in and for user-defined
 /// objects.
@@ -142,6 +142,11 @@ fn analyzer_rows(
     if let Some(stored) = table.place("conbin").or(table.place("proargdefaults")) {
         for row in rows.iter_mut().filter(|row| row[stored] != Value::Null) {
             row[stored] = Value::Text(expression_placeholder(row[0].as_oid().unwrap_or_default()));
+        }
+    }
+    if let Some(stored) = table.place("tgqual") {
+        for row in rows.iter_mut().filter(|row| row[stored] != Value::Null) {
+            row[stored] = Value::Text(format!("{CONDITION_OF}{}", row[0].as_oid().unwrap_or_default()));
         }
     }
     // The keys of tables come from their descriptors.

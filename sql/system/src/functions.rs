@@ -40,6 +40,9 @@ pub const FORMS: char = '\u{1f}';
 /// instead of an expression tree. `pg_get_expr` expands the placeholder to SQL text.
 const EXPRESSION_OF: &str = "expression of ";
 
+/// The prefix of the placeholder `condition of <oid>`, which `pg_trigger.tgqual` holds instead of an expression tree.
+pub(crate) const CONDITION_OF: &str = "condition of ";
+
 /// Returns the placeholder that a system table shows for a constraint's expression or a function's argument defaults.
 /// `pg_get_expr` expands it.
 pub(crate) fn expression_placeholder(oid: u32) -> String {
@@ -135,10 +138,7 @@ const FUNCTIONS: &[(&str, FunctionImpl)] = &[
     }),
     ("pg_function_is_visible", |names, a| Ok(Datum::Bool(names.is_object_on_search_path(&a[0])))),
     ("pg_get_constraintdef", FunctionCatalog::get_constraintdef),
-    ("pg_get_expr", |names, a| match as_text(&a[0]).strip_prefix(EXPRESSION_OF).and_then(|oid| oid.parse().ok()) {
-        Some(oid) => names.stored_expression(oid, is_true(a.get(2))),
-        None => Ok(Datum::text(names.deparse_expression(as_text(&a[0]), a.get(2)))),
-    }),
+    ("pg_get_expr", FunctionCatalog::get_expr),
     ("pg_get_function_arg_default", |names, a| {
         let schemas = names.schemas();
         let object = as_oid(&a[0]).and_then(pg::oids::object_of).and_then(|id| names.0.object(id));
@@ -582,6 +582,25 @@ impl FunctionCatalog {
             Value::Int4(events) => Datum::Int4(events),
             _ => Datum::Null,
         })
+    }
+
+    /// Implements `pg_get_expr`, whose first argument is a placeholder or the text of an expression.
+    fn get_expr(&self, arguments: &[Datum]) -> SqlResult<Datum> {
+        let (stored, pretty) = (as_text(&arguments[0]), arguments.get(2));
+        let oid_after = |prefix: &str| stored.strip_prefix(prefix).and_then(|oid| oid.parse::<u32>().ok());
+        match (oid_after(EXPRESSION_OF), oid_after(CONDITION_OF)) {
+            (Some(oid), _) => self.stored_expression(oid, is_true(pretty)),
+            (_, Some(oid)) => self.trigger_condition(oid, is_true(pretty)),
+            (None, None) => Ok(Datum::text(self.deparse_expression(stored, pretty))),
+        }
+    }
+
+    /// Returns the WHEN condition of the trigger `oid`, as its definition shows it.
+    fn trigger_condition(&self, oid: u32, pretty: bool) -> SqlResult<Datum> {
+        let definition = shown(&self.0, DefinitionFunction::Trigger, &[Datum::Oid(oid), Datum::Bool(pretty)])?;
+        let rest = as_text(&definition).split_once(" WHEN (").map(|(_, rest)| rest);
+        let condition = rest.and_then(|rest| rest.rsplit_once(") EXECUTE FUNCTION "));
+        Ok(condition.map_or(Datum::Null, |(condition, _)| Datum::text(condition)))
     }
 
     /// Implements `pg_get_expr` for an [`expression_placeholder`] placeholder. Returns the argument defaults of the function
