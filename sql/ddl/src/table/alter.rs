@@ -504,16 +504,7 @@ fn compile_conversion(
     using: Option<&str>,
 ) -> SqlResult<Expression> {
     let (column, to) = (&table.columns[at], new.columns[at].column_type);
-    let text = match using {
-        Some(text) => text.to_owned(),
-        // This is an assignment cast in pgvector, but the analyser applies it only where it is written.
-        None if to.pg_type.oid() == pg::oid::FLOAT4_ARRAY
-            && pg::types::has_cast_to_real_array(column.column_type.pg_type.oid()) =>
-        {
-            format!("{}::real[]", quoted(&column.name))
-        }
-        None => quoted(&column.name),
-    };
+    let text = using.map_or_else(|| quoted(&column.name), ToString::to_string);
     let text = pending.bind(table, new.columns[at].assignment(), &text)?;
     let saying = pending.catalog.saying(table, &text);
     let converted = Expression::assigned(&text, &saying, &new.columns[at]).map_err(|error| match using {

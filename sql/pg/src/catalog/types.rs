@@ -295,13 +295,6 @@ pub fn is_of_extension(oid: u32) -> bool {
     base_type::find_through_domains(oid).is_some()
 }
 
-/// Returns true for pgvector's `vector` and `halfvec`, which have a cast to `real[]`, and for domains over them.
-pub fn has_cast_to_real_array(oid: u32) -> bool {
-    install_types_for(oid);
-    base_type::find_through_domains(oid)
-        .is_some_and(|(_, base)| base.casts_to.iter().any(|(to, _)| *to == rupg_types::oid::FLOAT4_ARRAY))
-}
-
 /// Returns true for an array type, including an array of a table's row type.
 pub fn is_array(oid: u32) -> bool {
     install_types_for(oid);
