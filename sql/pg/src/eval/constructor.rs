@@ -11,7 +11,7 @@ use super::{
     compiler::Compiler,
     node::{CompiledExpr, eval_all, malformed_expr_error},
 };
-use crate::extensions::object_names;
+use crate::{extensions::object_names, functions::xpath::indent::indent};
 
 /// Converts a value to an array element, where NULL is `None`.
 pub(super) fn as_element(value: Value) -> Option<Value> {
@@ -130,6 +130,9 @@ impl Compiler<'_> {
         let (arguments, xml) = (self.compile_all(xml.children())?, xml.clone());
         Ok(CompiledExpr::computation(move |scope| {
             let arguments = eval_all(&arguments, scope)?;
+            if let Some(text) = arguments.first().and_then(Value::as_str).filter(|_| xml.indent) {
+                return indent(text, xml.document).map(Value::Text);
+            }
             scope.runtime().activate();
             let with_names = object_names::printable_arguments(&types, &arguments, scope.runtime());
             rupg_func::xml_expr(&xml, with_names.as_deref().unwrap_or(&arguments), scope.runtime())

@@ -33,7 +33,9 @@ pub(super) struct XmlNode {
     /// The content of any node but an element or the root.
     pub value: String,
     /// The node is a text that was written as one or more adjacent CDATA sections.
-    is_cdata: bool,
+    pub is_cdata: bool,
+    /// The node is a text that was written as white space alone, without character references.
+    pub is_blank: bool,
     /// The prefixes and URIs that an element declares. The prefix of the default namespace is empty.
     namespaces: Vec<(String, String)>,
 }
@@ -50,7 +52,7 @@ pub(super) struct XmlDocument {
     pub nodes: Vec<XmlNode>,
     /// The warnings about relative namespace URIs, in the words of libxml2.
     pub warnings: Vec<String>,
-    has_doctype: bool,
+    pub has_doctype: bool,
 }
 
 /// A document's text with a processing instruction in place of each run of CDATA sections. The parser would merge the
@@ -118,6 +120,18 @@ fn relative_uri_warning(source: &str, start: usize, uri: &str) -> Option<String>
     ))
 }
 
+/// Escapes a text. With `is_ascii`, all other characters become references too.
+pub(super) fn text_markup(text: &str, is_ascii: bool) -> String {
+    let escaped = rupg_types::escape_xml(text).replace("&#x0d;", "&#13;");
+    let ascii = |sign: char| if sign.is_ascii() { sign.to_string() } else { format!("&#x{:X};", u32::from(sign)) };
+    if is_ascii { String::from_iter(escaped.chars().map(ascii)) } else { escaped }
+}
+
+fn attribute_markup(name: &str, value: &str, is_ascii: bool) -> String {
+    let value = text_markup(value, is_ascii).replace('"', "&quot;").replace('\n', "&#10;").replace('\t', "&#9;");
+    format!(" {name}=\"{value}\"")
+}
+
 impl XmlDocument {
     /// The position of the root node.
     pub const ROOT: usize = 0;
@@ -166,14 +180,15 @@ impl XmlDocument {
             node.parent().and_then(|parent| parent.lookup_namespace_uri(namespace.name())) != Some(namespace.uri())
         };
         let declared = node.namespaces().filter(is_new);
-        let declarations: Vec<(String, String)> =
+        let namespaces: Vec<(String, String)> =
             declared.map(|namespace| (namespace.name().unwrap_or_default().into(), namespace.uri().into())).collect();
         let namespace = node.tag_name().namespace().unwrap_or_default().into();
         let relative =
-            declarations.iter().find(|(prefix, uri)| prefix.is_empty() && !uri.is_empty() && !uri.contains(':'));
+            namespaces.iter().find(|(prefix, uri)| prefix.is_empty() && !uri.is_empty() && !uri.contains(':'));
         self.warnings.extend(relative.and_then(|(_, uri)| relative_uri_warning(source, node.range().start, uri)));
         let (name, value, is_cdata) = (name.to_owned(), value.to_owned(), section.is_some());
-        self.nodes.push(XmlNode { kind, parent, end: 0, name, namespace, value, is_cdata, namespaces: declarations });
+        let is_blank = node.is_text() && source.get(node.range()).is_some_and(|text| text.trim_ascii().is_empty());
+        self.nodes.push(XmlNode { kind, parent, end: 0, name, namespace, value, is_cdata, is_blank, namespaces });
         for attribute in node.attributes() {
             self.nodes.push(XmlNode {
                 kind: NodeKind::Attribute,
@@ -183,6 +198,7 @@ impl XmlDocument {
                 namespace: attribute.namespace().unwrap_or_default().into(),
                 value: attribute.value().into(),
                 is_cdata: false,
+                is_blank: false,
                 namespaces: Vec::new(),
             });
         }
@@ -234,34 +250,42 @@ impl XmlDocument {
         Ok(out)
     }
 
-    fn write(&self, node: usize, inherited: &[(&str, &str)], out: &mut String) {
-        let XmlNode { kind, name, value, is_cdata, namespaces: declarations, .. } = &self.nodes[node];
-        let escaped = |text: &str| rupg_types::escape_xml(text).replace("&#x0d;", "&#13;");
-        let attribute = |name: &str, value: &str| {
-            let value = escaped(value).replace('"', "&quot;").replace('\n', "&#10;").replace('\t', "&#9;");
-            let ascii =
-                |sign: char| if sign.is_ascii() { sign.to_string() } else { format!("&#x{:X};", u32::from(sign)) };
-            format!(" {name}=\"{}\"", String::from_iter(value.chars().map(ascii)))
-        };
+    /// Returns the start tag of an element without its closing `>`. With `is_ascii`, the values of attributes have
+    /// references in place of other characters.
+    pub fn open_tag(&self, node: usize, inherited: &[(&str, &str)], is_ascii: bool) -> String {
+        let element = &self.nodes[node];
+        let mut tag = format!("<{}", element.name);
+        let declared = element.namespaces.iter().map(|(prefix, uri)| (prefix.as_str(), uri.as_str()));
+        for (prefix, uri) in declared.chain(inherited.iter().copied()) {
+            tag.push_str(&attribute_markup(format!("xmlns:{prefix}").trim_end_matches(':'), uri, is_ascii));
+        }
+        for member in self.members(node).map(|at| &self.nodes[at]).filter(|member| member.kind == NodeKind::Attribute) {
+            tag.push_str(&attribute_markup(&member.name, &member.value, is_ascii));
+        }
+        tag
+    }
+
+    /// Returns the children of a node.
+    pub fn children(&self, node: usize) -> Vec<usize> {
+        self.members(node).filter(|at| self.nodes[*at].kind != NodeKind::Attribute).collect()
+    }
+
+    /// Appends the markup of a node. An element also declares the prefixes and URIs in `inherited`.
+    pub fn write(&self, node: usize, inherited: &[(&str, &str)], out: &mut String) {
+        let XmlNode { kind, name, value, is_cdata, .. } = &self.nodes[node];
         match kind {
             NodeKind::Root => self.members(node).for_each(|child| {
                 self.write(child, &[], out);
                 out.push('\n');
             }),
-            NodeKind::Attribute => out.push_str(&attribute(name, value)),
+            NodeKind::Attribute => out.push_str(&attribute_markup(name, value, true)),
             NodeKind::Text if *is_cdata => _ = write!(out, "<![CDATA[{}]]>", value.replace("]]>", "]]]]><![CDATA[>")),
-            NodeKind::Text => out.push_str(&escaped(value)),
+            NodeKind::Text => out.push_str(&text_markup(value, false)),
             NodeKind::Comment => _ = write!(out, "<!--{value}-->"),
             NodeKind::Instruction => _ = write!(out, "<?{name}{}{value}?>", if value.is_empty() { "" } else { " " }),
             NodeKind::Element => {
-                _ = write!(out, "<{name}");
-                let declared_pairs = declarations.iter().map(|(prefix, uri)| (prefix.as_str(), uri.as_str()));
-                for (prefix, uri) in declared_pairs.chain(inherited.iter().copied()) {
-                    out.push_str(&attribute(format!("xmlns:{prefix}").trim_end_matches(':'), uri));
-                }
-                let (attributes, children): (Vec<_>, Vec<_>) =
-                    self.members(node).partition(|at| self.nodes[*at].kind == NodeKind::Attribute);
-                attributes.iter().for_each(|at| self.write(*at, &[], out));
+                out.push_str(&self.open_tag(node, inherited, true));
+                let children = self.children(node);
                 if children.is_empty() {
                     return out.push_str("/>");
                 }

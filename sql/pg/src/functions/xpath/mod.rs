@@ -8,6 +8,7 @@
 
 mod document;
 mod evaluate;
+pub(crate) mod indent;
 mod library;
 mod syntax;
 pub(crate) mod table;
