@@ -311,6 +311,17 @@ pub fn for_definition(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<An
     requested_objects.analyzer_catalog()
 }
 
+/// Returns the analyser's catalog for ALTER OPERATOR. It has all operators of users, because the link to a commutator or
+/// a negator may be recorded in that partner's definition alone.
+pub fn for_operator_change(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
+    let mut requested_objects = RequestedObjects::for_ddl(sql, snapshot);
+    let operators = snapshot.of_kind(ObjectKind::Operator).filter(|operator| operator.extension.is_none());
+    operators.for_each(|operator| requested_objects.add_object(operator));
+    requested_objects.add_implicit_objects();
+    requested_objects.add_dependencies();
+    requested_objects.analyzer_catalog()
+}
+
 /// Returns the analyser's catalog for a CREATE STATISTICS that has to choose a name. It has all statistics objects.
 pub fn for_unnamed_statistics(sql: &str, snapshot: &CatalogSnapshot) -> SqlResult<Arc<AnalyzerCatalog>> {
     let mut requested_objects = RequestedObjects::for_ddl(sql, snapshot);

@@ -33,6 +33,7 @@ pub(crate) fn analyzer_catalog_for(
 ) -> SqlResult<pg::AnalyzerCatalog> {
     let names = match parsed.stands_alone() {
         _ if parsed.creates_unnamed_statistics() => analyzer_catalog::for_unnamed_statistics(parsed.text(), catalog)?,
+        _ if parsed.alters_operator() => analyzer_catalog::for_operator_change(parsed.text(), catalog)?,
         true => analyzer_catalog::for_definition(parsed.text(), catalog)?,
         false => analyzer_catalog::for_change(parsed, catalog)?,
     };

@@ -347,7 +347,13 @@ impl AnalyzerCatalog {
                 }
             }
             for (clause, oid) in [("COMMUTATOR", row.commutator), ("NEGATOR", row.negator)] {
-                if oid != 0 {
+                // Of two linked operators, the younger one's statement makes the link. The older one's would create a
+                // placeholder, which takes the younger one's oid.
+                let is_linked_later = self.catalog().operator(oid).is_some_and(|partner| {
+                    let back = if clause == "COMMUTATOR" { partner.commutator } else { partner.negator };
+                    partner.code != 0 && back == row.oid && oids::object_of(oid).is_some_and(|other| other > id)
+                });
+                if oid != 0 && !is_linked_later {
                     clauses.push(format!("{clause} = OPERATOR({})", operator_name(oid)?));
                 }
             }

@@ -200,6 +200,11 @@ impl ParsedStatement {
         }
     }
 
+    /// Returns true for ALTER OPERATOR … SET with options.
+    pub fn alters_operator(&self) -> bool {
+        matches!(&self.node, Node::AlterOperatorStmt(_))
+    }
+
     /// Returns true for a CREATE STATISTICS without a name.
     pub fn creates_unnamed_statistics(&self) -> bool {
         matches!(&self.node, Node::CreateStatsStmt(create) if create.defnames.is_empty())
