@@ -53,6 +53,8 @@ enum Implementation {
     Text(fn(&str) -> String),
     /// Runs a FlareDB function that needs the client's session.
     Session(fn(&[Value], &CallEnvironment<'_>) -> Result<Value>),
+    /// Like `Session`, for a function that also needs the types of its arguments.
+    SessionCalled(fn(&Call<'_>, &[Value], &dyn Host) -> Result<Value>),
     /// Runs a set-returning FlareDB function that needs the client's session.
     SessionSet(fn(&[Value], &dyn Host) -> Result<Vec<Value>>),
     /// One of the [`record_functions`], whose rows the session computes.
@@ -159,8 +161,8 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (2170, Implementation::Partial(width_bucket)),
     (super::statistics::MCV_LIST_ITEMS, Implementation::Set(super::statistics::mcv_list_items)),
     // `pg_restore_relation_stats` and `pg_restore_attribute_stats`.
-    (6362, Implementation::Session(|_, at| Ok(super::statistics::decline_restored(at.host)))),
-    (6363, Implementation::Session(|_, at| Ok(super::statistics::decline_restored(at.host)))),
+    (6362, Implementation::SessionCalled(super::statistics::restore_relation_stats)),
+    (6363, Implementation::SessionCalled(super::statistics::restore_attribute_stats)),
     (super::catalog_keys::OID, Implementation::Set(|_| Ok(super::catalog_keys::rows()))),
     (3082, Implementation::Set(|_| Ok(extensions::available_extension_rows()))),
     (nested_domains::CHECK_FUNCTION, Implementation::Called(nested_domains::check)),
@@ -562,6 +564,7 @@ pub(crate) fn needs_session(function: u32) -> bool {
         run,
         None | Some(
             Implementation::Session(_)
+                | Implementation::SessionCalled(_)
                 | Implementation::SessionSet(_)
                 | Implementation::SessionRecords
                 | Implementation::XmlMapping
@@ -631,6 +634,7 @@ pub(crate) fn call(
         }
         Some(Implementation::Regression) => bivariate::call(oid, call, arguments)?,
         Some(Implementation::Called(run)) => run(call, arguments)?,
+        Some(Implementation::SessionCalled(run)) => run(call, arguments, around.host)?,
         _ => call_scalar(function, arguments, around)?,
     };
     Ok(vec![value])
@@ -652,6 +656,7 @@ fn call_scalar(function: u32, arguments: &[Value], around: &CallEnvironment<'_>)
             (around.map_to_xml)(builtin::proc_by_oid(original_oid(function)).map_or("", |row| row.name))
         }
         Implementation::Set(_)
+        | Implementation::SessionCalled(_)
         | Implementation::SessionSet(_)
         | Implementation::SessionRecords
         | Implementation::Partial(_)

@@ -1,11 +1,16 @@
 //! The values in the system tables about the planner's statistics, and the function `pg_mcv_list_items`.
 
 use rupg_common::{Error, Result, SqlState};
+use rupg_func::Call;
 use rupg_pgcatalog::builtin;
 use rupg_types::{Array, Record, Recv, Value, oid};
 
 /// The `pg_proc.oid` of `pg_mcv_list_items`.
 pub(crate) const MCV_LIST_ITEMS: u32 = 3427;
+
+/// The name under which [`crate::Host::rows`] is asked to check the schema, the relation and the column, which may be
+/// NULL, whose statistics a call would restore.
+pub const CHECK_TARGET: &str = "check statistics target";
 
 /// One of the most common combinations of a statistics object.
 #[derive(Clone, Debug, PartialEq)]
@@ -34,10 +39,84 @@ pub fn mcv_list(items: &[McvItem]) -> Value {
 
 /// Answers a call that would restore dumped statistics with false and a warning. The planner estimates from a sample of
 /// the rows, which a dump does not have.
-pub(crate) fn decline_restored(host: &dyn crate::Host) -> Value {
+fn decline_restored(host: &dyn crate::Host) -> Value {
     let warning = Error::new(SqlState::FEATURE_NOT_SUPPORTED, "statistics are not restored in FlareDB");
     host.notice(warning.with_hint("Run ANALYZE."));
     Value::Bool(false)
+}
+
+/// The arguments of a call that restores statistics, other than NULLs: the name, the value and the type of each.
+struct NamedArguments<'a>(Vec<(&'a str, &'a Value, u32)>);
+
+fn invalid_argument_error(message: impl Into<String>) -> Error {
+    Error::new(SqlState::INVALID_PARAMETER_VALUE, message.into())
+}
+
+impl<'a> NamedArguments<'a> {
+    /// Reads alternating names and values. Fails with 22023 for a name without a value, or one that is no text.
+    fn read(call: &Call<'_>, arguments: &'a [Value]) -> Result<Self> {
+        let mut found = Vec::new();
+        for (place, pair) in arguments.chunks(2).enumerate() {
+            let [name, value] = pair else {
+                return Err(invalid_argument_error("variadic arguments must be name/value pairs")
+                    .with_hint("Provide an even number of variadic arguments that can be divided into pairs."));
+            };
+            let Some(name) = name.as_str() else {
+                let problem = if name.is_null() { "is null" } else { "is not of type text" };
+                return Err(invalid_argument_error(format!("name at variadic position {} {problem}", 2 * place + 1)));
+            };
+            if !value.is_null() {
+                found.push((name, value, call.args.get(2 * place + 1).copied().unwrap_or(oid::UNKNOWN)));
+            }
+        }
+        Ok(NamedArguments(found))
+    }
+
+    fn get(&self, name: &str) -> Option<(&'a Value, u32)> {
+        let found = self.0.iter().find(|argument| argument.0.eq_ignore_ascii_case(name));
+        found.map(|argument| (argument.1, argument.2))
+    }
+
+    /// Returns a text argument. One of another type counts as missing, with a warning.
+    fn text(&self, name: &str, host: &dyn crate::Host) -> Option<Value> {
+        let (value, type_oid) = self.get(name)?;
+        if value.as_str().is_none() {
+            let actual = rupg_types::format_type(type_oid);
+            host.notice(invalid_argument_error(format!("argument \"{name}\" has type {actual}, expected type text")));
+            return None;
+        }
+        Some(value.clone())
+    }
+
+    /// Fails unless the arguments name a relation that can have statistics, and `column` is NULL or one of its columns.
+    fn check_target(&self, column: Value, host: &dyn crate::Host) -> Result<()> {
+        let required = |name: &str| self.text(name, host).ok_or_else(|| null_argument_error(name));
+        host.rows(CHECK_TARGET, &[required("schemaname")?, required("relname")?, column]).map(drop)
+    }
+}
+
+fn null_argument_error(name: &str) -> Error {
+    invalid_argument_error(format!("argument \"{name}\" must not be null"))
+}
+
+/// Implements `pg_restore_relation_stats`, which checks its target and restores nothing.
+pub(crate) fn restore_relation_stats(call: &Call<'_>, arguments: &[Value], host: &dyn crate::Host) -> Result<Value> {
+    NamedArguments::read(call, arguments)?.check_target(Value::Null, host)?;
+    Ok(decline_restored(host))
+}
+
+/// Implements `pg_restore_attribute_stats`, which checks its target and restores nothing.
+pub(crate) fn restore_attribute_stats(call: &Call<'_>, arguments: &[Value], host: &dyn crate::Host) -> Result<Value> {
+    let arguments = NamedArguments::read(call, arguments)?;
+    let column = arguments.text("attname", host);
+    let ways = (column.is_some(), arguments.get("attnum").is_some());
+    arguments.check_target(column.unwrap_or(Value::Null), host)?;
+    match ways {
+        (true, true) => Err(invalid_argument_error("cannot specify both \"attname\" and \"attnum\"")),
+        (false, false) => Err(invalid_argument_error("must specify either \"attname\" or \"attnum\"")),
+        _ if arguments.get("inherited").is_none() => Err(null_argument_error("inherited")),
+        _ => Ok(decline_restored(host)),
+    }
 }
 
 /// Implements `pg_mcv_list_items`.

@@ -1,9 +1,9 @@
 //! The built-in functions that return records about objects, publications and the running DDL command.
 
 use catalog::{
-    Address,
+    Address, CatalogSnapshot,
     access::Securable,
-    error::{SqlError, SqlResult},
+    error::{SqlError, SqlResult, SqlState},
     large_object,
     role::acl,
 };
@@ -34,6 +34,38 @@ async fn sequence_data(access: &mut TransactionAccess<'_>, oid: Option<u32>) -> 
     Ok(vec![Value::Int8(value.last), Value::Bool(value.called)])
 }
 
+/// Checks the schema, the relation and the optional column whose statistics a call would restore. Fails with 3F000,
+/// 42P01 or 42703 if one is missing, with 42809 for a sequence, and with 0A000 for a system column.
+fn check_statistics_target(catalog: &CatalogSnapshot, arguments: &[Value]) -> SqlResult<()> {
+    const SYSTEM_COLUMNS: [&str; 6] = ["ctid", "xmin", "cmin", "xmax", "cmax", "tableoid"];
+    let [Value::Text(schema), Value::Text(name), column] = arguments else { return Ok(()) };
+    let (schema, name) = (schema.as_str(), name.as_str());
+    // The snapshot does not list the system's relations.
+    if schema.starts_with("pg_") || schema == "information_schema" {
+        return Ok(());
+    }
+    if !catalog.has_schema(schema) {
+        return Err(SqlError::new(SqlState::INVALID_SCHEMA_NAME, format!("schema \"{schema}\" does not exist")));
+    }
+    if catalog.resolve_sequence(Some(schema), name).is_ok() {
+        let message = format!("cannot modify statistics for relation \"{name}\"");
+        return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
+            .with_detail("This operation is not supported for sequences."));
+    }
+    match (catalog.resolve(Some(schema), name), column.as_str()) {
+        (Err(error), _) if !catalog.has_relation(schema, name) => Err(error),
+        (Ok(_), Some(column)) if SYSTEM_COLUMNS.contains(&column) => {
+            let message = format!("cannot modify statistics on system column \"{column}\"");
+            Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message))
+        }
+        (Ok(table), Some(column)) if table.position(column).is_none() => {
+            let message = format!("column \"{column}\" of relation \"{name}\" does not exist");
+            Err(SqlError::new(SqlState::UNDEFINED_COLUMN, message))
+        }
+        _ => Ok(()),
+    }
+}
+
 impl SessionHost<'_> {
     /// Returns the fields of the records that the function `name` returns.
     pub(crate) fn call_record_function(&self, name: &str, arguments: &[Value]) -> SqlResult<Rows> {
@@ -52,6 +84,7 @@ impl SessionHost<'_> {
         match name {
             "pg_identify_object" => Ok(vec![object_address::identity_values(identity()?)]),
             "pg_identify_object_as_address" => Ok(vec![object_address::name_values(identity()?)]),
+            pg::statistics::CHECK_TARGET => check_statistics_target(&catalog, arguments).map(|()| Rows::new()),
             "pg_get_acl" => Ok(vec![vec![system::access::privilege_inquiry::acl_of(&catalog, arguments)?]]),
             "pg_get_object_address" => {
                 let address = object_address::resolve(&catalog, &object_address::reference_in(arguments)?)?;
