@@ -22,3 +22,6 @@ SELECT split_part(w, 'a', 0) FROM words;
 SELECT w ILIKE 'a' FROM words;
 SELECT w ~ 'a' FROM words;
 SELECT starts_with(w, 'a') FROM words;
+SELECT string_to_array('oneXtwoxNONE' COLLATE caseless, 'x', 'none'), string_to_array('aB' COLLATE caseless, NULL, 'b'),
+  string_to_array('' COLLATE caseless, 'x'), string_to_array(NULL::text COLLATE caseless, 'x');
+CREATE COLLATION older_syntax (provider = icu, locale = 'de@collation=phonebook');

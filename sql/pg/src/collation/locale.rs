@@ -131,6 +131,22 @@ impl CollationDefinition {
         self.locale.split(['-', '_', '.', '@']).next().unwrap_or_default()
     }
 
+    /// Returns the language tag for an ICU locale that is empty or has keywords in the older syntax, such as
+    /// `de-u-co-phonebk` for `de@collation=phonebook`. Returns `None` for any other locale.
+    pub(crate) fn standard_form(&self) -> Option<String> {
+        if self.provider != LocaleProvider::Icu || !(self.locale.is_empty() || self.locale.contains('@')) {
+            return None;
+        }
+        let (language, mut keywords) = split_icu_locale(&self.locale);
+        let mut tag = if language.is_empty() { "und".to_owned() } else { language };
+        keywords.sort();
+        tag.push_str(if keywords.is_empty() { "" } else { "-u" });
+        for (key, value) in keywords {
+            tag.push_str(&if value == "true" { format!("-{key}") } else { format!("-{key}-{value}") });
+        }
+        Locale::try_from_str(&tag).ok().map(|locale| locale.to_string())
+    }
+
     /// Creates ICU's collator. Fails with 22023 for an invalid locale, and with 0A000 for an option that `icu_collator`
     /// would silently ignore.
     pub(super) fn open_icu_collator(&self) -> Result<CollatorBorrowed<'static>> {

@@ -10,7 +10,7 @@ use crate::{Host, parse::json_subscripts};
 /// The function's name, as [`Host::call`] gets it.
 pub const NAME: &str = "current_of";
 /// The function's made-up `pg_proc.oid`. PostgreSQL has no function with this oid.
-pub(crate) const OID: u32 = 9955;
+pub(crate) const OID: u32 = 9957;
 const ARGUMENTS: &[u32] = &[oid::TEXT, oid::OID, oid::BOOL];
 
 /// Returns the function's `pg_proc` row. It is in no schema, so statements cannot call it by name.

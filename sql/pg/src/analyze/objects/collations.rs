@@ -174,16 +174,17 @@ impl AnalyzerCatalog {
         let unselected = || Error::new(SqlState::UNDEFINED_SCHEMA, "no schema has been selected to create in");
         let schema = parts.pop().or_else(first).ok_or_else(unselected)?;
         self.check_schema(&schema)?;
-        let definition = match &create.definition[..] {
+        let (definition, is_copy) = match &create.definition[..] {
             [Some(Node::DefElem(from))] if from.defname.as_deref() == Some("from") => {
                 let name = match &from.arg {
                     Some(Node::TypeName(name)) => name_parts(&name.names),
                     other => object_name_parts(other.as_ref()),
                 };
                 let copied = self.collation_definition(self.find_collation(&name, &session_snapshot.schemas)?.oid);
-                copied.cloned().ok_or_else(|| invalid_definition_error("collation \"default\" cannot be copied"))?
+                let default_error = || invalid_definition_error("collation \"default\" cannot be copied");
+                (copied.cloned().ok_or_else(default_error)?, true)
             }
-            _ => parse_definition(create)?,
+            _ => (parse_definition(create)?, false),
         };
         let collation = Collation::new(oids::oid_of_relation(id), &definition)?;
         if self.find_collation(&[schema.clone(), name.clone()], &[]).is_ok() {
@@ -193,8 +194,12 @@ impl AnalyzerCatalog {
                 create.if_not_exists.then(|| DefinitionOutcome { notices: vec![notice], ..Default::default() });
             return skipped.ok_or_else(|| Error::new(SqlState::DUPLICATE_OBJECT, exists));
         }
+        let notices = Vec::from_iter(definition.standard_form().filter(|_| !is_copy).map(|tag| {
+            let message = format!("using standard form \"{tag}\" for ICU locale \"{}\"", definition.locale);
+            Error::new(SqlState::SUCCESSFUL_COMPLETION, message).as_notice()
+        }));
         self.collations.objects.insert(collation.oid, UserCollation { schema, name, definition, collation });
-        Ok(DefinitionOutcome { made: self.collation_object(id), ..Default::default() })
+        Ok(DefinitionOutcome { notices, made: self.collation_object(id), ..Default::default() })
     }
 
     /// Returns the user-defined collation with this id as an object.

@@ -33,13 +33,14 @@ const NOT_LIKE: u32 = KEY_FUNCTION + 11;
 const POSITION: u32 = KEY_FUNCTION + 12;
 const REPLACE: u32 = KEY_FUNCTION + 13;
 const SPLIT_PART: u32 = KEY_FUNCTION + 14;
+const STRING_TO_ARRAY: u32 = KEY_FUNCTION + 15;
 
 type Implementation = fn(&Call<'_>, &[Value]) -> Result<Value>;
 /// Computes a function from its two arguments and its result type. Returns `None` if the [`Implementation`] must do it.
 type FastImplementation = fn(&Value, &Value, u32) -> Option<Value>;
 
 /// The oid, the name that EXPLAIN shows, and the implementation of each function.
-const FUNCTIONS: [(u32, &str, Implementation); 15] = [
+const FUNCTIONS: [(u32, &str, Implementation); 16] = [
     (KEY_FUNCTION, "collation_key", |call, all| call_unary(call, all, Collator::to_sort_key_value)),
     (PREFIX_FUNCTION, "with_sort_key", |call, all| call_unary(call, all, Collator::add_key_prefixes)),
     (UNPREFIXED, "without_sort_key", |call, all| call_unary(call, all, Collator::strip_key_prefixes)),
@@ -55,6 +56,7 @@ const FUNCTIONS: [(u32, &str, Implementation); 15] = [
     (POSITION, "strpos", substrings::position),
     (REPLACE, "replace", substrings::replace),
     (SPLIT_PART, "split_part", substrings::split_part),
+    (STRING_TO_ARRAY, "string_to_array", substrings::string_to_array),
 ];
 
 /// Returns the made-up oid of the function that stands for a built-in one under a nondeterministic collation.
@@ -65,6 +67,7 @@ pub(super) fn nondeterministic_search(name: &str) -> Option<u32> {
         "strpos" | "position" => POSITION,
         "replace" => REPLACE,
         "split_part" => SPLIT_PART,
+        "string_to_array" => STRING_TO_ARRAY,
         _ => return None,
     })
 }
@@ -98,7 +101,7 @@ pub(crate) fn proc_rows(offset: u32, lang: u32) -> impl Iterator<Item = ProcRow>
         oid: offset + function,
         name,
         namespace: if matches!(function, MARKER | UNTYPED_MARKER) { PG_CATALOG } else { 0 },
-        strict: !matches!(function, NULL_IF | GREATEST | LEAST),
+        strict: !matches!(function, NULL_IF | GREATEST | LEAST | STRING_TO_ARRAY),
         leakproof: function == KEY_FUNCTION,
         nargs: if function == UNTYPED_MARKER { 3 } else { 2 },
         rettype: if function == UNTYPED_MARKER { oid::UNKNOWN } else { oid::ANYCOMPATIBLE },

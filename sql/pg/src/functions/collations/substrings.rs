@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, ops::Range};
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::Call;
-use rupg_types::Value;
+use rupg_types::{Array, Value};
 
 use crate::collation::Collator;
 
@@ -126,4 +126,24 @@ pub(super) fn split_part(call: &Call<'_>, arguments: &[Value]) -> Result<Value> 
         number => parts.nth_back(number.unsigned_abs() as usize - 1),
     };
     Ok(Value::text(part.unwrap_or_default()))
+}
+
+/// Implements `string_to_array`, which is not strict. A NULL delimiter splits the text into its characters.
+pub(super) fn string_to_array(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let ([Value::Text(text), delimiter, rest @ .., _], Some(collator)) =
+        (arguments, arguments.last().and_then(Collator::from_argument))
+    else {
+        return Ok(Value::Null);
+    };
+    let parts: Vec<&str> = match delimiter.as_str() {
+        _ if text.is_empty() => Vec::new(),
+        Some(delimiter) => Haystack { call, collator, text }.split(delimiter)?,
+        None => text.split_inclusive(|_: char| true).collect(),
+    };
+    let null_text = rest.first().and_then(Value::as_str);
+    let element = |part: &str| {
+        let is_null = null_text.is_some_and(|null_text| collator.compare(part, null_text).is_eq());
+        (!is_null).then(|| Value::text(part))
+    };
+    Ok(Value::Array(Box::new(Array::one(parts.into_iter().map(element).collect()))))
 }
