@@ -215,7 +215,9 @@ fn check_superuser_owner(catalog: &CatalogSnapshot, object: &Securable, to: u32)
 /// Fails for a system role, or if the user lacks the role's privileges. `verb` names the command in the error.
 pub fn owned_by(catalog: &CatalogSnapshot, role: u32, verb: &str) -> SqlResult<Vec<Securable>> {
     if !catalog.acts_as(catalog.user(), role) {
-        return Err(denied(format!("permission denied to {verb} objects")));
+        let name = catalog.roles().name_of(role);
+        let detail = format!("Only roles with privileges of role \"{name}\" may {verb} objects owned by it.");
+        return Err(denied(format!("permission denied to {verb} objects")).with_detail(detail));
     }
     if role <= LAST_SYSTEM_OID {
         let action_text = if verb == "drop" { verb } else { "reassign ownership of" };

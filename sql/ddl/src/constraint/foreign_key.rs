@@ -112,7 +112,10 @@ fn referenced_key(parent: &TableDescriptor, clause: &ForeignKeyClause) -> SqlRes
         (Some(index), true) if index.is_deferrable() => return Err(deferrable_key_error(parent, "unique constraint")),
         (Some(index), true) => index.id,
         (None, true) => return Err(catalog::snapshot::links::no_unique_index(parent)),
-        (Some(_), false) if clause.referenced.is_empty() || parent.unique_index(&referenced).is_none() => {
+        (Some(_), false) if clause.referenced.is_empty() => {
+            return invalid("foreign key uses PERIOD on the referenced table but not the referencing table");
+        }
+        (Some(_), false) if parent.unique_index(&referenced).is_none() => {
             return invalid("foreign key must use PERIOD when referencing a primary key using WITHOUT OVERLAPS");
         }
         (_, false) => unique_index(parent, &referenced)?,

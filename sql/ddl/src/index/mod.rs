@@ -71,6 +71,9 @@ pub struct UniqueClause {
 /// Resolves the columns of a UNIQUE or PRIMARY KEY constraint. Fails with 42703 for an unknown column, 42701 for a
 /// repeated one, and 54011 for too many.
 pub fn read_unique(key: &KeyClause, columns: &[ColumnDescriptor]) -> SqlResult<UniqueClause> {
+    let objects = if key.primary { "primary keys" } else { "unique constraints" };
+    let mut keyed = columns.iter().filter(|column| !column.hidden && key.columns.contains(&column.name));
+    keyed.try_for_each(|column| crate::table::column::check_not_virtual(column, objects))?;
     let found = key_positions(&key.columns, columns, "named in key")?;
     if let Some(twice) = (1..found.len()).find(|at| found[..*at].contains(&found[*at])) {
         let kind = if key.primary { "primary key" } else { "unique" };

@@ -39,12 +39,20 @@ pub(crate) fn check_alterable(
     let Some(at) = changed_column(action).and_then(|name| table.position(name)) else { return Ok(()) };
     // An older release let a partition have an identity of its own.
     let is_own = sequence_owner(catalog, &table.columns[at]) == Some(table.id);
-    let subject = match &table.family {
-        family if family.partition.is_some() && !is_own => "a partition",
-        family if family.partitioned_by.is_some() && only => "only the partitioned table",
-        _ => return Ok(()),
+    let change = match action {
+        AlterAction::AlterColumn(_, ColumnAction::SetIdentity(_)) => "change identity column",
+        AlterAction::AlterColumn(_, ColumnAction::DropIdentity { .. }) => "drop identity from a column",
+        _ => "add identity to a column",
     };
-    Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, format!("cannot change identity column of {subject}")))
+    let refusal =
+        |subject: &str| SqlError::new(SqlState::INVALID_TABLE_DEFINITION, format!("cannot {change} of {subject}"));
+    match &table.family {
+        family if family.partition.is_some() && !is_own => Err(refusal("a partition")),
+        family if family.partitioned_by.is_some() && only => {
+            Err(refusal("only the partitioned table").with_hint("Do not specify the ONLY keyword."))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Fails with 55000 if a table that is to become a partition has an identity column.

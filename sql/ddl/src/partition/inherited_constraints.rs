@@ -16,12 +16,21 @@ use pg::{
 
 use crate::{PendingDdl, constraint::duplicate_constraint_error};
 
+/// Returns the error for a column that is virtual while its parent's is stored, or the reverse.
+pub(super) fn generation_kind_error(state: SqlState, column: &str, is_parent_virtual: bool) -> SqlError {
+    let (parent, child) = if is_parent_virtual { ("VIRTUAL", "STORED") } else { ("STORED", "VIRTUAL") };
+    SqlError::new(state, format!("column \"{column}\" inherits from generated column of different kind"))
+        .with_detail(format!("Parent column is {parent}, child column is {child}."))
+}
+
 /// Fails with 42804 unless a child's column is generated in the same way as its parent's. The expressions may differ.
 pub fn check_generation(child: &ColumnDescriptor, parent: &ColumnDescriptor) -> SqlResult<()> {
     let problem = match (child.generated.is_some(), parent.generated.is_some()) {
         (false, true) => "in child table must be a generated column",
         (true, false) => "in child table must not be a generated column",
-        _ if child.is_virtual != parent.is_virtual => "inherits from generated column of different kind",
+        _ if child.is_virtual != parent.is_virtual => {
+            return Err(generation_kind_error(SqlState::DATATYPE_MISMATCH, &child.name, parent.is_virtual));
+        }
         _ => return Ok(()),
     };
     Err(SqlError::new(SqlState::DATATYPE_MISMATCH, format!("column \"{}\" {problem}", child.name)))

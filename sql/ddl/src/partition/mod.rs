@@ -289,8 +289,8 @@ fn check_generation(known_column: &ColumnDefinition, new: &ColumnDefinition, is_
     let (name, invalid) = (&new.name, |message| SqlError::new(SqlState("42611"), message));
     Err(match (value(known_column), value(new), is_own) {
         (Some(Ok(inherited)), Some(Ok(other)), _) if inherited == other => return Ok(()),
-        (Some(Ok(_)), Some(Ok(_)), true) => {
-            invalid(format!("column \"{name}\" inherits from generated column of different kind"))
+        (Some(Ok(is_virtual)), Some(Ok(_)), true) => {
+            inherited_constraints::generation_kind_error(SqlState("42611"), name, is_virtual)
         }
         (_, Some(Ok(_)), true) => invalid(format!("child column \"{name}\" specifies generation expression"))
             .with_hint("A child table column cannot be generated unless its parent column is."),

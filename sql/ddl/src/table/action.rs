@@ -30,6 +30,12 @@ pub(super) fn wrong_column_kind_error(table: &Table, column: &str, description: 
     SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
 }
 
+/// Returns error 0A000 for a subcommand that a virtual generated column does not allow.
+pub(super) fn virtual_column_error(table: &Table, column: &str, message: &str) -> SqlError {
+    SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+        .with_detail(format!("Column \"{column}\" of relation \"{}\" is a virtual generated column.", table.name))
+}
+
 fn identity_sequence(pending: &PendingDdl, table: &Table, at: usize) -> SqlResult<Sequence> {
     let column = &table.columns[at];
     let sequence = column.identity.and(column.sequence).and_then(|id| pending.catalog.sequence(id));
@@ -83,10 +89,6 @@ pub(crate) fn drop_expression(
     if table.columns[table.place_of(name)?].generated.is_none() {
         return error_or_skip_notice(wrong_column_kind_error(table, name, "a generated column"), if_exists);
     }
-    if table.columns[table.place_of(name)?].is_virtual {
-        let message = "ALTER TABLE / DROP EXPRESSION is not supported for virtual generated columns";
-        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
-    }
     if only && !table.family.children.is_empty() {
         let message = "ALTER TABLE / DROP EXPRESSION must be applied to child tables too";
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
@@ -96,6 +98,10 @@ pub(crate) fn drop_expression(
             SqlState::INVALID_TABLE_DEFINITION,
             "cannot drop generation expression from inherited column",
         ));
+    }
+    if table.columns[table.place_of(name)?].is_virtual {
+        let message = "ALTER TABLE / DROP EXPRESSION is not supported for virtual generated columns";
+        return Err(virtual_column_error(table, name, message));
     }
     for member in catalog.descendants(table.id) {
         let mut new = foreign_key::next(member);

@@ -280,7 +280,7 @@ impl AlterScope<'_> {
             let message = format!(
                 "ALTER TABLE / SET EXPRESSION is not supported for virtual generated columns in tables {tables}"
             );
-            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            return Err(action::virtual_column_error(table, &column.name, &message));
         }
         let mut new = foreign_key::next(table);
         new.columns[at].generated = Some(text.to_owned());
@@ -597,6 +597,7 @@ fn check_default_alterable(table: &TableDescriptor, column: &ColumnDescriptor, a
     };
     match action {
         ColumnAction::SetDefault(_) => Err(error),
+        ColumnAction::DropDefault if column.is_virtual => Err(error),
         ColumnAction::DropDefault => {
             Err(error.with_hint(format!("Use ALTER TABLE ... ALTER COLUMN ... DROP {instead} instead.")))
         }
@@ -615,7 +616,10 @@ fn cannot_add_identity_error(table: &TableDescriptor, column: &ColumnDescriptor)
         (true, _) => format!("column \"{name}\" of relation \"{relation}\" is already an identity column"),
         (_, true) => format!("column \"{name}\" of relation \"{relation}\" already has a default value"),
         _ if let Some(constraint) = table.not_null_on(name) => {
-            format!("incompatible NOT VALID constraint \"{}\" on relation \"{relation}\"", constraint.name)
+            let message =
+                format!("incompatible NOT VALID constraint \"{}\" on relation \"{relation}\"", constraint.name);
+            return SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .with_hint(crate::constraint::not_null::VALIDATE_HINT);
         }
         _ => format!(
             "column \"{name}\" of relation \"{relation}\" must be declared NOT NULL before identity can be added"

@@ -110,7 +110,8 @@ impl CollectingAggregate {
                 let mut name = String::new();
                 append_json(types[0], key, true, runtime, &mut name)?;
                 if keys.as_mut().is_some_and(|keys| !keys.insert(name.clone())) {
-                    let message = format!("duplicate JSON object key value: {name}");
+                    let shown = if self.result_type == oid::JSONB { String::new() } else { format!(": {name}") };
+                    let message = format!("duplicate JSON object key value{shown}");
                     return Err(Error::new(SqlState::DUPLICATE_JSON_OBJECT_KEY_VALUE, message));
                 }
                 if !(self.skips_nulls && value.is_null()) {

@@ -223,7 +223,8 @@ fn read_parameters(options: &List) -> Result<PublicationParameters> {
                 if value != "none" && value != "stored" {
                     return Err(syntax_error(format!(
                         "invalid value for publication parameter \"{name}\": \"{value}\""
-                    )));
+                    ))
+                    .with_detail("Valid values are \"none\" and \"stored\"."));
                 }
                 parameters.generated_columns.replace(value == "stored").is_some()
             }

@@ -111,13 +111,13 @@ pub(crate) fn to_array_or_row(
     runtime: &(impl Session + Env),
 ) -> Option<Result<Value>> {
     let base = rupg_func::base_type(type_oid);
-    let state = match builtin::type_by_oid(base)?.category {
-        b'A' => SqlState::INVALID_TEXT_REPRESENTATION,
-        b'C' => SqlState::INVALID_PARAMETER_VALUE,
+    let (state, message) = match builtin::type_by_oid(base)?.category {
+        b'A' => (SqlState::INVALID_TEXT_REPRESENTATION, "expected JSON array"),
+        b'C' => (SqlState::INVALID_PARAMETER_VALUE, "cannot call populate_composite on a scalar"),
         _ => return None,
     };
     if !matches!(tree.item(0), JsonItem::Array(_) | JsonItem::Object(_)) {
-        return Some(Err(Error::new(state, "expected JSON array or object")));
+        return Some(Err(Error::new(state, message)));
     }
     let column = ResultColumn { name: String::new(), oid: type_oid, type_mod };
     Some(RecordPopulator { tree, session: runtime, env: runtime }.populate_field(Some(0), &column, None))

@@ -51,6 +51,10 @@ pub fn analyze(table: &TableDescriptor, column: &ColumnDescriptor) -> SqlResult<
         let message = "cannot use a generated column or the whole row in column generation expression";
         return Err(SqlError::new(SqlState("42P17"), message));
     }
+    if pg::types::row(column.column_type.pg_type.oid()).is_some_and(|row| row.kind == b'd') {
+        let message = format!("virtual generated column \"{}\" cannot have a domain type", column.name);
+        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    }
     if has_user_type || statement.query().funcs.iter().any(|function| object_of(*function).is_some()) {
         let message =
             format!("virtual generated column \"{}\" cannot use a user-defined type or function", column.name);

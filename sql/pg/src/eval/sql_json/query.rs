@@ -189,8 +189,12 @@ impl QueryFunction {
             }
             (_, [only]) => only.jsonb(),
             _ => {
-                let message = "JSON path expression in JSON_QUERY must return single item when no wrapper is requested";
-                return Err(self.error(SqlState::MORE_THAN_ONE_SQL_JSON_ITEM, message));
+                let column = self.call.column.as_ref().map(|name| format!("for column \"{name}\""));
+                let place = column.as_deref().unwrap_or("in JSON_QUERY");
+                let message =
+                    format!("JSON path expression {place} must return single item when no wrapper is requested");
+                return Err(Error::new(SqlState::MORE_THAN_ONE_SQL_JSON_ITEM, message)
+                    .with_hint("Use the WITH WRAPPER clause to wrap SQL/JSON items into an array."));
             }
         };
         if self.call.json_coercion { self.convert_document(&json, runtime) } else { Ok(Value::Text(json)) }
