@@ -230,6 +230,10 @@ impl StatisticsFunctions<'_> {
                 let error = SqlError::unsupported("the function pg_stat_get_subscription_stats");
                 return Err(error.with_hint("Read the view pg_stat_subscription_stats."));
             }
+            _ if what.starts_with("backend_") => {
+                let error = SqlError::unsupported(format!("the function pg_stat_get_{what}"));
+                return Err(error.with_hint("Read the view pg_stat_activity."));
+            }
             [Datum::Oid(oid)] => *oid,
             [] if what == "snapshot_timestamp" => {
                 let statistics = self.consistent_statistics();
