@@ -236,7 +236,9 @@ pub fn owned_by(catalog: &CatalogSnapshot, role: u32, verb: &str) -> SqlResult<V
 pub fn reassign(pending: &mut PendingDdl, role: u32, to: u32) -> SqlResult<()> {
     let mut owned = owned_by(&pending.catalog, role, "reassign")?;
     if !pending.catalog.acts_as(pending.catalog.user(), to) {
-        return Err(denied("permission denied to reassign objects"));
+        let name = pending.catalog.roles().name_of(to);
+        let detail = format!("Only roles with privileges of role \"{name}\" may reassign objects to it.");
+        return Err(denied("permission denied to reassign objects").with_detail(detail));
     }
     // Without SET, the user must not get a SECURITY DEFINER function of `to`. PostgreSQL exempts relations and types.
     let is_exempt = |object: &Securable| {

@@ -159,3 +159,11 @@ async fn check_unreferenced(
     }
     Ok(())
 }
+
+/// Returns the name of the subcommand in error messages.
+pub(crate) fn action_name(mode: DetachMode) -> &'static str {
+    match mode {
+        DetachMode::Immediate | DetachMode::Concurrently => "DETACH PARTITION",
+        DetachMode::Finalize => "DETACH PARTITION ... FINALIZE",
+    }
+}

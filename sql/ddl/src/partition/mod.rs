@@ -50,11 +50,6 @@ fn notice(message: String) -> SqlError {
     SqlError::notice(Severity::Notice, SqlState::SUCCESS, message)
 }
 
-/// Returns error 42P17: `description` is not partitioned.
-fn not_partitioned_error(description: String) -> SqlError {
-    SqlError::new(SqlState("42P17"), format!("{description} is not partitioned"))
-}
-
 /// Runs a CREATE TABLE without LIKE. Adds the notices about merged definitions to `merges`, and returns the others.
 pub async fn create(
     place: DdlScope<'_>,
@@ -134,7 +129,9 @@ fn check_parents(create: &CreateTable, parents: &[Table]) -> SqlResult<()> {
             return Err(SqlError::new(SqlState::DUPLICATE_TABLE, message));
         }
         match create.bound.is_some() {
-            true if !is_partitioned => return Err(not_partitioned_error(format!("\"{name}\""))),
+            true if !is_partitioned => {
+                return Err(SqlError::new(SqlState("42P17"), format!("\"{name}\" is not partitioned")));
+            }
             false if is_partitioned => {
                 return wrong_kind_error(format!("cannot inherit from partitioned table \"{name}\""));
             }
@@ -526,13 +523,13 @@ fn wrong_kind_error(message: impl Into<String>) -> SqlResult<()> {
     Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message.into()))
 }
 
-pub(crate) fn check_partitioned(table: &Table) -> SqlResult<()> {
-    table
-        .family
-        .partitioned_by
-        .as_ref()
-        .map(drop)
-        .ok_or_else(|| not_partitioned_error(format!("table \"{}\"", table.name)))
+/// Fails with 42809 unless `table` is partitioned. `action` names the subcommand of ALTER TABLE.
+pub(crate) fn check_partitioned(table: &Table, action: &str) -> SqlResult<()> {
+    if table.family.partitioned_by.is_some() {
+        return Ok(());
+    }
+    let message = format!("ALTER action {action} cannot be performed on relation \"{}\"", table.name);
+    Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message).with_detail("This operation is not supported for tables."))
 }
 
 /// Runs ATTACH PARTITION. The new partition and its subpartitions get the parent's indexes and foreign keys.
@@ -543,7 +540,7 @@ pub async fn attach(
     partition: &Table,
     bound: &str,
 ) -> SqlResult<()> {
-    check_partitioned(table)?;
+    check_partitioned(table, "ATTACH PARTITION")?;
     match &partition.family {
         TableRelationships { partition: Some(_), .. } => {
             wrong_kind_error(format!("\"{}\" is already a partition", partition.name))

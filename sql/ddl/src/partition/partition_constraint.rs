@@ -69,7 +69,11 @@ pub async fn update(gateway: &Gateway, pending: &mut PendingDdl, roots: BTreeSet
         }
         let first_id = gateway.new_ids(partitions.len() as u32).await?;
         for (id, partition) in (first_id..).zip(partitions) {
-            let name = foreign_key::numbered_name(&pending.catalog, child, &key.name);
+            // A partition that joins a partitioned partition is named after the constraint that it finds there.
+            let mut ancestors = std::iter::successors(catalog.partitioned(partition), |up| catalog.partitioned(up.id));
+            let base = ancestors.find_map(|up| up.partition_constraint(key.id));
+            let base = base.map_or(key.name.as_str(), |(_, name)| name);
+            let name = foreign_key::numbered_name(&pending.catalog, child, base);
             store_constraint_name(pending, partition, key.id, Some(format!("{id},{name}")));
         }
     }

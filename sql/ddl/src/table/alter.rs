@@ -106,7 +106,7 @@ impl AlterScope<'_> {
             }
             A::AttachIndex(_) => return Err(SqlError::internal("an index is attached to a table")),
             A::Detach { partition, mode } => {
-                crate::partition::check_partitioned(table)?;
+                crate::partition::check_partitioned(table, crate::partition::detach::action_name(*mode))?;
                 Box::pin(crate::partition::detach::run(place, pending, table, catalog.relation(partition)?, *mode))
                     .await?
             }

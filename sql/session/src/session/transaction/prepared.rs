@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use catalog::{
     access::denied,
+    changes::CatalogChanges,
+    descriptor::TEMPORARY,
     error::{Severity, SqlError, SqlResult, SqlState},
     store::{PREPARED_TRANSACTIONS, prepared::PreparedRecord},
     table_locks::Mode,
@@ -24,6 +26,13 @@ use crate::session::{
 const PREPARE: &str = "PREPARE TRANSACTION";
 /// The longest identifier of a prepared transaction in bytes, as in PostgreSQL.
 const MAX_GID_BYTES: usize = 199;
+
+/// Returns whether the changes create or alter a temporary object, or drop a temporary table.
+fn has_temporary_object(changes: &CatalogChanges) -> bool {
+    changes.put.iter().chain(&changes.dropped).any(|table| table.is_temporary())
+        || changes.put_sequences.iter().any(|sequence| sequence.schema.starts_with(TEMPORARY))
+        || changes.put_objects.iter().any(|object| object.schema.starts_with(TEMPORARY))
+}
 
 impl Session {
     /// Runs PREPARE TRANSACTION, and returns the command tag of what has happened. The session's transaction ends in any
@@ -101,16 +110,18 @@ impl Session {
     fn check_preparable(&mut self, gid: &str) -> SqlResult<u32> {
         let (catalog, uses) = (self.snapshot(), self.transaction.fence.uses());
         let (notifications, listens) = self.backend.pending.lock().take();
-        let changes_schema =
-            self.open_transaction(false)?.pending.as_ref().is_some_and(|pending| !pending.changes.is_empty());
+        let changes = self.open_transaction(false)?.pending.as_ref().map(|pending| &pending.changes);
+        let changes_schema = changes.is_some_and(|changes| !changes.is_empty());
+        if changes.is_some_and(has_temporary_object)
+            || uses.iter().filter_map(|used| catalog.by_id(used.table)).any(|table| table.is_temporary())
+        {
+            let message = "cannot PREPARE a transaction that has operated on temporary objects";
+            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
         let start_ts = self.open_transaction(false)?.txn.as_ref().map(Txn::start_ts);
         let obstacles = [
             (start_ts.is_some() && start_ts == self.transaction.routines.snapshot_exporter, "an exported snapshot"),
             (self.portals.iter().any(|(_, portal)| portal.hold == HoldState::Declared), "a cursor WITH HOLD"),
-            (
-                uses.iter().filter_map(|used| catalog.by_id(used.table)).any(|table| table.is_temporary()),
-                "temporary objects",
-            ),
             (!notifications.is_empty() || !listens.is_empty(), "LISTEN, UNLISTEN or NOTIFY"),
             (changes_schema, "a schema change or TRUNCATE"),
             (self.backend.advisory.place() > 0, "a transaction-level advisory lock"),
