@@ -77,12 +77,6 @@ pub(crate) fn drop_identity(
     Ok(None)
 }
 
-/// Returns the error 0A000 for a subcommand that the virtual generated column `name` does not allow.
-pub(crate) fn virtual_column_error(table: &Table, name: &str, message: &str) -> SqlError {
-    SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message)
-        .with_detail(format!("Column \"{name}\" of relation \"{}\" is a virtual generated column.", table.name))
-}
-
 /// Runs DROP EXPRESSION on the table and its descendants. Returns a notice if IF EXISTS skips the subcommand.
 pub(crate) fn drop_expression(
     pending: &mut PendingDdl,
@@ -98,10 +92,6 @@ pub(crate) fn drop_expression(
     if only && !table.family.children.is_empty() {
         let message = "ALTER TABLE / DROP EXPRESSION must be applied to child tables too";
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
-    }
-    if table.columns[table.place_of(name)?].is_virtual {
-        let message = "ALTER TABLE / DROP EXPRESSION is not supported for virtual generated columns";
-        return Err(virtual_column_error(table, name, message));
     }
     if table.family.parents.iter().filter_map(|id| catalog.by_id(*id)).any(|parent| parent.position(name).is_some()) {
         return Err(SqlError::new(
