@@ -138,8 +138,9 @@ APPLICATIONS = [
         pg_prove failing.sql > output && exit 1
         grep 'Failed 4/4 subtests' output
     """),
+    # The collector bgwriter of this release reads columns that PostgreSQL 17 has removed.
     Application("postgres-exporter", Debian("prometheus-postgres-exporter"), "pgbench --initialize --init-steps dtp", """
-        DATA_SOURCE_NAME="$URL?sslmode=disable" prometheus-postgres-exporter --web.listen-address "127.0.0.1:$PORT" 2> log &
+        DATA_SOURCE_NAME="$URL?sslmode=disable" prometheus-postgres-exporter --no-collector.bgwriter --web.listen-address "127.0.0.1:$PORT" 2> log &
         eventually listens
         curl -fsS -o metrics "127.0.0.1:$PORT/metrics"
         grep -E 'level=(error|warn)|namespace=' log && exit 1
