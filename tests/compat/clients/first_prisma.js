@@ -54,6 +54,7 @@ const push = (text) => engine.schemaPush({ force: true, schema: files(text), fil
 let db, engine;
 
 // The adapter refuses the types "char" and name[], on PostgreSQL too. For the engine's questions they are called bpchar and text[].
+// The engine then cannot read a constraint's type, so the not-null constraints of PostgreSQL 18 are left out.
 function catalogAdapter() {
   const pool = new Pool({ connectionString: url });
   const query = pool.query.bind(pool);
@@ -61,6 +62,8 @@ function catalogAdapter() {
   pool.query = async (...all) => {
     const result = await query(...all);
     for (const field of result.fields ?? []) field.dataTypeID = { 18: 1042, 1003: 1009 }[field.dataTypeID] ?? field.dataTypeID;
+    const type = result.fields?.findIndex((field) => field.name === 'constraint_type') ?? -1;
+    if (type >= 0) result.rows = result.rows.filter((row) => row[type] !== 'n');
     return result;
   };
   return new PrismaPg(pool);
