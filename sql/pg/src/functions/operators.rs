@@ -267,7 +267,8 @@ pub fn case_folded(expr: &Expr) -> Option<&Expr> {
 
 /// Returns whether `expr` compares rows by their stored bytes, as `*=` does. That tells apart rows which are equal.
 pub fn compares_record_images(expr: &Expr) -> bool {
-    let is_image = |oid: u32| crate::tree::function(oid).is_some_and(|found| found.body.starts_with("record_image_"));
+    let row_of = |oid: u32| builtin::proc_by_oid(overrides::original_oid(oid));
+    let is_image = |oid: u32| row_of(oid).is_some_and(|row| row.src.starts_with("record_image_"));
     let found = expr.find(0, &mut |part, _| match &part.kind {
         ExprKind::Func(call) => is_image(call.oid).then_some(()),
         ExprKind::ScalarArrayOp { func, .. } => is_image(*func).then_some(()),
