@@ -184,8 +184,12 @@ class FlareDB:
 
     def peak_bytes(self):
         """The peak resident memory of each node."""
+        return self.resident_bytes("VmHWM")
+
+    def resident_bytes(self, field="VmRSS"):
+        """The resident memory of each node."""
         statuses = (pathlib.Path(f"/proc/{process.pid}/status").read_text() for process in self.processes)
-        return [int(status.split("VmHWM:")[1].split()[0]) << 10 for status in statuses]
+        return [int(status.split(f"{field}:")[1].split()[0]) << 10 for status in statuses]
 
 
 class SecuredFlareDB(FlareDB):

@@ -69,3 +69,9 @@ create table hashed_0 partition of hashed for values with (modulus 2, remainder 
 create table hashed_1 partition of hashed for values with (modulus 2, remainder 1);
 insert into hashed values ('a'), ('b'), ('C'), ('d');
 select tableoid::regclass, t from hashed where t >= 'b' order by t;
+-- A shown constraint has the key's collation on its constants.
+create table shown (a text collate "C", b text) partition by range (a, b collate "POSIX");
+create table shown_1 partition of shown for values from ('a', 'b') to ('c', 'd');
+create table shown_list (a text collate "C") partition by list (a);
+create table shown_2 partition of shown_list for values in ('a', 'b');
+select pg_get_partition_constraintdef('shown_1'::regclass), pg_get_partition_constraintdef('shown_2'::regclass);

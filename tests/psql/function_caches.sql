@@ -64,3 +64,5 @@ SELECT name_of(n) FROM pg_namespace n WHERE nspname = 'public';
 CREATE PROCEDURE finish(INOUT n int) LANGUAGE plpgsql AS 'BEGIN COMMIT; END';
 DO $$ DECLARE n int; BEGIN FOR i IN REVERSE 40..3 LOOP INSERT INTO t VALUES (i, 0); END LOOP; CALL finish(n); END $$;
 SELECT count(*), sum(n) FROM t;
+-- A text that a routine builds can be deeper than the stack allows.
+DO $$ BEGIN EXECUTE 'SELECT 1 ORDER BY 1' || repeat(' + 1', 30000); END $$;

@@ -19,6 +19,10 @@ SELECT format('SELECT %L::varchar(3), %1$L::char(3) || ''|''', v) FROM unnest('{
 SELECT $$SELECT 'now'::timestamptz = now(), ('{now}'::timestamptz[])[1] = now()$$ FROM generate_series(1, 4) \gexec
 SELECT format($$SELECT 'now'::timestamptz = now(), %s$$, g) FROM generate_series(1, 4) g \gexec
 SELECT format('SELECT %L::timestamptz = now()', v) FROM unnest('{2020-01-01,2020-01-02,2020-01-03,now,now,now}'::text[]) v \gexec
+CREATE TABLE stamps (id int PRIMARY KEY, at timestamptz, span tstzrange);
+INSERT INTO stamps (id) VALUES (1);
+SELECT $$UPDATE stamps SET at = 'now' WHERE id = 1 RETURNING at = now()$$ FROM generate_series(1, 4) \gexec
+SELECT $$UPDATE stamps SET span = '[now,)' WHERE id = 1 RETURNING lower(span) = now()$$ FROM generate_series(1, 4) \gexec
 
 -- Settings.
 SELECT format('SET TimeZone = %L', v), $$SELECT extract(epoch FROM timestamptz '2020-01-01')$$

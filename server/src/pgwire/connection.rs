@@ -176,6 +176,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
 
     async fn next_message(&mut self) -> Result<Frame, MessageError> {
         let at_rest = std::mem::take(&mut self.at_rest);
+        let mut finished_statement = self.session.take_finished_statement();
         if let Some(frame) = self.stream.buffered()? {
             return Ok(frame);
         }
@@ -191,9 +192,16 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         let limit = self.session.idle_limit().filter(|_| at_rest);
         let mut idle = limit.unwrap_or_else(|| std::future::pending().boxed());
         loop {
+            let message = async {
+                // The last statement is freed while the client reads its result.
+                if let Some(_statement) = finished_statement.take() {
+                    self.stream.flush().await?;
+                }
+                self.stream.message().await
+            };
             tokio::select! {
                 biased;
-                message = self.stream.message() => return message?.ok_or(MessageError::Disconnection),
+                message = message => return message?.ok_or(MessageError::Disconnection),
                 _ = self.phase.wait_for(over) => return Err(MessageError::Statement(SqlError::terminated())),
                 error = cancel.terminated() => return Err(MessageError::Statement(error)),
                 () = backend.told(), if outside_transaction && !self.ignore_till_sync => {}

@@ -1,21 +1,152 @@
-//! Binds the SQL stored in descriptors: rewrites it so that its names always refer to the same objects, whatever the
-//! search path ([`pg::binding`]). This happens at creation, after a rename, and when records of older FlareDB versions
-//! are upgraded. Pure logic, without I/O.
+//! Binds the SQL stored in descriptors: analyses it, and deparses it so that its names always refer to the same objects,
+//! whatever the search path. This happens at creation, after a rename, and when records of older FlareDB versions are
+//! upgraded. Pure logic, without I/O.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
+use analyzer::{
+    Analyzer, ExpressionScope, Place,
+    ddl::{CreateIndex, Expression, ExpressionForm, Position},
+    deparse::{Deparser, Rows},
+    table::AssignedColumn,
+};
 use pg::{
-    AnalyzerCatalog, ObjectKind, SessionSnapshot,
-    binding::{BoundObject, RenameMode, TextKind},
+    Address, ObjectKind, SessionSnapshot,
+    binding::{TextKind, parse_partition_key},
+    catalog::{Catalog, PG_COLLATION, PG_OPCLASS, Relation},
+    partition::KeyPart,
+    tree::Expr,
 };
 
 use crate::{
-    CatalogSnapshot, ColumnDescriptor, ObjectDescriptor, TableDescriptor, analyzer_catalog,
+    CatalogSnapshot, ColumnDescriptor, ObjectDescriptor, TableDescriptor,
     annotation::{self, AnnotationKind, WHOLE},
     changes::CatalogChanges,
     error::{SqlError, SqlResult},
     name::{PUBLIC_SCHEMA, quoted},
 };
+
+/// Where a piece of SQL stands in the definition of a table.
+#[derive(Clone, Copy, Debug)]
+pub struct Clause<'a> {
+    /// The syntactic kind of the text.
+    pub kind: TextKind,
+    /// The clause, whose rules the text must follow.
+    pub place: Place,
+    /// The name of the column that gets the value, if `kind` is an assignment.
+    pub column: &'a str,
+    /// The position of the text in its statement.
+    pub at: Position,
+}
+
+impl Clause<'_> {
+    /// Describes an expression that is assigned to no column, and has no position.
+    pub fn new(place: Place) -> Self {
+        Clause { kind: TextKind::Expression, place, column: "", at: Position::default() }
+    }
+
+    /// Describes a text to which the rules of no particular clause apply, such as one that was checked before.
+    pub fn of_kind(kind: TextKind) -> Self {
+        Clause { kind, ..Clause::new(Place::ColumnTransform) }
+    }
+}
+
+/// Converts the error of a `text` that was parsed after `prefix`, and that is at `at` in its statement.
+pub(crate) fn locate(error: pg::Error, prefix: &str, text: &str, at: Position) -> SqlError {
+    let within = error.position().and_then(|offset| text.get(..offset.checked_sub(prefix.len())?));
+    SqlError::from(error).at(Position(at.0.zip(within).map(|(before, within)| before + within.chars().count())))
+}
+
+impl SqlError {
+    /// Gives the error the position of a clause, if that is known.
+    #[must_use]
+    pub fn at(self, position: Position) -> Self {
+        match position.0.and_then(|before| u32::try_from(before + 1).ok()) {
+            Some(position) => self.with_position(position),
+            None => self,
+        }
+    }
+}
+
+/// Analyses and writes the texts of one table.
+struct Binder<'a> {
+    /// The catalog in which names are resolved.
+    catalog: Arc<dyn Catalog>,
+    table: Arc<Relation>,
+    session: &'a SessionSnapshot,
+}
+
+impl Binder<'_> {
+    /// Returns the expressions of a text, and the operator classes that it names.
+    fn analyze(&self, clause: Clause<'_>, text: &str) -> pg::Result<(Vec<Expr>, Vec<u32>)> {
+        let session = self.session.clone().with_markers(text);
+        // Only a stored text is analysed without a user and a search path.
+        let is_bound = self.session.user.authority.is_none()
+            && self.session.schemas.iter().all(|schema| schema.starts_with("pg_"));
+        let mut analyzer = Analyzer::new(&self.catalog, &session).with_bound_text(is_bound);
+        if clause.kind == TextKind::PartitionKey {
+            let key = analyzer.partition_key(&self.table, &*parse_partition_key(text)?, false)?;
+            return Ok(key.parts.iter().map(|part| (KeyPart::collated(part), part.class)).unzip());
+        }
+        let analyze = |node| match clause.kind {
+            TextKind::Assignment(ty, typmod) => {
+                let column = AssignedColumn { name: clause.column, ty, typmod };
+                analyzer.table_expression(&self.table, &node, clause.place, Some(column))
+            }
+            TextKind::DomainCheck(ty) => {
+                let collation = self.catalog.type_of(ty).map_or(0, |row| row.collation);
+                analyzer.standalone(
+                    &node,
+                    Place::DomainCheck,
+                    ExpressionScope::Domain { ty, typmod: -1, collation },
+                    None,
+                )
+            }
+            _ => analyzer.table_expression(&self.table, &node, clause.place, None),
+        };
+        Ok((clause.kind.parse(text)?.into_iter().map(analyze).collect::<pg::Result<_>>()?, Vec::new()))
+    }
+
+    /// Analyses a text, and writes it again with `deparser`.
+    fn write(&self, clause: Clause<'_>, text: &str, deparser: &Deparser<'_>) -> pg::Result<String> {
+        match clause.kind {
+            TextKind::PartitionKey => {
+                let session = self.session.clone().with_markers(text);
+                let mut analyzer = Analyzer::new(&self.catalog, &session);
+                let key = analyzer.partition_key(
+                    &self.table,
+                    &*parse_partition_key(text)?,
+                    clause.place == Place::PartitionKey,
+                )?;
+                analyzer.partition_key_text(&key, self.table.oid, deparser)
+            }
+            TextKind::Index => {
+                // The markers of operators count for the whole statement, but a key's text may lack them.
+                let binder = Binder {
+                    catalog: Arc::clone(&self.catalog),
+                    table: Arc::clone(&self.table),
+                    session: &self.session.clone().with_markers(text),
+                };
+                let write = |text: &str| binder.write(Clause::of_kind(TextKind::Expression), text, deparser);
+                let mut index = CreateIndex::parse(text)?;
+                for key in &mut index.keys {
+                    key.expr = Expression::parse(&write(&key.expr.text)?)?;
+                }
+                for column in &mut index.included {
+                    if let ExpressionForm::Column(name) = Expression::parse(&write(&quoted(column))?)?.form {
+                        *column = name;
+                    }
+                }
+                index.predicate = index.predicate.as_deref().map(write).transpose()?;
+                Ok(index.definition(index.name.as_deref().unwrap_or_default(), &index.table))
+            }
+            _ => match &self.analyze(clause, text)?.0[..] {
+                [expr] => deparser.expression(expr, Rows::Table(self.table.oid)),
+                _ => Err(pg::Error::internal("a stored text is not one expression")),
+            },
+        }
+    }
+}
 
 impl ColumnDescriptor {
     /// Returns the `TextKind` for this column's default or generation expression. It tells the SQL analyser to cast the
@@ -80,89 +211,138 @@ impl ObjectDescriptor {
     pub fn statement_path(&self) -> &[String] {
         if self.is_bound { &[] } else { &self.path }
     }
-
-    /// Rewrites the object's statements so that their names no longer depend on the search path. `further` is an
-    /// optional extra statement to rewrite with them.
-    ///
-    /// Names are looked up in the catalog `names[0]`, and written as they are spelled in `names[1]`. For a rename,
-    /// these are the catalogs before and after it.
-    pub fn bind(
-        &self,
-        further: Option<(&str, &SessionSnapshot)>,
-        names: [&AnalyzerCatalog; 2],
-    ) -> SqlResult<BoundObject> {
-        self.bind_with(RenameMode::References, further, names)
-    }
-
-    /// Like [`Self::bind`], with a choice of how a query reflects a rename. `mode` selects whether the query just uses
-    /// the new names, or also keeps the old ones as aliases.
-    pub fn bind_with(
-        &self,
-        mode: RenameMode,
-        further: Option<(&str, &SessionSnapshot)>,
-        [old, new]: [&AnalyzerCatalog; 2],
-    ) -> SqlResult<BoundObject> {
-        let session_snapshot =
-            SessionSnapshot { schemas: self.statement_path().to_vec(), ..SessionSnapshot::default() };
-        let statements = self.statements.iter().map(|text| (text.as_str(), &session_snapshot)).chain(further);
-        Ok(old.bind_object(self.id, &Vec::from_iter(statements), new, mode)?)
-    }
-
-    /// Returns a copy of this descriptor that holds the rewritten statements in `bound`, whose names no longer depend
-    /// on the search path. The version number stays the same.
-    pub fn with_bound(&self, bound: &BoundObject) -> ObjectDescriptor {
-        let remade = self.remade(bound.object.clone(), bound.statements.clone());
-        ObjectDescriptor { is_bound: true, version: self.version, ..Arc::unwrap_or_clone(remade) }
-    }
 }
 
 impl CatalogSnapshot {
-    /// Rewrites a new expression of `table`, such as a default, so that its meaning no longer depends on the search
-    /// path or other session settings. The table need not be in the catalog yet. Fails if the expression cannot be
-    /// analysed.
+    /// Returns this catalog with `table` in it, and the table's row there.
+    pub fn with_table(&self, table: &TableDescriptor) -> pg::Result<(Arc<dyn Catalog>, Arc<Relation>)> {
+        let catalog = if self.by_id(table.id).is_some_and(|own| std::ptr::eq(&**own, table)) {
+            self.shared()
+        } else {
+            let mut extended = self.clone();
+            extended.put(Arc::new(table.clone()));
+            extended.shared()
+        };
+        let relation = catalog.relation(pg::oids::oid_of(table.id));
+        Ok((catalog, relation.ok_or_else(|| pg::Error::internal(format!("table {} has no row", table.name)))?))
+    }
+
+    fn binder<'a>(&self, table: &TableDescriptor, session: &'a SessionSnapshot) -> pg::Result<Binder<'a>> {
+        self.with_table(table).map(|(catalog, table)| Binder { catalog, table, session })
+    }
+
+    /// Analyses a text of `table`, which need not be in the catalog, under the settings of `session`. Returns the
+    /// catalog with the table, and the text's expressions as they are written.
+    pub fn analyze_clause(
+        &self,
+        table: &TableDescriptor,
+        clause: Clause<'_>,
+        text: &str,
+        session: &SessionSnapshot,
+    ) -> SqlResult<(Arc<dyn Catalog>, Vec<Expr>)> {
+        let binder = self.binder(table, session)?;
+        let (exprs, _) =
+            binder.analyze(clause, text).map_err(|error| locate(error, clause.kind.prefix(), text, clause.at))?;
+        Ok((binder.catalog, exprs))
+    }
+
+    /// Returns the expressions of a stored text of `table` as they are written.
+    pub fn analyze_stored(&self, table: &TableDescriptor, (kind, text): (TextKind, &str)) -> SqlResult<Vec<Expr>> {
+        Ok(self.analyze_clause(table, Clause::of_kind(kind), text, &SessionSnapshot::without_path())?.1)
+    }
+
+    /// Returns the stored form of a new text of `table`, such as a default. Its meaning depends on no search path or
+    /// other setting. The table need not be in the catalog yet.
+    pub fn bind_clause(
+        &self,
+        table: &TableDescriptor,
+        clause: Clause<'_>,
+        text: &str,
+        session: &SessionSnapshot,
+    ) -> SqlResult<String> {
+        let binder = self.binder(table, session)?;
+        let bound = binder.write(clause, text, &Deparser::stored(&binder.catalog));
+        bound.map_err(|error| locate(error, clause.kind.prefix(), text, clause.at))
+    }
+
+    /// Like [`Self::bind_clause`], without the rules of a particular clause.
     pub fn bind(
         &self,
         table: &TableDescriptor,
-        text: (TextKind, &str),
-        session_snapshot: &SessionSnapshot,
+        (kind, text): (TextKind, &str),
+        session: &SessionSnapshot,
     ) -> SqlResult<String> {
-        let names = self.names_for_new_text(table, text)?;
-        Ok(names.bind_text(Some(table.id), text, session_snapshot, &names)?)
+        self.bind_clause(table, Clause::of_kind(kind), text, session)
     }
 
-    /// Returns the analyser's catalog for a new expression of `table`, which need not be in the catalog yet.
-    pub fn names_for_new_text(
+    /// Returns a stored text of `table` as `pg_get_expr` shows it under the search path `schemas`.
+    pub fn shown_expression(
         &self,
         table: &TableDescriptor,
-        text: (TextKind, &str),
-    ) -> SqlResult<Arc<AnalyzerCatalog>> {
-        let (mut catalog, mut bare) = (self.clone(), table.without_expressions());
-        bare.family = self.by_id(table.id).map(|current| current.family.clone()).unwrap_or_default();
-        catalog.put(Arc::new(bare));
-        analyzer_catalog::for_text(text, table.id, &catalog)
+        (kind, text): (TextKind, &str),
+        schemas: &[String],
+        pretty: bool,
+    ) -> SqlResult<String> {
+        let (stored, reader) = (
+            SessionSnapshot::without_path(),
+            SessionSnapshot { schemas: schemas.to_vec(), ..SessionSnapshot::default() },
+        );
+        let binder = self.binder(table, &stored)?;
+        let shown = binder.write(Clause::of_kind(kind), text, &Deparser::display(&binder.catalog, &reader, pretty));
+        Ok(shown.map_err(|error| error.with_position(None))?)
     }
 
-    /// Verifies that rewriting the names in the definition of object `id` has preserved its meaning. Analyses the
-    /// stored statements again, and fails with 0A000 if the result differs from `bound`.
-    pub fn check_bound(&self, id: u32, bound: &BoundObject) -> SqlResult<()> {
-        let Some(object) = self.object(id) else { return Ok(()) };
-        let again = analyzer_catalog::about(id, self).and_then(|names| object.bind(None, [&names, &names]));
-        let refusal = || SqlError::unsupported(format!("this use of a name in the definition of {}", object.name));
-        match again {
-            Ok(again) if again.fingerprint == bound.fingerprint => Ok(()),
-            Ok(_) => Err(refusal()),
-            Err(error) => Err(refusal().with_detail(error.message.clone())),
+    /// Returns the objects, built-in ones too, that a stored text of `table` refers to, but for the table itself.
+    pub fn references(&self, table: &TableDescriptor, (kind, text): (TextKind, &str)) -> SqlResult<Vec<Address>> {
+        let session = SessionSnapshot::without_path();
+        let binder = self.binder(table, &session)?;
+        let (exprs, classes) =
+            binder.analyze(Clause::of_kind(kind), text).map_err(|error| error.with_position(None))?;
+        let (catalog, own) = (&*binder.catalog, binder.table.oid);
+        let mut all = BTreeSet::from_iter(
+            exprs.iter().flat_map(|expr| analyzer::references::of_expression(catalog, expr, Some(own))),
+        );
+        all.extend(classes.into_iter().map(|class| Address::new(PG_OPCLASS, class)));
+        all.retain(|address| address.whole() != Address::relation(own) && *address != Address::new(PG_COLLATION, 0));
+        Ok(all.into_iter().collect())
+    }
+
+    /// Returns a stored expression over `table`, which is in this catalog, written in the names of the catalog `new`.
+    pub fn rebound_expression(&self, table: &TableDescriptor, text: &str, new: &CatalogSnapshot) -> SqlResult<String> {
+        let (session, names) = (SessionSnapshot::without_path(), new.shared());
+        let binder = self.binder(table, &session)?;
+        let deparser = Deparser::stored(&names).analysed_under(&binder.catalog);
+        let written = binder.write(Clause::of_kind(TextKind::Expression), text, &deparser);
+        Ok(written.map_err(|error| error.with_position(None))?)
+    }
+
+    /// Returns the descriptor of the table `id` in the catalog `new`, with its texts from this catalog written in the
+    /// names of `new`. The version stays the same.
+    pub fn rebound_table(&self, id: u32, new: &CatalogSnapshot) -> SqlResult<Option<TableDescriptor>> {
+        let (Some(old), Some(now)) = (self.by_id(id), new.by_id(id)) else { return Ok(None) };
+        let (session, names, mut table) = (SessionSnapshot::without_path(), new.shared(), TableDescriptor::clone(now));
+        let (binder, mut written) = (self.binder(old, &session)?, TableDescriptor::clone(old));
+        let (deparser, texts) = (Deparser::stored(&names).analysed_under(&binder.catalog), written.texts_mut());
+        for (kind, text) in table.texts_mut() {
+            if let Some((kind, _)) =
+                texts.iter().find(|(old_kind, old_text)| (*old_kind, &**old_text) == (kind, &*text))
+            {
+                *text =
+                    binder.write(Clause::of_kind(*kind), text, &deparser).map_err(|error| error.with_position(None))?;
+            }
         }
+        if let Some(partition) = table.family.partition.as_mut() {
+            partition.bound = self.write_bound(id, new, &SessionSnapshot::default())?.unwrap_or_default();
+        }
+        Ok(Some(table))
     }
 
-    /// Converts a stored definition for display. Stored SQL pins each function to a synthetic schema such as
-    /// `pg_object_17`. This replaces it with the real schema, or with nothing if the real schema is on the search path.
-    pub fn without_aliases(&self, text: &str) -> String {
-        pg::aliases::remove(text, |id| {
-            let hidden =
-                self.object(id).filter(|object| self.searched().schemas().all(|schema| schema != object.schema));
-            hidden.map_or_else(String::new, |object| format!("{}.", quoted(&object.schema)))
-        })
+    /// Returns the descriptor of an object with its statements, which are analysed in this catalog, written in the names
+    /// of the catalog `new`. The version stays the same.
+    pub fn rebound_object(&self, object: &ObjectDescriptor, new: &CatalogSnapshot) -> SqlResult<ObjectDescriptor> {
+        let stored = analyzer::define::store(&*self.definition_of(object.id)?, &self.shared(), &new.shared())?;
+        let remade = Arc::unwrap_or_clone(object.remade(stored.object, stored.statements));
+        Ok(ObjectDescriptor { is_bound: true, version: object.version, ..remade })
     }
 
     /// Returns true if some definitions from an older FlareDB version still depend on the search path, so that
@@ -198,7 +378,7 @@ impl CatalogSnapshot {
         }
         changes.put.iter().for_each(|table| catalog.put(Arc::clone(table)));
         for old in objects {
-            match catalog.upgraded_object(old, now) {
+            match catalog.upgraded_object(old) {
                 Ok(upgraded) => {
                     catalog = upgraded.applied_to(&catalog);
                     changes.expected.insert(old.id, old.version);
@@ -233,16 +413,12 @@ impl CatalogSnapshot {
 
     /// Returns the catalog change that upgrades one object from an older FlareDB version, so that the names in its
     /// definition no longer depend on the search path. Fails if the rewritten definition does not pass validation.
-    fn upgraded_object(&self, old: &ObjectDescriptor, now: &SessionSnapshot) -> SqlResult<CatalogChanges> {
-        let (names, session_snapshot) =
-            (analyzer_catalog::about(old.id, self)?, SessionSnapshot { schemas: old.path.clone(), ..now.clone() });
-        let statements = Vec::from_iter(old.statements.iter().map(|text| (text.as_str(), &session_snapshot)));
-        let bound = names.bind_object(old.id, &statements, &names, RenameMode::References)?;
-        let new = Arc::new(ObjectDescriptor { version: old.version + 1, ..old.with_bound(&bound) });
+    fn upgraded_object(&self, old: &ObjectDescriptor) -> SqlResult<CatalogChanges> {
+        let new = Arc::new(ObjectDescriptor { version: old.version + 1, ..self.rebound_object(old, self)? });
         let namesakes = self.namesakes(&new).chain([old.id]).collect();
         let changes = CatalogChanges { put_objects: vec![new], namesakes, ..CatalogChanges::default() };
         changes.check_conflicts(self)?;
-        changes.applied_to(self).check_bound(old.id, &bound)?;
+        changes.applied_to(self).definition_of(old.id)?;
         Ok(changes)
     }
 }

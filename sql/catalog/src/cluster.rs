@@ -57,22 +57,27 @@ pub enum View {
 }
 
 impl View {
+    /// The views of the schema `flaredb`, with their names.
+    pub const OWN: [(&str, View); 12] = [
+        ("regions", View::Regions),
+        ("region_peers", View::RegionPeers),
+        ("placement", View::Placement),
+        ("stores", View::Stores),
+        ("operators", View::Operators),
+        ("locks", View::Locks),
+        ("transactions", View::Transactions),
+        ("statements", View::Statements),
+        ("subscriptions", View::Subscriptions),
+        ("upgrade_check", View::UpgradeCheck),
+        ("jobs", View::Jobs),
+        ("namespace_grants", View::NamespaceGrants),
+    ];
+
     /// Looks up a view by name, among those of `flaredb` and the `pg_catalog` views that cover the sessions of all
     /// nodes.
     pub fn named(schema: &str, name: &str) -> Option<View> {
         Some(match (schema, name) {
-            (FLAREDB, "regions") => View::Regions,
-            (FLAREDB, "region_peers") => View::RegionPeers,
-            (FLAREDB, "placement") => View::Placement,
-            (FLAREDB, "stores") => View::Stores,
-            (FLAREDB, "operators") => View::Operators,
-            (FLAREDB, "locks") => View::Locks,
-            (FLAREDB, "transactions") => View::Transactions,
-            (FLAREDB, "statements") => View::Statements,
-            (FLAREDB, "subscriptions") => View::Subscriptions,
-            (FLAREDB, "upgrade_check") => View::UpgradeCheck,
-            (FLAREDB, "jobs") => View::Jobs,
-            (FLAREDB, "namespace_grants") => View::NamespaceGrants,
+            (FLAREDB, _) => View::OWN.iter().find(|(own, _)| *own == name)?.1,
             ("pg_catalog", "pg_stat_progress_cluster") => View::RewriteProgress,
             ("pg_catalog", "pg_locks") => View::PgLocks,
             ("pg_catalog", "pg_stat_activity") => View::PgStatActivity,

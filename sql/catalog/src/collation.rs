@@ -44,7 +44,7 @@ impl CatalogSnapshot {
     }
 
     /// Returns the collation "default" of this catalog's database.
-    pub fn default_collation(&self) -> Collation {
+    pub fn default_collation_rules(&self) -> Collation {
         match self.stored_locale(self.searched().database) {
             [] => Collation::default(),
             // CREATE DATABASE has checked the locale.

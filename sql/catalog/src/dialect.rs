@@ -9,8 +9,8 @@ use pg::{
 };
 
 use crate::{
-    CatalogSnapshot, ObjectDescriptor, ReferencedRoutines, TableDescriptor, analyzer_catalog, changes::CatalogChanges,
-    descriptor::TEMPORARY, error::SqlResult,
+    CatalogSnapshot, ObjectDescriptor, ReferencedRoutines, TableDescriptor, binding::Clause, changes::CatalogChanges,
+    descriptor::TEMPORARY,
 };
 
 const UNREADABLE: Difference = Difference::Behaviour("this release cannot analyse the definition");
@@ -43,37 +43,32 @@ fn stored_texts(table: &TableDescriptor) -> Vec<(TextKind, String)> {
 }
 
 impl CatalogSnapshot {
-    fn differences_of_text(&self, table: u32, text: (TextKind, &str)) -> Differences {
-        let analyse =
-            || -> SqlResult<_> { Ok(analyzer_catalog::for_text(text, table, self)?.differences(table, text)?) };
-        let mut found = analyse().unwrap_or_else(|_| Differences::from([UNREADABLE]));
+    fn differences_of_text(&self, table: &TableDescriptor, text: (TextKind, &str)) -> Differences {
+        let session = pg::SessionSnapshot::without_path();
+        let mut found = match self.analyze_clause(table, Clause::of_kind(text.0), text.1, &session) {
+            Ok((catalog, exprs)) => {
+                let _current = pg::Runtime::for_analysis(&session, &catalog);
+                analyzer::dialect::of_expressions(exprs, &format!("{}{}", text.0.prefix(), text.1))
+            }
+            Err(_) => Differences::from([UNREADABLE]),
+        };
         found.extend(dialect::differences_in_text(text.1));
         found
     }
 
-    /// Returns the differences in a publication's row filter, or in the expressions of a statistics object.
-    fn differences_of_row_expressions(&self, object: &ObjectDescriptor) -> Differences {
-        let Some(table) = object.tables.first() else { return Differences::new() };
-        let texts = match object.published_table() {
-            Some(listed) => Vec::from_iter(listed.filter.clone()),
-            None => analyzer_catalog::about(object.id, self)
-                .ok()
-                .and_then(|names| names.statistics_definition(object.id, &[]).ok())
-                .map(|definition| definition.expressions)
-                .unwrap_or_default(),
-        };
-        texts.iter().flat_map(|text| self.differences_of_text(*table, (TextKind::Expression, text.as_str()))).collect()
-    }
-
     fn differences_of_object(&self, object: &ObjectDescriptor) -> Differences {
-        if matches!(object.kind, ObjectKind::PublishedTable | ObjectKind::Statistics) {
-            return self.differences_of_row_expressions(object);
+        if let Some(filter) = object.published_table().and_then(|listed| listed.filter.as_deref())
+            && let Some(table) = object.tables.first().and_then(|id| self.by_id(*id))
+        {
+            return self.differences_of_text(table, (TextKind::Expression, filter));
         }
         if !object.is_bindable() {
             return Differences::new();
         }
-        let bound = analyzer_catalog::about(object.id, self).and_then(|names| object.bind(None, [&names, &names]));
-        let mut found = bound.map_or_else(|_| Differences::from([UNREADABLE]), |bound| bound.differences);
+        let definition = self.definition_of(object.id).ok();
+        let analysed =
+            definition.and_then(|definition| analyzer::dialect::of_definition(&self.shared(), &definition).ok());
+        let mut found = analysed.unwrap_or_else(|| Differences::from([UNREADABLE]));
         found.extend(object.statements.iter().flat_map(|text| dialect::differences_in_text(text)));
         if object.kind == ObjectKind::Function {
             found.extend(dialect::differences_of_function_name(&object.name));
@@ -93,7 +88,7 @@ impl CatalogSnapshot {
             .map(|key| ("partition key".to_owned(), None, TextKind::PartitionKey, key));
         let mut all = Vec::new();
         for (name, index, kind, text) in indexes.chain(key) {
-            let mut found = self.differences_of_text(table.id, (kind, text));
+            let mut found = self.differences_of_text(table, (kind, text));
             for callee in ReferencedRoutines::of(iter::once(text.as_str()), self).objects() {
                 found.extend(
                     self.differences_of_object(callee).into_iter().filter(|one| matches!(one, Difference::Result(_))),
@@ -113,7 +108,7 @@ impl CatalogSnapshot {
         let conditions = checks.chain(table.ttl_expression().map(|text| ("expiration expression".to_owned(), text)));
         let mut all = self.dialect_changes_of_keys(table);
         for (name, kind, text) in columns.chain(conditions.map(|(name, text)| (name, TextKind::Expression, text))) {
-            let found = self.differences_of_text(table.id, (kind, text));
+            let found = self.differences_of_text(table, (kind, text));
             all.extend(changes(&format!("{name} of table {}", table.shown_name()), found, false, None));
         }
         all
@@ -135,7 +130,7 @@ impl CatalogSnapshot {
             && object.is_bindable()
             && object.is_bound
             && !object.schema.starts_with(TEMPORARY)
-            && analyzer_catalog::about(object.id, self).is_err()
+            && self.differences_of_object(object).contains(&UNREADABLE)
     }
 
     /// Returns the objects whose queries this release cannot load, such as a view of a system column that PostgreSQL 18
@@ -164,7 +159,7 @@ impl CatalogSnapshot {
     pub fn has_newer_expression(&self, table: &TableDescriptor, before: &CatalogSnapshot) -> bool {
         let old_texts = before.by_id(table.id).map(|old| stored_texts(old)).unwrap_or_default();
         let mut new_texts = stored_texts(table).into_iter().filter(|text| !old_texts.contains(text));
-        new_texts.any(|(kind, text)| self.differences_of_text(table.id, (kind, &text)).contains(&Difference::Newer))
+        new_texts.any(|(kind, text)| self.differences_of_text(table, (kind, &text)).contains(&Difference::Newer))
     }
 
     /// Returns whether the definition of `object` needs PostgreSQL 18, and did not in the catalog `before`.

@@ -5,9 +5,9 @@
 
 use pg::{
     ObjectKind,
-    dependencies::{
-        PG_ATTRDEF, PG_CLASS, PG_CONSTRAINT, PG_EVENT_TRIGGER, PG_EXTENSION, PG_NAMESPACE, PG_OPFAMILY, PG_POLICY,
-        PG_PUBLICATION, PG_PUBLICATION_NAMESPACE, PG_PUBLICATION_REL, PG_SUBSCRIPTION, PG_TYPE,
+    catalog::{
+        PG_ATTRDEF, PG_CLASS, PG_CONSTRAINT, PG_EVENT_TRIGGER, PG_EXTENSION, PG_NAMESPACE, PG_POLICY, PG_PUBLICATION,
+        PG_PUBLICATION_NAMESPACE, PG_PUBLICATION_REL, PG_SUBSCRIPTION, PG_TYPE,
     },
     oids::{id_of, object_of, table_of},
 };
@@ -15,7 +15,6 @@ use pg::{
 use crate::{
     Address, CatalogSnapshot, Object, ObjectDescriptor, Sequence, Table, TableDescriptor,
     access::{Class, Securable},
-    analyzer_catalog,
     error::{SqlError, SqlResult, SqlState},
     name::{PUBLIC_SCHEMA, quoted},
     oids,
@@ -121,7 +120,9 @@ impl CatalogSnapshot {
                 Some(Entity::Constraint(constraint.child, constraint.name))
             }
             (PG_CONSTRAINT, Some(table)) => Some(Entity::Constraint(table, oids::constraints(table).find(is_it)?.1)),
-            (PG_CLASS, Some(table)) if column != 0 => Some(Entity::Column(table, position(table, column)?)),
+            (PG_CLASS, Some(table)) if column != 0 => {
+                Some(Entity::Column(table, position(table, column).filter(|_| oid == oids::of(table.id))?))
+            }
             (PG_CLASS, Some(table)) if address == table.address() => Some(Entity::Table(table)),
             (PG_CLASS, Some(table)) => Some(Entity::Index(table, oids::indexes(table).find(is_it)?.1)),
             (PG_CLASS, None) => self.sequence(id_of(oid)?).map(Entity::Sequence),
@@ -173,7 +174,7 @@ impl CatalogSnapshot {
             Some(ObjectKind::View) => vec![Address::relation(oids::view(id))],
             Some(ObjectKind::Schema) => vec![Address::new(PG_NAMESPACE, oids::view(id))],
             Some(ObjectKind::Extension) => vec![Address::new(PG_EXTENSION, oids::view(id))],
-            Some(_) => analyzer_catalog::about(id, self)?.addresses(id),
+            Some(kind) => main_addresses(kind, &*self.definition_of(id)?),
         })
     }
 
@@ -198,10 +199,13 @@ impl CatalogSnapshot {
             Entity::Index(table, name) => Some(Securable::index(table, name)),
             Entity::Sequence(sequence) => Some(Securable::sequence(sequence)),
             Entity::Object(object) if matches!(object.kind, ObjectKind::Trigger | ObjectKind::Rule) => {
-                analyzer_catalog::about(object.id, self)?.relation_of(object.id).and_then(|oid| self.securable(oid))
+                let definition = self.definition_of(object.id)?;
+                let of_trigger = definition.first::<pg::catalog::Trigger>().map(|trigger| trigger.relation);
+                let relation = of_trigger.or(definition.first::<pg::catalog::Rule>().map(|rule| rule.relation));
+                relation.and_then(|oid| self.securable(oid))
             }
             Entity::Object(object) if object.kind == ObjectKind::Cast => {
-                Some(self.holder_of_cast(object.id, &*analyzer_catalog::about(object.id, self)?)?)
+                self.definition_of(object.id)?.first().map(|cast| self.holder_of_cast(cast)).transpose()?
             }
             Entity::Object(object) => Securable::object(object),
             part => part.table().map(|table| Securable::table(table)),
@@ -209,13 +213,14 @@ impl CatalogSnapshot {
     }
 
     /// Returns the source type or the target type of a cast, whichever the user owns. Fails with 42501 if neither.
-    pub fn holder_of_cast(&self, id: u32, names: &pg::AnalyzerCatalog) -> SqlResult<Securable> {
-        let types = names.cast_row(id).into_iter().flat_map(|([_, source, target, _], _)| [source, target]);
-        types.filter_map(|oid| self.securable(oid)).find(|found| self.check_owner(found).is_ok()).ok_or_else(|| {
-            let schemas = Vec::from_iter(self.searched().schemas().map(str::to_owned));
-            let (source, target) = names.cast_type_names(id, &schemas).unwrap_or_default();
-            crate::access::denied(format!("must be owner of type {source} or type {target}"))
-        })
+    pub fn holder_of_cast(&self, cast: &pg::catalog::Cast) -> SqlResult<Securable> {
+        let types = [cast.source, cast.target];
+        types.iter().filter_map(|oid| self.securable(*oid)).find(|found| self.check_owner(found).is_ok()).ok_or_else(
+            || {
+                let [source, target] = types.map(|oid| self.shown_type(oid));
+                crate::access::denied(format!("must be owner of type {source} or type {target}"))
+            },
+        )
     }
 
     /// A relation's name, with its schema unless the search path finds the relation.
@@ -271,16 +276,23 @@ impl CatalogSnapshot {
                 let member = table.unwrap_or_else(|| format!("schema {}", object.schema));
                 format!("publication of {member} in publication {publication}")
             }
-            (ObjectKind::OperatorClass, _) if object.extension.is_some() => {
-                let noun = if address.class == PG_OPFAMILY { "family" } else { "class" };
-                format!("operator {noun} {} for access method {}", object.name, object.access_method())
-            }
-            _ => {
-                let schemas = Vec::from_iter(self.searched().schemas().map(str::to_owned));
-                let description =
-                    analyzer_catalog::about(object.id, self).ok().and_then(|names| names.described(address, &schemas));
-                description.unwrap_or_else(|| format!("object {}", object.name))
-            }
+            _ => self.described_row(address).unwrap_or_else(|| format!("object {}", object.name)),
         }
     }
+}
+
+/// Returns the addresses of an object's rows, but for those that are only parts of another, such as an array type.
+fn main_addresses(kind: ObjectKind, definition: &pg::catalog::Definition) -> Vec<Address> {
+    use pg::catalog::Row;
+    let is_main = |row: &&Row| match row {
+        Row::Type(row) => kind == ObjectKind::Type && !row.is_array() && row.multirange_of().is_none(),
+        Row::Relation(_) => kind != ObjectKind::Type,
+        Row::Function(_) => kind == ObjectKind::Function,
+        Row::Operator(row) => kind == ObjectKind::Operator && row.function != 0,
+        Row::Cast(_) => kind == ObjectKind::Cast,
+        Row::OperatorClass(_) | Row::OperatorFamily(_) => kind.is_class_or_family(),
+        Row::Aggregate(_) | Row::FamilyOperator(_) | Row::FamilyFunction(_) | Row::Comment(_) => false,
+        _ => true,
+    };
+    definition.rows.iter().filter(is_main).map(Row::address).collect()
 }

@@ -387,9 +387,9 @@ impl SqlError {
     /// Turns "syntax error at end of input" into a syntax error at the semicolon, as PostgreSQL reports it. Use it if a
     /// terminating semicolon was removed from the statement `text` before parsing.
     pub fn before_semicolon(mut self, text: &str) -> Self {
-        if self.message == "syntax error at end of input" {
+        let is_at_end = self.position.is_some_and(|at| at as usize > text.chars().count());
+        if self.sqlstate == SqlState::SYNTAX_ERROR && is_at_end {
             self.0.message = "syntax error at or near \";\"".to_owned();
-            self.0.position = u32::try_from(text.chars().count() + 1).ok();
         }
         self
     }

@@ -21,15 +21,14 @@
 //! | [`publication`] | the tables that publications include, and the checks of their replica identity |
 //! | [`store::decoding_notes`] | what a transaction tells logical decoding beyond its row versions |
 //! | [`snapshot::placement`] | the placement of tables' replicas and leaders |
-//! | [`analyzer_catalog`] | builds the analyser's catalog (`pg::AnalyzerCatalog`) for a statement |
+//! | [`lookup`] | the typed rows that the analyser reads: `pg::catalog::Catalog` for a snapshot |
 //! | [`types`], [`error`] | the values that columns hold, and errors with their SQLSTATE |
 //!
 //! Not here: statements, sessions, the rows of `pg_catalog` and of users' tables, DataFusion.
 
 pub mod access;
 pub mod aging_cache;
-pub mod analyzer_catalog;
-mod binding;
+pub mod binding;
 pub mod changes;
 pub mod cluster;
 mod collation;
@@ -44,10 +43,11 @@ pub mod fence;
 pub mod indexes;
 pub mod large_object;
 pub mod lease;
+pub mod lookup;
 pub mod name;
 pub mod object;
 pub mod oids;
-pub mod operator_class;
+mod partition;
 pub mod planted;
 pub mod publication;
 pub mod role;

@@ -1,6 +1,7 @@
 //! Relation names, identifier quoting, and the names of the built-in schemas. Pure logic, without I/O.
 
-pub use pg::{ddl::RelationName, quoted};
+pub use analyzer::ddl::RelationName;
+pub use pg::quoted;
 
 /// The default schema for user tables.
 pub const PUBLIC_SCHEMA: &str = "public";

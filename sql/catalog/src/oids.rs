@@ -173,7 +173,7 @@ pub fn collation_of(pg_type: PgType) -> u32 {
         PgType::Text | PgType::Varchar | PgType::Bpchar => DEFAULT_COLLATION,
         PgType::Name => C_COLLATION,
         other if pg::types::is_of_extension(other.oid()) => 0,
-        other => pg::types::row(other.oid()).map_or(0, |row| row.collation),
+        other => pg::catalog::type_of(other.oid()).map_or(0, |row| row.collation),
     }
 }
 

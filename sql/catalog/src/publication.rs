@@ -90,7 +90,7 @@ impl CatalogSnapshot {
 
     /// Returns the entry of a table in a publication that lists it by name.
     pub fn listed_table(&self, publication: u32, table: u32) -> Option<&PublishedTable> {
-        self.users_of(table)
+        self.attached_to(table)
             .filter(|member| member.objects == [publication])
             .find_map(|dependent| dependent.published_table())
     }

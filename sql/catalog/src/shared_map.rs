@@ -35,15 +35,21 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         self.0.remove_cow(key)
     }
 
+    /// The entries, in the order of their keys.
+    pub fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
+        // The library's iterator has kilobytes, which every adapter around it would copy.
+        Box::new((&self.0).into_iter())
+    }
+
     /// The values, in the order of their keys.
     pub fn values(&self) -> impl Iterator<Item = &V> {
-        (&self.0).into_iter().map(|(_, value)| value)
+        self.iter().map(|(_, value)| value)
     }
 
     /// Returns the keys in ascending order. `SharedMap` offers no range lookup, because `range` in `immutable-chunkmap`
     /// walks all keys below the range (see `findings/chunkmap_range.sh`).
     pub fn keys(&self) -> impl Iterator<Item = &K> {
-        (&self.0).into_iter().map(|(key, _)| key)
+        self.iter().map(|(key, _)| key)
     }
 }
 

@@ -145,6 +145,9 @@ fn datum_to_value(datum: &Datum, oid: u32) -> SqlResult<Value> {
     match datum {
         Datum::Null => Ok(Value::Null),
         Datum::Text(text) if oid == pg::oid::PG_NODE_TREE => Ok(Value::Text(text.as_str().to_owned())),
+        Datum::Text(text) if oid == pg::oid::CHAR && text.as_str().len() <= 1 => {
+            Ok(Value::Char(text.as_str().bytes().next().unwrap_or(0)))
+        }
         datum
             if column_type.is_some_and(|column_type| {
                 column_type.pg_type.is_text() == matches!(datum, Datum::Text(_)) && column_type.is_known()

@@ -89,7 +89,7 @@ pub fn temporary_schema(schema: &str) -> String {
 
 /// Returns the storage mode that columns of a type have by default (`typstorage`).
 pub fn default_storage(pg_type: PgType) -> char {
-    pg::types::row(pg_type.oid()).map_or('x', |row| char::from(row.storage))
+    pg::catalog::type_of(pg_type.oid()).map_or('x', |row| char::from(row.layout.storage))
 }
 
 /// Returns the storage mode of a column (`attstorage`).
@@ -102,7 +102,7 @@ pub fn storage(table: &TableDescriptor, column: &ColumnDescriptor) -> char {
 fn may_have_long_rows(table: &TableDescriptor) -> bool {
     let (mut bytes, mut is_bounded, mut is_movable) = (0usize, true, false);
     for (_, column) in table.visible() {
-        let alignment = match pg::types::row(column.column_type.pg_type.oid()).map(|row| row.align) {
+        let alignment = match pg::catalog::type_of(column.column_type.pg_type.oid()).map(|row| row.layout.align) {
             Some(b'c') => 1,
             Some(b's') => 2,
             Some(b'i') => 4,

@@ -1,36 +1,114 @@
-//! Loads the user-defined types of a catalog snapshot into [`crate::types::cache`].
+//! The catalogs in which user-defined types are looked up by oid.
+//!
+//! A session sees its database's committed types, or those of its own transaction. Work outside a session's task, such
+//! as a columnar scan, gets the most recently learned definition.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Arc, atomic::Ordering},
-};
-
-use pg::{AnalyzerCatalog, ObjectKind, types::TypeSet};
-
-pub use crate::types::cache::{add_uncommitted_label, end_transaction, in_same_session, in_session, is_domain, row};
-use crate::{
-    CatalogSnapshot, Table,
-    object::Object,
-    types::{
-        PgType, TypeRow,
-        cache::{
-            DATABASES, DatabaseTypes, ENTRIES, RowType, SESSION, SessionTypes, TypeRows, TypeSnapshot, database_types,
-            with_visible_types,
-        },
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
     },
 };
 
-/// The object kinds that a type definition can depend on.
-const PARTS: [ObjectKind; 4] = [ObjectKind::Collation, ObjectKind::Type, ObjectKind::Function, ObjectKind::Operator];
+use arc_swap::ArcSwapOption;
+use parking_lot::RwLock;
+use pg::catalog::Catalog;
 
-/// Loads the types of a database's newest committed catalog, and makes them visible to all sessions.
+pub use crate::types::cache::row;
+use crate::{CatalogSnapshot, ReferencedRoutines, TableDescriptor};
+
+#[derive(Default)]
+struct DatabaseTypes {
+    committed: ArcSwapOption<CatalogSnapshot>,
+    /// The most recently loaded version.
+    latest: ArcSwapOption<CatalogSnapshot>,
+    /// Whether the database was dropped, so that its types can be freed once no session uses them.
+    is_dropped: AtomicBool,
+}
+
+struct SessionTypes {
+    database: Arc<DatabaseTypes>,
+    uncommitted: ArcSwapOption<CatalogSnapshot>,
+    /// The oids of the labels that the open transaction has added to enum types.
+    new_labels: RwLock<Vec<u32>>,
+}
+
+impl SessionTypes {
+    fn new(database: Arc<DatabaseTypes>, uncommitted: Option<Arc<CatalogSnapshot>>) -> Self {
+        SessionTypes { database, uncommitted: ArcSwapOption::new(uncommitted), new_labels: RwLock::default() }
+    }
+}
+
+static DATABASES: RwLock<BTreeMap<u32, Arc<DatabaseTypes>>> = RwLock::new(BTreeMap::new());
+
+tokio::task_local! {
+    static SESSION: Arc<SessionTypes>;
+}
+
+fn database_types(id: u32) -> Arc<DatabaseTypes> {
+    Arc::clone(DATABASES.write().entry(id).or_default())
+}
+
+/// Runs the future `session` so that it sees the user-defined types of `database`, through a task-local variable.
+pub fn in_session<F: Future>(database: u32, session: F) -> impl Future<Output = F::Output> {
+    SESSION.scope(Arc::new(SessionTypes::new(database_types(database), None)), session)
+}
+
+/// Records that the current session has added the enum label with this oid. It cannot be used until the commit.
+pub fn add_uncommitted_label(label: u32) {
+    pg::kernel::set_uncommitted_label_test(|label| {
+        SESSION.try_with(|session| session.new_labels.read().contains(&label)).unwrap_or(false)
+    });
+    _ = SESSION.try_with(|session| session.new_labels.write().push(label));
+}
+
+/// Discards the current session's uncommitted types, so that it sees the committed ones again.
+pub fn end_transaction() {
+    _ = SESSION.try_with(|session| {
+        session.new_labels.write().clear();
+        pg::catalog::set_current(None);
+        if session.uncommitted.load().is_some() {
+            session.uncommitted.store(None);
+        }
+    });
+}
+
+/// Returns the catalog whose types the current session sees.
+fn visible_catalog() -> Option<Arc<CatalogSnapshot>> {
+    SESSION
+        .try_with(|session| session.uncommitted.load_full().or_else(|| session.database.committed.load_full()))
+        .ok()?
+}
+
+/// Makes the types of a database's newest committed catalog visible to all sessions.
 pub fn learn_committed(catalog: &CatalogSnapshot) {
     let database = database_types(catalog.searched().database);
     database.is_dropped.store(false, Ordering::Relaxed);
-    let tables = row_type_tables(catalog);
-    if database.committed.load_full().is_none_or(|committed| !committed.matches(catalog, &tables)) {
-        database.committed.store(Some(database.load_types(catalog, &tables, None)));
+    let previous = database.committed.load_full();
+    if previous.as_ref().is_some_and(|previous| previous.generation() == catalog.generation()) {
+        return;
     }
+    // Work outside a session may still need the uncommitted types of a transaction, unless the commit has changed types.
+    let keeps_latest = previous.zip(database.latest.load_full()).is_some_and(|(previous, latest)| {
+        previous.type_generation() == catalog.type_generation() && latest.type_generation() != catalog.type_generation()
+    });
+    let catalog = publish(catalog);
+    database.committed.store(Some(Arc::clone(&catalog)));
+    match database.latest.load_full().filter(|_| keeps_latest) {
+        Some(latest) => pg::catalog::publish(&(latest as Arc<dyn Catalog>), session_catalog),
+        None => database.latest.store(Some(catalog)),
+    }
+}
+
+fn session_catalog() -> Option<Arc<dyn Catalog>> {
+    visible_catalog().map(|catalog| catalog as Arc<dyn Catalog>)
+}
+
+fn publish(catalog: &CatalogSnapshot) -> Arc<CatalogSnapshot> {
+    let catalog = Arc::new(catalog.clone());
+    pg::catalog::publish(&(Arc::clone(&catalog) as Arc<dyn Catalog>), session_catalog);
+    catalog
 }
 
 /// Records that the database with this id was dropped.
@@ -38,38 +116,33 @@ pub(crate) fn mark_dropped(database: u32) {
     database_types(database).is_dropped.store(true, Ordering::Relaxed);
 }
 
-/// Frees the types of the dropped databases that no session uses any more.
+/// Frees the catalogs of the dropped databases that no session uses any more.
 pub fn evict_dropped() {
     let is_unused = |_: &u32, types: &mut Arc<DatabaseTypes>| {
         types.is_dropped.load(Ordering::Relaxed) && Arc::strong_count(types) == 1
     };
-    let evicted = BTreeMap::from_iter(DATABASES.write().extract_if(.., is_unused));
-    if !evicted.is_empty() {
-        ENTRIES.write().retain(|_, entry| !evicted.contains_key(&entry.database));
-        pg::types::forget(|database| evicted.contains_key(&database));
-    }
+    // The variable frees the catalogs after the lock is released.
+    let _evicted = Vec::from_iter(DATABASES.write().extract_if(.., is_unused));
 }
 
-/// Loads the user-defined types of `catalog`, which may include uncommitted DDL, into the type cache. If `catalog`
-/// belongs to the current session's database, the session sees these types until its transaction ends.
+/// Makes the types of `catalog` known, which may include uncommitted DDL. If `catalog` belongs to the current session's
+/// database, the session sees these types until its transaction ends.
 pub fn learn(catalog: &CatalogSnapshot) {
-    learn_with_row_type(catalog, None);
-}
-
-/// Like [`learn`], and also loads the row type of the table with this id, which a new column is about to get.
-pub fn learn_with_row_type(catalog: &CatalogSnapshot, table: Option<u32>) {
     let database = database_types(catalog.searched().database);
-    let session = SESSION.try_with(Arc::clone).ok().filter(|session| Arc::ptr_eq(&session.database, &database));
-    let (uncommitted, mut tables) =
-        (session.as_ref().and_then(|session| session.uncommitted.load_full()), row_type_tables(catalog));
-    // Keep the row types that the transaction has loaded, because their columns may not be in the catalog yet.
-    let loaded = uncommitted.iter().flat_map(|uncommitted| uncommitted.tables.keys().copied());
-    tables.extend(loaded.chain(table).filter(|id| catalog.by_id(*id).is_some()));
-    let version = database.load_types(catalog, &tables, uncommitted);
-    if let Some(session) = session {
-        let is_committed = database.committed.load_full().is_some_and(|committed| Arc::ptr_eq(&committed, &version));
-        session.uncommitted.store((!is_committed).then_some(version));
+    let committed = database.committed.load_full();
+    let has_same_types = committed.as_ref().is_some_and(|own| own.type_generation() == catalog.type_generation());
+    let is_committed = has_same_types
+        && (!catalog.private || committed.as_ref().is_some_and(|own| own.generation() == catalog.generation()));
+    let uncommitted = (!is_committed).then(|| publish(catalog));
+    if database.latest.load().as_ref().is_none_or(|latest| latest.type_generation() != catalog.type_generation()) {
+        database.latest.store(Some(uncommitted.clone().unwrap_or_else(|| publish(catalog))));
     }
+    _ = SESSION.try_with(|session| {
+        if Arc::ptr_eq(&session.database, &database) {
+            session.uncommitted.store(uncommitted);
+            pg::catalog::set_current(None);
+        }
+    });
 }
 
 /// The user-defined types of an earlier catalog, for decoding the rows that were written under it. No session sees them.
@@ -77,15 +150,10 @@ pub fn learn_with_row_type(catalog: &CatalogSnapshot, table: Option<u32>) {
 pub struct PastTypes(Arc<SessionTypes>);
 
 impl PastTypes {
-    /// Loads the types of a database's `catalog`. Reuses the committed types or those of `earlier` if they are the same.
-    pub fn new(catalog: &CatalogSnapshot, earlier: Option<&PastTypes>) -> Self {
-        let (database, tables) = (database_types(catalog.searched().database), row_type_tables(catalog));
-        let versions = [earlier.and_then(|earlier| earlier.0.uncommitted.load_full()), database.committed.load_full()];
-        let version = match versions.iter().flatten().find(|candidate| candidate.matches(catalog, &tables)) {
-            Some(same) => Arc::clone(same),
-            None => Arc::new(TypeSnapshot::new(catalog, &tables, versions.iter().flatten().next().map(Arc::as_ref))),
-        };
-        PastTypes(Arc::new(SessionTypes::new(database, Some(version))))
+    /// Takes the types of a database's `catalog`.
+    pub fn new(catalog: &CatalogSnapshot) -> Self {
+        let database = database_types(catalog.searched().database);
+        PastTypes(Arc::new(SessionTypes::new(database, Some(Arc::new(catalog.clone())))))
     }
 
     /// Runs `work` so that it sees these types in place of the session's.
@@ -94,168 +162,33 @@ impl PastTypes {
     }
 }
 
-/// Returns the ids of the tables whose row types some column or type is made of.
-fn row_type_tables(catalog: &CatalogSnapshot) -> BTreeSet<u32> {
-    let of_columns = catalog.tables().flat_map(|table| table.row_types());
-    let of_types = catalog.of_kind(ObjectKind::Type).flat_map(|object| object.tables.iter().copied());
-    of_columns.chain(of_types).filter(|id| catalog.by_id(*id).is_some()).collect()
-}
-
-impl RowType {
-    fn from_table(table: &Table) -> Self {
-        let columns = table.visible().map(|(_, column)| (column.name.clone(), column.column_type)).collect();
-        RowType { schema: table.schema.clone(), name: table.name.clone(), columns }
-    }
-}
-
-impl DatabaseTypes {
-    /// Finds or builds the set of user-defined types that matches `catalog`, and records it as the database's most
-    /// recently loaded set. `uncommitted` is the session's uncommitted set, which is reused if it matches. The set has
-    /// the row types of `tables`.
-    fn load_types(
-        &self,
-        catalog: &CatalogSnapshot,
-        tables: &BTreeSet<u32>,
-        uncommitted: Option<Arc<TypeSnapshot>>,
-    ) -> Arc<TypeSnapshot> {
-        let latest = self.latest.load_full();
-        let mut candidates = [self.committed.load_full(), uncommitted, latest.clone()].into_iter().flatten();
-        let candidate = candidates.find(|candidate| candidate.matches(catalog, tables));
-        let version = candidate.unwrap_or_else(|| Arc::new(TypeSnapshot::new(catalog, tables, latest.as_deref())));
-        if latest.is_none_or(|latest| !Arc::ptr_eq(&latest, &version)) {
-            let mut entries = ENTRIES.write();
-            entries.extend(version.entries.clone());
-            self.latest.store(Some(Arc::clone(&version)));
-            pg::types::learn(&version.set, || with_visible_types(|visible| Arc::clone(&visible.set)));
-        }
-        version
-    }
-}
-
-impl TypeSnapshot {
-    /// Builds the user-defined types of `catalog`. Reuses the entries of `earlier` for unchanged types, because each
-    /// new `TypeRow` is leaked to get a `'static` lifetime.
-    fn new(catalog: &CatalogSnapshot, tables: &BTreeSet<u32>, earlier: Option<&TypeSnapshot>) -> Self {
-        let (mut names, mut objects) = (AnalyzerCatalog::new(), LoadedObjects::default());
-        for schema in catalog.of_kind(ObjectKind::Schema).filter(|object| !object.is_gone()) {
-            if let Err(error) = names.add_object(schema.id, &schema.statements, &schema.path) {
-                tracing::error!(name = schema.name, %error, "a schema cannot be made of what was kept of it");
+impl ReferencedRoutines {
+    /// Returns a catalog for analysing the expressions: the one that the session or their database has learned last,
+    /// with the versions of the functions, operators and relations that are listed here.
+    pub fn catalog(&self) -> CatalogSnapshot {
+        let own = visible_catalog().filter(|catalog| catalog.searched().database == self.database);
+        let base = own.or_else(|| database_types(self.database).latest.load_full());
+        let mut catalog = base.map(Arc::unwrap_or_clone).unwrap_or_default();
+        catalog.search(crate::snapshot::SearchPathAndRole { database: self.database, ..Default::default() });
+        for object in &self.objects {
+            if catalog.object(object.id) != Some(object) {
+                catalog.put_object(Arc::clone(object));
             }
         }
-        for id in catalog.of_kind(ObjectKind::Type).map(|object| object.id).chain(tables.iter().copied()) {
-            load_type(id, catalog, &mut names, &mut objects);
+        for sequence in &self.sequences {
+            if catalog.sequence(sequence.id) != Some(sequence) {
+                catalog.put_sequence(Arc::clone(sequence));
+            }
         }
-        // Add the functions that domain constraints call indirectly.
-        let functions = objects.objects.values().filter(|object| object.kind == ObjectKind::Function);
-        for called in crate::snapshot::callees::with_callees(functions, catalog) {
-            load_type(called.id, catalog, &mut names, &mut objects);
+        for (oid, schema, name) in &self.relations {
+            // A `regclass` constant needs only the table's name.
+            if let Some(id) =
+                pg::oids::id_of(*oid).filter(|id| catalog.table(schema, name).is_none_or(|own| own.id != *id))
+            {
+                let table = TableDescriptor::new(id, name, Vec::new(), Vec::new());
+                catalog.put(Arc::new(TableDescriptor { schema: schema.clone(), ..table }));
+            }
         }
-        let set = Arc::new(TypeSet::new(catalog.searched().database, names));
-        let mut entries = BTreeMap::from_iter(catalog.of_kind(ObjectKind::Type).map(|object| {
-            let unchanged = earlier.filter(|earlier| earlier.objects.get(&object.id) == Some(object));
-            let reused = unchanged.and_then(|earlier| earlier.entries.get(&object.id).cloned());
-            let is_users = object.extension.is_none() || !pg::extensions::is_base_type(&object.name);
-            (object.id, reused.unwrap_or_else(|| Arc::new(TypeRows::new(object.id, is_users, &set))))
-        }));
-        for (id, row_type) in &objects.tables {
-            let unchanged = earlier.filter(|earlier| earlier.tables.get(id) == Some(row_type));
-            let reused = unchanged.and_then(|earlier| earlier.entries.get(id).cloned());
-            entries.insert(*id, reused.unwrap_or_else(|| Arc::new(TypeRows::new(*id, true, &set))));
-        }
-        TypeSnapshot { objects: objects.objects, tables: objects.tables, entries, set }
-    }
-
-    fn matches(&self, catalog: &CatalogSnapshot, tables: &BTreeSet<u32>) -> bool {
-        catalog.of_kind(ObjectKind::Type).count() + self.tables.len() == self.entries.len()
-            && tables.iter().all(|id| self.tables.contains_key(id))
-            && self
-                .tables
-                .iter()
-                .all(|(id, row_type)| catalog.by_id(*id).map(RowType::from_table).as_ref() == Some(row_type))
-            && self.objects.iter().all(|(id, object)| catalog.object(*id) == Some(object))
-    }
-}
-
-impl TypeRows {
-    /// Creates the entry of the type or table `id`. `is_users` is false for a base type of an extension.
-    fn new(id: u32, is_users: bool, set: &TypeSet) -> Self {
-        let mut entry = TypeRows { rows: Vec::new(), is_domain: false, database: set.database() };
-        for (found, sql_name) in set.rows(id) {
-            // The crate `pg` models an extension's text-like type as a domain. Do not count that as a real domain.
-            entry.is_domain |= found.kind == b'd' && is_users;
-            entry.rows.push(Box::leak(Box::new(TypeRow {
-                pg_type: PgType::Other(found.oid),
-                oid: found.oid,
-                array_oid: found.array,
-                name: found.name,
-                sql_name: sql_name.leak(),
-                len: found.len,
-                category: char::from(found.category),
-            })));
-        }
-        entry
-    }
-}
-
-/// The objects and tables that have been added to an analyser catalog, by id.
-#[derive(Default)]
-struct LoadedObjects {
-    objects: BTreeMap<u32, Object>,
-    tables: BTreeMap<u32, RowType>,
-}
-
-fn load_row_type(table: &Table, catalog: &CatalogSnapshot, names: &mut AnalyzerCatalog, objects: &mut LoadedObjects) {
-    if objects.tables.insert(table.id, RowType::from_table(table)).is_some() {
-        return;
-    }
-    for id in table.visible().filter_map(|(_, column)| pg::oids::definer_of_type(column.column_type.pg_type.oid())) {
-        load_type(id, catalog, names, objects);
-    }
-    let columns = Vec::from_iter(table.visible().map(|(_, column)| crate::analyzer_catalog::new_column(column)));
-    if let Err(error) = names.add_table(table.id, (&table.schema, &table.name), &columns, &[]) {
-        tracing::error!(name = %table.name, error = %error.message(), "a row type cannot be made of its table");
-    }
-}
-
-fn load_type(id: u32, catalog: &CatalogSnapshot, names: &mut AnalyzerCatalog, objects: &mut LoadedObjects) {
-    if let Some(table) = catalog.by_id(id) {
-        return load_row_type(table, catalog, names, objects);
-    }
-    let Some(object) =
-        catalog.object(id).filter(|object| PARTS.contains(&object.kind) && !objects.objects.contains_key(&id))
-    else {
-        return;
-    };
-    objects.objects.insert(id, Object::clone(object));
-    for table in object.tables.iter().filter(|_| object.kind == ObjectKind::Type) {
-        load_type(*table, catalog, names, objects);
-    }
-    // A type records a dependency on an operator's function, not on the operator, so find the operators through those
-    // functions.
-    let functions = object
-        .objects
-        .iter()
-        .filter(|id| catalog.object(**id).is_some_and(|object| object.kind == ObjectKind::Function));
-    let operators = functions.flat_map(|id| catalog.users_of(*id)).filter(|user| user.kind == ObjectKind::Operator);
-    object
-        .objects
-        .iter()
-        .chain(operators.map(|operator| &operator.id))
-        .for_each(|needed| load_type(*needed, catalog, names, objects));
-    names.set_default_collation(catalog.default_collation());
-    let configurations =
-        object.objects.iter().filter_map(|id| catalog.object(*id)).filter(|object| object.kind.is_text_search());
-    for part in crate::snapshot::callees::with_callees(configurations, catalog) {
-        load_type(part.id, catalog, names, objects);
-        if names.object(part.id).is_none() {
-            // If this fails, adding the object that needs the part fails too, and is logged.
-            _ = names.add_schema(&part.schema).and_then(|()| names.add_object(part.id, &part.statements, &[]));
-        }
-    }
-    let add = if object.tables.is_empty() { AnalyzerCatalog::add_object } else { AnalyzerCatalog::add_bare_domain };
-    let added =
-        names.add_schema(&object.schema).and_then(|()| add(names, id, &object.statements, object.statement_path()));
-    if let Err(error) = added.and_then(|()| names.set_body_path(id, &object.path)) {
-        tracing::error!(name = %object.name, error = %error.message(), "a type cannot be made of what was kept of it");
+        catalog
     }
 }

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use analyzer::ddl::{CommandSubject, DdlCommand, ObjectReference};
 use catalog::{
     Address, CatalogSnapshot, Table,
     dependency::{DropClosure, index_tree, partition_members},
@@ -13,8 +14,7 @@ use catalog::{
 };
 use pg::{
     ObjectKind, Rows, Value,
-    ddl::{CommandSubject, DdlCommand, ObjectReference},
-    dependencies::{PG_ATTRDEF, PG_OPFAMILY, PG_POLICY, PG_TRIGGER},
+    catalog::{PG_ATTRDEF, PG_OPFAMILY, PG_POLICY, PG_TRIGGER},
     maintenance::ReindexScope,
 };
 use system::{

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use analyzer::ddl::comment::CommentTarget;
 use catalog::{
     CatalogSnapshot, Object, ObjectDescriptor,
     access::{Class, Securable},
@@ -12,7 +13,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     oids,
 };
-use pg::{Address, ObjectKind, comment::CommentTarget, dependencies::PG_NAMESPACE};
+use pg::{Address, ObjectKind, catalog::PG_NAMESPACE};
 use system::objects::user_objects::{Description, read_note, subject_in};
 
 use super::PendingDdl;
@@ -83,7 +84,7 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) {
             0 => oids::indexes(table).chain(oids::constraints(table)).all(|(oid, _)| oid != subject.oid),
             id => table.columns.iter().all(|column| column.id != id),
         };
-        let notes = pending.catalog.users_of(table.id).filter(|note| read_note(before, note).is_some_and(is_gone));
+        let notes = pending.catalog.attached_to(table.id).filter(|note| read_note(before, note).is_some_and(is_gone));
         dropped.extend(notes.map(|note| note.id));
     }
     dropped.into_iter().for_each(|id| pending.drop_object(id));

@@ -6,10 +6,10 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use analyzer::ddl::DropOfNothing;
 use catalog::{
     Address, CatalogSnapshot, Entity, Object, ObjectDescriptor, Table,
     access::{Class, Securable, denied},
-    analyzer_catalog,
     dependency::DropClosure,
     descriptor::PUBLIC_SCHEMA,
     error::{Severity, SqlError, SqlResult, SqlState},
@@ -19,8 +19,8 @@ use catalog::{
 use gateway::Gateway;
 use pg::{
     ObjectKind, TableName,
-    ddl::DropOfNothing,
-    dependencies::{PG_CONSTRAINT, PG_OPERATOR},
+    ast::Node,
+    catalog::{PG_CONSTRAINT, PG_OPERATOR},
     oids::object_of,
 };
 use system::object_address;
@@ -50,7 +50,8 @@ impl Request {
     /// Parses a DROP statement and resolves its names. Fails with 42501 unless the user may drop those objects.
     pub fn read(catalog: &CatalogSnapshot, sql: &str) -> SqlResult<Self> {
         let parsed = object::parse_statement(sql)?;
-        let drop_statement = parsed.dropping().ok_or_else(|| SqlError::unsupported("this form of DROP"))?;
+        let drop_statement = analyzer::ddl::object::DropStatement::of(&parsed)
+            .ok_or_else(|| SqlError::unsupported("this form of DROP"))?;
         let mut request = Request {
             cascade: drop_statement.cascade,
             concurrently: drop_statement.concurrently,
@@ -76,13 +77,13 @@ impl Request {
             names
                 .iter()
                 .try_for_each(|name| request.add(resolve_relation(catalog, *class, name), drop_statement.if_exists))?;
-        } else {
+        } else if let Node::DropStmt(drop) = parsed.node() {
             let session_snapshot = pg::SessionSnapshot {
-                schemas: catalog.searched().schemas().map(str::to_owned).collect(),
+                schemas: catalog.searched().lookup_order(),
+                database: catalog.own_database().name,
                 ..pg::SessionSnapshot::default()
             };
-            let found = object::analyzer_catalog_for(&parsed, &session_snapshot, catalog)?
-                .dropped_by(&parsed, &session_snapshot);
+            let found = analyzer::define::dropped(&catalog.shared(), &session_snapshot, drop);
             let (targets, skipped) = found.map_err(|error| SqlError::located(error, sql))?;
             (request.named, request.skipped) = (targets, skipped.into_iter().map(object::notice).collect());
         }
@@ -206,7 +207,7 @@ pub async fn run(
     let whole = BTreeSet::from_iter(
         closure.addresses().filter(|candidate| !is_subobject(*candidate)).filter_map(|address| object_of(address.oid)),
     );
-    let (mut steps, mut narrowed) = (Vec::new(), BTreeSet::new());
+    let (mut steps, mut parts, mut narrowed) = (Vec::new(), Vec::new(), BTreeSet::new());
     for (place, address) in (0..).zip(closure.addresses()) {
         let Some(entity) = before.entity(address) else { continue };
         let step = match entity {
@@ -222,15 +223,20 @@ pub async fn run(
                 continue;
             }
             Entity::Object(object) if is_subobject(address) && whole.contains(&object.id) => continue,
+            Entity::Object(object)
+                if object.extension.is_none() && (is_subobject(address) || address.class == PG_OPERATOR) =>
+            {
+                parts.push(address);
+                continue;
+            }
             Entity::Object(_) if address.is_family_member() => continue,
             Entity::Column(table, _) => {
                 narrowed.insert(table.id);
                 (DropPhase::Columns, place)
             }
-            // Drop operators before types. Dropping one redefines the operators that name it as COMMUTATOR or NEGATOR,
-            // and their argument types must still exist for that.
-            Entity::Object(object) if object.kind == ObjectKind::Operator && object.extension.is_none() => {
-                (DropPhase::Parts, place)
+            Entity::Object(object) if object.kind == ObjectKind::Operator => {
+                parts.push(address);
+                (DropPhase::Others, place)
             }
             Entity::Object(object) if object.kind.is_text_search() => (DropPhase::Others, place),
             Entity::Object(object) if is_subobject(address) || !is_needed_by_tables(object) => {
@@ -242,14 +248,12 @@ pub async fn run(
         steps.push((step, address));
     }
     steps.sort();
-    let parts = closure.addresses().filter(|candidate| object_of(candidate.oid).is_some_and(|id| !whole.contains(&id)));
-    let families = operator_class::remove_members(pending, parts)?;
+    let changed = object::remove_parts(pending, &parts, |id| whole.contains(&id))?;
     for (_, address) in &steps {
         remove(gateway, pending, *address, transaction).await?;
     }
-    operator_class::check_partition_keys(&pending.catalog, &families)?;
-    let reshaped =
-        steps.iter().filter(|(_, address)| address.column != 0).filter_map(|(_, address)| object_of(address.oid));
+    operator_class::check_partition_keys(&pending.catalog, changed)?;
+    let reshaped = parts.iter().filter(|address| address.column != 0).filter_map(|address| object_of(address.oid));
     if let Some((table, at)) = reshaped.flat_map(|id| domain::columns(&pending.catalog, id)).next() {
         let column = pending.catalog.described(table.column_address(at));
         return Err(SqlError::unsupported(format!("CASCADE to an attribute of the type of {column}"))
@@ -316,12 +320,6 @@ async fn remove(
             pending.put_object(Arc::new(ObjectDescriptor::gone_public(gateway.new_ids(1).await?)))
         }
         Entity::Schema(name) => catalog.schema(name).into_iter().for_each(|schema| pending.drop_object(schema.id)),
-        Entity::Object(object)
-            if object.extension.is_none()
-                && (address.column != 0 || matches!(address.class, PG_CONSTRAINT | PG_OPERATOR)) =>
-        {
-            remove_subobject(pending, object, address)?;
-        }
         Entity::Object(object) => pending.drop_object(object.id),
         Entity::RowType(_) => {}
     }
@@ -347,29 +345,6 @@ fn remove_constraint(pending: &mut PendingDdl, table: &Table, address: Address) 
             pending.put(Arc::new(new));
         }
     }
-}
-
-/// Removes an attribute of a composite type, a constraint of a domain, or an operator. A removed operator is also
-/// cleared from the COMMUTATOR and NEGATOR of other operators.
-fn remove_subobject(pending: &mut PendingDdl, object: &Object, part: Address) -> SqlResult<()> {
-    let catalog = Arc::clone(&pending.catalog);
-    let is_linked = |other: &&Object| {
-        let says = |name: &String| other.statements.iter().any(|text| text.contains(name));
-        part.class == PG_OPERATOR && other.extension.is_none() && object.others.iter().chain([&object.name]).any(says)
-    };
-    let linked = catalog.of_kind(ObjectKind::Operator).filter(is_linked).chain([object]);
-    for group in
-        analyzer_catalog::groups(BTreeSet::from_iter(linked.map(|linked_table| linked_table.id)).into_iter(), &catalog)?
-    {
-        let now = group.kept.names.without(part)?;
-        for old in group.ids.iter().filter_map(|id| catalog.object(*id)) {
-            match now.object(old.id) {
-                Some(left) => pending.put_object(old.remade(left, now.restated(old.id, &old.statements, &now)?)),
-                None => pending.drop_object(old.id),
-            }
-        }
-    }
-    Ok(())
 }
 
 /// Fails with 0A000 for the forms of DROP INDEX CONCURRENTLY that PostgreSQL refuses.

@@ -81,6 +81,8 @@ pub struct PendingDdl {
     /// The number of write batches to each table that this transaction has created or rewritten, by storage id (key
     /// prefix). ROLLBACK TO compares these counts to find the tables that were written since the savepoint.
     write_batch_counts: BTreeMap<u32, u64>,
+    /// The generation of the catalog after each [`PendingDdl::put`], in ascending order.
+    put_generations: Vec<u64>,
     created_tables: Vec<u32>,
     created_sequences: Vec<u32>,
     created_objects: Vec<u32>,
@@ -103,6 +105,7 @@ impl PendingDdl {
             discarded_indexes: Vec::new(),
             index_ready_ts: BTreeMap::new(),
             write_batch_counts: BTreeMap::new(),
+            put_generations: Vec::new(),
             created_tables: Vec::new(),
             created_sequences: Vec::new(),
             created_objects: Vec::new(),
@@ -147,10 +150,15 @@ impl PendingDdl {
         Arc::make_mut(&mut self.catalog).put(Arc::clone(&table));
         self.changes.put.retain(|earlier| earlier.id != table.id);
         self.changes.put.push(table);
+        self.put_generations.push(pg::Catalog::generation(&*self.catalog));
     }
     /// The tables that are new or changed since an earlier catalog of the transaction.
     pub fn tables_since(&self, before: &CatalogSnapshot) -> impl Iterator<Item = &Table> {
-        let now = self.changes.put.iter().filter_map(|table| self.catalog.by_id(table.id));
+        // Each change moves its table to the end of the list, so the rest of a long transaction need not be looked at.
+        let later = self.put_generations.iter().rev().take_while(|at| **at > pg::Catalog::generation(before)).count();
+        let now = self.changes.put[self.changes.put.len().saturating_sub(later)..]
+            .iter()
+            .filter_map(|table| self.catalog.by_id(table.id));
         now.filter(|table| before.by_id(table.id).is_none_or(|old| !Arc::ptr_eq(old, table)))
     }
 

@@ -2,17 +2,14 @@
 //!
 //! An unknown name locks nothing. The statement itself reports or skips it.
 
+use analyzer::ddl::{
+    AlterAction, AlterTable, ColumnAction, Constraint, CreateTable, Ddl, DetachMode, ExpressionForm, Hint, TableTarget,
+};
 use catalog::{
     CatalogSnapshot, Entity, Sequence, Table, TableDescriptor, access::Securable, dependency::DropClosure,
     descriptor::TEMPORARY, name::RelationName, role::acl, table_locks::Mode,
 };
-use pg::{
-    ObjectKind,
-    ddl::{
-        AlterAction, AlterTable, ColumnAction, Constraint, CreateTable, Ddl, DetachMode, ExpressionForm, Hint,
-        TableTarget,
-    },
-};
+use pg::ObjectKind;
 
 use super::{drop::Request, partition};
 use crate::table::{alter, alter_table};
@@ -292,7 +289,7 @@ impl<'a> LockCollector<'a> {
                     self.lock_sequence(sequence, mode);
                 }
             }
-            AlterAction::Attach(partition, _) => {
+            AlterAction::Attach(partition, ..) => {
                 self.lock_for_new_partition(table);
                 self.lock_by_name(partition, Mode::AccessExclusive);
                 let referrers = self.catalog.upwards(table.id).flat_map(|above| &above.family.referrers);

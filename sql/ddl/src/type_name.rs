@@ -1,16 +1,13 @@
 //! Resolves type names in DDL by the session's search path. Pure logic, without I/O.
 
+use analyzer::ddl::{RelationName, TypeName};
 use catalog::{
-    CatalogSnapshot, analyzer_catalog,
+    CatalogSnapshot,
     error::{SqlError, SqlResult},
     name::PG_CATALOG,
     types::{ColumnType, PgType, TYPES},
 };
-use pg::{
-    ObjectKind,
-    authority::Authority,
-    ddl::{RelationName, TypeName},
-};
+use pg::{ObjectKind, authority::Authority};
 
 /// Resolves the type name of a column. Fails with 42704 for an unknown type, 3F000 for an unknown schema, 22023 for
 /// invalid modifiers, and 0A000 for the row type of a view or a system table.
@@ -23,14 +20,7 @@ pub fn resolve(type_name: &TypeName, catalog: &CatalogSnapshot) -> SqlResult<Col
             }
             let modifiers = if modifiers.is_empty() { String::new() } else { format!("({})", modifiers.join(", ")) };
             let text = format!("{name}{modifiers}{}", if *is_array { "[]" } else { "" });
-            // An array type's name is its element's name with a leading underscore, so load that name too.
-            let element = pg::quoted(name.name.trim_start_matches('_'));
-            let names = analyzer_catalog::for_definition(&format!("{text} {element}"), catalog)?;
-            pg::io::named_among(
-                &text,
-                &names,
-                &pg::SessionSnapshot { schemas: catalog.schemas(), ..pg::SessionSnapshot::default() },
-            )?
+            parse(&text, catalog)?
         }
     };
     if let Some(pg_type) = crate::table::row_type::load(oid, catalog)? {
@@ -43,12 +33,16 @@ pub fn resolve(type_name: &TypeName, catalog: &CatalogSnapshot) -> SqlResult<Col
     Ok(ColumnType { pg_type, type_mod })
 }
 
+/// Returns the oid and the modifier of the type with this SQL text.
+fn parse(text: &str, catalog: &CatalogSnapshot) -> SqlResult<(u32, i32)> {
+    let session = pg::SessionSnapshot { schemas: catalog.schemas(), ..pg::SessionSnapshot::default() };
+    Ok(catalog.shared().parse_type(text, &session).map_err(|error| error.with_position(None))?)
+}
+
 /// Resolves the type name of a PREPARE parameter. Fails with 42704 for an unknown type, and with 0A000 for the row type
 /// of a table.
 pub fn of_parameter(text: &str, catalog: &CatalogSnapshot) -> SqlResult<PgType> {
-    let names = analyzer_catalog::for_definition(text, catalog)?;
-    let session_snapshot = pg::SessionSnapshot { schemas: catalog.schemas(), ..pg::SessionSnapshot::default() };
-    let (oid, _) = pg::io::named_among(text, &names, &session_snapshot).map_err(|error| error.with_position(None))?;
+    let (oid, _) = parse(text, catalog)?;
     PgType::from_oid(oid).ok_or_else(|| SqlError::unsupported(format!("the type {text} of a parameter")))
 }
 

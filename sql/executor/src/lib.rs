@@ -21,9 +21,12 @@ mod incomparable;
 mod locator_keys;
 mod operator;
 pub mod plan_cache;
+pub mod routine;
 mod run;
 pub mod trigger;
+mod trigger_call;
 
 pub use operator::modify_table::check_replica_identities;
 pub use operator::reversible::{Direction, forward_only};
 pub use run::Executor;
+pub use trigger_call::call_trigger;

@@ -35,6 +35,18 @@ impl Executor {
     /// how many rows the caller will request.
     pub fn new(plan: Arc<Plan>, parameters: Vec<Value>, reader: Reader, spill: SpillSpace, demand: Demand) -> Self {
         let reader = reader.expecting_reads(&plan.read_ranges);
+        Executor::start(plan, parameters, Some(reader), spill, demand)
+    }
+
+    /// Like [`Executor::new`], but does not announce the plan's reads. Only a plan without tables can do without a
+    /// reader.
+    pub fn start(
+        plan: Arc<Plan>,
+        parameters: Vec<Value>,
+        reader: Option<Reader>,
+        spill: SpillSpace,
+        demand: Demand,
+    ) -> Self {
         let state = ExecutionState::new(&plan, parameters, reader, spill, operator::create);
         Executor { plan, root: Input::default(), pending_start: Some(demand), reversible_root: None, state }
     }

@@ -16,8 +16,9 @@ use catalog::{
     foreign_key::Deferral,
 };
 use parking_lot::Mutex;
-use pg::{Operation, Runtime, Timing, Trigger, Value};
+use pg::{Runtime, Value};
 use planner::plan::StatementTriggers;
+use planner::triggers::{Operation, Timing, Trigger};
 use table::{
     constraint::{Event, EventKind, EventQueue, TriggerEvent},
     spill::{RowStore, SpillSpace},
@@ -149,7 +150,7 @@ impl TriggerQueue {
                 .map(|table| table.map(|table| table as Arc<dyn Any + Send + Sync>));
         }
         run_as(role, &mut || {
-            trigger.call(old.take(), new.take(), &tables, runtime)?;
+            crate::trigger_call::call_trigger(trigger, old.take(), new.take(), &tables, runtime)?;
             Ok(())
         })
     }
@@ -169,7 +170,7 @@ pub fn applies(
 pub fn fire_for_statement(triggers: &[Trigger], is_replica: bool, runtime: &Runtime<'_>) -> SqlResult<()> {
     for trigger in triggers {
         if applies(trigger, &[None, None], is_replica, runtime)? {
-            trigger.call(None, None, &[None, None], runtime)?;
+            crate::trigger_call::call_trigger(trigger, None, None, &[None, None], runtime)?;
         }
     }
     Ok(())
@@ -187,7 +188,11 @@ pub fn fire_for_row(
     for (at, trigger) in triggers.iter().enumerate() {
         if applies(trigger, &rows, is_replica, runtime)? {
             let old = if has_new && at + 1 == triggers.len() { rows[0].take() } else { rows[0].clone() };
-            let Some(returned) = trigger.call(old, rows[1].take(), &[None, None], runtime)? else { return Ok(None) };
+            let Some(returned) =
+                crate::trigger_call::call_trigger(trigger, old, rows[1].take(), &[None, None], runtime)?
+            else {
+                return Ok(None);
+            };
             rows[1] = has_new.then_some(returned);
         }
     }

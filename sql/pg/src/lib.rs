@@ -1,112 +1,90 @@
 //! PostgreSQL's grammar, types, functions and expressions.
 //!
 //! ```text
-//!   text ── parse ──► ParsedStatement ── analyze ──► Statement ── (planner) ──► eval::Scalar ── eval ──► Value
-//!                       AnalyzerCatalog: resolves names                           Runtime: the session
+//!   text ── parse ──► ParsedStatement ── (analyzer) ──► tree::Query ── lower ──► Statement
+//!   Statement ── (planner) ──► eval::Scalar ── eval, with a Runtime ──► Value
 //! ```
 //!
-//! The `rupg-*` crates ("rupg") supply the grammar, name and type resolution, and the implementations ("kernels") of
+//! The `rupg-*` crates ("rupg") supply the grammar, the built-in catalog rows, and the implementations ("kernels") of
 //! types and functions. No other FlareDB crate depends on them. `compat` works around their differences from
 //! PostgreSQL 18. Callers see [`Value`]s, oids and [`Error`]s with SQLSTATE, message and position.
 //!
-//! A module may import only from the layers below it, which a test checks. The crate root re-exports the public
-//! modules.
+//! The modules, from the highest to the lowest:
 //!
 //! ```text
-//!   routine                    user-defined functions and triggers
-//!   deparse  partition         definitions as text; partition bounds
-//!   analyze                    parsed → analysed; objects, privileges, policies, constant folding
+//!   lower  fold  query         the tree as the planner wants it; constant folding; questions about a statement
+//!   partition                  partition bounds, and the routing of rows
 //!   eval  aggregate  window    compiled expressions and calls
 //!   values                     text and binary forms, index keys
-//!   runtime  tree              the session as rupg sees it; the analysed tree
+//!   runtime  tree              the session as the kernels see it; the analysed tree with its properties
 //!   functions                  FlareDB's replacements for built-in functions, and the Host
-//!   query  catalog             analysed statements; the analyser's catalog
-//!   compat  ddl  extensions    workarounds for rupg; DDL as typed statements; CREATE EXTENSION
+//!   compat  extensions         workarounds for rupg; CREATE EXTENSION
+//!   kernel  statement          what the kernels need to know about users' objects; analysed statements
+//!   catalog                    the catalog's rows and look-ups
 //!   collation                  locales, and the keys that order texts in them
 //!   parse                      the grammar, and the dialect of PostgreSQL 15 during an upgrade
-//!   relations  oids            the list of system relations; object ids
-//!   encoding                   the character encodings of clients
+//!   node  relations  oids      the nodes of the tree; the list of system relations; object ids
+//!   encoding  hash             the character encodings of clients; the hash function of in-memory indexes
 //! ```
 //!
 //! A thread that runs a statement needs a large stack: analysis and evaluation recurse on the statement's nesting.
 //!
-//! SQL and PL/pgSQL functions run on the thread of the statement that calls them, and run their own statements through
-//! [`Host`].
-//!
 //! Tables, transactions and sessions are outside this crate. Functions reach them through [`Host`].
 
 pub mod aggregate;
-mod analyze;
-mod catalog;
+pub mod binding;
+pub mod catalog;
 pub mod collation;
 mod compat;
-pub mod ddl;
-mod deparse;
+
 mod encoding;
 pub mod eval;
 pub mod extensions;
+pub mod fold;
 mod functions;
+pub mod hash;
+pub mod kernel;
+mod lower;
+mod node;
 pub mod oids;
 pub mod parse;
-mod partition;
+pub mod partition;
 mod query;
 pub mod relations;
-mod routine;
 mod runtime;
+pub mod statement;
 pub mod tree;
+pub mod trigger_functions;
 mod values;
 pub mod window;
 
-pub use self::analyze::objects::generated_definitions::{
-    STATISTICS_COLUMNS, STATISTICS_DEFINITION, STATISTICS_EXPRESSIONS, StatisticsDefinition,
-};
-pub use self::analyze::objects::operator_classes::OperatorClassStatement;
-pub use self::analyze::objects::{
-    dependencies::{self, Address, Dependency, DependencyKind},
-    qualifiers, securables,
-};
-pub use self::compat::version::{errors, pg19};
-pub use analyze::casts::REPLACES_CONVERSION;
-pub use analyze::current_of;
-pub use analyze::{
-    binding, fold,
-    objects::{self, DefinitionOutcome, Object, ObjectKind},
-    system_rows,
-};
 pub use catalog::{
-    aliases, analyzer_catalog,
-    analyzer_catalog::{AnalyzerCatalog, NewColumn, UniqueKey},
-    authority, datetime,
+    Address, Catalog, Dependency, DependencyKind, Object, ObjectKind, Operation, aliases, authority, datetime,
     datetime::Zone,
     languages, session_snapshot,
     session_snapshot::{SessionSnapshot, User},
     types,
 };
-pub use ddl::{
-    access, comment, databases,
-    databases::DatabaseStatement,
-    policy, role,
-    role::{MembershipChange, MembershipOptions, Password, RoleName, RoleOptions, RoleStatement, without_passwords},
-};
-pub use deparse::{
-    definitions,
-    definitions::{AlteredNames, DefinitionFunction, ShownExpression, ShownIndex},
-    domains, plan_text,
-};
+pub use compat::version::pg19;
 pub use encoding::Encoding;
-pub use extensions::base_type::members as type_members;
+
 pub use functions::current_of::NAME as CURRENT_OF;
-pub use functions::partition_classes::SATISFIES_NAME as SATISFIES_HASH_PARTITION;
+pub use functions::partition_hash::SATISFIES_NAME as SATISFIES_HASH_PARTITION;
 pub use functions::record_functions::SLOT_FUNCTIONS;
 pub use functions::statistics;
 pub use functions::{
     call_scope,
     call_scope::CallScope,
-    check_table, host,
+    check_table,
+    collations::{ExprCollation, collator_of_type, split_routine_collation, uncollated_operand, written_arguments},
+    column_definitions, domains, host,
     host::{Host, LISTENING_CHANNEL, NoHost},
     interrupt, operators, overrides, partition_tree,
 };
-pub use parse::dialect;
+
+pub use functions::call_scope::COPY_ROWS;
+pub use functions::call_stack::{CALL_STACK_BYTES, StackGuard, is_in_user_function, user_function_calls};
+pub use lower::{lower_expr, written_form};
 pub use parse::{
     control, copy,
     copy::Copy,
@@ -114,26 +92,22 @@ pub use parse::{
     cursor::{CursorMotion, DeclareCursor, Fetch},
     inner,
     inner::{Execute, Explain, Inner, Prepare},
-    lexemes, maintenance, parsed,
-    parsed::{Kind, ParsedStatement, TableName, WriteKind, column_name, first_parameter, parse, quoted},
+    maintenance, parsed,
+    parsed::{Kind, ParsedStatement, TableName, first_parameter, parse, quoted},
+    passwords::without_passwords,
     settings,
     subject::Subject,
 };
-pub use partition::{hierarchy, partition_bounds, router::PartitionRouter};
-pub use query::{
-    statement,
-    statement::{Column, RowCheck, Rows, Statement},
-    system,
+pub use partition::PartitionRouter;
+pub use query::current_of;
+pub use runtime::{Functions, Runtime, ValueStream, clear_function_cache, install_functions, may_contain_time};
+pub use rupg_common::{Category as ErrorCategory, Error, Level, Object as ErrorObject, Result, SqlState};
+pub use rupg_sql::{Lexer, Value as TokenValue, character, nodes as ast, token};
+pub use rupg_types::{
+    Array, ArrayDim, DateFormat, DateOrder, DateStyle, IntervalStyle, Numeric, Record, Value, oid, xml_name,
 };
-pub use routine::{CALL_STACK_BYTES, clear_function_cache, is_in_user_function, user_function_calls};
-pub use routine::{
-    triggers,
-    triggers::{DeferrableTrigger, Event, Operation, Timing, Trigger},
-};
-pub use runtime::Runtime;
-pub use rupg_common::{Error, Level, Object as ErrorObject, Result, SqlState};
-pub use rupg_types::{Array, ArrayDim, DateFormat, DateOrder, DateStyle, IntervalStyle, Numeric, Value, oid};
-pub use tree::{LockStrength, is_volatile};
+pub use statement::{Column, Rows, Statement};
+pub use tree::{LockStrength, RowCheck, WriteKind, is_volatile};
 pub use values::embedded_text::Conversion;
 pub use values::{
     builtin::{Builtin, CastContext},
@@ -141,13 +115,24 @@ pub use values::{
 };
 pub use values::{exclusion, extents, index_classes, spatial_index};
 
+/// The release of PostgreSQL that this process follows, and what stored definitions use of the differences.
+pub mod dialect {
+    pub use crate::{
+        compat::version::differences::{
+            Difference, Differences, differences_in_query, differences_in_text, differences_of_function_name,
+            of_call as difference_of_call,
+        },
+        parse::dialect::*,
+    };
+}
+
 /// A compile-time check that these types can be shared between threads.
 const _: () = {
     const fn shared<T: Send + Sync>() {}
     shared::<Value>();
     shared::<Statement>();
     shared::<ParsedStatement>();
-    shared::<AnalyzerCatalog>();
+
     shared::<SessionSnapshot>();
     shared::<Error>();
 };

@@ -3,37 +3,41 @@
 //! ```text
 //!   1,000,000 + 64 × id       a table, index, sequence or constraint, with its row type and auxiliary objects
 //!   1,600,000,000 + 1000 × id a view, type, function …, with all its catalog entries
-//!   3,100,000,000 …           system tables and views, under the internal oids used in analysed statements
 //! ```
 
 use std::ops::Range;
 
-use rupg_catalog::FIRST_NORMAL_OID;
-
+/// The oids of PostgreSQL's built-in objects are below this one.
+pub const FIRST_USER: u32 = 16_384;
+/// `pg_namespace.oid` of `pg_toast`.
+pub const PG_TOAST: u32 = 99;
 /// `pg_namespace.oid` of `pg_catalog`.
-pub(crate) const PG_CATALOG: u32 = 11;
+pub const PG_CATALOG: u32 = 11;
 /// `pg_namespace.oid` of `public`.
-pub(crate) const PUBLIC: u32 = 2200;
+pub const PUBLIC: u32 = 2200;
 /// The `pg_authid.oid` recorded as the owner of every object in the analyser's catalog. It is only a placeholder: real
 /// owners and privileges are checked elsewhere.
 pub const OWNER: u32 = 10;
 /// `pg_namespace.oid` of `information_schema`.
 pub const INFORMATION_SCHEMA: u32 = 13_207;
-pub(crate) const INFORMATION_SCHEMA_NAME: &str = "information_schema";
+/// The name of the schema with the views of the SQL standard.
+pub const INFORMATION_SCHEMA_NAME: &str = "information_schema";
 /// `pg_namespace.oid` of the schema with FlareDB's own views and functions.
-pub(crate) const FLAREDB: u32 = 16_099;
+pub const FLAREDB: u32 = 16_099;
+/// `pg_language.oid` of built-in functions.
+pub const INTERNAL: u32 = 12;
 /// `pg_language.oid` of functions in C.
-pub(crate) const C: u32 = 13;
+pub const C: u32 = 13;
 /// `pg_language.oid` of SQL functions.
-pub(crate) const SQL: u32 = 14;
+pub const SQL: u32 = 14;
 /// `pg_language.oid` of PL/pgSQL.
-pub(crate) const PLPGSQL: u32 = 13_708;
+pub const PLPGSQL: u32 = 13_708;
 /// `pg_rewrite.ev_type` of a view's ON SELECT rule.
-pub(crate) const VIEWS: u8 = b'1';
+pub const VIEWS: u8 = b'1';
 
 /// The number added to a built-in function's oid to get the oid of FlareDB's own version of that function. It is
 /// greater than the oids of all user-defined objects.
-pub(crate) const OWN_FUNCTIONS: u32 = 3_000_000_000;
+pub const OWN_FUNCTIONS: u32 = 3_000_000_000;
 
 /// The first oid of the table with id 0. Each table has a range of [`TABLE_OIDS`] oids.
 const FIRST_TABLE: u32 = 1_000_000;
@@ -98,15 +102,20 @@ pub fn temporary_schema(name: &str, is_toast: bool) -> u32 {
     FIRST_TEMPORARY + pid.unwrap_or(0) % TEMPORARY_ROOM + u32::from(is_toast) * TEMPORARY_ROOM
 }
 
+/// Returns true for the oid of a session's schema for temporary relations.
+pub fn is_temporary_schema(oid: u32) -> bool {
+    (FIRST_TEMPORARY..FIRST_TEMPORARY + TEMPORARY_ROOM).contains(&oid)
+}
+
 /// The start of the oids for views, types, functions and other non-table objects. Each object id gets a range of
 /// [`OBJECT_OIDS`] oids.
 const FIRST_OBJECT: u32 = 1_600_000_000;
 /// The number of oids per object: for the object itself, its array type, and the labels of an enum.
 const OBJECT_OIDS: u32 = 1000;
 /// The number of object ids for which oids are reserved.
-pub(crate) const MAX_OBJECTS: u32 = 1_300_000;
+pub const MAX_OBJECTS: u32 = 1_300_000;
 /// The object id of the temporary function that holds the code of a DO block.
-pub(crate) const INLINE_CODE: u32 = MAX_OBJECTS - 1;
+pub const INLINE_CODE: u32 = MAX_OBJECTS - 1;
 
 /// Returns the main oid of the object with this id, such as a view's `pg_class.oid` or a schema's `pg_namespace.oid`.
 pub fn oid_of_relation(id: u32) -> u32 {
@@ -114,7 +123,7 @@ pub fn oid_of_relation(id: u32) -> u32 {
 }
 
 /// Returns the range of oids reserved for the schema object (view, type, function …) with this id.
-pub(crate) fn object_oid_range(id: u32) -> Range<u32> {
+pub fn object_oid_range(id: u32) -> Range<u32> {
     let first = FIRST_OBJECT + id.min(MAX_OBJECTS) * OBJECT_OIDS;
     first..first + OBJECT_OIDS
 }
@@ -126,33 +135,7 @@ pub fn object_of(oid: u32) -> Option<u32> {
     (id < MAX_OBJECTS).then_some(id)
 }
 
-/// The start of the internal oids that analysed statements use for system relations, in place of PostgreSQL's oids.
-/// They are greater than all other oids.
-///
-/// Each relation gets four: for itself, its row type, that type's array type, and its rule if it is a view.
-const FIRST_SYSTEM: u32 = 3_100_000_000;
-const SYSTEM_OIDS: u32 = 4;
-
-/// Returns the internal oid by which analysed statements refer to a system relation. `place` is the relation's index:
-///
-/// - a relation that is built into the rupg library has its `pg_class.oid` as its index;
-/// - FlareDB's own views have the indexes after those;
-/// - the relations that FlareDB redefines to match PostgreSQL 18 have indexes from [`OWN`] on.
-pub(crate) fn system_relation_oid(place: u32) -> u32 {
-    FIRST_SYSTEM + place * SYSTEM_OIDS
-}
-
-/// The system relations that FlareDB redefines to match PostgreSQL 18 are numbered from this value on, in the order of
-/// `relations::all`. The function `system_relation_oid` turns such a number into an oid.
-pub(crate) const OWN: u32 = 2 * FIRST_NORMAL_OID;
-
-/// The inverse of [`system_relation_oid`]: returns the index of the system relation that has this internal oid in analysed
-/// statements. Returns `None` if the oid is not that of a system relation.
-pub(crate) fn system_relation_index(oid: u32) -> Option<u32> {
-    oid.checked_sub(FIRST_SYSTEM).map(|beyond| beyond / SYSTEM_OIDS)
-}
-
-/// Returns whether the oid is that of a system relation.
+/// Returns whether the oid of a relation is that of a system relation.
 pub fn is_system(oid: u32) -> bool {
-    oid >= FIRST_SYSTEM
+    (1..FIRST_USER).contains(&oid)
 }

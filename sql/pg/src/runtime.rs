@@ -1,6 +1,5 @@
-//! `Runtime`: the context for evaluating expressions and calling the rupg library on a statement's thread. It combines
-//! the session's settings ([`SessionSnapshot`]), the catalog ([`AnalyzerCatalog`]) and the session's services
-//! ([`Host`]).
+//! `Runtime`: the context for evaluating expressions and calling kernels on a statement's thread. It combines the
+//! session's settings ([`SessionSnapshot`]), the [`Catalog`] and the session's services ([`Host`]).
 
 use std::{
     any::Any,
@@ -10,30 +9,22 @@ use std::{
     sync::Arc,
 };
 
-use rupg_catalog::Catalog;
 use rupg_common::{Error, Result, SqlState};
 use rupg_types::{ByteaOutput, DateFormat, IntervalStyle, TimeZone, Value};
 
 use crate::{
-    AnalyzerCatalog, Host, NoHost, SessionSnapshot,
-    catalog::{
-        authority::Authority,
-        session_snapshot::VERSION,
-        thread_types::{self, RetainTypesGuard},
-        types,
-    },
-    compat::version::{lsn_output, pg15},
-    extensions::object_names,
+    Host, NoHost, SessionSnapshot,
+    catalog::{self, Catalog, MemoryCatalog, authority::Authority, session_snapshot::VERSION},
+    compat::version::{pg15, pg19},
     functions::{
         call_scope::{CallScope, TransitionRows},
         overrides::{self, CallEnvironment},
+        trigger_call::TriggerCall,
     },
-    oids::PG_CATALOG,
-    parse::{
-        parsed::not_yet,
-        settings::{self, Assignment},
-    },
-    query::statement::Rows,
+    kernel::{self, kernel_catalog::KernelContext, types::RetainTypesGuard},
+    parse::{parsed::not_yet, settings},
+    statement::Rows,
+    tree::Query,
 };
 
 const SEARCH_PATH: &str = "search_path";
@@ -41,21 +32,24 @@ const SEARCH_PATH: &str = "search_path";
 /// Without a session they are fixed by the [`SessionSnapshot`], so a function's SET clause cannot change them.
 const VALUE_SETTINGS: [&str; 6] =
     ["TimeZone", "DateStyle", "IntervalStyle", "extra_float_digits", "bytea_output", "default_text_search_config"];
-/// The schemas that every database has.
-const FIXED_SCHEMAS: [(&str, u32); 3] = [("pg_catalog", PG_CATALOG), ("pg_toast", 99), ("public", 2200)];
 
 /// The context for evaluating the expressions of a statement or a function body. Creating one does not allocate.
 pub struct Runtime<'a> {
     /// The session's settings when the statement began.
     pub session_snapshot: &'a SessionSnapshot,
-    names: CatalogSource<'a>,
+    catalog: Arc<dyn Catalog>,
+    /// The user-defined types that the statement computes with.
+    types: Option<Arc<[u32]>>,
+    kernel_context: KernelContext,
+    /// The thread's current catalog before this runtime was made, if it has replaced that.
+    outer_catalog: Option<Option<Arc<dyn Catalog>>>,
     host: &'a dyn Host,
     zone: OnceCell<Rc<dyn TimeZone>>,
     /// The executor of user-defined functions. `None` during analysis, where none may run.
-    pub(crate) functions: Option<&'static dyn Functions>,
+    pub functions: Option<&'static dyn Functions>,
     /// The cache of compiled user-defined functions. It is type-erased; the implementation of [`Functions`] downcasts
     /// it.
-    pub(crate) routine_cache: OnceCell<Rc<dyn Any>>,
+    pub routine_cache: OnceCell<Rc<dyn Any>>,
     /// The search paths set by the SET clauses of the functions that are running or being validated, innermost last.
     /// Used only if there is no session to hold the settings.
     search_path_stack: RefCell<Vec<Option<Vec<String>>>>,
@@ -64,22 +58,21 @@ pub struct Runtime<'a> {
     scope: Option<&'a CallScope>,
     /// Set when analysis parses a literal whose value may depend on the clock, the time zone or `DateStyle`, such as
     /// `'now'::timestamp`.
-    pub(crate) has_read_time: Cell<bool>,
-    /// The warnings about the function body that was validated last.
-    pub(crate) warnings: RefCell<Vec<Error>>,
+    pub has_read_time: Cell<bool>,
     _retention: Option<RetainTypesGuard>,
 }
 
 /// Runs user-defined functions.
-pub(crate) trait Functions {
+pub trait Functions {
     /// Returns the value of a function, or all values of a set-returning function. `types` holds the argument types and
-    /// the result type.
+    /// the result type. Unless `is_granted`, the current user needs EXECUTE.
     fn values(
         &self,
         runtime: &Runtime<'_>,
         function: u32,
         types: (&[u32], u32),
         arguments: &[Value],
+        is_granted: bool,
     ) -> Result<Vec<Value>>;
     /// Starts a set-returning function that computes its values on demand. Returns `None`, without calling it, if the
     /// function cannot be streamed.
@@ -91,6 +84,14 @@ pub(crate) trait Functions {
         arguments: &[Value],
         is_in_from: bool,
     ) -> Result<Option<Box<dyn ValueStream>>>;
+    /// Returns the body of a function in SQL for a call with these argument types, if the call may be replaced by it.
+    fn inlinable_body(&self, runtime: &Runtime<'_>, function: u32, types: &[u32]) -> Option<Query>;
+
+    /// Frees the compiled functions that the current thread keeps.
+    fn clear_cache(&self);
+    /// Runs the function of a trigger. `scope` has the depth and the transition tables of the call. Returns the
+    /// function's row, or `None` for NULL.
+    fn trigger(&self, runtime: &Runtime<'_>, call: TriggerCall<'_>, scope: CallScope) -> Result<Option<Vec<Value>>>;
     /// Runs the SQL query `text` on behalf of a built-in function. Returns the column types and the rows.
     fn query(&self, runtime: &Runtime<'_>, text: &str) -> Result<(Vec<u32>, Rows)>;
     /// Runs the function with this name, which is `table_to_xml` or one of its kin.
@@ -98,7 +99,7 @@ pub(crate) trait Functions {
 }
 
 /// The remaining values of a set-returning call (PostgreSQL's value-per-call mode).
-pub(crate) trait ValueStream: Send {
+pub trait ValueStream: Send {
     /// Computes up to `most` further values. Returning fewer means that the function has finished.
     fn next(&mut self, most: usize, runtime: &Runtime<'_>) -> Result<Vec<Value>>;
     /// Returns whether the function has already run to its end, so that `next` only hands out stored values.
@@ -116,42 +117,67 @@ fn no_functions_error() -> Error {
 
 /// Returns whether a value of this type may contain a date or time: true for date/time, range and composite types, and
 /// arrays of them.
-pub(crate) fn may_contain_time(oid: u32) -> bool {
-    rupg_pgcatalog::builtin::type_by_oid(rupg_func::base_type(oid))
-        .is_some_and(|row| matches!(row.category, b'D' | b'R' | b'C') || may_contain_time(row.elem))
+pub fn may_contain_time(oid: u32) -> bool {
+    catalog::type_of(kernel::below_domains(oid))
+        .is_some_and(|row| matches!(row.category, b'D' | b'R' | b'C') || may_contain_time(row.element))
 }
 
-/// The catalog that a runtime resolves names in.
-enum CatalogSource<'a> {
-    /// A catalog with only user-defined types, for parsing and formatting values outside a statement. `None` if only
-    /// built-in types are needed.
-    Types(Option<Arc<AnalyzerCatalog>>),
-    Lent(&'a AnalyzerCatalog),
-    /// A reference-counted catalog, used while a statement is executed.
-    Shared(Arc<AnalyzerCatalog>),
+impl Drop for Runtime<'_> {
+    fn drop(&mut self) {
+        if let Some(outer) = self.outer_catalog.take() {
+            catalog::set_current(outer);
+        }
+    }
+}
+
+/// The executor of user-defined functions, once the process has installed it.
+static FUNCTIONS: std::sync::OnceLock<&'static (dyn Functions + Sync)> = std::sync::OnceLock::new();
+
+/// Installs the executor of user-defined functions for [`Runtime::new`]. Only the first call has an effect.
+pub fn install_functions(functions: &'static (dyn Functions + Sync)) {
+    FUNCTIONS.get_or_init(|| functions);
+}
+
+/// Frees the compiled user-defined functions that the current thread keeps.
+pub fn clear_function_cache() {
+    FUNCTIONS.get().inspect(|functions| functions.clear_cache());
 }
 
 impl<'a> Runtime<'a> {
+    /// Creates the runtime for a statement or a stored expression that was analysed with `catalog`.
+    pub fn new(session_snapshot: &'a SessionSnapshot, catalog: &Arc<dyn Catalog>, host: &'a dyn Host) -> Self {
+        Runtime::for_execution(session_snapshot, catalog, host).with_installed_functions()
+    }
+
+    /// Like [`Runtime::for_type_io`], but the constraints of domains may call user-defined functions.
+    pub(crate) fn for_type(session_snapshot: &'a SessionSnapshot, oid: u32) -> Self {
+        Runtime::for_type_io(session_snapshot, oid).with_installed_functions()
+    }
+
+    fn with_installed_functions(mut self) -> Self {
+        self.functions = FUNCTIONS.get().map(|functions| *functions as &dyn Functions);
+        self
+    }
+
     /// Creates a runtime for parsing and formatting values of the type `oid`, outside a statement.
-    pub(crate) fn for_type_io(session_snapshot: &'a SessionSnapshot, oid: u32) -> Self {
-        types::install_types_for(oid);
-        Runtime::for_user(session_snapshot, CatalogSource::Types(types::catalog_for_type(oid)))
+    pub fn for_type_io(session_snapshot: &'a SessionSnapshot, oid: u32) -> Self {
+        let runtime = Runtime::for_analysis(session_snapshot, &catalog::catalog_of_type(oid));
+        kernel::register_type(oid);
+        runtime
     }
 
     /// Creates a runtime without a catalog. It can only call built-in functions on values of built-in types.
-    pub(crate) fn without_catalog(session_snapshot: &'a SessionSnapshot) -> Self {
-        Runtime::for_user(session_snapshot, CatalogSource::Types(None))
+    pub fn without_catalog(session_snapshot: &'a SessionSnapshot) -> Self {
+        Runtime::with_catalog(session_snapshot, MemoryCatalog::builtin()).with_role_names()
     }
 
-    fn for_user(session_snapshot: &'a SessionSnapshot, names: CatalogSource<'a>) -> Self {
-        session_snapshot.user.authority.iter().for_each(|authority| authority.role_names().install());
-        Runtime::without_role_names(session_snapshot, names)
-    }
-
-    fn without_role_names(session_snapshot: &'a SessionSnapshot, names: CatalogSource<'a>) -> Self {
+    fn with_catalog(session_snapshot: &'a SessionSnapshot, catalog: Arc<dyn Catalog>) -> Self {
         Runtime {
             session_snapshot,
-            names,
+            catalog,
+            types: None,
+            kernel_context: KernelContext::default(),
+            outer_catalog: None,
             host: &NoHost,
             zone: OnceCell::new(),
             functions: None,
@@ -159,85 +185,79 @@ impl<'a> Runtime<'a> {
             search_path_stack: RefCell::default(),
             scope: None,
             has_read_time: Cell::new(false),
-            warnings: RefCell::default(),
             _retention: None,
         }
     }
 
-    /// Creates a runtime for analysing a statement, which resolves its names in the catalog `names`.
-    pub(crate) fn for_analysis(session_snapshot: &'a SessionSnapshot, names: &'a AnalyzerCatalog) -> Self {
-        types::install_catalog_types(names);
-        overrides::register();
-        Runtime::for_user(session_snapshot, CatalogSource::Lent(names))
+    fn with_role_names(self) -> Self {
+        self.session_snapshot.user.authority.iter().for_each(|authority| authority.role_names().install());
+        self
     }
 
-    /// Creates a runtime for formatting the result values of a running statement, whose catalog is `names`.
-    pub(crate) fn for_output(session_snapshot: &'a SessionSnapshot, names: &'a AnalyzerCatalog) -> Self {
-        thread_types::include(names.types());
-        Runtime::for_user(session_snapshot, CatalogSource::Lent(names))
+    /// Makes the runtime's catalog the thread's current one, until the runtime is dropped.
+    fn into_current(mut self) -> Self {
+        self.outer_catalog = Some(catalog::set_current(Some(Arc::clone(&self.catalog))));
+        self
     }
 
-    /// Creates a runtime for executing a statement that was analysed with the catalog `names`.
-    pub(crate) fn for_execution(
+    /// Creates a runtime for the literals and constants of a statement. While it lives, `catalog` is the thread's
+    /// [current catalog](catalog::current).
+    pub fn for_analysis(session_snapshot: &'a SessionSnapshot, catalog: &Arc<dyn Catalog>) -> Self {
+        Runtime::with_catalog(session_snapshot, Arc::clone(catalog)).with_role_names().into_current()
+    }
+
+    /// Like [`Runtime::for_analysis`], for executing a statement in the session `host`.
+    pub fn for_execution(
         session_snapshot: &'a SessionSnapshot,
-        names: &Arc<AnalyzerCatalog>,
+        catalog: &Arc<dyn Catalog>,
         host: &'a dyn Host,
     ) -> Self {
-        thread_types::include(names.types());
-        overrides::register();
-        Runtime {
-            host,
-            _retention: Some(RetainTypesGuard::new()),
-            ..Runtime::for_user(session_snapshot, CatalogSource::Shared(Arc::clone(names)))
-        }
+        let mut runtime = Runtime::for_analysis(session_snapshot, catalog);
+        (runtime.host, runtime._retention) = (host, Some(RetainTypesGuard::new()));
+        runtime
+    }
+
+    /// Makes the [user-defined types](kernel::user_types) of the statement known to the kernels.
+    #[must_use]
+    pub fn with_types(mut self, types: &Arc<[u32]>) -> Self {
+        types.iter().copied().for_each(kernel::register_type);
+        self.types = (!types.is_empty()).then(|| Arc::clone(types));
+        self
     }
 
     /// Enables calls of user-defined functions.
-    pub(crate) fn with_functions(self, functions: &'static dyn Functions) -> Self {
-        Runtime { functions: Some(functions), ..self }
+    #[must_use]
+    pub fn with_functions(mut self, functions: &'static dyn Functions) -> Self {
+        self.functions = Some(functions);
+        self
     }
 
     /// Creates the runtime for the body of a user-defined function. `self` is the caller's runtime.
-    pub(crate) fn for_body(&self, names: &Arc<AnalyzerCatalog>, scope: &'a CallScope, routines: Rc<dyn Any>) -> Self {
-        thread_types::include(names.types());
-        Runtime {
-            host: self.host,
-            functions: self.functions,
-            routine_cache: routines.into(),
-            search_path_stack: self.search_path_stack.clone(),
-            scope: Some(scope),
-            _retention: Some(RetainTypesGuard::new()),
-            ..Runtime::without_role_names(self.session_snapshot, CatalogSource::Shared(Arc::clone(names)))
-        }
+    pub fn for_body(&self, catalog: &Arc<dyn Catalog>, scope: &'a CallScope, routines: Rc<dyn Any>) -> Self {
+        let mut body = Runtime::with_catalog(self.session_snapshot, Arc::clone(catalog)).into_current();
+        (body.host, body.functions, body.scope) = (self.host, self.functions, Some(scope));
+        (body.routine_cache, body.search_path_stack) = (routines.into(), self.search_path_stack.clone());
+        body._retention = Some(RetainTypesGuard::new());
+        body
     }
 
-    /// Makes sure that the statement's user-defined types and functions are registered with the rupg library on this
-    /// thread. Other work on the thread may have unregistered them. Cheap if they are still registered.
+    /// Makes the runtime's catalog and types those of the thread again, after other work may have replaced them.
     #[inline]
     pub fn activate(&self) {
-        if let CatalogSource::Shared(names) = &self.names {
-            thread_types::include(names.types());
+        if self.outer_catalog.is_some() {
+            catalog::keep_current(&self.catalog);
+            self.types.iter().flat_map(|types| types.iter().copied()).for_each(kernel::register_type);
         }
     }
 
-    /// Returns the catalog in which names are resolved, or `None` if this runtime handles only built-in types.
-    pub fn names(&self) -> Option<&AnalyzerCatalog> {
-        match &self.names {
-            CatalogSource::Types(names) => names.as_deref(),
-            CatalogSource::Lent(names) => Some(names),
-            CatalogSource::Shared(names) => Some(names),
-        }
+    /// The catalog in which names are resolved.
+    pub fn catalog(&self) -> &Arc<dyn Catalog> {
+        &self.catalog
     }
 
-    /// Returns the catalog as an `Arc`, as required for calling user-defined functions. Fails with 0A000 if this
-    /// runtime only borrows its catalog or has none.
-    pub(crate) fn shared_catalog(&self) -> Result<&Arc<AnalyzerCatalog>> {
-        match &self.names {
-            // A runtime that was made for parsing values (`Types`) may need to call functions too, when it evaluates a
-            // domain's CHECK constraint.
-            CatalogSource::Shared(names) | CatalogSource::Types(Some(names)) => Ok(names),
-            _ => Err(no_functions_error()),
-        }
+    /// Returns the executor of user-defined functions. Fails with 0A000 where none may run.
+    pub(crate) fn user_functions(&self) -> Result<&'static dyn Functions> {
+        self.functions.ok_or_else(no_functions_error)
     }
 
     /// The session that runs the statement.
@@ -247,11 +267,12 @@ impl<'a> Runtime<'a> {
 
     /// Returns the privilege checker for the current user. A function may have changed the user since the statement
     /// began.
-    pub(crate) fn authority(&self) -> Option<Arc<dyn Authority>> {
+    pub fn authority(&self) -> Option<Arc<dyn Authority>> {
         self.host.authority().or_else(|| self.session_snapshot.user.authority.clone())
     }
 
-    pub(crate) fn call_scope(&self) -> &'a CallScope {
+    /// The context of the function body or statement that this runtime runs.
+    pub fn call_scope(&self) -> &'a CallScope {
         self.scope.unwrap_or_else(|| self.host.call_scope())
     }
 
@@ -262,15 +283,14 @@ impl<'a> Runtime<'a> {
 
     /// Returns the text form of a non-NULL value, using the output function of the type `oid`.
     pub fn output(&self, oid: u32, value: &Value) -> Result<String> {
-        let value = object_names::to_printable(oid, value, self);
-        let (mut text, (oid, value)) = (Vec::new(), lsn_output::to_printable(oid, &value));
+        let (mut text, (oid, value)) = (Vec::new(), kernel::to_printable(oid, value, self));
         rupg_func::output(oid, &value, self, &mut text)?;
         String::from_utf8(text).map_err(|_| Error::internal("an output is not UTF-8"))
     }
 
     /// Returns a copy of the session snapshot [`Runtime::session_snapshot`] with the current values of the settings
     /// that a function may have changed, such as the time zone.
-    pub(crate) fn current_session_snapshot(&self) -> SessionSnapshot {
+    pub fn current_session_snapshot(&self) -> SessionSnapshot {
         let mut session_snapshot = self.session_snapshot.clone();
         if let Some(now) = self.host.value_settings() {
             (session_snapshot.zone, session_snapshot.date_format, session_snapshot.interval_style) =
@@ -283,7 +303,7 @@ impl<'a> Runtime<'a> {
     }
 
     /// Fails with 0A000 if one of a function's settings (`name=value`) needs a session and there is none.
-    pub(crate) fn check_function_settings(&self, config: &[String]) -> Result<()> {
+    pub fn check_function_settings(&self, config: &[String]) -> Result<()> {
         let mut settings = config.iter().filter_map(|setting| setting.split_once('='));
         match settings.find(|(name, _)| VALUE_SETTINGS.contains(name) && self.host.statements().is_none()) {
             Some((name, _)) => {
@@ -293,13 +313,78 @@ impl<'a> Runtime<'a> {
         }
     }
 
-    fn namespace_of(&self, name: &str) -> Option<u32> {
-        if name == "pg_temp" {
-            return self
-                .namespace_of(self.session_snapshot.schemas.iter().find(|schema| schema.starts_with("pg_temp_"))?);
+    /// Checks USAGE on the schemas of the objects that qualified names have found. `value` is what `text` was read as, and
+    /// may be an array.
+    pub(crate) fn check_named_schema(&self, type_oid: u32, text: &str, value: &Value) -> Result<()> {
+        let (named_type, single, elements) = match value {
+            Value::Oid(_) => (type_oid, Some(value), &[][..]),
+            Value::Array(array) => (kernel::element_type(type_oid).unwrap_or(0), None, &array.values[..]),
+            _ => return Ok(()),
+        };
+        let has_schema = kernel::names::kind_of(kernel::below_domains(named_type))
+            .is_some_and(|kind| kind != rupg_types::RegKind::Namespace);
+        let Some(authority) = (has_schema && text.contains('.')).then(|| self.authority()).flatten() else {
+            return Ok(());
+        };
+        single.into_iter().chain(elements.iter().flatten()).try_for_each(|item| match item {
+            Value::Oid(object) => authority.check_schema_of(*object),
+            _ => Ok(()),
+        })
+    }
+
+    /// Parses the text form of a value of the type `oid`. In a user's statement, it also checks the domains within it.
+    pub fn input(&self, oid: u32, text: &str, type_mod: i32) -> Result<Value> {
+        self.has_read_time.set(self.has_read_time.get() || may_contain_time(oid));
+        let value = kernel::input(oid, &pg15::adapt_input_text(oid, text)?, type_mod, self)?;
+        self.check_named_schema(oid, text, &value)?;
+        // A stored definition has no `authority`. It must stay readable even if a domain got a constraint later.
+        if self.session_snapshot.user.authority.is_some() {
+            self.check_literal(oid, &value)?;
+            pg19::check_path_methods(&value)?;
         }
-        let fixed = FIXED_SCHEMAS.iter().find(|(candidate, _)| *candidate == name).map(|(_, oid)| *oid);
-        fixed.or_else(|| self.names()?.catalog().schema_by_name(name).map(|schema| schema.oid))
+        Ok(value)
+    }
+
+    /// Returns the value of a setting that the runtime knows: one for values, or one with a dot in its name.
+    pub fn setting(&self, name: &str) -> Option<String> {
+        rupg_func::Session::setting(self, name)
+    }
+
+    /// Returns `statement_timestamp()`.
+    pub fn statement_start(&self) -> i64 {
+        rupg_func::Session::statement_start(self)
+    }
+
+    /// Returns the text of a value as the content of an XML element.
+    pub fn xml_content(&self, oid: u32, value: &Value) -> Result<String> {
+        let (oid, value) = kernel::to_printable(oid, value, self);
+        rupg_func::xml_value(oid, &value, true, self)
+    }
+
+    /// Calls a function that an extension implements natively. Returns `None` for any other function.
+    pub fn call_native(&self, function: u32, types: (&[u32], u32), arguments: &[Value]) -> Option<Result<Vec<Value>>> {
+        if let Some(name) = overrides::session_extension_symbol(function) {
+            return Some(self.host.call(name, types.0, arguments, types.1).map(|value| vec![value]));
+        }
+        let call = rupg_func::Call { session: self, args: types.0, ret: types.1, variadic: false, want: None };
+        crate::extensions::call(function, &call, arguments)
+    }
+
+    /// The schemas of the search path, which a running function may have changed.
+    pub fn schemas(&self) -> Vec<String> {
+        rupg_func::Session::schemas(self)
+    }
+
+    /// Applies the search path among a function's settings (`name=value`) where there is no session, until
+    /// [`Runtime::pop_function_settings`].
+    pub fn push_function_settings(&self, config: &[String]) {
+        let path_setting = config.iter().find_map(|setting| setting.strip_prefix(SEARCH_PATH)?.strip_prefix('='));
+        self.search_path_stack.borrow_mut().push(path_setting.map(settings::split_search_path));
+    }
+
+    /// Undoes the last [`Runtime::push_function_settings`].
+    pub fn pop_function_settings(&self) {
+        self.search_path_stack.borrow_mut().pop();
     }
 }
 
@@ -378,7 +463,7 @@ impl rupg_func::Session for Runtime<'_> {
     }
     fn setting(&self, name: &str) -> Option<String> {
         if name == crate::collation::LetterRules::SETTING {
-            return self.names()?.collations.default.ctype.setting_value().map(str::to_owned);
+            return self.catalog.default_collation().rules.ctype.setting_value().map(str::to_owned);
         }
         let now = self.host.value_settings();
         match name.to_ascii_lowercase().as_str() {
@@ -405,14 +490,16 @@ impl rupg_func::Session for Runtime<'_> {
     fn strong_random(&self, buffer: &mut [u8]) {
         getrandom::fill(buffer).expect("the system gives random bytes");
     }
-    fn catalog(&self) -> Option<&Catalog> {
-        self.names().map(|names| &**names.catalog())
+    fn catalog(&self) -> Option<&rupg_catalog::Catalog> {
+        Some(self.kernel_context.get(&*self.catalog))
     }
+
     fn input_checks(&self, oid: u32, value: &Value) -> Result<Option<Error>> {
-        crate::compat::nested_domains::find_violation(oid, value, self)
+        self.domain_violation(oid, value)
     }
+
     fn run_query(&self, text: &str) -> Result<(Vec<u32>, Rows)> {
-        self.functions.ok_or_else(no_functions_error)?.query(self, text)
+        self.user_functions()?.query(self, text)
     }
     fn warn(&self, warning: Error) {
         self.host.notice(warning);
@@ -420,114 +507,10 @@ impl rupg_func::Session for Runtime<'_> {
     fn call_function(&self, function: u32, types: &[u32], result_type: u32, arguments: &[Value]) -> Result<Vec<Value>> {
         if overrides::is_override(function) {
             let call = rupg_func::Call { session: self, args: types, ret: result_type, variadic: false, want: None };
-            let map_to_xml =
-                |name: &str| self.functions.ok_or_else(no_functions_error)?.map_to_xml(self, name, arguments);
-            let around = CallEnvironment { env: self, names: self.names(), host: self.host, map_to_xml: &map_to_xml };
-            return thread_types::with_types_restored(|| overrides::call(&call, function, arguments, &around));
+            let map_to_xml = |name: &str| self.user_functions()?.map_to_xml(self, name, arguments);
+            let around = CallEnvironment { catalog: &*self.catalog, host: self.host, map_to_xml: &map_to_xml };
+            return overrides::call(&call, function, arguments, &around);
         }
-        self.functions.ok_or_else(no_functions_error)?.values(self, function, (types, result_type), arguments)
-    }
-}
-
-impl crate::parse::plpgsql::BodyEnv for Runtime<'_> {
-    fn named_collation(&self, name: &[String], type_oid: u32) -> Result<u32> {
-        let names = self.names().filter(|names| names.type_collation(type_oid).is_some());
-        let names = names.ok_or_else(|| crate::catalog::collations::not_collatable_error(type_oid))?;
-        names.find_collation(name, &rupg_func::Session::schemas(self)).map(|collation| collation.oid)
-    }
-    fn column_collation(&self, table: u32, column: &str) -> Option<u32> {
-        let names = self.names()?;
-        let (at, column_row) = names
-            .catalog()
-            .relation(table)?
-            .columns
-            .iter()
-            .enumerate()
-            .find(|(_, candidate)| candidate.name == column)?;
-        names
-            .column_collation((table, at), column_row.ty)
-            .map(|collation| collation.oid)
-            .filter(|collation_oid| *collation_oid != crate::collation::DEFAULT)
-    }
-    fn system_table(&self, name: &str) -> Option<usize> {
-        crate::relations::index_of(crate::relations::PG_CATALOG, name)
-    }
-    fn custom_settings(&self) -> &std::collections::BTreeMap<String, String> {
-        &self.session_snapshot.extensions
-    }
-}
-
-impl rupg_analyze::Env for Runtime<'_> {
-    fn search_path(&self) -> Vec<u32> {
-        let schemas = rupg_func::Session::schemas(self);
-        let mut path = Vec::from_iter(schemas.iter().filter_map(|name| self.namespace_of(name)));
-        if let CatalogSource::Shared(_) = self.names {
-            let builtins = path.iter().position(|schema| *schema == PG_CATALOG).map_or(0..0, |at| at..at + 1);
-            path.splice(builtins, [overrides::NAMESPACE, PG_CATALOG]);
-        }
-        path
-    }
-    fn namespace(&self, name: &str) -> Option<u32> {
-        self.namespace_of(name)
-    }
-    fn database(&self) -> String {
-        self.session_snapshot.database.clone()
-    }
-    fn input(&self, oid: u32, text: &str, type_mod: i32) -> Result<Value> {
-        self.has_read_time.set(self.has_read_time.get() || may_contain_time(oid));
-        let value =
-            crate::extensions::base_type::forms::input(oid, &pg15::adapt_input_text(oid, text)?, type_mod, self)?;
-        // Check a literal against domain constraints only in a user's statement. A stored definition, which has no
-        // `authority`, must stay readable even if a constraint was added to the domain later.
-        if self.session_snapshot.user.authority.is_some() {
-            crate::compat::nested_domains::check_literal(oid, &value, self)?;
-            crate::compat::version::pg19::check_path_methods(&value)?;
-        }
-        Ok(value)
-    }
-    fn catalog(&self) -> Option<&Catalog> {
-        self.names().map(|names| &**names.catalog())
-    }
-    fn transition_table(&self, name: &str) -> Option<u32> {
-        self.call_scope()
-            .transition_relation(name)
-            .filter(|_| !self.names().is_some_and(|names| names.is_read_by_view(name)))
-    }
-    fn check_function(&self, function: &rupg_catalog::Function) -> Result<()> {
-        crate::parse::plpgsql::validate(function, self).map(|warnings| *self.warnings.borrow_mut() = warnings)
-    }
-    fn check_function_bodies(&self) -> bool {
-        self.session_snapshot.check_bodies
-    }
-    /// Converts a SET clause of CREATE FUNCTION.
-    fn function_setting(&self, set: &rupg_sql::nodes::VariableSetStmt) -> Result<(String, Option<String>)> {
-        let Assignment { name, value } = Assignment::from_stored_node(set)?;
-        Ok((settings::spelling(&name.unwrap_or_default()).to_owned(), value))
-    }
-    fn push_function_settings(&self, config: &[String]) -> Result<()> {
-        let path_setting = config.iter().find_map(|setting| setting.strip_prefix(SEARCH_PATH)?.strip_prefix('='));
-        self.search_path_stack.borrow_mut().push(path_setting.map(settings::split_search_path));
-        Ok(())
-    }
-    fn pop_function_settings(&self) {
-        self.search_path_stack.borrow_mut().pop();
-    }
-    fn evaluate(&self, expr: &rupg_analyze::Expr) -> Result<Value> {
-        rupg_exec::evaluate(expr, self)
-    }
-    fn deparse_constant(&self, text: &str) -> Result<String> {
-        rupg_func::deparse_constant(text, self)
-    }
-    fn compare(&self, oid: u32, a: &Value, b: &Value) -> Result<std::cmp::Ordering> {
-        let collators = self.names().map_or(&[][..], |names| &names.collations.of_bounds[..]);
-        let Some((_, Some(collator))) = collators.iter().find(|(collation_oid, _)| *collation_oid == oid) else {
-            return crate::compat::partition_keys::compare(oid, a, b, self);
-        };
-        let [a, b] = [a, b]
-            .map(|bound| collator.to_sort_key_value(bound, crate::functions::collations::runtime::text_form(oid)));
-        crate::compat::partition_keys::compare(crate::collation::key_type(oid), &a, &b, self)
-    }
-    fn deparse(&self, text: &str, relation: u32) -> Result<String> {
-        rupg_func::deparse_relation_expression(&crate::compat::operator_lists::to_printable(text)?, relation, self)
+        self.user_functions()?.values(self, function, (types, result_type), arguments, false)
     }
 }

@@ -3,17 +3,18 @@
 
 use std::sync::Arc;
 
-use rupg_analyze::{Aggref, Expr, ExprKind, Frame, FrameBound, FrameMode, NullTreatment};
 use rupg_common::{Error, Result, SqlState};
 use rupg_types::Value;
 
 use crate::{
     Runtime,
     aggregate::AggregateFunction,
-    eval::{Environment, LazyCompiledExpr, Scalar, function, function::Function},
+    eval::{
+        Environment, LazyCompiledExpr, Scalar, SortOrder,
+        function::{self, Function},
+    },
     parse::parsed::not_yet,
-    tree,
-    tree::Volatility,
+    tree::{self, Aggref, Expr, ExprKind, Frame, FrameBound, FrameMode, Volatility},
 };
 
 /// A window function call in a plan.
@@ -79,9 +80,6 @@ impl WindowCall {
 
 fn compile(expr: &Expr, frame: &Frame, runtime: &Runtime<'_>) -> Result<WindowFunction> {
     let ExprKind::Window(call) = &expr.kind else { return Err(Error::internal("an expression has no OVER")) };
-    if call.nulls != NullTreatment::None {
-        return Err(Error::new(SqlState::SYNTAX_ERROR, "syntax error at or near \"NULLS\""));
-    }
     if call.agg {
         let aggregate = Aggref {
             oid: call.oid,
@@ -98,7 +96,7 @@ fn compile(expr: &Expr, frame: &Frame, runtime: &Runtime<'_>) -> Result<WindowFu
         };
         // A moving aggregate removes the rows that leave the frame, and evaluates their arguments a second time to do
         // so. So it cannot be used with volatile arguments.
-        let may_move = frame.start_bound() != FrameBound::UnboundedPreceding
+        let may_move = frame.start_bound != FrameBound::UnboundedPreceding
             && tree::behaviour(expr).0 != Volatility::Volatile
             && expr.find(0, &mut |part, _| matches!(part.kind, ExprKind::SubColumn(_)).then_some(())).is_none();
         let function = Box::new(AggregateFunction::new(&aggregate, expr.ty, may_move, runtime)?);
@@ -106,7 +104,7 @@ fn compile(expr: &Expr, frame: &Frame, runtime: &Runtime<'_>) -> Result<WindowFu
     }
     let row = function::catalog_row(call.oid, runtime)?;
     let [first, second, third] = [0, 1, 2].map(|at| call.args.get(at).cloned().map(Scalar::new));
-    let name = row.src.trim_end_matches("_and_default").trim_end_matches("_with_offset");
+    let name = row.source.trim_end_matches("_and_default").trim_end_matches("_with_offset");
     Ok(match (name.strip_prefix("window_").unwrap_or_default(), first) {
         ("row_number", _) => WindowFunction::RowNumber,
         ("rank", _) => WindowFunction::Rank,
@@ -118,7 +116,7 @@ fn compile(expr: &Expr, frame: &Frame, runtime: &Runtime<'_>) -> Result<WindowFu
         ("lag", Some(value)) => WindowFunction::Shift { direction: -1, value, offset: second, default: third },
         ("first_value" | "nth_value", Some(value)) => WindowFunction::NthValue(value, second),
         ("last_value", Some(value)) => WindowFunction::LastValue(value),
-        _ => return Err(not_yet(&format!("window function {}", function::signature(row)))),
+        _ => return Err(not_yet(&format!("window function {}", function::signature(&row)))),
     })
 }
 
@@ -127,6 +125,8 @@ fn compile(expr: &Expr, frame: &Frame, runtime: &Runtime<'_>) -> Result<WindowFu
 pub struct WindowFrame {
     frame: Arc<Frame>,
     offsets: [Option<Scalar>; 2],
+    /// Whether the first sort key is ascending, and whether its NULLs come first.
+    direction: (bool, bool),
 }
 
 /// The start or the end of a window frame, relative to the current row.
@@ -177,8 +177,10 @@ impl RangeEdge {
 
 impl WindowFrame {
     /// Wraps a window frame clause. Its offsets may read only parameters, subqueries and columns of outer queries.
-    pub fn new(frame: Frame) -> Self {
+    /// `order` is that of the first key of the window's ORDER BY.
+    pub fn new(frame: Frame, order: Option<&SortOrder>) -> Self {
         WindowFrame {
+            direction: order.map_or((true, false), |order| (!order.descending, order.nulls_first)),
             offsets: [&frame.start, &frame.end].map(|offset| offset.clone().map(Scalar::new)),
             frame: Arc::new(frame),
         }
@@ -203,10 +205,10 @@ impl WindowFrame {
     fn eval_edge(&self, is_end: bool, environment: &mut dyn Environment) -> Result<FrameEdge> {
         let frame = self.frame();
         let (bound, in_range, name) = match is_end {
-            false => (frame.start_bound(), frame.start_in_range, "starting"),
-            true => (frame.end_bound(), frame.end_in_range, "ending"),
+            false => (frame.start_bound, frame.start_in_range, "starting"),
+            true => (frame.end_bound, frame.end_in_range, "ending"),
         };
-        let count = if frame.mode() == FrameMode::Rows { FrameEdge::Rows } else { FrameEdge::Groups };
+        let count = if frame.mode == FrameMode::Rows { FrameEdge::Rows } else { FrameEdge::Groups };
         let Some(offset) = &self.offsets[usize::from(is_end)] else {
             return Ok(if bound == FrameBound::CurrentRow { count(0) } else { FrameEdge::Unbounded });
         };
@@ -214,10 +216,10 @@ impl WindowFrame {
         let is_preceding = bound == FrameBound::Preceding;
         match offset.eval(environment)? {
             Value::Null => refuse(SqlState::NULL_VALUE_NOT_ALLOWED, "null"),
-            offset if frame.mode() == FrameMode::Range => {
+            offset if frame.mode == FrameMode::Range => {
                 let row = function::catalog_row(in_range, environment.runtime())?;
-                let in_range = Function::new(in_range, row.argtypes.to_vec(), row.rettype, environment.runtime())?;
-                let (is_ascending, nulls_first) = (frame.in_range_asc, frame.in_range_nulls_first);
+                let in_range = Function::new(in_range, row.input_types.clone(), row.result, environment.runtime())?;
+                let (is_ascending, nulls_first) = self.direction;
                 Ok(FrameEdge::Range(Box::new(RangeEdge {
                     in_range,
                     offset,

@@ -9,14 +9,12 @@ use pg::{
     tree::{self, BoolOp, BoolTest, Expr, ExprKind, FuncForm, Query},
 };
 
+pub(crate) use crate::columns::Columns;
 use crate::predicate;
 
 /// The maximum size, in nodes, of an expression that is inlined at each of its uses. Without a limit, nested subqueries
 /// that each read a column twice would double the expression at every level.
 const MAX_COPIED_NODES: usize = 500;
-
-/// A set of registers (the executor's value slots, one per column).
-pub(crate) type Columns = BTreeSet<ColumnId>;
 
 /// Computed columns: each is a register (value slot) and the expression assigned to it. An expression may read earlier
 /// registers.
@@ -154,7 +152,7 @@ pub(crate) fn rejects_null(condition: &Expr, is_null: &dyn Fn(ColumnId) -> bool)
         | ExprKind::BooleanTest(operand, BoolTest::IsTrue | BoolTest::IsFalse | BoolTest::IsNotUnknown) => {
             propagates_null(operand, is_null)
         }
-        ExprKind::ScalarArrayOp { func, any: true, args } => {
+        ExprKind::ScalarArrayOp { func, any: true, args, .. } => {
             is_strict(*func) && args.iter().any(|operand| propagates_null(operand, is_null))
         }
         _ => propagates_null(condition, is_null),

@@ -16,6 +16,7 @@
 pub mod access;
 mod bind;
 mod columnar;
+mod columns;
 pub mod cost;
 pub mod explain;
 mod expression;
@@ -27,6 +28,7 @@ pub mod plan;
 mod rewrite;
 mod source;
 mod state;
+pub mod triggers;
 mod upper;
 
 use catalog::error::SqlResult;

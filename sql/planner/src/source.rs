@@ -15,7 +15,7 @@ use crate::{
 
 /// A pseudo attribute number in the rows of [`QueryPlanner::plan_clause`], for a value that is NULL exactly if the row
 /// is missing. A row without it always exists.
-pub(crate) const PRESENCE: i16 = -9;
+pub(crate) const PRESENCE: i16 = pg::tree::PRESENCE_ATTNUM;
 
 /// Plans the queries inside a write statement, such as its source rows. The `write` and `ctes` fields of the given
 /// queries are ignored: the caller handles the write, and the WITH queries are already in scope.

@@ -1,6 +1,6 @@
 //! The planner's input, and the state that all phases share while planning one statement.
 
-use std::{collections::BTreeMap, rc::Rc, sync::Arc};
+use std::{borrow::Cow, collections::BTreeMap, rc::Rc, sync::Arc};
 
 use catalog::{
     CatalogSnapshot, Table,
@@ -63,11 +63,11 @@ pub(crate) struct PlannerState<'a> {
 
 impl<'a> PlannerState<'a> {
     pub fn new(request: PlanRequest<'a>) -> Self {
-        let (columns, sublinks, derived, derived_paths, ctes, aliases) = Default::default();
+        let (sublinks, derived, derived_paths, ctes, aliases) = Default::default();
         PlannerState {
             request,
             estimator: Estimator::new(request.example_parameters),
-            columns,
+            columns: Vec::with_capacity(16),
             sublinks,
             derived,
             derived_paths,
@@ -87,17 +87,25 @@ impl<'a> PlannerState<'a> {
     }
 
     /// Allocates a register (a value slot of the executor) for a column of a relation.
-    pub fn named_column(&mut self, type_oid: u32, relation: &str, name: &str) -> ColumnId {
-        self.columns.push(PlanColumn { type_oid, relation: relation.to_owned(), name: name.to_owned() });
+    pub fn named_column(&mut self, type_oid: u32, relation: &str, name: impl Into<Cow<'static, str>>) -> ColumnId {
+        let relation = match self.columns.last() {
+            Some(previous) if *previous.relation == *relation => Arc::clone(&previous.relation),
+            _ => Arc::from(relation),
+        };
+        self.columns.push(PlanColumn { type_oid, relation, name: name.into() });
         ColumnId(self.columns.len() as u32 - 1)
     }
 
     /// Returns a table alias that is unique for EXPLAIN (`t`, `t_1`, `t_2`), and labels the table's registers (value
-    /// slots) with it.
+    /// slots) with it. They must be labelled with `name` so far.
     pub fn unique_alias(&mut self, name: &str, columns: impl Iterator<Item = ColumnId>) -> String {
         let earlier = *self.alias_counts.entry(name.to_owned()).and_modify(|count| *count += 1).or_default();
-        let alias = if earlier == 0 { name.to_owned() } else { format!("{name}_{earlier}") };
-        columns.for_each(|column| self.columns[column.index()].relation.clone_from(&alias));
+        if earlier == 0 {
+            return name.to_owned();
+        }
+        let alias = format!("{name}_{earlier}");
+        let label = Arc::<str>::from(alias.as_str());
+        columns.for_each(|column| self.columns[column.index()].relation.clone_from(&label));
         alias
     }
 
@@ -108,8 +116,7 @@ impl<'a> PlannerState<'a> {
 
     /// Returns the stored table that the analysed statement refers to by `oid`; `None` for any other relation.
     pub fn find_table(&self, oid: u32) -> Option<Table> {
-        let (schema, name) = self.names().relation(oid)?;
-        self.request.catalog.table(schema, name).cloned()
+        self.request.catalog.by_id(pg::oids::id_of(oid)?).cloned()
     }
 
     /// Returns the virtual generated columns of the table with this oid, if it is a table that has any.
@@ -139,8 +146,8 @@ impl AccessCatalog for PlannerState<'_> {
         self.request.has_dead_rows
     }
 
-    fn names(&self) -> &pg::AnalyzerCatalog {
-        self.request.statement.names()
+    fn names(&self) -> &dyn pg::Catalog {
+        &**self.request.statement.catalog()
     }
 
     fn snapshot(&self) -> &CatalogSnapshot {

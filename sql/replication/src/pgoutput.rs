@@ -50,8 +50,8 @@ pub enum Output {
 /// Encodes transactions for one consumer.
 pub(crate) struct Encoder {
     relations: RelationCache,
-    /// The user-defined types as of the last change, and whether they are those of the present catalog.
-    types: Option<(PastTypes, bool)>,
+    /// The user-defined types of the present catalog, once a change has needed them.
+    types: Option<PastTypes>,
     values: ValueWriter,
     sends_messages: bool,
     stream: MessageStream,
@@ -84,7 +84,7 @@ impl Encoder {
     fn forget_definitions(&mut self) {
         self.relations.by_storage.clear();
         self.values.set_catalog(self.relations.catalog.clone());
-        self.types.iter_mut().for_each(|(_, is_current)| *is_current = false);
+        self.types = None;
     }
 
     /// Starts a transaction.
@@ -136,12 +136,7 @@ impl Encoder {
     }
 
     fn types(&mut self) -> PastTypes {
-        if let Some((types, true)) = &self.types {
-            return types.clone();
-        }
-        let types = PastTypes::new(&self.relations.catalog, self.types.as_ref().map(|(earlier, _)| earlier));
-        self.types = Some((types.clone(), true));
-        types
+        self.types.get_or_insert_with(|| PastTypes::new(&self.relations.catalog)).clone()
     }
 
     fn encode_row(&mut self, change: &RowChange) -> SqlResult<()> {

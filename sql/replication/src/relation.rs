@@ -307,7 +307,8 @@ fn build_schema_messages(
 /// Returns the Type message of a column's type. For a domain it has the name of the base type.
 fn type_message(catalog: &CatalogSnapshot, pg_type: PgType, settings: &OutputSettings) -> SqlResult<Message> {
     let (base, _) = pg::types::below_domains(pg_type.oid(), -1);
-    let row = pg::types::row(base).ok_or_else(|| SqlError::internal(format!("type {base} is not in the catalog")))?;
+    let row =
+        pg::catalog::type_of(base).ok_or_else(|| SqlError::internal(format!("type {base} is not in the catalog")))?;
     let schema = match pg::oids::definer_of_type(base) {
         Some(id) => catalog.object(id).map(|object| &*object.schema).or_else(|| Some(&*catalog.by_id(id)?.schema)),
         None => oids::namespace_name(row.namespace),
@@ -317,6 +318,6 @@ fn type_message(catalog: &CatalogSnapshot, pg_type: PgType, settings: &OutputSet
     Ok(Message::Type {
         type_id: pg_type.oid(),
         namespace,
-        type_name: settings.check_name_encoding(row.name)?.to_owned(),
+        type_name: settings.check_name_encoding(&row.name)?.to_owned(),
     })
 }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use catalog::{
-    CatalogSnapshot, analyzer_catalog,
+    CatalogSnapshot,
     error::{SqlError, SqlResult},
     types::{ColumnType, Datum, FormatSettings, PgType, binary, text, values},
 };
-use pg::{AnalyzerCatalog, Conversion, Encoding, SessionSnapshot, Value};
+use pg::{Catalog, Conversion, Encoding, SessionSnapshot};
 use pg_walstream::ColumnData;
 
 use crate::sorted_writes::shared_copy;
@@ -38,39 +38,12 @@ impl OutputSettings {
     }
 }
 
-/// The objects that values of `regclass` and its kin can name. They are loaded for the first such value.
-struct LazyAnalyzerCatalog {
-    catalog: CatalogSnapshot,
-    analyzer_catalog: Option<Arc<AnalyzerCatalog>>,
-}
-
-impl LazyAnalyzerCatalog {
-    fn get(&mut self) -> SqlResult<&Arc<AnalyzerCatalog>> {
-        let names = match self.analyzer_catalog.take() {
-            Some(names) => names,
-            None => {
-                let types = PgType::all().filter(|row| row.pg_type.is_named()).map(|row| row.name);
-                analyzer_catalog::of(&Vec::from_iter(types).join(" "), &self.catalog)?
-            }
-        };
-        Ok(self.analyzer_catalog.insert(names))
-    }
-}
-
-/// Returns true if a value is or contains an oid, which its type may show as an object's name.
-fn has_oid(value: &Value) -> bool {
-    match value {
-        Value::Array(array) => array.values.iter().flatten().any(has_oid),
-        Value::Record(record) => record.values.iter().any(has_oid),
-        _ => matches!(value, Value::Oid(_)),
-    }
-}
-
 /// Converts datums to the columns of a tuple.
 pub(crate) struct ValueWriter {
     pub settings: OutputSettings,
     is_binary: bool,
-    names: LazyAnalyzerCatalog,
+    /// The objects that values of `regclass` and its kin can name.
+    catalog: Arc<dyn Catalog>,
     text: String,
     binary: BytesMut,
     /// The spare room from which the columns are cut.
@@ -80,14 +53,13 @@ pub(crate) struct ValueWriter {
 impl ValueWriter {
     /// Creates a writer of values in binary or text format. `catalog` provides the names of types and other objects.
     pub fn new(settings: OutputSettings, is_binary: bool, catalog: CatalogSnapshot) -> Self {
-        let (names, (text, binary, buffer)) =
-            (LazyAnalyzerCatalog { catalog, analyzer_catalog: None }, Default::default());
-        ValueWriter { settings, is_binary, names, text, binary, buffer }
+        let (text, binary, buffer) = Default::default();
+        ValueWriter { settings, is_binary, catalog: catalog.shared(), text, binary, buffer }
     }
 
     /// Sets the catalog whose objects the following values may name.
     pub fn set_catalog(&mut self, catalog: CatalogSnapshot) {
-        self.names = LazyAnalyzerCatalog { catalog, analyzer_catalog: None };
+        self.catalog = catalog.shared();
     }
 
     /// Returns a value as a column. Fails with 22P05 for a character that the encoding lacks.
@@ -105,11 +77,8 @@ impl ValueWriter {
             Datum::Other(stored) if let Some(text) = values::stored_text(stored, pg_type) => text.as_bytes(),
             _ if matches!(datum, Datum::Other(_)) || pg_type.is_named() => {
                 let value = values::value(datum, column_type)?;
-                let text = match has_oid(&value) {
-                    true => self.names.get()?.output(pg_type.oid(), &value, session_snapshot)?,
-                    false => pg::io::output(pg_type.oid(), &value, session_snapshot)?,
-                };
-                self.text = text.unwrap_or_default();
+                self.text =
+                    pg::io::output_in(&self.catalog, pg_type.oid(), &value, session_snapshot)?.unwrap_or_default();
                 self.text.as_bytes()
             }
             _ => {

@@ -12,6 +12,7 @@ use std::{
     sync::Arc,
 };
 
+use analyzer::ddl::Deferral;
 use bytes::Bytes;
 use catalog::{
     TableDescriptor,
@@ -22,8 +23,9 @@ use catalog::{
 use executor::trigger::{applies, fire_for_row};
 use gateway::cancel::StatementGuard;
 use kv::{RowLockMode, ScanOptions, Txn};
-use pg::{Operation, Timing, Value, ddl::Deferral};
+use pg::{Operation, Value};
 use pg_walstream::ColumnData;
+use planner::triggers::Timing;
 use replication::subscription::stream::RowChange;
 use session::{HostScope, Session, SessionEvaluator};
 use table::{
@@ -526,7 +528,7 @@ impl<'a> ApplyBatch<'a> {
             old.map(|(_, row)| visible_values(table, row)).transpose()?,
             new.as_ref().map(|row| visible_values(table, row)).transpose()?,
         ];
-        let returned = self.session.with_runtime(&all.names, HostScope::default(), |_, runtime| {
+        let returned = self.session.with_runtime(&all.catalog, HostScope::default(), |_, runtime| {
             fire_for_row(&triggers, rows, true, runtime)
         })?;
         self.locked_rows.clear();
@@ -564,10 +566,9 @@ impl<'a> ApplyBatch<'a> {
         let values = |row: Option<&[Datum]>| row.map(|row| visible_values(table, row)).transpose();
         let rows = [values(old)?, values(new)?];
         for trigger in all.of(operation, Timing::AfterRow) {
-            if self
-                .session
-                .with_runtime(&all.names, HostScope::default(), |_, runtime| applies(&trigger, &rows, true, runtime))?
-            {
+            if self.session.with_runtime(&all.catalog, HostScope::default(), |_, runtime| {
+                applies(&trigger, &rows, true, runtime)
+            })? {
                 let deferral = match trigger.deferrable() {
                     Some(deferrable) if deferrable.initially_deferred => Deferral::Deferred,
                     Some(_) => Deferral::Immediate,

@@ -7,7 +7,6 @@ use bytes::{BufMut, Bytes, BytesMut};
 use catalog::{
     CatalogSnapshot, Sequence, Table, TableDescriptor,
     access::{Securable, denied},
-    analyzer_catalog,
     error::{SqlError, SqlResult, SqlState},
     oids,
     role::acl,
@@ -15,7 +14,8 @@ use catalog::{
 };
 use copy_format::NameParser;
 use parking_lot::Mutex;
-use pg::{AnalyzerCatalog, Event, Operation, PartitionRouter, Timing, Trigger};
+use pg::{Catalog, PartitionRouter};
+use planner::triggers::{Event, Operation, Timing, Trigger, triggers};
 use replication::subscription::stream::RemoteRelation;
 use table::{
     expression::{Check, Expression},
@@ -32,7 +32,7 @@ pub(crate) struct RelationMapping {
     /// The tables that store the rows, by oid: `table` itself, or its partitions.
     pub destinations: BTreeMap<u32, Arc<Destination>>,
     /// Finds the partition of a row, if `table` is partitioned.
-    pub router: Option<(Arc<AnalyzerCatalog>, Mutex<PartitionRouter>)>,
+    pub router: Option<(Arc<dyn Catalog>, Mutex<PartitionRouter>)>,
     /// Parses the values that name objects, if `table` has such columns.
     pub name_parser: Option<NameParser>,
     /// Whether a trigger or a function can see each write, so that the writes cannot be batched.
@@ -69,7 +69,7 @@ pub(crate) struct Destination {
 
 /// The row triggers of a table, each with its operation.
 pub(crate) struct RowTriggers {
-    pub names: Arc<AnalyzerCatalog>,
+    pub catalog: Arc<dyn Catalog>,
     by_operation: Vec<(Operation, Trigger)>,
 }
 
@@ -147,11 +147,10 @@ impl RelationMapping {
         let mut members = catalog.with_partitions(table.id);
         members.retain(|member| member.family.partitioned_by.is_none());
         let is_partitioned = table.family.partitioned_by.is_some();
-        let needs_names = is_partitioned || catalog.has_triggers(table.id);
-        let names = needs_names.then(|| analyzer_catalog::around(table, catalog)).transpose()?;
+        let shared = catalog.shared();
         let mut destinations = BTreeMap::new();
         for member in members {
-            let triggers = names.as_ref().filter(|_| catalog.has_triggers(member.id));
+            let triggers = catalog.has_triggers(member.id).then_some(&shared);
             let destination = Destination::new(member, remote, table, &positions, triggers)?;
             destinations.insert(oids::of(member.id), Arc::new(destination));
         }
@@ -165,8 +164,8 @@ impl RelationMapping {
             table: Arc::clone(table),
             positions,
             destinations,
-            router: names.filter(|_| is_partitioned).map(|names| (names, Mutex::default())),
-            name_parser: NameParser::new(table, catalog)?,
+            router: is_partitioned.then(|| (shared, Mutex::default())),
+            name_parser: NameParser::new(table, catalog),
             is_observed,
         })
     }
@@ -189,13 +188,13 @@ fn defaults(catalog: &CatalogSnapshot, table: &Table, positions: &[usize]) -> Sq
 
 impl Destination {
     /// Prepares `table`, which is `named_table` or one of its partitions. `named_positions` are the positions of the
-    /// remote columns in `named_table`. The table's triggers, if it has any, are in `names`.
+    /// remote columns in `named_table`. The table's triggers, if it has any, are in `catalog`.
     fn new(
         table: &Table,
         remote: &RemoteRelation,
         named_table: &TableDescriptor,
         named_positions: &[usize],
-        names: Option<&Arc<AnalyzerCatalog>>,
+        catalog: Option<&Arc<dyn Catalog>>,
     ) -> SqlResult<Self> {
         table.check_collator_versions()?;
         let positions = named_positions.iter().map(|at| table.place_of(&named_table.columns[*at].name));
@@ -210,7 +209,7 @@ impl Destination {
         Ok(Destination {
             layout: named_table.columns.iter().map(|column| table.place_of(&column.name).ok()).collect(),
             locator: RowLookup::new(&target, remote, &positions),
-            triggers: names.map(|names| RowTriggers::new(names, table, &positions)).transpose()?.flatten(),
+            triggers: catalog.map(|catalog| RowTriggers::new(catalog, table, &positions)).transpose()?.flatten(),
             target,
             positions,
             generated,
@@ -294,17 +293,17 @@ impl RowLookup {
 
 impl RowTriggers {
     /// Returns the triggers of `table` that fire on a replica, for changes of the columns at `positions`.
-    fn new(names: &Arc<AnalyzerCatalog>, table: &Table, positions: &[usize]) -> SqlResult<Option<Self>> {
+    fn new(catalog: &Arc<dyn Catalog>, table: &Table, positions: &[usize]) -> SqlResult<Option<Self>> {
         let updated = table.visible().enumerate().filter(|(_, (at, _))| positions.contains(at));
         let (updated, mut all) = (Vec::from_iter(updated.map(|(visible, _)| visible)), Vec::new());
         for operation in [Operation::Insert, Operation::Update, Operation::Delete] {
             let event = Event { relation: oids::of(table.id), operation, updated: updated.clone() };
             for timing in [Timing::BeforeRow, Timing::AfterRow] {
-                let enabled = names.triggers(&event, timing)?.into_iter().filter(|trigger| trigger.is_enabled(true));
+                let enabled = triggers(catalog, &event, timing)?.into_iter().filter(|trigger| trigger.is_enabled(true));
                 all.extend(enabled.map(|trigger| (operation, trigger)));
             }
         }
-        Ok((!all.is_empty()).then(|| RowTriggers { names: Arc::clone(names), by_operation: all }))
+        Ok((!all.is_empty()).then(|| RowTriggers { catalog: Arc::clone(catalog), by_operation: all }))
     }
 
     /// Returns the triggers of an operation in the order in which they fire.

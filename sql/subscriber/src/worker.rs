@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
+use analyzer::ddl::{SubscriptionAction, SubscriptionStatement};
 use catalog::{
     Object,
     error::{SqlError, SqlResult, SqlState},
@@ -14,7 +15,6 @@ use catalog::{
 use futures::FutureExt;
 use gateway::{cancel::CancelToken, thread};
 use kv::Instant;
-use pg::ddl::{SubscriptionAction, SubscriptionStatement};
 use replication::{
     Lsn,
     subscription::{

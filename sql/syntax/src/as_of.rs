@@ -21,8 +21,6 @@ use catalog::{
 use proto::Timestamp;
 use sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Word};
 
-use super::locate::characters;
-
 /// The time of an AS OF SYSTEM TIME clause, as written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AsOfTime {
@@ -216,6 +214,12 @@ fn interval_micros(text: &str) -> Option<i64> {
     any.then_some(sum)
 }
 
+/// Converts a 1-based line and column to a 1-based character position.
+pub(crate) fn characters(sql: &str, line: usize, column: usize) -> Option<u32> {
+    let before: usize = sql.split('\n').take(line.checked_sub(1)?).map(|line| line.chars().count() + 1).sum();
+    u32::try_from(before + column).ok()
+}
+
 #[cfg(test)]
 mod tests {
     use crate::{Command, parse_one};
@@ -242,7 +246,7 @@ mod tests {
             as_of_time("SET TRANSACTION AS OF SYSTEM TIME 1767225600000.7"),
             AsOfTime::Number("1767225600000.7".into())
         );
-        assert!(matches!(parse_one("SELECT system AS of FROM t"), Ok(Command::Sql(_))));
+        assert!(matches!(parse_one("SELECT system AS of FROM t"), Ok(Command::Sql(..))));
         assert_eq!(as_of_time("SELECT 1 AS OF SYSTEM TIME follower_read_timestamp ( )"), AsOfTime::Nearby);
         for wrong in [
             "SELECT 1 AS OF SYSTEM TIME follower_read_timestamp",

@@ -115,26 +115,22 @@ impl Columns {
 
 /// Parses a COPY statement. Fails with 0A000 for files and programs of the server.
 pub(crate) fn parse_copy(parsed: &pg::ParsedStatement, sql: &str) -> SqlResult<CopyStatement> {
-    let what = pg::Copy::of(parsed, sql).map_err(|error| SqlError::located(pg::errors::reword(error), sql))?;
+    let what = pg::Copy::of(parsed, sql).map_err(|error| SqlError::located(error, sql))?;
     if what.on_server {
         return Err(SqlError::unsupported("COPY with a file or program of the server")
             .with_hint("COPY … FROM STDIN and TO STDOUT, and \\copy of psql, use files of the client."));
     }
     let mut raw_options = RawCopyOptions::default();
     for option in &what.options {
-        raw_options.add_option(option, what.from).map_err(|error| with_option_position(error, option, sql))?;
+        raw_options.add_option(option, what.from, sql)?;
     }
     let layout = raw_options.into_layout(what.from)?;
     Ok(CopyStatement { what, layout })
 }
 
-/// Adds the position of a COPY option in `sql` to its error, if PostgreSQL reports a position for that error.
+/// Adds the position of a COPY option in `sql` to its error.
 fn with_option_position(error: SqlError, option: &RawCopyOption, sql: &str) -> SqlError {
-    let has_place = ["conflicting", "option \"", "argument to option", "COPY format", "COPY ON_ERROR", "COPY LOG_"];
-    let before = option
-        .at
-        .and_then(|at| sql.get(..at))
-        .filter(|_| has_place.iter().any(|prefix| error.message.starts_with(prefix)));
+    let before = option.at.and_then(|at| sql.get(..at));
     match before.and_then(|before| u32::try_from(before.chars().count() + 1).ok()) {
         Some(at) => error.with_position(at),
         None => error,
@@ -162,32 +158,39 @@ struct RawCopyOptions {
 }
 
 impl RawCopyOptions {
-    fn add_option(&mut self, option: &RawCopyOption, from: bool) -> SqlResult<()> {
-        match option.name.as_str() {
-            "format" => set_once(&mut self.kind, format_option(option)?),
+    /// Adds one option of the statement `sql`. As in PostgreSQL, an argument of the wrong type has no position.
+    fn add_option(&mut self, option: &RawCopyOption, from: bool, sql: &str) -> SqlResult<()> {
+        let placed = |error| with_option_position(error, option, sql);
+        if matches!(option.name.as_str(), "format" | "encoding" | "on_error" | "log_verbosity") {
+            string_option(option)?;
+        }
+        let added = match option.name.as_str() {
+            "format" => set_once(&mut self.kind, format_option(option).map_err(placed)?),
             "freeze" => set_once(&mut self.freeze, boolean_option(option)?),
             "delimiter" => set_once(&mut self.delimiter, string_option(option)?),
             "null" => set_once(&mut self.null, string_option(option)?),
             "header" => set_once(&mut self.header, header_option(option, from)?),
             "quote" => set_once(&mut self.quote, string_option(option)?),
             "escape" => set_once(&mut self.escape, string_option(option)?),
-            "force_quote" => set_once(&mut self.force_quote, columns_option(option)?),
-            "force_null" => set_once(&mut self.force_null, columns_option(option)?),
-            "force_not_null" => set_once(&mut self.force_not_null, columns_option(option)?),
-            "encoding" => set_once(&mut self.encoding, parse_encoding(option)?),
+            "force_quote" => set_once(&mut self.force_quote, columns_option(option).map_err(placed)?),
+            "force_null" => set_once(&mut self.force_null, columns_option(option).map_err(placed)?),
+            "force_not_null" => set_once(&mut self.force_not_null, columns_option(option).map_err(placed)?),
+            "encoding" => set_once(&mut self.encoding, parse_encoding(option).map_err(placed)?),
             "default" => set_once(&mut self.default, string_option(option)?),
             "on_error" if !from => Err(invalid_parameter("COPY ON_ERROR cannot be used with COPY TO")),
-            "on_error" => {
-                set_once(&mut self.ignores_errors, word_option(option, &[("stop", false), ("ignore", true)])?)
-            }
+            "on_error" => set_once(
+                &mut self.ignores_errors,
+                word_option(option, &[("stop", false), ("ignore", true)]).map_err(placed)?,
+            ),
             "reject_limit" => set_once(&mut self.reject_limit, reject_limit_option(option)?),
             "log_verbosity" => {
                 let words =
                     [("silent", Verbosity::Silent), ("default", Verbosity::Default), ("verbose", Verbosity::Verbose)];
-                set_once(&mut self.verbosity, word_option(option, &words)?)
+                set_once(&mut self.verbosity, word_option(option, &words).map_err(placed)?)
             }
             other => Err(SqlError::syntax(format!("option \"{other}\" not recognized"))),
-        }
+        };
+        added.map_err(placed)
     }
 
     fn tolerance(&self) -> SqlResult<Option<Tolerance>> {

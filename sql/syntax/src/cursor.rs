@@ -18,7 +18,7 @@ pub(crate) fn parse_declare(parsed: &pg::ParsedStatement, sql: &str) -> SqlResul
     let cursor = pg::DeclareCursor::of(parsed, sql).map_err(|error| SqlError::located(error, sql))?;
     let query = parse_one(&cursor.query).map_err(|error| error.shifted(cursor.query_at as u32))?;
     match query {
-        Command::Sql(_) | Command::Rows(_) => Ok(DeclareStatement { cursor, query }),
+        Command::Sql(..) | Command::Rows(_) => Ok(DeclareStatement { cursor, query }),
         _ => Err(SqlError::syntax("DECLARE CURSOR needs a query that gives rows")),
     }
 }

@@ -58,18 +58,11 @@ pub struct PrepareStatement {
 pub struct ExecuteStatement {
     /// The name of the prepared statement.
     pub name: String,
-    /// One argument for each of its parameters.
-    pub arguments: Vec<ExecuteArgument>,
-}
-
-/// An argument of EXECUTE.
-#[derive(Clone, Debug)]
-#[allow(clippy::large_enum_variant, reason = "the large variant is the common one")]
-pub enum ExecuteArgument {
-    /// sqlparser's tree, whose value can often be computed without a plan.
-    Tree(sqlparser::ast::Expr),
-    /// The text, if only PostgreSQL's grammar can read the statement.
-    Text(String),
+    /// The text of the statement.
+    pub text: String,
+    /// For each argument sqlparser's tree, whose value can often be computed without a plan. It is `None` if only
+    /// PostgreSQL's grammar can read the statement.
+    pub arguments: Vec<Option<sqlparser::ast::Expr>>,
 }
 
 impl InnerStatement {
@@ -83,10 +76,25 @@ impl InnerStatement {
 /// Converts the parsed EXPLAIN `sql`, and parses the statement within it.
 pub(crate) fn parse_explain(parsed: &pg::ParsedStatement, sql: &str) -> SqlResult<ExplainStatement> {
     let explain = pg::Explain::of(parsed, sql).map_err(|error| SqlError::located(error, sql))?;
-    let last = |name: &str| explain.options.iter().rfind(|option| option.name == name);
+    let (options, is_generic) = explain_options(&explain.options)?;
+    Ok(ExplainStatement { inner: InnerStatement::parse(explain.statement)?, options, is_generic })
+}
+
+/// Parses an EXPLAIN without options by reading only `rest`, the query or write with which `sql` ends. Returns `None` if
+/// the grammar must read the whole statement, for example to report an error.
+pub(crate) fn parse_plain_explain(sql: &str, rest: &str) -> Option<ExplainStatement> {
+    let inner = InnerStatement::parse(Inner::from_offset(sql, sql.len() - rest.len())).ok()?;
+    let (options, is_generic) = explain_options(&[]).ok()?;
+    let is_valid = matches!(inner.command, Command::Rows(_) | Command::Sql(_, Some(_)));
+    is_valid.then_some(ExplainStatement { inner, options, is_generic })
+}
+
+/// Converts the options of EXPLAIN. Also returns whether GENERIC_PLAN is on.
+fn explain_options(given: &[RawCopyOption]) -> SqlResult<(Options, bool)> {
+    let last = |name: &str| given.iter().rfind(|option| option.name == name);
     let is_on = |name: &str, default: bool| last(name).map_or(Ok(default), copy::boolean_option);
     let analyze = is_on("analyze", false)?;
-    explain.options.iter().try_for_each(|option| check_option(option, analyze))?;
+    given.iter().try_for_each(|option| check_option(option, analyze))?;
     let options = Options {
         analyze,
         verbose: is_on("verbose", false)?,
@@ -101,7 +109,7 @@ pub(crate) fn parse_explain(parsed: &pg::ParsedStatement, sql: &str) -> SqlResul
         let message = "EXPLAIN options ANALYZE and GENERIC_PLAN cannot be used together";
         return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
     }
-    Ok(ExplainStatement { inner: InnerStatement::parse(explain.statement)?, options, is_generic })
+    Ok((options, is_generic))
 }
 
 fn format_option(option: &RawCopyOption) -> SqlResult<Format> {
@@ -148,7 +156,7 @@ fn check_option(option: &RawCopyOption, analyze: bool) -> SqlResult<()> {
 pub(crate) fn parse_execute(parsed: &pg::ParsedStatement, sql: &str) -> SqlResult<ExecuteStatement> {
     let pg::Execute { name, arguments } =
         pg::Execute::of(parsed, sql).map_err(|error| SqlError::located(error, sql))?;
-    Ok(ExecuteStatement { name, arguments: arguments.into_iter().map(ExecuteArgument::Text).collect() })
+    Ok(ExecuteStatement { name, text: sql.to_owned(), arguments: vec![None; arguments.len()] })
 }
 
 /// Converts the parsed PREPARE `sql`, and parses the statement within it.

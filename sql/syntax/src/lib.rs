@@ -1,11 +1,12 @@
 //! Splits and parses a client's text into statements. Pure logic, without I/O.
 //!
-//! Queries and writes go to sqlparser first, because key plans are compiled from its tree. Everything else, and whatever
-//! sqlparser declines, is read by PostgreSQL's grammar in the crate `pg`. The result is a [`Command`].
+//! Statements are read by PostgreSQL's grammar in the crate `pg`. Simple queries and writes also go to sqlparser, because
+//! key plans are compiled from its tree. The result is a [`Command`].
 //!
 //! | module | contents |
 //! | --- | --- |
 //! | `split`, `parse` | the statements of a message, and the parser of each |
+//! | `candidate` | which statements may become key plans |
 //! | `operator_chains` | the limits that protect the parsers' stacks |
 //! | `normalise` | a statement's text without its constants, for the plan cache and the statistics |
 //! | `as_of`, `split_points`, `namespace_grant` | FlareDB's own syntax |
@@ -15,11 +16,11 @@
 //! Not here: names and types (`pg`), plans (`session`, `planner`).
 
 pub mod as_of;
+pub mod candidate;
 pub mod copy;
 pub mod cursor;
 pub mod identifier;
 pub mod inner;
-pub mod locate;
 pub mod namespace_grant;
 pub mod normalise;
 pub mod operator_chains;
@@ -38,7 +39,7 @@ use sqlparser::ast;
 pub use self::as_of::{AsOfTime, NEARBY};
 pub use self::copy::CopyStatement;
 pub use self::cursor::DeclareStatement;
-pub use self::inner::{ExecuteArgument, ExecuteStatement, ExplainStatement, InnerStatement, PrepareStatement};
+pub use self::inner::{ExecuteStatement, ExplainStatement, InnerStatement, PrepareStatement};
 pub use self::parse::parse_one;
 pub use self::split::split;
 pub use self::split_points::SplitStatement;
@@ -65,11 +66,12 @@ pub enum Command {
     /// DDL for an object other than a table or a sequence, such as a view or a function. Holds the command tag.
     Define(&'static str),
     /// A CREATE TABLE AS or SELECT INTO statement.
-    CreateAs(Arc<pg::ddl::CreateTableAs>),
+    CreateAs(Arc<analyzer::ddl::CreateTableAs>),
     /// DDL or another utility statement, as a parse tree of PostgreSQL's grammar rather than of sqlparser.
     Utility(Arc<pg::ParsedStatement>),
     /// A SELECT, INSERT, UPDATE or DELETE that sqlparser has read, and that may therefore become a key plan.
-    Sql(Arc<ast::Statement>),
+    /// Also holds the tree of PostgreSQL's grammar, if that has read the statement already.
+    Sql(Arc<ast::Statement>, Option<Arc<pg::ParsedStatement>>),
     /// A statement that controls the transaction or the session, such as BEGIN, SHOW or LISTEN.
     Control(Arc<pg::control::ControlStatement>),
     /// An EXECUTE of a prepared statement.

@@ -6,7 +6,7 @@
 //!   REVOKE { SELECT | UPDATE | ALL [PRIVILEGES] } [, …] ON NAMESPACE name [, …] FROM { role | PUBLIC } [, …]
 //! ```
 
-use pg::{RoleName, RoleStatement};
+use analyzer::ddl::{RoleName, RoleStatement};
 use sqlparser::{
     dialect::PostgreSqlDialect,
     keywords::Keyword,

@@ -11,6 +11,8 @@ use sqlparser::{
     tokenizer::{Token, TokenWithSpan, Tokenizer},
 };
 
+use crate::split::is_word_byte;
+
 /// Maximum number of operators on any path from an expression's root to a leaf. The same limit applies separately to
 /// casts. DataFusion's planning time is cubic in this depth.
 const MAX_TERMS: usize = 100;
@@ -115,6 +117,19 @@ impl NestingStack {
         self.current.longest_nested =
             std::array::from_fn(|at| self.current.longest_nested[at].max(closed.longest_finished[at]));
     }
+}
+
+/// Returns whether a text has so few words, operators and parentheses that no chain and no nesting can reach a limit. It
+/// needs no tokens, because it also counts those in strings and comments.
+pub(crate) fn is_short(sql: &str) -> bool {
+    let (mut count, mut is_in_name) = (0, false);
+    sql.bytes().all(|byte| {
+        let is_letter = is_word_byte(byte);
+        let is_neutral = byte.is_ascii_whitespace() || matches!(byte, b',' | b'.' | b')' | b'"' | b'\'');
+        count += usize::from(if is_letter { !is_in_name } else { !is_neutral });
+        is_in_name = is_letter || (is_in_name && byte == b'.');
+        count <= MAX_TERMS
+    })
 }
 
 /// Fails with 54001 if a statement chains too many operators. The count errs on the high side.

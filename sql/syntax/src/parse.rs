@@ -1,9 +1,11 @@
 //! Parses one statement's text into a [`Command`], with PostgreSQL's syntax errors. Pure logic, without I/O.
 //!
 //! ```text
-//!   a query, a write, EXECUTE ──► sqlparser ──► a candidate for a key plan
-//!                                    │ declined
-//!   any other statement ─────────────┴──► PostgreSQL's grammar ──► by the subject of its node
+//!   a short query or write ──► PostgreSQL's grammar ──► if it is simple, sqlparser ──► a candidate for a key plan
+//!
+//!   a long one, EXECUTE ──► sqlparser ──► a candidate for a key plan
+//!                              │ declined
+//!   any other statement ───────┴──► PostgreSQL's grammar ──► by the subject of its node
 //! ```
 //!
 //! The first word only chooses the parser and the limits that protect its stack. What a statement is, its tree says.
@@ -24,8 +26,8 @@ use sqlparser::{
 };
 
 use super::{
-    Command, ExecuteArgument, ExecuteStatement, as_of, copy, cursor, identifier::relation_name, inner,
-    locate::characters, operator_chains, row_lock, split::skip_blank,
+    Command, ExecuteStatement, as_of, candidate, copy, cursor, identifier::relation_name, inner, operator_chains,
+    row_lock, split::skip_blank,
 };
 
 /// The stack size for threads that run sessions. Parser, planner and expressions recurse as deep as a statement is
@@ -40,8 +42,8 @@ pub const MAX_STATEMENT_BYTES: usize = 16 << 20;
 /// How many times longer an operator chain (`a + b + …`) may be in DDL than in a query. DDL is not planned, so only the
 /// stack size limits its chains.
 const DEFINITION_CHAIN_FACTOR: usize = 10;
-/// The first words of the statements that sqlparser tries first.
-const SQLPARSER_WORDS: &[&str] = &["SELECT", "INSERT", "UPDATE", "DELETE", "WITH", "VALUES", "TABLE", "EXECUTE"];
+/// The first words of queries and writes.
+const ROWS_WORDS: &[&str] = &["SELECT", "INSERT", "UPDATE", "DELETE", "WITH", "VALUES", "TABLE"];
 /// The first words of the statements to which [`DEFINITION_CHAIN_FACTOR`] applies.
 const DEFINITION_WORDS: &[&str] =
     &["CREATE", "ALTER", "DROP", "COMMENT", "TRUNCATE", "LOCK", "REFRESH", "GRANT", "REVOKE", "REASSIGN"];
@@ -84,7 +86,15 @@ pub fn parse_one(sql: &str) -> SqlResult<Command> {
     match first_word(body) {
         _ if body.is_empty() => Ok(Command::Empty),
         _ if let Some(command) = plain_transaction_command(body) => Ok(command),
-        word if is_among(word, SQLPARSER_WORDS) || body.starts_with('(') => parse_with_sqlparser(sql),
+        word if is_among(word, ROWS_WORDS) || body.starts_with('(') => parse_rows(sql),
+        word if is_among(word, &["EXECUTE"]) => parse_with_sqlparser(sql),
+        word if is_among(word, &["EXPLAIN"])
+            && let rest = &body[word.len()..]
+            && begins_with(rest, ROWS_WORDS)
+            && let Some(explain) = inner::parse_plain_explain(sql, rest) =>
+        {
+            Ok(Command::Explain(Arc::new(explain)))
+        }
         word if is_among(word, &["BEGIN", "START", "SET"]) && as_of::may_have_clause(sql) => {
             parse_transaction_as_of(sql)
         }
@@ -106,12 +116,35 @@ fn plain_transaction_command(sql: &str) -> Option<Command> {
     COMMANDS[at].clone()
 }
 
+/// Parses a query or a write. A long one goes to sqlparser first, whose tokens show whether it is too complex.
+fn parse_rows(sql: &str) -> SqlResult<Command> {
+    if !operator_chains::is_short(sql) {
+        return parse_with_sqlparser(sql);
+    }
+    match parse_without_depth_check(sql) {
+        Ok(Command::Rows(Some(parsed))) if candidate::may_be_key_plan(parsed.node()) => {
+            Ok(match parse_with_sqlparser(sql) {
+                Ok(Command::Sql(statement, _)) => Command::Sql(statement, Some(parsed)),
+                _ => Command::Rows(Some(parsed)),
+            })
+        }
+        Err(_) if as_of::may_have_clause(sql) => parse_with_sqlparser(sql),
+        other => other,
+    }
+}
+
 fn tokenize(sql: &str) -> Option<Vec<TokenWithSpan>> {
     Tokenizer::new(&PostgreSqlDialect {}, sql).tokenize_with_location().ok()
 }
 
+/// Returns whether a token begins a clause that no key plan has, so that sqlparser's tree would be of no use.
+fn rules_out_key_plan(token: &TokenWithSpan) -> bool {
+    use sqlparser::keywords::Keyword::{GROUP, JOIN, UNION};
+    matches!(&token.token, Token::Word(word) if matches!(word.keyword, GROUP | JOIN | UNION))
+}
+
 /// Parses a query, a write or EXECUTE with sqlparser. Whatever that declines is left to PostgreSQL's grammar.
-fn parse_with_sqlparser(sql: &str) -> SqlResult<Command> {
+pub(crate) fn parse_with_sqlparser(sql: &str) -> SqlResult<Command> {
     #[cfg(test)]
     tests::SQLPARSER_RUNS.set(tests::SQLPARSER_RUNS.get() + 1);
     let Some(mut tokens) = tokenize(sql) else { return parse_with_grammar(sql) };
@@ -123,8 +156,12 @@ fn parse_with_sqlparser(sql: &str) -> SqlResult<Command> {
     if begins_with(sql, &["EXECUTE"]) && tokens.iter().any(|token| matches!(token.token, Token::HexStringLiteral(_))) {
         return parse_with_grammar(sql);
     }
+    let may_have_as_of = as_of::may_have_clause(sql);
+    if !may_have_as_of && (begins_with(sql, &["WITH"]) || tokens.iter().any(rules_out_key_plan)) {
+        return parse_with_grammar(sql);
+    }
     let (mut as_of_clause, mut locks) = (None, Vec::new());
-    if as_of::may_have_clause(sql) {
+    if may_have_as_of {
         (tokens, as_of_clause) = as_of::take(tokens)?;
     }
     if row_lock::may_lock(sql) {
@@ -150,16 +187,16 @@ fn parse_with_sqlparser(sql: &str) -> SqlResult<Command> {
     }
     match (statement, as_of_clause) {
         (query @ Statement::Query(_), Some((time, span))) => {
-            let command = Command::Sql(Arc::new(query));
+            let command = Command::Sql(Arc::new(query), None);
             Ok(Command::AsOf(Arc::new(time), Arc::new(command), as_of::without_clause(sql, span).into()))
         }
         (_, Some(_)) => Err(misplaced_as_of()),
         (Statement::Execute { name: Some(name), parameters, .. }, None) => {
-            let arguments = parameters.into_iter().map(ExecuteArgument::Tree).collect();
-            Ok(Command::Execute(Arc::new(ExecuteStatement { name: relation_name(&name)?.name, arguments })))
+            let (name, arguments) = (relation_name(&name)?.name, parameters.into_iter().map(Some).collect());
+            Ok(Command::Execute(Arc::new(ExecuteStatement { name, text: sql.to_owned(), arguments })))
         }
         (rows @ (Statement::Query(_) | Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_)), None) => {
-            Ok(Command::Sql(Arc::new(rows)))
+            Ok(Command::Sql(Arc::new(rows), None))
         }
         (_, None) => parse_with_grammar(sql),
     }
@@ -219,8 +256,7 @@ fn parse_with_grammar(sql: &str) -> SqlResult<Command> {
 
 fn parse_without_depth_check(sql: &str) -> SqlResult<Command> {
     let located = |error| SqlError::located(error, sql);
-    let worded = |error| if begins_with(sql, &["COPY"]) { pg::errors::reword(error) } else { error };
-    let mut statements = pg::parse(sql).map_err(worded).map_err(located)?;
+    let mut statements = pg::parse(sql).map_err(located)?;
     let Some(parsed) = statements.pop() else { return Ok(Command::Empty) };
     if !statements.is_empty() {
         return Err(multiple_commands_error());
@@ -279,7 +315,7 @@ pub fn syntax(error: ParserError, sql: &str) -> SqlError {
 /// Converts the end of a parser message, such as `3, Column: 7`, to a 1-based character position.
 fn error_position(place: &str, sql: &str) -> Option<u32> {
     let (line, column) = place.split_once(", Column: ")?;
-    characters(sql, line.trim().parse().ok()?, column.trim().parse().ok()?)
+    as_of::characters(sql, line.trim().parse().ok()?, column.trim().parse().ok()?)
 }
 
 #[cfg(test)]
@@ -300,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn each_parser_reads_a_statement_at_most_once() {
+    fn a_statement_is_read_only_by_the_parsers_that_it_needs() {
         parse_one("BEGIN").unwrap();
         assert_eq!(["begin", " Commit"].map(parse_counts), [(0, 0); 2]);
         let by_grammar_alone = "end and chain; begin deferrable; begin as of system time '-1s'; abort; savepoint s; \
@@ -310,11 +346,16 @@ mod tests {
         for sql in by_grammar_alone.split("; ") {
             assert_eq!(parse_counts(sql), (0, 1), "{sql}");
         }
-        for sql in ["select 1", "(select 1)", "update t set a = 1", "execute p(1)"] {
-            assert_eq!(parse_counts(sql), (1, 0), "{sql}");
+        for sql in ["select 1", "(select 1)", "select f(a) from t", "select 1 into t", "explain select 1"] {
+            assert_eq!(parse_counts(sql), (0, 1), "{sql}");
         }
-        for sql in ["select 1 into t", "explain select 1", "prepare p as select 1", "declare c cursor for select 1"] {
+        for sql in ["select * from t where k in (1, $1)", "update t set a = -a", "insert into t values (now())"] {
             assert_eq!(parse_counts(sql), (1, 1), "{sql}");
+        }
+        assert_eq!(parse_counts("execute p(1)"), (1, 0));
+        // The statement within another is read once more, so that its locations refer to its own text.
+        for sql in ["explain verbose select 1", "prepare p as select 1", "declare c cursor for select 1"] {
+            assert_eq!(parse_counts(sql), (0, 2), "{sql}");
         }
     }
 
@@ -334,7 +375,7 @@ mod tests {
     #[test]
     fn arguments_that_sqlparser_declines_are_kept_as_text() {
         let Ok(Command::Execute(execute)) = parse_one("execute p(array[1, 2], 1 isnull)") else { panic!("no EXECUTE") };
-        assert!(matches!(&execute.arguments[..], [_, ExecuteArgument::Text(text)] if text == " 1 isnull"));
+        assert!(matches!(&execute.arguments[..], [None, None]));
     }
 
     #[test]

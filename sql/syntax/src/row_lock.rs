@@ -192,12 +192,12 @@ pub fn decoded(clause: &LockClause) -> Option<RowLockClause> {
 
 #[cfg(test)]
 mod tests {
-    use crate::{Command, parse_one};
+    use crate::{Command, parse::parse_with_sqlparser, parse_one};
 
     use super::*;
 
     fn clauses(sql: &str) -> Vec<RowLockClause> {
-        let Ok(Command::Sql(statement)) = parse_one(sql) else { panic!("{sql} does not parse") };
+        let Ok(Command::Sql(statement, _)) = parse_with_sqlparser(sql) else { panic!("{sql} does not parse") };
         let mut statement = (*statement).clone();
         query_of(&mut statement).unwrap().locks.iter().map(|clause| decoded(clause).unwrap()).collect()
     }
@@ -222,7 +222,7 @@ mod tests {
     #[test]
     fn those_in_parentheses_stand_at_the_end_of_their_query() {
         let sql = "DELETE FROM q WHERE id = (SELECT id FROM q a FOR NO KEY UPDATE OF a, \"B\" SKIP LOCKED LIMIT 1)";
-        let Ok(Command::Sql(statement)) = parse_one(sql) else { panic!("it does not parse") };
+        let Ok(Command::Sql(statement, _)) = parse_with_sqlparser(sql) else { panic!("it does not parse") };
         let shown = statement.to_string();
         assert!(
             shown.ends_with("LIMIT 1 FOR UPDATE OF \"ROW_LOCK_MODE_NO_KEY_UPDATE\".a.\"B\" SKIP LOCKED)"),

@@ -122,7 +122,7 @@ fn comment_end(bytes: &[u8], at: usize) -> usize {
     at.min(bytes.len())
 }
 
-fn is_word_byte(byte: u8) -> bool {
+pub(crate) fn is_word_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_' || byte >= 0x80
 }
 

@@ -11,8 +11,8 @@
 //! PostgreSQL's grammar has no such clause. So the text is cut at the first `SPLIT AT` or `SPLIT INTO` outside of
 //! parentheses, and the two parts are parsed separately.
 
+use analyzer::ddl::{CreateTable, Ddl, Utility};
 use catalog::error::{SqlError, SqlResult};
-use pg::ddl::{CreateTable, Ddl, Utility};
 use sqlparser::{
     ast::{Expr, ObjectName},
     dialect::{Dialect, PostgreSqlDialect, Precedence},
@@ -23,7 +23,7 @@ use sqlparser::{
 
 use super::{
     Command,
-    locate::characters,
+    as_of::characters,
     operator_chains,
     parse::{MAX_DEPTH, parse_one, syntax},
 };

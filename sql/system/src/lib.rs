@@ -23,6 +23,7 @@ pub mod object_address;
 pub mod objects;
 pub mod reader;
 pub mod relations;
+mod row;
 
 use std::sync::Arc;
 
@@ -30,8 +31,12 @@ use catalog::{CatalogSnapshot, error::SqlResult, system_table::SystemTable};
 
 type Rows = fn(&CatalogSnapshot) -> SqlResult<SystemTable>;
 
-/// The system tables whose rows this crate builds. The crate `pg` supplies the rows of the [others](builtin).
+/// The system tables whose rows depend on the snapshot. For the others see [`builtin::fixed`].
 const TABLES: &[(&str, Rows)] = &[
+    ("pg_aggregate", objects::pg_proc::aggregates),
+    ("pg_am", builtin::access_methods),
+    ("pg_amop", objects::pg_operator::family_operators),
+    ("pg_amproc", objects::pg_operator::family_functions),
     ("pg_attrdef", relations::pg_attrdef::rows),
     ("pg_attribute", relations::pg_attribute::rows),
     ("pg_auth_members", access::pg_auth_members::rows),
@@ -51,13 +56,19 @@ const TABLES: &[(&str, Rows)] = &[
     ("pg_index", relations::pg_index::rows),
     ("pg_inherits", relations::pg_inherits::rows),
     ("pg_init_privs", access::pg_init_privs::rows),
+    ("pg_language", objects::pg_proc::languages),
     ("pg_namespace", objects::pg_namespace::rows),
+    ("pg_opclass", objects::pg_operator::classes),
+    ("pg_operator", objects::pg_operator::rows),
+    ("pg_opfamily", objects::pg_operator::families),
     ("pg_partitioned_table", relations::pg_partitioned_table::rows),
     ("pg_policy", access::pg_policy::rows),
+    ("pg_proc", objects::pg_proc::rows),
     ("pg_publication", objects::pg_publication::rows),
     ("pg_publication_namespace", objects::pg_publication::schemas),
     ("pg_publication_rel", objects::pg_publication::relations),
     ("pg_publication_tables", objects::pg_publication::tables),
+    ("pg_range", objects::pg_type::ranges),
     ("pg_rewrite", relations::pg_rewrite::rows),
     ("pg_sequence", relations::pg_sequence::rows),
     ("pg_shdescription", objects::pg_shdescription::rows),
@@ -65,6 +76,10 @@ const TABLES: &[(&str, Rows)] = &[
     ("pg_subscription", objects::pg_subscription::rows),
     ("pg_tablespace", objects::pg_tablespace::rows),
     ("pg_trigger", relations::pg_trigger::rows),
+    ("pg_ts_config", objects::text_search::configurations),
+    ("pg_ts_config_map", objects::text_search::mappings),
+    ("pg_ts_dict", objects::text_search::dictionaries),
+    ("pg_ts_template", objects::text_search::templates),
     ("pg_type", objects::pg_type::rows),
 ];
 
@@ -73,8 +88,8 @@ pub fn table(snapshot: &Arc<CatalogSnapshot>, schema: &str, name: &str) -> SqlRe
     cache::table(snapshot, name, || {
         let mut table = match TABLES.iter().find(|(candidate, _)| *candidate == name) {
             _ if schema != catalog::name::PG_CATALOG => None,
-            Some((_, rows)) => Some(rows(snapshot)?),
-            None => builtin::rows(snapshot, name)?,
+            Some((_, rows)) => Some(pg::catalog::with_current(&(Arc::clone(snapshot) as _), || rows(snapshot))?),
+            None => builtin::fixed(name),
         };
         match (&mut table, name) {
             (Some(table), "pg_index") => table.extend(relations::system_indexes::INDEXES.clone()),

@@ -65,7 +65,8 @@ impl Instance {
         match self {
             Instance::FlareDb(cluster) => {
                 let port = cluster.servers[session % cluster.servers.len()].settings.sql_listen.port();
-                format!("host=127.0.0.1 port={port} user=postgres dbname=postgres")
+                // The option makes the node check that each statement analyses to the same tree after deparsing.
+                format!("host=127.0.0.1 port={port} user=postgres dbname=postgres options=-cdebug.check_deparser=on")
             }
             Instance::PostgreSql(server) => server.connection("postgres"),
         }

@@ -7,7 +7,7 @@ use pg::{
     oids::id_of,
 };
 
-use super::{Securable, denied};
+use super::{Class, Securable, denied};
 use crate::{
     CatalogSnapshot,
     error::outside,
@@ -32,6 +32,17 @@ impl CatalogSnapshot {
     fn materialized_view_of(&self, view: u32) -> Option<Securable> {
         let query = self.object(pg::oids::object_of(view)?).filter(|object| object.kind == pg::ObjectKind::Query)?;
         Some(Securable::table(self.by_id(query.rule_of?)?))
+    }
+
+    /// Checks that `role` has EXECUTE on a function that is a catalog object of its own. This exempts DO blocks, and
+    /// the constructor functions that are part of a range type.
+    fn check_execute_as(&self, role: u32, function: u32) -> pg::Result<()> {
+        match self.securable(function).filter(|securable| super::all_privileges(securable.class) == acl::EXECUTE) {
+            Some(function) if self.held(role, &function).privileges & acl::EXECUTE == 0 => {
+                Err(outside(function.refusal()))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Returns true if column-level grants give `role` the `lacking` privileges on every column that the statement
@@ -91,9 +102,10 @@ impl Authority for CatalogSnapshot {
 
     fn check_relation(&self, used: &RelationUse<'_>) -> pg::Result<()> {
         let role = self.reader(used.through);
-        // Superusers may read any relation. The views of the schema `flaredb` (identified here by oid 0) require
+        // Superusers may read any relation. The views of the schema `flaredb` require
         // `pg_read_all_stats`, because they show keys and statements of all databases.
-        if self.roles().is_superuser(role) || (used.relation == 0 && self.acts_as(role, READ_ALL_STATS)) {
+        let is_own_view = (pg::oids::FLAREDB..pg::oids::FIRST_USER).contains(&used.relation);
+        if self.roles().is_superuser(role) || (is_own_view && self.acts_as(role, READ_ALL_STATS)) {
             return Ok(());
         }
         let Some(relation) = self.securable(used.relation) else {
@@ -102,7 +114,7 @@ impl Authority for CatalogSnapshot {
             }
             let error = denied(format!("permission denied for view {}", used.name));
             let hint = "Members of pg_monitor may read the views of the schema flaredb.";
-            return Err(outside(if used.relation == 0 { error.with_hint(hint) } else { error }));
+            return Err(outside(if is_own_view { error.with_hint(hint) } else { error }));
         };
         match used.required & !self.held(role, &relation).privileges {
             0 => Ok(()),
@@ -115,18 +127,24 @@ impl Authority for CatalogSnapshot {
         if self.is_superuser() {
             return Ok(());
         }
-        self.securable(oid).map_or(Ok(()), |object| self.check_schema_usage(&object).map_err(outside))
+        match self.securable(oid) {
+            Some(schema) if schema.class == Class::Schema => self.check(&schema, acl::USAGE).map_err(outside),
+            Some(object) => self.check_schema_usage(&object).map_err(outside),
+            None => Ok(()),
+        }
+    }
+
+    fn restricts_views(&self) -> bool {
+        self.searched().actor.restricts_views
     }
 
     fn check_execute(&self, function: u32) -> pg::Result<()> {
-        if self.is_superuser() {
-            return Ok(());
-        }
-        // Check EXECUTE only for a function that is a catalog object of its own. This exempts DO blocks, and the
-        // constructor functions that are part of a range type.
-        let securable =
-            self.securable(function).filter(|securable| super::all_privileges(securable.class) == acl::EXECUTE);
-        securable.map_or(Ok(()), |function| self.check(&function, acl::EXECUTE).map_err(outside))
+        if self.is_superuser() { Ok(()) } else { self.check_execute_as(self.user(), function) }
+    }
+
+    fn check_support_function(&self, aggregate: u32, function: u32) -> pg::Result<()> {
+        let owner = self.securable(aggregate).map_or(self.user(), |aggregate| self.protection(&aggregate).owner);
+        self.check_execute_as(owner, function)
     }
 
     fn policies(&self, table: u32, through: Option<u32>) -> pg::Result<Option<Vec<Policy>>> {

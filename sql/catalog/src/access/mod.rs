@@ -20,6 +20,6 @@ mod check;
 pub mod roles;
 mod securable;
 
+pub use analyzer::ddl::access::Class;
 pub use check::{SequenceUse, denied};
-pub use pg::access::Class;
 pub use securable::{SYSTEM_COLUMNS, Securable, all_privileges, default_acl};

@@ -1,6 +1,6 @@
 //! Resolves the role names in statements to oids.
 
-use pg::RoleName;
+use analyzer::ddl::RoleName;
 
 use crate::{
     CatalogSnapshot, Roles,

@@ -9,7 +9,7 @@ use pg::{
 
 use super::Class;
 use crate::{
-    CatalogSnapshot, Database, ObjectDescriptor, SequenceDescriptor, TableDescriptor, analyzer_catalog,
+    CatalogSnapshot, Database, ObjectDescriptor, SequenceDescriptor, TableDescriptor,
     descriptor::TEMPORARY,
     error::{SqlError, SqlResult, SqlState},
     name::PG_CATALOG,
@@ -187,7 +187,7 @@ impl Securable {
             Class::Table | Class::View if !PRIVATE_RELATIONS.contains(&self.name.as_str()) => {
                 Some([owner_privileges, (PUBLIC, acl::SELECT)])
             }
-            Class::Function if pg::securables::builtin_function(self.oid).is_some_and(|(_, public)| !public) => {
+            Class::Function if !pg::catalog::builtin::is_public_function(self.oid) => {
                 Some([owner_privileges, (PUBLIC, 0)])
             }
             Class::Database if self.oid != oids::DATABASE => Some([(PUBLIC, acl::CONNECT), owner_privileges]),
@@ -199,7 +199,7 @@ impl Securable {
             lists_maintain: true,
             ..Protection::default()
         };
-        if self.oid == pg::dependencies::PG_SUBSCRIPTION && self.class == Class::Table {
+        if self.oid == pg::catalog::PG_SUBSCRIPTION && self.class == Class::Table {
             // PUBLIC may read all columns but the connection string, which may hold a password.
             let columns =
                 pg::relations::named(PG_CATALOG, &self.name).into_iter().flat_map(|relation| &relation.columns);
@@ -284,7 +284,7 @@ impl CatalogSnapshot {
                 .or_else(|| self.sequence(id).map(|sequence| Securable::sequence(sequence)))
                 .or_else(|| self.table_with(oid).and_then(index));
         }
-        let builtin = |class, name| Securable::new(class, oid, Some(PG_CATALOG), name);
+        let builtin = |class, name: &str| Securable::new(class, oid, Some(PG_CATALOG), name);
         let language = LANGUAGES
             .iter()
             .find(|(candidate, _)| *candidate == oid)
@@ -294,8 +294,11 @@ impl CatalogSnapshot {
             .or_else(|| {
                 pg::relations::all().iter().find(|relation| relation.oid == oid).map(Securable::from_system_relation)
             })
-            .or_else(|| pg::securables::builtin_function(oid).map(|(name, _)| builtin(Class::Function, name)))
-            .or_else(|| pg::types::row(oid).map(|row| builtin(Class::Type, row.name)))
+            .or_else(|| {
+                let function = pg::catalog::builtin::function(oid).filter(|_| oid < pg::oids::FIRST_USER);
+                function.map(|function| builtin(Class::Function, &function.name))
+            })
+            .or_else(|| pg::catalog::builtin::type_of(oid).map(|row| builtin(Class::Type, &row.name)))
     }
 
     /// Looks up a schema by name. Fails with 3F000 if it does not exist.
@@ -346,8 +349,10 @@ impl CatalogSnapshot {
         if let Some(table) = id_of(relation.oid).and_then(|id| self.by_id(id)) {
             return table.visible().map(|(_, column)| (column.id, column.name.clone())).collect();
         }
-        if let Some(id) = object_of(relation.oid) {
-            return analyzer_catalog::about(id, self).iter().flat_map(|names| names.column_names(id)).collect();
+        if object_of(relation.oid).is_some() {
+            let view = pg::catalog::Catalog::relation(self, relation.oid);
+            let columns = view.iter().flat_map(|view| &view.columns);
+            return columns.map(|column| (column.number as u32, column.name.clone())).collect();
         }
         let names: Vec<String> = match pg::relations::all().iter().find(|candidate| candidate.oid == relation.oid) {
             Some(system) => system.columns.iter().map(|(name, _)| (*name).to_owned()).collect(),

@@ -4,7 +4,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use pg::{
     DependencyKind,
-    dependencies::PG_CONSTRAINT,
+    catalog::PG_CONSTRAINT,
     oids::{object_of, table_of},
 };
 

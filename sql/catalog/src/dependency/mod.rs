@@ -19,7 +19,7 @@ pub use of_index::{index_links, index_tree};
 pub use of_table::{PartitionMember, partition_members};
 use pg::{
     Dependency, DependencyKind,
-    dependencies::{PG_EXTENSION, PG_NAMESPACE},
+    catalog::{PG_EXTENSION, PG_NAMESPACE},
     extensions::pg_cron,
     oids::object_of,
 };
@@ -57,6 +57,17 @@ pub fn on(catalog: &CatalogSnapshot, address: Address) -> Vec<Dependency> {
     Graph::new(catalog).dependents(address)
 }
 
+/// Returns `ids` and the ids of all objects that depend on them, directly or indirectly.
+pub fn with_users(ids: impl IntoIterator<Item = u32>, catalog: &CatalogSnapshot) -> BTreeSet<u32> {
+    let (mut next, mut reached) = (Vec::from_iter(ids), BTreeSet::new());
+    while let Some(id) = next.pop() {
+        if reached.insert(id) {
+            next.extend(catalog.users_of(id).map(|user| user.id));
+        }
+    }
+    reached
+}
+
 #[derive(Default)]
 struct DependencySet(BTreeSet<Dependency>);
 
@@ -71,7 +82,7 @@ fn schema_address(catalog: &CatalogSnapshot, name: &str) -> Address {
 }
 
 fn collation_address(id: u32) -> Address {
-    Address::new(pg::dependencies::PG_COLLATION, oids::view(id))
+    Address::new(pg::catalog::PG_COLLATION, oids::view(id))
 }
 
 /// Returns false for a built-in object: it cannot be dropped, so dependencies on it are not recorded.

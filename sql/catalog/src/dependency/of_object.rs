@@ -1,23 +1,22 @@
-//! Finds the dependencies of views, types, functions, operators, triggers and extensions. The SQL analyser reports them
-//! when it rebuilds an object from its stored statements. Pure logic, without I/O.
+//! Finds the dependencies of views, types, functions, operators, triggers and extensions. The analyser derives most of
+//! them from an object's definition. Pure logic, without I/O.
 
 use pg::{
-    AnalyzerCatalog, Dependency,
+    Dependency,
     DependencyKind::{Auto, Extension, Internal, Normal},
     ObjectKind,
-    dependencies::{PG_CLASS, PG_EXTENSION, PG_NAMESPACE, PG_POLICY, PG_PROC, PG_PUBLICATION, PG_REWRITE},
-    oids::{id_of, object_of, table_of},
+    catalog::{PG_EXTENSION, PG_NAMESPACE, PG_POLICY, PG_PROC, PG_PUBLICATION, PG_REWRITE},
+    oids::object_of,
 };
 
 use super::{DependencySet, is_droppable, schema_address};
-use crate::{Address, CatalogSnapshot, Object, analyzer_catalog, oids};
+use crate::{Address, CatalogSnapshot, Object, oids};
 
 pub(super) fn add_dependencies<'a>(
     rows: &mut DependencySet,
     catalog: &CatalogSnapshot,
     objects: impl Iterator<Item = &'a Object>,
 ) {
-    let mut addresses = Vec::new();
     for object in objects {
         match object.kind {
             ObjectKind::Schema | ObjectKind::Database | ObjectKind::Note => {}
@@ -31,20 +30,11 @@ pub(super) fn add_dependencies<'a>(
                 rows.add(address(object), Normal, [schema_address(catalog, &object.schema)]);
             }
             _ if let Some(address) = object.own_address() => add_referenced(rows, catalog, object, address),
-            _ => addresses.push(object),
+            _ => match catalog.dependencies_of(object.id) {
+                Ok(analyzed) => add_analyzed_dependencies(rows, catalog, object, &analyzed),
+                Err(_) => add_fallback_dependencies(rows, catalog, object),
+            },
         }
-    }
-    match analyzer_catalog::groups(addresses.iter().map(|object| object.id), catalog) {
-        Ok(groups) => {
-            let members = groups.iter().flat_map(|group| group.ids.iter().map(|id| (*id, &group.kept.names)));
-            members
-                .zip(addresses)
-                .for_each(|((_, names), object)| add_analyzed_dependencies(rows, catalog, object, names));
-        }
-        Err(_) => addresses.into_iter().for_each(|object| match analyzer_catalog::about(object.id, catalog) {
-            Ok(names) => add_analyzed_dependencies(rows, catalog, object, &names),
-            Err(_) => add_fallback_dependencies(rows, catalog, object),
-        }),
     }
 }
 
@@ -71,51 +61,14 @@ fn add_referenced(rows: &mut DependencySet, catalog: &CatalogSnapshot, object: &
 /// … CASCADE can still remove it.
 fn add_fallback_dependencies(rows: &mut DependencySet, catalog: &CatalogSnapshot, object: &Object) {
     let tables = object.tables.iter().map(|id| Address::relation(oids::of(*id)));
-    rows.add(Address::relation(oids::view(object.id)), Normal, tables.chain([schema_address(catalog, &object.schema)]));
+    let address = catalog.addresses(object.id).ok().and_then(|mut addresses| addresses.pop());
+    let address = address.unwrap_or(Address::relation(oids::view(object.id)));
+    rows.add(address, Normal, tables.chain([schema_address(catalog, &object.schema)]));
 }
 
-/// Returns what `object` depends on. Takes the dependencies that the SQL analyser records, and adds those that it
-/// misses: the operators and row types that the object uses, and the tables and columns that it writes.
-fn analyzed_dependencies(object: &Object, names: &AnalyzerCatalog) -> Vec<Dependency> {
-    let mut rows = names.dependencies(object.id);
-    // The dependency of a view's column on its type is not reported, so it must not hide that of the query.
-    rows.retain(|row| object.kind != ObjectKind::View || row.dependent.column == 0);
-    let is_recorded =
-        |id: &u32| rows.iter().any(|row| object_of(row.referenced.oid).or(table_of(row.referenced.oid)) == Some(*id));
-    let may_write = matches!(object.kind, ObjectKind::Rule | ObjectKind::Function) && !object.tables.is_empty();
-    let is_complete = !may_write && object.tables.iter().chain(&object.objects).all(is_recorded);
-    if is_complete || !object.is_bound || object.kind == ObjectKind::Type {
-        return rows;
-    }
-    let rule = rows.iter().map(|row| row.dependent).find(|dependent| dependent.class == PG_REWRITE);
-    let (Some(dependent), Ok(bound)) = (rule.or(names.addresses(object.id).pop()), object.bind(None, [names, names]))
-    else {
-        return rows;
-    };
-    // Iterate in reverse, so that a table's columns come before the table itself. The dependency on the whole table is
-    // then skipped if there is one on a column.
-    for referenced in bound.references.into_iter().rev() {
-        if !rows.iter().any(|row| referenced.covers(row.referenced)) {
-            rows.push(Dependency { dependent, referenced, kind: Normal });
-        }
-    }
-    rows
-}
-
-fn add_analyzed_dependencies(
-    rows: &mut DependencySet,
-    catalog: &CatalogSnapshot,
-    object: &Object,
-    names: &AnalyzerCatalog,
-) {
+fn add_analyzed_dependencies(rows: &mut DependencySet, catalog: &CatalogSnapshot, object: &Object, all: &[Dependency]) {
     let rule = Address::new(PG_REWRITE, oids::rule(object.id));
-    let mut all = analyzed_dependencies(object, names);
-    let query = all.iter().map(|row| row.dependent).find(|dependent| dependent.class == PG_REWRITE);
-    for id in object.statements.iter().flat_map(|text| catalog.collations_in(text)) {
-        let (dependent, referenced) = (query.or(names.addresses(object.id).pop()), super::collation_address(id));
-        all.extend(dependent.map(|dependent| Dependency { dependent, referenced, kind: Normal }));
-    }
-    for Dependency { dependent, referenced, kind } in all {
+    for &Dependency { dependent, referenced, kind } in all {
         let (is_query, is_inner) = (dependent.class == PG_REWRITE, object_of(referenced.oid) == Some(object.id));
         // A materialized view's query and a policy's condition are each stored as a hidden view. Report the
         // dependencies of such a view's query as those of the materialized view or policy, and omit the hidden view
@@ -138,7 +91,8 @@ fn add_analyzed_dependencies(
             }
             _ => dependent,
         };
-        rows.add(dependent, kind, referenced_addresses(catalog, object, names, referenced));
+        let is_schema = referenced.class == PG_NAMESPACE && referenced.oid != oids::PG_CATALOG_NAMESPACE;
+        rows.add(dependent, kind, (is_schema || is_droppable(catalog, referenced)).then_some(referenced));
     }
     let view = match object.kind {
         ObjectKind::View => Some(oids::view(object.id)),
@@ -149,35 +103,10 @@ fn add_analyzed_dependencies(
     rows.add(rule, Internal, view.map(Address::relation));
     if let Some(extension) = object.extension {
         let extension = Address::new(PG_EXTENSION, oids::view(extension));
-        names.addresses(object.id).into_iter().for_each(|address| rows.add(address, Extension, [extension]));
-    }
-}
-
-/// Converts the SQL analyser's address (class, oid, column) of a referenced object to addresses in FlareDB's catalog.
-/// The analyser identifies schemas, columns and operators differently.
-fn referenced_addresses(
-    catalog: &CatalogSnapshot,
-    user: &Object,
-    names: &AnalyzerCatalog,
-    referenced: Address,
-) -> Vec<Address> {
-    let table = id_of(referenced.oid).and_then(|id| catalog.by_id(id)).filter(|_| referenced.class == PG_CLASS);
-    let column =
-        table.and_then(|table| Some((table, table.visible().nth((referenced.column as usize).checked_sub(1)?)?.0)));
-    match (referenced.class, column, object_of(referenced.oid).and_then(|id| catalog.object(id))) {
-        (PG_NAMESPACE, ..) => vec![schema_address(catalog, &user.schema)],
-        (_, Some((table, at)), _) => vec![table.column_address(at)],
-        // The SQL analyser reports the use of an operator as a dependency on the operator's function. Map it back to
-        // the operator.
-        (PG_PROC, _, Some(function)) if user.kind != ObjectKind::Operator => {
-            let referenced_ids = pg::aliases::ids(&user.statements.join("\n"));
-            let operators = referenced_ids.iter().flat_map(|id| names.addresses(*id));
-            let operators = Vec::from_iter(
-                operators.filter(|operator| names.operator_function(operator.oid) == Some(referenced.oid)),
-            );
-            let is_called = operators.is_empty() || referenced_ids.contains(&function.id);
-            is_called.then_some(referenced).into_iter().chain(operators).collect()
-        }
-        _ => Vec::from_iter(is_droppable(catalog, referenced).then_some(referenced)),
+        catalog
+            .addresses(object.id)
+            .into_iter()
+            .flatten()
+            .for_each(|address| rows.add(address, Extension, [extension]));
     }
 }

@@ -2,17 +2,13 @@
 
 use pg::{
     DependencyKind::{Auto, Internal, Normal, PartitionPri, PartitionSec},
-    ObjectKind,
     binding::TextKind,
-    dependencies::{PG_ATTRDEF, PG_CONSTRAINT, PG_OPCLASS, PG_POLICY, PG_TYPE},
+    catalog::{PG_ATTRDEF, PG_CONSTRAINT, PG_OPCLASS, PG_POLICY, PG_TYPE},
     oids::{row_type, row_type_array},
 };
 
 use super::{DependencySet, is_droppable, schema_address};
-use crate::{
-    Address, CatalogSnapshot, Table, TableDescriptor, analyzer_catalog, descriptor::ExpressionIndex, oids,
-    snapshot::directory::words,
-};
+use crate::{Address, CatalogSnapshot, Table, TableDescriptor, descriptor::ExpressionIndex, oids};
 
 pub(super) fn add_dependencies(rows: &mut DependencySet, catalog: &CatalogSnapshot, table: &Table) {
     let mut adding = DependencyCollector { rows, catalog, table };
@@ -169,12 +165,11 @@ impl DependencyCollector<'_> {
     fn depend_on_expression(&mut self, part: Address, kind: TextKind, text: &str) {
         let (catalog, table) = (self.catalog, self.table);
         self.rows.add(part, Normal, catalog.collations_in(text).into_iter().map(super::collation_address));
-        let is_type = |id: u32| catalog.object(id).is_some_and(|object| object.kind == ObjectKind::Type);
-        if pg::aliases::ids(text).is_empty() && !catalog.candidates_in(&words(text)).into_iter().any(is_type) {
+        // A bound text qualifies user-defined types, so it has a dot if it names one or reads a field of one.
+        if !table.family.is_unbound && pg::aliases::ids(text).is_empty() && !text.contains('.') {
             return;
         }
-        match analyzer_catalog::of_table(table, catalog).and_then(|names| Ok(names.references(table.id, (kind, text))?))
-        {
+        match catalog.references(table, (kind, text)) {
             Ok(addresses) => {
                 self.rows.add(part, Normal, addresses.into_iter().filter(|address| is_droppable(catalog, *address)))
             }

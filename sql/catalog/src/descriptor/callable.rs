@@ -6,9 +6,9 @@
 
 use std::collections::BTreeSet;
 
-use pg::{AnalyzerCatalog, aliases};
+use pg::aliases;
 
-use crate::{Sequence, error::SqlResult, name::PUBLIC_SCHEMA, object::Object};
+use crate::{Sequence, name::PUBLIC_SCHEMA, object::Object};
 
 /// The functions, operators and relations referenced by some stored SQL expressions, such as a table's defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,8 +16,6 @@ pub struct ReferencedRoutines {
     pub(crate) database: u32,
     /// The collation of the database.
     pub(crate) default_collation: pg::collation::Collation,
-    /// All user-defined collations.
-    pub(crate) collations: Vec<Object>,
     /// The ids of the functions, operators and relations that the expressions reference directly. Stored SQL embeds
     /// these ids in its text (see `pg::aliases`).
     pub(crate) direct_ids: BTreeSet<u32>,
@@ -47,11 +45,6 @@ impl ReferencedRoutines {
         self.default_collation
     }
 
-    /// Returns the sequences that the expressions may use.
-    pub fn sequences(&self) -> &[Sequence] {
-        &self.sequences
-    }
-
     /// Returns true if the expression `text` can be evaluated only within a client session. That is so if it calls a
     /// user-written function, or a built-in function that depends on the session.
     pub fn needs_session(&self, text: &str) -> bool {
@@ -78,45 +71,5 @@ impl ReferencedRoutines {
         let named_objects = self.objects.iter().filter(|object| self.direct_ids.contains(&object.id));
         let schemas = named_objects.flat_map(|object| object.path.iter().chain([&object.schema])).cloned();
         schemas.chain([PUBLIC_SCHEMA.to_owned()]).collect()
-    }
-
-    /// Builds a catalog for the SQL analyser, with the database's types and the referenced functions and operators.
-    pub fn names(&self) -> SqlResult<AnalyzerCatalog> {
-        let mut names = AnalyzerCatalog::with_types(self.database);
-        names.set_default_collation(self.default_collation);
-        for collation in &self.collations {
-            // The collation is already present if a domain has it.
-            if names.object(collation.id).is_none() {
-                names.add_schema(&collation.schema)?;
-                names.add_object(collation.id, &collation.statements, &[])?;
-            }
-        }
-        for object in &self.objects {
-            // The function may already be present, because a domain constraint calls it too.
-            if names.object(object.id).is_some() {
-                continue;
-            }
-            names.add_schema(&object.schema)?;
-            match names.add_object(object.id, &object.statements, object.statement_path()) {
-                Ok(()) => {}
-                Err(error) if self.direct_ids.contains(&object.id) => return Err(error.into()),
-                // Skip a function that fails to load if no expression calls it directly. It may have been collected
-                // only because its name occurs in another function's body.
-                Err(_) => {}
-            }
-        }
-        let fallback = self.body_path();
-        for object in &self.objects {
-            names.set_body_path(object.id, &[&object.path[..], &fallback].concat())?;
-        }
-        Ok(names)
-    }
-
-    /// Adds the sequences and other relations that the expressions reference to the analyser catalog `names`.
-    pub fn add_relations(&self, names: &mut AnalyzerCatalog) -> SqlResult<()> {
-        self.sequences
-            .iter()
-            .try_for_each(|sequence| names.add_sequence(sequence.id, &sequence.schema, &sequence.name))?;
-        Ok(self.relations.iter().try_for_each(|(oid, schema, name)| names.add_name(*oid, schema, name))?)
     }
 }

@@ -48,10 +48,10 @@ pub struct IndexClauses {
 
 impl ExpressionIndex {
     /// Returns the index's exclusion constraint as a clause of CREATE TABLE has it.
-    pub fn exclusion_clause(&self) -> Option<pg::ddl::ExclusionClause> {
+    pub fn exclusion_clause(&self) -> Option<analyzer::ddl::ExclusionClause> {
         let exclusion = self.exclusion.as_ref()?;
         let operators = exclusion.operators.iter().map(|name| RelationName { schema: None, name: name.clone() });
-        Some(pg::ddl::ExclusionClause {
+        Some(analyzer::ddl::ExclusionClause {
             operators: operators.collect(),
             deferral: exclusion.deferral,
             key: exclusion.key,
@@ -60,7 +60,7 @@ impl ExpressionIndex {
 
     /// Parses the clauses out of the index's stored CREATE INDEX statement.
     pub fn clauses(&self) -> IndexClauses {
-        let Ok(create) = pg::ddl::CreateIndex::parse(&self.definition) else {
+        let Ok(create) = analyzer::ddl::CreateIndex::parse(&self.definition) else {
             return IndexClauses { keys: vec![KeyClauses::default(); self.keys.len()], ..IndexClauses::default() };
         };
         let keys = create.keys.into_iter().map(|key| KeyClauses {

@@ -7,7 +7,7 @@
 //!
 //! Adding or dropping a constraint changes both descriptors, so that statements on either table are replanned.
 
-pub use pg::ddl::{Deferral, ReferentialAction as Action};
+pub use analyzer::ddl::{Deferral, ReferentialAction as Action};
 use prost::Message;
 
 use crate::{

@@ -14,8 +14,8 @@ pub mod ttl;
 
 use std::sync::Arc;
 
+pub use analyzer::ddl::TemporalKey;
 use bytes::Bytes;
-pub use pg::ddl::TemporalKey;
 use proto::KeyRange;
 
 pub use crate::name::PUBLIC_SCHEMA;
@@ -321,7 +321,7 @@ impl ExpressionIndex {
         let shape =
             |index: &ExpressionIndex| (index.unique, index.entries, index.keys.len(), index.predicate.is_some());
         let class = |index: &ExpressionIndex| {
-            let key = pg::ddl::CreateIndex::parse(&index.definition).ok()?.keys.pop()?;
+            let key = analyzer::ddl::CreateIndex::parse(&index.definition).ok()?.keys.pop()?;
             Some((index.method().to_owned(), key.class.map(|class| class.name)))
         };
         let same = pg::binding::same_expression;

@@ -5,7 +5,7 @@
 //! which older releases keep without knowing them.
 
 use super::{ColumnDescriptor, TableDescriptor, annotation::AnnotationKind};
-use crate::types::text::make_object_name;
+use analyzer::ddl::make_object_name;
 
 /// The annotations of a NOT NULL constraint.
 const ANNOTATIONS: [AnnotationKind; 4] = [

@@ -1,11 +1,9 @@
 //! Exclusion constraints as the system tables and error messages show them. Pure logic, without I/O.
 
-use pg::ddl::{CreateIndex, ExpressionForm, IndexKey};
-
 use crate::{
     CatalogSnapshot, TableDescriptor,
     descriptor::{Exclusion, ExpressionIndex, IndexExpression, TemporalKey},
-    indexes,
+    indexes::ShownIndex,
     name::quoted,
     oids,
     system_table::text,
@@ -35,10 +33,13 @@ pub fn definition(snapshot: &CatalogSnapshot, table: &TableDescriptor, oid: u32,
         }
     };
     let operators = Vec::from_iter(index.keys.iter().zip(&exclusion.operators).map(operator));
-    let definition = indexes::shown(snapshot, table, index).definition;
-    let clause =
-        pg::ddl::exclusion_definition(if pretty { &definition.pretty } else { &definition.plain }, &operators).ok()?;
-    Some(text(clause + exclusion.deferral.words()))
+    let shown = ShownIndex::new(snapshot, table, index, pretty).ok()?;
+    let keys = Vec::from_iter(
+        shown.keys.iter().zip(operators).map(|(key, name)| format!("{}{} WITH {name}", key.value, key.clauses)),
+    );
+    let predicate = shown.predicate.map(|condition| format!(" WHERE ({condition})")).unwrap_or_default();
+    let (method, deferral) = (index.method(), exclusion.deferral.words());
+    Some(text(format!("EXCLUDE USING {method} ({}){}{predicate}{deferral}", keys.join(", "), shown.options)))
 }
 
 fn temporal_key_definition(table: &TableDescriptor, index: &ExpressionIndex) -> String {
@@ -72,16 +73,8 @@ fn array(numbers: impl Iterator<Item = u32>) -> Datum {
 /// Returns the keys of the index with this id as the detail of a violation lists them, such as `room, tsrange(a, b)`.
 pub fn key_list(snapshot: &CatalogSnapshot, table: &TableDescriptor, id: u32) -> String {
     let Some(index) = table.expression_indexes.iter().find(|index| index.id == id) else { return String::new() };
-    let has_expression = index.keys.iter().any(|key| table.key_column(key).is_none());
-    let deparsed =
-        has_expression.then(|| CreateIndex::parse(&indexes::shown(snapshot, table, index).definition.pretty));
-    let label = |key: IndexKey| match key.expr.form {
-        ExpressionForm::Column(_) | ExpressionForm::Call => key.expr.text,
-        _ => pg::ddl::collated_column(&key.expr.text)
-            .map_or_else(|| format!("({})", key.expr.text), |name| quoted(&name)),
-    };
-    match deparsed {
-        Some(Ok(create)) => Vec::from_iter(create.keys.into_iter().map(label)).join(", "),
-        _ => Vec::from_iter(index.keys.iter().map(|key| key.expr.as_str())).join(", "),
+    match ShownIndex::new(snapshot, table, index, true) {
+        Ok(shown) => Vec::from_iter(shown.keys.into_iter().map(|key| key.value)).join(", "),
+        Err(_) => Vec::from_iter(index.keys.iter().map(|key| key.expr.as_str())).join(", "),
     }
 }

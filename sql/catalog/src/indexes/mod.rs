@@ -2,11 +2,13 @@
 //! and non-btree indexes. Pure logic, without I/O.
 
 pub mod exclusions;
+pub mod operator_class;
+mod shown;
 
-use pg::{ShownExpression, ShownIndex};
+pub use self::shown::{ShownIndex, ShownKey, order_words};
 
 use crate::{
-    CatalogSnapshot, TableDescriptor, analyzer_catalog,
+    CatalogSnapshot, TableDescriptor,
     dependency::partition_members,
     descriptor::{
         ExpressionIndex, IndexDescriptor, IndexExpression, annotation::AnnotationKind, expression::KeyClauses,
@@ -164,7 +166,7 @@ fn from_expression_index<'a>(table: &TableDescriptor, index: &'a ExpressionIndex
         if let Some((at, _)) = table.visible().find(|(_, column)| quoted(&column.name) == key.expr) {
             return column(table, at, Some(clauses));
         }
-        let name = pg::binding::called_function(&key.expr);
+        let name = analyzer::table::column_name(&key.expr);
         Column {
             name: name.unwrap_or_else(|| "expr".to_owned()),
             number: 0,
@@ -174,123 +176,24 @@ fn from_expression_index<'a>(table: &TableDescriptor, index: &'a ExpressionIndex
     };
     let clauses = index.clauses();
     let included = clauses.included.iter().filter_map(|name| Some(column(table, table.position(name)?, None)));
-    let columns = index.keys.iter().zip(clauses.keys).map(key).chain(included).collect();
+    let mut columns = Vec::<Column>::new();
+    for mut column in index.keys.iter().zip(clauses.keys).map(key).chain(included) {
+        let (wanted, mut count) = (column.name.clone(), 0);
+        while column.number == 0 && columns.iter().any(|earlier| earlier.name == column.name) {
+            count += 1;
+            column.name = format!("{wanted}{count}");
+        }
+        columns.push(column);
+    }
     Index {
         method: oids::access_method(index.method()),
-        primary: index.temporal_key() == Some(pg::ddl::TemporalKey::Primary),
+        primary: index.temporal_key() == Some(analyzer::ddl::TemporalKey::Primary),
         unique: index.unique || index.temporal_key().is_some(),
         nulls_distinct: index.nulls_distinct,
         on_expressions: Some(index),
         immediate: !index.is_deferrable(),
         ..primary_key_index(oids::of(index.id), &index.name, columns)
     }
-}
-
-/// Returns the definition of an `ExpressionIndex` (an expression index, a partial index or a non-btree index),
-/// formatted as PostgreSQL shows it.
-pub fn shown(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &ExpressionIndex) -> ShownIndex {
-    if index.exclusion.is_some() {
-        // The analyser has a stand-in under the name of an exclusion constraint, so deparse the index under another.
-        const NAME: &str = "index of an exclusion constraint";
-        let mut own_definition =
-            shown(snapshot, table, &ExpressionIndex { name: NAME.to_owned(), exclusion: None, ..index.clone() });
-        for text in [&mut own_definition.definition.plain, &mut own_definition.definition.pretty] {
-            let unique = if index.temporal_key().is_some() { "UNIQUE " } else { "" };
-            let [alias, name] = [NAME, index.name.as_str()].map(quoted);
-            *text = text.replacen(&format!("INDEX {alias}"), &format!("{unique}INDEX {name}"), 1);
-        }
-        return own_definition;
-    }
-    let schemas = snapshot.searched().lookup_order();
-    let (definition, names) = (index.statement(table), analyzer_catalog::of_table(table, snapshot).ok());
-    // Try to deparse the whole CREATE INDEX statement. That works only for btree and hash indexes; for other methods,
-    // fall through and deparse each expression separately.
-    if let Some(mut deparsed) =
-        names.as_ref().and_then(|names| names.shown_index(&index.name, &definition, &schemas).ok())
-    {
-        // The rupg library does not keep an index's storage parameters.
-        let clause = with_clause(&index.clauses().parameters);
-        for text in
-            [&mut deparsed.definition.plain, &mut deparsed.definition.pretty].into_iter().filter(|_| !clause.is_empty())
-        {
-            *text = pg::ddl::with_index_parameters(text, &clause).unwrap_or_else(|_| text.clone());
-        }
-        return deparsed;
-    }
-    let value = |text: &String| {
-        let deparsed = names.as_ref().and_then(|names| names.shown_value(table.id, text, &schemas).ok());
-        deparsed.unwrap_or_else(|| ShownExpression {
-            plain: snapshot.without_aliases(text),
-            pretty: snapshot.without_aliases(text),
-        })
-    };
-    let is_expression = |text: &String| table.visible().all(|(_, column)| quoted(&column.name) != *text);
-    let keys =
-        Vec::from_iter(index.keys.iter().map(|key| (&key.expr, is_expression(&key.expr).then(|| value(&key.expr)))));
-    let predicate = index.predicate.as_ref().map(value);
-    let definition = snapshot.with_visible_classes(definition);
-    // Each partition's index has its own definition, so that of a partitioned table is shown with ONLY.
-    let only = if table.family.partitioned_by.is_some() { "ONLY " } else { "" };
-    let on = format!("INDEX {} ON ", quoted(&index.name));
-    let definition = definition.replacen(&on, &format!("{on}{only}"), 1);
-    let both = |form: &dyn Fn(fn(&ShownExpression) -> &str) -> String| ShownExpression {
-        plain: form(|deparsed| &deparsed.plain),
-        pretty: form(|deparsed| &deparsed.pretty),
-    };
-    let written = |form: fn(&ShownExpression) -> &str| {
-        let keys = keys.iter().map(|(_, deparsed)| deparsed.as_ref());
-        with_deparsed_keys(&definition, keys, predicate.as_ref(), form).unwrap_or_else(|| definition.clone())
-    };
-    let expressions = Vec::from_iter(keys.iter().filter_map(|(_, deparsed)| deparsed.as_ref()));
-    let list = |form: fn(&ShownExpression) -> &str| {
-        Vec::from_iter(expressions.iter().map(|expression| form(expression))).join(", ")
-    };
-    ShownIndex {
-        definition: both(&written),
-        columns: keys
-            .iter()
-            .map(|(key_text, deparsed)| deparsed.as_ref().map_or(*key_text, |deparsed| &deparsed.plain).clone())
-            .collect(),
-        expressions: (!expressions.is_empty()).then(|| both(&list)),
-        predicate,
-    }
-}
-
-/// Returns a CREATE INDEX statement in which the key expressions and the predicate are replaced by one `form` of their
-/// deparsed texts. `keys` has `None` for a plain column. Returns `None` if the statement does not parse.
-fn with_deparsed_keys<'a>(
-    statement: &str,
-    keys: impl Iterator<Item = Option<&'a ShownExpression>>,
-    predicate: Option<&ShownExpression>,
-    form: fn(&ShownExpression) -> &str,
-) -> Option<String> {
-    let create = pg::ddl::CreateIndex::parse(statement).ok()?;
-    let head = match &create.predicate {
-        Some(stored) => statement.trim_end().strip_suffix(stored.as_str())?.trim_end().strip_suffix("WHERE")?,
-        None => statement,
-    };
-    let mut text = head.trim_end().to_owned();
-    let mut from = text.find(" USING ").and_then(|at| Some(at + text[at..].find('(')? + 1))?;
-    for (key, deparsed) in create.keys.iter().zip(keys) {
-        let stored = &key.expr.text;
-        // A column with a collation is stored as an expression in parentheses, and shown without them.
-        let (stored, key_text) = match deparsed {
-            Some(deparsed) if pg::ddl::collated_column(stored).is_some() && text.contains(&format!("({stored})")) => {
-                (format!("({stored})"), deparsed.pretty.as_str())
-            }
-            Some(deparsed) => (stored.clone(), form(deparsed)),
-            None => continue,
-        };
-        let at = from + text[from..].find(&stored)?;
-        // A call of a cast function is deparsed as a cast, which needs parentheses in a key.
-        let became_cast =
-            key.expr.form == pg::ddl::ExpressionForm::Call && pg::binding::called_function(key_text).is_none();
-        let is_bare = became_cast && !text[from..at].ends_with('(');
-        let key_text = if is_bare { format!("({key_text})") } else { key_text.to_owned() };
-        text.replace_range(at..at + stored.len(), &key_text);
-        from = at + key_text.len();
-    }
-    Some(text + &predicate.map_or_else(String::new, |shown_predicate| format!(" WHERE {}", form(shown_predicate))))
 }
 
 /// Returns the WITH clause for `name=value` pairs, with a leading space. It is empty if there are none.

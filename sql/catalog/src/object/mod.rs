@@ -36,7 +36,7 @@ pub struct ObjectDescriptor {
     pub statements: Vec<String>,
     /// The search path at creation time. It is ignored if `is_bound` is set.
     pub path: Vec<String>,
-    /// Whether the names in the statements are [bound](pg::binding): pinned to their objects, independent of the search
+    /// Whether the names in the statements are bound: pinned to their objects, independent of the search
     /// path.
     pub is_bound: bool,
     /// The ids of the tables that the object depends on.

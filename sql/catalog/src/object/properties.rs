@@ -137,7 +137,7 @@ impl std::fmt::Debug for Subscription {
 /// A row of `pg_event_trigger`.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct EventTrigger {
-    /// The [name](pg::ddl::DdlEvent::name) of the event.
+    /// The [name](analyzer::ddl::DdlEvent::name) of the event.
     #[prost(string, tag = "1")]
     pub event: String,
     /// The command tags for which the trigger fires, in upper case; empty for all.

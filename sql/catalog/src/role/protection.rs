@@ -7,13 +7,13 @@ use std::{collections::BTreeMap, sync::Arc};
 use prost::Message;
 
 use super::acl::{Acl, MAINTAIN};
-use crate::role::Roles;
+use crate::{role::Roles, shared_map::SharedMap};
 
 /// The key of an object's owner and privileges: (database id, object oid). The database id is [`SHARED`] if the object
 /// is itself a database.
 pub type ProtectionKey = (u32, u32);
 /// The owner, ACL and policy records of the objects of all databases.
-pub type Protections = BTreeMap<ProtectionKey, Arc<Protection>>;
+pub type Protections = SharedMap<ProtectionKey, Arc<Protection>>;
 
 /// The database id in the [`ProtectionKey`] of a cluster-wide object. Databases are the only such objects.
 pub const SHARED: u32 = u32::MAX;

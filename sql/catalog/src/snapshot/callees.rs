@@ -1,11 +1,19 @@
 //! Finds the functions, operators and relations that stored expressions may use. Pure logic, without I/O.
+//!
+//! An expression names them by id. The body of a function may be a string that is analysed only when it runs, so what
+//! it may call is guessed from its words.
 
 use std::{collections::BTreeSet, iter};
 
 use pg::{ObjectKind, aliases, oids};
 
 use super::directory::words;
-use crate::{CatalogSnapshot, ReferencedRoutines, Sequence, TableDescriptor, object::Object};
+use crate::{CatalogSnapshot, ReferencedRoutines, TableDescriptor, object::Object};
+
+/// The operators that keywords such as IN, BETWEEN and LIKE call.
+const IMPLIED_OPERATORS: [&str; 12] = ["=", "<>", "<", "<=", ">", ">=", "~~", "!~~", "~~*", "!~~*", "~", "!~"];
+/// The lexer truncates names to this many bytes.
+const MAX_NAME_BYTES: usize = 63;
 
 impl ReferencedRoutines {
     /// Collects the functions, operators and relations that the stored SQL expressions `texts` reference.
@@ -17,26 +25,12 @@ impl ReferencedRoutines {
         };
         ReferencedRoutines {
             database: catalog.searched().database,
-            default_collation: catalog.default_collation(),
-            collations: catalog.of_kind(ObjectKind::Collation).cloned().collect(),
+            default_collation: catalog.default_collation_rules(),
             objects: with_callees(referenced_ids.iter().filter_map(|id| catalog.object(*id)), catalog),
             sequences: referenced_ids.iter().filter_map(|id| catalog.sequence(*id)).cloned().collect(),
             relations: referenced_ids.iter().filter_map(relation).collect(),
             direct_ids: referenced_ids,
             has_session_expression: false,
-        }
-    }
-
-    /// Collects the functions and operators that the statements of `object` may call, which name them in full.
-    pub fn of_object(object: &Object, catalog: &CatalogSnapshot) -> Self {
-        let candidates = catalog.candidates_in(&words(&object.statements.join(" ")));
-        ReferencedRoutines {
-            direct_ids: object.objects.iter().copied().collect(),
-            objects: with_callees(
-                candidates.iter().chain(&object.objects).filter_map(|id| catalog.object(*id)),
-                catalog,
-            ),
-            ..ReferencedRoutines::of(iter::empty(), catalog)
         }
     }
 
@@ -58,24 +52,10 @@ impl ReferencedRoutines {
         }
         callable
     }
-
-    /// Adds the sequences that `text` may look up by name at run time, as `nextval('s'::text)` does.
-    pub fn with_late_sequences(mut self, text: &str, catalog: &CatalogSnapshot) -> Self {
-        let words = words(text);
-        let late = catalog.candidates_in(&words).into_iter().filter(|id| !self.direct_ids.contains(id));
-        let late = late.filter_map(|id| catalog.sequence(id)).filter(|sequence| words.contains(&sequence.name));
-        let is_reachable = |sequence: &&Sequence| {
-            words.contains(&sequence.schema)
-                || catalog.resolve_sequence(None, &sequence.name).is_ok_and(|found| found.id == sequence.id)
-        };
-        let late = Vec::from_iter(late.filter(is_reachable).cloned());
-        self.sequences.extend(late);
-        self
-    }
 }
 
 /// Returns the functions and operators among `objects`, plus those that their bodies may call, in dependency order.
-pub(crate) fn with_callees<'a>(objects: impl Iterator<Item = &'a Object>, catalog: &CatalogSnapshot) -> Vec<Object> {
+fn with_callees<'a>(objects: impl Iterator<Item = &'a Object>, catalog: &CatalogSnapshot) -> Vec<Object> {
     let mut found = CalleeCollector { catalog, visited: Vec::new(), ordered: Vec::new() };
     objects.filter(|object| is_callable(object)).for_each(|object| found.visit_object(object));
     // Also collect the functions that these functions' bodies may call. Such a callee need not precede its caller in
@@ -96,9 +76,12 @@ struct CalleeCollector<'a> {
 
 impl CalleeCollector<'_> {
     fn visit_text(&mut self, text: &str) {
-        let (catalog, words) = (self.catalog, words(text));
-        let candidates = catalog.candidates_in(&words).into_iter().filter_map(|id| catalog.object(id));
-        candidates.filter(|object| may_call(text, &words, object)).for_each(|object| self.visit_object(object));
+        let (catalog, folded) = (self.catalog, text.to_ascii_lowercase());
+        // The empty word finds the operators.
+        let names = BTreeSet::from_iter(names(text).chain(names(&folded)).chain([""]));
+        let ids = BTreeSet::from_iter(names.into_iter().flat_map(|name| catalog.candidates(name)));
+        let candidates = ids.into_iter().filter_map(|id| catalog.object(id));
+        candidates.filter(|object| may_call(text, object)).for_each(|object| self.visit_object(object));
     }
 
     fn visit_object(&mut self, object: &Object) {
@@ -122,10 +105,16 @@ pub(crate) fn is_callable(object: &Object) -> bool {
     matches!(object.kind, ObjectKind::Function | ObjectKind::Operator)
 }
 
-/// Returns true if the SQL `text` contains the name of the function or operator `object`. `words` must be the result of
-/// [`words`] for `text`.
-pub(crate) fn may_call(text: &str, words: &BTreeSet<String>, object: &Object) -> bool {
-    let is_named = |name: &String| words.contains(name) || (object.kind == ObjectKind::Operator && text.contains(name));
+fn names(text: &str) -> impl Iterator<Item = &str> {
+    words(text).map(|word| &word[..word.floor_char_boundary(MAX_NAME_BYTES)])
+}
+
+/// Returns true if the SQL `text` may contain the name of the function or operator `object`.
+pub(crate) fn may_call(text: &str, object: &Object) -> bool {
+    let is_named = |name: &String| match words(name).next().unwrap_or_default() {
+        "" => text.contains(name) || IMPLIED_OPERATORS.contains(&name.as_str()),
+        first => names(text).any(|word| word.eq_ignore_ascii_case(first)),
+    };
     is_callable(object) && iter::once(&object.name).chain(&object.others).any(is_named)
 }
 

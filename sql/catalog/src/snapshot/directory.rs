@@ -1,23 +1,39 @@
 //! An in-memory index that finds descriptors by name, by kind and by dependency, without scanning all of them. Pure
 //! logic, without I/O.
 //!
-//! A name is indexed by the hash of its first word, so the words of an SQL text find every name that the text can
+//! A name is indexed by the hash of its first word, so the words of a function's body find the names that it can
 //! contain, quoted or not. Lookups return candidates, whose names the caller must compare.
 
-use std::hash::{DefaultHasher, Hasher};
+use std::hash::{Hash, Hasher};
 
-use pg::ObjectKind;
-pub use pg::lexemes::{is_word_letter, words};
+use pg::{ObjectKind, hash::FastHasher};
 
-use crate::{ObjectDescriptor, TableDescriptor, shared_map::SharedMap};
+use crate::{ObjectDescriptor, SequenceDescriptor, TableDescriptor, descriptor::TEMPORARY, shared_map::SharedMap};
+
+/// Splits a text at each character other than a letter, a digit or `_`. The result has empty words too.
+pub(super) fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|letter: char| letter.is_ascii() && !letter.is_ascii_alphanumeric() && letter != '_')
+}
 
 /// A key of the in-memory index that finds descriptors by name, kind or dependency.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum DirectoryKey {
     Word(u64),
+    /// The hash of a whole name and its schema.
+    Qualified(u64),
     Kind(u8),
+    /// Looks up the types of extensions, which come with operators and casts.
+    ExtensionTypes,
+    /// Looks up the members of the temporary schema with this oid.
+    Temporary(u32),
+    /// Looks up the tables with a column whose type is defined by the table or object with this id.
+    ColumnOf(u32),
     /// Looks up the descriptors that depend on the table, sequence or object with this id.
     MadeOf(u32),
+    /// Like `MadeOf`, without the tables, views and functions, of which there may be thousands.
+    AttachedTo(u32),
+    /// Looks up the tables whose expressions call user-defined functions or operators.
+    Callers,
     /// Looks up the table that owns the index or constraint with this id.
     Member(u32),
 }
@@ -26,9 +42,25 @@ impl DirectoryKey {
     /// Returns the lookup key for an object name: the hash of the name's first word. Operator names such as `+` contain
     /// no word, so they all get the hash of the empty string.
     pub(crate) fn name(name: &str) -> Self {
-        let mut hasher = DefaultHasher::new();
-        hasher.write(name.split(|letter| !is_word_letter(letter)).next().unwrap_or_default().as_bytes());
+        let mut hasher = FastHasher::default();
+        hasher.write(words(name).next().unwrap_or_default().as_bytes());
         DirectoryKey::Word(hasher.finish())
+    }
+
+    /// Returns the lookup key for a name in a schema. `None` stands for an unknown schema.
+    pub(crate) fn qualified(schema: Option<&str>, name: &str) -> Self {
+        let mut hasher = FastHasher::default();
+        (schema, name).hash(&mut hasher);
+        DirectoryKey::Qualified(hasher.finish())
+    }
+
+    fn temporary(schema: &str) -> Option<Self> {
+        schema.starts_with(TEMPORARY).then(|| DirectoryKey::Temporary(pg::oids::temporary_schema(schema, false)))
+    }
+
+    pub(crate) fn of_sequence(sequence: &SequenceDescriptor) -> impl Iterator<Item = Self> {
+        let (schema, name) = (&sequence.schema, &sequence.name);
+        [Self::name(name), Self::qualified(Some(schema), name)].into_iter().chain(Self::temporary(schema))
     }
 
     pub(crate) fn kind(kind: ObjectKind) -> Self {
@@ -42,16 +74,27 @@ impl DirectoryKey {
         let names = names.chain(table.not_nulls().map(|constraint| constraint.name));
         let names = names.map(String::as_str).chain(table.partition_constraints().map(|(.., name)| name));
         let routine_keys = table.family.callable.named().iter().map(|id| DirectoryKey::MadeOf(*id));
-        names.map(Self::name).chain(table.member_ids().map(DirectoryKey::Member)).chain(routine_keys)
+        let types =
+            table.columns.iter().filter_map(|column| pg::oids::definer_of_type(column.column_type.pg_type.oid()));
+        (names.map(Self::name).chain(table.member_ids().map(DirectoryKey::Member)).chain(routine_keys))
+            .chain(table.relation_names().map(|name| Self::qualified(Some(&table.schema), name)))
+            .chain(types.map(DirectoryKey::ColumnOf))
+            .chain((!table.family.callable.objects().is_empty()).then_some(DirectoryKey::Callers))
+            .chain(Self::temporary(&table.schema))
     }
 
     pub(crate) fn of_object(object: &ObjectDescriptor) -> impl Iterator<Item = Self> {
-        let names = object.others.iter().filter(|_| object.kind != ObjectKind::Note).chain([&object.name]);
+        let others = object.others.iter().filter(|_| object.kind != ObjectKind::Note);
+        let is_extension_type = object.kind == ObjectKind::Type && object.extension.is_some();
         let parts = object.tables.iter().chain(&object.objects).chain(&object.rule_of);
-        names
-            .map(|name| Self::name(name))
-            .chain(parts.map(|id| DirectoryKey::MadeOf(*id)))
-            .chain([Self::kind(object.kind)])
+        let is_attached = !matches!(object.kind, ObjectKind::View | ObjectKind::Function);
+        (others.clone().chain([&object.name]).map(|name| Self::name(name)))
+            .chain(others.map(|name| Self::qualified(None, name)))
+            .chain(parts.clone().map(|id| DirectoryKey::MadeOf(*id)))
+            .chain(parts.filter(move |_| is_attached).map(|id| DirectoryKey::AttachedTo(*id)))
+            .chain([Self::kind(object.kind), Self::qualified(Some(&object.schema), &object.name)])
+            .chain(is_extension_type.then_some(DirectoryKey::ExtensionTypes))
+            .chain(Self::temporary(&object.schema))
     }
 }
 

@@ -4,9 +4,11 @@
 pub(crate) mod callees;
 pub mod directory;
 mod extension;
+mod invalidation;
 pub mod links;
 pub mod partition_constraint;
 pub mod placement;
+pub(crate) mod slots;
 pub(crate) mod usage;
 
 use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
@@ -15,6 +17,7 @@ use pg::{ObjectKind, Operation, authority::RoleNames};
 use proto::Timestamp;
 
 use self::directory::{Directory, DirectoryKey};
+use self::slots::DefinitionCache;
 use crate::{
     descriptor::{
         Table, TableDescriptor,
@@ -33,7 +36,6 @@ use crate::{
     shared_map::SharedMap,
     snapshot::callees::{is_callable, may_call},
     table_locks::{Mode, Modes},
-    types::text::make_object_name,
 };
 
 /// The id of the database `postgres`.
@@ -75,11 +77,19 @@ pub struct SessionRoles {
     pub row_security: bool,
     /// True if `session_replication_role` is `replica`, which turns off rules, ordinary triggers and foreign keys.
     pub replica: bool,
+    /// True if `restrict_nonsystem_relation_kind` lists views.
+    pub restricts_views: bool,
 }
 
 impl Default for SessionRoles {
     fn default() -> Self {
-        SessionRoles { user: POSTGRES_OID, session_user: POSTGRES_OID, row_security: true, replica: false }
+        SessionRoles {
+            user: POSTGRES_OID,
+            session_user: POSTGRES_OID,
+            row_security: true,
+            replica: false,
+            restricts_views: false,
+        }
     }
 }
 
@@ -160,14 +170,22 @@ pub struct CatalogSnapshot {
     by_id: SharedMap<u32, Table>,
     sequences: SharedMap<u32, Sequence>,
     objects: SharedMap<u32, Object>,
-    directory: Directory,
+    pub(crate) directory: Directory,
+    /// The typed forms of the descriptors.
+    pub(crate) definitions: DefinitionCache,
     /// The highest descriptor id that this SQL node has seen since it last loaded the whole catalog.
     highest_id: u32,
     roles: Arc<Roles>,
     role_names: RoleNames,
-    protections: Arc<Protections>,
+    protections: Protections,
     /// The session's database, search path and user.
     name_context: SearchPathAndRole,
+    timeline: SchemaTimeline,
+}
+
+/// When this SQL node has learned of the changes to tables.
+#[derive(Clone, Debug, Default)]
+struct SchemaTimeline {
     /// The timestamp at which this SQL node first loaded the catalog. It has observed every catalog change since then.
     known_from: Timestamp,
     /// For each table that was created, or had a partition attached or detached: the timestamp at which this SQL node
@@ -188,9 +206,19 @@ impl CatalogSnapshot {
     }
     /// Copies the cluster-wide parts, such as the version, roles and privileges, from the catalog of all databases.
     pub(crate) fn copy_cluster_state(&mut self, all: &CatalogSnapshot) {
-        let CatalogSnapshot { tables, by_id, sequences, objects, directory, name_context: searched, .. } =
-            std::mem::take(self);
-        *self = CatalogSnapshot { tables, by_id, sequences, objects, directory, name_context: searched, ..all.clone() };
+        let CatalogSnapshot {
+            tables, by_id, sequences, objects, directory, definitions, name_context: searched, ..
+        } = std::mem::take(self);
+        *self = CatalogSnapshot {
+            tables,
+            by_id,
+            sequences,
+            objects,
+            directory,
+            definitions,
+            name_context: searched,
+            ..all.clone()
+        };
     }
 
     /// Returns an upper bound for the ids of all tables, sequences and objects.
@@ -209,10 +237,11 @@ impl CatalogSnapshot {
         self.directory.ids_for_key(DirectoryKey::name(name))
     }
 
-    /// Returns the ids of all tables, sequences and objects whose name may occur in an SQL text with these
-    /// [words](directory::words).
-    pub fn candidates_in(&self, words: &BTreeSet<String>) -> BTreeSet<u32> {
-        words.iter().map(String::as_str).chain([""]).flat_map(|word| self.candidates(word)).collect()
+    /// Returns the ids of the tables, sequences and objects that have this schema and name, or an index with them. It
+    /// adds those that were created with an object of this name in any schema, such as a multirange.
+    pub fn ids_named(&self, schema: &str, name: &str) -> impl Iterator<Item = u32> + use<'_> {
+        let keys = [DirectoryKey::qualified(Some(schema), name), DirectoryKey::qualified(None, name)];
+        keys.into_iter().flat_map(|key| self.directory.ids_for_key(key))
     }
 
     /// Returns the objects of one kind, ordered by id.
@@ -223,6 +252,11 @@ impl CatalogSnapshot {
     /// Returns the objects that depend on, or are part of, the table, sequence or object `id`, ordered by id.
     pub fn users_of(&self, id: u32) -> impl Iterator<Item = &Object> {
         self.directory.ids_for_key(DirectoryKey::MadeOf(id)).filter_map(|id| self.object(id))
+    }
+
+    /// Like [`Self::users_of`], without the views and functions: a table's triggers, rules and comments, for example.
+    pub fn attached_to(&self, id: u32) -> impl Iterator<Item = &Object> {
+        self.directory.ids_for_key(DirectoryKey::AttachedTo(id)).filter_map(|id| self.object(id))
     }
 
     /// Returns the ids of all objects with the same kind, schema and name as `object`, such as a function's overloads.
@@ -340,6 +374,7 @@ impl CatalogSnapshot {
             Arc::make_mut(&mut table).family.callable = callable;
         }
         self.by_id.insert(table.id, Arc::clone(&table));
+        self.definitions.replace(table.id, self.is_part_of_type(table.id));
         self.add_to_directory(table.id, DirectoryKey::of_table(&table));
         self.tables.insert(Arc::new((table.schema.clone(), table.name.clone())), Arc::clone(&table));
         self.refresh_tables_naming(table.id);
@@ -369,10 +404,9 @@ impl CatalogSnapshot {
     }
     /// Adds, replaces or removes the record of an object's owner, ACLs and policies.
     pub fn put_protection(&mut self, key: ProtectionKey, protection: Option<Arc<Protection>>) {
-        let all = Arc::make_mut(&mut self.protections);
         match protection {
-            Some(protection) => all.insert(key, protection),
-            None => all.remove(&key),
+            Some(protection) => self.protections.insert(key, protection),
+            None => self.protections.remove(&key),
         };
     }
     /// The policies of the table with this id.
@@ -421,13 +455,17 @@ impl CatalogSnapshot {
     /// Adds or replaces a sequence.
     pub fn put_sequence(&mut self, sequence: Sequence) {
         self.remove_sequence(sequence.id);
-        self.add_to_directory(sequence.id, [DirectoryKey::name(&sequence.name)]);
+        self.add_to_directory(sequence.id, DirectoryKey::of_sequence(&sequence));
+        self.definitions.replace(sequence.id, false);
         self.sequences.insert(sequence.id, Arc::clone(&sequence));
         self.refresh_tables_naming(sequence.id);
     }
     /// Removes a sequence.
     pub fn remove_sequence(&mut self, id: u32) -> Option<Sequence> {
-        self.sequences.remove(&id).inspect(|old| self.directory.remove(id, [DirectoryKey::name(&old.name)]))
+        let sequence = self.sequences.remove(&id)?;
+        self.directory.remove(id, DirectoryKey::of_sequence(&sequence));
+        self.definitions.remove(id, false);
+        Some(sequence)
     }
     /// Looks up an object other than a table or sequence, such as a view or function, by its id.
     pub fn object(&self, id: u32) -> Option<&Object> {
@@ -441,8 +479,14 @@ impl CatalogSnapshot {
     pub fn put_object(&mut self, object: Object) {
         if let Some(old) = self.objects.insert(object.id, Arc::clone(&object)) {
             self.directory.remove(old.id, DirectoryKey::of_object(&old));
+            // The operators of an object get other oids when one of them is dropped, so their users are loaded again.
+            if old.kind == ObjectKind::Operator {
+                let users = self.users_of(old.id).chain(self.of_kind(ObjectKind::Operator));
+                Vec::from_iter(users.map(|user| user.id)).into_iter().for_each(|id| self.definitions.replace(id, true));
+            }
         }
         self.add_to_directory(object.id, DirectoryKey::of_object(&object));
+        self.definitions.replace(object.id, self.affects_types(&object));
         self.refresh_tables_calling(&object);
     }
 
@@ -450,9 +494,26 @@ impl CatalogSnapshot {
     pub fn remove_object(&mut self, id: u32) -> Option<Object> {
         let object = self.objects.remove(&id)?;
         self.directory.remove(id, DirectoryKey::of_object(&object));
+        self.definitions.remove(id, self.affects_types(&object));
         self.refresh_tables_calling(&object);
         Some(object)
     }
+    /// Returns true if a column or a type is made of the row type of the table or view with this id.
+    fn is_part_of_type(&self, id: u32) -> bool {
+        self.directory.ids_for_key(DirectoryKey::ColumnOf(id)).next().is_some()
+            || self.attached_to(id).any(|user| user.kind == ObjectKind::Type)
+    }
+
+    /// Returns true if a change of the object may change how values are read, compared or checked.
+    fn affects_types(&self, object: &Object) -> bool {
+        use ObjectKind::{Cast, Collation, Function, Operator, Schema, Type, View};
+        let kind = object.kind;
+        matches!(kind, Cast | Collation | Function | Operator | Schema | Type)
+            || kind.is_class_or_family()
+            || kind.is_text_search()
+            || (kind == View && self.is_part_of_type(object.id))
+    }
+
     /// Returns the user-defined functions and operators that `expressions` may call.
     pub fn callable<'a>(&self, expressions: impl Iterator<Item = &'a str>) -> ReferencedRoutines {
         ReferencedRoutines::of(expressions, self)
@@ -468,9 +529,6 @@ impl CatalogSnapshot {
     /// function `changed`, directly or indirectly.
     fn refresh_tables_calling(&mut self, changed: &Object) {
         self.refresh_tables_naming(changed.id);
-        if changed.kind == ObjectKind::Collation {
-            Vec::from_iter(self.tables.values().cloned()).into_iter().for_each(|table| self.put(table));
-        }
         if !is_callable(changed) {
             return;
         }
@@ -478,9 +536,10 @@ impl CatalogSnapshot {
             let called = table.family.callable.objects();
             let mut bodies = called.iter().flat_map(|function| &function.statements).map(String::as_str);
             called.iter().any(|function| function.id == changed.id || function.objects.contains(&changed.id))
-                || bodies.any(|text| may_call(text, &directory::words(text), changed))
+                || bodies.any(|text| may_call(text, changed))
         };
-        let speaking: Vec<Table> = self.tables.values().filter(speaking).cloned().collect();
+        let callers = self.directory.ids_for_key(DirectoryKey::Callers).filter_map(|id| self.by_id(id));
+        let speaking: Vec<Table> = callers.filter(speaking).cloned().collect();
         speaking.into_iter().for_each(|table| self.put(table));
     }
     /// Returns true if a name may not mean the built-in: a schema on the search path defines a function named in
@@ -499,7 +558,7 @@ impl CatalogSnapshot {
     }
     /// Looks up an object by its kind, schema and name.
     pub fn named(&self, kind: ObjectKind, schema: &str, name: &str) -> Option<&Object> {
-        self.candidates(name)
+        self.ids_named(schema, name)
             .filter_map(|id| self.object(id))
             .find(|candidate| candidate.kind == kind && candidate.name == name && candidate.schema == schema)
     }
@@ -521,13 +580,13 @@ impl CatalogSnapshot {
     /// Returns true if the table or one of its partitioned ancestors has a trigger.
     pub fn has_triggers(&self, table: u32) -> bool {
         let fires = |id: u32| {
-            self.users_of(id).any(|dependent| dependent.kind == ObjectKind::Trigger && dependent.goes_with(id))
+            self.attached_to(id).any(|dependent| dependent.kind == ObjectKind::Trigger && dependent.goes_with(id))
         };
         std::iter::successors(Some(table), |id| self.partitioned(*id).map(|table| table.id)).any(fires)
     }
     /// Returns true if the table has a rewrite rule.
     pub fn has_rules(&self, table: u32) -> bool {
-        self.users_of(table).any(|dependent| dependent.kind == ObjectKind::Rule && dependent.goes_with(table))
+        self.attached_to(table).any(|dependent| dependent.kind == ObjectKind::Rule && dependent.goes_with(table))
     }
     /// Returns the ids of the type with this oid and of all user-defined types that it is built from. A row type has
     /// its table's id. Empty for a built-in type.
@@ -543,7 +602,11 @@ impl CatalogSnapshot {
     }
     /// Returns true if the type with this oid is a domain or contains one.
     pub fn has_domain(&self, oid: u32) -> bool {
-        self.parts_of_type(oid).into_iter().any(super::user_types::is_domain)
+        let is_domain = |definition: Arc<pg::catalog::Definition>| {
+            definition.all::<pg::catalog::Type>().any(|row| row.domain().is_some())
+        };
+        let types = self.parts_of_type(oid).into_iter().filter(|id| self.object(*id).is_some());
+        types.filter_map(|id| self.definition_of(id).ok()).any(is_domain)
     }
     /// Returns true if writes to the table must use the general executor, not the fast path for simple statements. That
     /// is so if the table has triggers, generated columns, domains, or expressions that only a session can evaluate.
@@ -589,7 +652,7 @@ impl CatalogSnapshot {
     }
     /// Returns the stored query of the materialized view `table`.
     pub fn query_of(&self, table: u32) -> Option<&Object> {
-        self.users_of(table).find(|object| object.kind == ObjectKind::Query && object.rule_of == Some(table))
+        self.attached_to(table).find(|object| object.kind == ObjectKind::Query && object.rule_of == Some(table))
     }
     /// Returns true if a table, index, sequence or view has this name.
     pub fn has_relation(&self, schema: &str, name: &str) -> bool {
@@ -599,7 +662,7 @@ impl CatalogSnapshot {
     /// Returns the ids of the tables, sequences and views with this name, and of the tables with an index of this name.
     /// A valid catalog has at most one.
     pub(crate) fn relations_named(&self, schema: &str, name: &str) -> impl Iterator<Item = u32> {
-        self.candidates(name).filter(move |id| {
+        self.ids_named(schema, name).filter(move |id| {
             self.by_id(*id).is_some_and(|table| {
                 table.schema == schema && table.relation_names().any(|relation_name| relation_name == name)
             }) || self.sequence(*id).is_some_and(|sequence| sequence.schema == schema && sequence.name == name)
@@ -627,13 +690,14 @@ impl CatalogSnapshot {
         let free = |name: &String| !self.has_relation(schema, name) && !has_key(name) && !taken_names.contains(name);
         let name = |number: usize| {
             let suffix = if number == 0 { label.to_owned() } else { format!("{label}{number}") };
-            make_object_name(parts, &suffix)
+            analyzer::ddl::make_object_name(parts, &suffix)
         };
         (0..).map(name).find(free).expect("numbers do not end")
     }
     /// Removes a table.
     pub fn remove(&mut self, id: u32) -> Option<Table> {
         let table = self.by_id.remove(&id)?;
+        self.definitions.remove(id, self.is_part_of_type(id));
         self.directory.remove(id, DirectoryKey::of_table(&table));
         // Another table may have taken the name in the same transaction.
         if self.table(&table.schema, &table.name).is_some_and(|same_name| same_name.id == id) {
@@ -652,40 +716,42 @@ impl CatalogSnapshot {
         touched: Vec<u32>,
         ts: Timestamp,
     ) -> Vec<(u32, Change)> {
-        self.known_from = if older.known_from == Timestamp::ZERO { ts } else { older.known_from };
-        (self.made_by, self.histories) = (older.made_by.clone(), older.histories.clone());
+        self.timeline.known_from =
+            if older.timeline.known_from == Timestamp::ZERO { ts } else { older.timeline.known_from };
+        (self.timeline.made_by, self.timeline.histories) =
+            (older.timeline.made_by.clone(), older.timeline.histories.clone());
         let mut changed = Vec::new();
         for id in BTreeSet::from_iter(touched) {
             let (change, is_indexed) = match (older.by_id.get(&id), self.by_id.get(&id)) {
                 (Some(old), Some(new)) if old.version != new.version => {
                     if !old.family.has_same_children(&new.family) {
-                        self.made_by.insert(id, ts);
+                        self.timeline.made_by.insert(id, ts);
                     }
                     if has_new_not_null(old, new) {
-                        let history = self.histories.get(&id).cloned().unwrap_or_default();
-                        self.histories.insert(id, TableHistory { not_null_at: ts, ..history });
+                        let history = self.timeline.histories.get(&id).cloned().unwrap_or_default();
+                        self.timeline.histories.insert(id, TableHistory { not_null_at: ts, ..history });
                     }
                     (Change::between(old, new), new.has_index_beyond(old))
                 }
                 (Some(_), None) => {
-                    self.made_by.remove(&id);
-                    self.histories.remove(&id);
+                    self.timeline.made_by.remove(&id);
+                    self.timeline.histories.remove(&id);
                     changed.push((id, Change::Rows));
                     continue;
                 }
                 (None, Some(_)) => {
-                    self.made_by.insert(id, ts);
+                    self.timeline.made_by.insert(id, ts);
                     continue;
                 }
                 _ => continue,
             };
             if change == Change::Rows || is_indexed {
                 let mut history =
-                    TableHistory { changed_at: ts, ..self.histories.get(&id).cloned().unwrap_or_default() };
+                    TableHistory { changed_at: ts, ..self.timeline.histories.get(&id).cloned().unwrap_or_default() };
                 if let (Some(old), Some(new)) = (older.by_id.get(&id), self.by_id.get(&id)) {
                     history.record(old, new, ts);
                 }
-                self.histories.insert(id, history);
+                self.timeline.histories.insert(id, history);
             }
             changed.push((id, change));
         }
@@ -694,36 +760,36 @@ impl CatalogSnapshot {
 
     /// Records that an index of a table is complete from `ts` on.
     pub fn index_from(&mut self, (table, index): (u32, u32), ts: Timestamp) {
-        let mut history = self.histories.get(&table).cloned().unwrap_or_default();
+        let mut history = self.timeline.histories.get(&table).cloned().unwrap_or_default();
         history.changed_at = history.changed_at.max(ts);
         history.indexed_at.insert(index, ts);
-        self.histories.insert(table, history);
+        self.timeline.histories.insert(table, history);
     }
     /// Returns the earliest timestamp at which the table and all its indexes can be read with its current descriptor.
     pub fn usable_from(&self, table: u32) -> Timestamp {
-        self.histories.get(&table).map_or(Timestamp::ZERO, |history| history.changed_at)
+        self.timeline.histories.get(&table).map_or(Timestamp::ZERO, |history| history.changed_at)
     }
     /// Returns true if the table was created after `ts`, or its set of partitions or children changed after `ts`.
     pub fn is_created_since(&self, table: u32, ts: Timestamp) -> bool {
-        self.made_by.get(&table).is_some_and(|created_ts| *created_ts > ts.max(self.known_from))
+        self.timeline.made_by.get(&table).is_some_and(|created_ts| *created_ts > ts.max(self.timeline.known_from))
     }
     /// Whether a table was truncated, loaded in bulk or rewritten after `ts`.
     pub fn is_replaced_since(&self, table: u32, ts: Timestamp) -> bool {
-        self.histories.get(&table).is_some_and(|history| history.replaced_at > ts)
+        self.timeline.histories.get(&table).is_some_and(|history| history.replaced_at > ts)
     }
     /// Whether a column of a table became NOT NULL after `ts`.
     pub fn has_not_null_since(&self, table: u32, ts: Timestamp) -> bool {
-        self.histories.get(&table).is_some_and(|history| history.not_null_at > ts)
+        self.timeline.histories.get(&table).is_some_and(|history| history.not_null_at > ts)
     }
     /// Returns true if the index may lack entries at `read_ts`, because its build finished later. `read_ts` is `None`
     /// if the transaction has not taken its snapshot yet.
     pub fn is_index_newer(&self, (table, index): (u32, u32), read_ts: Option<Timestamp>) -> bool {
-        self.histories.get(&table).zip(read_ts).is_some_and(|(history, ts)| history.is_index_newer(index, ts))
+        self.timeline.histories.get(&table).zip(read_ts).is_some_and(|(history, ts)| history.is_index_newer(index, ts))
     }
     /// Returns the table descriptor with which to plan a read at `read_ts`. Indexes whose build finished after that
     /// timestamp are marked as unreadable in it.
     pub fn readable_at<'a>(&self, table: &'a Table, read_ts: Option<Timestamp>) -> Cow<'a, Table> {
-        match self.histories.get(&table.id).zip(read_ts) {
+        match self.timeline.histories.get(&table.id).zip(read_ts) {
             Some((history, ts)) => history.readable_at(table, ts),
             None => Cow::Borrowed(table),
         }
@@ -731,8 +797,9 @@ impl CatalogSnapshot {
     /// Returns true if the rows of `tables` can be read at `ts` with their current descriptors. Always false if this
     /// SQL node first loaded the catalog after `ts`, because it cannot know of earlier changes.
     pub fn same_since(&self, tables: &[(u32, Mode)], ts: Timestamp) -> bool {
-        let existed = |table: &u32| self.made_by.get(table).is_none_or(|created_ts| *created_ts <= ts);
-        self.known_from <= ts && tables.iter().all(|(table, _)| existed(table) && self.usable_from(*table) <= ts)
+        let existed = |table: &u32| self.timeline.made_by.get(table).is_none_or(|created_ts| *created_ts <= ts);
+        self.timeline.known_from <= ts
+            && tables.iter().all(|(table, _)| existed(table) && self.usable_from(*table) <= ts)
     }
 }
 
@@ -826,7 +893,11 @@ mod tests {
         let since = |table: u32| (0..400).find(|ts| third.same_since(&[(table, Mode::AccessShare)], Timestamp(*ts)));
         assert_eq!([1, 2, 3].map(since), [Some(200), Some(100), Some(200)]);
         let empty = follow(4, &third, Vec::new(), 400);
-        assert_eq!(empty.histories.keys().chain(empty.made_by.keys()).count(), 0, "dropped tables leave nothing");
+        assert_eq!(
+            empty.timeline.histories.keys().chain(empty.timeline.made_by.keys()).count(),
+            0,
+            "dropped tables leave nothing"
+        );
     }
 
     #[test]

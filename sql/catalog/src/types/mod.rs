@@ -195,17 +195,11 @@ const fn array_row(pg_type: PgType, oid: u32, name: &'static str, sql_name: &'st
 /// The properties of the built-in types that have no `PgType` variant of their own, by oid. They come from the
 /// crate `pg`.
 static OTHERS: LazyLock<BTreeMap<u32, TypeRow>> = LazyLock::new(|| {
-    let other = |row: &&pg::types::TypeRow| TYPES.iter().all(|known| known.oid != row.oid);
-    let row = |row: &'static pg::types::TypeRow| TypeRow {
-        pg_type: PgType::Other(row.oid),
-        oid: row.oid,
-        array_oid: row.array,
-        name: row.name,
-        sql_name: pg::types::shown(row.oid).leak(),
-        len: row.len,
-        category: char::from(row.category),
-    };
-    pg::types::all().filter(other).map(|found| (found.oid, row(found))).collect()
+    let others = pg::catalog::builtin::fixed_types().filter(|row| row.relation().is_none());
+    others
+        .filter(|row| TYPES.iter().all(|known| known.oid != row.oid))
+        .map(|row| (row.oid, TypeRow::of(&row)))
+        .collect()
 });
 /// The placeholder `pg_type` properties of an oid that matches no type.
 const UNDEFINED: TypeRow = base_type_row(PgType::Unknown, 0, 0, "-", "-", -1, 'X');
@@ -288,8 +282,12 @@ impl PgType {
             return Some(PgType::Unknown);
         }
         let type_row = TYPES.iter().find(|row| row.oid == oid).or_else(|| OTHERS.get(&oid));
-        let is_defined = || pg::oids::object_of(oid).is_some() || pg::types::is_stored_row_type(oid);
-        type_row.map(|row| row.pg_type).or_else(|| is_defined().then_some(PgType::Other(oid)))
+        let is_defined = || {
+            pg::oids::object_of(oid).is_some() || (pg::oids::table_of_type(oid).is_some() && cache::row(oid).is_some())
+        };
+        // The base types of the domains of `information_schema` take their place.
+        let standard_domain = || PgType::from_oid(pg::catalog::builtin::type_of(oid)?.domain()?.base);
+        type_row.map(|row| row.pg_type).or_else(|| is_defined().then_some(PgType::Other(oid))).or_else(standard_domain)
     }
     /// Like [`PgType::from_oid`], for the type of a stored column. It may be a table's row type that is not loaded yet.
     pub fn of_column(oid: u32) -> Option<PgType> {
@@ -575,10 +573,10 @@ mod tests {
         let jsonb = PgType::from_oid(pg::oid::JSONB).unwrap();
         assert_eq!((jsonb.sql_name(), jsonb.array().map(PgType::sql_name)), ("jsonb", Some("jsonb[]")));
         for type_row in &TYPES {
-            let row = pg::types::row(type_row.oid).unwrap();
+            let row = pg::catalog::type_of(type_row.oid).unwrap();
             assert_eq!(
                 (type_row.name, type_row.array_oid, type_row.len),
-                (row.name, row.array, row.len),
+                (row.name.as_str(), row.array, row.layout.length),
                 "{}",
                 type_row.name
             );

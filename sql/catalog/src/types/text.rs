@@ -183,24 +183,6 @@ fn format_bytea(bytes: &[u8], escape: bool, out: &mut String) {
     }
 }
 
-/// Joins two names and a label, truncating the longer name until the result fits in `MAX_NAME_BYTES`.
-pub(crate) fn make_object_name(parts: [&str; 2], label: &str) -> String {
-    let [mut first, mut second] = parts;
-    let separators = usize::from(!second.is_empty()) + 1;
-    while first.len() + second.len() + label.len() + separators > MAX_NAME_BYTES {
-        let longer = if first.len() > second.len() { &mut first } else { &mut second };
-        let mut end = longer.len().saturating_sub(1);
-        while !longer.is_char_boundary(end) {
-            end -= 1;
-        }
-        *longer = &longer[..end];
-    }
-    match second {
-        "" => format!("{first}_{label}"),
-        second => format!("{first}_{second}_{label}"),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

@@ -129,13 +129,14 @@ impl Binder<'_> {
                 let (parts, form) = unify_branches(self.bind_scalars(parts)?, expr.ty)?;
                 Some(BoundExpr { expr: coalesce(parts.into_iter().map(|part| part.expr).collect()), form })
             }
-            ExprKind::Distinct { not, args, equal } if compare::arrow_operator(*equal).is_some() => match &args[..] {
+            ExprKind::Distinct { not, args, equal, .. } if compare::arrow_operator(*equal).is_some() => match &args[..]
+            {
                 [a, b] => {
                     compare::bind_is_distinct(*not, &self.bind_scalar(a)?, &self.bind_scalar(b)?).map(boolean_expr)
                 }
                 _ => None,
             },
-            ExprKind::ScalarArrayOp { func, any, args } => {
+            ExprKind::ScalarArrayOp { func, any, args, .. } => {
                 self.bind_array_comparison(*func, *any, args)?.map(boolean_expr)
             }
             ExprKind::Func(_) if let Some((name, document, key)) = jsonb_field(expr) => {
@@ -232,7 +233,7 @@ impl Binder<'_> {
         let items: Vec<BoundExpr> = match &list.kind {
             ExprKind::Array { elements, multidims: false, .. } => self.bind_scalars(elements)?,
             ExprKind::Const(Value::Array(array)) => {
-                let Some(element) = pg::types::row(list.ty).map(|row| row.elem) else { return Ok(None) };
+                let Some(element) = pg::catalog::type_of(list.ty).map(|row| row.element) else { return Ok(None) };
                 let constant =
                     |item: &Option<Value>| BoundExpr::constant(item.as_ref().unwrap_or(&Value::Null), element);
                 array.values.iter().map(constant).collect::<SqlResult<_>>()?
@@ -349,7 +350,7 @@ fn has_coalesce(expr: &Expr) -> bool {
 }
 
 fn is_row_type(oid: u32) -> bool {
-    oid == pg::oid::RECORD || pg::types::row(oid).is_some_and(|row| row.kind == b'c')
+    tree::is_row_type(oid)
 }
 
 /// Returns the column type of a value after a binary-compatible cast. A numeric keeps its fixed scale.

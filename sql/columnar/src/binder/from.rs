@@ -11,7 +11,7 @@ use datafusion::{
 };
 use pg::{
     Value,
-    tree::{self, Expr, ExprKind, FromFunction, FromItem, JoinKind, Query, Relation, SecurityGate},
+    tree::{self, Expr, ExprKind, FromFunction, FromItem, JoinKind, Query, Relation},
 };
 use planner::plan::ColumnarTable;
 use table::read::arrow_values::column_of;
@@ -44,23 +44,22 @@ impl Binder<'_> {
     fn bind_from_item(&mut self, query: &Query, item: &FromItem) -> SqlResult<LogicalPlanBuilder> {
         let join = match item {
             FromItem::Relation(at) => {
-                let (plan, columns) = self.bind_relation(&query.relations[*at])?;
+                let (mut plan, columns) = self.bind_relation(&query.relations[*at])?;
                 self.level().relations[*at] = columns;
+                for policy in &query.relations[*at].policies {
+                    plan = add_pushdown_barrier(plan.filter(self.bind_condition(policy)?).map_err(from_datafusion)?)?;
+                }
                 return Ok(plan);
             }
             FromItem::Join(join) => join,
         };
         let left = self.bind_from_item(query, &join.left)?;
-        if let (Some(_), Some(policies)) = (SecurityGate::of(&join.right, &query.relations), &join.on) {
-            return add_pushdown_barrier(left.filter(self.bind_condition(policies)?).map_err(from_datafusion)?);
-        }
         let right = self.bind_from_item(query, &join.right)?.build().map_err(from_datafusion)?;
         let kind = match join.kind {
             JoinKind::Inner => JoinType::Inner,
             JoinKind::Left => JoinType::Left,
             JoinKind::Right => JoinType::Right,
             JoinKind::Full => JoinType::Full,
-            _ => return Err(unsupported_error("such a join")),
         };
         let has_subquery =
             |on: &Expr| on.find(0, &mut |expr, _| matches!(expr.kind, ExprKind::SubLink(_)).then_some(())).is_some();
@@ -80,9 +79,9 @@ impl Binder<'_> {
         match relation {
             Relation { subquery: Some(subquery), .. } => {
                 let source = self.bind_from_subquery(subquery)?;
-                let is_barrier = self.block.names.view_has_option(relation.oid, "security_barrier");
+
                 Ok((
-                    if is_barrier { add_pushdown_barrier(source.plan.into())? } else { source.plan.into() },
+                    if relation.is_barrier { add_pushdown_barrier(source.plan.into())? } else { source.plan.into() },
                     source.columns,
                 ))
             }

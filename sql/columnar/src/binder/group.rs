@@ -66,7 +66,7 @@ impl Binder<'_> {
     /// Adds the query's aggregation to `plan`. Fails with 0A000 if an aggregate has no DataFusion equivalent.
     pub(super) fn bind_grouping(&mut self, query: &Query, plan: LogicalPlanBuilder) -> SqlResult<LogicalPlanBuilder> {
         let (mut keys, mut calls, mut done) = (Vec::new(), Vec::new(), Vec::new());
-        for item in &query.group {
+        for item in &query.grouping.keys {
             let expr = &query.targets[item.target].expr;
             let value = self.bind_scalar(expr)?;
             let name = self.name_for(&value.expr);
@@ -80,7 +80,7 @@ impl Binder<'_> {
             done.push((expr.clone(), BoundExpr { expr: column(&name), form: value.form }));
         }
         let mut found = Vec::new();
-        for expr in query.targets.iter().map(|target| &target.expr).chain(&query.having) {
+        for expr in query.targets.iter().map(|target| &target.expr).chain(&query.grouping.having) {
             collect_group_outputs(expr, &done, &mut found);
         }
         for expr in found {
@@ -113,7 +113,7 @@ impl Binder<'_> {
         (level.computed_exprs, level.grouped) = (done, true);
         // Work around a bug in DataFusion 56: it pushes a condition without columns below an ungrouped aggregate, which
         // then returns its one row even if the condition is false. A limit above the aggregate prevents that.
-        let has_conditions = query.having.is_some() || (self.levels.len() > 1 && !tree::reads_outer(query));
+        let has_conditions = query.grouping.having.is_some() || (self.levels.len() > 1 && !tree::reads_outer(query));
         let alone = keys.is_empty() && has_conditions;
         let plan = plan.aggregate(keys, calls).map_err(from_datafusion)?;
         if alone { plan.limit(0, Some(1)).map_err(from_datafusion) } else { Ok(plan) }

@@ -9,7 +9,7 @@ use catalog::{
     types::{ColumnType, PgType},
 };
 use pg::{
-    AnalyzerCatalog, Runtime, SessionSnapshot, Value,
+    Catalog, Runtime, SessionSnapshot, Value,
     eval::{self, ColumnId, RowEnvironment, Scalar},
     tree::{self, Expr, ExprKind, Volatility},
 };
@@ -40,7 +40,7 @@ pub(super) struct Interpreter {
     /// The expression's debug text, which serves as its identity: different expressions have different texts.
     pub text: String,
     memo: Option<MemoKey>,
-    catalog: Arc<AnalyzerCatalog>,
+    catalog: Arc<dyn Catalog>,
     session_snapshot: Arc<SessionSnapshot>,
 }
 

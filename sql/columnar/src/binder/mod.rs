@@ -134,10 +134,9 @@ struct BoundQuery {
 }
 
 impl Binder<'_> {
-    /// Installs the query's functions and types in the thread-local catalog, so that they can be looked up by OID. This
-    /// must be repeated after encoding or decoding a value, which resets that catalog.
+    /// Makes the query's catalog the thread's current one, so that its functions and types can be looked up by OID.
     fn install_catalog(&self) {
-        pg::Runtime::new(self.session_snapshot, &self.block.names, &pg::NoHost).activate();
+        pg::catalog::set_current(Some(Arc::clone(&self.block.names)));
     }
 
     /// Returns a column name that is unique in the plan: `k`, then `k#2` and so on.
@@ -204,7 +203,7 @@ impl Binder<'_> {
     }
 
     fn bind_clauses(&mut self, query: &Query) -> SqlResult<BoundQuery> {
-        if query.with_ties || !query.grouping_sets.is_empty() || query.has_target_srfs() {
+        if query.limit_clause.with_ties || !query.grouping.sets.is_empty() || query.has_target_srfs() {
             return Err(unsupported_error("such a clause"));
         }
         if pg::collation::merges_texts(query) {
@@ -217,24 +216,25 @@ impl Binder<'_> {
         if let Some(filter) = &query.filter {
             plan = plan.filter(self.bind_condition(filter)?).map_err(from_datafusion)?;
         }
-        if query.grouped {
+        if query.grouping.is_grouped {
             plan = self.bind_grouping(query, plan)?;
         }
-        if let Some(having) = &query.having {
+        if let Some(having) = &query.grouping.having {
             plan = plan.filter(self.bind_condition(having)?).map_err(from_datafusion)?;
         }
         let plan = self.bind_windows(query, plan)?;
         let targets =
             query.targets.iter().map(|target| self.bind_scalar(&target.expr)).collect::<SqlResult<Vec<_>>>()?;
         let (mut plan, mut columns) = self.add_projection(plan, targets)?;
-        if query.distinct_on {
+        if query.distinct_clause.is_on {
             (plan, columns) = self.bind_distinct_on(query, plan, columns)?;
-        } else if !query.distinct.is_empty() {
-            let is_key = |at| query.distinct.iter().any(|item| item.target == at);
+        } else if !query.distinct_clause.keys.is_empty() {
+            let is_key = |at| query.distinct_clause.keys.iter().any(|item| item.target == at);
             (plan, columns) = self.group_by_columns(plan, columns, is_key, Vec::new())?;
         }
         plan = self.add_sort(query, plan, &columns)?;
-        let (skip, fetch) = (constant_limit(query.offset.as_ref())?, constant_limit(query.limit.as_ref())?);
+        let (skip, fetch) =
+            (constant_limit(query.limit_clause.offset.as_ref())?, constant_limit(query.limit_clause.count.as_ref())?);
         if skip.is_some() || fetch.is_some() {
             plan = plan.limit(skip.unwrap_or(0), fetch).map_err(from_datafusion)?;
         }
@@ -259,7 +259,7 @@ impl Binder<'_> {
         let keys = query.sort.iter().map(|item| self.sort_key(query, item, &columns[item.target]));
         let plan = plan.sort(keys.collect::<SqlResult<Vec<_>>>()?).map_err(from_datafusion)?;
         // Preserve the order of a subquery in FROM for the outer query, as PostgreSQL does.
-        match constant_limit(query.limit.as_ref())?.is_none() && self.level().in_from {
+        match constant_limit(query.limit_clause.count.as_ref())?.is_none() && self.level().in_from {
             true => Ok(OrderedSubquery::plan(plan.build().map_err(from_datafusion)?).into()),
             false => Ok(plan),
         }

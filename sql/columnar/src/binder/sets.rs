@@ -34,7 +34,7 @@ impl Binder<'_> {
     pub(super) fn bind_set_query(&mut self, query: &Query, op: &SetOp) -> SqlResult<LogicalPlanBuilder> {
         let BoundQuery { plan, columns } = self.bind_set_operation(query, op)?;
         let mut relations = vec![Vec::new(); query.relations.len()];
-        relations[op.left.leftmost()] = columns;
+        relations[op.leaves()[0]] = columns;
         self.level().relations = relations;
         Ok(LogicalPlanBuilder::from(plan))
     }
@@ -111,7 +111,9 @@ impl Binder<'_> {
         columns: Vec<BoundExpr>,
     ) -> SqlResult<(LogicalPlanBuilder, Vec<BoundExpr>)> {
         let mut parts = Vec::new();
-        for item in query.sort.iter().filter(|item| query.distinct.iter().all(|key| key.target != item.target)) {
+        for item in
+            query.sort.iter().filter(|item| query.distinct_clause.keys.iter().all(|key| key.target != item.target))
+        {
             let key = self.sort_key(query, item, &columns[item.target])?;
             parts.push((key.expr, SortOptions::new(!key.asc, key.nulls_first)));
         }
@@ -130,10 +132,17 @@ impl Binder<'_> {
         let bytes = |expr| BoundExpr { expr, form: PgType::Bytea.plain() };
         let parts = parts.into_iter().map(|(expr, _)| bytes(expr)).collect();
         let row = function::call("pack", Kernel::Pack(Arc::clone(&converter)), parts, PgType::Bytea.plain());
-        let (keys, first) =
-            (query.distinct.iter().map(|key| columns[key.target].clone()).collect(), self.unique_name("first"));
+        let (keys, first) = (
+            query.distinct_clause.keys.iter().map(|key| columns[key.target].clone()).collect(),
+            self.unique_name("first"),
+        );
         let (plan, keys) = self.group_by_columns(plan, keys, |_| true, vec![min(row).alias(&first)])?;
-        let unpack = |(at, part): (usize, &BoundExpr)| match query.distinct.iter().position(|key| key.target == at) {
+        let unpack = |(at, part): (usize, &BoundExpr)| match query
+            .distinct_clause
+            .keys
+            .iter()
+            .position(|key| key.target == at)
+        {
             // For a DISTINCT ON key, output the aggregation's group key directly, not its copy in the packed row.
             // DataFusion can then push a filter on this column below the aggregation.
             Some(key) if part.is_its_group_key() => keys[key].clone(),

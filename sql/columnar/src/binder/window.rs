@@ -89,7 +89,7 @@ impl Binder<'_> {
         result_type: ColumnType,
     ) -> SqlResult<Option<(Df, ColumnType)>> {
         let Some(window_frame) = frame(clause) else { return Ok(None) };
-        if call.filter.is_some() || !matches!(call.nulls, tree::NullTreatment::None | tree::NullTreatment::Respect) {
+        if call.filter.is_some() {
             return Ok(None);
         }
         let arguments = call.args.iter().map(|argument| self.bind_scalar(argument)).collect::<SqlResult<Vec<_>>>()?;
@@ -131,7 +131,7 @@ impl Binder<'_> {
 /// Returns the window's frame; `None` if DataFusion does not support it.
 fn frame(clause: &WindowClause) -> Option<WindowFrame> {
     let frame = &clause.frame;
-    if frame.exclusion() != FrameExclusion::NoOthers {
+    if frame.exclusion != FrameExclusion::NoOthers {
         return None;
     }
     let offset = |expr: &Option<Expr>| {
@@ -152,7 +152,7 @@ fn frame(clause: &WindowClause) -> Option<WindowFrame> {
         })
     };
     let has_offset = frame.start.is_some() || frame.end.is_some();
-    let units = match frame.mode() {
+    let units = match frame.mode {
         FrameMode::Rows => WindowFrameUnits::Rows,
         FrameMode::Groups => return None,
         FrameMode::Range if has_offset => return None,
@@ -162,7 +162,7 @@ fn frame(clause: &WindowClause) -> Option<WindowFrame> {
         }
         FrameMode::Range => WindowFrameUnits::Range,
     };
-    let (start, end) = (bound(frame.start_bound(), &frame.start)?, bound(frame.end_bound(), &frame.end)?);
+    let (start, end) = (bound(frame.start_bound, &frame.start)?, bound(frame.end_bound, &frame.end)?);
     Some(WindowFrame::new_bounds(units, start, end))
 }
 

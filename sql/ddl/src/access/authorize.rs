@@ -4,6 +4,7 @@
 //! locking. An unknown name passes here, and the statement itself reports it. [`super::owner::settle`] checks the
 //! CREATE privilege afterwards.
 
+use analyzer::ddl::{AlterAction, AlterTable, ColumnAction, Constraint, DatabaseStatement, Ddl, Truncate, TypeName};
 use catalog::{
     CatalogSnapshot, Entity, Table, TableDescriptor,
     access::{Class, Securable, denied},
@@ -12,10 +13,9 @@ use catalog::{
     role::acl,
 };
 use pg::{
-    DatabaseStatement, DefinitionOutcome, ObjectKind,
+    ObjectKind,
     binding::TextKind,
-    ddl::{AlterAction, AlterTable, ColumnAction, Constraint, Ddl, Truncate, TypeName},
-    dependencies::PG_TYPE,
+    catalog::{Aggregate, Catalog, Definition, Function, PG_TYPE, Rule, Trigger},
 };
 
 use crate::{locks, table::alter_table, type_name};
@@ -159,69 +159,66 @@ pub fn database(catalog: &CatalogSnapshot, statement: &DatabaseStatement) -> Sql
     }
 }
 
-/// Checks that the user may create or change the objects in `defined`, the outcome of a DDL statement. `names` is the
-/// analyser's copy of the catalog with that statement already applied. `id` is the new object's id.
-pub fn definition(
-    catalog: &CatalogSnapshot,
-    defined: &DefinitionOutcome,
-    id: u32,
-    names: &pg::AnalyzerCatalog,
-) -> SqlResult<()> {
+/// Checks that the user may create an object with this definition, or change an existing one to it.
+pub fn definition(catalog: &CatalogSnapshot, definition: &Definition, object: &pg::Object) -> SqlResult<()> {
     if catalog.is_superuser() {
         return Ok(());
     }
-    if let Some(object) = &defined.made {
-        if let Some(schema) = names.multirange_schema(id).filter(|schema| *schema != object.schema) {
-            catalog.check(&catalog.securable_schema(schema)?, acl::CREATE)?;
+    if let Some(old) = catalog.object(definition.id) {
+        let holder = catalog.holder(Entity::Object(old))?;
+        catalog.check_owner(&holder.ok_or_else(|| denied(format!("must be superuser to change {}", old.name)))?)?;
+    }
+    // A multirange type, or the shell of an operator, may be in another schema than its object.
+    let old = catalog.definition(pg::oids::oid_of_relation(definition.id));
+    let is_old = |namespace: u32| old.iter().flat_map(|old| &old.rows).any(|row| row.qualified_name().0 == namespace);
+    for namespace in definition.rows.iter().map(|row| row.qualified_name().0).filter(|namespace| !is_old(*namespace)) {
+        if let Some(schema) = Catalog::schema(catalog, namespace).filter(|schema| schema.name != object.schema) {
+            catalog.check(&catalog.securable_schema(&schema.name)?, acl::CREATE)?;
         }
-        return check_referenced_objects(catalog, object, id, names);
     }
-    for object in defined.changed.iter().filter_map(|id| catalog.object(*id)) {
-        let holder = catalog.holder(Entity::Object(object))?;
-        catalog.check_owner(&holder.ok_or_else(|| denied(format!("must be superuser to change {}", object.name)))?)?;
-        names.object(object.id).iter().try_for_each(|now| check_referenced_objects(catalog, now, object.id, names))?;
-    }
-    defined
-        .noted_tables
-        .iter()
-        .filter_map(|id| catalog.securable(pg::oids::oid_of(*id)))
-        .try_for_each(|found| catalog.check_owner(&found))
+    check_referenced_objects(catalog, definition, object)
+}
+
+/// Fails with 42501 if only a superuser may define a routine, or if the user may not use its language.
+fn check_trusted(catalog: &CatalogSnapshot, function: &Function, aggregate: Option<&Aggregate>) -> SqlResult<()> {
+    let has_internal_state = |aggregate: &Aggregate| {
+        aggregate.moving.iter().chain([&aggregate.plain]).any(|one| one.state_type == pg::oid::INTERNAL)
+    };
+    Err(denied(match (aggregate, function.language) {
+        (Some(aggregate), _) if has_internal_state(aggregate) => "aggregate transition data type cannot be internal",
+        (Some(_), _) => return Ok(()),
+        _ if function.options.is_leakproof => "only superuser can define a leakproof function",
+        _ if function.options.support != 0 => "must be superuser to specify a support function",
+        (_, language @ (pg::oids::SQL | pg::oids::PLPGSQL)) => {
+            return catalog.securable(language).map_or(Ok(()), |language| catalog.check(&language, acl::USAGE));
+        }
+        (_, pg::oids::C) => "permission denied for language c",
+        _ => "permission denied for language internal",
+    }))
 }
 
 /// Checks that the user may use the objects that a new or changed object refers to.
-fn check_referenced_objects(
-    catalog: &CatalogSnapshot,
-    object: &pg::Object,
-    id: u32,
-    names: &pg::AnalyzerCatalog,
-) -> SqlResult<()> {
-    let relation = || {
-        names
-            .relation_of(id)
-            .and_then(|oid| catalog.securable(oid))
-            .ok_or_else(|| denied("permission denied for this relation"))
-    };
+fn check_referenced_objects(catalog: &CatalogSnapshot, definition: &Definition, object: &pg::Object) -> SqlResult<()> {
+    let (id, aggregate) = (definition.id, definition.first::<Aggregate>().map(|aggregate| &**aggregate));
+    let relation = |oid: u32| catalog.securable(oid).ok_or_else(|| denied("permission denied for this relation"));
     match object.kind {
-        ObjectKind::Trigger => {
-            catalog.check(&relation()?, acl::TRIGGER)?;
-            names.relation_of(id).map_or(Ok(()), |oid| check_cron_table(catalog, oid))?;
-        }
-        ObjectKind::Cast => drop(catalog.holder_of_cast(id, names)?),
+        ObjectKind::Trigger => definition.all::<Trigger>().try_for_each(|trigger| {
+            catalog.check(&relation(trigger.relation)?, acl::TRIGGER)?;
+            check_cron_table(catalog, trigger.relation)
+        })?,
+        ObjectKind::Cast => definition.all().try_for_each(|cast| catalog.holder_of_cast(cast).map(drop))?,
         ObjectKind::Statistics if catalog.object(id).is_none() => {
             let mut table = object.tables.iter().take(1).filter_map(|id| catalog.securable(pg::oids::oid_of(*id)));
             table.try_for_each(|table| catalog.check_owner(&table))?;
         }
         ObjectKind::Statistics | ObjectKind::TextSearchConfiguration | ObjectKind::TextSearchDictionary => {}
-        ObjectKind::Rule => catalog.check_owner(&relation()?)?,
+        ObjectKind::Rule => {
+            definition.all::<Rule>().try_for_each(|rule| catalog.check_owner(&relation(rule.relation)?))?
+        }
         ObjectKind::Collation => {}
         ObjectKind::OperatorClass | ObjectKind::OperatorFamily => return Ok(()),
         ObjectKind::Function => {
-            names.check_trusted(id)?;
-            names
-                .language_of(id)
-                .and_then(|oid| catalog.securable(oid))
-                .iter()
-                .try_for_each(|language| catalog.check(language, acl::USAGE))?;
+            definition.all().try_for_each(|function| check_trusted(catalog, function, aggregate))?
         }
         ObjectKind::Schema | ObjectKind::View | ObjectKind::Type | ObjectKind::Operator => {}
         _ => return Err(denied(format!("must be superuser to create {}", object.name))),
@@ -232,6 +229,7 @@ fn check_referenced_objects(
         match (part.class, object.kind) {
             (Class::Type, _) => catalog.check(&part, acl::USAGE)?,
             (Class::Function, ObjectKind::Trigger | ObjectKind::Operator) => catalog.check(&part, acl::EXECUTE)?,
+            (Class::Function, _) if aggregate.is_some() => catalog.check(&part, acl::EXECUTE)?,
             _ => {}
         }
     }
@@ -248,7 +246,7 @@ pub fn expression(catalog: &CatalogSnapshot, table: &TableDescriptor, kind: Text
     if closed.is_empty() {
         return Ok(());
     }
-    let references = catalog.names_for_new_text(table, (kind, bound))?.references(table.id, (kind, bound))?;
+    let references = catalog.references(table, (kind, bound))?;
     let types = references.into_iter().filter(|address| address.class == PG_TYPE);
     let refused = types.filter_map(|address| catalog.securable(address.oid)).find(|found| closed.contains(found));
     refused.map_or(Ok(()), |found| Err(found.refusal()))

@@ -2,20 +2,19 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use analyzer::ddl::{
+    RoleName,
+    access::{AclChange, ObjectName},
+};
 use catalog::{
     CatalogSnapshot,
     access::{Class, Securable, all_privileges, default_acl, denied, roles},
-    analyzer_catalog,
     error::{Severity, SqlError, SqlResult, SqlState},
     large_object::Metadata,
     role::{
         acl::{self, Acl, AclItem, Grantors, HeldPrivileges, Privileges},
         protection::{DefaultAcl, Protection},
     },
-};
-use pg::{
-    RoleName,
-    access::{AclChange, ObjectName},
 };
 
 use crate::PendingDdl;
@@ -49,7 +48,9 @@ pub fn resolve(
         }
         ObjectName::Plain(name) => catalog.securable_schema(name)?,
         ObjectName::Typed(name) => {
-            let oid = analyzer_catalog::of(&name.statement, catalog)?.find(class, name, session_snapshot)?;
+            let kind = if class == Class::Aggregate { Class::Function } else { class }.object_type();
+            let oid = analyzer::define::find(&catalog.shared(), session_snapshot, kind, &name.node)?.oid;
+            check_not_dependent_type(catalog, class, oid)?;
             let found = catalog.securable(oid).filter(|found| all_privileges(found.class) == all_privileges(class));
             let found =
                 found.ok_or_else(|| SqlError::unsupported("an owner or a privilege of a part of another object"))?;
@@ -74,6 +75,17 @@ pub fn resolve(
             return Ok(all.filter(|found| found.schema.as_ref() == Some(schema) && is_meant(found)).collect());
         }
     }])
+}
+
+/// Fails with 0LP01 for an array or a multirange type, which has the owner and the privileges of another type.
+fn check_not_dependent_type(catalog: &CatalogSnapshot, class: Class, oid: u32) -> SqlResult<()> {
+    let (kind, other) = match pg::catalog::Catalog::type_of(catalog, oid).filter(|_| class == Class::Type) {
+        Some(row) if row.is_array() => ("array", "element"),
+        Some(row) if row.multirange_of().is_some() => ("multirange", "range"),
+        _ => return Ok(()),
+    };
+    Err(invalid_grant_error(format!("cannot set privileges of {kind} types"))
+        .with_hint(format!("Set the privileges of the {other} type instead.")))
 }
 
 /// The privileges that a statement names.

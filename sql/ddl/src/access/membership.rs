@@ -6,13 +6,13 @@
 //! Before cluster version 4 the rules of PostgreSQL 15 hold: CREATEROLE administers all roles but the superusers, and
 //! `postgres` is the grantor of every membership.
 
+use analyzer::ddl::{MembershipChange, MembershipOptions};
 use catalog::{
     CatalogSnapshot, Roles,
     access::{denied, roles},
     error::{Severity, SqlError, SqlResult, SqlState},
     role::{DATABASE_OWNER, Membership, POSTGRES_OID},
 };
-use pg::{MembershipChange, MembershipOptions};
 
 /// The current user as the administrator of roles.
 #[derive(Clone, Copy)]

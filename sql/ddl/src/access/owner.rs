@@ -71,7 +71,11 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
             return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
         }
     }
-    remove_dropped_acls(pending);
+    // CREATE VIEW and CREATE FUNCTION drop nothing, and must not take longer with each object of the cluster.
+    let created = pending.created_objects.last().filter(|id| !before.has(**id)).and_then(|id| now.object(*id));
+    if !created.is_some_and(|object| matches!(object.kind, pg::ObjectKind::View | pg::ObjectKind::Function)) {
+        remove_dropped_acls(pending);
+    }
     Ok(())
 }
 
@@ -80,7 +84,7 @@ fn remove_dropped_acls(pending: &mut PendingDdl) {
     let now = Arc::clone(&pending.catalog);
     let databases: Vec<_> = now.databases().collect();
     let database = now.searched().database;
-    for (&(scope, oid), protection) in now.protections() {
+    for (&(scope, oid), protection) in now.protections().iter() {
         let is_there = match (id_of(oid), object_of(oid)) {
             _ if scope != database => databases.iter().any(|database| {
                 database.id == scope || now.protection_key(&Securable::database(database)) == (scope, oid)
@@ -290,7 +294,7 @@ pub fn dependents(catalog: &CatalogSnapshot, role: u32) -> Vec<String> {
         }
     }
     for database in catalog.databases().filter(|database| database.id != catalog.searched().database) {
-        let records = catalog.protections().range((database.id, 0)..=(database.id, u32::MAX));
+        let records = catalog.protections().iter().filter(|((scope, _), _)| *scope == database.id);
         match records.filter(|(_, protection)| protection.mentions(role)).count() {
             0 => {}
             1 => lines.push(format!("1 object in database {}", database.name)),

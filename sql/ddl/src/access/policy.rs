@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use analyzer::ddl::policy::{PolicyAction, PolicyClauses, PolicyStatement};
 use catalog::{
     CatalogSnapshot, ObjectDescriptor, Table,
     access::{Class, Securable, denied, roles},
@@ -16,10 +17,7 @@ use catalog::{
     },
 };
 use gateway::Gateway;
-use pg::{
-    ObjectKind,
-    policy::{PolicyAction, PolicyClauses, PolicyStatement},
-};
+use pg::ObjectKind;
 
 use crate::{PendingDdl, object};
 
@@ -148,10 +146,13 @@ async fn store_condition(
     let (schema, table_name) = (quoted(&table.schema), quoted(&table.name));
     let view =
         format!("CREATE VIEW {INFORMATION_SCHEMA}.{name} AS SELECT FROM ONLY {schema}.{table_name} WHERE {text}");
-    object::define(gateway, pending, &view, session_snapshot).await.map_err(|error| {
-        let message = error.message.replace("of WHERE", "of POLICY").replace("in WHERE", "in policy expressions");
-        error.with_message(message).without_position()
-    })?;
+    pending.catalog.analyze_clause(
+        table,
+        catalog::binding::Clause::new(analyzer::Place::Policy),
+        text,
+        session_snapshot,
+    )?;
+    object::define(gateway, pending, &view, session_snapshot).await.map_err(SqlError::without_position)?;
     let view = pending.catalog.named(ObjectKind::View, INFORMATION_SCHEMA, &name).cloned();
     let view = view.ok_or_else(|| SqlError::internal("the condition of a policy was not kept"))?;
     pending.put_object(Arc::new(ObjectDescriptor {

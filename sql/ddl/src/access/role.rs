@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use analyzer::ddl::{MembershipChange, MembershipOptions, Password, RoleName, RoleOptions, RoleStatement};
 use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, Role, Roles,
@@ -15,7 +16,7 @@ use catalog::{
     types::{Datum, FormatSettings, PgType, Text, text},
 };
 use gateway::login::{Md5Hash, Verifier, parse_rules};
-use pg::{MembershipChange, MembershipOptions, Password, RoleName, RoleOptions, RoleStatement, settings::Assignment};
+use pg::settings::Assignment;
 use postgres_protocol::password::scram_sha_256;
 use uuid::Uuid;
 

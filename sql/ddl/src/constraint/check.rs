@@ -1,15 +1,13 @@
 //! Creates CHECK constraints: resolves the names in their conditions, and chooses the constraints' names.
 
+use analyzer::{Place, ddl::CheckClause};
 use catalog::{
     TableDescriptor,
+    binding::Clause,
     descriptor::CheckDescriptor,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult},
 };
-use pg::{
-    binding::{TextKind, columns_of, has_subquery},
-    ddl::CheckClause,
-};
-use table::expression::Expression;
+use pg::binding::columns_of;
 
 use crate::PendingDdl;
 
@@ -21,19 +19,12 @@ pub fn described(
     id: u32,
     taken_names: &[String],
 ) -> SqlResult<CheckDescriptor> {
-    if has_subquery(&clause.expr) {
-        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot use subquery in check constraint"));
-    }
-    let (catalog, expr) = (&pending.catalog, pending.bind(table, TextKind::Expression, &clause.expr)?);
+    let condition = Clause { at: clause.at, ..Clause::new(Place::Check) };
+    let (catalog, expr) = (&pending.catalog, pending.bind(table, condition, &clause.expr)?);
     let columns = columns_of(&expr);
-    if let Some(name) = columns.iter().find(|name| table.position(name).is_none() && *name != "tableoid") {
-        let message = format!("system column \"{name}\" reference in check constraint is invalid");
-        return Err(match crate::table::column::is_system(name) {
-            true => SqlError::new(SqlState("42P10"), message),
-            false => SqlError::unsupported("a whole row in a check constraint"),
-        });
+    if columns.iter().any(|name| table.position(name).is_none() && name != "tableoid") {
+        return Err(SqlError::unsupported("a whole row in a check constraint"));
     }
-    Expression::check(&expr, &catalog.saying(table, &expr))?;
     let name = match clause.name {
         Some(name) if taken_names.contains(&name) || table.not_null_named(&name).is_some() => {
             return Err(super::duplicate_constraint_error(table, &name));

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use analyzer::ddl::{Constraint, CreateIndex, TemporalKey};
 use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
     descriptor::{ExpressionIndex, MAX_KEY_COLUMNS},
@@ -12,10 +13,7 @@ use catalog::{
 };
 use gateway::Gateway;
 use kv::Txn;
-use pg::{
-    ddl::{Constraint, CreateIndex, TemporalKey},
-    exclusion::{Element, METHODS, Period},
-};
+use pg::exclusion::{Element, METHODS, Period};
 use table::{constraint::exclusion::ExclusionSearch, expression::Expression, write::Target};
 
 use super::DdlTransaction;
@@ -107,14 +105,10 @@ fn check_period_type(column: &str, pg_type: PgType) -> SqlResult<()> {
 
 /// Fails with 0A000 if rows of different partitions could violate an exclusion constraint of a partitioned table. So
 /// each column of the partition key must be a key with `=`, under the same collation.
-pub(crate) fn check_partition_key(catalog: &CatalogSnapshot, table: &TableDescriptor) -> SqlResult<()> {
-    if !table.has_exclusion() {
-        return Ok(());
-    }
-    let Some(key) = catalog::analyzer_catalog::of_table(table, catalog)?.partition_key(table.id) else { return Ok(()) };
+pub(crate) fn check_partition_key(table: &TableDescriptor, key: &pg::partition::PartitionKey) -> SqlResult<()> {
     let refuse = |message: String| Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     for (index, exclusion) in table.exclusions() {
-        for (number, collation) in key.columns.iter().zip(&key.collations) {
+        for (number, collation) in key.parts.iter().map(|part| (part.column(), &part.collation)) {
             let Some((at, column)) = usize::try_from(number - 1).ok().and_then(|at| table.visible().nth(at)) else {
                 return refuse(format!(
                     "unsupported constraint \"{}\" with an expression in the partition key",
@@ -176,7 +170,7 @@ fn check_columns(table: &TableDescriptor, create: &CreateIndex) -> SqlResult<()>
     }
 }
 
-/// Checks the operators and the predicate of a new exclusion constraint, whose expressions are bound. Removes the
+/// Checks the operators of a new exclusion constraint, whose expressions are bound. Removes the
 /// operator classes that are the default for their keys, as PostgreSQL does not show them. Does nothing for another
 /// index.
 pub(crate) fn resolve_operators(
@@ -188,18 +182,11 @@ pub(crate) fn resolve_operators(
     for (key, operator) in create.keys.iter_mut().zip(&exclusion.operators) {
         let type_oid = Expression::described(&key.expr.text, table, catalog)?.0.pg_type.oid();
         let found = catalog.class_of_key(&create.method, type_oid, key.class.as_ref())?;
-        Element { of: type_oid, class: found.class, operator }.check()?;
+        Element { of: type_oid, class: found.class, operator: operator.pair() }.check()?;
         index_classes::check_equality(true, found, type_oid)?;
         index_classes::set_key_class(key, found);
     }
-    match create.predicate.as_deref().map(|text| Expression::described(text, table, catalog)).transpose()? {
-        Some((column_type, _)) if column_type.pg_type != PgType::Bool => {
-            let message =
-                format!("argument of WHERE must be type boolean, not type {}", column_type.pg_type.sql_name());
-            Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message))
-        }
-        _ => Ok(()),
-    }
+    Ok(())
 }
 
 /// Checks the operators of an index's exclusion constraint again, after the type of a key has changed.
@@ -211,7 +198,7 @@ pub(crate) fn recheck_after_type_change(catalog: &CatalogSnapshot, index: &Expre
     for ((key, clauses), operator) in index.keys.iter().zip(index.clauses().keys).zip(&exclusion.operators) {
         let type_oid = key.column_type.pg_type.oid();
         let class = catalog.class_of_stored_key(index.method(), type_oid, clauses.class.as_ref())?.class;
-        Element { of: type_oid, class, operator }.check()?;
+        Element { of: type_oid, class, operator: operator.pair() }.check()?;
     }
     Ok(())
 }

@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use analyzer::ddl::{ConstraintChange, ForeignKeyClause};
 use catalog::{
     CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
     annotation::{AnnotationKind, WHOLE},
@@ -14,10 +15,7 @@ use catalog::{
     types::PgType,
 };
 use gateway::Gateway;
-use pg::{
-    CastContext,
-    ddl::{ConstraintChange, ForeignKeyClause},
-};
+use pg::CastContext;
 
 use super::{DdlTransaction, validate};
 use crate::{PendingDdl, index::joined};

@@ -9,6 +9,7 @@ pub(crate) mod validate;
 
 use std::{sync::Arc, time::Duration};
 
+use analyzer::ddl::{CheckClause, Constraint, KeyClause};
 use catalog::{
     Table, TableDescriptor,
     descriptor::CheckDescriptor,
@@ -19,7 +20,6 @@ use catalog::{
 };
 use gateway::{Gateway, cancel::StatementGuard};
 use kv::Txn;
-use pg::ddl::{CheckClause, Constraint, KeyClause};
 use proto::Timestamp;
 use table::expression::{Check, SharedEvaluator};
 

@@ -5,13 +5,13 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use analyzer::ddl::{AlterAction, ColumnAction, ColumnDefinition, Constraint, CreateTable, NotNullClause};
 use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
     annotation::AnnotationKind,
     error::{SqlError, SqlResult, SqlState},
     indexes,
 };
-use pg::ddl::{AlterAction, ColumnAction, ColumnDefinition, Constraint, CreateTable, NotNullClause};
 
 use super::{duplicate_constraint_error, validate};
 use crate::{
@@ -334,7 +334,7 @@ pub(crate) async fn add_for_primary_key(
     key: &Constraint,
 ) -> SqlResult<()> {
     let columns = match key {
-        Constraint::Key(pg::ddl::KeyClause { primary: true, using_index: Some(name), .. }) => {
+        Constraint::Key(analyzer::ddl::KeyClause { primary: true, using_index: Some(name), .. }) => {
             let indexes = table.public_indexes().filter(|index| index.name == *name);
             indexes.flat_map(|index| &index.columns).map(|column| table.columns[column.at].name.as_str()).collect()
         }

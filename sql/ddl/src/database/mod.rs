@@ -7,6 +7,7 @@ pub mod database_copy;
 
 use std::sync::Arc;
 
+use analyzer::ddl::{DatabaseStatement, RoleName};
 use catalog::{
     CatalogSnapshot, Database, ObjectDescriptor, Roles,
     access::{Securable, roles},
@@ -14,7 +15,7 @@ use catalog::{
     role::protection::Protection,
 };
 use gateway::Gateway;
-use pg::{DatabaseStatement, ObjectKind, RoleName, collation::DatabaseLocale};
+use pg::{ObjectKind, collation::DatabaseLocale};
 
 use super::PendingDdl;
 

@@ -11,15 +11,19 @@
 
 use std::sync::Arc;
 
+use analyzer::{
+    Place,
+    ddl::{CreateIndex, ExclusionClause, TemporalKey},
+};
 use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
+    binding::Clause,
     descriptor::{Exclusion, ExpressionIndex, IndexEntryKind, IndexExpression, KeyOrder},
     error::{Severity, SqlError, SqlResult, SqlState},
-    name::quoted,
+    name::{RelationName, quoted},
 };
 use gateway::Gateway;
-use pg::ddl::{CreateIndex, ExclusionClause, ExpressionForm, IndexKey, Parameter, TemporalKey};
-use system::functions::order_words;
+
 use table::{codec::IndexCodec, expression::Expression};
 
 use crate::{PendingDdl, constraint::DdlTransaction, index};
@@ -36,7 +40,7 @@ pub fn is_expression_index(create: &CreateIndex, table: &TableDescriptor) -> boo
         })
     };
     // The operator classes for patterns keep the order of bytes, which is not that of a collated column's keys.
-    let is_reordered = |key: &pg::ddl::IndexKey| {
+    let is_reordered = |key: &analyzer::ddl::IndexKey| {
         let is_collated = key.column().and_then(|name| table.columns[table.position(name)?].collator).is_some();
         is_collated && key.class.as_ref().is_some_and(|class| class.name.ends_with("_pattern_ops"))
     };
@@ -85,19 +89,6 @@ async fn wait_for_vector_graphs(
     built.await
 }
 
-/// Formats a parameter list after `prefix`, as PostgreSQL shows it. An empty list gives an empty string.
-fn format_parameters(prefix: &str, list: &[Parameter]) -> String {
-    let format_parameter = |(name, value): &Parameter| match value.as_deref().unwrap_or_default() {
-        word if quoted(word) == word => format!("{}={word}", quoted(name)),
-        other => format!("{}='{}'", quoted(name), other.replace('\'', "''")),
-    };
-    if list.is_empty() {
-        String::new()
-    } else {
-        format!("{prefix} ({})", Vec::from_iter(list.iter().map(format_parameter)).join(", "))
-    }
-}
-
 /// Returns the result type of an index expression or predicate. Fails with 42P17 unless all its functions are
 /// IMMUTABLE. `part` is "expression" or "predicate", for that error message.
 fn immutable_result_type(
@@ -138,22 +129,20 @@ fn build_descriptor(
     let method = access_method(catalog, create)?;
     crate::table::hint::check_method(create)?;
     let immutable = |text: &str, part: &str| immutable_result_type(catalog, table, text, part);
-    let (mut keys, mut key_texts, mut parts) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut keys, mut parts) = (Vec::new(), Vec::new());
     for key in &create.keys {
-        let (text, label) = match key.column() {
+        let text = match key.column() {
             Some(name) => {
                 if table.position(name).is_none_or(|at| table.columns[at].hidden) {
                     return Err(SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")));
                 }
                 index::push_name_part(&mut parts, name);
-                (quoted(name), quoted(name))
+                quoted(name)
             }
             None => {
-                let text = key.expr.text.clone();
-                let column_name = pg::column_name(&catalog.without_aliases(&text)).unwrap_or_else(|| "expr".to_owned());
-                index::push_name_part(&mut parts, &column_name);
-                let label = if key.expr.form == ExpressionForm::Call { text.clone() } else { format!("({text})") };
-                (text, label)
+                let name = analyzer::table::column_name(&key.expr.text);
+                index::push_name_part(&mut parts, name.as_deref().unwrap_or("expr"));
+                key.expr.text.clone()
             }
         };
         let column_type = immutable(&text, "expression")?;
@@ -161,8 +150,6 @@ fn build_descriptor(
             let message = format!("column \"{}\" has pseudo-type record", parts.last().map_or("", String::as_str));
             return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
         }
-        let class = format_operator_class(key);
-        key_texts.push(format!("{label}{class}{}", order_words(key.descending, key.nulls_first)));
         // Some types are indexed by a sort key, because their stored bytes do not sort correctly. A sort key cannot be
         // decoded, so unique indexes never use one: their duplicate-key errors must show the value.
         let pg_type = column_type.pg_type;
@@ -184,9 +171,7 @@ fn build_descriptor(
         };
         catalog.free_name(&table.schema, [&table.name, &columns], label, &[])
     });
-    let definition = definition(table, create, [&name, &method, &key_texts.join(", ")]);
-    // Make sure that the definition parses, because later schema changes parse it again.
-    pg::parse(&definition).map_err(|_| SqlError::unsupported("this form of an index key"))?;
+    let definition = create.definition(&name, &RelationName::qualified(&table.schema, &table.name));
     let nulls_distinct = !create.nulls_not_distinct;
     let (unique, entries) =
         (create.unique, if create.unique { IndexEntryKind::Values } else { entry_kind(&method, &keys) });
@@ -255,25 +240,6 @@ async fn has_class_terms(gateway: &Gateway, create: &CreateIndex, index: &Expres
     Ok(is_useful && !create.unique && gateway.config().pd.cluster_version().await?.allows(feature))
 }
 
-/// Returns the index's CREATE INDEX statement as `pg_get_indexdef` shows it.
-fn definition(table: &TableDescriptor, create: &CreateIndex, [name, method, keys]: [&str; 3]) -> String {
-    let unique = if create.unique { "UNIQUE " } else { "" };
-    let condition = create.predicate.as_ref().map_or_else(String::new, |text| format!(" WHERE ({text})"));
-    let (schema, relation) = (quoted(&table.schema), quoted(&table.name));
-    let included = Vec::from_iter(create.included.iter().map(|name| quoted(name)));
-    let included = if included.is_empty() { String::new() } else { format!(" INCLUDE ({})", included.join(", ")) };
-    let nulls = if create.nulls_not_distinct { " NULLS NOT DISTINCT" } else { "" };
-    let options = format!("{included}{nulls}{}", format_parameters(" WITH", &create.parameters));
-    format!("CREATE {unique}INDEX {} ON {schema}.{relation} USING {method} ({keys}){options}{condition}", quoted(name))
-}
-
-/// Returns the key's operator class and its options, with a leading space.
-fn format_operator_class(key: &IndexKey) -> String {
-    key.class
-        .as_ref()
-        .map_or_else(String::new, |name| format!(" {name}{}", format_parameters("", &key.class_parameters)))
-}
-
 /// Creates an expression, partial or non-B-tree index. Returns a notice if FlareDB cannot store entries for this kind
 /// of index, which then exists only in the catalog.
 pub async fn create(
@@ -285,10 +251,14 @@ pub async fn create(
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<Option<SqlError>> {
     let mut bound = create.clone();
-    let keys = bound.keys.iter_mut().filter(|key| key.column().is_none()).map(|key| &mut key.expr.text);
-    for text in keys.chain(&mut bound.predicate) {
-        *text = pending.bind(table, pg::binding::TextKind::Expression, text)?;
-        crate::access::authorize::index_expression(&pending.catalog, table, text)?;
+    let bind = |place: Place, text: &str, at| {
+        let bound = pending.bind(table, Clause { at, ..Clause::new(place) }, text)?;
+        crate::access::authorize::index_expression(&pending.catalog, table, &bound).map(|()| bound)
+    };
+    bound.predicate =
+        create.predicate.as_deref().map(|text| bind(Place::IndexPredicate, text, create.predicate_at)).transpose()?;
+    for key in bound.keys.iter_mut().filter(|key| key.column().is_none()) {
+        key.expr = analyzer::ddl::Expression::parse(&bind(Place::IndexExpression, &key.expr.text, key.expr.at)?)?;
     }
     crate::constraint::exclusion::resolve_operators(&pending.catalog, table, &mut bound)?;
     let create = &bound;

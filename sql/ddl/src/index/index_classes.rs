@@ -1,12 +1,13 @@
 //! Checks the operator classes of the keys of new indexes, and of those whose type has changed.
 
+use analyzer::ddl::{CreateIndex, IndexKey};
 use catalog::{
     CatalogSnapshot, TableDescriptor,
+    binding::Clause,
     error::{SqlError, SqlResult},
     indexes,
-    operator_class::KeyClass,
+    indexes::operator_class::KeyClass,
 };
-use pg::ddl::{CreateIndex, IndexKey};
 use table::expression::Expression;
 
 use super::expression_index;
@@ -31,7 +32,7 @@ pub(crate) fn resolve_operator_classes(
         let column_type = match key.column() {
             Some(name) => table.position(name).map(|at| table.columns[at].column_type),
             // An invalid expression is reported later, when the index is described.
-            None => (pending.bind(table, pg::binding::TextKind::Expression, &key.expr.text).ok())
+            None => (pending.bind(table, Clause::new(analyzer::Place::IndexExpression), &key.expr.text).ok())
                 .and_then(|text| Expression::described(&text, table, catalog).ok())
                 .map(|(column_type, _)| column_type),
         };

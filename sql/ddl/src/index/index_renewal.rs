@@ -6,6 +6,7 @@
 
 use std::sync::Arc;
 
+use analyzer::ddl::{AlterAction, ColumnAction};
 use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
     annotation::{AnnotationKind, WHOLE},
@@ -15,7 +16,6 @@ use catalog::{
     oids,
 };
 use futures::future::BoxFuture;
-use pg::ddl::{AlterAction, ColumnAction};
 use system::{functions::index_parameters, objects::user_objects::read_note};
 
 use super::expression_index;

@@ -24,6 +24,7 @@ pub mod reindex;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use analyzer::ddl::{CreateIndex, IndexKey, KeyClause};
 use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, ColumnDescriptor, Table, TableDescriptor,
@@ -37,7 +38,6 @@ use catalog::{
 };
 use gateway::{Gateway, table_locks::TableLockRequest};
 use kv::{CommitOptions, CommitTsFloor};
-use pg::ddl::{CreateIndex, IndexKey, KeyClause};
 use table::codec::IndexCodec;
 
 use super::{PendingDdl, constraint::DdlTransaction};
@@ -74,11 +74,12 @@ pub fn read_unique(key: &KeyClause, columns: &[ColumnDescriptor]) -> SqlResult<U
     let objects = if key.primary { "primary keys" } else { "unique constraints" };
     let mut keyed = columns.iter().filter(|column| !column.hidden && key.columns.contains(&column.name));
     keyed.try_for_each(|column| crate::table::column::check_not_virtual(column, objects))?;
-    let found = key_positions(&key.columns, columns, "named in key")?;
+    let located = |error: SqlError| if error.sqlstate == SqlState::UNDEFINED_COLUMN { error.at(key.at) } else { error };
+    let found = key_positions(&key.columns, columns, "named in key").map_err(located)?;
     if let Some(twice) = (1..found.len()).find(|at| found[..*at].contains(&found[*at])) {
         let kind = if key.primary { "primary key" } else { "unique" };
         let message = format!("column \"{}\" appears twice in {kind} constraint", key.columns[twice]);
-        return Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message));
+        return Err(SqlError::new(SqlState::DUPLICATE_COLUMN, message).at(key.at));
     }
     let (hash_shards, hints) = crate::table::hint::of_constraint(&key.parameters)?;
     Ok(UniqueClause {

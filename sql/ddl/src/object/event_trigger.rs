@@ -2,18 +2,15 @@
 
 use std::sync::Arc;
 
+use analyzer::ddl::{DdlEvent, EventTriggerAction, EventTriggerStatement, ObjectReference};
 use catalog::{
     CatalogSnapshot, ObjectDescriptor,
     access::{Class, Securable, denied},
-    analyzer_catalog,
     error::{SqlError, SqlResult, SqlState},
     object::properties::{EventTrigger, Properties},
 };
 use gateway::Gateway;
-use pg::{
-    ObjectKind,
-    ddl::{DdlEvent, EventTriggerAction, EventTriggerStatement, ObjectReference},
-};
+use pg::ObjectKind;
 use system::object_address;
 
 use crate::{PendingDdl, replication::publication::check_name_unused};
@@ -66,7 +63,11 @@ fn trigger_function(catalog: &Arc<CatalogSnapshot>, name: &[String]) -> SqlResul
     if catalog.object(id).is_some_and(|function| function.schema.starts_with(catalog::descriptor::TEMPORARY)) {
         return Err(SqlError::unsupported("an event trigger with a temporary function"));
     }
-    if analyzer_catalog::about(id, catalog)?.returns_event_trigger(id) {
+    if catalog
+        .definition_of(id)?
+        .all::<pg::catalog::Function>()
+        .any(|function| function.result == pg::oid::EVENT_TRIGGER)
+    {
         Ok(id)
     } else {
         Err(wrong_return_type_error(name))

@@ -5,17 +5,19 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use analyzer::define::{self, StoredObject};
 use catalog::{
     CatalogSnapshot, Object, ObjectDescriptor,
     access::{Securable, all_privileges},
-    analyzer_catalog,
     descriptor::PUBLIC_SCHEMA,
     error::{Severity, SqlError, SqlResult, SqlState},
     role::{acl, protection::Protection},
 };
 use gateway::Gateway;
 use pg::{
-    ObjectKind,
+    ObjectKind, ParsedStatement,
+    ast::Node,
+    catalog::{Catalog, Definition, Row, with_current},
     extensions::{CreateExtension, Extension, Statement, pg_cron},
 };
 use proto::version::Feature;
@@ -35,9 +37,7 @@ pub async fn run(
     match statement {
         Statement::Create(create) => self::create(gateway, pending, &create, session_snapshot).await,
         Statement::Drop { .. } => Err(SqlError::internal("DROP EXTENSION is a request to drop")),
-        Statement::Update { name, version } => {
-            update(gateway, pending, &name, version.as_deref(), session_snapshot).await
-        }
+        Statement::Update { name, version } => update(gateway, pending, &name, version.as_deref()).await,
         // Old dumps contain COMMENT ON EXTENSION plpgsql. Accept and ignore it.
         Statement::Comment { name, .. } if name == LANGUAGE => Ok(Vec::new()),
         Statement::Comment { name, text } => {
@@ -91,7 +91,8 @@ fn target_schema(
         Some(schema) => Ok(schema.clone()),
         None => session_snapshot
             .schemas
-            .first()
+            .iter()
+            .find(|schema| !schema.starts_with(catalog::descriptor::TEMPORARY))
             .filter(|first| *first != catalog::name::INFORMATION_SCHEMA)
             .cloned()
             .ok_or_else(|| missing("no schema has been selected to create in")),
@@ -99,7 +100,7 @@ fn target_schema(
 }
 
 /// Returns the statements of an extension's script that the cluster version allows.
-async fn allowed_statements(gateway: &Gateway, extension: &Extension) -> SqlResult<Vec<pg::ParsedStatement>> {
+async fn allowed_statements(gateway: &Gateway, extension: &Extension) -> SqlResult<Vec<ParsedStatement>> {
     let allows_all = gateway.config().pd.cluster_version().await?.allows(Feature::SpatialAndSparseTypes);
     Ok(if allows_all { extension.statements()? } else { extension.statements_before_version_4()? })
 }
@@ -180,7 +181,7 @@ async fn create(
         is_bound: false,
         properties: None,
     };
-    add_members(pending, &object, id + 1, &statements, session_snapshot)?;
+    add_members(pending, &object, id + 1, &statements)?;
     pending.put_object(Arc::new(object));
     Ok(notices)
 }
@@ -191,7 +192,6 @@ async fn update(
     pending: &mut PendingDdl,
     name: &str,
     version: Option<&str>,
-    session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<Vec<SqlError>> {
     let (object, extension) = find_installed(&pending.catalog, name)?;
     check_version(extension, version)?;
@@ -205,7 +205,7 @@ async fn update(
         return Ok(vec![notice(SqlState::SUCCESS, message)]);
     }
     let first_id = gateway.new_ids(missing.len() as u32).await?;
-    add_members(pending, &object, first_id, &missing, session_snapshot)?;
+    add_members(pending, &object, first_id, &missing)?;
     // The new version makes concurrent updates of the extension conflict.
     pending.put_object(Arc::new(ObjectDescriptor { version: object.version + 1, ..(*object).clone() }));
     Ok(Vec::new())
@@ -222,8 +222,7 @@ fn add_members(
     pending: &mut PendingDdl,
     extension: &ObjectDescriptor,
     first_id: u32,
-    statements: &[pg::ParsedStatement],
-    session_snapshot: &pg::SessionSnapshot,
+    statements: &[ParsedStatement],
 ) -> SqlResult<()> {
     if statements.is_empty() {
         return Ok(());
@@ -231,33 +230,97 @@ fn add_members(
     let required = pg::extensions::named(&extension.name).and_then(|known| pending.catalog.extension(known.requires?));
     let mut schemas = vec![extension.schema.clone()];
     schemas.extend(required.map(|required| required.schema.clone()).filter(|schema| *schema != extension.schema));
-    let script = Vec::from_iter(statements.iter().map(pg::ParsedStatement::text)).join(";");
-    let mut names = Arc::unwrap_or_clone(analyzer_catalog::for_definition(&script, &pending.catalog)?);
-    let session_snapshot = pg::SessionSnapshot { schemas, ..session_snapshot.clone() };
-    let mut created = Vec::new();
+    let (mut catalog, mut created) = (CatalogSnapshot::clone(&pending.catalog), Vec::new());
     for (id, statement) in (first_id..).zip(statements) {
-        let nothing = || SqlError::internal(format!("{} makes nothing of a statement", extension.name));
-        let object = names.define(statement, id, &session_snapshot)?.made.ok_or_else(nothing)?;
-        created.push(ObjectDescriptor {
+        let (shared, statements) = (catalog.shared(), vec![statement.text().to_owned()]);
+        let kind = if matches!(statement.node(), Node::ViewStmt(_)) { ObjectKind::View } else { ObjectKind::Function };
+        let script = StoredObject {
             id,
-            kind: object.kind,
-            name: object.name,
+            kind,
+            schema: &extension.schema,
+            statements: &statements,
+            path: &schemas,
+            creation_path: &schemas,
+        };
+        let definition = with_current(&shared, || define::load(&shared, &script))?;
+        check_names_unused(&*shared, &definition)?;
+        let with_member = super::overlay(&shared, [&definition]);
+        let pg::Object { kind, name, objects, others, .. } =
+            super::stored_form(&definition, &with_member, &with_member)?.object;
+        let (path, extension_id) = (schemas.clone(), Some(extension.id));
+        let member = ObjectDescriptor {
+            id,
+            kind,
+            name,
             version: 1,
-            statements: vec![statement.text().to_owned()],
-            path: session_snapshot.schemas.clone(),
-            objects: object.objects,
-            others: object.others,
-            extension: Some(extension.id),
+            statements,
+            path,
+            objects,
+            others,
+            extension: extension_id,
             ..extension.clone()
-        });
+        };
+        catalog.put_object(Arc::new(member.clone()));
+        created.push(member);
     }
     let views =
         Vec::from_iter(created.iter().filter(|object| object.kind == ObjectKind::View).filter_map(Securable::object));
-    created.into_iter().for_each(|object| pending.put_object(Arc::new(object)));
+    pending.put_objects(created.into_iter().map(Arc::new));
     for view in views {
         let initial = view.initial_protection();
         let granted = [(initial.owner, all_privileges(view.class)), (acl::PUBLIC, acl::SELECT)];
         pending.protect(&view, Protection { acl: Some(acl::Acl::of(initial.owner, &granted)), ..initial });
+    }
+    Ok(())
+}
+
+/// Fails if a user's object has the name of a new member.
+fn check_names_unused(catalog: &dyn Catalog, definition: &Definition) -> SqlResult<()> {
+    for row in &definition.rows {
+        let (namespace, name) = row.qualified_name();
+        let (state, message) = match row {
+            Row::Function(new)
+                if catalog.functions_named(namespace, name).iter().any(|old| old.input_types == new.input_types) =>
+            {
+                (SqlState("42723"), format!("function \"{name}\" already exists with same argument types"))
+            }
+            Row::Operator(new) if catalog.operator_for(namespace, name, new.left, new.right).is_some() => {
+                (SqlState("42723"), format!("operator {name} already exists"))
+            }
+            Row::OperatorClass(new) if catalog.operator_class_named(new.method, namespace, name).is_some() => {
+                (SqlState::DUPLICATE_OBJECT, format!("operator class \"{name}\" already exists"))
+            }
+            Row::Relation(_) if catalog.relation_named(namespace, name).is_some() => {
+                (SqlState::DUPLICATE_TABLE, format!("relation \"{name}\" already exists"))
+            }
+            Row::Type(new)
+                if !new.is_array() && catalog.type_named(namespace, name).is_some_and(|old| !old.is_array()) =>
+            {
+                (SqlState::DUPLICATE_OBJECT, format!("type \"{name}\" already exists"))
+            }
+            _ => continue,
+        };
+        return Err(SqlError::new(state, message));
+    }
+    Ok(())
+}
+
+/// Completes the descriptor `new` of a member that a statement has changed. The statement of the script stays if it can,
+/// because it identifies the member. Fails with 0A000 if the statements of other members would lose their meaning.
+pub(super) fn alter_member(
+    catalog: &CatalogSnapshot,
+    old: &ObjectDescriptor,
+    new: &mut ObjectDescriptor,
+    parsed: &ParsedStatement,
+) -> SqlResult<()> {
+    if old.kind == ObjectKind::OperatorClass {
+        return Err(SqlError::unsupported("a change of an extension's operator class"));
+    }
+    if let Some(user) = catalog.users_of(old.id).find(|user| user.extension.is_some()).filter(|_| parsed.renames()) {
+        return Err(SqlError::unsupported(format!("such a change of what {} is made of", user.name)));
+    }
+    if matches!(parsed.node(), Node::CommentStmt(_) | Node::AlterFunctionStmt(_)) {
+        new.statements = [&old.statements[..], &[parsed.text().to_owned()]].concat();
     }
     Ok(())
 }

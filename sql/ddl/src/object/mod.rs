@@ -1,160 +1,268 @@
-//! DDL for views, types, functions, triggers, schemas and comments. The SQL analyser (crate `pg`) executes each
-//! statement. The catalog stores each such object as the SQL statements that define it. [`super::drop`] implements
-//! DROP.
+//! DDL for views, types, functions, triggers, schemas and comments. [`super::drop`] implements DROP.
+//!
+//! ```text
+//!   statement ── define::run ──▶ Definitions ── privileges ── define::store ──▶ descriptors ──▶ dependents follow
+//! ```
+//!
+//! The analyser computes the new and the changed definitions. The catalog stores each as the statements that create it.
 
+mod dependents;
 pub mod domain;
 pub mod event_trigger;
 pub(crate) mod extension;
+pub(crate) mod relation;
 mod schema;
 pub mod sequence;
 pub mod stored_type;
-mod trial;
+pub(crate) mod support;
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
+use analyzer::define::{self, Stored};
 use catalog::{
-    CatalogSnapshot, Object, ObjectDescriptor, Table, analyzer_catalog,
+    Address, CatalogSnapshot, Object, ObjectDescriptor,
     descriptor::{PUBLIC_SCHEMA, TEMPORARY},
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{Severity, SqlError, SqlResult},
 };
 use gateway::Gateway;
-use pg::{DefinitionOutcome, ObjectKind, binding::BoundObject};
-use table::write::expression_indexes;
+use pg::{
+    ObjectKind, ParsedStatement, SessionSnapshot,
+    ast::Node,
+    catalog::{Catalog, Definition, Function, MemoryCatalog, PG_OPERATOR, Relation, Schema, Type, with_current},
+    oids,
+};
 
-use super::{PendingDdl, comment, expressions::Dependents};
-use crate::{access::authorize, index::operator_class};
-
-/// Returns the catalog in which the analyser resolves the names of a statement that creates or changes objects. It
-/// includes the temporary schemas.
-pub(crate) fn analyzer_catalog_for(
-    parsed: &pg::ParsedStatement,
-    session_snapshot: &pg::SessionSnapshot,
-    catalog: &CatalogSnapshot,
-) -> SqlResult<pg::AnalyzerCatalog> {
-    let names = match parsed.stands_alone() {
-        _ if parsed.creates_unnamed_statistics() => analyzer_catalog::for_unnamed_statistics(parsed.text(), catalog)?,
-        _ if parsed.alters_operator() => analyzer_catalog::for_operator_change(parsed.text(), catalog)?,
-        true => analyzer_catalog::for_definition(parsed.text(), catalog)?,
-        false => analyzer_catalog::for_change(parsed, catalog)?,
-    };
-    with_temp_schema(names, session_snapshot)
-}
-
-fn with_temp_schema(
-    names: Arc<pg::AnalyzerCatalog>,
-    session_snapshot: &pg::SessionSnapshot,
-) -> SqlResult<pg::AnalyzerCatalog> {
-    let mut names = Arc::unwrap_or_clone(names);
-    for temporary in session_snapshot.schemas.iter().filter(|schema| schema.starts_with(TEMPORARY)) {
-        names.add_schema(temporary)?;
-    }
-    Ok(names)
-}
+pub use self::dependents::{check_changed, follow, follow_dropped_columns};
+use crate::{PendingDdl, access::authorize, comment, expressions::Dependents, index::operator_class};
 
 /// Parses a text with one statement. Fails with 42601 for a syntax error.
-pub(crate) fn parse_statement(sql: &str) -> SqlResult<pg::ParsedStatement> {
+pub fn parse_statement(sql: &str) -> SqlResult<pg::ParsedStatement> {
     let parsed = pg::parse(sql).map_err(|error| SqlError::located(error, sql))?.pop();
     parsed.ok_or_else(|| SqlError::syntax("syntax error at end of input"))
 }
 
 /// Returns the object and the text of COMMENT ON LARGE OBJECT; `None` for any other statement.
-pub fn large_object_comment(sql: &str) -> Option<(pg::access::ObjectName, String)> {
-    parse_statement(sql).ok()?.large_object_comment()
+pub fn large_object_comment(sql: &str) -> Option<(analyzer::ddl::access::ObjectName, String)> {
+    analyzer::ddl::access::ObjectName::of_large_object_comment(&parse_statement(sql).ok()?)
+}
+
+/// Parses a generated statement and [runs](run) it.
+pub(crate) async fn define(
+    gateway: &Gateway,
+    pending: &mut PendingDdl,
+    sql: &str,
+    session_snapshot: &SessionSnapshot,
+) -> SqlResult<Vec<SqlError>> {
+    run(gateway, pending, &parse_statement(sql)?, session_snapshot).await
 }
 
 /// Runs DDL for a view, type, function, trigger, schema or comment, adding its catalog changes to `pending`. Returns
 /// notices for the client.
-pub async fn define(
+pub async fn run(
     gateway: &Gateway,
     pending: &mut PendingDdl,
-    sql: &str,
-    session_snapshot: &pg::SessionSnapshot,
+    parsed: &ParsedStatement,
+    session_snapshot: &SessionSnapshot,
 ) -> SqlResult<Vec<SqlError>> {
-    let is_schema = |name: &str| {
-        pending.catalog.has_schema(name) && !pending.catalog.has_relation(&session_snapshot.database, name)
-    };
-    let local = pg::qualifiers::without_database(sql, &session_snapshot.database, is_schema);
-    let parsed = parse_statement(local.as_deref().unwrap_or(sql))?;
-    if let Some(statement) = pg::extensions::Statement::of(&parsed)? {
+    if let Some(statement) = pg::extensions::Statement::of(parsed)? {
         return extension::run(gateway, pending, statement, session_snapshot).await;
     }
-    if let Some(statement) = pg::OperatorClassStatement::of(&parsed) {
-        return operator_class::run(gateway, pending, &parsed, statement, session_snapshot).await.map(|_| Vec::new());
-    }
-    let id = gateway.new_ids(1).await?;
-    if let Some((commented, text)) = parsed.comment()
+    operator_class::authorize(&pending.catalog, parsed.node())?;
+    // An operator class may come with a new family.
+    let id = gateway.new_ids(1 + u32::from(matches!(parsed.node(), Node::CreateOpClassStmt(_)))).await?;
+    if let Some((commented, text)) = analyzer::ddl::comment::CommentTarget::of(parsed)
         && let Some(found) = comment::find(&pending.catalog, &commented)?
     {
         return comment::put(pending, id, found, text).map(|()| Vec::new());
     }
-    let mut names = analyzer_catalog_for(&parsed, session_snapshot, &pending.catalog)?;
-    let before = names.clone();
-    let defined = names.define(&parsed, id, session_snapshot).map_err(|error| SqlError::located(error, sql))?;
-    if !defined.dropped.is_empty() {
-        return Err(SqlError::unsupported("CASCADE in ALTER"));
-    }
-    // CREATE TYPE … AS RANGE also creates a multirange type, whose name is not in the statement's text. Check that name
-    // for collisions too.
-    let new_type = defined.made.iter().filter(|created| created.kind == ObjectKind::Type);
-    for other in new_type.flat_map(|created| &created.others) {
-        let statement_text = format!("{} {}", parsed.text(), pg::quoted(other));
-        with_temp_schema(analyzer_catalog::for_definition(&statement_text, &pending.catalog)?, session_snapshot)?
-            .define(&parsed, id, session_snapshot)?;
-    }
-    check_persistence(&pending.catalog, &defined)?;
-    check_transition_table(&pending.catalog, &parsed)?;
-    if let Some(created) = defined.made.as_ref().filter(|created| created.kind == ObjectKind::Statistics) {
-        crate::table::statistics::check_keys(&pending.catalog, &names, id, created.tables.iter().copied())?;
-    }
-    authorize::definition(&pending.catalog, &defined, id, &names)?;
-    for view in defined.changed.iter().chain([&id]) {
-        names.check_view_collations(*view, &before, session_snapshot)?;
-    }
-    if let Some((schema, name)) = renamed_schema(&pending.catalog, &defined, &names) {
-        return schema::rename(pending, &schema, &name).map(|()| Vec::new());
-    }
-    match defined.made.clone() {
-        Some(created) if created.kind == ObjectKind::Schema && created.name == PUBLIC_SCHEMA => {
-            restore_public_schema(pending)
+    apply(pending, parsed, id, session_snapshot)
+}
+
+/// Returns a catalog in which `definitions` take the place of those in `base`.
+pub(crate) fn overlay<'a>(
+    base: &Arc<dyn Catalog>,
+    definitions: impl IntoIterator<Item = &'a Definition>,
+) -> Arc<dyn Catalog> {
+    let add = |catalog: MemoryCatalog, definition: &Definition| catalog.with(definition.clone());
+    Arc::new(definitions.into_iter().fold(MemoryCatalog::over(Arc::clone(base)), add))
+}
+
+/// Runs a CREATE, ALTER or COMMENT of the analyser. A new object gets the id `id`. Returns the notices.
+pub(crate) fn apply(
+    pending: &mut PendingDdl,
+    parsed: &ParsedStatement,
+    id: u32,
+    session: &SessionSnapshot,
+) -> SqlResult<Vec<SqlError>> {
+    let (before, old, sql) = (Arc::clone(&pending.catalog), pending.catalog.shared(), parsed.source().0);
+    let outcome = with_current(&old, || define::run(&old, session, parsed, id));
+    let define::Outcome { definitions, mut notices } = outcome.map_err(|error| SqlError::located(error, sql))?;
+    let new = overlay(&old, &definitions);
+    let mut objects = Vec::new();
+    for definition in &definitions {
+        if let Some(function) = definition.first::<Function>().filter(|function| function.language == oids::PLPGSQL)
+            && matches!(parsed.node(), Node::CreateFunctionStmt(_))
+        {
+            let warnings = executor::routine::validate(function, sql, &new, session);
+            notices.extend(warnings.map_err(|error| SqlError::located(error, sql))?);
         }
-        // The analyser's catalog always has the schema `public`.
-        Some(created) if created.schema == PUBLIC_SCHEMA && !pending.catalog.has_schema(PUBLIC_SCHEMA) => {
-            return Err(SqlError::new(SqlState::INVALID_SCHEMA_NAME, "schema \"public\" does not exist"));
-        }
-        // Store only the new object's CREATE statement. Loading the object replays that statement, which also repeats
-        // its side effects on other objects, such as renaming an array type.
-        Some(created) => {
-            let empty = ObjectDescriptor::new(id, created, Vec::new(), session_snapshot.schemas.clone());
-            let (new, bound) = append_statement(empty, parsed.text(), session_snapshot, [&before, &names])?;
-            pending.put_object(new);
-            bound.iter().try_for_each(|bound| pending.catalog.check_bound(id, bound))?;
-        }
-        None => change_objects(pending, &defined.changed, &parsed, session_snapshot, [&before, &names])?,
+        let stored = stored_form(definition, if parsed.renames() { &old } else { &new }, &new)?;
+        authorize::definition(&before, definition, &stored.object)?;
+        objects.push(match before.object(definition.id) {
+            Some(object) => altered(&before, object, stored, parsed, session)?,
+            None => created(&before, definition.id, stored, session)?,
+        });
     }
-    check_rebuildable(&pending.catalog, defined.changed.iter().copied().chain([id]))?;
-    let mut written = defined.changed.iter().filter(|_| parsed.replaces()).chain([&id]);
-    written.try_for_each(|id| trial::check_supported(&pending.catalog, *id, &names, session_snapshot))?;
+    match (&objects[..], definitions.first().and_then(Definition::first::<Schema>)) {
+        ([object], Some(_)) if parsed.renames() => schema::rename(pending, object, &new)?,
+        (_, Some(schema)) if schema.name == PUBLIC_SCHEMA => restore_public_schema(pending),
+        _ => {
+            pending.put_objects(objects);
+            settle(pending, &before, &definitions, parsed, session)?;
+        }
+    }
     let located = |message: pg::Error| match message.position().and_then(|at| sql.get(..at)) {
         Some(before) => notice(message).with_position(before.chars().count() as u32 + 1),
         None => notice(message),
     };
-    Ok(defined.notices.into_iter().map(located).filter(|notice| !notice.message.is_empty()).collect())
+    Ok(notices.into_iter().map(located).collect())
 }
 
-/// Fails with 0A000 for a row-level trigger with a transition table on an inheritance child.
-fn check_transition_table(catalog: &CatalogSnapshot, parsed: &pg::ParsedStatement) -> SqlResult<()> {
-    let name = parsed.triggered_table().filter(|_| parsed.has_row_transition_table());
-    let table = name.and_then(|(schema, name)| catalog.resolve(schema.as_deref(), &name).ok());
-    let message = "ROW triggers with transition tables are not supported on inheritance children";
-    match table.is_some_and(|table| !table.family.parents.is_empty()) {
-        true => Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message)),
-        false => Ok(()),
+/// Generates the statements of a definition. Its expressions are analysed in `old`, and written with the names of `new`.
+fn stored_form(definition: &Definition, old: &Arc<dyn Catalog>, new: &Arc<dyn Catalog>) -> SqlResult<Stored> {
+    Ok(with_current(old, || define::store(definition, old, new)).map_err(|error| error.with_position(None))?)
+}
+
+/// Returns the descriptor of a new object. Fails with 0A000 if a permanent one belongs to a temporary table.
+fn created(catalog: &CatalogSnapshot, id: u32, stored: Stored, session: &SessionSnapshot) -> SqlResult<Object> {
+    let object = ObjectDescriptor::new(id, stored.object, stored.statements, session.schemas.clone());
+    let is_temporary = |id: &u32| catalog.by_id(*id).is_some_and(|table| table.is_temporary());
+    if object.kind.has_generated_definition()
+        && object.tables.iter().any(is_temporary)
+        && !object.schema.starts_with(TEMPORARY)
+    {
+        return Err(SqlError::unsupported("a permanent object that belongs to a temporary table"));
+    }
+    Ok(Arc::new(ObjectDescriptor { is_bound: object.is_bindable(), ..object }))
+}
+
+/// Returns the next version of a descriptor, with generated statements.
+fn restated(object: &ObjectDescriptor, stored: Stored) -> ObjectDescriptor {
+    ObjectDescriptor {
+        is_bound: object.is_bindable(),
+        ..Arc::unwrap_or_clone(object.remade(stored.object, stored.statements))
     }
 }
 
-/// Fails if an object cannot be rebuilt from its stored SQL, which would break every statement that names it.
-fn check_rebuildable(catalog: &CatalogSnapshot, ids: impl Iterator<Item = u32>) -> SqlResult<()> {
-    ids.filter_map(|id| catalog.object(id)).try_for_each(|object| analyzer_catalog::about(object.id, catalog).map(drop))
+/// Stores a changed definition of an object whose expressions keep their meaning.
+pub(crate) fn store(pending: &mut PendingDdl, definition: &Definition) -> SqlResult<()> {
+    let (before, old) = (Arc::clone(&pending.catalog), pending.catalog.shared());
+    let Some(object) = before.object(definition.id) else { return Ok(()) };
+    let mut stored = stored_form(definition, &old, &overlay(&old, [definition]))?;
+    stored.object.kind = object.kind;
+    pending.put_object(Arc::new(restated(object, stored)));
+    Ok(())
+}
+
+/// Returns the descriptor of an object that a statement has changed.
+fn altered(
+    catalog: &CatalogSnapshot,
+    object: &ObjectDescriptor,
+    stored: Stored,
+    parsed: &ParsedStatement,
+    session: &SessionSnapshot,
+) -> SqlResult<Object> {
+    let mut new = restated(object, stored);
+    if parsed.replaces() {
+        new.path.clone_from(&session.schemas);
+    } else if object.extension.is_some() {
+        extension::alter_member(catalog, object, &mut new, parsed)?;
+    }
+    Ok(Arc::new(new))
+}
+
+/// Returns the name, number and type of each column of a view or a composite type.
+fn columns(definition: &Definition) -> Vec<(&str, i16, u32, i32)> {
+    let columns = definition.all::<Relation>().flat_map(|relation| &relation.columns);
+    columns.map(|column| (column.name.as_str(), column.number, column.ty, column.typmod)).collect()
+}
+
+/// Checks the definitions that a statement has just stored, and makes the definitions that refer to them follow.
+fn settle(
+    pending: &mut PendingDdl,
+    before: &Arc<CatalogSnapshot>,
+    definitions: &[Definition],
+    parsed: &ParsedStatement,
+    session: &SessionSnapshot,
+) -> SqlResult<()> {
+    let mut reshaped = Vec::new();
+    for definition in definitions.iter().filter(|definition| before.object(definition.id).is_some()) {
+        let (id, old) = (definition.id, before.definition_of(definition.id)?);
+        check_apart(&pending.catalog, id)?;
+        stored_type::check_attributes(before, &old, definition, parsed)?;
+        reshaped.extend((parsed.renames() || columns(&old) != columns(definition)).then_some(id));
+        // The labels of a type that this transaction has created are usable at once, as a rollback drops the type too.
+        if !pending.created_objects.contains(&id) {
+            let labels = |definition: &Definition| {
+                let labels = definition.all::<Type>().filter_map(|row| row.labels()).flatten();
+                BTreeSet::from_iter(labels.map(|label| label.oid))
+            };
+            labels(definition)
+                .difference(&labels(&old))
+                .for_each(|oid| catalog::user_types::add_uncommitted_label(*oid));
+        }
+    }
+    // A constant of another type, such as a row, may hold a label or the attributes of a changed type.
+    Dependents::of(before, catalog::dependency::with_users(reshaped, before)).follow(pending, before)?;
+    for definition in definitions {
+        // An object that cannot be loaded from its statements would break every statement that names it.
+        pending.catalog.definition_of(definition.id)?;
+        relation::settle(pending, definition, parsed.replaces())?;
+        let is_written = before.object(definition.id).is_none()
+            || parsed.replaces()
+            || matches!(parsed.node(), Node::AlterDomainStmt(_));
+        if is_written {
+            support::check(&pending.catalog, definition, session)?;
+        }
+    }
+    let is_class = |id: &u32| pending.catalog.object(*id).is_some_and(|object| object.kind.is_class_or_family());
+    operator_class::check_partition_keys(
+        &pending.catalog,
+        definitions.iter().map(|definition| definition.id).filter(is_class),
+    )
+}
+
+/// Removes attributes of composite types, constraints of domains, members of operator families, and operators. A
+/// removed operator is also cleared from the COMMUTATOR and NEGATOR of others. Returns the ids of the changed objects.
+///
+/// The parts are removed at once, because each new version of an object numbers its parts anew.
+pub(crate) fn remove_parts(
+    pending: &mut PendingDdl,
+    parts: &[Address],
+    is_dropped: impl Fn(u32) -> bool,
+) -> SqlResult<Vec<u32>> {
+    let (before, old, mut changed) = (Arc::clone(&pending.catalog), pending.catalog.shared(), BTreeMap::new());
+    for part in parts {
+        let now = overlay(&old, changed.values());
+        let definitions = match part.class {
+            PG_OPERATOR => define::without_operator(&now, part.oid),
+            _ => Vec::from_iter(now.definition(part.oid).map(|definition| define::without_part(&definition, *part))),
+        };
+        changed.extend(definitions.into_iter().map(|definition| (definition.id, definition)));
+    }
+    for definition in changed.values() {
+        match before.object(definition.id).filter(|object| object.extension.is_none()) {
+            Some(object) if definition.rows.is_empty() => pending.drop_object(object.id),
+            Some(object) if object.kind == ObjectKind::Operator || !is_dropped(object.id) => {
+                pending.put_object(Arc::new(restated(object, stored_form(definition, &old, &old)?)));
+            }
+            _ => {}
+        }
+    }
+    Ok(changed.into_keys().collect())
 }
 
 /// Recreates the built-in schema `public` by removing the marker that it was dropped.
@@ -164,103 +272,16 @@ fn restore_public_schema(pending: &mut PendingDdl) {
     dropped_ids.into_iter().for_each(|dropped_id| pending.drop_object(dropped_id));
 }
 
-/// Appends a statement to the SQL statements that define an object. `names` are the analyser's catalogs before and
-/// after the statement.
-fn append_statement(
-    object: ObjectDescriptor,
-    text: &str,
-    session_snapshot: &pg::SessionSnapshot,
-    names: [&pg::AnalyzerCatalog; 2],
-) -> SqlResult<(Object, Option<BoundObject>)> {
-    if object.is_bindable() {
-        let bound = object.bind(Some((text, session_snapshot)), names)?;
-        return Ok((Arc::new(object.with_bound(&bound)), Some(bound)));
-    }
-    let now = names[1].object(object.id).ok_or_else(|| SqlError::internal("a changed object has gone"))?;
-    let statements = match object.kind {
-        ObjectKind::Collation => names[1].collation_statements(object.id),
-        ObjectKind::Operator => names[1].operators_of(object.id)?,
-        ObjectKind::OperatorClass => return Err(SqlError::unsupported("a change of an extension's operator class")),
-        _ => [&object.statements[..], &[text.to_owned()]].concat(),
-    };
-    let remade = Arc::unwrap_or_clone(object.remade(now, statements));
-    Ok((Arc::new(ObjectDescriptor { version: object.version, ..remade }), None))
-}
-
-/// Stores the objects that a statement has changed, and rewrites the definitions that refer to them.
-fn change_objects(
-    pending: &mut PendingDdl,
-    changed: &[u32],
-    parsed: &pg::ParsedStatement,
-    session_snapshot: &pg::SessionSnapshot,
-    names: [&pg::AnalyzerCatalog; 2],
-) -> SqlResult<()> {
-    let (catalog, mut objects, mut bindings) = (Arc::clone(&pending.catalog), Vec::new(), Vec::new());
-    for old in changed.iter().filter(|id| names[1].object(**id).is_some()).filter_map(|id| catalog.object(*id)) {
-        let mut next = ObjectDescriptor { version: old.version + 1, ..ObjectDescriptor::clone(old) };
-        if parsed.replaces() {
-            (next.statements, next.path) = (Vec::new(), session_snapshot.schemas.clone());
-        } else if parsed.renames() && old.is_bindable() && names[0].domain_base(old.id).is_some() {
-            // A constraint without a name in the stored statement would be named for the domain's new name.
-            next.statements = names[0].restated(old.id, &old.statements, names[0])?;
+/// Fails with 0A000 if an object depends on itself, because it could not be created again from its statements.
+fn check_apart(catalog: &CatalogSnapshot, id: u32) -> SqlResult<()> {
+    let Some(object) = catalog.object(id) else { return Ok(()) };
+    let (mut next, mut seen) = (object.objects.clone(), BTreeSet::new());
+    while let Some(used) = next.pop() {
+        if used == id {
+            return Err(SqlError::unsupported(format!("{}, which is made of itself,", object.name)));
         }
-        let (new, bound) = append_statement(next, parsed.text(), session_snapshot, names)?;
-        objects.push(new);
-        bindings.extend(bound.map(|bound| (old.id, bound)));
-    }
-    let mut trial = CatalogSnapshot::clone(&catalog);
-    objects.iter().for_each(|new| trial.put_object(Arc::clone(new)));
-    check_apart(&trial, changed)?;
-    let has_new_names = |id: &u32| {
-        parsed.renames()
-            || names[0].attributes(*id) != names[1].attributes(*id)
-            || names[0].columns_of_view(*id) != names[1].columns_of_view(*id)
-    };
-    let mut dependents =
-        Dependents::of(&catalog, analyzer_catalog::with_users(changed.iter().copied().filter(has_new_names), &catalog));
-    dependents.objects.retain(|id| !changed.contains(id));
-    dependents.follow(pending, objects, names)?;
-    if let Some(added) = parsed.added_label() {
-        // The labels of a type that this transaction has created are usable at once, as a rollback drops the type too.
-        let older = changed.iter().filter(|id| !pending.created_objects.contains(*id));
-        let labels = older.filter_map(|id| pg::types::labels(*id)).flat_map(|(_, labels)| labels);
-        labels
-            .filter(|label| label.label == added)
-            .for_each(|label| catalog::user_types::add_uncommitted_label(label.oid));
-    }
-    bindings.iter().try_for_each(|(id, bound)| pending.catalog.check_bound(*id, bound))
-}
-
-/// If the statement has renamed a schema, returns that schema and its new name.
-fn renamed_schema(
-    catalog: &CatalogSnapshot,
-    defined: &DefinitionOutcome,
-    names: &pg::AnalyzerCatalog,
-) -> Option<(Object, String)> {
-    let schemas =
-        defined.changed.iter().filter_map(|id| catalog.object(*id)).filter(|old| old.kind == ObjectKind::Schema);
-    schemas.filter_map(|old| Some((Arc::clone(old), names.object(old.id)?.name))).find(|(old, now)| old.name != *now)
-}
-
-/// Fails if an object depends on itself, because it could not be rebuilt from its stored SQL: 42P16 for a type, 0A000
-/// otherwise.
-pub fn check_apart(catalog: &CatalogSnapshot, changed: &[u32]) -> SqlResult<()> {
-    for object in changed.iter().filter_map(|id| catalog.object(*id)) {
-        let (mut next, mut seen) = (object.objects.clone(), BTreeSet::new());
-        while let Some(id) = next.pop() {
-            if id == object.id {
-                let name = &object.name;
-                return Err(match object.kind {
-                    ObjectKind::Type => {
-                        let message = format!("composite type {name} cannot be made a member of itself");
-                        SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message)
-                    }
-                    _ => SqlError::unsupported(format!("{name}, which is made of itself,")),
-                });
-            }
-            if seen.insert(id) {
-                next.extend(catalog.object(id).into_iter().flat_map(|used| &used.objects));
-            }
+        if seen.insert(used) {
+            next.extend(catalog.object(used).into_iter().flat_map(|used| &used.objects));
         }
     }
     Ok(())
@@ -278,164 +299,4 @@ pub(crate) fn notice(error: pg::Error) -> SqlError {
         Some(hint) => notice.with_hint(hint),
         None => notice,
     }
-}
-
-/// Checks that the tables and objects affected by a DDL statement can still be loaded from their stored SQL
-/// definitions. Otherwise later statements that use them would fail.
-pub fn check_changed(before: &CatalogSnapshot, pending: &PendingDdl) -> SqlResult<()> {
-    let (catalog, changes) = (&pending.catalog, &pending.changes);
-    let renamed = changes
-        .put_sequences
-        .iter()
-        .filter(|new| before.sequence(new.id).is_some_and(|old| (&old.schema, &old.name) != (&new.schema, &new.name)));
-    let mut changed = BTreeSet::from_iter(renamed.map(|sequence| sequence.id));
-    changed.extend(
-        changes
-            .put_objects
-            .iter()
-            .filter(|new| before.object(new.id).is_some_and(|old| old != *new))
-            .map(|object| object.id),
-    );
-    pending.tables_since(before).try_for_each(|table| crate::table::collation::check(catalog, table))?;
-    pending.tables_since(before).try_for_each(|table| crate::table::ttl::check(catalog, table))?;
-    let is_other =
-        |new: &&Table| before.by_id(new.id).is_none_or(|old| (&old.name, &old.columns) != (&new.name, &new.columns));
-    for table in pending.tables_since(before).filter(is_other) {
-        changed.insert(table.id);
-        expression_indexes::of(table).iter().try_for_each(|index| index.check())?;
-        // A default that the analyser rejects, such as a set-returning call, would break every use of the table.
-        let has_call = |text: &String| text.contains('(');
-        if table.columns.iter().any(|column| column.generated.is_some())
-            || table.columns.iter().any(|column| column.sequence.is_none() && column.default.iter().any(has_call))
-            || table.family.callable.has_session_expression()
-            || !table.family.callable.is_empty()
-        {
-            analyzer_catalog::of_table(table, catalog)?;
-        }
-    }
-    let says_more =
-        |new: &&Table| before.by_id(new.id).is_some_and(|old| new.expressions().count() > old.expressions().count());
-    for table in pending.tables_since(before).filter(says_more) {
-        if !table.family.callable.is_empty() {
-            analyzer_catalog::around(table, catalog)?;
-        }
-    }
-    // Include dependents up to two levels deep. For example, a view may call a function that returns the row type of a
-    // changed table.
-    for _ in 0..2 {
-        let users = changed.iter().flat_map(|id| catalog.users_of(*id));
-        changed.extend(Vec::from_iter(users.map(|object| object.id)));
-    }
-    let objects: Vec<&Object> =
-        changed.iter().filter_map(|id| catalog.object(*id)).filter(|object| object.kind != ObjectKind::Note).collect();
-    if objects.is_empty() || analyzer_catalog::groups(objects.iter().map(|object| object.id), catalog).is_ok() {
-        return Ok(());
-    }
-    objects.into_iter().try_for_each(|object| {
-        analyzer_catalog::about(object.id, catalog).map(drop).map_err(|error| {
-            SqlError::unsupported(format!("such a change of what {} is made of", object.name))
-                .with_detail(error.message.clone())
-                .with_hint("Drop the object, and create it again afterwards.")
-        })
-    })
-}
-
-/// After a table was renamed or its columns changed, updates the definitions that refer to it: its own expressions and
-/// its dependent objects. `SELECT *` in a view still means only the columns that existed before.
-pub fn follow(pending: &mut PendingDdl, before: &Table) -> SqlResult<()> {
-    let Some(now) = pending.catalog.by_id(before.id).cloned() else { return Ok(()) };
-    let columns = |table: &Table| table.visible().map(|(_, column)| column.name.clone()).collect::<Vec<_>>();
-    let altered = altered_names(before, &now);
-    if (&now.schema, &now.name) == (&before.schema, &before.name)
-        && columns(&now) == columns(before)
-        && altered.constraints.is_empty()
-    {
-        return Ok(());
-    }
-    let mut earlier = CatalogSnapshot::clone(&pending.catalog);
-    earlier.put(Arc::clone(before));
-    let mut dependents = Dependents::of(&earlier, [before.id]);
-    dependents.tables.extend(before.expressions().next().map(|_| before.id));
-    if now.columns.len() > before.columns.len() {
-        dependents.tables.clear();
-    }
-    if dependents.objects.is_empty() && dependents.tables.is_empty() {
-        return Ok(());
-    }
-    let was = analyzer_catalog::with_dependents(before.id, &earlier)?;
-    dependents.follow(pending, Vec::new(), [&was, &was.altered(&altered)?])
-}
-
-/// Compares two versions of a table. Returns the new names of the table, its columns and its key constraints.
-fn altered_names(before: &Table, now: &Table) -> pg::AlteredNames {
-    let name_now = |id: u32| now.visible().find(|(_, column)| column.id == id).map(|(_, column)| column.name.clone());
-    let added = now.visible().filter(|(_, new)| new.id >= before.next_column_id);
-    let indexes = before
-        .indexes
-        .iter()
-        .filter(|old| old.constraint)
-        .filter_map(|old| Some((old.name.clone(), now.indexes.iter().find(|new| new.id == old.id)?.name.clone())));
-    let indexes = indexes.chain(before.exclusions().filter_map(|(old, _)| {
-        Some((old.name.clone(), now.exclusions().find(|(new, _)| new.id == old.id)?.0.name.clone()))
-    }));
-    let constraints = indexes.chain(before.primary_key.clone().zip(now.primary_key.clone()));
-    pg::AlteredNames {
-        table: before.id,
-        name: (now.schema.clone(), now.name.clone()),
-        columns: before.visible().map(|(_, column)| name_now(column.id)).collect(),
-        added: added.map(|(_, new)| new.name.clone()).collect(),
-        constraints: constraints.filter(|(old, new)| old != new).collect(),
-    }
-}
-
-/// After DROP COLUMN on `tables`, updates the objects that depend on them. An alias list such as `FROM t AS x(a, b, c)`
-/// is positional, so it must lose the alias of a dropped column.
-pub fn follow_dropped_columns(
-    before: &CatalogSnapshot,
-    pending: &mut PendingDdl,
-    tables: BTreeSet<u32>,
-) -> SqlResult<()> {
-    let now = Arc::clone(&pending.catalog);
-    for old in Dependents::of(&now, tables.iter().copied()).objects.into_iter().filter_map(|id| now.object(id)) {
-        let was = analyzer_catalog::about(old.id, before)?;
-        let mut is = pg::AnalyzerCatalog::clone(&was);
-        for id in old.tables.iter().filter(|id| tables.contains(*id)) {
-            if let Some((wide, narrow)) = before.by_id(*id).zip(now.by_id(*id)) {
-                is = is.altered(&altered_names(wide, narrow))?;
-            }
-        }
-        let new = old.with_bound(&old.bind(None, [&*was, &is])?);
-        if new.statements != old.statements {
-            pending.put_object(Arc::new(ObjectDescriptor { version: old.version + 1, ..new }));
-        }
-    }
-    check_same_columns(before, &pending.catalog, tables)
-}
-
-/// Fails with 0A000 if a view would read different columns after DROP COLUMN. That can happen with an alias list such
-/// as `FROM t AS x(a, b)`, which refers to columns by position.
-fn check_same_columns(before: &CatalogSnapshot, now: &CatalogSnapshot, tables: BTreeSet<u32>) -> SqlResult<()> {
-    let views = tables.iter().flat_map(|id| now.users_of(*id));
-    let views = views.filter(|user| matches!(user.kind, ObjectKind::View | ObjectKind::Query));
-    let ids = Vec::from_iter(views.map(|view| view.id));
-    let [old, new] = [before, now].map(|catalog| catalog::dependency::of(catalog, ids.iter().copied()));
-    let Some(lost) = old.iter().find(|row| !new.contains(row)) else { return Ok(()) };
-    let name = match before.entity(lost.dependent) {
-        Some(catalog::Entity::Object(view)) => view.name.clone(),
-        _ => before.described(lost.dependent),
-    };
-    Err(SqlError::unsupported(format!("a change of the columns that a list of aliases in {name} counts"))
-        .with_hint("Drop the view, and create it again afterwards."))
-}
-
-/// Fails with 0A000 if a permanent object with a generated definition belongs to a temporary table.
-fn check_persistence(catalog: &CatalogSnapshot, defined: &DefinitionOutcome) -> SqlResult<()> {
-    let is_temporary = |id: &u32| catalog.by_id(*id).is_some_and(|table| table.schema.starts_with(TEMPORARY));
-    let generated = defined.made.as_ref().filter(|created| created.kind.has_generated_definition());
-    if generated
-        .is_some_and(|created| created.tables.iter().any(is_temporary) && !created.schema.starts_with(TEMPORARY))
-    {
-        return Err(SqlError::unsupported("a permanent object that belongs to a temporary table"));
-    }
-    Ok(())
 }

@@ -4,63 +4,58 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use catalog::{
-    Object, ObjectDescriptor, TableDescriptor, analyzer_catalog,
+    Object, ObjectDescriptor, TableDescriptor,
     error::{SqlError, SqlResult},
-    name::quoted,
     sequence::SequenceDescriptor,
 };
-use pg::qualifiers;
+use pg::{ObjectKind, catalog::Catalog};
 
 use crate::PendingDdl;
 
-/// Renames a schema to an unused name. Fails with 0A000 if a definition that names the schema would become invalid.
-pub fn rename(pending: &mut PendingDdl, schema: &Object, new: &str) -> SqlResult<()> {
-    let (before, old) = (Arc::clone(&pending.catalog), schema.name.as_str());
-    let relation_names = (before.tables().map(|table| (&table.schema, &table.name)))
-        .chain(before.sequences().map(|sequence| (&sequence.schema, &sequence.name)))
-        .chain(before.objects().filter(|object| object.id != schema.id).map(|object| (&object.schema, &object.name)));
-    let members =
-        BTreeSet::from_iter(relation_names.filter(|(schema, _)| *schema == old).map(|(_, name)| name.as_str()));
-    let text = |text: &String| Ok(qualifiers::with_renamed(text, old, new, &members)?);
-    let name = |name: &String| if name == old { new.to_owned() } else { name.clone() };
-
-    for sequence in before.sequences().filter(|sequence| sequence.schema == old) {
-        let now = SequenceDescriptor { schema: new.to_owned(), version: sequence.version + 1, ..(**sequence).clone() };
+/// Stores a schema under its new name. `names` is the catalog in which it already has that name.
+pub(super) fn rename(pending: &mut PendingDdl, schema: &Object, names: &Arc<dyn Catalog>) -> SqlResult<()> {
+    let (before, analysed) = (Arc::clone(&pending.catalog), pending.catalog.shared());
+    let old = &before.object(schema.id).ok_or_else(|| SqlError::internal("a renamed schema has gone"))?.name;
+    let renamed = |name: &String| if name == old { schema.name.clone() } else { name.clone() };
+    let mut members = BTreeSet::from_iter(before.members_of(old).into_iter().chain([schema.id]));
+    members.extend(before.objects().filter(|object| object.schema == *old).map(|object| object.id));
+    // A statement may also name the type of a column or of a function's result, which its descriptor does not list.
+    let affected = catalog::dependency::with_users(members.iter().copied(), &before);
+    let mut objects = vec![Arc::clone(schema)];
+    for object in before.objects().filter(|object| object.id != schema.id) {
+        let is_generated = object.is_bindable() || object.kind == ObjectKind::Collation;
+        let now = match is_generated && affected.contains(&object.id) {
+            true => super::restated(object, super::stored_form(&*before.definition_of(object.id)?, &analysed, names)?),
+            false => ObjectDescriptor::clone(object),
+        };
+        let path = object.path.iter().map(renamed).collect();
+        let now = ObjectDescriptor { schema: renamed(&object.schema), path, version: object.version, ..now };
+        objects.extend((now != **object).then(|| Arc::new(ObjectDescriptor { version: object.version + 1, ..now })));
+    }
+    for sequence in before.sequences().filter(|sequence| sequence.schema == *old) {
+        let now =
+            SequenceDescriptor { schema: schema.name.clone(), version: sequence.version + 1, ..(**sequence).clone() };
         pending.put_sequence(sequence, Arc::new(now));
     }
-    let mut objects = Vec::new();
-    for object in before.objects() {
-        let statements = object.statements.iter().map(text).collect::<SqlResult<_>>()?;
-        let (path, schema_name) = (object.path.iter().map(name).collect(), name(&object.schema));
-        let mut now = ObjectDescriptor { schema: schema_name, statements, path, ..(**object).clone() };
-        if object.id == schema.id {
-            now.statements.retain(|text| pg::definitions::is_comment(text));
-            now.statements.insert(0, format!("CREATE SCHEMA {}", quoted(new)));
-            now.name = new.to_owned();
-        }
-        if now != **object {
-            objects.push(Arc::new(ObjectDescriptor { version: object.version + 1, ..now }));
-        }
+    pending.put_objects(objects);
+    for table in before.tables().filter(|table| table.schema == *old) {
+        pending.put(Arc::new(TableDescriptor {
+            schema: schema.name.clone(),
+            version: table.version + 1,
+            ..TableDescriptor::clone(table)
+        }));
     }
-    pending.put_objects(objects.iter().cloned());
-    let mut tables = Vec::new();
-    for table in before.tables() {
-        let mut now = TableDescriptor { schema: name(&table.schema), ..TableDescriptor::clone(table) };
-        now.texts_mut()
-            .into_iter()
-            .try_for_each(|(_, stored_text)| text(stored_text).map(|changed| *stored_text = changed))?;
-        if now.schema != table.schema || !now.expressions().eq(table.expressions()) {
-            pending.put(Arc::new(TableDescriptor { version: table.version + 1, ..now }));
-            tables.push(table.id);
-        }
-    }
-
-    let now = &pending.catalog;
     let lost = |error: SqlError| SqlError::unsupported("RENAME of this schema").with_detail(error.message.clone());
-    analyzer_catalog::groups(objects.iter().map(|object| object.id), now).map_err(lost)?;
-    tables
-        .iter()
-        .filter_map(|id| now.by_id(*id))
-        .try_for_each(|table| analyzer_catalog::of_table(table, now).map(drop))
-        .map_err(lost)
+    let moved = Arc::clone(&pending.catalog);
+    for table in
+        before.tables().filter(|table| table.expressions().next().is_some() || table.family.partitioned_by.is_some())
+    {
+        if let Some(now) = before.rebound_table(table.id, &moved).map_err(lost)?
+            && moved.by_id(table.id).is_some_and(|current| **current != now)
+        {
+            pending.put(Arc::new(TableDescriptor { version: table.version + 1, ..now }));
+        }
+    }
+    let mut changed = affected.into_iter().filter(|id| pending.catalog.object(*id).is_some());
+    changed.try_for_each(|id| pending.catalog.definition_of(id).map(drop).map_err(lost))
 }

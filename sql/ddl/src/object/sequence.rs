@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use analyzer::ddl::{AlterSequence, CreateSequence, SequenceOptions};
 use catalog::{
     CatalogSnapshot, Sequence, SequenceDescriptor,
     error::{Severity, SqlError, SqlResult, SqlState},
@@ -11,7 +12,6 @@ use catalog::{
     types::PgType,
 };
 use gateway::Gateway;
-use pg::ddl::{AlterSequence, CreateSequence, SequenceOptions};
 
 use crate::{PendingDdl, type_name};
 
@@ -307,7 +307,7 @@ fn is_identity_sequence(catalog: &CatalogSnapshot, sequence: &SequenceDescriptor
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pg::ddl::{Ddl, Utility};
+    use analyzer::ddl::{Ddl, Utility};
 
     fn options(sql: &str) -> SequenceOptions {
         let Ok(Some(Utility::Ddl(ddl))) = Utility::of(&pg::parse(sql).unwrap()[0], "postgres") else { panic!("{sql}") };

@@ -6,16 +6,20 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use analyzer::ddl::AlterAction;
 use bytes::BufMut;
 use catalog::{
     CatalogSnapshot, Object, Table,
     access::Securable,
-    analyzer_catalog,
-    error::{SqlError, SqlResult},
+    error::{SqlError, SqlResult, SqlState},
     table_locks::Mode,
     types::Datum,
 };
-use pg::{ObjectKind, ddl::AlterAction, oids::definer_of_type};
+use pg::{
+    Address, ObjectKind, ParsedStatement,
+    catalog::{Catalog, Definition, Relation, RelationKind},
+    oids::definer_of_type,
+};
 
 use super::domain;
 use crate::{
@@ -108,8 +112,8 @@ impl AlterStoredType {
         let change = match &self.renamed_label {
             Some(label) => ValueChange::Label(label.clone()),
             None => {
-                let [old, new] = [before, &pending.catalog].map(|catalog| analyzer_catalog::about(changed.id, catalog));
-                let (old, new) = (old?.attributes(changed.id), new?.attributes(changed.id));
+                let [old, new] = [before, &pending.catalog].map(|catalog| catalog.definition_of(changed.id));
+                let (old, new) = (attributes(&*old?), attributes(&*new?));
                 if old == new {
                     return Ok(());
                 }
@@ -124,6 +128,59 @@ impl AlterStoredType {
             .rewrite_tables(place, pending)
             .await
     }
+}
+
+/// Returns the number and the type of each attribute of a composite type.
+fn attributes(definition: &Definition) -> Vec<(i16, u32)> {
+    definition
+        .all::<Relation>()
+        .flat_map(|relation| &relation.columns)
+        .map(|column| (column.number, column.ty))
+        .collect()
+}
+
+/// Fails if a statement drops an attribute of a composite type, or changes its type, while others depend on it.
+pub(super) fn check_attributes(
+    catalog: &CatalogSnapshot,
+    old: &Definition,
+    new: &Definition,
+    parsed: &ParsedStatement,
+) -> SqlResult<()> {
+    let Some((old, new)) = old.first::<Relation>().zip(new.first::<Relation>()) else { return Ok(()) };
+    for column in old.columns.iter().filter(|_| old.kind == RelationKind::Composite) {
+        let address = Address { column: column.number as u32, ..Address::relation(old.oid) };
+        let refusal = |message: String| SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message);
+        match new.columns.iter().find(|other| other.number == column.number) {
+            Some(now) if (now.ty, now.typmod, now.collation) == (column.ty, column.typmod, column.collation) => {}
+            Some(_) => {
+                let id = definer_of_type(old.row_type).unwrap_or_default();
+                if let Some((table, at)) = domain::columns(catalog, id).next() {
+                    let (name, column) = (&old.name, &table.columns[at].name);
+                    return Err(refusal(format!(
+                        "cannot alter type \"{name}\" because column \"{}.{column}\" uses it",
+                        table.name
+                    )));
+                }
+                if let Some(user) = catalog::dependency::on(catalog, address).first() {
+                    return Err(refusal("cannot alter type of a column used by a view or rule".to_owned())
+                        .with_detail(format!(
+                            "{} depends on column \"{}\"",
+                            catalog.described(user.dependent),
+                            column.name
+                        )));
+                }
+            }
+            None => {
+                if catalog::dependency::DropClosure::of(catalog, &[address])?
+                    .report(parsed.alters_typed_tables())?
+                    .is_some()
+                {
+                    return Err(SqlError::unsupported("CASCADE in ALTER"));
+                }
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Rewrites the tables that store values of the row type of table `id`, which has gained or lost columns since
@@ -216,11 +273,12 @@ impl ValueConverter {
         if !self.catalog.parts_of_type(oid).contains(&self.type_id) {
             return Ok(bytes.to_vec());
         }
-        let (oid, mut rest, mut out) = (pg::types::below_domains(oid, -1).0, bytes, Vec::new());
+        let (oid, mut rest, mut out) = (self.catalog.base_type(oid, -1).0, bytes, Vec::new());
         let is_changed = definer_of_type(oid) == Some(self.type_id);
-        match (pg::types::row(oid).map(|row| row.kind), &self.change) {
+        let row = self.catalog.type_of(oid);
+        match (row.as_ref().map(|row| row.kind_code()), &self.change) {
             // An array: dimension count, flags, element type, two numbers per dimension, then the elements.
-            _ if pg::types::is_array(oid) => {
+            _ if row.as_ref().is_some_and(|row| row.is_array()) => {
                 let (dimensions, _, element) = (read_u32(&mut rest)?, read_u32(&mut rest)?, read_u32(&mut rest)?);
                 (0..2 * dimensions).try_for_each(|_| read_u32(&mut rest).map(drop))?;
                 out.extend(&bytes[..bytes.len() - rest.len()]);

@@ -8,11 +8,11 @@
 
 use std::sync::Arc;
 
+use analyzer::ddl::{AlterAction, CheckClause, DetachMode};
 use catalog::{
     CatalogSnapshot, Table,
     error::{SqlError, SqlResult, SqlState},
 };
-use pg::ddl::{AlterAction, CheckClause, DetachMode};
 
 use super::{DdlScope, inherited_constraints};
 use crate::{
@@ -86,7 +86,7 @@ fn check_state(catalog: &CatalogSnapshot, table: &Table, partition: &Table, mode
 /// Fails with 55000 for ALTER TABLE on a partition whose DETACH CONCURRENTLY is unfinished. Only renames, SET SCHEMA
 /// and FINALIZE are allowed then.
 pub fn check_alterable(catalog: &CatalogSnapshot, table: &Table, action: &AlterAction) -> SqlResult<()> {
-    use pg::ddl::AlterAction::{Detach, Rename, RenameColumn, RenameConstraint, SetSchema};
+    use analyzer::ddl::AlterAction::{Detach, Rename, RenameColumn, RenameConstraint, SetSchema};
     match action {
         Rename(_)
         | RenameColumn { .. }
@@ -106,20 +106,23 @@ pub fn check_alterable(catalog: &CatalogSnapshot, table: &Table, action: &AlterA
 async fn add_bound_as_check(place: DdlScope<'_>, pending: &mut PendingDdl, partition: &Table) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
     let Some(bound) = &partition.family.partition else { return Ok(()) };
-    let names = catalog::analyzer_catalog::of_table(partition, &catalog)?;
-    if catalog
-        .upwards(partition.id)
-        .skip(1)
-        .any(|above| names.partition_key(above.id).is_some_and(|key| key.strategy == 'h'))
-    {
-        return Ok(());
+    for above in catalog.upwards(partition.id).skip(1) {
+        if catalog.partition_key(above)?.is_some_and(|key| key.strategy == 'h') {
+            return Ok(());
+        }
     }
     let members = catalog.descendants(partition.id);
     let taken_names = Vec::from_iter(members.iter().flat_map(|member| constraint::constraint_names(member)));
     let first_id = place.gateway.new_ids(members.len() as u32).await?;
     let mut name = None;
     for (id, member) in (first_id..).zip(members) {
-        let clause = CheckClause { name, expr: copied(&bound.constraint), no_inherit: false, enforced: true };
+        let clause = CheckClause {
+            name,
+            expr: copied(&bound.constraint),
+            no_inherit: false,
+            enforced: true,
+            at: Default::default(),
+        };
         let added = check::described(pending, member, clause, id, &taken_names)?;
         for check in member.checks.iter().filter(|check| member.id == partition.id && !check.not_valid) {
             if !inherited_constraints::differ(&catalog, (member, &check.expr), (member, &added.expr))? {

@@ -1,12 +1,12 @@
 //! Identity columns of partitioned tables (manual, 5.3). The column of each partition has the identity and the sequence
 //! of the partitioned table, which alone owns that sequence.
 
+use analyzer::ddl::{AlterAction, ColumnAction};
 use catalog::{
     CatalogSnapshot, ColumnDescriptor, Table, TableDescriptor,
     error::{SqlError, SqlResult, SqlState},
 };
 use gateway::Gateway;
-use pg::ddl::{AlterAction, ColumnAction};
 use proto::version::Feature;
 
 use super::partition_index::{current_table, update_descriptor};
@@ -22,7 +22,9 @@ pub(crate) fn changed_column(action: &AlterAction) -> Option<&str> {
     use ColumnAction::{AddIdentity, DropIdentity, SetIdentity};
     match action {
         AlterAction::AlterColumn(name, AddIdentity(_) | SetIdentity(_) | DropIdentity { .. }) => Some(name),
-        AlterAction::AddColumn { column, .. } if matches!(column.value, Some(pg::ddl::ColumnValue::Identity(_))) => {
+        AlterAction::AddColumn { column, .. }
+            if matches!(column.value, Some(analyzer::ddl::ColumnValue::Identity(_))) =>
+        {
             Some(&column.name)
         }
         _ => None,

@@ -1,12 +1,12 @@
 //! Propagates ALTER TABLE to a table's partitions and inheritance children (PostgreSQL manual, 5.10). The code calls
 //! both kinds *heirs*. Pure logic, without I/O.
 
+use analyzer::ddl::{AlterAction, ColumnAction, ColumnDefinition, Constraint};
 use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
     annotation::AnnotationKind,
     error::{Severity, SqlError, SqlResult, SqlState},
 };
-use pg::ddl::{AlterAction, ColumnAction, ColumnDefinition, Constraint};
 
 use crate::{PendingDdl, constraint::foreign_key, table::definition};
 
@@ -136,11 +136,13 @@ pub fn followed(
     now: &TableDescriptor,
     heir: &TableDescriptor,
 ) -> SqlResult<Option<AlterAction>> {
-    use pg::ddl::AlterAction::{
-        AddColumn, AddConstraint, AlterColumn, DropColumn, DropConstraint, RenameColumn, RenameConstraint,
-        ValidateConstraint,
+    use analyzer::ddl::{
+        AlterAction::{
+            AddColumn, AddConstraint, AlterColumn, DropColumn, DropConstraint, RenameColumn, RenameConstraint,
+            ValidateConstraint,
+        },
+        ColumnAction::{DropDefault, SetDefault, SetExpression, SetType},
     };
-    use pg::ddl::ColumnAction::{DropDefault, SetDefault, SetExpression, SetType};
     let is_partitioned = now.family.partitioned_by.is_some();
     Ok(match operation {
         AddColumn { column, .. } => inherited_column(catalog, &column.name, now, heir)?.map(|column| AddColumn {

@@ -3,16 +3,14 @@
 //!
 //! A write checks only the constraints of the table that stores the row, so those must imply the parent's constraints.
 
+use analyzer::ddl::{CheckClause, ColumnDefinition, Constraint};
 use catalog::{
-    CatalogSnapshot, ColumnDescriptor, Table, TableDescriptor, analyzer_catalog,
+    CatalogSnapshot, ColumnDescriptor, Table, TableDescriptor,
+    binding::Clause,
     descriptor::CheckDescriptor,
     error::{SqlError, SqlResult, SqlState},
-    name::quoted,
 };
-use pg::{
-    binding::TextKind,
-    ddl::{CheckClause, ColumnDefinition, Constraint},
-};
+use pg::binding::TextKind;
 
 use crate::{PendingDdl, constraint::duplicate_constraint_error};
 
@@ -86,12 +84,14 @@ pub fn check_declared(
     clauses: &[Constraint],
 ) -> SqlResult<()> {
     for clause in clauses {
-        let Constraint::Check(CheckClause { name: Some(name), expr, no_inherit, enforced }) = clause else { continue };
+        let Constraint::Check(CheckClause { name: Some(name), expr, no_inherit, enforced, at }) = clause else {
+            continue;
+        };
         for parent in parents {
             let Some(inherited) = parent.checks.iter().find(|check| check.name == *name && !check.no_inherit) else {
                 continue;
             };
-            let bound_expr = pending.bind(table, TextKind::Expression, expr)?;
+            let bound_expr = pending.bind(table, Clause { at: *at, ..Clause::new(analyzer::Place::Check) }, expr)?;
             if differ(&pending.catalog, (table, &bound_expr), (parent, &inherited.expr))? {
                 return Err(duplicate_constraint_error(table, name));
             }
@@ -162,12 +162,9 @@ fn defaults_conflict(
     match [column, other].map(|column| column.generated.as_deref().or(column.default.as_deref())) {
         [Some(_), Some(_)] if column.sequence.or(other.sequence).is_some() => Ok(column.sequence != other.sequence),
         [Some(text), Some(other_text)] => {
-            // Also compare the defaults as `COALESCE(default, column)`, which gives an untyped literal the column's
-            // type. If that is a type error, the defaults count as different.
-            let [typed, other_typed] =
-                [text, other_text].map(|text| format!("COALESCE({text}, {})", quoted(&column.name)));
-            Ok(differ(catalog, (table, text), (other_table, other_text))?
-                && differ(catalog, (table, &typed), (other_table, &other_typed)).unwrap_or(true))
+            let (kind, session) = (column.assignment(), pg::SessionSnapshot::without_path());
+            Ok(catalog.bind(table, (kind, text), &session)?
+                != catalog.bind(other_table, (kind, other_text), &session)?)
         }
         _ => Ok(false),
     }
@@ -179,9 +176,8 @@ pub fn differ(
     one: (&TableDescriptor, &str),
     other: (&TableDescriptor, &str),
 ) -> SqlResult<bool> {
-    let deparse = |(table, text): (&TableDescriptor, &str)| -> SqlResult<String> {
-        Ok(analyzer_catalog::of_table(table, catalog)?.shown_value(table.id, text, &[])?.plain)
-    };
+    let session = pg::SessionSnapshot::without_path();
+    let deparse = |(table, text): (&TableDescriptor, &str)| catalog.bind(table, (TextKind::Expression, text), &session);
     Ok(one.1 != other.1 && deparse(one)? != deparse(other)?)
 }
 

@@ -1,34 +1,32 @@
 //! Partitions and INHERITS: CREATE TABLE … PARTITION BY, PARTITION OF, INHERITS; ALTER TABLE … ATTACH PARTITION, INHERIT, NO INHERIT.
 //!
 //! A new partition or child is created as a full table with everything that it inherits, and is then linked to its
-//! parents in both directions. The SQL analyser (crate `pg`) checks for overlapping bounds and derives the constraints.
+//! parents in both directions. The analyser checks for overlapping bounds and derives the constraints.
 
 pub(crate) mod detach;
 pub(crate) mod identity;
 pub(crate) mod inheritance;
 pub(crate) mod inherited_constraints;
+mod key;
 pub mod partition_constraint;
 pub mod partition_index;
 
 use std::sync::Arc;
 
+use analyzer::ddl::{ColumnDefinition, ColumnValue, Constraint, CreateIndex, CreateTable, Position};
 use catalog::{
-    CatalogSnapshot, Table, TableDescriptor, analyzer_catalog,
+    CatalogSnapshot, Table, TableDescriptor,
     annotation::{AnnotationKind, WHOLE},
     dependency::index_links,
     descriptor::CheckDescriptor,
     error::{Severity, SqlError, SqlResult, SqlState},
     name::RelationName,
-    oids,
     relationships::{Partition, TableRelationships},
 };
 use gateway::Gateway;
-use pg::{
-    DefinitionFunction,
-    ddl::{ColumnDefinition, ColumnValue, Constraint, CreateIndex, CreateTable},
-};
 use table::expression::Check;
 
+pub use self::key::check_keys;
 use super::{PendingDdl, constraint::DdlTransaction, index, type_name};
 use crate::{
     constraint::{foreign_key, not_null, validate},
@@ -61,7 +59,7 @@ pub async fn create(
         return Err(SqlError::new(SqlState("42P17"), "cannot create partitioned table as inheritance child"));
     }
     let create = &*crate::table::typed_table::with_type_columns(create, &pending.catalog)?;
-    let schema = pending.catalog.creation_schema(&create.name, create.temporary)?;
+    let schema = create_table::target_schema(&pending.catalog, create)?;
     let name = RelationName::qualified(&schema, &create.name.name);
     let parents =
         create.parents.iter().map(|name| pending.catalog.relation(name).cloned()).collect::<SqlResult<Vec<Table>>>()?;
@@ -81,7 +79,7 @@ pub async fn create(
     let unknown = || SqlError::internal(format!("table {name} was not made"));
     let mut table = pending.catalog.table(&schema, &name.name).cloned().ok_or_else(unknown)?;
     if let Some(by) = &create.partition_key {
-        table = set_partition_key(pending, &table, by)?;
+        table = key::set(pending, &table, by, create.positions.partition_key)?;
     }
     if !parents.is_empty() {
         inherited_constraints::check_declared(pending, &table, &parents, &create.constraints)?;
@@ -91,7 +89,8 @@ pub async fn create(
             let checks = Vec::from_iter(create.constraints.iter().filter_map(check_constraint_name).cloned());
             table = inheritance::keep_local(pending, &table, &columns, &checks);
         }
-        Box::pin(attach_to_parents(place, pending, &table, true, &parents, create.bound.as_deref())).await?;
+        let bound = create.bound.as_deref().map(|text| (text, create.positions.bound));
+        Box::pin(attach_to_parents(place, pending, &table, true, &parents, bound)).await?;
         not_null::mark_local(pending, table.id, &Vec::from_iter(not_null::declared(create)?.into_keys()), true)?;
     }
     let declared = (table.id, &whole.constraints[..]);
@@ -233,7 +232,8 @@ fn merge_column(
     let existing = &mut columns[at];
     // A partition's column definitions have no type, so compare types only if both have one.
     if let (Some(known_type), Some(new_type)) = (&existing.type_name, &column.type_name) {
-        let (known_type, new_type) = (type_name::resolve(known_type, catalog)?, type_name::resolve(new_type, catalog)?);
+        let new_type = type_name::resolve(new_type, catalog).map_err(|error| error.at(column.type_at))?;
+        let known_type = type_name::resolve(known_type, catalog)?;
         if known_type != new_type {
             let detail = format!("{} versus {}", known_type.sql_name(), new_type.sql_name());
             return Err(SqlError::new(
@@ -248,7 +248,9 @@ fn merge_column(
     }
     check_generation(existing, column, description == "column")?;
     existing.compression = existing.compression.take().or_else(|| column.compression.clone());
-    existing.value = column.value.clone().or(existing.value.take());
+    if column.value.is_some() {
+        (existing.value, existing.value_at) = (column.value.clone(), column.value_at);
+    }
     Ok(())
 }
 
@@ -301,64 +303,6 @@ fn check_generation(known_column: &ColumnDefinition, new: &ColumnDefinition, is_
     })
 }
 
-/// Makes a new table partitioned by the key `by`. Fails with 42P16 or similar for an invalid key.
-fn set_partition_key(pending: &mut PendingDdl, table: &Table, by: &str) -> SqlResult<Table> {
-    inheritance::check_all_inherited(table)?;
-    let mut new = foreign_key::next(table);
-    let key = pending.bind(table, pg::binding::TextKind::PartitionKey, by)?;
-    new.family.partitioned_by = Some(key.clone());
-    new.family.partitioned_by = Some(validate_partition_key(pending, &new).map_err(|error| {
-        match error.sqlstate == SqlState::UNDEFINED_OBJECT && key_uses_own_row_type(&pending.catalog, table, &key) {
-            true => SqlError::unsupported("a partition key with the row type of its own table"),
-            false => error,
-        }
-    })?);
-    let new = Arc::new(new);
-    pending.put(Arc::clone(&new));
-    Ok(new)
-}
-
-/// Returns whether a partition key reads the whole row of its table, or names that table's row type.
-fn key_uses_own_row_type(catalog: &CatalogSnapshot, table: &TableDescriptor, key: &str) -> bool {
-    let kind = pg::binding::TextKind::PartitionKey;
-    let names = analyzer_catalog::for_expression(key, table.id, catalog).ok();
-    let referenced = names.and_then(|names| names.references(table.id, (kind, key)).ok()).unwrap_or_default();
-    referenced.iter().any(|address| address.oid == pg::oids::row_type(oids::of(table.id)))
-        || (table.position(&table.name).is_none() && kind.columns(key).contains(&table.name))
-}
-
-/// Returns a table's deparsed partition key. Fails with 0A000 for a unique constraint that does not contain the key.
-fn validate_partition_key(pending: &PendingDdl, table: &TableDescriptor) -> SqlResult<String> {
-    let mut catalog = (*pending.catalog).clone();
-    catalog.put(Arc::new(table.clone()));
-    let names = analyzer_catalog::of_table(table, &catalog)?;
-    let keys = pg::partition_bounds::PartitionBounds::of(&names, oids::of(table.id))?.map(|bounds| bounds.keys);
-    if let Some(at) = keys.iter().flatten().position(|key| key.ty == pg::oid::RECORD) {
-        let message = format!("partition key column {} has pseudo-type record", at + 1);
-        return Err(SqlError::new(SqlState::INVALID_TABLE_DEFINITION, message));
-    }
-    let key = names.partition_key(table.id).filter(|key| key.strategy == 'h');
-    for (expr, class) in keys.iter().flatten().zip(key.iter().flat_map(|key| &key.classes)) {
-        if pg::oids::object_of(*class).is_none() {
-            catalog.check_no_user_default("hash", expr.ty)?;
-        }
-    }
-    let key = names.deparsing_aliases(None)?.shown(DefinitionFunction::PartitionKey, oids::of(table.id), &[], false)?;
-    key.ok_or_else(|| SqlError::internal("a partitioned table has no partition key"))
-}
-
-/// Fails with 0A000 for unique and exclusion constraints of a partitioned table that do not contain its partition key.
-pub fn check_keys(pending: &PendingDdl, table: u32) -> SqlResult<()> {
-    match pending.catalog.by_id(table).filter(|table| table.family.partitioned_by.is_some()) {
-        Some(table) => {
-            inheritance::check_all_inherited(table)?;
-            validate_partition_key(pending, table)?;
-            crate::constraint::exclusion::check_partition_key(&pending.catalog, table)
-        }
-        None => Ok(()),
-    }
-}
-
 /// Links a table to its parents: as a partition if there is a `bound`, otherwise as a child. `is_new` means that it has
 /// no rows yet.
 async fn attach_to_parents(
@@ -367,7 +311,7 @@ async fn attach_to_parents(
     table: &Table,
     is_new: bool,
     parents: &[Table],
-    bound: Option<&str>,
+    bound: Option<(&str, Position)>,
 ) -> SqlResult<()> {
     for parent in parents {
         let (name, verb) = (&parent.name, if is_new { "create" } else { "attach" });
@@ -393,8 +337,9 @@ async fn attach_to_parents(
     }
     let mut new = foreign_key::next(table);
     new.family.parents.extend(parents.iter().map(|parent| parent.id));
-    if bound.is_some() {
-        new.family.partition = Some(Partition { bound: String::new(), constraint: String::new() });
+    if let (Some(bound), Some(parent)) = (bound, parents.first().and_then(|parent| pending.catalog.by_id(parent.id))) {
+        let bound = pending.catalog.bind_bound(parent, &table.name, bound, place.session_snapshot)?;
+        new.family.partition = Some(Partition { bound, constraint: String::new() });
     }
     pending.put(Arc::new(new));
     for parent in parents {
@@ -404,13 +349,10 @@ async fn attach_to_parents(
         parent.family.children.sort_unstable();
         pending.put(Arc::new(parent));
     }
-    let (Some(bound), [parent, ..]) = (bound, parents) else { return Ok(()) };
-    let mut names = analyzer_catalog::tree(&pending.catalog, parent.id, Some(table.id))?;
-    let bound = names.become_partition(table.id, parent.id, bound, place.session_snapshot)?;
-    update_relationships(pending, table.id, |family| {
-        family.partition = Some(Partition { bound, constraint: String::new() });
-    });
-    for id in update_partition_constraints(pending, &names, table.id)? {
+    let (Some(_), [parent, ..]) = (bound, parents) else { return Ok(()) };
+    let moved =
+        std::iter::once(table.id).chain(default_partition(&pending.catalog, parent.id).filter(|id| *id != table.id));
+    for id in update_partition_constraints(pending, Vec::from_iter(moved))? {
         let is_it = id == table.id || pending.catalog.descendants(table.id).iter().any(|member| member.id == id);
         if !(is_it && is_new) {
             check_rows(place, pending, id, is_it).await?;
@@ -431,19 +373,18 @@ pub fn is_default(table: &TableDescriptor) -> bool {
     table.family.partition.as_ref().is_some_and(|partition| partition.bound.eq_ignore_ascii_case("default"))
 }
 
-/// Recomputes the partition constraints after the table `moved` was attached or detached. Returns the ids of the
-/// partitions whose constraint changed.
-fn update_partition_constraints(
-    pending: &mut PendingDdl,
-    names: &pg::AnalyzerCatalog,
-    moved: u32,
-) -> SqlResult<Vec<u32>> {
-    let (mut changed, catalog) = (Vec::new(), &pending.catalog);
-    let may_change = |id: u32| {
-        let mut upward = std::iter::successors(catalog.by_id(id), |table| catalog.partitioned(table.id));
-        upward.any(|table| table.id == moved || is_default(table))
-    };
-    for (id, constraint) in names.partition_constraints(may_change)? {
+/// Returns the id of the default partition of a table.
+fn default_partition(catalog: &CatalogSnapshot, table: u32) -> Option<u32> {
+    let children = catalog.by_id(table)?.family.children.iter();
+    children.copied().find(|id| catalog.by_id(*id).is_some_and(|child| is_default(child)))
+}
+
+/// Recomputes the partition constraints of the tables `roots` and of their partitions. Returns the ids of the partitions
+/// whose constraint changed.
+fn update_partition_constraints(pending: &mut PendingDdl, roots: Vec<u32>) -> SqlResult<Vec<u32>> {
+    let (mut changed, catalog) = (Vec::new(), Arc::clone(&pending.catalog));
+    for id in roots.into_iter().flat_map(|root| catalog.with_partitions(root)).map(|table| table.id) {
+        let constraint = catalog.partition_constraint_text(id)?;
         let existing = pending.catalog.by_id(id).and_then(|table| table.family.partition.as_ref());
         if existing.is_some_and(|existing| existing.constraint != constraint) {
             update_relationships(pending, id, |family| {
@@ -505,15 +446,13 @@ pub fn leave(pending: &mut PendingDdl, table: u32, from: Option<u32>) -> SqlResu
     // If the detached table is itself partitioned, its partitions' constraints still include its old bound. Recompute
     // them.
     if from.is_some() && family.partitioned_by.is_some() {
-        let names = analyzer_catalog::tree(&pending.catalog, table, None)?;
-        update_partition_constraints(pending, &names, table)?;
+        update_partition_constraints(pending, vec![table])?;
     }
     // Recompute the default partition's constraint, which must accept the removed partition's values again.
     if let ([parent], Some(_)) = (&left[..], &family.partition)
-        && pending.catalog.descendants(*parent).iter().skip(1).any(|member| is_default(member))
+        && let Some(default) = default_partition(&pending.catalog, *parent)
     {
-        let names = analyzer_catalog::tree(&pending.catalog, *parent, None)?;
-        update_partition_constraints(pending, &names, table)?;
+        update_partition_constraints(pending, vec![default])?;
     }
     Ok(())
 }
@@ -538,7 +477,7 @@ pub async fn attach(
     pending: &mut PendingDdl,
     table: &Table,
     partition: &Table,
-    bound: &str,
+    bound: (&str, Position),
 ) -> SqlResult<()> {
     check_partitioned(table, "ATTACH PARTITION")?;
     match &partition.family {
@@ -555,12 +494,13 @@ pub async fn attach(
     let inherited = Vec::from_iter(table.not_nulls().map(|constraint| table.columns[constraint.at].name.as_str()));
     not_null::mark_local(pending, partition.id, &inherited, false)?;
     identity::inherit(place.gateway, pending, table, partition.id).await?;
+    crate::object::relation::check_inherited_triggers(&pending.catalog, partition.id)?;
     let occasion = partition_index::IndexCloneReason::Attach;
     Box::pin(partition_index::inherit_indexes(place, pending, partition.id, table.id, occasion)).await?;
     for member in Vec::from_iter(pending.catalog.descendants(partition.id).into_iter().cloned()) {
         let now = |pending: &PendingDdl| pending.catalog.by_id(member.id).unwrap_or(&member).clone();
         check_keys(pending, member.id)?;
-        analyzer_catalog::around(&member, &pending.catalog)?;
+
         for key in &table.foreign_keys {
             let member = now(pending);
             foreign_key::inherit(place.gateway, pending, &member, table, key, place.transaction).await?;
@@ -646,14 +586,12 @@ fn check_can_inherit(pending: &PendingDdl, table: &TableDescriptor, parent: &Tab
         let detail = format!("\"{}\" is already a child of \"{}\".", parent.name, table.name);
         return Err(SqlError::new(SqlState::DUPLICATE_TABLE, "circular inheritance not allowed").with_detail(detail));
     }
-    let has_transition_rows = |object: &&catalog::Object| {
-        let words = catalog::snapshot::directory::words(&object.statements.concat());
-        object.kind == pg::ObjectKind::Trigger
-            && object.goes_with(table.id)
-            && words.contains("referencing")
-            && words.contains("row")
+    let has_transition_rows = |trigger: &Arc<pg::catalog::Trigger>| {
+        trigger.has(pg::catalog::Trigger::ROW) && (trigger.old_table.is_some() || trigger.new_table.is_some())
     };
-    if let Some(trigger) = pending.catalog.users_of(table.id).find(has_transition_rows) {
+    if let Some(trigger) =
+        pending.catalog.shared().triggers(pg::oids::oid_of(table.id)).into_iter().find(has_transition_rows)
+    {
         let (one, many) = if parent.family.partitioned_by.is_some() {
             ("a partition", "on partitions")
         } else {

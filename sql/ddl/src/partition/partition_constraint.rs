@@ -6,14 +6,14 @@ use std::{
     sync::Arc,
 };
 
+use analyzer::ddl::AlterAction;
 use catalog::{
-    CatalogSnapshot, ForeignKeyDescriptor, Table, analyzer_catalog,
+    CatalogSnapshot, ForeignKeyDescriptor, Table,
     annotation::AnnotationKind,
     error::{SqlError, SqlResult, SqlState},
     oids,
 };
 use gateway::Gateway;
-use pg::{ddl::AlterAction, partition_bounds::PartitionBounds};
 
 use crate::{PendingDdl, constraint::foreign_key};
 
@@ -64,7 +64,7 @@ pub async fn update(gateway: &Gateway, pending: &mut PendingDdl, roots: BTreeSet
     }
     for (child, key, mut partitions) in lacking.into_values() {
         if partitions.len() > 1 {
-            let order = in_bound_order(&catalog, key.parent)?;
+            let order = in_bound_order(&catalog, key.parent);
             partitions.sort_by_cached_key(|id| order.iter().position(|candidate| candidate == id));
         }
         let first_id = gateway.new_ids(partitions.len() as u32).await?;
@@ -88,15 +88,15 @@ fn store_constraint_name(pending: &mut PendingDdl, partition: u32, key: u32, con
 
 /// Returns the ids of a table and its partitions, depth first and in the order of their bounds. PostgreSQL numbers the
 /// constraints in that order. Partitions whose bounds cannot be evaluated are left out.
-fn in_bound_order(catalog: &CatalogSnapshot, table: u32) -> SqlResult<Vec<u32>> {
-    let (names, mut next, mut order) = (analyzer_catalog::tree(catalog, table, None)?, vec![table], Vec::new());
+fn in_bound_order(catalog: &CatalogSnapshot, table: u32) -> Vec<u32> {
+    let (mut next, mut order) = (vec![table], Vec::new());
     while let Some(id) = next.pop() {
         order.push(id);
-        let bounds = PartitionBounds::of(&names, oids::of(id)).ok().flatten();
-        let partitions = bounds.map(|bounds| bounds.partitions).unwrap_or_default();
+        let bounds = catalog.bounds_of(oids::of(id)).ok().flatten();
+        let partitions = bounds.map(|bounds| bounds.partitions.clone()).unwrap_or_default();
         next.extend(partitions.into_iter().rev().filter_map(pg::oids::id_of));
     }
-    Ok(order)
+    order
 }
 
 /// Fails for a subcommand of ALTER TABLE that would change a partition constraint of `table` by itself: with 42P16 for

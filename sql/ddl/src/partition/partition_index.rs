@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use analyzer::ddl::{Constraint, CreateIndex};
 use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
     access::Class,
@@ -17,7 +18,6 @@ use catalog::{
     oids,
 };
 use futures::future::BoxFuture;
-use pg::ddl::{Constraint, CreateIndex};
 use proto::version::Feature;
 
 use super::DdlScope;
@@ -253,7 +253,7 @@ pub(crate) fn name_of_copy(
         let is_computed = original.columns.get(at).is_some_and(|column| column.number == 0);
         let key =
             original.on_expressions.and_then(|expression_index| expression_index.keys.get(at)).filter(|_| is_computed);
-        let derived = key.and_then(|key| pg::column_name(&catalog.without_aliases(&key.expr)));
+        let derived = key.and_then(|key| analyzer::table::column_name(&key.expr));
         index::push_name_part(&mut parts, derived.as_deref().unwrap_or(name));
     }
     let label = match original.on_expressions {

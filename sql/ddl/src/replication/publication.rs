@@ -3,10 +3,13 @@
 
 use std::sync::Arc;
 
+use analyzer::ddl::{
+    MemberList, PublicationAction, PublicationParameters, PublicationStatement, RowFilter, TableClause,
+};
 use catalog::{
     CatalogSnapshot, Object, ObjectDescriptor, Table,
     access::{Class, SYSTEM_COLUMNS, Securable, denied},
-    analyzer_catalog,
+    binding::Clause,
     descriptor::TEMPORARY,
     error::{SqlError, SqlResult, SqlState},
     name::PG_CATALOG,
@@ -15,11 +18,7 @@ use catalog::{
     table_locks::Mode,
 };
 use gateway::Gateway;
-use pg::{
-    ObjectKind,
-    binding::TextKind,
-    ddl::{MemberList, PublicationAction, PublicationParameters, PublicationStatement, RowFilter, TableClause},
-};
+use pg::ObjectKind;
 
 use crate::PendingDdl;
 
@@ -29,7 +28,7 @@ fn invalid_parameter_error(message: String, detail: impl Into<String>) -> SqlErr
 
 /// Returns the table locks of a statement. They keep the listed tables from changing until the transaction ends.
 pub fn locks(statement: &PublicationStatement, catalog: &CatalogSnapshot) -> Vec<(u32, Mode)> {
-    use pg::ddl::PublicationAction::{Add, Create, Set};
+    use analyzer::ddl::PublicationAction::{Add, Create, Set};
     let (Create(Some(members), _) | Add(members) | Set(members)) = &statement.action else { return Vec::new() };
     let tables =
         resolve_tables(catalog, &members.tables, |name| resolve_publishable_table(catalog, name)).unwrap_or_default();
@@ -190,7 +189,7 @@ fn resolve_tables<'a, 'c>(
                     Some(earlier) if !earlier.columns.is_empty() || !clause.columns.is_empty() => "column lists",
                     Some(_) => continue,
                     None => {
-                        let name = pg::ddl::RelationName::qualified(&member.schema, &member.name);
+                        let name = analyzer::ddl::RelationName::qualified(&member.schema, &member.name);
                         let is_named = member.id == table.id;
                         found.push((
                             if is_named { table } else { resolve(&TableClause { name, ..clause.clone() })? },
@@ -370,16 +369,11 @@ fn column_list(table: &Table, names: &[String]) -> SqlResult<Vec<u32>> {
 
 /// Checks a row filter of the statement `sql`, and returns the text to store.
 fn check_row_filter(pending: &PendingDdl, table: &Table, filter: &RowFilter, sql: &str) -> SqlResult<String> {
-    let (catalog, located) = (&*pending.catalog, |error: pg::Error| SqlError::located(error, sql));
-    let names = analyzer_catalog::for_expression(&filter.text, table.id, catalog)?;
-    names.check_row_filter(table.id, filter, &pending.session_snapshot).map_err(located)?;
-    let bound = pending.bind(table, TextKind::Expression, &filter.text)?;
-    let mut collations =
-        table.read_by(&bound).into_iter().filter_map(|at| table.declared_collation(&table.columns[at]));
-    if collations.any(|oid| pg::oids::object_of(oid).is_some()) || !catalog.collations_in(&bound).is_empty() {
-        return Err(located(filter.collation_refusal()));
-    }
-    Ok(analyzer_catalog::of_table(table, catalog)?.shown_check(table.id, &bound, &[])?.plain)
+    let catalog = pending.catalog.shared();
+    analyzer::Analyzer::new(&catalog, &pending.session_snapshot)
+        .row_filter(pg::oids::oid_of(table.id), &filter.node)
+        .map_err(|error| SqlError::located(error, sql))?;
+    pending.bind(table, Clause::new(analyzer::Place::IndexPredicate), &filter.text)
 }
 
 /// Carries the renames of columns into row filters. Fails with 55000 if a listed table has become unlogged, and with
@@ -410,8 +404,8 @@ pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<(
                     return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message)
                         .with_detail(format!("{description} depends on column \"{}\"", was.name)));
                 }
-                if let Some(text) = filter.as_mut().filter(|_| now.name != was.name) {
-                    *text = pg::binding::rename_column(text, &was.name, &now.name)?;
+                if let Some(text) = listed.filter.as_ref().filter(|_| now.name != was.name) {
+                    filter = Some(before.rebound_expression(old, text, &pending.catalog)?);
                 }
             }
             if filter != listed.filter {

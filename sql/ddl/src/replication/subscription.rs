@@ -1,15 +1,13 @@
 //! What the statements about subscriptions change in the catalog. Pure logic, without I/O.
 
+use analyzer::ddl::{PublicationEdit, SubscriptionAction, SubscriptionOptions, SubscriptionStatement};
 use catalog::{
     CatalogSnapshot, ObjectDescriptor,
     access::{Class, Securable, denied},
     error::{SqlError, SqlResult, SqlState},
     object::properties::{Properties, Subscription},
 };
-use pg::{
-    ObjectKind,
-    ddl::{PublicationEdit, SubscriptionAction, SubscriptionOptions, SubscriptionStatement},
-};
+use pg::ObjectKind;
 use replication::Lsn;
 
 use super::publication::check_name_unused;

@@ -2,17 +2,14 @@
 
 use std::sync::Arc;
 
+use analyzer::ddl::{SequenceOptions, TriggerSelection};
 use catalog::{
     Identity, Object, Sequence, Table,
     access::denied,
     error::{Severity, SqlError, SqlResult, SqlState},
-    name::quoted,
 };
 use gateway::Gateway;
-use pg::{
-    ObjectKind,
-    ddl::{SequenceOptions, TriggerSelection},
-};
+use pg::ObjectKind;
 
 use crate::{PendingDdl, constraint::foreign_key, object::sequence};
 
@@ -144,15 +141,15 @@ pub(crate) fn set_triggers_enabled(
         return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, message));
     }
     for trigger in triggers(table.id) {
-        let target = format!("{}{}.{}", if only { "ONLY " } else { "" }, quoted(&table.schema), quoted(&table.name));
-        let mut new = (**trigger).clone();
-        // A trigger is stored as the SQL statements that define it. Replace its earlier ENABLE or DISABLE statement
-        // with the new one.
-        new.statements
-            .retain(|statement| !statement.starts_with(if only { "ALTER TABLE ONLY " } else { "ALTER TABLE " }));
-        new.statements.push(format!("ALTER TABLE {target} {verb} TRIGGER {}", quoted(&trigger.name)));
-        new.version += 1;
-        pending.put_object(Arc::new(new));
+        let mut definition = Arc::unwrap_or_clone(catalog.definition_of(trigger.id)?);
+        let states = [("DISABLE", b'D'), ("ENABLE REPLICA", b'R'), ("ENABLE ALWAYS", b'A')];
+        for row in definition.all_mut::<pg::catalog::Trigger>() {
+            row.enabled = states.into_iter().find(|(words, _)| *words == verb).map_or(b'O', |(_, state)| state);
+            if !only {
+                row.enabled_in_partitions = row.enabled;
+            }
+        }
+        crate::object::store(pending, &definition)?;
     }
     let has_keys =
         |member: &&Table| *which == TriggerSelection::All && (member.is_linked() || member.family.keys_disabled);

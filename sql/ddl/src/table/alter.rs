@@ -10,10 +10,12 @@
 
 use std::sync::Arc;
 
+use analyzer::ddl::{AlterAction, ColumnAction, ColumnDefinition, Position, SequenceOptions, TypeName};
 use catalog::{
     CatalogSnapshot, ColumnDescriptor, Entity, SequenceDescriptor, Table, TableDescriptor,
     access::{Securable, roles},
     annotation::AnnotationKind,
+    binding::Clause,
     dependency,
     descriptor::MAX_COLUMNS,
     error::{SqlError, SqlResult, SqlState},
@@ -23,10 +25,7 @@ use catalog::{
     types::{ColumnType, Datum, PgType},
 };
 use gateway::Gateway;
-use pg::{
-    ObjectKind,
-    ddl::{AlterAction, ColumnAction, ColumnDefinition, SequenceOptions, TypeName},
-};
+use pg::ObjectKind;
 use table::{
     codec::table::{alone, value_of},
     expression::Expression,
@@ -70,7 +69,7 @@ impl AlterScope<'_> {
         table: &Table,
         operation: &AlterAction,
     ) -> SqlResult<Vec<SqlError>> {
-        use pg::ddl::AlterAction as A;
+        use analyzer::ddl::AlterAction as A;
         let (&AlterScope { gateway, transaction, session_snapshot, only, .. }, catalog) =
             (self, Arc::clone(&pending.catalog));
         let (place, mut notices) = (DdlScope { gateway, transaction, session_snapshot }, Vec::new());
@@ -101,8 +100,8 @@ impl AlterScope<'_> {
             A::Owner(to) => {
                 notices.extend(owner::alter(pending, &Securable::table(table), roles::resolve(&catalog, to)?)?)
             }
-            A::Attach(other, bound) => {
-                Box::pin(partition::attach(place, pending, table, catalog.relation(other)?, bound)).await?
+            A::Attach(other, bound, at) => {
+                Box::pin(partition::attach(place, pending, table, catalog.relation(other)?, (bound, *at))).await?
             }
             A::AttachIndex(_) => return Err(SqlError::internal("an index is attached to a table")),
             A::Detach { partition, mode } => {
@@ -169,7 +168,7 @@ impl AlterScope<'_> {
     ) -> SqlResult<()> {
         let at = new.columns.len() - 1;
         if draws.is_none() {
-            default::bind(pending, &mut new, at)?;
+            default::bind(pending, &mut new, at, Position::default())?;
         }
         if let Some(text) = new.columns[at].generated.clone() {
             return self.fill_generated(pending, table, new, &text).await;
@@ -200,8 +199,7 @@ impl AlterScope<'_> {
             }
             (None, None) => None,
             (None, Some(text)) => {
-                let callable = new.family.callable.clone().with_late_sequences(&text, &pending.catalog);
-                let default = Expression::default(&text, &new.columns[at], &callable)?;
+                let default = Expression::default_in(&pending.catalog, &text, &new.columns[at], &new.family.callable)?;
                 self.per_row_default_source(&mut new, default, false)?
             }
         };
@@ -284,7 +282,7 @@ impl AlterScope<'_> {
         }
         let mut new = foreign_key::next(table);
         new.columns[at].generated = Some(text.to_owned());
-        default::bind(pending, &mut new, at)?;
+        default::bind(pending, &mut new, at, Position::default())?;
         if column.is_virtual {
             return self.put_virtual(pending, new, at).await;
         }
@@ -342,11 +340,10 @@ impl AlterScope<'_> {
                 if let Some(draws) = column::set_default(column, value) {
                     self.set_sequence_default(pending, &mut new, at, draws).await?;
                 }
-                default::bind(pending, &mut new, at)?;
+                default::bind(pending, &mut new, at, Position::default())?;
             }
             ColumnAction::SetType { type_name, collation, using } => {
-                let using = using.as_ref().map(|using| using.text.as_str());
-                self.set_type(pending, table, at, type_name, collation.as_ref(), using).await?;
+                self.set_type(pending, table, at, type_name, collation.as_ref(), using.as_ref()).await?;
                 new = foreign_key::next(pending.catalog.by_id(table.id).unwrap_or(table));
             }
             ColumnAction::SetIdentity(options) => {
@@ -379,7 +376,7 @@ impl AlterScope<'_> {
         at: usize,
         data_type: &TypeName,
         collate: Option<&catalog::name::RelationName>,
-        using: Option<&str>,
+        using: Option<&analyzer::ddl::Expression>,
     ) -> SqlResult<()> {
         let (from, to) = (table.columns[at].column_type, type_name::resolve(data_type, &pending.catalog)?);
         column::storable(&table.columns[at].name, to)?;
@@ -406,18 +403,19 @@ impl AlterScope<'_> {
             crate::object::sequence::set_options(self.gateway, pending, &drawn, &options).await?;
         }
         if from.pg_type != to.pg_type {
-            crate::expressions::keep_constants(&pending.catalog, &mut new, at, to.pg_type.oid())?;
+            crate::expressions::keep_constants(&pending.catalog, &mut new, at)?;
         }
         new.columns[at].column_type = to;
         collation::set(&pending.catalog, &mut new, at, collate)?;
         new.annotate(AnnotationKind::Storage, column.id, None);
         new.annotate(AnnotationKind::Compression, column.id, None);
         if let Some(text) = &new.columns[at].generated {
-            default::generation(text, &pending.catalog.saying(&new, text), &new.columns[at])?;
+            let clause = default::clause(&new.columns[at], Position::default());
+            pending.catalog.analyze_clause(&new, clause, text, &pg::SessionSnapshot::without_path())?;
         }
         if column.is_virtual {
             // No stored value changes. A rewrite only tests the constraints again.
-            crate::expressions::follow_type(pending, &mut new, at)?;
+            crate::expressions::follow_type(pending, table, &mut new, at)?;
             new.checks.iter().try_for_each(|check| Expression::check(&check.expr, &new).map(drop))?;
             let is_checked = new.checks.iter().any(|check| new.read_by(&check.expr).contains(&at));
             self.conversions.add(table, at, Source::Column(at), is_checked || !column.nullable);
@@ -434,7 +432,7 @@ impl AlterScope<'_> {
         table: &Table,
         mut new: TableDescriptor,
         at: usize,
-        using: Option<&str>,
+        using: Option<&analyzer::ddl::Expression>,
     ) -> SqlResult<()> {
         let (column, from, to) = (&table.columns[at], table.columns[at].column_type, new.columns[at].column_type);
         let indexed = table.key.contains(&at)
@@ -443,7 +441,7 @@ impl AlterScope<'_> {
             column::indexable(&new.columns[at])?;
         }
         let converted = compile_conversion(pending, &self.conversions.stored_descriptor(table), &mut new, at, using)?;
-        crate::expressions::follow_type(pending, &mut new, at)?;
+        crate::expressions::follow_type(pending, table, &mut new, at)?;
         new.checks.iter().try_for_each(|check| Expression::check(&check.expr, &new).map(drop))?;
         let keeps_rows = using.is_none()
             && !indexed
@@ -473,8 +471,8 @@ fn set_missing_value(table: &mut TableDescriptor, at: usize, value: &Datum) {
     table.columns[at].missing = (!value.is_null()).then(|| alone(&table.columns[at], value));
 }
 
-fn set_hint(pending: &mut PendingDdl, table: &Table, hint: &pg::ddl::Hint) -> SqlResult<()> {
-    if let pg::ddl::Hint::Unlogged(unlogged) = hint
+fn set_hint(pending: &mut PendingDdl, table: &Table, hint: &analyzer::ddl::Hint) -> SqlResult<()> {
+    if let analyzer::ddl::Hint::Unlogged(unlogged) = hint
         && table.family.partitioned_by.is_some()
         && !pg::dialect::is_postgres15()
     {
@@ -485,11 +483,11 @@ fn set_hint(pending: &mut PendingDdl, table: &Table, hint: &pg::ddl::Hint) -> Sq
     }
     let mut new = foreign_key::next(table);
     hint::alter(&mut new, &table.name, hint)?;
-    if let pg::ddl::Hint::Parameters(parameters) = hint {
+    if let analyzer::ddl::Hint::Parameters(parameters) = hint {
         super::ttl::set_expression(pending, &mut new, parameters)?;
     }
     pending.put(Arc::new(new));
-    let pg::ddl::Hint::Unlogged(unlogged) = hint else { return Ok(()) };
+    let analyzer::ddl::Hint::Unlogged(unlogged) = hint else { return Ok(()) };
     foreign_key::check_persistence_change(&pending.catalog, table, *unlogged)?;
     crate::object::sequence::follow_persistence(pending, table.id)
 }
@@ -501,27 +499,27 @@ fn compile_conversion(
     table: &Table,
     new: &mut TableDescriptor,
     at: usize,
-    using: Option<&str>,
+    using: Option<&analyzer::ddl::Expression>,
 ) -> SqlResult<Expression> {
     let (column, to) = (&table.columns[at], new.columns[at].column_type);
-    let text = using.map_or_else(|| quoted(&column.name), ToString::to_string);
-    let text = pending.bind(table, new.columns[at].assignment(), &text)?;
-    let saying = pending.catalog.saying(table, &text);
-    let converted = Expression::assigned(&text, &saying, &new.columns[at]).map_err(|error| match using {
+    let text = using.map_or_else(|| quoted(&column.name), |using| using.text.clone());
+    let clause =
+        Clause { at: using.map(|using| using.at).unwrap_or_default(), ..Clause::of_kind(new.columns[at].assignment()) };
+    let text = pending.bind(table, clause, &text).map_err(|error| match using {
         _ if error.sqlstate != SqlState::DATATYPE_MISMATCH => error,
         None => cannot_cast_error("column", column, to),
         Some(_) => cannot_cast_error("result of USING clause for column", column, to)
             .with_hint("You might need to add an explicit cast."),
     })?;
+    let converted = Expression::assigned(&text, &pending.catalog.saying(table, &text), &new.columns[at])?;
     if column.sequence.is_some() && Expression::default("0::int8", &new.columns[at], &table.family.callable).is_err() {
         return Err(cannot_cast_error("default for column", column, to));
     }
-    // A default that no built-in cast converts may still have a user-defined one.
-    if let Some(text) = &new.columns[at].default
-        && new.columns[at].sequence.is_none()
-        && syntax::scalar::default::compile(text, &new.columns[at], &table.family.callable).is_err()
-    {
-        default::bind(pending, new, at).map_err(|_| cannot_cast_error("default for column", column, to))?;
+    if let Some(text) = new.columns[at].default.as_deref().filter(|_| column.sequence.is_none()) {
+        let text = default::without_implicit_cast(&pending.catalog, table, text)?;
+        let bound =
+            pending.catalog.bind(new, (new.columns[at].assignment(), &text), &pg::SessionSnapshot::without_path());
+        new.columns[at].default = Some(bound.map_err(|_| cannot_cast_error("default for column", column, to))?);
     }
     Ok(converted)
 }
@@ -686,7 +684,7 @@ fn rename_column(pending: &mut PendingDdl, table: &Table, old: &str, name: Strin
     }
     column::check_name(&name)?;
     let mut new = foreign_key::next(table);
-    super::materialized::rename_column(pending, table, [old, &name]);
+    super::materialized::rename_column(pending, table, at, &name)?;
     for index in catalog::indexes::of(table) {
         if index.columns.iter().any(|column| column.number == table.columns[at].id) {
             let names = index.attribute_names(table).join(catalog::annotation::NAME_SEPARATOR);

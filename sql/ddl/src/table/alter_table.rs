@@ -5,12 +5,12 @@ use std::{
     sync::Arc,
 };
 
+use analyzer::ddl::{AlterAction, AlterTable, ColumnAction, Constraint, Hint};
 use catalog::{
     CatalogSnapshot, Table,
     access::{Class, Securable, denied},
     error::{Severity, SqlError, SqlResult, SqlState},
 };
-use pg::ddl::{AlterAction, AlterTable, ColumnAction, Constraint, Hint};
 
 use super::{
     alter::{self, AlterScope},
@@ -278,7 +278,7 @@ fn reject_system_target(catalog: &CatalogSnapshot, table: &Table, action: &Alter
         AlterAction::DropColumn { name, .. } => ("drop", name),
         AlterAction::AlterColumn(name, _) => ("alter", name),
         AlterAction::RenameColumn { old, .. } => ("rename", old),
-        AlterAction::SwitchTriggers(pg::ddl::TriggerSelection::Named(name), _)
+        AlterAction::SwitchTriggers(analyzer::ddl::TriggerSelection::Named(name), _)
             if system::relations::internal_triggers::of(catalog, table)
                 .iter()
                 .any(|trigger| trigger.name() == *name) =>

@@ -1,27 +1,25 @@
 //! The collations of a table's columns, and the limits on what a table can do with them (PostgreSQL manual, 24.2).
 //! Pure logic, without I/O.
 
-use std::{iter, sync::Arc};
+use std::sync::Arc;
+
+use analyzer::Analyzer;
 
 use catalog::{
-    CatalogSnapshot, ColumnDescriptor, TableDescriptor, analyzer_catalog,
+    CatalogSnapshot, ColumnDescriptor, TableDescriptor,
     annotation::AnnotationKind,
     descriptor::IndexEntryKind,
     error::{SqlError, SqlResult, SqlState},
     name::{PG_CATALOG, RelationName},
-    types::{ColumnType, PgType},
+    types::ColumnType,
 };
 use pg::{
-    AnalyzerCatalog, ObjectKind,
+    ObjectKind,
+    catalog::Catalog,
     collation::{Collation, DEFAULT, predefined},
     oids::object_of,
 };
 use table::expression::Expression;
-
-/// Returns an analyser catalog with all types and collations.
-fn collation_catalog(catalog: &CatalogSnapshot) -> SqlResult<AnalyzerCatalog> {
-    catalog.callable(iter::empty()).names()
-}
 
 /// Returns the collation of a column with this type and COLLATE clause, or `None` if the type has no collations. Fails
 /// with 42704 for an unknown collation, and with 42804 for a clause on such a type.
@@ -30,9 +28,16 @@ fn resolve_collation(
     column_type: ColumnType,
     clause: Option<&RelationName>,
 ) -> SqlResult<Option<Collation>> {
-    let parts = clause.map(|name| Vec::from_iter(name.schema.iter().chain([&name.name]).cloned()));
-    let schemas = catalog.searched().lookup_order();
-    Ok(collation_catalog(catalog)?.collation_for_column(column_type.pg_type.oid(), parts.as_deref(), &schemas)?)
+    let (ty, shared) = (column_type.pg_type.oid(), catalog.shared());
+    let session = pg::SessionSnapshot { schemas: catalog.searched().lookup_order(), ..pg::SessionSnapshot::default() };
+    let (analyzer, of_type) = (Analyzer::new(&shared, &session), shared.type_of(ty).map_or(0, |row| row.collation));
+    let parts = clause.map(|name| Vec::from_iter(name.schema.iter().chain([&name.name]).map(String::as_str)));
+    let named = parts.map(|parts| analyzer.collation_name(&parts, None)).transpose()?;
+    if named.is_some() && of_type == 0 {
+        let message = format!("collations are not supported by type {}", analyzer.type_text(ty));
+        return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
+    }
+    Ok(shared.collation(named.unwrap_or(of_type)).map(|row| row.rules))
 }
 
 /// Sets the collation of the column at position `at`, from its type and its COLLATE clause. Fails with 42704 for an
@@ -45,7 +50,7 @@ pub fn set(
 ) -> SqlResult<()> {
     let (id, column_type) = (table.columns[at].id, table.columns[at].column_type);
     let is_built_in = object_of(column_type.pg_type.oid()).is_none();
-    let is_bytewise = clause.is_none() && is_built_in && catalog.default_collation().collator.is_none();
+    let is_bytewise = clause.is_none() && is_built_in && catalog.default_collation_rules().collator.is_none();
     let found = if is_bytewise { None } else { resolve_collation(catalog, column_type, clause)? };
     let is_implied = |collation: &Collation| {
         let of_type = resolve_collation(catalog, column_type, None).ok().flatten();
@@ -100,20 +105,9 @@ pub fn of_column(
     table.declared_collation(column).map(|oid| name_of(catalog, oid))
 }
 
-/// Returns the COLLATE clause for each column of a table that stores the result of `query`. The list may be shorter
-/// than the result. Fails with 42P22 for a column with conflicting collations.
-pub fn of_result(
-    catalog: &CatalogSnapshot,
-    (query, types): (&str, &[PgType]),
-    session_snapshot: &pg::SessionSnapshot,
-) -> SqlResult<Vec<Option<RelationName>>> {
-    let declared =
-        Vec::from_iter(types.iter().map(|pg_type| if *pg_type == PgType::Unknown { 0 } else { pg_type.oid() }));
-    let (parsed, names) = (crate::object::parse_statement(query)?, analyzer_catalog::of(query, catalog)?);
-    // Statements such as SHOW have a result, but are not queries.
-    let Ok(statement) = pg::Statement::new(&parsed, Arc::clone(&names), &declared, true, session_snapshot) else {
-        return Ok(Vec::new());
-    };
+/// Returns the COLLATE clause for each column of a table that stores the result of `statement`. Fails with 42P22 for
+/// a column with conflicting collations.
+pub fn of_result(catalog: &CatalogSnapshot, statement: &pg::Statement) -> SqlResult<Vec<Option<RelationName>>> {
     let mut clauses = Vec::new();
     for (at, column) in statement.columns().iter().enumerate() {
         if statement.has_collation_conflict(at) {
@@ -122,21 +116,16 @@ pub fn of_result(
             return Err(SqlError::new(SqlState("42P22"), message)
                 .with_hint("Use the COLLATE clause to set the collation explicitly."));
         }
-        let of_type = names.type_collation(column.oid);
-        let collation =
-            statement.collation(at).filter(|collation| of_type.is_some_and(|of_type| of_type != *collation));
+        let of_type = statement.catalog().type_of(column.oid).map_or(0, |row| row.collation);
+        let collation = statement.collation(at).filter(|collation| ![0, collation.oid].contains(&of_type));
         clauses.push(collation.map(|collation| name_of(catalog, collation.oid)));
     }
     Ok(clauses)
 }
 
-/// Fails with 0A000 if a table's indexes or partitions would not follow the collations of their columns, and
+/// Fails with 0A000 if a table's indexes would not follow the collations of their columns, and
 /// with 42P22 for an index key with conflicting collations.
 pub fn check(catalog: &CatalogSnapshot, table: &TableDescriptor) -> SqlResult<()> {
-    let may_order = catalog.default_collation().collator.is_some() || table.uses_collations();
-    if may_order && table.family.partitioned_by.is_some() {
-        analyzer_catalog::of_table(table, catalog)?.bound_collators(table.id)?;
-    }
     if table.columns.iter().filter(|column| table.declared_collation(column).is_some()).count() > 1 {
         for key in table.expression_indexes.iter().flat_map(|index| &index.keys) {
             if Expression::computed(&key.expr, table).is_ok_and(|key| key.has_collation_conflict()) {
@@ -150,12 +139,12 @@ pub fn check(catalog: &CatalogSnapshot, table: &TableDescriptor) -> SqlResult<()
     if catalog.of_kind(ObjectKind::Collation).next().is_none() {
         return Ok(());
     }
-    ColumnCollations { names: analyzer_catalog::of_table(table, catalog)? }.check_indexes(table)
+    ColumnCollations { catalog: catalog.shared() }.check_indexes(table)
 }
 
 /// Looks up the collations of columns.
 struct ColumnCollations {
-    names: Arc<AnalyzerCatalog>,
+    catalog: Arc<dyn Catalog>,
 }
 
 /// Fails with 0A000 for an operator class that compares bytes, as the classes for patterns do.
@@ -175,10 +164,11 @@ impl ColumnCollations {
     /// Returns true if the column at position `at` can have equal values with different texts.
     fn is_nondeterministic(&self, table: &TableDescriptor, at: usize) -> bool {
         let column = &table.columns[at];
-        let collator = match table.declared_collation(column) {
-            Some(oid) => self.names.collation(oid).and_then(|collation| collation.collator),
-            None => self.names.type_collator(column.column_type.pg_type.oid()),
-        };
+        let of_type = || Some(self.catalog.type_of(column.column_type.pg_type.oid())?.collation);
+        let collator = table
+            .declared_collation(column)
+            .or_else(of_type)
+            .and_then(|oid| self.catalog.collation(oid)?.rules.collator);
         collator.is_some_and(|collator| !collator.is_deterministic())
     }
 

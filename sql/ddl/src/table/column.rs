@@ -1,12 +1,12 @@
 //! Converts the column definitions of CREATE TABLE to column descriptors. Pure logic, without I/O.
 
+use analyzer::ddl::{ColumnDefinition, ColumnValue, Expression, ExpressionForm, IdentityClause, SequenceOptions};
 use catalog::{
     CatalogSnapshot, ColumnDescriptor, Identity, TableDescriptor,
     descriptor::ROW_ID_COLUMN,
     error::{SqlError, SqlResult, SqlState},
     types::{ColumnType, NO_TYPE_MOD, TypeRow},
 };
-use pg::ddl::{ColumnDefinition, ColumnValue, Expression, ExpressionForm, IdentityClause, SequenceOptions};
 
 use super::collation;
 use crate::type_name;
@@ -47,7 +47,8 @@ pub fn read(
     // A definition without a type is a partition's column option. Its type is still missing here only if the parent has
     // no such column.
     let missing = || SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist"));
-    let column_type = type_name::resolve(definition.type_name.as_ref().ok_or_else(missing)?, catalog)?;
+    let column_type = type_name::resolve(definition.type_name.as_ref().ok_or_else(missing)?, catalog);
+    let column_type = column_type.map_err(|error| error.at(definition.type_at))?;
     storable(name, column_type)?;
     let mut column = ColumnDescriptor {
         nullable: definition.not_null.is_none(),
@@ -79,7 +80,7 @@ pub fn annotate(
     }
     super::hint::set_storage(table, at, definition.storage.clone())?;
     super::hint::set_compression(table, at, definition.compression.clone())?;
-    collation::set(catalog, table, at, definition.collation.as_ref())
+    collation::set(catalog, table, at, definition.collation.as_ref()).map_err(|error| error.at(definition.collation_at))
 }
 
 /// Fails with 22023 unless an identity column may have this type.

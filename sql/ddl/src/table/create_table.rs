@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use analyzer::ddl::{CheckClause, CommitAction, Constraint, CreateTable, ForeignKeyClause, KeyClause, SequenceOptions};
 use catalog::{
     CatalogSnapshot, ColumnDescriptor, SequenceDescriptor, TableDescriptor,
     annotation::{AnnotationKind, WHOLE},
@@ -16,7 +17,6 @@ use catalog::{
     types::PgType,
 };
 use gateway::Gateway;
-use pg::ddl::{CheckClause, CommitAction, Constraint, CreateTable, ForeignKeyClause, KeyClause, SequenceOptions};
 
 use super::column::{self, DefaultSequence};
 use crate::{
@@ -27,6 +27,13 @@ use crate::{
 
 /// An optional NOTICE message for the client.
 pub type Notice = Option<SqlError>;
+
+/// Returns the schema that gets the new table. Fails with 3F000 if it does not exist, and with 42501 for a system schema.
+pub fn target_schema(catalog: &CatalogSnapshot, create: &CreateTable) -> SqlResult<String> {
+    catalog.creation_schema(&create.name, create.temporary).map_err(|error| {
+        if error.sqlstate == SqlState::INVALID_SCHEMA_NAME { error.at(create.positions.name) } else { error }
+    })
+}
 
 /// Runs CREATE TABLE: adds the table, with its sequences and indexes, to the uncommitted schema changes `pending`.
 pub async fn create(gateway: &Arc<Gateway>, pending: &mut PendingDdl, create: &CreateTable) -> SqlResult<Notice> {
@@ -74,8 +81,8 @@ pub async fn create(gateway: &Arc<Gateway>, pending: &mut PendingDdl, create: &C
         let free = pending.catalog.free_name(&design.table.schema, [&design.table.name, ""], "pkey", &[]);
         design.table.primary_key = Some(free);
     }
-    let references = std::mem::take(&mut design.foreign_keys);
-    let mut table = build_descriptor(gateway, pending, design, references.len()).await?;
+    let references = design.foreign_keys.clone();
+    let mut table = build_descriptor(gateway, pending, design, create).await?;
     super::ttl::set_expression(pending, &mut table, &create.parameters)?;
     add_foreign_keys(&pending.catalog, &mut table, &references)?;
     foreign_key::link(pending, &table);
@@ -120,21 +127,21 @@ fn add_foreign_keys(
 }
 
 /// Assigns ids to a new table and its sequences, indexes and checks, and returns its descriptor. Adds the sequences to
-/// `pending`. `more` is the number of extra ids to reserve for the foreign keys that the caller will add.
+/// `pending`. Also reserves ids for the foreign keys, which the caller adds.
 async fn build_descriptor(
     gateway: &Gateway,
     pending: &mut PendingDdl,
     design: TableDefinition,
-    more: usize,
+    create: &CreateTable,
 ) -> SqlResult<TableDescriptor> {
     let catalog = &Arc::clone(&pending.catalog);
-    let TableDefinition { mut table, sequence_defaults: draws, uniques, checks, .. } = design;
+    let TableDefinition { mut table, sequence_defaults: draws, uniques, checks, foreign_keys } = design;
     let mut names = vec![table.name.clone()];
     names.extend(table.primary_key.clone());
     if let Some(duplicate_name) = names[1..].iter().find(|name| catalog.has_relation(&table.schema, name)) {
         return Err(store::duplicate_relation(duplicate_name));
     }
-    let mut id = gateway.new_ids(1 + (draws.len() + uniques.len() + checks.len() + more) as u32).await?;
+    let mut id = gateway.new_ids(1 + (draws.len() + uniques.len() + checks.len() + foreign_keys.len()) as u32).await?;
     table.id = id;
     table.storage_id = id;
     for (at, draws) in draws {
@@ -153,7 +160,9 @@ async fn build_descriptor(
         };
         table.columns[at].sequence = Some(sequence);
     }
-    (0..table.columns.len()).try_for_each(|at| super::default::bind(pending, &mut table, at))?;
+    for (at, column) in create.columns.iter().enumerate() {
+        super::default::bind(pending, &mut table, at, column.value_at)?;
+    }
     for unique in uniques {
         id += 1;
         table.annotate_list(AnnotationKind::Parameters, id, &unique.hints);
@@ -269,9 +278,17 @@ fn build_definition(
         columns.push(column);
         draws.extend(drawn.map(|drawn| (at, drawn)));
     }
+    let is_copied_key =
+        |constraint: &Constraint| matches!(constraint, Constraint::Key(key) if key.primary && key.at.0.is_none());
+    let inherits_key = create.constraints.iter().any(is_copied_key);
     for constraint in &create.constraints {
         match constraint {
-            Constraint::Key(primary) if primary.primary => set_key(&mut key, &name, read_key(primary, &columns)?)?,
+            Constraint::Key(primary) if primary.primary && inherits_key && key.is_some() => {
+                return Err(multiple_keys(&name));
+            }
+            Constraint::Key(primary) if primary.primary => {
+                set_key(&mut key, &name, read_key(primary, &columns)?).map_err(|error| error.at(primary.at))?
+            }
             Constraint::Key(unique) => uniques.push(index::read_unique(unique, &columns)?),
             Constraint::ForeignKey(key) => references.push(key.clone()),
             Constraint::Check(check) => checks.push(check.clone()),

@@ -3,6 +3,10 @@
 
 use std::sync::Arc;
 
+use analyzer::ddl::{
+    CheckClause, ColumnDefinition, ColumnValue, Constraint, CreateIndex, Expression, ForeignKeyClause, IdentityClause,
+    KeyClause, LikeClause, NotNullClause, SequenceOptions,
+};
 use catalog::{
     CatalogSnapshot, ColumnDescriptor, ForeignKeyDescriptor, Identity, TableDescriptor,
     access::{Class, Securable},
@@ -11,12 +15,8 @@ use catalog::{
     name::{RelationName, quoted},
     oids,
     role::acl,
-    types::{ColumnType, PgType},
 };
-use pg::ddl::{
-    CheckClause, ColumnDefinition, ColumnValue, Constraint, CreateIndex, Expression, ForeignKeyClause, IdentityClause,
-    KeyClause, LikeClause, NotNullClause, SequenceOptions,
-};
+use pg::catalog::{Attribute, Relation, Statistics};
 use system::{functions, objects::user_objects};
 
 use super::collation;
@@ -43,7 +43,7 @@ pub fn of_like(catalog: &Arc<CatalogSnapshot>, like: &LikeClause, new: &Relation
     if let Some(columns) = composite_attributes(catalog, &like.table)? {
         return Ok(Definitions { columns, ..Definitions::default() });
     }
-    let found = catalog.securable_relation(&like.table.pair())?;
+    let found = catalog.securable_relation(&like.table.pair()).map_err(|error| error.at(like.at))?;
     let (schema, name) = (found.schema.as_deref(), &found.name);
     if matches!(found.class, Class::Sequence | Class::Index) {
         let kinds = if found.class == Class::Index { "indexes" } else { "sequences" };
@@ -51,7 +51,8 @@ pub fn of_like(catalog: &Arc<CatalogSnapshot>, like: &LikeClause, new: &Relation
             SqlState::WRONG_OBJECT_TYPE,
             format!("relation \"{name}\" is invalid in LIKE clause"),
         )
-        .with_detail(format!("This operation is not supported for {kinds}.")));
+        .with_detail(format!("This operation is not supported for {kinds}."))
+        .at(like.at));
     }
     catalog.check(&found, acl::SELECT)?;
     if found.is_builtin() {
@@ -60,14 +61,23 @@ pub fn of_like(catalog: &Arc<CatalogSnapshot>, like: &LikeClause, new: &Relation
     let Some(view) = catalog.view(schema, name) else {
         return of_table(catalog, catalog.resolve(schema, name)?, like, new);
     };
-    let Some(view) = user_objects::views(catalog)?.into_iter().find(|candidate| candidate.object.id == view.id) else {
-        return Ok(Definitions::default());
-    };
-    let column = |(at, column): (usize, &ColumnDescriptor)| ColumnDefinition {
-        collation: view.collations.get(at).copied().flatten().map(|oid| collation::name_of(catalog, oid)),
-        ..bare_column_definition(column)
-    };
-    Ok(Definitions { columns: view.columns.iter().enumerate().map(column).collect(), ..Definitions::default() })
+    let definition = catalog.definition_of(view.id)?;
+    let attributes = definition.all::<Relation>().flat_map(|view| &view.columns);
+    Ok(Definitions {
+        columns: attributes.map(|one| attribute_definition(catalog, one)).collect(),
+        ..Definitions::default()
+    })
+}
+
+/// Returns the definition of a column like this one of a view or a composite type.
+fn attribute_definition(catalog: &CatalogSnapshot, attribute: &Attribute) -> ColumnDefinition {
+    let is_declared = catalog.shared().type_of(attribute.ty).is_some_and(|row| row.collation != attribute.collation);
+    ColumnDefinition {
+        name: attribute.name.clone(),
+        type_name: Some(analyzer::ddl::TypeName::Resolved(attribute.ty, attribute.typmod)),
+        collation: is_declared.then(|| collation::name_of(catalog, attribute.collation)),
+        ..ColumnDefinition::default()
+    }
 }
 
 /// Returns the attributes of the composite type that `name` resolves to, if it does. Fails with 42501 without USAGE.
@@ -79,16 +89,11 @@ fn composite_attributes(catalog: &CatalogSnapshot, name: &RelationName) -> SqlRe
         .map_or_else(|| Vec::from_iter(searched.schemas()), |schema| vec![searched.meant(schema)]);
     for schema in schemas.into_iter().take_while(|schema| !catalog.has_relation(schema, &name.name)) {
         let Some(object) = catalog.named(pg::ObjectKind::Type, schema, &name.name) else { continue };
-        let attributes = catalog::analyzer_catalog::about(object.id, catalog)?.columns_of_composite(object.id);
-        let Some((attributes, found)) = attributes.zip(Securable::object(object)) else { continue };
+        let definition = catalog.definition_of(object.id)?;
+        let Some((fields, found)) = definition.first::<Relation>().zip(Securable::object(object)) else { continue };
         catalog.check_schema_usage(&found)?;
         catalog.check(&found, acl::USAGE)?;
-        let column = |(name, oid, type_mod): (String, u32, i32)| {
-            let pg_type =
-                PgType::from_oid(oid).ok_or_else(|| SqlError::unsupported(format!("the type of column \"{name}\"")))?;
-            Ok(bare_column_definition(&ColumnDescriptor::new(0, name, ColumnType { pg_type, type_mod })))
-        };
-        return attributes.into_iter().map(column).collect::<SqlResult<Vec<_>>>().map(Some);
+        return Ok(Some(fields.columns.iter().map(|field| attribute_definition(catalog, field)).collect()));
     }
     Ok(None)
 }
@@ -112,6 +117,7 @@ pub fn of_table(
             expr,
             no_inherit: check.no_inherit,
             enforced: check.enforced,
+            at: Default::default(),
         }));
     }
     if like.indexes {
@@ -166,7 +172,7 @@ fn name_by_original_columns(
     let plain = table.indexes.iter().filter(|index| !index.constraint).map(|index| index.id);
     for (copy, id) in copies.indexes.iter_mut().zip(plain.chain(table.expression_indexes.iter().map(|index| index.id)))
     {
-        if copy.temporal_key() != Some(pg::ddl::TemporalKey::Primary) {
+        if copy.temporal_key() != Some(analyzer::ddl::TemporalKey::Primary) {
             copy.name = name(id, crate::index::expression_index::name_label(copy.exclusion.as_ref()));
         }
     }
@@ -220,8 +226,22 @@ fn copy_statistics_statements(
     let mut taken_names = Vec::from_iter(neighbours.map(|neighbour| neighbour.name.clone()));
     let mut statements = Vec::new();
     for object in all().filter(|object| object.goes_with(table.id)) {
-        let names = catalog::analyzer_catalog::about(object.id, catalog)?;
-        let (name, definition) = names.copy_of_statistics(object.id, &new.name, &taken_names)?;
+        let stored = catalog.definition_of(object.id)?;
+        let Some(row) = stored.first::<Statistics>() else { continue };
+        let words = row.columns.iter().map(String::as_str).chain(row.expressions.iter().map(|_| "expr"));
+        let (words, label) =
+            (
+                Vec::from_iter(words).join("_"),
+                |number| if number == 0 { "stat".to_owned() } else { format!("stat{number}") },
+            );
+        let mut names = (0..).map(|number: usize| analyzer::ddl::make_object_name([&new.name, &words], &label(number)));
+        let name = names.find(|name| !taken_names.contains(name)).unwrap_or_default();
+        let kinds = [(b'd', "ndistinct"), (b'f', "dependencies"), (b'm', "mcv")];
+        let kinds =
+            Vec::from_iter(kinds.into_iter().filter(|(letter, _)| row.kinds.contains(letter)).map(|(_, kind)| kind));
+        let kinds = if kinds.is_empty() { String::new() } else { format!("({}) ", kinds.join(", ")) };
+        let definition =
+            format!("{kinds}ON {}", analyzer::deparse::Deparser::stored(&catalog.shared()).statistics_keys(row)?);
         let relation_name = RelationName { name: name.clone(), ..new.clone() };
         statements.push(format!("CREATE STATISTICS {relation_name} {definition} FROM {new}"));
         let comments = user_objects::descriptions(catalog, Some(oids::view(object.id)))?;

@@ -1,6 +1,7 @@
 //! Tuning options for PostgreSQL's storage and planner, such as `fillfactor`. They have no effect in FlareDB, and are
 //! only stored as [annotations](catalog::annotation). Pure logic, without I/O.
 
+use analyzer::ddl::{CreateIndex, Hint, Parameter};
 use catalog::{
     TableDescriptor,
     annotation::{AnnotationKind, WHOLE},
@@ -8,7 +9,6 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     indexes, oids,
 };
-use pg::ddl::{CreateIndex, Hint, Parameter};
 
 use super::storage_parameters::{self, BTREE, COLUMN, Definitions, TABLE};
 
@@ -89,7 +89,9 @@ pub fn set_storage(table: &mut TableDescriptor, at: usize, mode: Option<String>)
 /// not compress.
 pub fn set_compression(table: &mut TableDescriptor, at: usize, method: Option<String>) -> SqlResult<()> {
     let pg_type = table.columns[at].column_type.pg_type;
-    if method.is_some() && pg::types::row(pg_type.below_domains().oid()).is_some_and(|row| row.storage == b'p') {
+    if method.is_some()
+        && pg::catalog::type_of(pg_type.below_domains().oid()).is_some_and(|row| row.layout.storage == b'p')
+    {
         let message = format!("column data type {} does not support compression", pg_type.sql_name());
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
@@ -228,7 +230,7 @@ fn set_index_statistics(table: &mut TableDescriptor, name: &str, number: i16, ta
 }
 
 /// Validates the options of a key's operator class, such as `siglen`. Fails with 22023.
-pub fn check_class_parameters(key: &pg::ddl::IndexKey, method: &str) -> SqlResult<()> {
+pub fn check_class_parameters(key: &analyzer::ddl::IndexKey, method: &str) -> SqlResult<()> {
     /// The maximum length of a GiST signature in PostgreSQL, in bytes.
     const MAX_SIGNATURE: u32 = 2024;
     let Some(class) = key.class.as_ref().map(|class| class.name.as_str()) else { return Ok(()) };
@@ -281,7 +283,7 @@ fn set_index_parameters(index: &mut ExpressionIndex, parameters: &[Parameter]) -
     };
     let clause =
         catalog::indexes::with_clause(&with_parameters(index.clauses().parameters, parameters, known_parameters)?);
-    index.definition = pg::ddl::with_index_parameters(&index.definition, &clause)?;
+    index.definition = analyzer::ddl::with_index_parameters(&index.definition, &clause)?;
     Ok(())
 }
 

@@ -100,7 +100,8 @@ async fn store_query(
 ) -> SqlResult<Vec<SqlError>> {
     let (schema, name) = (INFORMATION_SCHEMA, format!("{QUERY}{}", table.id));
     let text = format!("CREATE VIEW {}.{name} {query}", quoted(schema));
-    let notices = object::define(gateway, pending, &text, session_snapshot).await?;
+    let notices =
+        object::define(gateway, pending, &text, session_snapshot).await.map_err(SqlError::without_position)?;
     let view = pending.catalog.named(ObjectKind::View, schema, &name).cloned();
     let view = view.ok_or_else(|| SqlError::internal("the query of a materialized view was not kept"))?;
     if view.tables.iter().filter_map(|id| pending.catalog.by_id(*id)).any(|read| read.is_temporary()) {
@@ -113,12 +114,13 @@ async fn store_query(
 }
 
 /// Renames a column in the stored query of a materialized view. Does nothing for other tables.
-pub fn rename_column(pending: &mut PendingDdl, table: &Table, [old, new]: [&str; 2]) {
-    let Some(query) = pending.catalog.query_of(table.id) else { return };
-    let [schema, name, old, new] = [&query.schema, &query.name, old, new].map(quoted);
-    let mut renamed = ObjectDescriptor { version: query.version + 1, ..ObjectDescriptor::clone(query) };
-    renamed.statements.push(format!("ALTER VIEW {schema}.{name} RENAME COLUMN {old} TO {new}"));
-    pending.put_object(Arc::new(renamed));
+pub fn rename_column(pending: &mut PendingDdl, table: &Table, at: usize, name: &str) -> SqlResult<()> {
+    let before = Arc::clone(&pending.catalog);
+    let Some(query) = before.query_of(table.id) else { return Ok(()) };
+    let mut definition = Arc::unwrap_or_clone(before.definition_of(query.id)?);
+    let columns = definition.all_mut::<pg::catalog::Relation>().flat_map(|view| &mut view.columns);
+    columns.filter(|column| column.name == table.columns[at].name).for_each(|column| name.clone_into(&mut column.name));
+    object::store(pending, &definition)
 }
 
 /// Returns the named materialized view. Fails with 42P01 if it is unknown, and 42809 for an ordinary table.

@@ -275,18 +275,15 @@ impl<'a> RowCopier<'a> {
         if !rows.is_empty() {
             self.register_for_cleanup().await?;
         }
-        table::expression::with_retained_types(async {
-            for (key, value) in rows {
-                let new_row = self.convert_row(key, value).await?;
-                if self.keeps_xmin {
-                    writer.set_xmin(Xmin::of_row(value)?);
-                }
-                writer.push(&new_row, &self.evaluator).await.map_err(not_created)?;
+        for (key, value) in rows {
+            let new_row = self.convert_row(key, value).await?;
+            if self.keeps_xmin {
+                writer.set_xmin(Xmin::of_row(value)?);
             }
-            self.backend.progresses(rows.len(), 0);
-            Ok(())
-        })
-        .await
+            writer.push(&new_row, &self.evaluator).await.map_err(not_created)?;
+        }
+        self.backend.progresses(rows.len(), 0);
+        Ok(())
     }
 
     /// Like [`RowCopier::copy_rows`], but leaves out the rows that lie outside the bound of `partition` once converted.

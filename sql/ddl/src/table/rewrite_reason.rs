@@ -1,14 +1,11 @@
 //! Decides which tables an ALTER TABLE rewrites by PostgreSQL's rules, for the event `table_rewrite`. Pure logic,
 //! without I/O.
 
-use catalog::{CatalogSnapshot, Table, analyzer_catalog, types::ColumnType};
-use pg::{
-    SessionSnapshot, Zone,
-    ddl::{AlterAction, ColumnAction, ColumnDefinition, ColumnValue, ExpressionForm, Hint},
-    oid,
-};
+use analyzer::ddl::{AlterAction, ColumnAction, ColumnDefinition, ColumnValue, ExpressionForm, Hint};
+use catalog::{CatalogSnapshot, Table, binding::Clause, types::ColumnType};
+use pg::{SessionSnapshot, Zone, oid};
 
-use crate::{object, type_name};
+use crate::type_name;
 
 /// The bits of `pg_event_trigger_table_rewrite_reason()`.
 const PERSISTENCE: i32 = 1;
@@ -29,7 +26,8 @@ pub fn of(
     let reason = |action: &AlterAction| match action {
         AlterAction::Hint(Hint::Unlogged(unlogged)) if *unlogged == table.is_publishable() => PERSISTENCE,
         AlterAction::AddColumn { column, .. }
-            if table.position(&column.name).is_none() && needs_per_row_value(catalog, column, session_snapshot) =>
+            if table.position(&column.name).is_none()
+                && needs_per_row_value(catalog, table, column, session_snapshot) =>
         {
             DEFAULT_VALUE
         }
@@ -51,17 +49,15 @@ pub fn of(
 /// Returns true if the value of a new column must be computed or checked for each row.
 fn needs_per_row_value(
     catalog: &CatalogSnapshot,
+    table: &Table,
     column: &ColumnDefinition,
     session_snapshot: &SessionSnapshot,
 ) -> bool {
     let column_type = column.type_name.as_ref().and_then(|name| type_name::resolve(name, catalog).ok());
     let is_volatile = |expression: &str| {
-        let query = format!("SELECT {expression}");
-        let (parsed, names) = (object::parse_statement(&query).ok()?, analyzer_catalog::of(&query, catalog).ok()?);
-        let statement = pg::Statement::new(&parsed, names, &[], false, session_snapshot).ok()?;
-        statement.recall_functions();
-        let of_defaults = pg::tree::default_argument_volatility(&statement.query().targets.first()?.expr);
-        Some(statement.is_volatile() || of_defaults == pg::tree::Volatility::Volatile)
+        let clause = Clause::new(analyzer::Place::ColumnDefault);
+        let (catalog, exprs) = catalog.analyze_clause(table, clause, expression, session_snapshot).ok()?;
+        Some(analyzer::table::volatility(&*catalog, exprs.first()?).ok()? == pg::catalog::Volatility::Volatile)
     };
     match &column.value {
         _ if column_type.is_some_and(|column_type| pg::types::has_constraints(column_type.pg_type.oid())) => true,

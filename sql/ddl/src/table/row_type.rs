@@ -23,8 +23,10 @@ pub(crate) fn load(oid: u32, catalog: &CatalogSnapshot) -> SqlResult<Option<PgTy
             return Err(SqlError::unsupported("a column whose type contains the row type of a view"));
         }
     }
-    let Some(table) = pg::oids::table_of_type(oid).and_then(|id| catalog.by_id(id)) else { return Ok(None) };
-    user_types::learn_with_row_type(catalog, Some(table.id));
+    if pg::oids::table_of_type(oid).and_then(|id| catalog.by_id(id)).is_none() {
+        return Ok(None);
+    }
+    user_types::learn(catalog);
     Ok(Some(PgType::Other(oid)))
 }
 

@@ -1,12 +1,12 @@
 //! The names and the valid values of PostgreSQL 18's storage parameters (manual, CREATE TABLE and CREATE INDEX), and
 //! of those of row-level TTL. Pure logic, without I/O.
 
+use analyzer::ddl::Parameter;
 use catalog::{
     descriptor::ttl,
     error::{SqlError, SqlResult, SqlState},
 };
 use gateway::setting_units;
-use pg::ddl::Parameter;
 
 /// The values that a parameter accepts. Ranges include their bounds.
 #[derive(Clone, Copy)]

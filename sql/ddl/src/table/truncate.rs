@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use analyzer::ddl::Truncate;
 use catalog::{
     CatalogSnapshot, Table,
     error::{Severity, SqlError, SqlResult, SqlState},
 };
 use gateway::Gateway;
-use pg::ddl::Truncate;
 
 use crate::{PendingDdl, constraint::foreign_key, index, object::sequence};
 

@@ -3,17 +3,15 @@
 //! The expression is bound like a CHECK, so it follows renames. It has no address in `pg_depend` that CASCADE could
 //! drop or pg_dump could order by. So it may use only built-in objects, the table's columns and their types.
 
+use analyzer::ddl::Parameter;
 use catalog::{
-    CatalogSnapshot, TableDescriptor, analyzer_catalog,
+    CatalogSnapshot, TableDescriptor,
     annotation::{AnnotationKind, WHOLE},
     descriptor::ttl::{EXPIRATION_EXPRESSION, PARAMETERS, expiry_condition},
     error::{SqlError, SqlResult, SqlState},
     types::PgType,
 };
-use pg::{
-    binding::{TextKind, columns_of, has_subquery, needs_session},
-    ddl::Parameter,
-};
+use pg::binding::{TextKind, columns_of, has_subquery, needs_session};
 use table::expression::Expression;
 
 use crate::PendingDdl;
@@ -84,7 +82,7 @@ pub(crate) fn check(catalog: &CatalogSnapshot, table: &TableDescriptor) -> SqlRe
         catalog.entity(*address).is_some()
             && pg::oids::definer_of_type(address.oid).is_none_or(|id| !types.contains(&id))
     };
-    let references = analyzer_catalog::of_table(table, catalog)?.references(table.id, (TextKind::Expression, text))?;
+    let references = catalog.references(table, (TextKind::Expression, text))?;
     if references.iter().any(is_foreign) || !catalog.collations_in(text).is_empty() {
         return Err(SqlError::unsupported(format!("a user-defined object in {EXPIRATION_EXPRESSION}")));
     }

@@ -6,17 +6,17 @@ use std::{
     sync::Arc,
 };
 
+use analyzer::ddl::{AlterAction, ColumnAction, ColumnDefinition, CreateTable, RelationName, TypeName};
 use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
     access::Securable,
-    analyzer_catalog,
     annotation::{AnnotationKind, WHOLE},
     error::{SqlError, SqlResult, SqlState},
     table_locks::Mode,
 };
 use pg::{
     ObjectKind,
-    ddl::{AlterAction, ColumnAction, ColumnDefinition, CreateTable, RelationName, TypeName},
+    catalog::{Attribute, Relation},
     oids::object_of,
 };
 
@@ -32,16 +32,30 @@ fn wrong_kind_error<T>(message: impl Into<String>) -> SqlResult<T> {
 fn resolve_composite_type(name: &RelationName, catalog: &CatalogSnapshot) -> SqlResult<u32> {
     let named_type = TypeName::Named { name: name.clone(), modifiers: Vec::new(), is_array: false };
     let oid = type_name::resolve(&named_type, catalog)?.pg_type.oid();
-    match object_of(oid).is_some() && pg::types::row(oid).is_some_and(|row| row.kind == b'c') {
+    match object_of(oid).is_some() && catalog.shared().type_of(oid).is_some_and(|row| row.relation().is_some()) {
         true => Ok(oid),
+        false if catalog.shared().type_of(oid).is_some_and(|row| row.relation().is_some()) => {
+            Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("type {name} is the row type of another table"))
+                .with_detail("A typed table must use a stand-alone composite type created with CREATE TYPE."))
+        }
         false => wrong_kind_error(format!("type {name} is not a composite type")),
     }
+}
+
+/// Returns the attributes of the composite type with this object id. Fails with 0A000 if one has a collation of its own.
+fn attributes_of(id: u32, catalog: &CatalogSnapshot) -> SqlResult<Vec<Attribute>> {
+    let (shared, definition) = (catalog.shared(), catalog.definition_of(id)?);
+    let attributes = definition.first::<Relation>().map(|fields| fields.columns.clone()).unwrap_or_default();
+    if attributes.iter().any(|one| shared.type_of(one.ty).is_some_and(|row| row.collation != one.collation)) {
+        return Err(SqlError::unsupported("a typed table whose type has an attribute with COLLATE"));
+    }
+    Ok(attributes)
 }
 
 /// Returns the name, type and type modifier of each attribute of the composite type with this oid.
 fn attributes(oid: u32, catalog: &CatalogSnapshot) -> SqlResult<Vec<(String, u32, i32)>> {
     let id = object_of(oid).ok_or_else(|| SqlError::internal("a typed table has a built-in type"))?;
-    Ok(analyzer_catalog::about(id, catalog)?.attribute_definitions(id)?)
+    Ok(attributes_of(id, catalog)?.into_iter().map(|one| (one.name, one.ty, one.typmod)).collect())
 }
 
 /// Returns `create` with a full definition for each attribute of its type, if it has one. Fails with 42703 or 42701 for
@@ -51,7 +65,10 @@ pub(crate) fn with_type_columns<'a>(
     catalog: &CatalogSnapshot,
 ) -> SqlResult<Cow<'a, CreateTable>> {
     let Some(composite_name) = &create.of_type else { return Ok(Cow::Borrowed(create)) };
-    let attributes = attributes(resolve_composite_type(composite_name, catalog)?, catalog)?;
+    let located = |error: SqlError| {
+        if error.sqlstate == SqlState::UNDEFINED_OBJECT { error.at(create.positions.of_type) } else { error }
+    };
+    let attributes = attributes(resolve_composite_type(composite_name, catalog).map_err(located)?, catalog)?;
     for (at, ColumnDefinition { name, .. }) in create.columns.iter().enumerate() {
         if attributes.iter().all(|(candidate, ..)| candidate != name) {
             return Err(SqlError::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")));
@@ -120,7 +137,7 @@ pub(crate) fn set_type(
 pub(crate) fn check_alterable(catalog: &CatalogSnapshot, table: &Table, action: &AlterAction) -> SqlResult<()> {
     let is_typed = |table: &Table| table.family.of_type().is_some();
     wrong_kind_error(match action {
-        AlterAction::Attach(other, _) if catalog.relation(other).is_ok_and(is_typed) => {
+        AlterAction::Attach(other, ..) if catalog.relation(other).is_ok_and(is_typed) => {
             "cannot attach a typed table as partition"
         }
         _ if !is_typed(table) => return Ok(()),
@@ -190,9 +207,10 @@ fn with_type(pending: &mut PendingDdl, table: &Table, oid: Option<String>) -> Ta
 /// Returns the subcommands of ALTER TABLE that match the difference between two versions of a composite type.
 pub(crate) fn alter_actions_for_diff(versions: [&CatalogSnapshot; 2], type_id: u32) -> SqlResult<Vec<AlterAction>> {
     let [old, new] = versions.map(|catalog| -> SqlResult<BTreeMap<_, _>> {
-        let names = analyzer_catalog::about(type_id, catalog)?;
-        let numbers = names.attributes(type_id).into_iter().map(|(number, _)| number);
-        Ok(numbers.zip(names.attribute_definitions(type_id)?).collect())
+        Ok(attributes_of(type_id, catalog)?
+            .into_iter()
+            .map(|one| (one.number, (one.name, one.ty, one.typmod)))
+            .collect())
     });
     let (old, new) = (old?, new?);
     let dropped = old.iter().filter(|(number, _)| !new.contains_key(*number));

@@ -31,6 +31,24 @@ use crate::backend::Backend;
 /// The number of execution steps (small units of work, such as one row) between two checks for query cancellation.
 const INTERRUPT_INTERVAL: u32 = 256;
 
+/// The reader of a plan's tables. A plan that has no table may run without one.
+pub struct TableAccess(Option<Reader>);
+
+impl std::ops::Deref for TableAccess {
+    type Target = Reader;
+
+    #[inline]
+    fn deref(&self) -> &Reader {
+        self.0.as_ref().expect("a plan with a table has a reader")
+    }
+}
+
+impl std::ops::DerefMut for TableAccess {
+    fn deref_mut(&mut self) -> &mut Reader {
+        self.0.as_mut().expect("a plan with a table has a reader")
+    }
+}
+
 /// The state of an execution that persists between calls into the executor.
 pub struct ExecutionState {
     /// The current value of each column, indexed by [`ColumnId`].
@@ -38,7 +56,7 @@ pub struct ExecutionState {
     /// The values of `$1`, `$2`, ….
     pub parameters: Vec<Value>,
     /// Reads the tables at the statement's snapshot.
-    pub reader: Reader,
+    pub reader: TableAccess,
     /// The memory pool and spill files for operators that buffer rows.
     pub(crate) spill: SpillSpace,
     /// EXPLAIN ANALYZE metrics by [`Node::id`]. Collected only if the caller resizes this to [`Plan::node_count`].
@@ -68,14 +86,14 @@ impl ExecutionState {
     pub(crate) fn new(
         plan: &Plan,
         parameters: Vec<Value>,
-        reader: Reader,
+        reader: Option<Reader>,
         spill: SpillSpace,
         create: fn(&Node) -> Box<dyn AnyOperator>,
     ) -> Self {
         ExecutionState {
             registers: plan.columns.iter().map(|_| Value::Null).collect(),
             parameters,
-            reader,
+            reader: TableAccess(reader),
             spill,
             instrumentation: Vec::new(),
             work_tables: Vec::new(),

@@ -94,6 +94,7 @@ impl CachedQuery {
             }
             locks.push((table.id, mode));
             for member in catalog.visible_descendants(table.id) {
+                member.check_collator_versions()?;
                 tables.entry(member.id).and_modify(|entry| *entry = mode.max(*entry)).or_insert(mode);
             }
         }

@@ -60,7 +60,11 @@ impl CachedPlan {
             }
         }
         let shape = (query.write_kind.map(|kind| kind as u8), self.plan.node_count, self.plan.columns.len());
-        speculation::admit(client, tables().next().filter(|_| needs_rounds)?, (shape, &query.statement().query().funcs))
+        speculation::admit(
+            client,
+            tables().next().filter(|_| needs_rounds)?,
+            (shape, query.statement().function_oids()),
+        )
     }
 }
 
@@ -70,7 +74,7 @@ fn has_undoable_calls(statement: &Statement) -> bool {
     if statement.calls_users() {
         statement.recall_functions();
     }
-    statement.query().funcs.iter().all(|oid| {
+    statement.function_oids().iter().all(|oid| {
         let Some(tree::Function { name, volatility, asks, .. }) = tree::function(*oid) else { return false };
         match (oids::object_of(*oid), volatility) {
             (Some(_), Volatility::Volatile) => !asks,

@@ -44,25 +44,27 @@ impl CachedQuery {
         if before.searched() != now.searched() || before.roles() != now.roles() {
             return false;
         }
-        // Check functions and types too: plans embed the bodies of inlined functions, and the constraints of domains.
-        if self.statement.names().object_ids().into_iter().any(|id| before.object(id) != now.object(id)) {
+        // The look-ups of an inlined body are not recorded, so any change may concern it.
+        let is_sql = |oid: &u32| self.statement.catalog().function(*oid).is_some_and(|row| row.language == oids::SQL);
+        let mut users = self.statement.function_oids().iter().filter(|oid| oids::object_of(**oid).is_some());
+        if users.any(is_sql) && pg::Catalog::generation(before) != pg::Catalog::generation(now) {
             return false;
         }
-        // An inlined user-defined function may read further tables. So if the statement calls such a function, check
-        // every table that the SQL analyser looked up for the statement.
-        let inlined = self.statement.names().tables().filter(|_| self.statement.calls_users()).filter_map(oids::id_of);
-        let mut tables = BTreeSet::from_iter(self.tables.iter().map(|(id, _)| *id).chain(inlined));
+        // Plans embed the constraints of domains, the functions that these call, and the fields of row types.
+        let found = || self.statement.dependencies.iter().chain(&**self.statement.user_types()).copied();
+        if found().filter_map(oids::object_of).any(|id| before.object(id) != now.object(id)) {
+            return false;
+        }
+        let mut tables = BTreeSet::from_iter(self.tables.iter().map(|(id, _)| *id));
+        tables.extend(found().filter_map(oids::table_of));
         for (id, _) in self.tables.iter().filter(|_| self.writes) {
             for table in before.upwards(*id) {
                 tables.extend(before.reached_from(table.id).into_iter().map(|(id, _)| id));
             }
         }
-        // A column may have another table's row type, whose fields the plan reads by position.
-        let known_tables = self.statement.names().tables();
-        tables.extend(
-            known_tables.filter(|oid| pg::types::is_stored_row_type(oids::row_type(*oid))).filter_map(oids::id_of),
-        );
         let mut used = self.statement.named_objects();
+        // The statement does not name the views that a write has passed through, but their rules and triggers count.
+        used.extend(found().filter(|oid| oids::object_of(*oid).is_some_and(|id| *oid == oids::oid_of_relation(id))));
         used.extend(tables.iter().filter(|id| before.by_id(**id).is_some()).map(|id| oids::oid_of(*id)));
         let [old, new] = [before, now].map(|catalog| {
             // Compare only the privileges on objects other than tables here. `invalidates` below covers table

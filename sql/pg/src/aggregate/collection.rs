@@ -59,7 +59,8 @@ impl CollectingAggregate {
             ("array_agg_array", _) => Items::Arrays(Array::empty()),
             ("range_agg", _) => Items::Ranges(Vec::new()),
             ("json_agg" | "jsonb_agg", &[element]) => {
-                Items::JsonArray { text, element, breaks_lines: rupg_func::json_structured(element) }
+                let breaks_lines = crate::tree::is_row_type(element) || crate::tree::element_type(element) != 0;
+                Items::JsonArray { text, element, breaks_lines }
             }
             ("json_object_agg" | "jsonb_object_agg", &[key, value]) => {
                 Items::JsonObject { text, types: [key, value], keys }
@@ -151,7 +152,10 @@ impl CollectingAggregate {
             Items::Elements(elements) => Value::Array(Box::new(Array::one(elements))),
             Items::Arrays(stack) => Value::Array(Box::new(stack)),
             Items::Ranges(ranges) if ranges.is_empty() => Value::Multirange(ranges),
-            Items::Ranges(ranges) => rupg_func::range_agg(self.result_type, ranges)?,
+            Items::Ranges(ranges) => {
+                crate::kernel::register_type(self.result_type);
+                rupg_func::range_agg(self.result_type, ranges)?
+            }
             Items::JsonArray { text, .. } => Value::Text(json(format!("[{text}]"))?),
             Items::JsonObject { text, .. } => Value::Text(json(format!("{{ {text} }}"))?),
         })

@@ -11,17 +11,19 @@ mod sum;
 mod transition;
 pub mod value_list;
 
-use rupg_analyze::{Aggref, Expr, ExprKind};
 use rupg_common::{Error, Result};
 use rupg_types::Value;
 
-use crate::{
-    Runtime, eval,
-    eval::{ColumnId, Environment, LazyCompiledExpr, Scalar, SortOrder},
-    parse::parsed::not_yet,
-};
 pub use state::Accumulator;
 use state::AggregateState;
+
+use crate::{
+    Runtime,
+    eval::{self, ColumnId, Environment, LazyCompiledExpr, Scalar, SortOrder},
+    parse::parsed::not_yet,
+    tree::{Aggref, Expr, ExprKind},
+};
+
 pub use value_list::value_list;
 
 /// A call of an aggregate function in a plan.
@@ -75,14 +77,8 @@ impl AggregateCall {
 }
 
 fn has_same_inputs(one: &Aggref, other: &Aggref) -> bool {
-    let has_same_filter = match (&one.filter, &other.filter) {
-        (Some(left), Some(others)) => left.same(others),
-        (left, others) => left.is_none() && others.is_none(),
-    };
-    has_same_filter
-        && (one.nargs, one.args.len(), &one.order, &one.distinct)
-            == (other.nargs, other.args.len(), &other.order, &other.distinct)
-        && one.args.iter().zip(&other.args).all(|(left, others)| left.same(others))
+    (one.nargs, &one.args, &one.filter, &one.order, &one.distinct)
+        == (other.nargs, &other.args, &other.filter, &other.order, &other.distinct)
 }
 
 /// A compiled call of an aggregate function.

@@ -3,10 +3,7 @@
 
 use std::cmp::Ordering;
 
-use rupg_analyze::Aggref;
-use rupg_catalog::FIRST_NORMAL_OID;
 use rupg_common::Result;
-use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
 use super::{
@@ -18,8 +15,11 @@ use super::{
 };
 use crate::{
     Runtime,
+    catalog::{self, AggregateKind},
     eval::{SortOrder, fast_path, function},
+    oids::FIRST_USER,
     parse::parsed::not_yet,
+    tree::Aggref,
 };
 
 /// The state of one aggregate call for one group or one window frame.
@@ -59,26 +59,26 @@ impl AggregateState {
         runtime: &Runtime<'_>,
     ) -> Result<Self> {
         let declaration = function::catalog_row(call.oid, runtime)?;
-        let missing = || not_yet(&format!("aggregate function {}", function::signature(declaration)));
-        let row = builtin::aggregate(call.oid).ok_or_else(missing)?;
-        let [step, last] =
-            [row.transfn, row.finalfn].map(|function| builtin::proc_by_oid(function).map_or("", |row| row.src));
+        let missing = || not_yet(&format!("aggregate function {}", function::signature(&declaration)));
+        let row = catalog::aggregate(declaration.oid).ok_or_else(missing)?;
+        let source = |function| crate::tree::function(function).map_or("", |function| function.body);
+        let [step, last] = [row.plain.function, row.plain.final_function].map(source);
         let types = Vec::from_iter(call.args[..call.nargs].iter().map(|argument| argument.ty));
-        if row.kind != b'n' {
+        if row.kind != AggregateKind::Normal {
             return Ok(AggregateState::OrderedSet(Box::new(OrderedSetState::new(last, keys).ok_or_else(missing)?)));
         }
         // Do not use the specialised states below for a user-defined aggregate, unless its state type is `internal`.
         // They assume the built-in initial value, and such an aggregate may declare a different one.
-        let is_native = call.oid < FIRST_NORMAL_OID || row.transtype == oid::INTERNAL;
+        let is_native = row.oid < FIRST_USER || row.plain.state_type == oid::INTERNAL;
         let native = AggregateState::for_numeric_aggregate(step, last)
-            .or_else(|| AggregateState::for_min_max(step, declaration.rettype, is_moving))
+            .or_else(|| AggregateState::for_min_max(step, declaration.result, is_moving))
             .or_else(|| {
                 CollectingAggregate::new(step, last, &types, result).map(Box::new).map(AggregateState::Collection)
             });
         match native.filter(|_| is_native) {
             Some(state) => Ok(state),
-            None if row.transtype == oid::INTERNAL => Err(missing()),
-            None => TransitionState::new(row, declaration, &types, result, is_moving, runtime)
+            None if row.plain.state_type == oid::INTERNAL => Err(missing()),
+            None => TransitionState::new(&row, &declaration, &types, result, is_moving, runtime)
                 .map(AggregateState::Transition),
         }
     }

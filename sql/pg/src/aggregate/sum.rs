@@ -4,7 +4,7 @@ use bigdecimal::{BigDecimal, Signed, num_bigint::BigInt};
 use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Numeric, NumericSign, Value};
 
-use crate::{compat::numeric, eval::decimal::Decimal};
+use crate::{compat::numeric, eval::fast_path::decimal::Decimal};
 
 /// A sum of integers or numerics. Its scale is the greatest scale of its inputs.
 #[derive(Clone, Default)]

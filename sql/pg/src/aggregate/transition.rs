@@ -3,12 +3,17 @@
 
 use std::sync::Arc;
 
-use rupg_analyze::{Env, types};
 use rupg_common::{Error, Result, SqlState};
-use rupg_pgcatalog::builtin::{AggregateRow, ProcRow};
-use rupg_types::Value;
+use rupg_types::{Value, oid};
 
-use crate::{Runtime, eval::function::Function, functions::collations};
+use crate::{
+    Runtime,
+    catalog::{self, Aggregate},
+    eval::function::Function,
+    functions::{bivariate, collations},
+    oids::object_of,
+    tree,
+};
 
 struct SupportFunctions {
     transition: Function,
@@ -33,7 +38,7 @@ impl SupportFunctions {
 
 /// Returns true for a function in SQL or PL/pgSQL, which takes the collation of its call as an extra argument.
 fn takes_collation(function: u32) -> bool {
-    crate::oids::object_of(function).is_some() && !crate::extensions::is_native(function)
+    object_of(function).is_some() && !crate::extensions::is_native(function)
 }
 
 #[derive(Clone)]
@@ -46,8 +51,8 @@ pub(super) struct TransitionState {
 
 impl TransitionState {
     pub fn new(
-        row: &AggregateRow,
-        declaration: &ProcRow,
+        row: &Aggregate,
+        declaration: &catalog::Function,
         arguments: &[u32],
         result: u32,
         is_moving: bool,
@@ -55,41 +60,40 @@ impl TransitionState {
     ) -> Result<Self> {
         let collation = arguments.last().copied().filter(|type_oid| collations::is_collation_type(*type_oid));
         let arguments = &arguments[..arguments.len() - usize::from(collation.is_some())];
-        let catalog = Env::catalog(runtime).filter(|_| is_moving);
-        let moving = catalog.and_then(|catalog| {
-            catalog.aggregates().find(|aggregate| aggregate.function == row.fnoid && aggregate.minvtransfn != 0)
-        });
-        let (forward, last, has_extra, declared, initial) = match moving {
-            Some(moving) => {
-                (moving.mtransfn, moving.mfinalfn, moving.mfinalextra, moving.mtranstype, moving.minitval.as_deref())
-            }
-            None => (row.transfn, row.finalfn, row.finalextra, row.transtype, row.initval),
+        // Built-in aggregates are recomputed when a frame moves.
+        let is_users = object_of(row.oid).is_some();
+        let moving = row.moving.as_ref().filter(|_| is_moving && is_users);
+        let catalog::Transition { function: forward, final_function: last, final_extra: has_extra, .. } =
+            *moving.unwrap_or(&row.plain);
+        let initial = match bivariate::AGGREGATES.contains(&row.oid) {
+            true => Some(bivariate::INITIAL_STATE),
+            false => moving.unwrap_or(&row.plain).initial.as_deref(),
         };
-        let state_type = match types::is_polymorphic(declared) {
-            true if last == 0 => result,
-            true => rupg_analyze::resolve_polymorphic(arguments, &mut declaration.argtypes.to_vec(), declared)?,
-            false => declared,
-        };
+        let declared = moving.unwrap_or(&row.plain).state_type;
+        let inputs = declaration.input_types.iter().copied().zip(arguments.iter().copied());
+        let state_type = actual_type(declared, &Vec::from_iter(inputs.chain([(declaration.result, result)])));
         let all = [&[state_type], arguments].concat();
+        let authority = is_users.then(|| runtime.authority()).flatten();
         let support = |function: u32, types: &[u32], result: u32| {
+            authority.iter().try_for_each(|authority| authority.check_support_function(row.oid, function))?;
             let collation = collation.filter(|_| takes_collation(function));
             Function::new(function, types.iter().copied().chain(collation).collect(), result, runtime)
+                .map(Function::granted)
         };
         let step = |function| support(function, &all, state_type);
         let of_last = if has_extra { &all[..] } else { &all[..1] };
         let last = (last != 0).then(|| support(last, of_last, result)).transpose()?;
-        let definition =
-            Env::catalog(runtime).and_then(|all| all.aggregates().find(|aggregate| aggregate.function == row.fnoid));
         let functions = Arc::new(SupportFunctions {
-            is_shareable: definition.is_some_and(|definition| definition.finalmodify != b'w'),
+            is_shareable: is_users && row.plain.final_modify != b'w',
             transition: step(forward)?,
-            inverse: moving.map(|aggregate| step(aggregate.minvtransfn)).transpose()?,
+            inverse: moving.map(|aggregate| step(aggregate.inverse)).transpose()?,
             final_function: last.map(|function| (function, of_last.len())),
             collation_type: collation,
             has_initial_value: initial.is_some(),
-            is_unbounded: row.sortop == 0 && types::row(state_type).is_some_and(|row| row.len < 0),
+            is_unbounded: row.sort_operator == 0
+                && catalog::type_of(state_type).is_some_and(|row| row.layout.length < 0),
         });
-        let state = initial.map_or(Ok(Value::Null), |text| Env::input(runtime, state_type, text, -1))?;
+        let state = initial.map_or(Ok(Value::Null), |text| runtime.input(state_type, text, -1))?;
         Ok(TransitionState { functions, state, count: 0 })
     }
 
@@ -128,7 +132,7 @@ impl TransitionState {
         }
         self.count += 1;
         match arguments.first() {
-            Some(first) if self.count == 1 && forward.row.strict && !has_initial_value => self.state = first.clone(),
+            Some(first) if self.count == 1 && forward.row.is_strict && !has_initial_value => self.state = first.clone(),
             _ => advance_state(forward, &mut self.state, self.functions.inputs_of(forward, arguments), runtime)?,
         }
         if self.is_invertible() && self.state.is_null() {
@@ -181,4 +185,37 @@ fn advance_state(function: &Function, state: &mut Value, arguments: &[Value], ru
         _ => function.call(&Vec::from_iter([old].into_iter().chain(arguments.iter().cloned())), runtime)?,
     };
     Ok(())
+}
+
+/// The two families of polymorphic types. Each lists its array, range and multirange type, and then its element types.
+const POLYMORPHIC_FAMILIES: [&[u32]; 2] = [
+    &[oid::ANYARRAY, oid::ANYRANGE, oid::ANYMULTIRANGE, oid::ANYELEMENT, oid::ANYNONARRAY, oid::ANYENUM],
+    &[
+        oid::ANYCOMPATIBLEARRAY,
+        oid::ANYCOMPATIBLERANGE,
+        oid::ANYCOMPATIBLEMULTIRANGE,
+        oid::ANYCOMPATIBLE,
+        oid::ANYCOMPATIBLENONARRAY,
+    ],
+];
+
+/// Returns what a state type stands for in a call. `bound` has the declared and actual types of its inputs and result.
+fn actual_type(declared: u32, bound: &[(u32, u32)]) -> u32 {
+    let Some(family) = POLYMORPHIC_FAMILIES.into_iter().find(|family| family.contains(&declared)) else {
+        return declared;
+    };
+    let given = |kinds: &[u32]| bound.iter().find(|(kind, _)| kinds.contains(kind)).map(|(_, actual)| *actual);
+    let row = |ty: u32| catalog::type_of(tree::base_type(ty));
+    let range = || given(&family[1..2]).or_else(|| row(given(&family[2..3])?)?.multirange_of());
+    let element = || {
+        let of_array = given(&family[..1]).map(tree::element_type);
+        given(&family[3..]).or(of_array).or_else(|| Some(row(range()?)?.range()?.subtype))
+    };
+    let derived = || match family.iter().position(|kind| *kind == declared)? {
+        0 => Some(catalog::type_of(element()?)?.array),
+        1 => range(),
+        2 => Some(row(range()?)?.range()?.multirange),
+        _ => element(),
+    };
+    given(&[declared]).or_else(derived).unwrap_or(declared)
 }

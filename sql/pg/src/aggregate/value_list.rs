@@ -1,13 +1,14 @@
 //! Collects values of any type into an `anyarray`, as the system tables of statistics list them.
 
-use rupg_catalog::FIRST_NORMAL_OID;
 use rupg_common::Result;
 use rupg_pgcatalog::builtin;
 use rupg_types::{Array, Value};
 
 use crate::{
-    Runtime, SessionSnapshot, compat::any_array, extensions::base_type::runtime::with_json_casts,
-    values::io::append_json,
+    Runtime, SessionSnapshot,
+    extensions::base_type::runtime::with_json_casts,
+    oids::FIRST_USER,
+    values::{any_array, io::append_json},
 };
 
 /// Returns the `anyarray` with these values of the type `type_oid`, or NULL if there are none. Arrays, and the values
@@ -18,7 +19,7 @@ pub fn value_list(type_oid: u32, values: Vec<Value>, session_snapshot: &SessionS
     }
     let array = |values: Vec<Value>| Value::Array(Box::new(Array::one(values.into_iter().map(Some).collect())));
     let array_type =
-        builtin::type_by_oid(type_oid).map(|row| row.array).filter(|array| (1..FIRST_NORMAL_OID).contains(array));
+        builtin::type_by_oid(type_oid).map(|row| row.array).filter(|array| (1..FIRST_USER).contains(array));
     if let Some(array_type) = array_type {
         return Ok(any_array::wrap(array_type, array(values)));
     }

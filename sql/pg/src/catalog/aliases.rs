@@ -10,7 +10,7 @@
 //! Naming the real schema and casting the arguments would not be enough. A later `f(int)` would be preferred to
 //! `f(anyelement)`, and IN, NULLIF and USING have no syntax for qualifying their operator.
 //!
-//! An alias schema exists only in the analyser's catalog. It contains the functions and operators of one object, with
+//! An alias schema exists only for look-ups by name. It contains the functions and operators of one object, with
 //! their real oids.
 
 use std::{collections::BTreeSet, ops::Range};
@@ -24,13 +24,18 @@ const PREFIX: &str = "pg_object_";
 const FIRST_OID: u32 = 3_060_000_000;
 
 /// Returns the name of the synthetic schema, `pg_object_<id>`, through which stored SQL refers to an object by id.
-pub(crate) fn schema_name(id: u32) -> String {
+pub fn schema_name(id: u32) -> String {
     format!("{PREFIX}{id}")
 }
 
 /// Returns true for the name of a synthetic schema `pg_object_<id>`.
-pub(crate) fn is_alias_schema(name: &str) -> bool {
+pub fn is_alias_schema(name: &str) -> bool {
     name.starts_with(PREFIX)
+}
+
+/// If `name` is that of a synthetic schema `pg_object_<id>`, returns the `id`.
+pub fn id_of_schema(name: &str) -> Option<u32> {
+    name.strip_prefix(PREFIX)?.parse().ok()
 }
 
 /// Returns the marker for an object: an SQL comment that puts its alias schema (`pg_object_<id>`) on the search path of
@@ -40,12 +45,12 @@ pub fn marker(id: u32) -> String {
 }
 
 /// Returns the `pg_namespace.oid` of the synthetic schema `pg_object_<id>`.
-pub(crate) fn namespace_oid(id: u32) -> u32 {
+pub fn namespace_oid(id: u32) -> u32 {
     FIRST_OID + id.min(MAX_OBJECTS)
 }
 
 /// If `namespace` is the oid of a synthetic schema `pg_object_<id>`, returns the `id`.
-pub(crate) fn object_of(namespace: u32) -> Option<u32> {
+pub fn object_of(namespace: u32) -> Option<u32> {
     namespace.checked_sub(FIRST_OID).filter(|id| *id <= MAX_OBJECTS)
 }
 
@@ -53,9 +58,8 @@ pub(crate) fn object_of(namespace: u32) -> Option<u32> {
 struct AliasOccurrence {
     id: u32,
     is_marker: bool,
-    /// The byte range of this `pg_object_<id>` in the SQL text: the whole comment with its leading space, or the schema
-    /// qualifier with its dot.
-    range: Range<usize>,
+    /// The byte range of the id in the SQL text.
+    digits: Range<usize>,
 }
 
 /// Returns all occurrences of `pg_object_<id>` outside string literals, in text order.
@@ -69,21 +73,12 @@ fn occurrences(text: &str) -> Vec<AliasOccurrence> {
         let digits = start + PREFIX.len();
         let end = digits + text[digits..].bytes().take_while(u8::is_ascii_digit).count();
         let Ok(id) = text[digits..end].parse() else { continue };
-        if token == (start..end) && text[end..].starts_with('.') {
-            found.push(AliasOccurrence { id, is_marker: false, range: start..end + 1 });
-        } else if start < token.start && text[..start].ends_with("/*") && text[end..].starts_with("*/") {
-            let space = usize::from(text[..start].ends_with(" /*"));
-            found.push(AliasOccurrence { id, is_marker: true, range: start - 2 - space..end + 2 });
+        let is_marker = start < token.start && text[..start].ends_with("/*") && text[end..].starts_with("*/");
+        if is_marker || (token == (start..end) && text[end..].starts_with('.')) {
+            found.push(AliasOccurrence { id, is_marker, digits: digits..end });
         }
     }
-    found.dedup_by(|next, first| next.range.start < first.range.end);
     found
-}
-
-fn replace(text: &str, new: impl Fn(&AliasOccurrence) -> String) -> String {
-    let mut changed = text.to_owned();
-    occurrences(text).iter().rev().for_each(|old| changed.replace_range(old.range.clone(), &new(old)));
-    changed
 }
 
 /// Returns the ids of the functions, operators and relations that a stored text refers to as `pg_object_<id>`.
@@ -92,36 +87,17 @@ pub fn ids(text: &str) -> BTreeSet<u32> {
 }
 
 /// Returns the object ids in the `pg_object_<id>` marker comments of a stored SQL text.
-pub(crate) fn marked_ids(text: &str) -> BTreeSet<u32> {
+pub fn marked_ids(text: &str) -> BTreeSet<u32> {
     occurrences(text).iter().filter(|found| found.is_marker).map(|found| found.id).collect()
 }
 
 /// Replaces the object ids in a stored SQL text, for a copy of its database in which the objects have new ids.
 pub fn renumber(text: &str, new_id: impl Fn(u32) -> u32) -> String {
-    replace(text, |old| {
-        if old.is_marker { format!(" {}", marker(new_id(old.id))) } else { schema_name(new_id(old.id)) + "." }
-    })
-}
-
-/// Replaces each `pg_object_<id>.` for which `real_schema` returns the name of a schema with that name.
-pub(crate) fn resolve(text: &str, real_schema: impl Fn(u32) -> Option<String>) -> String {
-    replace(text, |old| match real_schema(old.id).filter(|_| !old.is_marker) {
-        Some(schema) => format!("{}.", crate::parse::parsed::quoted(&schema)),
-        None => text[old.range.clone()].to_owned(),
-    })
-}
-
-/// Prepares a stored SQL text for display. Restores its user-defined casts, removes the `/*pg_object_<id>*/` comments,
-/// and replaces each `pg_object_<id>.` with `qualifier(id)`: the object's real schema and a dot, or nothing.
-pub fn remove(text: &str, qualifier: impl Fn(u32) -> String) -> String {
-    let text = crate::parse::cast_marks::marks_to_casts(text, crate::parse::collate::ParenthesesMode::None);
-    replace(&text, |old| if old.is_marker { String::new() } else { qualifier(old.id) })
-}
-
-/// Appends the `/*pg_object_<id>*/` comments of the stored SQL `original` to `text`, its deparsed form. Deparsing loses
-/// these comments, but they decide which operators the text refers to.
-pub fn with_markers_of(text: String, original: &str) -> String {
-    marked_ids(original).into_iter().fold(text, |text, id| format!("{text} {}", marker(id)))
+    let mut changed = text.to_owned();
+    for old in occurrences(text).into_iter().rev() {
+        changed.replace_range(old.digits, &new_id(old.id).to_string());
+    }
+    changed
 }
 
 impl SessionSnapshot {
@@ -151,6 +127,5 @@ mod tests {
         let text = "pg_object_1.f('pg_object_2.g /*pg_object_3*/') /*pg_object_4*/ = xpg_object_5.a /*pg_object_6*/";
         assert_eq!((ids(text), marked_ids(text)), ([1, 4, 6].into(), [4, 6].into()));
         assert_eq!(ids(&renumber(text, |id| id * 10)), [10, 40, 60].into());
-        assert_eq!(remove("pg_object_1.f(a)/*pg_object_4*/", |_| "app.".to_owned()), "app.f(a)");
     }
 }

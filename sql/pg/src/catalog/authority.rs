@@ -1,7 +1,6 @@
 //! The `Authority` trait, through which analysis checks the user's privileges. FlareDB's catalog implements it.
 //!
-//! [`crate::AnalyzerCatalog`] holds no owners or privileges. The rupg library only lists what a statement reads and
-//! writes, and enforces nothing.
+//! The rows of a [`Catalog`](super::Catalog) hold no owners or privileges.
 
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
@@ -26,10 +25,15 @@ pub trait Authority: fmt::Debug + Send + Sync {
     fn role_names(&self) -> RoleNames;
     /// Checks the privileges on a relation and its columns.
     fn check_relation(&self, used: &RelationUse<'_>) -> Result<()>;
-    /// Checks USAGE on the schema of the relation or function with this oid.
+    /// Checks USAGE on the schema of the object with this oid, or on the object itself if it is a schema.
     fn check_schema_of(&self, oid: u32) -> Result<()>;
+    /// Returns true if `restrict_nonsystem_relation_kind` forbids the use of views.
+    fn restricts_views(&self) -> bool;
+
     /// Checks EXECUTE on a function.
     fn check_execute(&self, function: u32) -> Result<()>;
+    /// Checks that the owner of an aggregate has EXECUTE on one of its support functions.
+    fn check_support_function(&self, aggregate: u32, function: u32) -> Result<()>;
     /// Returns the row security policies of `table` for the current user, ordered by name, or `None` if row security
     /// does not apply. If `through` is the oid of a view or a rule's table, its owner is used instead of the current
     /// user.
@@ -40,7 +44,7 @@ pub trait Authority: fmt::Debug + Send + Sync {
 /// counting dropped columns, and 0 means the whole row.
 #[derive(Debug)]
 pub struct RelationUse<'a> {
-    /// The relation's `pg_class.oid`, or 0 for one of FlareDB's own views in the schema `flaredb`.
+    /// The relation's `pg_class.oid`.
     pub relation: u32,
     /// The relation's name.
     pub name: &'a str,
@@ -93,7 +97,7 @@ impl RoleNames {
     }
 
     /// Installs the role names in the rupg library's thread-local state.
-    pub(crate) fn install(self) {
+    pub fn install(self) {
         roles::use_roles(self.0);
     }
 }

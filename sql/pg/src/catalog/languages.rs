@@ -2,17 +2,19 @@
 //!
 //! The stemmers and stop word lists come from the rupg library. The oids match those of a PostgreSQL 15 server.
 
-use rupg_catalog::{Catalog, Function, ObjRef, PG_TS_CONFIG, PG_TS_DICT, TsConfig, TsDictionary, TsTemplate};
-use rupg_common::Result;
-use rupg_types::oid;
-
-use crate::oids::{C, OWNER, PG_CATALOG};
+use super::{
+    class::{PG_TS_CONFIG, PG_TS_DICT},
+    definition::Definition,
+    object::Address,
+    row::{Comment, TextSearchConfiguration, TextSearchDictionary, TextSearchTemplate},
+};
+use crate::oids::PG_CATALOG;
 
 /// The first oid that this module assigns, which is that of `dsnowball_init`. The following oids go to
 /// `dsnowball_lexize`, the Snowball template, and each language's dictionary and configuration.
-const FIRST: u32 = 13_148;
+pub(crate) const FIRST: u32 = 13_148;
 /// `pg_ts_parser.oid` of `default`.
-const PARSER: u32 = 3722;
+pub const PARSER: u32 = 3722;
 /// `pg_ts_dict.oid` of `simple`.
 const SIMPLE: u32 = 3765;
 /// The token type ids of the default text search parser, in three groups: ASCII words, other words, and tokens that are
@@ -79,90 +81,37 @@ pub fn named(text: &str) -> Option<&'static str> {
     KEPT_NAMES.get(at).map(String::as_str)
 }
 
-/// Adds the dictionaries and configurations of all languages to a new catalog.
-pub(crate) fn add_text_search_languages(catalog: &mut Catalog) -> Result<()> {
-    catalog.set_next_oid(FIRST);
-    for (function, arguments) in [("dsnowball_init", 1), ("dsnowball_lexize", 4)] {
-        catalog.create_function(
-            c_function_row(function, "dict_snowball", vec![oid::INTERNAL; arguments], oid::INTERNAL),
-            &[],
-        )?;
-    }
-    let template =
-        TsTemplate { oid: 0, name: "snowball".into(), namespace: PG_CATALOG, init: FIRST, lexize: FIRST + 1 };
-    let template = catalog.create_ts_template(template)?;
-    LANGUAGES.iter().try_for_each(|language| add_language(catalog, template, language))
-}
-
-/// Describes a C function from one of PostgreSQL's libraries. It is only listed in `pg_proc`, and never called.
-pub(crate) fn c_function_row(name: &str, library: &str, argtypes: Vec<u32>, rettype: u32) -> Function {
-    Function {
-        oid: 0,
-        name: name.to_owned(),
-        namespace: PG_CATALOG,
-        owner: OWNER,
-        lang: C,
-        cost: 1.0,
-        rows: 0,
-        support: 0,
-        kind: b'f',
-        strict: !argtypes.is_empty(),
-        leakproof: false,
-        volatile: b'v',
-        parallel: b'u',
-        rettype,
-        retset: false,
-        argtypes,
-        allargtypes: Vec::new(),
-        argmodes: Vec::new(),
-        argnames: Vec::new(),
-        argdefaults: None,
-        nargdefaults: 0,
-        src: name.to_owned(),
-        bin: format!("$libdir/{library}"),
-        body: None,
-        config: Vec::new(),
-        secdef: false,
-    }
-}
-
-fn add_language(catalog: &mut Catalog, template: u32, (language, has_stop_words): &(&str, bool)) -> Result<()> {
-    let (namespace, owner) = (PG_CATALOG, OWNER);
-    let stop_words = if *has_stop_words { format!(", stopwords = '{language}'") } else { String::new() };
-    let options = Some(format!("language = '{language}'{stop_words}"));
-    let name = format!("{language}_stem");
-    let stems = catalog.create_ts_dictionary(TsDictionary { oid: 0, name, namespace, owner, template, options })?;
-    let name = (*language).to_owned();
-    let config = catalog.create_ts_config(TsConfig { oid: 0, name, namespace, owner, parser: PARSER }, &[])?;
-    let english = catalog.ts_dictionary_by_name(PG_CATALOG, "english_stem").map_or(stems, |dictionary| dictionary.oid);
-    let ascii = if BESIDE_ENGLISH.contains(language) { english } else { stems };
-    for (tokens, dictionary) in [(&KEPT[..], SIMPLE), (&ASCII_WORDS, ascii), (&WORDS, stems)] {
-        catalog.add_ts_mapping(config, tokens, &[dictionary], false);
-    }
-    for (class, oid, text) in [
-        (PG_TS_DICT, stems, format!("snowball stemmer for {language} language")),
-        (PG_TS_CONFIG, config, format!("configuration for {language} language")),
-    ] {
-        catalog.set_description(ObjRef::new(class, oid), Some(text));
-    }
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{AnalyzerCatalog, SessionSnapshot, values::io};
-
-    #[test]
-    fn languages_are_known_under_postgresqls_oids() {
-        let names = AnalyzerCatalog::new();
-        let english = names.catalog().ts_config_by_name(PG_CATALOG, "english").unwrap();
-        assert_eq!(
-            (english.oid, named("English"), named("pg_catalog.simple")),
-            (13_164, Some(DEFAULT), Some("pg_catalog.simple"))
-        );
-        assert_eq!(names.catalog().ts_config_by_name(PG_CATALOG, "yiddish").unwrap().oid, 13_206);
-        assert_eq!(named("klingon"), None);
-        assert!(io::named("regconfig", &SessionSnapshot::default()).is_ok());
+/// Adds the Snowball template, and the dictionary and the configuration of each language with their comments.
+pub(crate) fn add_to(definition: &mut Definition) {
+    let (template, namespace) = (FIRST + 2, PG_CATALOG);
+    definition.push(TextSearchTemplate {
+        oid: template,
+        name: "snowball".into(),
+        namespace,
+        init: FIRST,
+        lexize: FIRST + 1,
+    });
+    let languages = || (template + 1..).step_by(2).zip(LANGUAGES);
+    let english = languages().find(|(_, (name, _))| *name == "english").map_or(SIMPLE, |(oid, _)| oid);
+    for (stems, (language, has_stop_words)) in languages() {
+        let stop_words = if has_stop_words { format!(", stopwords = '{language}'") } else { String::new() };
+        let options = Some(format!("language = '{language}'{stop_words}"));
+        definition.push(TextSearchDictionary {
+            oid: stems,
+            name: format!("{language}_stem"),
+            namespace,
+            template,
+            options,
+        });
+        let ascii = if BESIDE_ENGLISH.contains(&language) { english } else { stems };
+        let groups = [(&KEPT[..], SIMPLE), (&ASCII_WORDS, ascii), (&WORDS, stems)].into_iter();
+        let mappings =
+            groups.flat_map(|(tokens, dictionary)| tokens.iter().map(move |token| (*token, vec![dictionary])));
+        let (oid, name, mappings) = (stems + 1, language.to_owned(), mappings.collect());
+        definition.push(TextSearchConfiguration { oid, name, namespace, parser: PARSER, mappings });
+        for (class, oid, noun) in [(PG_TS_DICT, stems, "snowball stemmer"), (PG_TS_CONFIG, oid, "configuration")] {
+            definition
+                .push(Comment { subject: Address::new(class, oid), text: format!("{noun} for {language} language") });
+        }
     }
 }

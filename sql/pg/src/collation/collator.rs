@@ -119,7 +119,7 @@ impl Collator {
     }
 
     /// For the collator of a row, returns those of its fields.
-    pub(super) fn field_collators(self) -> Option<&'static [Option<Collator>]> {
+    pub(crate) fn field_collators(self) -> Option<&'static [Option<Collator>]> {
         match &self.0.rules {
             CollatorRules::Locale(..) => None,
             CollatorRules::Fields(fields) => Some(fields),

@@ -133,7 +133,7 @@ impl CollationDefinition {
 
     /// Returns the language tag for an ICU locale that is empty or has keywords in the older syntax, such as
     /// `de-u-co-phonebk` for `de@collation=phonebook`. Returns `None` for any other locale.
-    pub(crate) fn standard_form(&self) -> Option<String> {
+    pub fn standard_form(&self) -> Option<String> {
         if self.provider != LocaleProvider::Icu || !(self.locale.is_empty() || self.locale.contains('@')) {
             return None;
         }

@@ -1,9 +1,8 @@
 //! Collations: the rules by which texts are ordered and compared (PostgreSQL manual, 24.2).
 //!
-//! The rupg library knows only the order of bytes, and its analysed tree has no collations. So they take this way:
+//! The kernels know only the order of bytes. So the collations that the analyser has derived are lowered:
 //!
 //! ```text
-//!   a COLLATE x          parse::collate            flaredb_collate(a, 'x')        a call that survives analysis
 //!   a < b                functions::collations     key(a) < key(b)                a comparison of `bytea`
 //!   ORDER BY a           functions::collations     the item names its [`Collator`], and so does its `SortOrder`
 //!   an index on a        [`Collator::key`]         the same bytes as key(a)
@@ -19,24 +18,24 @@ mod database;
 mod letters;
 mod locale;
 pub mod predefined;
-mod values;
 
 use std::cmp::Ordering;
 
-use rupg_analyze::{Expr, ExprKind, Func, FuncForm, Query, SetOp, SetTree, SortGroup};
 use rupg_common::Result;
 use rupg_types::{Value, oid};
+
+use crate::{
+    node::{Expr, ExprKind, Func, FuncForm, Query, SetOp, SetTree, SortGroup},
+    oids::OWN_FUNCTIONS,
+};
 
 pub use collator::{Collator, KEY_VERSION};
 pub use database::DatabaseLocale;
 pub use letters::LetterRules;
 pub use locale::{CollationDefinition, LocaleProvider};
 pub use predefined::{PredefinedCollation, predefined};
-pub(crate) use values::{TextComparison, is_row, key_type, scalar_type};
 
-pub use self::predefined::names_later_collation;
-use crate::oids::OWN_FUNCTIONS;
-pub use crate::parse::collate::names_locale;
+pub use self::predefined::{names_later_collation, names_locale};
 
 /// `pg_collation.oid` of "default", the collation of the database.
 pub const DEFAULT: u32 = 100;
@@ -126,12 +125,6 @@ impl Collator {
         Expr::new(ExprKind::Func(call), result_type)
     }
 
-    /// Builds the expression that replaces each text in the value of `operand` with its [`Collator::key`].
-    pub fn key_of(self, operand: Expr) -> Expr {
-        let result_type = key_type(operand.ty);
-        self.make_call(KEY_FUNCTION, vec![operand], result_type)
-    }
-
     /// If `expr` was built by [`Collator::key_of`], returns the operand and the collator.
     pub fn of_key(expr: &Expr) -> Option<(&Expr, Collator)> {
         Self::from_call(expr, KEY_FUNCTION)
@@ -208,9 +201,10 @@ pub fn merges_texts(query: &Query) -> bool {
     }
     let mut in_aggregate =
         |expr: &Expr, _| matches!(&expr.kind, ExprKind::Agg(call) if merges(&call.distinct)).then_some(());
-    merges(&query.group)
-        || merges(&query.distinct)
+    merges(&query.grouping.keys)
+        || merges(&query.distinct_clause.keys)
         || query.windows.iter().any(|window| merges(&window.partition))
         || query.set_op.as_ref().is_some_and(in_set)
-        || (query.grouped && query.exprs().into_iter().any(|expr| expr.find(0, &mut in_aggregate).is_some()))
+        || (query.grouping.is_grouped
+            && query.exprs().into_iter().any(|expr| expr.find(0, &mut in_aggregate).is_some()))
 }

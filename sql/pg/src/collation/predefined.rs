@@ -31,7 +31,30 @@ pub fn is_later(oid: u32) -> bool {
 /// Returns true if a COLLATE clause of the text names a collation for which [`is_later`] holds.
 pub fn names_later_collation(text: &str) -> bool {
     let is_later = |name: &[String]| LATER.iter().any(|later| name == [later.1] || name == ["pg_catalog", later.1]);
-    crate::parse::collate::clause_names(text).iter().any(|(_, name)| is_later(name))
+    clause_names(text).iter().any(|name| is_later(name))
+}
+
+/// Returns true if a COLLATE clause of the text names a collation other than "default", "C", "POSIX" and "ucs_basic".
+pub fn names_locale(text: &str) -> bool {
+    let is_plain = |name: &str| ["default", "C", "POSIX", "ucs_basic"].contains(&name);
+    clause_names(text).iter().any(|parts| match &parts[..] {
+        [name] => !is_plain(name),
+        [.., schema, name] => schema != "pg_catalog" || !is_plain(name),
+        [] => false,
+    })
+}
+
+/// Returns the parts of the name in each COLLATE clause of a stored text.
+fn clause_names(text: &str) -> Vec<Vec<String>> {
+    let may_have_clause = text.as_bytes().windows(7).any(|word| word.eq_ignore_ascii_case(b"collate"));
+    let tokens = crate::parse::tokens::Tokens::new(if may_have_clause { text } else { "" });
+    let part = |at: usize| match tokens.word(at).strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
+        Some(quoted) => quoted.replace("\"\"", "\""),
+        None => tokens.word(at).to_ascii_lowercase(),
+    };
+    let name = |first: usize| std::iter::successors(Some(first), |at| (tokens.word(at + 1) == ".").then_some(at + 2));
+    let clauses = (0..tokens.all.len()).filter(|at| tokens.is_any_of(*at, &["collate"]));
+    clauses.map(|at| name(at + 1).map(part).collect()).collect()
 }
 
 /// A predefined collation other than "default".

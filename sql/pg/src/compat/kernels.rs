@@ -11,19 +11,21 @@ use std::{
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::{Call, Kernel};
-use rupg_types::{Array, NumericSign, Record, UNIX_TO_POSTGRES_USECS, Value, oid};
+use rupg_types::{NumericSign, Record, UNIX_TO_POSTGRES_USECS, Value, oid};
 
 use super::version::pg15;
 use crate::{
-    extensions::{base_type::forms, object_names},
-    parse::input_values,
-    relations::regclass,
+    catalog,
+    kernel::{
+        self, forms, input_values,
+        names::{self, NameResolver},
+    },
 };
 
 /// The `pg_proc.oid` of each function, and its kernel.
 const KERNELS: &[(u32, Kernel)] = &[
-    (1079, text_to_regclass::<1079>),
-    (1349, oidvectortypes::<1349>),
+    (1079, text_to_regclass),
+    (1349, oidvectortypes),
     (1728, modulo::<1728>),
     (1729, modulo::<1729>),
     (1946, check_binary_encoding::<1946>),
@@ -43,14 +45,21 @@ const KERNELS: &[(u32, Kernel)] = &[
     (4195, find_object),
     (6210, test_input::<6210>),
     (6211, test_input::<6211>),
+    (6317, to_regtypemod),
+    (3757, |call, arguments| is_visible(oid::REGDICTIONARY, call, arguments)),
+    (3758, |call, arguments| is_visible(oid::REGCONFIG, call, arguments)),
     (6429, uuidv7::<6429>),
     (6430, uuidv7::<6430>),
 ];
 
+/// The `pg_proc.oid` of `regclassin` and its kin.
+const NAME_INPUTS: [u32; 10] = [44, 2212, 2214, 2216, 2218, 2220, 3736, 3771, 4084, 4193];
+
 /// Returns the kernel of a built-in function, or `None` if it has no native code.
 pub(crate) fn for_function(function: u32) -> Option<Kernel> {
     let own_kernel = KERNELS.iter().find(|(oid, _)| *oid == function);
-    own_kernel.map(|(_, kernel)| *kernel).or_else(|| rupg_func::kernel(function))
+    let name_input = || NAME_INPUTS.contains(&function).then_some(parse_name as Kernel);
+    own_kernel.map(|(_, kernel)| *kernel).or_else(name_input).or_else(|| rupg_func::kernel(function))
 }
 
 /// Calls the rupg library's implementation of one of [`KERNELS`].
@@ -114,16 +123,14 @@ fn uuidv7<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value>
 /// `pg_input_is_valid` and `pg_input_error_info` also apply the input functions of extensions, and the constraints of
 /// domains within rows.
 fn test_input<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    const TO_REGTYPEMOD: u32 = 6317;
-    let [Value::Text(text), name] = arguments else { return call_original(OID, call, arguments) };
-    let found = rupg_func::input_soft(oid::REGTYPE, name.as_str().unwrap_or_default(), -1, call.session)?;
-    let Ok(Value::Oid(type_oid @ rupg_catalog::FIRST_NORMAL_OID..)) = found else {
+    let [Value::Text(text), Value::Text(name)] = arguments else { return Ok(Value::Null) };
+    let (type_oid, type_mod) = NameResolver::new(call.session).find_type(name)?;
+    if crate::oids::definer_of_type(type_oid).is_none() && names::kind_of(type_oid).is_none() {
         return call_original(OID, call, arguments);
-    };
-    let type_mod = call_builtin(TO_REGTYPEMOD, call, std::slice::from_ref(name))?.as_i64().unwrap_or(-1) as i32;
+    }
     let error = match forms::input(type_oid, text, type_mod, call.session) {
         Ok(value) => call.session.input_checks(type_oid, &value)?,
-        Err(error) if error.state() == SqlState::FEATURE_NOT_SUPPORTED => return Err(error),
+        Err(error) if is_hard(type_oid, &error) => return Err(error),
         Err(error) => Some(error),
     };
     Ok(match error {
@@ -140,21 +147,14 @@ fn test_input<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Va
 
 /// Calls the input function of a type, for a cast through text.
 pub(crate) fn parse_input(type_oid: u32, text: &str, session: &dyn rupg_func::Session) -> Result<Value> {
-    if object_names::type_has_reg_oids(type_oid, session.catalog()) {
-        return forms::input(type_oid, text, -1, session);
-    }
-    let value = rupg_func::input(type_oid, &pg15::adapt_input_text(type_oid, text)?, -1, session)?;
-    input_values::validate_parsed(type_oid, text, value)
+    forms::input(type_oid, &pg15::adapt_input_text(type_oid, text)?, -1, session)
 }
 
 /// Casts text to the call's result type, and checks the domains within it.
 pub(crate) fn cast_from_text(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let [Value::Text(text)] = arguments else { return Err(Error::internal("a cast without its text")) };
     let value = parse_input(call.ret, text, call.session)?;
-    if call.ret >= rupg_catalog::FIRST_NORMAL_OID {
-        rupg_exec::check_input(call.ret, &value, call.session)?;
-    }
-    Ok(value)
+    call.session.input_checks(call.ret, &value)?.map_or(Ok(value), Err)
 }
 
 /// `enum_first`, `enum_last` and `enum_range` fail with 55P04 rather than return a label that is not committed.
@@ -163,27 +163,55 @@ fn call_enum_function<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> R
     input_values::check(call.ret, &labels).map(|()| labels)
 }
 
-/// The cast from `text` to `regclass` also finds the system views.
-fn text_to_regclass<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let [Value::Text(name)] = arguments else { return call_original(OID, call, arguments) };
-    object_names::input(oid::REGCLASS, name, call_original(OID, call, arguments), call.session)
+/// Returns true for an error in the text of a value that `to_regclass`, `pg_input_is_valid` and their kin do not catch.
+fn is_hard(type_oid: u32, error: &Error) -> bool {
+    let is_bad_name = [SqlState::INVALID_PARAMETER_VALUE, SqlState::SYNTAX_ERROR].contains(&error.state());
+    error.state() == SqlState::FEATURE_NOT_SUPPORTED || (is_bad_name && names::kind_of(type_oid).is_some())
 }
 
-/// `oidvectortypes` also names the row types of the relations that the statement does not read.
-fn oidvectortypes<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let [Value::Array(types)] = arguments else { return call_original(OID, call, arguments) };
-    let name = |type_value: &Option<Value>| {
-        let row_type =
-            type_value.as_ref().and_then(|type_value| regclass::row_type_name(type_value.as_oid()?, call.session));
-        let alone = [Value::Array(Box::new(Array::vector(vec![type_value.clone()])))];
-        row_type.map_or_else(|| Ok(call_original(OID, call, &alone)?.as_str().unwrap_or_default().to_owned()), Ok)
-    };
-    Ok(Value::Text(types.values.iter().map(name).collect::<Result<Vec<_>>>()?.join(", ")))
-}
-
-/// `to_regclass` and its kin also find the system views, and the operators of the types of extensions.
-fn find_object(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+/// Converts the name of an object to the call's result type, such as `regclass`.
+fn parse_name(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let [Value::Text(name)] = arguments else { return Ok(Value::Null) };
-    let parsed = rupg_func::input_soft(call.ret, name, -1, call.session)?;
-    Ok(object_names::input(call.ret, name, parsed, call.session).unwrap_or(Value::Null))
+    forms::input(call.ret, name, -1, call.session)
+}
+
+/// Unlike the input function, the cast from `text` to `regclass` reports a missing schema as such.
+fn text_to_regclass(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    parse_name(call, arguments).or_else(|error| {
+        let parts =
+            arguments.first().and_then(Value::as_str).and_then(|name| rupg_types::qualified_name_list(name).ok());
+        if let (Some([.., schema, _]), SqlState::UNDEFINED_TABLE) = (parts.as_deref(), error.state()) {
+            NameResolver::new(call.session).schema(schema)?;
+        }
+        Err(error)
+    })
+}
+
+/// `to_regclass` and its kin return NULL for a name that is invalid or unknown.
+fn find_object(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    parse_name(call, arguments).or_else(|error| if is_hard(call.ret, &error) { Err(error) } else { Ok(Value::Null) })
+}
+
+fn to_regtypemod(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    match NameResolver::new(call.session).find_type(arguments.first().and_then(Value::as_str).unwrap_or_default()) {
+        Ok((_, type_mod)) => Ok(Value::Int4(type_mod)),
+        Err(error) if [SqlState::UNDEFINED_OBJECT, SqlState::UNDEFINED_SCHEMA].contains(&error.state()) => {
+            Ok(Value::Null)
+        }
+        Err(error) => Err(error),
+    }
+}
+
+fn oidvectortypes(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let [Value::Array(types)] = arguments else { return Ok(Value::Null) };
+    let (catalog, schemas) = (catalog::current(), call.session.schemas());
+    let oids = types.values.iter().flatten().filter_map(Value::as_oid);
+    Ok(Value::Text(Vec::from_iter(oids.map(|oid| kernel::format_type(&*catalog, &schemas, oid, None))).join(", ")))
+}
+
+/// `pg_ts_config_is_visible` and `pg_ts_dict_is_visible`.
+fn is_visible(reg_type: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let object = arguments.first().and_then(Value::as_oid).unwrap_or_default();
+    Ok(kernel::is_visible(&*catalog::current(), &call.session.schemas(), reg_type, object)
+        .map_or(Value::Null, Value::Bool))
 }

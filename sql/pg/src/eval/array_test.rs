@@ -8,9 +8,7 @@ use std::{
     },
 };
 
-use rupg_analyze::Expr;
 use rupg_common::Result;
-use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
 use super::{
@@ -20,7 +18,7 @@ use super::{
     function::Function,
     node::{CompiledExpr, malformed_expr_error, with_evaluated_pair},
 };
-use crate::Runtime;
+use crate::{Runtime, tree::Expr};
 
 /// The threshold for switching from linear to binary search. An array is sorted once it has more elements than this,
 /// and has been searched more often than this.
@@ -79,7 +77,7 @@ impl ScalarArrayOp {
 impl Compiler<'_> {
     pub fn array_test(self, operator: u32, is_any: bool, operands: &[Expr]) -> Result<CompiledExpr> {
         let [operand, array] = operands else { return Err(malformed_expr_error("ANY or ALL without two operands")) };
-        let element = builtin::type_by_oid(rupg_func::base_type(array.ty)).map_or(0, |row| row.elem);
+        let element = crate::tree::element_type(array.ty);
         let operator = Function::new(operator, vec![operand.ty, element], oid::BOOL, self.runtime)?;
         let is_membership =
             matches!(operator.fast_path, Some(FastPath::Comparison(accepts)) if accepts == [!is_any, is_any, !is_any]);

@@ -12,9 +12,7 @@
 
 use std::collections::BTreeSet;
 
-use rupg_analyze::{Expr, ExprKind};
 use rupg_common::Result;
-use rupg_func::base_type;
 use rupg_types::{Value, oid};
 
 use super::{has_stored_sort_key, stored_sort_key};
@@ -22,6 +20,7 @@ use crate::{
     Runtime,
     collation::LetterRules,
     extensions::{self, cube, ltree, pg_trgm},
+    tree::{Expr, ExprKind, base_type},
     values::{
         keys,
         terms::{self, TermQuery},
@@ -138,7 +137,6 @@ pub fn search_paths(operator: &str, operand: &Value) -> Option<TermQuery> {
 
 /// Returns whether the type is `cube`, or a domain over it such as `earth`.
 pub fn is_cube(type_oid: u32) -> bool {
-    crate::catalog::types::install_types_for(type_oid);
     extensions::base_type::find_through_domains(type_oid).is_some_and(|(_, base)| base.name == "cube")
 }
 

@@ -1,8 +1,6 @@
 //! Compiles an analysed expression to a [`CompiledExpr`], and arranges caching for subexpressions that are the same for all
 //! rows.
 
-use rupg_analyze::{Expr, ExprKind, Func, FuncForm, SqlValue};
-use rupg_catalog::FIRST_NORMAL_OID;
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::Session;
 use rupg_pgcatalog::builtin;
@@ -15,7 +13,13 @@ use super::{
     function::Function,
     node::{CompiledExpr, eval_all, malformed_expr_error, with_evaluated_pair},
 };
-use crate::{Runtime, collation::Collator, functions::overrides, parse::parsed::not_yet, tree::Volatility};
+use crate::{
+    Runtime,
+    collation::Collator,
+    functions::overrides,
+    oids::FIRST_USER,
+    tree::{Expr, ExprKind, Func, FuncForm, SqlValue, Volatility},
+};
 
 /// Compiles expressions into trees of closures.
 #[derive(Clone, Copy)]
@@ -76,7 +80,8 @@ impl<'a> Compiler<'a> {
             // A domain check is evaluated over a row whose only column is the value.
             ExprKind::DomainValue => Ok(CompiledExpr::Register(0)),
             ExprKind::Func(call) => self.compile_call(call, expr.ty),
-            ExprKind::NamedArg(named_arg) => self.compile(&named_arg.arg),
+            ExprKind::Collate(operand, _) => self.compile(operand),
+            ExprKind::ConvertRow(row, _) => self.convert_row(row, expr.ty),
             &ExprKind::SqlValue(which) => {
                 Ok(CompiledExpr::computation(move |scope| eval_sql_value_function(which, scope.runtime())))
             }
@@ -84,6 +89,7 @@ impl<'a> Compiler<'a> {
             ExprKind::CoerceViaIo(operand, _) => self.cast_via_text(operand, expr.ty),
             ExprKind::ArrayCoerce { arg, element, .. } => self.cast_elements(arg, element),
             ExprKind::CoerceToDomain(operand, _) => self.cast_to_domain(operand, expr.ty),
+            ExprKind::Subscript(subscript) if subscript.container.ty == oid::JSONB => self.jsonb_subscript(subscript),
             ExprKind::Subscript(subscript) => self.subscript(subscript),
             ExprKind::Bool(operator, operands) => self.logical(*operator, operands),
             ExprKind::NullTest(operand, is_null) => self.null_test(operand, *is_null),
@@ -91,10 +97,10 @@ impl<'a> Compiler<'a> {
             ExprKind::Case(case) => self.case(case),
             ExprKind::Coalesce(operands) => self.coalesce(operands),
             ExprKind::MinMax { greatest, less, args } => self.extreme(*greatest, *less, args, expr.ty),
-            ExprKind::NullIf { equal, args } => self.null_if(*equal, args),
-            ExprKind::Distinct { equal, not, args } => self.distinct(*equal, *not, args),
+            ExprKind::NullIf { equal, args, .. } => self.null_if(*equal, args),
+            ExprKind::Distinct { equal, not, args, .. } => self.distinct(*equal, *not, args),
             ExprKind::RowCompare(comparison) => self.row_comparison(comparison),
-            ExprKind::ScalarArrayOp { func, any, args } => self.array_test(*func, *any, args),
+            ExprKind::ScalarArrayOp { func, any, args, .. } => self.array_test(*func, *any, args),
             ExprKind::Row(fields, _) => self.row(fields, None),
             ExprKind::JoinRow(row) => self.row(&row.fields, Some(row.names.as_slice().into())),
             ExprKind::Array { multidims, elements, .. } => self.array(elements, *multidims),
@@ -106,10 +112,11 @@ impl<'a> Compiler<'a> {
             ExprKind::IsJson(test) => self.is_json(test),
             ExprKind::JsonExpr(call) => self.json_query(call),
             ExprKind::JsonTable(table) => self.json_table(table),
-            ExprKind::CurrentOf(_) => Err(not_yet("WHERE CURRENT OF")),
-            ExprKind::SubLink(_) | ExprKind::PlaceHolder(_) => {
-                Err(malformed_expr_error("a subquery that was not planned"))
+            ExprKind::XmlTable(table) => self.xml_table(table),
+            ExprKind::CurrentOf(_) | ExprKind::Default | ExprKind::MergeAction | ExprKind::NamedArg(_) => {
+                Err(malformed_expr_error("a part that was not rewritten"))
             }
+            ExprKind::SubLink(_) => Err(malformed_expr_error("a subquery that was not planned")),
             ExprKind::Agg(_) | ExprKind::Window(_) | ExprKind::Grouping(_) => {
                 Err(malformed_expr_error("a misplaced aggregate"))
             }
@@ -131,11 +138,11 @@ impl<'a> Compiler<'a> {
         }
         // A cast function may return a type that is only binary-compatible with the cast's target. For example, the
         // cast from `int2` to `oid` calls `int4(int2)`.
-        let declared = function::catalog_row(call.oid, self.runtime)?.rettype;
+        let declared = function::catalog_row(call.oid, self.runtime)?.result;
         let is_cast = matches!(call.form, FuncForm::ExplicitCast | FuncForm::ImplicitCast);
         let returned = if is_cast && declared == oid::INT4 { declared } else { result };
-        let (function, arguments) = Function::of_call(call, returned, self.runtime)?;
-        Ok(relabel(call_node(function, self.compile_all(arguments.iter())?), returned, result))
+        let function = Function::of_call(call, returned, self.runtime)?;
+        Ok(relabel(call_node(function, self.compile_all(&call.args)?), returned, result))
     }
 }
 
@@ -187,9 +194,9 @@ fn volatility(expr: &Expr, depth: usize) -> Volatility {
         ExprKind::Relabel(..) | ExprKind::Array { .. } | ExprKind::Coalesce(_) => Volatility::Immutable,
         ExprKind::SqlValue(SqlValue::CurrentDate) => Volatility::Stable,
         ExprKind::SqlValue(SqlValue::CurrentTimestamp(_) | SqlValue::LocalTimestamp(_)) => Volatility::Stable,
-        ExprKind::Func(call) if overrides::original_oid(call.oid) < FIRST_NORMAL_OID => {
+        ExprKind::Func(call) if overrides::original_oid(call.oid) < FIRST_USER => {
             match (builtin::proc_by_oid(overrides::original_oid(call.oid)).map(|row| row.volatile), expr.ty) {
-                (Some(b'i'), ..FIRST_NORMAL_OID) => Volatility::Immutable,
+                (Some(b'i'), ..FIRST_USER) => Volatility::Immutable,
                 (Some(b's'), oid::DATE | oid::TIMESTAMP | oid::TIMESTAMPTZ | oid::TSQUERY) => Volatility::Stable,
                 _ => return Volatility::Volatile,
             }

@@ -1,6 +1,5 @@
 //! Logical operators, comparison predicates and conditional expressions (manual, 9.1, 9.2, 9.18 and 9.24.5).
 
-use rupg_analyze::{BoolOp, BoolTest, Case, Expr, ExprKind, RowCompare};
 use rupg_common::Result;
 use rupg_types::{Value, oid};
 
@@ -10,6 +9,7 @@ use super::{
     function::Function,
     node::{CompiledExpr, EvalScope, malformed_expr_error, with_evaluated_pair},
 };
+use crate::tree::{BoolOp, BoolTest, Case, Expr, ExprKind, RowCompare};
 
 /// Combines `results` with SQL's three-valued OR if `decisive` is true, or with AND if it is false. `None` is NULL.
 /// Stops at the first result that equals `decisive`.

@@ -1,17 +1,19 @@
-//! Constructors of rows, arrays and XML, and the fields of rows (manual, 4.2.4, 4.2.12 and 4.2.13).
+//! Constructors of rows and arrays, and the fields of rows (manual, 4.2.4, 4.2.12 and 4.2.13).
 
 use std::sync::Arc;
 
-use rupg_analyze::{Expr, FieldStore, XmlExpr};
 use rupg_common::{Error, Result, SqlState};
-use rupg_pgcatalog::builtin;
 use rupg_types::{Array, ArrayDim, MAXDIM, Record, Value};
 
 use super::{
     compiler::Compiler,
     node::{CompiledExpr, eval_all, malformed_expr_error},
 };
-use crate::{extensions::object_names, functions::xpath::indent::indent};
+use crate::{
+    catalog, kernel,
+    oids::FIRST_USER,
+    tree::{Expr, FieldStore},
+};
 
 /// Converts a value to an array element, where NULL is `None`.
 pub(super) fn as_element(value: Value) -> Option<Value> {
@@ -26,7 +28,7 @@ pub fn record_of(types: Vec<u32>, values: Vec<Value>) -> Value {
 /// Builds the result of `ARRAY(SELECT …)` from values of one type. If the values are arrays, they become subarrays.
 /// That fails with 22004 if one is NULL, and with 2202E if their dimensions differ.
 pub fn array_of(values: Vec<Value>, type_oid: u32) -> Result<Value> {
-    if !builtin::type_by_oid(type_oid).is_some_and(|row| row.elem != 0 && row.array == 0) {
+    if !catalog::type_of(type_oid).is_some_and(|row| row.element != 0 && row.array == 0) {
         return Ok(make_array(values));
     }
     let mut stack = Box::new(Array::empty());
@@ -87,6 +89,8 @@ impl Compiler<'_> {
     pub fn row(self, fields: &[Expr], names: Option<Arc<[String]>>) -> Result<CompiledExpr> {
         let (types, fields) = (Vec::from_iter(fields.iter().map(|field| field.ty)), self.compile_all(fields)?);
         Ok(CompiledExpr::computation(move |scope| {
+            // The type `record` does not lead a kernel to the types of these fields.
+            types.iter().filter(|ty| **ty >= FIRST_USER).for_each(|ty| kernel::register_type(*ty));
             Ok(Value::Record(Box::new(Record {
                 values: eval_all(&fields, scope)?,
                 types: types.clone(),
@@ -125,17 +129,18 @@ impl Compiler<'_> {
         }))
     }
 
-    pub fn xml(self, xml: &XmlExpr) -> Result<CompiledExpr> {
-        let types = Vec::from_iter(xml.children().into_iter().map(|argument| argument.ty));
-        let (arguments, xml) = (self.compile_all(xml.children())?, xml.clone());
+    /// Compiles the cast of a table's row to the row type `to` of an ancestor.
+    pub fn convert_row(self, row: &Expr, to: u32) -> Result<CompiledExpr> {
+        let [Some(source), Some(target)] = [row.ty, to].map(catalog::fields) else {
+            return Err(malformed_expr_error("a conversion of a value that is no row"));
+        };
+        let position = |name: &str| source.columns.iter().position(|column| column.name == name);
+        let positions = Vec::from_iter(target.columns.iter().map(|column| position(&column.name)));
+        let (row, types) = (self.compile(row)?, Vec::from_iter(target.columns.iter().map(|column| column.ty)));
         Ok(CompiledExpr::computation(move |scope| {
-            let arguments = eval_all(&arguments, scope)?;
-            if let Some(text) = arguments.first().and_then(Value::as_str).filter(|_| xml.indent) {
-                return indent(text, xml.document).map(Value::Text);
-            }
-            scope.runtime().activate();
-            let with_names = object_names::printable_arguments(&types, &arguments, scope.runtime());
-            rupg_func::xml_expr(&xml, with_names.as_deref().unwrap_or(&arguments), scope.runtime())
+            let Value::Record(row) = row.value(scope)? else { return Ok(Value::Null) };
+            let field = |at: &Option<usize>| at.and_then(|at| row.values.get(at).cloned()).unwrap_or(Value::Null);
+            Ok(record_of(types.clone(), positions.iter().map(field).collect()))
         }))
     }
 }

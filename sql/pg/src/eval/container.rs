@@ -5,22 +5,21 @@
 
 use std::cmp::Ordering;
 
-use rupg_analyze::types::element;
 use rupg_common::{Error, Result, SqlState};
-use rupg_func::{Call, Kernel, base_type, is_row_type};
-use rupg_pgcatalog::builtin::ProcRow;
+use rupg_func::{Call, Kernel};
 use rupg_types::{Array, Value, oid};
 
 use super::{incomparable, key_encoding::KeyEncoding};
+use crate::tree::{base_type, element_type as element, is_row_type};
 
 /// Returns true if the function compares rows or arrays that may contain `jsonb` values or nested rows. The rupg
 /// library compares those incorrectly, so the arguments must first be converted with `replace_with_sort_keys`.
-pub(super) fn needs_sort_keys(function: &ProcRow, types: &[u32]) -> bool {
-    let compares = match function.src.split_once('_') {
+pub(super) fn needs_sort_keys(source: &str, types: &[u32]) -> bool {
+    let compares = match source.split_once('_') {
         Some(("record" | "array", operation)) => {
             matches!(operation, "eq" | "ne" | "lt" | "le" | "gt" | "ge" | "position" | "positions")
         }
-        _ => matches!(function.src, "btrecordcmp" | "btarraycmp" | "arraycontains" | "arraycontained" | "arrayoverlap"),
+        _ => matches!(source, "btrecordcmp" | "btarraycmp" | "arraycontains" | "arraycontained" | "arrayoverlap"),
     };
     compares && types.first().is_some_and(|type_oid| may_hold_jsonb_or_row(*type_oid))
 }

@@ -1,15 +1,10 @@
 //! A function that is looked up once for the types of a call, like PostgreSQL's `FmgrInfo`.
 
-use std::{
-    borrow::Cow,
-    sync::{LazyLock, OnceLock},
-};
+use std::sync::{Arc, LazyLock, OnceLock};
 
-use rupg_analyze::{Expr, Func, Query};
-use rupg_catalog::FIRST_NORMAL_OID;
 use rupg_common::{Error, Result};
 use rupg_func::{Call, Kernel, Session, SetKernel};
-use rupg_pgcatalog::builtin::{self, ProcRow};
+use rupg_pgcatalog::builtin;
 use rupg_types::{Record, Value};
 
 use super::{
@@ -18,14 +13,14 @@ use super::{
 };
 use crate::{
     Runtime,
-    compat::{
-        any_array,
-        version::{errors, lsn_output},
-    },
+    catalog::{self, Volatility},
     functions::{collations, overrides},
+    kernel,
+    oids::{self, FIRST_USER},
     parse::parsed::not_yet,
     runtime::ValueStream,
-    tree,
+    tree::{self, Func},
+    values::any_array,
 };
 
 /// The implementation of a function.
@@ -34,26 +29,30 @@ enum Implementation {
     /// A built-in comparison of rows or arrays that may contain `jsonb`. The rupg library cannot compare nested `jsonb`
     /// values, so [`container::replace_with_sort_keys`] first replaces them with sort keys.
     Comparison(Kernel),
+    /// A built-in function that finds an object by its name, such as `to_regclass`.
+    NameLookup(Kernel),
     SetKernel(SetKernel),
     /// The oid of a function that needs the session: a user-defined function, some of an extension's, or one of
     /// FlareDB's [`overrides`] of built-in functions.
     Routine(u32),
+    /// The oid of a user-defined function on which the current user needs no EXECUTE.
+    GrantedRoutine(u32),
     /// A built-in function whose body is an SQL expression.
     Expression(Scalar),
-    /// A built-in function whose body is a query over the rupg library's own catalog, such as `ts_debug`.
-    Query(Box<Query>),
     Missing,
 }
 
 /// A function with the types of its arguments and of its result.
 pub(crate) struct Function {
-    pub row: &'static ProcRow,
+    pub row: Arc<catalog::Function>,
     pub result: u32,
     pub fast_path: Option<FastPath>,
     argument_types: Vec<u32>,
+    /// The user-defined types among those of the arguments and the result.
+    user_types: Vec<u32>,
     is_variadic: bool,
     /// True if the function may print an argument that the rupg library would format wrongly; see
-    /// [`lsn_output::may_print_lsn`].
+    /// [`kernel::may_print`].
     prints_arguments: bool,
     /// True if the last argument names a collation that makes no difference for ASCII texts.
     ignores_cases_for_ascii: bool,
@@ -63,69 +62,78 @@ pub(crate) struct Function {
 }
 
 /// The function's row of `pg_proc`.
-pub(crate) fn catalog_row(function: u32, runtime: &Runtime<'_>) -> Result<&'static ProcRow> {
+pub(crate) fn catalog_row(function: u32, runtime: &Runtime<'_>) -> Result<Arc<catalog::Function>> {
     runtime.activate();
-    builtin::proc_by_oid(overrides::original_oid(function))
-        .or_else(|| builtin::proc_by_oid(function))
+    overrides::function_row(function)
         .ok_or_else(|| Error::internal(format!("cache lookup failed for function {function}")))
 }
 
 /// The native code of a function.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 struct NativeCode {
     kernel: Option<Kernel>,
+    set_kernel: Option<SetKernel>,
     fast_path: Option<FastPath>,
     is_replaced: bool,
 }
 
 impl NativeCode {
-    /// Finds a function's native code. The search compares thousands of names, so the result is cached for built-ins.
-    fn lookup(row: &ProcRow) -> Self {
+    /// Finds a function's native code. A user's function in the language `internal` has that of the built-in function
+    /// that it names. The search compares thousands of names, so the result is cached.
+    fn lookup(function: &catalog::Function) -> Self {
         static BUILT_IN: LazyLock<Vec<OnceLock<NativeCode>>> =
             LazyLock::new(|| builtin::procs().iter().map(|_| OnceLock::new()).collect());
-        let find = |fast_path| NativeCode {
-            kernel: if row.oid == super::jsonb::TO_JSONB {
-                Some(super::jsonb::to_jsonb)
-            } else {
-                container::ordering_kernel(row.oid).or_else(|| crate::compat::kernels::for_function(row.oid))
-            },
-            fast_path,
-            is_replaced: overrides::is_replaced(row.oid),
+        let is_alias = oids::object_of(function.oid).is_some() && function.language == oids::INTERNAL;
+        let at = match is_alias {
+            true => builtin::procs().iter().position(|row| row.lang == oids::INTERNAL && row.src == function.source),
+            false => builtin::proc_row(function.oid),
         };
-        match builtin::proc_row(row.oid).and_then(|at| BUILT_IN.get(at)) {
-            Some(slot) => *slot.get_or_init(|| find(fast_path::for_builtin(row))),
-            None => find(None),
-        }
+        let Some((row, slot)) = at.and_then(|at| builtin::procs().get(at).zip(BUILT_IN.get(at))) else {
+            return NativeCode::default();
+        };
+        let code = *slot.get_or_init(|| NativeCode {
+            kernel: match row.oid {
+                fast_path::jsonb::TO_JSONB => Some(fast_path::jsonb::to_jsonb),
+                _ => container::ordering_kernel(row.oid).or_else(|| crate::compat::kernels::for_function(row.oid)),
+            },
+            set_kernel: rupg_func::set_kernel(row.oid),
+            fast_path: fast_path::for_builtin(row),
+            is_replaced: overrides::is_replaced(row.oid),
+        });
+        if is_alias { NativeCode { fast_path: None, is_replaced: false, ..code } } else { code }
     }
 }
 
 impl Function {
     pub fn new(function: u32, types: Vec<u32>, result: u32, runtime: &Runtime<'_>) -> Result<Self> {
         let row = catalog_row(function, runtime)?;
-        let code = NativeCode::lookup(row);
+        let code = NativeCode::lookup(&row);
         let body = if code.is_replaced {
-            Implementation::Routine(row.oid + crate::oids::OWN_FUNCTIONS)
-        } else if let Some(kernel) = code.kernel.filter(|_| !row.retset) {
-            if container::needs_sort_keys(row, &types) {
+            Implementation::Routine(row.oid + oids::OWN_FUNCTIONS)
+        } else if let Some(kernel) = code.kernel.filter(|_| !row.returns_set) {
+            if container::needs_sort_keys(&row.source, &types) {
                 Implementation::Comparison(kernel)
+            } else if kernel::names::kind_of(row.result).is_some() && row.input_types == [rupg_types::oid::TEXT] {
+                Implementation::NameLookup(kernel)
             } else {
                 Implementation::Kernel(kernel)
             }
-        } else if let Some(kernel) = rupg_func::set_kernel(function) {
+        } else if let Some(kernel) = code.set_kernel {
             Implementation::SetKernel(kernel)
         } else if let Some(kernel) = crate::extensions::immutable_kernel(function) {
             Implementation::Kernel(kernel)
-        } else if function >= FIRST_NORMAL_OID {
+        } else if function >= FIRST_USER {
             Implementation::Routine(function)
         } else {
-            sql_body(function, &types, runtime)?
+            sql_body(&row, &types, runtime)?
         };
         let of_collation = || Some(FastPath::Binary(collations::runtime::fast_path(function, *types.first()?)?));
         Ok(Function {
-            row,
             result,
             fast_path: code.fast_path.or_else(of_collation),
-            prints_arguments: lsn_output::may_print_lsn(row, &types),
+            prints_arguments: kernel::may_print(row.oid, result, &types),
+            user_types: types.iter().copied().chain([result]).filter(|ty| *ty >= FIRST_USER).collect(),
+            row,
             argument_types: types,
             is_variadic: false,
             ignores_cases_for_ascii: false,
@@ -134,42 +142,53 @@ impl Function {
         })
     }
 
-    /// Looks up the function of a call. Also returns its arguments in declared order, with defaults filled in.
-    pub fn of_call<'a>(call: &'a Func, result: u32, runtime: &Runtime<'_>) -> Result<(Self, Cow<'a, [Expr]>)> {
-        let row = catalog_row(call.oid, runtime)?;
-        let arguments = rupg_analyze::expand_arguments(call)?;
-        let mut function =
-            Function::new(call.oid, arguments.iter().map(|argument| argument.ty).collect(), result, runtime)?;
+    /// Looks up the function of a call.
+    pub fn of_call(call: &Func, result: u32, runtime: &Runtime<'_>) -> Result<Self> {
+        let types = call.args.iter().map(|argument| argument.ty).collect();
+        let mut function = Function::new(call.oid, types, result, runtime)?;
         function.is_variadic = call.variadic;
         function.ignores_cases_for_ascii = function.fast_path.is_some() && collations::is_ascii_neutral(call);
         // For a call with the keyword VARIADIC, use the rupg library's implementation. FlareDB's replacements are not
         // told about the keyword, so they would misread the array argument.
         if call.variadic
             && !overrides::is_override(call.oid)
-            && let Some(kernel) = NativeCode::lookup(row).kernel
+            && let Some(kernel) = NativeCode::lookup(&function.row).kernel
         {
             function.body = Implementation::Kernel(kernel);
         }
-        if matches!(function.body, Implementation::SetKernel(_) | Implementation::Query(_)) {
-            function.result_row = rupg_analyze::out_columns(call)?.map(|columns| Record {
-                types: columns.iter().map(|column| column.ty).collect(),
-                names: Some(columns.into_iter().map(|column| column.name).collect()),
+        if matches!(function.body, Implementation::SetKernel(_)) && function.row.outputs().count() > 1 {
+            // A polymorphic output of a built-in function is an element of its first argument.
+            let element = call.args.first().map_or(0, |first| tree::element_type(first.ty));
+            let actual = |ty: u32| if ty == rupg_types::oid::ANYELEMENT { element } else { ty };
+            function.result_row = Some(Record {
+                types: function.row.outputs().map(|output| actual(output.ty)).collect(),
+                names: Some(function.row.outputs().map(|output| output.name.clone()).collect()),
                 values: Vec::new(),
             });
         }
-        Ok((function, arguments))
+        Ok(function)
+    }
+
+    /// Lets any user call the function. For the support functions of an aggregate, whose owner needs EXECUTE instead.
+    pub fn granted(mut self) -> Self {
+        if let Implementation::Routine(function) = self.body
+            && !overrides::is_override(function)
+        {
+            self.body = Implementation::GrantedRoutine(function);
+        }
+        self
     }
 
     /// Fails with 0A000 for a built-in function that FlareDB does not implement.
     pub fn check_exists(&self) -> Result<()> {
         match self.body {
-            Implementation::Missing => Err(not_yet(&format!("function {}", signature(self.row)))),
+            Implementation::Missing => Err(not_yet(&format!("function {}", signature(&self.row)))),
             _ => Ok(()),
         }
     }
 
     pub fn may_change_settings(&self) -> bool {
-        matches!(self.body, Implementation::Routine(_)) && self.row.volatile == b'v'
+        matches!(self.body, Implementation::Routine(_)) && self.row.volatility == Volatility::Volatile
     }
 
     #[inline]
@@ -218,7 +237,7 @@ impl Function {
                 value
             }
             Implementation::Kernel(kernel) => {
-                let value = kernel(&self.call_info(runtime), arguments).map_err(errors::reword)?;
+                let value = kernel(&self.call_info(runtime), arguments)?;
                 check_memory_for_copies(&value, runtime).map(|()| value)
             }
             Implementation::Comparison(kernel) => {
@@ -227,6 +246,13 @@ impl Function {
                     container::replace_with_sort_keys(*argument_type, argument)?;
                 }
                 kernel(&call, &arguments)
+            }
+            Implementation::NameLookup(kernel) => {
+                let value = kernel(&self.call_info(runtime), arguments)?;
+                if let [Value::Text(name)] = arguments {
+                    runtime.check_named_schema(self.result, name, &value)?;
+                }
+                Ok(value)
             }
             Implementation::Expression(body) => body.eval(&mut RowEnvironment::new(&[], arguments, runtime)),
             _ => Ok(self.call_set(arguments, runtime)?.into_iter().next().unwrap_or(Value::Null)),
@@ -250,12 +276,8 @@ impl Function {
     fn call_with_printable(&self, arguments: &[Value], runtime: &Runtime<'_>) -> Option<Result<Value>> {
         runtime.activate();
         let arguments = &*any_array::json_arguments(self.result, &self.argument_types, arguments);
-        let with_names = crate::extensions::object_names::printable_arguments(&self.argument_types, arguments, runtime);
-        let with_both =
-            lsn_output::printable_arguments(&self.argument_types, with_names.as_deref().unwrap_or(arguments));
-        let (types, arguments) =
-            with_both.or_else(|| with_names.map(|arguments| (self.argument_types.clone(), arguments)))?;
-        Some(NativeCode::lookup(self.row).kernel?(&Call { args: &types, ..self.call_info(runtime) }, &arguments))
+        let (types, arguments) = kernel::printable_arguments(&self.argument_types, arguments, runtime)?;
+        Some(NativeCode::lookup(&self.row).kernel?(&Call { args: &types, ..self.call_info(runtime) }, &arguments))
     }
 
     /// Calls a set-returning function, and returns one value per row. A row with several columns is returned as a
@@ -263,25 +285,29 @@ impl Function {
     pub fn call_set(&self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<Vec<Value>> {
         let rows = match &self.body {
             _ if self.skips(arguments) => return Ok(Vec::new()),
-            Implementation::Kernel(_) | Implementation::Comparison(_) | Implementation::Expression(_) => {
+            Implementation::Kernel(_)
+            | Implementation::Comparison(_)
+            | Implementation::NameLookup(_)
+            | Implementation::Expression(_) => {
                 return Ok(vec![self.call(arguments, runtime)?]);
             }
             Implementation::Routine(function) => {
-                runtime.activate();
-                let values = Session::call_function(runtime, *function, &self.argument_types, self.result, arguments);
-                return values.map_err(errors::reword);
+                self.activate(runtime);
+                return Session::call_function(runtime, *function, &self.argument_types, self.result, arguments);
+            }
+            Implementation::GrantedRoutine(function) => {
+                self.activate(runtime);
+                let types = (&self.argument_types[..], self.result);
+                return runtime.user_functions()?.values(runtime, *function, types, arguments, true);
             }
             Implementation::SetKernel(kernel) => kernel(&self.call_info(runtime), arguments),
-            Implementation::Query(query) => {
-                rupg_exec::prepare(Query::clone(query), runtime)?.run_unchecked(arguments, runtime)
-            }
             Implementation::Missing => self.check_exists().map(|()| Vec::new()),
         };
         let value = |mut values: Vec<Value>| match &self.result_row {
             Some(shape) => Value::Record(Box::new(Record { values, ..shape.clone() })),
             None => values.pop().unwrap_or(Value::Null),
         };
-        Ok(rows.map_err(errors::reword)?.into_iter().map(value).collect())
+        Ok(rows?.into_iter().map(value).collect())
     }
 
     /// Starts a user-defined set-returning function, and returns a stream that computes its values on demand. Returns
@@ -295,9 +321,7 @@ impl Function {
         match (&self.body, runtime.functions) {
             (Implementation::Routine(function), Some(functions)) if !self.skips(arguments) => {
                 runtime.activate();
-                functions
-                    .stream(runtime, *function, (&self.argument_types, self.result), arguments, is_in_from)
-                    .map_err(errors::reword)
+                functions.stream(runtime, *function, (&self.argument_types, self.result), arguments, is_in_from)
             }
             _ => Ok(None),
         }
@@ -307,13 +331,20 @@ impl Function {
     pub fn skips(&self, arguments: &[Value]) -> bool {
         // Never skip an unimplemented function, even for NULL arguments. FlareDB's list of unimplemented functions is
         // generated by calling every function with NULLs and seeing which calls fail.
-        self.row.strict
+        self.row.is_strict
             && arguments.iter().any(|argument| matches!(argument, Value::Null))
             && !matches!(self.body, Implementation::Missing)
     }
 
+    /// Registers the types that the function's implementation may look up.
+    #[inline]
+    fn activate(&self, runtime: &Runtime<'_>) {
+        runtime.activate();
+        self.user_types.iter().for_each(|ty| kernel::register_type(*ty));
+    }
+
     fn call_info<'a>(&'a self, session: &'a Runtime<'_>) -> Call<'a> {
-        session.activate();
+        self.activate(session);
         Call { session, args: &self.argument_types, ret: self.result, variadic: self.is_variadic, want: None }
     }
 }
@@ -333,27 +364,19 @@ fn check_memory_for_copies(value: &Value, runtime: &Runtime<'_>) -> Result<()> {
 }
 
 /// Returns the implementation of a built-in function that is defined in SQL rather than in native code.
-fn sql_body(function: u32, types: &[u32], runtime: &Runtime<'_>) -> Result<Implementation> {
-    Ok(match rupg_func::function_body(function, types, runtime)? {
-        Some(rupg_analyze::Body::Value(expr)) if tree::has_subquery(&expr) => {
-            Implementation::Query(Box::new(Query { targets: vec![tree::target(expr)], ..Query::default() }))
-        }
-        Some(rupg_analyze::Body::Value(expr)) => Implementation::Expression(Scalar::new(expr)),
-        Some(rupg_analyze::Body::Query(mut query)) => {
-            if function == overrides::TS_DEBUG {
-                overrides::replace_in_query(&mut query);
-            }
-            Implementation::Query(query)
-        }
-        Some(rupg_analyze::Body::Statements(_)) | None => Implementation::Missing,
+fn sql_body(function: &catalog::Function, types: &[u32], runtime: &Runtime<'_>) -> Result<Implementation> {
+    if function.language != oids::SQL {
+        return Ok(Implementation::Missing);
+    }
+    let mut body = runtime.catalog().function_body(function, types, runtime.session_snapshot)?;
+    Ok(match body.pop().filter(tree::is_select_list).and_then(|mut query| query.targets.pop()) {
+        Some(value) => Implementation::Expression(Scalar::new(value.expr)),
+        None => Implementation::Routine(function.oid),
     })
 }
 
 /// Returns a function's signature as error messages show it, such as `lower(text)`.
-pub(crate) fn signature(row: &ProcRow) -> String {
-    format!(
-        "{}({})",
-        row.name,
-        Vec::from_iter(row.argtypes.iter().map(|type_oid| rupg_types::format_type(*type_oid))).join(", ")
-    )
+pub(crate) fn signature(row: &catalog::Function) -> String {
+    let types = Vec::from_iter(row.input_types.iter().map(|type_oid| rupg_types::format_type(*type_oid)));
+    format!("{}({})", row.name, types.join(", "))
 }

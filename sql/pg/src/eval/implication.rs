@@ -2,13 +2,13 @@
 
 use std::cmp::Ordering;
 
-use rupg_analyze::{BoolOp, Expr, ExprKind};
 use rupg_types::Value;
 
 use super::predicate::{Predicate, Test};
 use crate::{
     collation::without_key,
     functions::operators::{Strategy, compare, is_same},
+    tree::{BoolOp, Expr, ExprKind},
 };
 
 /// Returns whether `premises` together provably imply `claim`. None of the expressions may be volatile.

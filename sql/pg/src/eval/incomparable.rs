@@ -3,12 +3,11 @@
 //!
 //! The analyser cannot detect this, because it does not know the fields of an anonymous row.
 
-use rupg_analyze::types::element;
 use rupg_common::{Error, Result, SqlState};
-use rupg_func::base_type;
 use rupg_types::{Value, format_type, oid};
 
 use super::{fast_path, key_encoding::KeyEncoding};
+use crate::tree::{base_type, element_type as element};
 
 /// The built-in types without a B-tree operator class.
 const UNORDERED_TYPES: [u32; 14] = [

@@ -11,10 +11,10 @@ use rupg_types::{
 
 use super::fast_path;
 use crate::{
-    Runtime, SessionSnapshot,
-    catalog::types::install_types_for,
+    Runtime, SessionSnapshot, catalog,
     extensions::base_type,
     functions::operators::order_class,
+    kernel::register_type,
     values::{io, keys},
 };
 
@@ -44,7 +44,7 @@ pub(super) enum KeyEncoding {
 /// The type must not be a domain.
 pub fn has_stored_sort_key(type_oid: u32) -> bool {
     let is_built_in =
-        |row: &&builtin::TypeRow| row.oid < rupg_catalog::FIRST_NORMAL_OID && matches!(row.kind, b'b' | b'r' | b'm');
+        |row: &&builtin::TypeRow| row.oid < crate::oids::FIRST_USER && matches!(row.kind, b'b' | b'r' | b'm');
     builtin::type_by_oid(type_oid).filter(is_built_in).is_some_and(|row| match row.category {
         b'A' => has_stored_sort_key(row.elem),
         _ => !matches!(type_oid, oid::TSVECTOR | oid::TSQUERY | oid::BIT | oid::VARBIT),
@@ -72,13 +72,13 @@ pub fn has_binary_order(type_oid: u32) -> bool {
 /// `binary` is invalid, or if the value contains a type whose order may change, such as an enum.
 pub fn key_prefix(type_oid: u32, binary: &[u8]) -> Vec<u8> {
     thread_local!(static DEFAULT_SNAPSHOT: SessionSnapshot = SessionSnapshot::default());
-    install_types_for(type_oid);
+    register_type(type_oid);
     if !KeyEncoding::of(type_oid).is_stable() || has_binary_order(type_oid) {
         return Vec::new();
     }
     // The bytes may be the bound of an index scan rather than a stored value, so they need not be valid for a domain or
     // for `cidr`. Decode them as the domain's base type or as `inet`, which accept more values.
-    let base_oid = match rupg_func::base_type(type_oid) {
+    let base_oid = match crate::tree::base_type(type_oid) {
         oid::CIDR => oid::INET,
         base => base,
     };
@@ -106,15 +106,13 @@ fn has_stable_fields(value: &Value) -> bool {
 /// Returns true if stored keys of this type, each a [`key_prefix`] followed by the binary format, always sort in SQL
 /// order. This is false for `tsquery`, for example, because equal values may have different keys.
 pub fn has_prefix_order(type_oid: u32, runtime: &Runtime<'_>) -> bool {
-    let base_oid = rupg_func::base_type(type_oid);
+    runtime.activate();
+    let base_oid = crate::tree::base_type(type_oid);
     let is_usable = KeyEncoding::of(type_oid).is_stable() && base_oid != oid::TSQUERY;
     let Some(row) = builtin::type_by_oid(base_oid).filter(|_| is_usable) else { return false };
     if row.kind == b'c' {
-        let fields = rupg_analyze::row_type_fields(runtime, base_oid);
-        // A dropped attribute has the type 0.
-        return fields.is_some_and(|all| {
-            all.iter().all(|(_, field_type, _)| *field_type == 0 || has_prefix_order(*field_type, runtime))
-        });
+        let fields = catalog::fields(base_oid);
+        return fields.is_some_and(|all| all.columns.iter().all(|field| has_prefix_order(field.ty, runtime)));
     }
     let inner = builtin::range_subtype(base_oid).or_else(|| builtin::multirange_range(base_oid)).unwrap_or(row.elem);
     inner == 0 || has_prefix_order(inner, runtime)
@@ -122,6 +120,7 @@ pub fn has_prefix_order(type_oid: u32, runtime: &Runtime<'_>) -> bool {
 
 /// The oids and names of an enum's labels in their order. `None` for another type.
 pub fn enum_labels(type_oid: u32) -> Option<&'static [(u32, String)]> {
+    register_type(type_oid);
     builtin::enum_labels(type_oid)
 }
 
@@ -141,6 +140,7 @@ impl KeyEncoding {
             oid::OIDVECTOR => KeyEncoding::OidVector,
             _ if base_type::find_by_oid(type_oid).is_some() => KeyEncoding::Extension(type_oid),
             _ => {
+                register_type(type_oid);
                 let inner = match builtin::type_by_oid(type_oid).map(|row| (row.kind, row)) {
                     Some((b'e', _)) => return KeyEncoding::Enum,
                     Some((b'd', row)) => Some(row.base),

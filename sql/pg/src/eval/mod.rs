@@ -14,44 +14,50 @@ mod compiler;
 mod conditional;
 mod constructor;
 mod container;
-pub(crate) mod decimal;
+mod domain;
 mod environment;
 pub(crate) mod fast_path;
 pub(crate) mod function;
 pub mod implication;
 mod incomparable;
-mod jsonb;
+mod json_mutability;
+mod jsonb_subscript;
 mod key_encoding;
 mod node;
 pub mod predicate;
-mod regex_match;
 mod serialization;
 mod set_call;
 mod sort_order;
 mod sql_json;
 mod subscript;
+pub mod support;
 #[cfg(test)]
 mod tests;
+mod xml;
 
 use std::{
     fmt,
     sync::{Arc, OnceLock},
 };
 
-use rupg_analyze::{Expr, ExprKind, JoinRow, Var};
 use rupg_common::Result;
 use rupg_types::Value;
 
-pub use crate::query::json_mutability::is_mutable_json;
 use compiler::Compiler;
 pub(crate) use constructor::append_subarray;
 pub use constructor::{array_of, record_of};
+pub use domain::{check_domains, domain_violation};
 pub use environment::{ColumnId, Environment, Memo, RowEnvironment, SubplanId};
+pub use fast_path::{compare, integer_value, is_comparable};
 pub use incomparable::{RowField, RowShapes, dissimilar_fields, incomparable_field, no_comparison, row_fields};
+pub use json_mutability::is_mutable_json;
 pub use key_encoding::{
     enum_labels, has_binary_order, has_prefix_order, has_stored_sort_key, key_prefix, stored_sort_key,
 };
 use node::{CompiledExpr, EvalScope};
+
+use crate::tree::{Expr, ExprKind, JoinRow, Var};
+
 pub use serialization::{deserialize, serialize, value_bytes};
 pub use set_call::{SetCall, SetRows};
 pub use sort_order::SortOrder;

@@ -1,15 +1,22 @@
 //! Recognises conditions that test one expression (the subject) against a value, such as `a < 5` or `a IN (1, 2)`.
 //! Index matching, partition pruning and selectivity estimation work on this form.
 
-use rupg_analyze::{BoolOp, BoolTest, Expr, ExprKind};
 use rupg_types::{Value, oid};
 
-use crate::functions::operators::{
-    Operator, Strategy, datetime_bound, element_type, is_row_type, is_same, order_class, without_relabeling,
+use crate::{
+    functions::operators::{
+        Operator, Strategy, datetime_bound, element_type, is_row_type, is_same, order_class, without_relabeling,
+    },
+    tree::{BoolOp, BoolTest, Expr, ExprKind},
 };
 
-static TRUE: Expr = Expr { kind: ExprKind::Const(Value::Bool(true)), ty: oid::BOOL, typmod: -1, location: None };
-static FALSE: Expr = Expr { kind: ExprKind::Const(Value::Bool(false)), ty: oid::BOOL, typmod: -1, location: None };
+const fn truth_value(value: bool) -> Expr {
+    let kind = ExprKind::Const(Value::Bool(value));
+    Expr { kind, ty: oid::BOOL, typmod: -1, collation: 0, input_collation: 0, location: None }
+}
+
+static TRUE: Expr = truth_value(true);
+static FALSE: Expr = truth_value(false);
 
 /// A condition that is true exactly when its subject passes a test.
 #[derive(Clone, Debug)]
@@ -108,7 +115,7 @@ impl<'a> Predicate<'a> {
             ExprKind::BooleanTest(subject, BoolTest::IsFalse) => truth(subject, &FALSE),
             ExprKind::Bool(BoolOp::Not, parts) => truth(parts.first()?, &FALSE),
             ExprKind::Bool(BoolOp::Or, arms) => Self::from_equalities(arms, reads_row),
-            ExprKind::ScalarArrayOp { func, any: true, args } => {
+            ExprKind::ScalarArrayOp { func, any: true, args, .. } => {
                 let (operator, [subject, array]) = (Operator::of_function(*func)?, &args[..]) else { return None };
                 let (class, other) = operator.classes(subject.ty, element_type(array.ty));
                 let test = match &array.kind {

@@ -5,16 +5,18 @@
 
 use std::{sync::Arc, vec};
 
-use rupg_analyze::{Column, Expr, ExprKind};
 use rupg_common::Result;
 use rupg_func::{Call, SetKernel};
 use rupg_types::{Value, oid};
 
 use super::{Environment, LazyCompiledExpr, Scalar, function::Function};
 use crate::{
-    compat::column_definitions::{self, ResultColumn},
-    functions::{overrides, sizes},
+    functions::{
+        column_definitions::{self, ResultColumn},
+        overrides, sizes,
+    },
     runtime::ValueStream,
+    tree::{Column, Expr, ExprKind},
 };
 
 /// The batch size of `generate_series` over timestamps or numerics: the number of values that one call into the rupg
@@ -42,7 +44,7 @@ pub struct SetCall {
 enum CompiledCall {
     Set(Box<Function>, Vec<Scalar>),
     Single(Scalar),
-    /// JSON_TABLE, which evaluates to the array of its rows.
+    /// JSON_TABLE or XMLTABLE, which evaluates to the array of its rows.
     Table(Scalar),
 }
 
@@ -56,10 +58,14 @@ impl SetCall {
     pub fn in_from(expr: Expr, columns: &[Column]) -> Self {
         let is_scalar = matches!(columns, [only] if only.ty == expr.ty);
         // A function's rows already have the types of its columns.
-        let returns_any_row =
-            !is_scalar && expr.ty == oid::RECORD && !matches!(expr.kind, ExprKind::Func(_) | ExprKind::JsonTable(_));
-        let field =
-            |column: &Column| ResultColumn { name: String::new(), oid: rupg_func::base_type(column.ty), type_mod: -1 };
+        let returns_any_row = !is_scalar
+            && expr.ty == oid::RECORD
+            && !matches!(expr.kind, ExprKind::Func(_) | ExprKind::JsonTable(_) | ExprKind::XmlTable(_));
+        let field = |column: &Column| ResultColumn {
+            name: String::new(),
+            oid: crate::tree::base_type(column.ty),
+            type_mod: -1,
+        };
         let checked_columns = returns_any_row.then(|| columns.iter().map(field).collect());
         let width = (!is_scalar).then_some(columns.len());
         SetCall { program: LazyCompiledExpr::new(expr), column_count: width, is_in_from: true, checked_columns }
@@ -74,10 +80,10 @@ impl SetCall {
     pub fn start(&self, environment: &mut dyn Environment) -> Result<SetRows> {
         let program = self.program.get(|expr| match &expr.kind {
             ExprKind::Func(call) if call.retset => {
-                let (function, arguments) = Function::of_call(call, expr.ty, environment.runtime())?;
-                Ok(CompiledCall::Set(Box::new(function), arguments.iter().cloned().map(Scalar::new).collect()))
+                let function = Function::of_call(call, expr.ty, environment.runtime())?;
+                Ok(CompiledCall::Set(Box::new(function), call.args.iter().cloned().map(Scalar::new).collect()))
             }
-            ExprKind::JsonTable(_) => Ok(CompiledCall::Table(Scalar::new(expr.clone()))),
+            ExprKind::JsonTable(_) | ExprKind::XmlTable(_) => Ok(CompiledCall::Table(Scalar::new(expr.clone()))),
             _ => Ok(CompiledCall::Single(Scalar::new(expr.clone()))),
         })?;
         let source = match program {
@@ -128,7 +134,7 @@ impl SetRows {
                     && !record.types.iter().eq(columns.iter().map(|column| &column.oid))
                 {
                     environment.runtime().activate();
-                    let types = Vec::from_iter(record.types.iter().copied().map(rupg_func::base_type));
+                    let types = Vec::from_iter(record.types.iter().copied().map(crate::tree::base_type));
                     column_definitions::check(&types, columns)?;
                 }
                 *row = record.values;
@@ -192,7 +198,7 @@ impl ValueSource {
                     next,
                     last,
                     step,
-                    is_int4: function.row.rettype == rupg_types::oid::INT4,
+                    is_int4: function.row.result == rupg_types::oid::INT4,
                 });
             }
             if let Some(kernel) = rupg_func::set_kernel(function.row.oid) {

@@ -2,17 +2,17 @@
 
 use std::cmp::Ordering;
 
-use rupg_analyze::SortGroup;
-use rupg_catalog::FIRST_NORMAL_OID;
 use rupg_common::Result;
-use rupg_func::base_type;
 use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
 use super::{fast_path, function::Function, incomparable::is_anonymous, key_encoding::KeyEncoding};
 use crate::{
     Runtime,
-    collation::{Collator, TextComparison},
+    collation::Collator,
+    functions::collations::values::TextComparison,
+    oids::FIRST_USER,
+    tree::{SortGroup, base_type},
 };
 
 /// The order of one sort or grouping key. Two types that compare alike, such as `int4` and `int8`, have equal
@@ -26,6 +26,8 @@ pub struct SortOrder {
     /// The values are anonymous rows or arrays of them, so two of them may have fields of different types.
     pub has_anonymous_rows: bool,
     encoding: KeyEncoding,
+    /// The base type if it is user-defined, or else 0.
+    user_type: u32,
     /// The order of the texts in the values. `None` for the order of their bytes.
     pub collator: Option<Collator>,
     /// For ORDER BY … USING with a non-default order: the operator's function and its operand type.
@@ -43,11 +45,10 @@ pub(crate) fn compare_default(type_oid: u32, left: &Value, right: &Value) -> Res
 impl SortOrder {
     /// The order of an item of ORDER BY, GROUP BY or DISTINCT over values of this type.
     pub fn new(type_oid: u32, item: &SortGroup) -> Self {
-        let operator = builtin::operator_by_oid(item.operator);
-        let name = operator.map_or("<", |row| row.name);
+        let operator = crate::catalog::operator(item.operator);
+        let name = operator.as_ref().map_or("<", |row| row.name.as_str());
         let collator = Collator::of_item(item);
-        let is_default =
-            collator.is_some() || item.sort < FIRST_NORMAL_OID && matches!(name, "<" | ">" | "~<~" | "~>~");
+        let is_default = collator.is_some() || item.sort < FIRST_USER && matches!(name, "<" | ">" | "~<~" | "~>~");
         SortOrder {
             descending: name.contains('>'),
             nulls_first: item.nulls_first,
@@ -64,6 +65,7 @@ impl SortOrder {
             nulls_first: false,
             has_anonymous_rows: is_anonymous(type_oid),
             encoding: KeyEncoding::of(type_oid),
+            user_type: Some(base_type(type_oid)).filter(|base| *base >= FIRST_USER).unwrap_or(0),
             collator: None,
             using_operator: None,
         }
@@ -80,7 +82,7 @@ impl SortOrder {
         };
         let operator =
             builtin::operators_named("=").find(|row| row.code == function && (row.can_hash || row.can_merge))?;
-        if function >= FIRST_NORMAL_OID || family(operator.left) != family(operator.right) {
+        if function >= FIRST_USER || family(operator.left) != family(operator.right) {
             return None;
         }
         match builtin::type_by_oid(operator.left)?.kind {
@@ -132,6 +134,7 @@ impl SortOrder {
             // Encoding these values may look up user-defined types, so register the statement's types with the rupg
             // library first.
             runtime.activate();
+            crate::kernel::register_type(self.user_type);
         }
         bytes.push(1);
         let start = bytes.len();

@@ -2,7 +2,6 @@
 //!
 //! `name`, `point`, `lseg`, `box` and `line` act as fixed-length arrays, which are 0-based and cannot be sliced.
 
-use rupg_analyze::{Expr, ExprKind, Subscript};
 use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Array, ArrayDim, NAME_MAX_BYTES, Value, oid};
 
@@ -11,7 +10,10 @@ use super::{
     constructor::as_element,
     node::{CompiledExpr, EvalScope, malformed_expr_error},
 };
-use crate::parse::parsed::not_yet;
+use crate::{
+    parse::parsed::not_yet,
+    tree::{Expr, ExprKind, Subscript},
+};
 
 /// The subscripts of an array access, with one bound per dimension. A bound is `None` where a slice omits it, as in
 /// `a[:3]`.
@@ -135,6 +137,15 @@ fn reads_old_value(source: &Expr) -> bool {
 
 impl Compiler<'_> {
     pub fn subscript(self, subscript: &Subscript) -> Result<CompiledExpr> {
+        // Of the extensions' types only `hstore` has subscripts.
+        if crate::types::is_of_extension(subscript.container.ty) {
+            let operands = [&subscript.container].into_iter().chain(subscript.bounds()).chain(&subscript.assign);
+            let operands = self.compile_all(operands)?;
+            return Ok(CompiledExpr::computation(move |scope| {
+                let values = super::node::eval_all(&operands, scope)?;
+                crate::extensions::hstore::subscript(&values[0], &values[1], values.get(2))
+            }));
+        }
         let compile = |bounds: &Vec<Option<Expr>>| -> Result<Vec<Option<CompiledExpr>>> {
             bounds.iter().map(|bound| bound.as_ref().map(|bound| self.compile(bound)).transpose()).collect()
         };
@@ -153,7 +164,7 @@ impl Compiler<'_> {
             }));
         };
         let is_fixed = matches!(
-            rupg_func::base_type(subscript.container.ty),
+            crate::tree::base_type(subscript.container.ty),
             oid::NAME | oid::POINT | oid::LSEG | oid::BOX | oid::LINE
         );
         let (reads_old, source) = (reads_old_value(source), self.compile(source)?);

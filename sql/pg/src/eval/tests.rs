@@ -1,12 +1,10 @@
-//! Compares FlareDB's evaluator with the rupg library's, which interprets the same trees with the same function
-//! implementations but has no fast paths.
+//! Compares the evaluator's fast paths and key encodings with the kernels.
 
-use std::sync::Arc;
+use rupg_func::Call;
+use rupg_pgcatalog::builtin;
 
-use rupg_analyze::Params;
-
-use super::*;
-use crate::{AnalyzerCatalog, NoHost, Runtime, SessionSnapshot, parse};
+use super::{function::Function, *};
+use crate::{Runtime, SessionSnapshot, catalog, functions::operators::default_operators, oids::PG_CATALOG};
 
 /// Each type with its sample values, separated by semicolons. NULL is added to them.
 const SAMPLES: &[(&str, &str)] = &[
@@ -21,8 +19,6 @@ const SAMPLES: &[(&str, &str)] = &[
     ("bpchar", ";a;a ;a\t;b"),
     ("bytea", "\\x;\\x00;\\x0000;\\x0001;\\x01;\\xff"),
     ("oid", "0;1;4294967295"),
-    // These samples have eight digits after the slash, so that rupg, which pads to that length, formats them like
-    // PostgreSQL 15.
     ("pg_lsn", "0/10000000;0/10000001;FFFFFFFF/10000000"),
     ("date", "1999-12-31;2000-01-01;infinity"),
     ("timestamp", "1999-12-31 23:00;2000-01-01;-infinity"),
@@ -30,8 +26,8 @@ const SAMPLES: &[(&str, &str)] = &[
     ("interval", "1 month;30 days;-1 hour;0"),
     ("inet", "10.0.0.0/8;10.1.0.0/8;10.0.0.0/16;9.255.0.0/16;0.0.0.0/0;::1;::/0"),
     ("oidvector", "1 2;2;1 3"),
-    ("int4[]", "{};{1};{1,2,3};{1,NULL};{{1,2},{3,0}};{1,2,3,0};[0:2]={1,2,3}"),
-    ("bpchar[]", "{a};{\"a \"};{a,b}"),
+    ("_int4", "{};{1};{1,2,3};{1,NULL};{{1,2},{3,0}};{1,2,3,0};[0:2]={1,2,3}"),
+    ("_bpchar", "{a};{\"a \"};{a,b}"),
     ("numrange", "empty;(,);(,1];[1,);[1,2);[1.0,2];(1,2)"),
     ("int4multirange", "{};{[1,2)};{[1,2),[4,5)};{[1,3)}"),
     ("tsvector", ";a;b;ab;a:1;a:1A;a:2;a:1,2;a b"),
@@ -42,105 +38,62 @@ const SAMPLES: &[(&str, &str)] = &[
     ),
 ];
 
-/// The test cases: parameter type signatures separated by commas, and the expressions to evaluate for them, separated
-/// by semicolons.
-const EXPRESSIONS: &[(&str, &str)] = &[
-    ("bool bool", "$1 AND $2;$1 OR NOT $2;$1 IS TRUE OR $2 IS UNKNOWN;$1 IS NOT FALSE AND $2 IS NOT NULL"),
-    ("int2 int2,int2 int4,int4 int4,int4 int8,int8 int8", "$1 + $2;$1 - $2;$1 * $2;$1 / $2;$1 % $2"),
-    // For an infinite number modulo 0, rupg returns NaN where PostgreSQL fails.
-    ("numeric numeric", "$1 + $2;$1 - $2;$1 * $2;$1 / $2;$1 % nullif($2, 0)"),
-    ("float8 float8,float4 float8", "$1 + $2;$1 - $2;$1 * $2;$1 / $2"),
-    ("int2 int8,float4 float8,date timestamp", "$1 < $2;$1 = $2;$1 >= $2;($1, $2) < ($2, $1)"),
-    ("int2,int4,int8,numeric", "$1::int2;$1::int4;$1::int8;$1::float8;$1::numeric;$1::text"),
-    ("int2,int4", "$1::oid;$1::oid::int4;ARRAY[$1]::oid[];ARRAY[$1, 1]::text[]"),
-    ("int4", "$1 = ANY ('{9,8,7,6,5,4,2147483647,2,1}');$1 <> ALL ('{9,8,7,6,5,4,-2147483648,2,NULL}')"),
-    ("int4", "('abc'::name)[$1];(point '(1,2)')[$1];(box '(1,2),(3,4)')[$1];make_interval(days => $1)"),
-    ("text text", "$1 || $2;$1 LIKE $2;$1 NOT LIKE $2;concat(VARIADIC ARRAY[$1, $2]);xmlelement(name a, $1, $2)"),
-    ("jsonb text", "$1 -> $2;$1 ->> $2;$1::text || $2"),
-    ("int4[] int4", "$1[$2];$1[$2][1];$1[:$2];$1[$2:2];$1[1:2][$2:];$2 = ANY ($1);$2 > ALL ($1)"),
-    ("int4 int4", "CASE $1 WHEN CASE $2 WHEN 1 THEN 2 END THEN 5 WHEN $2 THEN 1 / $1 ELSE $2 END;ROW($1, $2)"),
-];
-
-/// The expressions that are tested for every sample type, separated by semicolons. `$1` and `$2` have that type.
-const FOR_ALL_TYPES: &str = "$1 = $2;$1 <> $2;$1 <= $2;$1 > $2;$1 IS DISTINCT FROM $2;nullif($1, $2);greatest($1, $2);\
-    least($1, $2);coalesce($1, $2);ARRAY[$1, $2];ROW($1, $2) IS NULL;ROW($1, $2) IS NOT NULL;to_jsonb($1)";
-
-fn with_runtime(test: impl FnOnce(&Runtime<'_>)) {
-    test(&Runtime::new(&SessionSnapshot::default(), &Arc::new(AnalyzerCatalog::new()), &NoHost));
-}
-
-fn analyze(text: &str, types: Vec<u32>, runtime: &Runtime<'_>) -> Expr {
-    let statement = parse(&format!("SELECT {text}")).unwrap().remove(0);
-    let query = rupg_analyze::analyze(&statement.node, runtime, &Params { types, variable: false });
-    query.unwrap_or_else(|error| panic!("{text}: {error}")).targets.remove(0).expr
-}
-
-fn samples(name: &str, runtime: &Runtime<'_>) -> (u32, Vec<Value>) {
-    let type_oid = analyze(&format!("NULL::{name}"), Vec::new(), runtime).ty;
-    let texts = SAMPLES.iter().find(|(candidate, _)| *candidate == name).unwrap().1.split(';');
-    (type_oid, texts.map(|text| rupg_func::input(type_oid, text, -1, runtime).unwrap()).chain([Value::Null]).collect())
-}
-
-fn by_rupg(expr: &Expr, parameters: &[Value], runtime: &Runtime<'_>) -> Result<Value> {
-    let mut expr = expr.clone();
-    expr.each_mut(0, &mut |part, _| {
-        if let ExprKind::Param(number) = part.kind {
-            part.kind = ExprKind::Const(parameters[number - 1].clone());
-        }
-        false
-    });
-    rupg_exec::evaluate(&expr, runtime)
-}
-
-/// Checks that FlareDB's evaluator and the rupg library's give the same results for `expressions`, for all combinations
-/// of the sample values.
-fn compare(signature: &str, expressions: &str, runtime: &Runtime<'_>) {
-    let (types, values): (Vec<_>, Vec<_>) = signature.split(' ').map(|name| samples(name, runtime)).unzip();
-    let rows = values.iter().fold(vec![Vec::new()], |rows, column| {
-        rows.iter().flat_map(|row| column.chunks(1).map(move |value| [&row[..], value].concat())).collect()
-    });
-    let describe =
-        |result: Result<Value>| format!("{:?}", result.map_err(|error| (error.state(), error.message().to_owned())));
-    for text in expressions.split(';') {
-        let scalar = Scalar::new(analyze(text, types.clone(), runtime));
-        for row in &rows {
-            let ours = scalar.eval(&mut RowEnvironment::new(&[], row, runtime));
-            assert_eq!(
-                describe(ours),
-                describe(by_rupg(scalar.expr(), row, runtime)),
-                "{text} over {signature}: {row:?}"
-            );
-        }
+/// Calls `test` with the oid and the sample values of each type.
+fn each_type(mut test: impl FnMut(u32, &[Value], &Runtime<'_>)) {
+    let session = SessionSnapshot::default();
+    let runtime = Runtime::without_catalog(&session);
+    for (name, texts) in SAMPLES {
+        let type_oid = catalog::builtin::type_named(PG_CATALOG, name).unwrap().oid;
+        let values = texts.split(';').map(|text| rupg_func::input(type_oid, text, -1, &runtime).unwrap());
+        test(type_oid, &Vec::from_iter(values.chain([Value::Null])), &runtime);
     }
 }
 
+fn pairs(values: &[Value]) -> impl Iterator<Item = (&Value, &Value)> {
+    values.iter().flat_map(move |left| values.iter().map(move |right| (left, right)))
+}
+
 #[test]
-fn values_and_errors_equal_those_of_rupg() {
-    with_runtime(|runtime| {
-        for (signatures, expressions) in EXPRESSIONS {
-            signatures.split(',').for_each(|signature| compare(signature, expressions, runtime));
+fn fast_paths_give_the_values_and_errors_of_the_kernels() {
+    let describe = |result: Result<Value>| format!("{:?}", result.map_err(|error| error.message().to_owned()));
+    each_type(|type_oid, values, runtime| {
+        for operator in builtin::operators().iter().filter(|row| [row.left, row.right] == [type_oid; 2]) {
+            let function = Function::new(operator.code, vec![type_oid; 2], operator.result, runtime).unwrap();
+            if function.fast_path.is_none() || crate::overrides::is_replaced(operator.code) {
+                continue;
+            }
+            let kernel = crate::compat::kernels::for_function(operator.code).unwrap();
+            let call =
+                Call { session: runtime, args: &[type_oid; 2], ret: operator.result, variadic: false, want: None };
+            for (left, right) in pairs(&values[..values.len() - 1]) {
+                let fast = match operator.result {
+                    rupg_types::oid::BOOL => {
+                        function.test(left, right, runtime).map(|truth| Value::Bool(truth.unwrap()))
+                    }
+                    _ => function.call_binary(left, right, runtime),
+                };
+                let general = kernel(&call, &[left.clone(), right.clone()]);
+                assert_eq!(describe(fast), describe(general), "{left:?} {} {right:?}", operator.name);
+            }
         }
-        SAMPLES.iter().for_each(|(name, _)| compare(&format!("{name} {name}"), FOR_ALL_TYPES, runtime));
     });
 }
 
 #[test]
 fn keys_compare_as_the_operators_do() {
-    with_runtime(|runtime| {
-        for (name, _) in SAMPLES {
-            let (type_oid, values) = samples(name, runtime);
-            let precedes = analyze("$1 < $2 OR ($1 IS NOT NULL AND $2 IS NULL)", vec![type_oid; 2], runtime);
-            for (left, right) in values.iter().flat_map(|left| values.iter().map(move |right| (left, right))) {
-                let is_less = by_rupg(&precedes, &[left.clone(), right.clone()], runtime).unwrap() == Value::Bool(true);
-                let mut order = SortOrder::ascending(type_oid);
-                for (first, second) in [(left, right), (right, left)] {
-                    let (mut low, mut high) = (Vec::new(), Vec::new());
-                    order.encode(first, runtime, &mut low).and(order.encode(second, runtime, &mut high)).unwrap();
-                    assert_eq!(low < high, is_less, "{first:?} and {second:?} by {order:?}");
-                    assert_eq!(high.starts_with(&low), low == high, "{first:?} is a prefix of {second:?}");
-                    assert_eq!(order.compare(first, second, runtime).unwrap(), low.cmp(&high));
-                    (order.descending, order.nulls_first) = (true, true);
-                }
+    each_type(|type_oid, values, runtime| {
+        let less = catalog::operator(default_operators(type_oid).unwrap().1).unwrap().function;
+        let less = Function::new(less, vec![type_oid; 2], rupg_types::oid::BOOL, runtime).unwrap();
+        for (left, right) in pairs(values) {
+            let is_less = !left.is_null() && less.test(left, right, runtime).unwrap().unwrap_or(true);
+            let mut order = SortOrder::ascending(type_oid);
+            for (first, second) in [(left, right), (right, left)] {
+                let (mut low, mut high) = (Vec::new(), Vec::new());
+                order.encode(first, runtime, &mut low).and(order.encode(second, runtime, &mut high)).unwrap();
+                assert_eq!(low < high, is_less, "{first:?} and {second:?} by {order:?}");
+                assert_eq!(high.starts_with(&low), low == high, "{first:?} is a prefix of {second:?}");
+                assert_eq!(order.compare(first, second, runtime).unwrap(), low.cmp(&high));
+                (order.descending, order.nulls_first) = (true, true);
             }
         }
     });
@@ -148,12 +101,11 @@ fn keys_compare_as_the_operators_do() {
 
 #[test]
 fn serialized_values_come_back_exactly() {
-    with_runtime(|runtime| {
-        let row = analyze("ROW('strict $.a ? (@ like_regex \"b\")'::jsonpath, repeat('x', 255))", Vec::new(), runtime);
-        let row = by_rupg(&named_row(vec!["inner".to_owned()], vec![row], 0), &[], runtime).unwrap();
-        for value in SAMPLES.iter().flat_map(|(name, _)| samples(name, runtime).1).chain([row]) {
+    each_type(|type_oid, values, _| {
+        let row = record_of(vec![type_oid; values.len()], values.to_vec());
+        for value in values.iter().chain([&row, &Value::Text("x".repeat(255))]) {
             let mut bytes = Vec::new();
-            serialize(&value, &mut bytes);
+            serialize(value, &mut bytes);
             let mut rest = &bytes[..];
             assert_eq!(format!("{:?}", deserialize(&mut rest).unwrap()), format!("{value:?}"));
             assert!(rest.is_empty() && deserialize(&mut &bytes[..bytes.len() - 1]).is_err());

@@ -4,13 +4,12 @@ use std::{collections::BTreeMap, iter::Peekable, str::Chars};
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::Call;
-use rupg_pgcatalog::builtin;
 use rupg_types::{Array, ArrayDim, Record, Recv, Value, oid};
 
 use super::{
     Extension,
     base_type::{BaseType, forms},
-    make_array, object_names, text_argument,
+    make_array, text_argument,
 };
 
 pub(super) const EXTENSION: Extension = Extension {
@@ -241,6 +240,20 @@ fn sort_key(text: &str) -> Result<String> {
     Ok(key)
 }
 
+/// Evaluates `container[key]`, or with `assigned` the container after an assignment to it.
+pub(crate) fn subscript(container: &Value, key: &Value, assigned: Option<&Value>) -> Result<Value> {
+    let old = Hstore::parse(container.as_str().unwrap_or_default())?;
+    match (key.as_str(), assigned) {
+        (key, None) => Ok(text_or_null(key.and_then(|key| old.get(key).flatten()))),
+        (Some(key), Some(new)) => {
+            Ok(Hstore::from_pairs([(key, new.as_str())].into_iter().chain(old.iter())).to_value())
+        }
+        (None, Some(_)) => {
+            Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "hstore subscript in assignment must not be null"))
+        }
+    }
+}
+
 fn hstore_argument(arguments: &[Value], at: usize) -> Result<Hstore> {
     Hstore::parse(text_argument(arguments, at))
 }
@@ -347,12 +360,9 @@ fn to_json(arguments: &[Value], result_type: u32, loose: bool) -> Result<Value> 
 /// Returns the first argument as a row, with the name and type modifier of each field. NULL yields a row of NULLs.
 /// Fails with 42804 for a non-row.
 fn record_argument(call: &Call<'_>, arguments: &[Value]) -> Result<(Record, Vec<(String, i32)>)> {
-    let type_row =
-        call.args.first().and_then(|argument_type| builtin::type_by_oid(rupg_func::base_type(*argument_type)));
-    let relation = type_row.and_then(|type_row| call.session.catalog()?.relation(type_row.relid));
-    let columns: Vec<_> =
-        relation.iter().flat_map(|relation| &relation.columns).filter(|column| !column.dropped).collect();
-    let record = match (arguments.first(), relation) {
+    let relation = call.args.first().and_then(|argument_type| crate::catalog::fields(*argument_type));
+    let columns = Vec::from_iter(relation.iter().flat_map(|relation| &relation.columns));
+    let record = match (arguments.first(), &relation) {
         (Some(Value::Record(record)), _) => Record::clone(record),
         (_, Some(_)) => Record::new(columns.iter().map(|column| column.ty).collect(), vec![Value::Null; columns.len()]),
         _ => return Err(Error::new(SqlState::DATATYPE_MISMATCH, "first argument must be a rowtype")),
@@ -368,9 +378,10 @@ fn record_argument(call: &Call<'_>, arguments: &[Value]) -> Result<(Record, Vec<
 fn from_record(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let ((record, fields), mut pairs) = (record_argument(call, arguments)?, Hstore::default());
     for ((field_type, value), (name, _)) in record.types.iter().zip(&record.values).zip(fields) {
-        let (mut out, value) = (Vec::new(), object_names::to_printable(*field_type, value, call.session));
+        let (mut out, (field_type, value)) =
+            (Vec::new(), crate::kernel::to_printable(*field_type, value, call.session));
         let output =
-            (!value.is_null()).then(|| rupg_func::output(*field_type, &value, call.session, &mut out)).transpose()?;
+            (!value.is_null()).then(|| rupg_func::output(field_type, &value, call.session, &mut out)).transpose()?;
         pairs.add(name, output.map(|()| String::from_utf8_lossy(&out).into_owned()));
     }
     Ok(pairs.to_value())

@@ -11,37 +11,38 @@
 //! To add an extension, write these two files and add a line to [`ALL`]. A function that the script declares but that
 //! has no implementation here fails with 0A000.
 
-pub(crate) mod base_type;
+pub mod base_type;
 mod btree_gin;
 mod btree_gist;
 mod citext;
 pub(crate) mod cube;
 mod earthdistance;
 mod fuzzystrmatch;
-mod hstore;
+pub(crate) mod hstore;
 pub(crate) mod ltree;
-pub(crate) mod object_names;
 pub mod pg_cron;
 mod pg_stat_statements;
 pub(crate) mod pg_trgm;
 mod pgcrypto;
-pub(crate) mod postgis;
-pub(crate) mod unaccent;
+pub mod postgis;
+pub mod unaccent;
 mod uuid_ossp;
 pub(crate) mod vector;
 pub mod vector_index;
 
-use std::{collections::HashMap, sync::LazyLock};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::{Arc, LazyLock},
+};
 
-use rupg_catalog::{Catalog, TsDictionary, TsTemplate};
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::Call;
-use rupg_pgcatalog::builtin;
 use rupg_sql::nodes::{AlterExtensionStmt, CommentStmt, DefElem, DropBehavior, Node, ObjectType};
 use rupg_types::{Array, Record, Value, oid};
 
 use self::base_type::BaseType;
 use crate::{
+    catalog::{self, Function, Volatility},
     oids::{C, object_of},
     parse::parsed::{ParsedStatement, not_yet, parse},
 };
@@ -149,13 +150,13 @@ pub fn settings() -> impl Iterator<Item = (&'static str, &'static str)> {
     ALL.iter().flat_map(|extension| extension.settings).copied()
 }
 
-/// Rows of `pg_available_extensions()`: name, version, location, comment.
+/// Rows of `pg_available_extensions()`: name, version, comment.
 pub(crate) fn available_extension_rows() -> Vec<Value> {
-    let types = vec![oid::NAME, oid::TEXT, oid::TEXT, oid::TEXT];
+    let types = vec![oid::NAME, oid::TEXT, oid::TEXT];
     let extensions = ALL.iter().map(|extension| (extension.name, extension.version, extension.comment));
     let rows = extensions.chain([("plpgsql", "1.0", "PL/pgSQL procedural language")]);
     let row = |(name, version, comment)| {
-        let values = [name, version, "$system", comment].map(Value::text);
+        let values = [name, version, comment].map(Value::text);
         Value::Record(Box::new(Record::new(types.clone(), values.to_vec())))
     };
     rows.map(row).collect()
@@ -261,131 +262,39 @@ impl Statement {
     }
 }
 
-/// A statement in an extension's script that creates a C function, a base type, or an operator class of its own access
-/// method. The rupg library supports none of them, so the statement is rewritten to create an `internal` function, a
-/// domain or a class of GiST. After it has run, [`NativeObjectStatement::mend`] corrects the catalog entry.
-pub(crate) struct NativeObjectStatement {
-    /// The statement that the rupg library runs in place of the original.
-    pub node: Node,
-    native_object: NativeObject,
-}
-
-enum NativeObject {
-    Function { library: String, symbol: String },
-    Type(&'static BaseType),
-    OperatorClass { method: u32 },
-}
-
-/// The placeholder `prosrc` with which an extension's C function is first created. [`NativeObjectStatement::mend`] finds the new
-/// function by this value, and sets the real one. No user would define a function as `shell_in`.
-const STAND_IN: &str = "shell_in";
-
-/// Recognises `CREATE FUNCTION … LANGUAGE c AS '$libdir/NAME' [, 'function']`, CREATE TYPE and CREATE OPERATOR CLASS of
-/// a known extension. Returns `None` for any other statement.
-pub(crate) fn recognize_native_object(node: &Node) -> Option<NativeObjectStatement> {
-    if let Some((base, node)) = base_type::catalog::declared_base_type(node) {
-        return Some(NativeObjectStatement { node, native_object: NativeObject::Type(base) });
-    }
-    if let Node::CreateOpClassStmt(create) = node {
-        let (method, mut create) = (access_method(create.amname.as_deref()?)?, create.clone());
-        create.amname = Some("gist".into());
-        return Some(NativeObjectStatement {
-            node: Node::CreateOpClassStmt(create),
-            native_object: NativeObject::OperatorClass { method },
-        });
-    }
-    let Node::CreateFunctionStmt(create) = node else { return None };
-    let mut create = create.clone();
-    let (mut found, mut is_c) = (None, false);
-    let last_name = create.funcname.iter().flatten().next_back();
-    let name = if let Some(Node::String(name)) = last_name { name.to_string() } else { return None };
-    for option in create.options.iter_mut().flatten() {
-        let Node::DefElem(option) = option else { continue };
-        match (option.defname.as_deref(), &mut option.arg) {
-            (Some("language"), Some(language @ Node::String(_))) => {
-                is_c = matches!(&*language, Node::String(language_name) if language_name.eq_ignore_ascii_case("c"));
-                *language = Node::String("internal".into());
-            }
-            (Some("as"), Some(Node::List(definition))) => {
-                let text = |at: usize| match definition.get(at) {
-                    Some(Some(Node::String(text))) => Some(text.to_string()),
-                    _ => None,
-                };
-                found = text(0).map(|library| (library, text(1).unwrap_or_else(|| name.clone())));
-                *definition = vec![Some(Node::String(STAND_IN.into()))];
-            }
-            _ => {}
-        }
-    }
-    let (library, symbol) = found.filter(|_| is_c)?;
-    extension_by_library(&library)?;
-    Some(NativeObjectStatement {
-        node: Node::CreateFunctionStmt(create),
-        native_object: NativeObject::Function { library, symbol },
-    })
-}
-
-fn extension_by_library(library: &str) -> Option<&'static Extension> {
+/// Returns the extension whose C library has this name, such as `$libdir/hstore`.
+pub fn by_library(library: &str) -> Option<&'static Extension> {
     named(library.strip_prefix("$libdir/")?)
 }
 
-impl NativeObjectStatement {
-    /// Corrects the catalog after the rewritten statement has run: turns the new `internal` function into a C function,
-    /// the new domain into the extension's base type, or the new operator class into one of the extension's method.
-    /// `rules` are those of the database's collation.
-    pub fn mend(self, catalog: &mut Catalog, rules: crate::collation::LetterRules) -> Result<()> {
-        let (library, symbol) = match self.native_object {
-            NativeObject::Function { library, symbol } => (library, symbol),
-            NativeObject::Type(base) => {
-                return base_type::catalog::install(citext::variant_for_rules(base, rules), catalog);
-            }
-            NativeObject::OperatorClass { method } => {
-                let class = catalog.opclasses().find(|class| object_of(class.oid) == object_of(catalog.next_oid()));
-                let class = class.map(|class| (class.oid, class.family));
-                let (class, family) = class.ok_or_else(|| Error::internal("an operator class was not made"))?;
-                catalog.alter_opclass(class, |class| class.method = method);
-                catalog.alter_opfamily(family, |family| family.method = method);
-                return Ok(());
-            }
-        };
-        let function = catalog.functions().find(|function| function.src == STAND_IN).cloned();
-        let function = function.ok_or_else(|| Error::internal(format!("the function {symbol} was not made")))?;
-        // A function that takes a `regdictionary` first, such as `unaccent`, needs a dictionary to name. So also create
-        // a text search dictionary and its template with the function's name.
-        if function.argtypes.first() == Some(&oid::REGDICTIONARY) {
-            let (name, namespace, owner) = (function.name, function.namespace, function.owner);
-            let (template, options) = (catalog.next_oid() + 1, Some(unaccent::OPTIONS.to_owned()));
-            catalog.create_ts_dictionary(TsDictionary {
-                oid: 0,
-                name: name.clone(),
-                namespace,
-                owner,
-                template,
-                options,
-            })?;
-            catalog.create_ts_template(TsTemplate { oid: 0, name, namespace, init: 0, lexize: function.oid })?;
-        }
-        catalog.alter_function(function.oid, |function| {
-            (function.lang, function.src, function.bin) = (C, symbol, library);
-        })
-    }
+/// Returns whether the function is an extension's C function, implemented in Rust here.
+pub fn is_native(function: u32) -> bool {
+    native_function(function).is_some()
 }
 
-/// Returns whether the function is an extension's C function, implemented in Rust here.
-pub(crate) fn is_native(function: u32) -> bool {
-    symbol(function).is_some()
+/// Returns the row of an extension's C function.
+fn native_function(function: u32) -> Option<Arc<Function>> {
+    object_of(function).and_then(|_| catalog::function(function)).filter(|row| row.language == C)
 }
 
 /// Returns the symbol (`pg_proc.prosrc`) of an extension's function.
-pub(crate) fn symbol(function: u32) -> Option<&'static str> {
-    object_of(function).and_then(|_| builtin::proc_by_oid(function)).map(|row| row.src).filter(|src| !src.is_empty())
+pub fn symbol(function: u32) -> Option<&'static str> {
+    /// The symbols of the scripts are few, so each is kept for good. A superuser can name others, which get none.
+    static SYMBOLS: LazyLock<HashSet<&str>> = LazyLock::new(|| {
+        let scripts = ALL.iter().flat_map(|extension| [extension.script, extension.additions]).chain([pg_cron::SCRIPT]);
+        let words = scripts.flat_map(|script| script.split(|sign: char| !sign.is_ascii_alphanumeric() && sign != '_'));
+        words.chain(base_type::runtime::FUNCTIONS.map(|(symbol, _)| symbol)).collect()
+    });
+    SYMBOLS.get(native_function(function)?.source.as_str()).copied()
 }
 
 /// Calls the extension function with this `pg_proc.oid`. Returns `None` if it is not an extension function.
-pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Option<Result<Vec<Value>>> {
-    let row = symbol(function).and_then(|_| builtin::proc_by_oid(function))?;
-    Some(call_by_symbol(row.src, call, arguments).map(|value| match value {
-        Value::Array(set) if row.retset => set.values.into_iter().map(|value| value.unwrap_or(Value::Null)).collect(),
+pub fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Option<Result<Vec<Value>>> {
+    let row = native_function(function)?;
+    Some(call_by_symbol(&row.source, call, arguments).map(|value| match value {
+        Value::Array(set) if row.returns_set => {
+            set.values.into_iter().map(|value| value.unwrap_or(Value::Null)).collect()
+        }
         value => vec![value],
     }))
 }
@@ -393,8 +302,8 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Optio
 /// Returns the body of an extension's immutable function that returns one value, so that a caller can look it up once.
 /// Returns `None` for any other function.
 pub(crate) fn immutable_kernel(function: u32) -> Option<rupg_func::Kernel> {
-    let row = object_of(function).and_then(|_| builtin::proc_by_oid(function))?;
-    body_of(row.src).filter(|_| row.volatile == b'i' && !row.retset)
+    let row = native_function(function)?;
+    body_of(&row.source).filter(|_| row.volatility == Volatility::Immutable && !row.returns_set)
 }
 
 fn body_of(symbol: &str) -> Option<NativeFunction> {
@@ -453,37 +362,31 @@ fn invalid_parameter_error(message: impl Into<String>) -> Error {
     Error::new(SqlState::INVALID_PARAMETER_VALUE, message.into())
 }
 
+/// Parses the modifier of a vector type: its number of dimensions, from 1 to `most`.
+fn dimensions_modifier(type_name: &str, words: &[String], most: i32) -> Result<i32> {
+    let [word] = words else { return Err(invalid_parameter_error("invalid type modifier")) };
+    match rupg_types::int4_in(word).map_err(rupg_func::type_error)? {
+        ..=0 => Err(invalid_parameter_error(format!("dimensions for type {type_name} must be at least 1"))),
+        count if count > most => {
+            Err(invalid_parameter_error(format!("dimensions for type {type_name} cannot exceed {most}")))
+        }
+        count => Ok(count),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{AnalyzerCatalog, SessionSnapshot};
 
     #[test]
     fn scripts_name_the_functions_that_there_are() {
-        // Give each extension its own range of object ids, because the oids of their types stay registered for the
-        // whole process. Skip `pg_stat_statements`, `pg_cron` and `postgis`, whose views need a running cluster.
-        for (first, extension) in (1000..)
-            .step_by(200)
-            .zip(ALL.iter().filter(|candidate| !["pg_stat_statements", "pg_cron", "postgis"].contains(&candidate.name)))
-        {
-            let (mut names, mut found) = (AnalyzerCatalog::new(), Vec::new());
-            let scripts = extension.requires.and_then(named).into_iter().chain([extension]);
-            for (id, parsed) in (first..).zip(scripts.flat_map(|script| script.statements().unwrap())) {
-                let defined = names.define(&parsed, id, &SessionSnapshot::default());
-                let defined = defined.unwrap_or_else(|error| panic!("{}: {error}", parsed.text()));
-                assert!(defined.made.is_some(), "{}", parsed.text());
-                if let Some(NativeObject::Function { symbol, .. }) =
-                    recognize_native_object(&parsed.node).map(|linked| linked.native_object)
-                {
-                    found.push(symbol);
-                }
-            }
-            for (function, _) in extension.functions {
-                assert!(
-                    found.iter().any(|candidate| candidate == function),
-                    "{} has no function {function}",
-                    extension.name
-                );
+        for extension in &ALL {
+            extension.statements().unwrap();
+            let script = [extension.script, extension.additions].concat();
+            for (symbol, _) in extension.functions {
+                let is_declared =
+                    [format!("'{symbol}'"), format!("FUNCTION {symbol}(")].iter().any(|use_| script.contains(use_));
+                assert!(is_declared || extension.name == "pg_cron", "{} has no function {symbol}", extension.name);
             }
         }
     }

@@ -22,6 +22,9 @@ pub(super) const EXTENSION: Extension = Extension {
     ..Extension::EMPTY
 };
 
+/// The statements that install the extension.
+pub(super) const SCRIPT: &str = include_str!("pg_cron.sql");
+
 /// The extension's name.
 pub const NAME: &str = "pg_cron";
 /// The schema of the extension's members. The extension itself is in `pg_catalog`.
@@ -48,7 +51,7 @@ pub fn is_member(name: &str) -> bool {
 
 /// Returns the statements that create the members.
 pub fn definitions() -> Result<Vec<String>> {
-    Ok(parse(include_str!("pg_cron.sql"))?.iter().map(|statement| statement.text().to_owned()).collect())
+    Ok(parse(SCRIPT)?.iter().map(|statement| statement.text().to_owned()).collect())
 }
 
 /// A setting of the scheduler. Only ALTER SYSTEM changes it.

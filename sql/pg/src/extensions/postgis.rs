@@ -1,11 +1,9 @@
 //! `postgis`: the types `geometry` and `geography`, their boxes, and the common functions of PostGIS 3.3. The crate
 //! `spatial` computes everything; this module converts the values.
 //!
-//! A geometry or a geography is held as EWKB in hexadecimal digits. [`overloads`] supplies the implicit casts,
-//! `parse::spatial_modifiers` reads the type modifiers, and `values::spatial_index` has the indexes.
+//! A geometry or a geography is held as EWKB in hexadecimal digits. `values::spatial_index` has the indexes.
 
 mod functions;
-pub(crate) mod overloads;
 
 use rupg_common::{Error, Result};
 use rupg_types::{Recv, Value, oid};
@@ -23,7 +21,7 @@ use super::{
     base_type::{self, BaseType, Cast, TypmodChecks},
     invalid_parameter_error,
 };
-use crate::parse::spatial_modifiers::sql_error;
+use crate::{catalog::Catalog, parse::parsed::not_yet};
 
 pub(super) const EXTENSION: Extension = Extension {
     name: "postgis",
@@ -71,7 +69,7 @@ const GEOMETRY: BaseType = BaseType {
     input: |text| encode(format::parse(text)),
     receive: |bytes| encode(wkb::parse(bytes.rest())),
     send: |text| wkb::from_hex(text).map(|geometry| wkb::write(&geometry, true, true)).map_err(sql_error),
-    modifier: Some(TypmodChecks { check: check_modifier, fit }),
+    modifier: Some(TypmodChecks { parse: parse_modifier, show: show_modifier, fit }),
     casts_from: &[(oid::BYTEA, |value| convert(from_bytes(value)))],
     casts_to: &[
         (oid::BYTEA, to_bytes),
@@ -140,11 +138,27 @@ fn from_box2d(value: &Value) -> Result<Value> {
     convert(decode_box(value, false).map(|bounds| Geometry::new(bounds.envelope())))
 }
 
-fn check_modifier(number: i32) -> Result<()> {
-    match Modifier::from_number(number).map(Modifier::number) == Some(number) {
-        true => Ok(()),
-        false => Err(invalid_parameter_error(format!("Invalid geometry type modifier: {number}"))),
+/// Converts an error of the crate `spatial` to 22023 or 0A000.
+pub(crate) fn sql_error(error: spatial::Error) -> Error {
+    match error {
+        spatial::Error::Invalid(message) => invalid_parameter_error(message),
+        spatial::Error::Unsupported(feature) => not_yet(&feature),
     }
+}
+
+/// Encodes a modifier such as `(Point, 4326)`. One that restricts nothing gives -1.
+fn parse_modifier(type_name: &str, words: &[String]) -> Result<i32> {
+    let (kind, srid) = match words {
+        [kind] => (kind, 0),
+        [kind, srid] => (kind, rupg_types::int4_in(srid).map_err(rupg_func::type_error)?),
+        _ => return Err(invalid_parameter_error("invalid type modifier")),
+    };
+    let number = Modifier::parse(kind, srid, type_name == "geography").map_err(sql_error)?.number();
+    Ok(if number == 0 { -1 } else { number })
+}
+
+fn show_modifier(number: i32) -> String {
+    Modifier::from_number(number).map(Modifier::text).unwrap_or_default()
 }
 
 fn fit(text: &str, number: i32) -> Result<Option<String>> {
@@ -169,12 +183,6 @@ pub(crate) fn space_of(type_oid: u32) -> Option<CoordinateSpace> {
     }
 }
 
-/// Returns what `format_type` writes after the name of `geometry`, `geography` or their arrays; `None` for other types.
-pub(crate) fn modifier_text(type_oid: u32, number: i32) -> Option<String> {
-    space_of(base_type::find_through_arrays(type_oid)?.0)?;
-    Modifier::from_number(number).map(Modifier::text)
-}
-
 /// Returns the cast between two types of this extension.
 pub(super) fn cast_between(from: u32, to: u32) -> Option<&'static Cast> {
     /// The oids of these types differ between databases, so each cast has the oid 0.
@@ -192,19 +200,12 @@ pub(super) fn cast_between(from: u32, to: u32) -> Option<&'static Cast> {
     CASTS.iter().find(|(between, _)| *between == names).map(|(_, cast)| cast)
 }
 
-/// Returns whether `to` is a type of this extension, and the other type `from` has an implicit cast to it.
-pub(super) fn has_implicit_cast(from: u32, to: u32) -> bool {
-    match (type_name(from), type_name(to)) {
-        (Some("geography"), _) => false,
-        (Some(_), _) => cast_between(from, to).is_some(),
-        (None, Some("geometry")) if matches!(rupg_func::base_type(from), oid::TEXT | oid::VARCHAR) => true,
-        (None, _) => matches!(rupg_func::base_type(from), oid::BYTEA | oid::UNKNOWN) && space_of(to).is_some(),
-    }
-}
-
-/// Returns the error 0A000 if PostGIS has a function of this name that FlareDB lacks, and the extension is in `catalog`.
-pub(crate) fn missing_function(name: &str, catalog: &rupg_catalog::Catalog) -> Option<Error> {
-    let is_missing = MISSING_FUNCTIONS.split_ascii_whitespace().any(|missing| missing == name)
-        && base_type::installed_types(catalog).any(|base| base.name == GEOMETRY.name);
-    is_missing.then(|| crate::parse::parsed::not_yet(&format!("the PostGIS function {name} with these arguments")))
+/// Returns the error 0A000 if PostGIS has a function of this name that FlareDB lacks, and the extension's types are in
+/// one of the schemas `path`.
+pub fn missing_function(name: &str, catalog: &dyn Catalog, path: &[u32]) -> Option<Error> {
+    let has_types =
+        |schema: &u32| catalog.type_named(*schema, GEOMETRY.name).is_some_and(|row| space_of(row.oid).is_some());
+    let is_missing =
+        MISSING_FUNCTIONS.split_ascii_whitespace().any(|missing| missing == name) && path.iter().any(has_types);
+    is_missing.then(|| not_yet(&format!("the PostGIS function {name} with these arguments")))
 }

@@ -3,14 +3,17 @@
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
-use rupg_catalog::TsDictionary;
 use rupg_common::Result;
 use rupg_func::Call;
 use rupg_types::Value;
 use unicode_normalization::{UnicodeNormalization, char::is_combining_mark};
 
 use super::{Extension, invalid_parameter_error, text_argument};
-use crate::{oids::object_of, parse::parsed::not_yet};
+use crate::{
+    catalog::{self, TextSearchDictionary},
+    oids::object_of,
+    parse::parsed::not_yet,
+};
 
 pub(super) const EXTENSION: Extension = Extension {
     name: "unaccent",
@@ -25,16 +28,16 @@ pub(super) const EXTENSION: Extension = Extension {
 };
 
 /// The options of a dictionary with the standard rules, as `pg_ts_dict.dictinitoption` shows them.
-pub(super) const OPTIONS: &str = "rules = 'unaccent'";
+pub const OPTIONS: &str = "rules = 'unaccent'";
 
 /// Returns whether a dictionary has the template `unaccent`, which is the only one that is not built in.
-pub(crate) fn is_unaccent_dictionary(dictionary: &TsDictionary) -> bool {
+pub fn is_unaccent_dictionary(dictionary: &TextSearchDictionary) -> bool {
     object_of(dictionary.template).is_some()
 }
 
 /// Validates the options of a new dictionary, and returns their stored form. Fails with 22023 for a missing or unknown
 /// option, and with 0A000 for a rules file other than the standard one.
-pub(crate) fn check_options(options: &[(&str, String)]) -> Result<&'static str> {
+pub fn check_options(options: &[(&str, String)]) -> Result<&'static str> {
     match options {
         _ if let Some((name, _)) = options.iter().find(|(name, _)| *name != "rules") => {
             Err(invalid_parameter_error(format!("unrecognized Unaccent parameter: \"{name}\"")))
@@ -46,9 +49,9 @@ pub(crate) fn check_options(options: &[(&str, String)]) -> Result<&'static str> 
     }
 }
 
-fn unaccent_with_dictionary(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+fn unaccent_with_dictionary(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let dictionary =
-        arguments.first().and_then(Value::as_oid).and_then(|oid| call.session.catalog()?.ts_dictionary(oid));
+        arguments.first().and_then(Value::as_oid).and_then(|oid| catalog::current().text_search_dictionary(oid));
     match dictionary.filter(|dictionary| is_unaccent_dictionary(dictionary)) {
         Some(_) => Ok(Value::Text(unaccent(text_argument(arguments, 1)))),
         None => Err(not_yet("unaccent with another dictionary")),

@@ -14,7 +14,7 @@ use self::Precision::{Half, Single};
 use super::{
     Extension,
     base_type::{self, BaseType, TypmodChecks},
-    bytes_argument, int_argument, invalid_parameter_error, make_array, text_argument,
+    bytes_argument, int_argument, make_array, text_argument,
 };
 
 /// Describes `vector` or `halfvec`. It is a macro because the fields are function pointers, which capture nothing.
@@ -30,7 +30,8 @@ macro_rules! vector_type {
             // Adding zero turns -0 into 0.
             canonical: |text| $of.output(&$of.parse(text)?.iter().map(|element| element + 0.0).collect::<Vec<_>>()),
             modifier: Some(TypmodChecks {
-                check: |dimensions| $of.check_modifier(dimensions),
+                parse: |name, words| super::dimensions_modifier(name, words, MAX_DIMENSIONS as i32),
+                show: |dimensions| format!("({dimensions})"),
                 fit: |text, wanted| check_dimensions(text.split(',').count(), wanted).map(|()| None),
             }),
             casts_from: &[
@@ -104,7 +105,7 @@ pub(super) const EXTENSION: Extension = Extension {
             _ => Ok(Value::Null),
         }),
     ],
-    methods: &[("hnsw", 16_380), ("ivfflat", 16_381)],
+    methods: &crate::catalog::builtin::VECTOR_METHODS,
     settings: &[
         ("hnsw.ef_search", "40"),
         ("hnsw.iterative_scan", "off"),
@@ -181,16 +182,6 @@ impl Precision {
 
     fn overflow_error(self, text: &str) -> Error {
         out_of_range_error(format!("\"{text}\" is out of range for type {}", self.type_name()))
-    }
-
-    fn check_modifier(self, dimensions: i32) -> Result<()> {
-        match dimensions as usize {
-            ..=MAX_DIMENSIONS => Ok(()),
-            _ => Err(invalid_parameter_error(format!(
-                "dimensions for type {} cannot exceed {MAX_DIMENSIONS}",
-                self.type_name()
-            ))),
-        }
     }
 
     /// Parses a vector such as `[1, 2.5]`. Fails with 22P02 for bad syntax, and with 22003 for an element out of range.
@@ -311,14 +302,6 @@ fn array_elements(argument: &Value) -> Result<Vec<f32>> {
 /// Returns whether both types are `vector`, `halfvec` or `sparsevec`, which all have casts to each other.
 pub(super) fn are_vector_types(from: u32, to: u32) -> bool {
     [from, to].into_iter().all(|type_oid| Precision::of_type(type_oid).is_some() || sparse::is_sparse(type_oid))
-}
-
-/// If the analyser has raised `error` because FlareDB lacks a part of pgvector, returns the name of that part.
-pub(super) fn missing_feature(error: &Error) -> Option<&'static str> {
-    let names = |name: &&str| error.message().split([' ', '.', '(', ')', ',']).any(|word| word == *name);
-    let is_mismatch = [SqlState::UNDEFINED_FUNCTION, SqlState::CANNOT_COERCE].contains(&error.state());
-    let is_mixed = [Single.type_name(), Half.type_name(), sparse::TYPE.name].into_iter().filter(names).count() > 1;
-    (is_mismatch && is_mixed).then_some("an implicit cast between vector types in this place")
 }
 
 /// Returns a vector's sort key: eight hexadecimal digits per element, which compare in the same order as the numbers.

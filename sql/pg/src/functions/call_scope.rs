@@ -5,48 +5,38 @@
 
 use std::{
     any::Any,
-    cell::RefCell,
     sync::{Arc, OnceLock},
 };
 
 use rupg_common::{Error, Result, SqlState};
-
-thread_local! {
-    /// The transition tables of the function whose statement this thread is analysing. Analysis runs without a scope.
-    static ANALYSED_TABLES: RefCell<Vec<TransitionTable>> = const { RefCell::new(Vec::new()) };
-}
-
-/// A guard that empties `ANALYSED_TABLES`, also after a panic.
-struct TransitionTablesGuard;
-
-impl Drop for TransitionTablesGuard {
-    fn drop(&mut self) {
-        ANALYSED_TABLES.with_borrow_mut(Vec::clear);
-    }
-}
 
 /// The context that a statement inherits from the functions and triggers that it runs in. The default value is that of
 /// a statement sent by the client.
 #[derive(Clone, Debug, Default)]
 pub struct CallScope {
     /// The number of enclosing triggers, as `pg_trigger_depth()` reports it.
-    pub(crate) trigger_depth: i32,
+    pub trigger_depth: i32,
     /// The transition tables. Only the trigger function's own statements see them.
-    pub(crate) transition_tables: Vec<TransitionTable>,
+    pub transition_tables: Vec<TransitionTable>,
     /// The statement runs inside a function or trigger, so a procedure cannot end the transaction.
-    pub(crate) is_atomic: bool,
+    pub is_atomic: bool,
     snapshot: SnapshotChoice,
 }
+
+/// The name of the transition table with the rows of COPY FROM. The NUL keeps SQL text from referring to it.
+pub const COPY_ROWS: &str = "\0copy";
 
 /// The rows of a transition table, whose type only the executor knows.
 pub type TransitionRows = Arc<dyn Any + Send + Sync>;
 
 /// A trigger's transition table (OLD TABLE or NEW TABLE).
 #[derive(Clone, Debug)]
-pub(crate) struct TransitionTable {
+pub struct TransitionTable {
+    /// The name in REFERENCING.
     pub name: String,
     /// The oid of the trigger's table, whose columns the transition table has.
     pub relation: u32,
+    /// The rows.
     pub rows: TransitionRows,
 }
 
@@ -64,6 +54,13 @@ pub enum SnapshotChoice {
 }
 
 impl CallScope {
+    /// Creates the scope of the INSERT that implements COPY FROM, which reads `rows` as a transition table.
+    pub fn of_copy(rows: TransitionRows) -> Self {
+        let mut scope = CallScope::default();
+        scope.transition_tables.push(TransitionTable { name: COPY_ROWS.to_owned(), relation: 0, rows });
+        scope
+    }
+
     /// Returns the context for running a foreign key action, such as ON DELETE CASCADE. PostgreSQL runs actions as
     /// triggers, so `pg_trigger_depth()` is one higher.
     #[must_use]
@@ -89,12 +86,12 @@ impl CallScope {
     }
 
     /// Returns this context for a statement in which no procedure may end the transaction.
-    pub(crate) fn to_atomic(&self) -> Self {
+    pub fn to_atomic(&self) -> Self {
         CallScope { is_atomic: true, ..self.clone() }
     }
 
     /// Returns the context for the body of a function that is called from this context.
-    pub(crate) fn for_function(&self, is_volatile: bool, may_commit: bool) -> Self {
+    pub fn for_function(&self, is_volatile: bool, may_commit: bool) -> Self {
         let snapshot = match &self.snapshot {
             _ if is_volatile => SnapshotChoice::Fresh,
             SnapshotChoice::Fresh => SnapshotChoice::Shared(Arc::default()),
@@ -108,18 +105,9 @@ impl CallScope {
         }
     }
 
-    /// Runs `analyse`, in which the names of this scope's transition tables are known.
-    pub(crate) fn with_transition_tables<T>(&self, analyse: impl FnOnce() -> T) -> T {
-        ANALYSED_TABLES.with_borrow_mut(|tables| tables.clone_from(&self.transition_tables));
-        let _tables = TransitionTablesGuard;
-        analyse()
-    }
-
-    /// Returns the oid of the table whose columns the transition table with this name has.
-    pub(crate) fn transition_relation(&self, name: &str) -> Option<u32> {
-        let find =
-            |tables: &Vec<TransitionTable>| tables.iter().find(|table| table.name == name).map(|table| table.relation);
-        find(&self.transition_tables).or_else(|| ANALYSED_TABLES.with_borrow(find))
+    /// Returns the names of the transition tables, each with the oid of the table whose columns it has.
+    pub fn transition_relations(&self) -> Vec<(String, u32)> {
+        self.transition_tables.iter().map(|table| (table.name.clone(), table.relation)).collect()
     }
 
     /// The snapshot that a statement must read at.
@@ -128,7 +116,7 @@ impl CallScope {
     }
 
     /// Fails with 0A000 in the body of a non-volatile function. `command` names the statement that writes or locks.
-    pub(crate) fn check_writes(&self, command: &str) -> Result<()> {
+    pub fn check_writes(&self, command: &str) -> Result<()> {
         if matches!(self.snapshot, SnapshotChoice::Fresh) {
             return Ok(());
         }

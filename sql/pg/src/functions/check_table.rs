@@ -2,10 +2,9 @@
 //! `detail`) for each inconsistency. The check itself is implemented by the session, outside this crate.
 
 use rupg_common::Result;
-use rupg_pgcatalog::builtin::ProcRow;
 use rupg_types::{Record, Value, oid};
 
-use crate::{Host, oids::FLAREDB};
+use crate::Host;
 
 /// The function name that is passed to `Host::call` to have the session run `flaredb.check_table`. The argument is the
 /// table's oid. The result is one flat `text[]` with three elements per inconsistency.
@@ -13,33 +12,6 @@ pub const NAME: &str = "check_table";
 /// The `pg_proc` oid of `flaredb.check_table`. PostgreSQL does not use this oid.
 pub(crate) const OID: u32 = 16_100;
 const COLUMNS: [u32; 3] = [oid::TEXT; 3];
-
-/// The function's row of `pg_proc`, with `offset` added to its oid.
-pub(crate) fn proc_row(offset: u32, lang: u32) -> ProcRow {
-    ProcRow {
-        oid: offset + OID,
-        name: NAME,
-        namespace: FLAREDB,
-        lang,
-        variadic: 0,
-        kind: b'f',
-        strict: true,
-        retset: true,
-        volatile: b'v',
-        cost: 100.0,
-        leakproof: false,
-        nargs: 1,
-        nargdefaults: 0,
-        rettype: oid::RECORD,
-        argtypes: &[oid::REGCLASS],
-        allargtypes: Some(&[oid::REGCLASS, oid::TEXT, oid::TEXT, oid::TEXT]),
-        argmodes: Some(b"iooo"),
-        argnames: Some(&["relation", "kind", "object", "detail"]),
-        argdefaults: None,
-        src: "",
-        sqlbody: None,
-    }
-}
 
 /// Asks the session to check the consistency of the table given in `arguments`, and returns one row for each fault
 /// found.

@@ -3,13 +3,17 @@
 //!
 //! A value of variable length has a header of 4 bytes. In a row, a short one has a header of 1 byte and no alignment.
 
-use rupg_analyze::{Expr, ExprKind, Query};
 use rupg_common::Result;
 use rupg_func::Call;
-use rupg_pgcatalog::builtin::{self, ProcRow, TypeRow};
+use rupg_pgcatalog::builtin::{self, TypeRow};
 use rupg_types::{Array, Range, Value, oid};
 
-use crate::{extensions::base_type, oids::OWN_FUNCTIONS, parse::parsed::not_yet};
+use crate::{
+    extensions::base_type,
+    node::{Expr, ExprKind, Query},
+    oids::OWN_FUNCTIONS,
+    parse::parsed::not_yet,
+};
 
 /// The `pg_proc.oid` of `pg_column_size`.
 pub(crate) const OID: u32 = 1269;
@@ -24,11 +28,6 @@ const ROW_HEADER: usize = 23;
 /// The size of an array's header, without its dimensions and its bitmap of NULLs.
 const ARRAY_HEADER: usize = 16;
 const MAX_ALIGN: usize = 8;
-
-/// Returns the `pg_proc` row of the variant [`STORED_OID`].
-pub(crate) fn stored_variant_row(lang: u32) -> Option<ProcRow> {
-    builtin::proc_by_oid(OID).map(|row| ProcRow { oid: OWN_FUNCTIONS + STORED_OID, namespace: 0, lang, ..*row })
-}
 
 /// Redirects the calls whose argument is a column of a table to the variant [`STORED_OID`].
 pub(crate) fn use_stored_variant(query: &mut Query) {
@@ -96,11 +95,12 @@ fn measure(call: &Call<'_>, arguments: &[Value], size: fn(u32, &Value) -> Result
 }
 
 fn unsupported_error(type_oid: u32) -> rupg_common::Error {
-    not_yet(&format!("pg_column_size of type {}", rupg_analyze::types::name(type_oid)))
+    not_yet(&format!("pg_column_size of type {}", crate::catalog::types::shown(type_oid)))
 }
 
 /// Returns the base type of `type_oid`. Fails with 0A000 for an extension's type that is not stored as its text.
 fn type_of(type_oid: u32) -> Result<&'static TypeRow> {
+    crate::kernel::register_type(type_oid);
     let is_known = base_type::find_through_domains(type_oid).is_none_or(|(_, base_type)| base_type.is_text);
     builtin::type_by_oid(rupg_func::base_type(type_oid)).filter(|_| is_known).ok_or_else(|| unsupported_error(type_oid))
 }

@@ -2,30 +2,15 @@
 //! ONLY, and asks the session for the storage key of the row that the cursor is on.
 
 use rupg_common::Result;
-use rupg_pgcatalog::builtin::ProcRow;
 use rupg_types::{Value, oid};
 
-use crate::{Host, parse::json_subscripts};
+use crate::Host;
 
 /// The function's name, as [`Host::call`] gets it.
 pub const NAME: &str = "current_of";
 /// The function's made-up `pg_proc.oid`. PostgreSQL has no function with this oid.
 pub(crate) const OID: u32 = 9957;
 const ARGUMENTS: &[u32] = &[oid::TEXT, oid::OID, oid::BOOL];
-
-/// Returns the function's `pg_proc` row. It is in no schema, so statements cannot call it by name.
-pub(crate) fn proc_row(offset: u32, lang: u32) -> ProcRow {
-    ProcRow {
-        oid: offset + OID,
-        name: NAME,
-        namespace: 0,
-        volatile: b's',
-        nargs: 3,
-        argtypes: ARGUMENTS,
-        rettype: oid::BYTEA,
-        ..json_subscripts::proc_row(offset, lang)
-    }
-}
 
 pub(crate) fn call(arguments: &[Value], host: &dyn Host) -> Result<Value> {
     host.call(NAME, ARGUMENTS, arguments, oid::BYTEA)

@@ -6,11 +6,10 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_types::Value;
 
 use crate::{
-    AnalyzerCatalog,
-    catalog::{authority::Authority, session_snapshot::ValueSettings},
+    catalog::{Catalog, authority::Authority, session_snapshot::ValueSettings},
     functions::call_scope::CallScope,
     parse::cursor::CursorMotion,
-    query::statement::Statement,
+    statement::Statement,
 };
 
 /// An analysed statement from a function's body. It is valid only while the session's user, search path and catalog
@@ -50,12 +49,11 @@ pub trait ValueStore: Send {
 
 /// The interface through which user-defined functions run SQL statements in their session, like PostgreSQL's SPI.
 pub trait StatementHost {
-    /// Returns an up-to-date version of the analyser catalog `names`. It also contains every object that the bodies of
-    /// its functions, or the SQL `texts`, may refer to.
-    fn routine_names(&self, names: &AnalyzerCatalog, texts: &[String]) -> Result<Arc<AnalyzerCatalog>>;
-    /// Locks the tables of a dynamic statement, such as that of PL/pgSQL's EXECUTE. Returns the names of any further
-    /// objects needed to analyse it, which the caller passes to [`StatementHost::routine_names`].
-    fn lock_dynamic(&self, text: &str) -> Result<Vec<String>>;
+    /// Returns the session's current catalog.
+    fn catalog(&self) -> Result<Arc<dyn Catalog>>;
+    /// In a `table_rewrite` trigger, returns the catalog that built-in functions describe. It has the new definitions
+    /// of the command.
+    fn described_catalog(&self) -> Option<Arc<dyn Catalog>>;
     /// Returns whether a statement may still run in the session's current catalog. The first call ties the statement to
     /// that catalog. With `accepts_older`, it stays valid in a later one if nothing that it uses has changed.
     fn is_valid(&self, statement: &NestedStatement, accepts_older: bool) -> Result<bool>;

@@ -1,13 +1,10 @@
 //! The helper functions of `information_schema`, which its views and some drivers call. PostgreSQL defines them in SQL;
 //! here they are implemented in Rust.
-//!
-//! The views' own queries have the helpers that read `pg_index` or whole rows inlined ([`crate::catalog::views`]).
 
 use rupg_func::{Call, Session};
-use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_types::{Record, Value, oid};
 
-use crate::{catalog::types, oids::INFORMATION_SCHEMA, relations};
+use crate::{catalog::types, relations};
 
 /// The implementation of a helper such as `_pg_char_max_length`, which takes a type's oid and modifier.
 type TypmodFunction = fn(u32, i32, &dyn Session) -> Option<Value>;
@@ -120,54 +117,6 @@ fn true_type_field(arguments: &[Value], [of_column, of_domain]: [&str; 2]) -> Op
         .cloned()
 }
 
-/// Returns the `pg_proc` rows of the `information_schema` helper functions. `offset` is added to their oids, and `lang`
-/// is the oid of their language.
-pub(crate) fn proc_rows(offset: u32, lang: u32) -> impl Iterator<Item = ProcRow> {
-    let row = move |number: u32, name, rettype| ProcRow {
-        oid: offset + number,
-        name,
-        namespace: INFORMATION_SCHEMA,
-        lang,
-        variadic: 0,
-        kind: b'f',
-        strict: true,
-        retset: false,
-        volatile: b'i',
-        cost: 100.0,
-        leakproof: false,
-        nargs: 2,
-        nargdefaults: 0,
-        rettype,
-        argtypes: &[oid::OID, oid::INT4],
-        allargtypes: None,
-        argmodes: None,
-        argnames: Some(&["typid", "typmod"]),
-        argdefaults: None,
-        src: "",
-        sqlbody: None,
-    };
-    let expand = ProcRow {
-        retset: true,
-        nargs: 1,
-        argtypes: &[oid::ANYARRAY],
-        allargtypes: Some(&[oid::ANYARRAY, oid::ANYELEMENT, oid::INT4]),
-        argmodes: Some(b"ioo"),
-        argnames: Some(&["", "x", "n"]),
-        ..row(EXPAND_ARRAY, "_pg_expandarray", oid::RECORD)
-    };
-    let of_columns = OF_COLUMNS.map(|(number, name, result_type, _)| ProcRow {
-        // The rupg library does not coerce the rows of system tables to `record`.
-        argtypes: &[oid::ANY, oid::ANY],
-        argnames: None,
-        ..row(number, name, result_type)
-    });
-    OF_TYPES
-        .into_iter()
-        .map(move |(number, name, result_type, _)| row(number, name, result_type))
-        .chain(of_columns)
-        .chain([expand])
-}
-
 /// Returns whether the oid is that of one of this module's functions.
 pub(crate) fn is_helper_function(function: u32) -> bool {
     function == EXPAND_ARRAY
@@ -178,11 +127,7 @@ pub(crate) fn is_helper_function(function: u32) -> bool {
 /// Calls one of this module's functions. Returns `None` for any other function.
 pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Option<Vec<Value>> {
     if function == EXPAND_ARRAY {
-        let element = call
-            .args
-            .first()
-            .and_then(|argument_type| builtin::type_by_oid(*argument_type))
-            .map_or(oid::TEXT, |row| row.elem);
+        let element = call.args.first().map_or(oid::TEXT, |array| crate::catalog::types::element_type(*array));
         let Some(Value::Array(array)) = arguments.first() else { return Some(Vec::new()) };
         let row = |(place, value): (i32, &Option<Value>)| {
             let values = vec![value.clone().unwrap_or(Value::Null), Value::Int4(place)];

@@ -4,13 +4,12 @@
 //! Each column takes the JSON value whose key is the column's name. An object fills a composite type and an array fills
 //! an array type; any other value goes as text through the type's input function.
 
-use rupg_analyze::{Env, row_type_fields};
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::{Call, Session, type_error};
-use rupg_pgcatalog::builtin;
 use rupg_types::{Array, ArrayDim, JsonItem, JsonTree, Record, Value, oid};
 
-use crate::compat::column_definitions::{self, ResultColumn};
+use super::column_definitions::{self, ResultColumn};
+use crate::catalog;
 
 /// The signature of a function that converts JSON to rows, such as `json_populate_record`.
 #[derive(Clone, Copy, Debug)]
@@ -45,15 +44,10 @@ pub(crate) const FORMS: [Signature; 9] = [
 ];
 
 /// Runs `form`, a JSON-to-row function such as `json_populate_record`, and returns its rows.
-pub(crate) fn populate_rows(
-    form: Signature,
-    call: &Call<'_>,
-    arguments: &[Value],
-    env: &dyn Env,
-) -> Result<Vec<Value>> {
+pub(crate) fn populate_rows(form: Signature, call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Value>> {
     if form.oid == IS_VALID {
         let of_row = Call { ret: call.args.first().copied().unwrap_or(oid::RECORD), ..*call };
-        return match populate_rows(Signature { oid: 0, ..form }, &of_row, arguments, env) {
+        return match populate_rows(Signature { oid: 0, ..form }, &of_row, arguments) {
             // Only data exceptions and violations of a domain's constraints are due to the document.
             Err(error) if !["22", "23"].iter().any(|class| error.state().as_str().starts_with(class)) => Err(error),
             outcome => Ok(vec![Value::Bool(outcome.is_ok())]),
@@ -63,13 +57,8 @@ pub(crate) fn populate_rows(
     let base = arguments.first().filter(|_| form.has_base);
     let base = if let Some(Value::Record(base)) = base { Some(&**base) } else { None };
     let definitions = column_definitions::from_call(form.oid, arguments);
-    // If the column definition list has only one column, the rupg library expects that column's value rather than a
-    // row.
-    let bare = !form.returns_set && definitions.as_ref().is_some_and(|definitions| definitions.len() == 1);
-    let fields = match (row_type_fields(env, rupg_func::base_type(call.ret)), base, definitions) {
-        (Some(fields), ..) => {
-            fields.into_iter().map(|(name, oid, type_mod)| ResultColumn { name, oid, type_mod }).collect()
-        }
+    let fields = match (type_fields(call.ret), base, definitions) {
+        (Some(fields), ..) => fields,
         (None, Some(base), definitions) => {
             let fields = record_fields(base);
             definitions.map_or(Ok(()), |definitions| column_definitions::check(&base.types, &definitions))?;
@@ -83,13 +72,9 @@ pub(crate) fn populate_rows(
         return Ok(if form.returns_set { Vec::new() } else { vec![base_record] });
     };
     let tree = JsonTree::parse(json).map_err(type_error)?;
-    let filling = RecordPopulator { tree: &tree, session: call.session, env };
+    let filling = RecordPopulator { tree: &tree, session: call.session };
     if !form.returns_set {
-        let row = filling.populate_composite(0, call.ret, &fields, base)?;
-        return Ok(match row {
-            Value::Record(row) if bare => row.values,
-            row => vec![row],
-        });
+        return Ok(vec![filling.populate_composite(0, call.ret, &fields, base)?]);
     }
     let wrong = |description: String| Error::new(SqlState::INVALID_PARAMETER_VALUE, description);
     let JsonItem::Array(items) = tree.item(0) else {
@@ -108,10 +93,10 @@ pub(crate) fn to_array_or_row(
     tree: &JsonTree<'_>,
     type_oid: u32,
     type_mod: i32,
-    runtime: &(impl Session + Env),
+    runtime: &dyn Session,
 ) -> Option<Result<Value>> {
-    let base = rupg_func::base_type(type_oid);
-    let (state, message) = match builtin::type_by_oid(base)?.category {
+    let base = crate::catalog::types::base_type(type_oid);
+    let (state, message) = match catalog::type_of(base)?.category {
         b'A' => (SqlState::INVALID_TEXT_REPRESENTATION, "expected JSON array"),
         b'C' => (SqlState::INVALID_PARAMETER_VALUE, "cannot call populate_composite on a scalar"),
         _ => return None,
@@ -120,7 +105,14 @@ pub(crate) fn to_array_or_row(
         return Some(Err(Error::new(state, message)));
     }
     let column = ResultColumn { name: String::new(), oid: type_oid, type_mod };
-    Some(RecordPopulator { tree, session: runtime, env: runtime }.populate_field(Some(0), &column, None))
+    Some(RecordPopulator { tree, session: runtime }.populate_field(Some(0), &column, None))
+}
+
+/// Returns the fields of a composite type, or of a domain over one.
+fn type_fields(type_oid: u32) -> Option<Vec<ResultColumn>> {
+    let field =
+        |field: &catalog::Attribute| ResultColumn { name: field.name.clone(), oid: field.ty, type_mod: field.typmod };
+    Some(catalog::fields(type_oid)?.columns.iter().map(field).collect())
 }
 
 fn record_fields(record: &Record) -> Vec<ResultColumn> {
@@ -148,7 +140,6 @@ fn unknown_row_type_error(form: Signature) -> Error {
 struct RecordPopulator<'a> {
     tree: &'a JsonTree<'a>,
     session: &'a dyn Session,
-    env: &'a dyn Env,
 }
 
 /// The state of reading a JSON array into a SQL array.
@@ -203,8 +194,8 @@ impl RecordPopulator<'_> {
     /// column's name, or `None` if there is no such member.
     fn populate_field(&self, found: Option<usize>, field: &ResultColumn, before: Option<&Value>) -> Result<Value> {
         let ResultColumn { name, oid: field_type, type_mod } = field;
-        let row = builtin::type_by_oid(*field_type);
-        if let Some(domain) = row.filter(|row| row.kind == b'd') {
+        let row = catalog::type_of(*field_type);
+        if let Some(domain) = row.as_ref().and_then(|row| row.domain()) {
             let type_mod = if domain.typmod == -1 { *type_mod } else { domain.typmod };
             let base = ResultColumn { name: name.clone(), oid: domain.base, type_mod };
             return self.check_domain(*field_type, self.populate_field(found, &base, before)?);
@@ -213,12 +204,10 @@ impl RecordPopulator<'_> {
             return Ok(Value::Null);
         };
         let is_string = matches!(self.tree.item(at), JsonItem::String(_));
-        let element = row.filter(|row| row.category == b'A' && row.elem != 0).map(|row| row.elem);
-        match (element, row_type_fields(self.env, *field_type)) {
+        let element = row.filter(|row| row.category == b'A' && row.element != 0).map(|row| row.element);
+        match (element, type_fields(*field_type)) {
             (Some(element), _) if !is_string => self.populate_array(at, name, element, *type_mod),
             (_, Some(fields)) if !is_string => {
-                let field = |(name, oid, type_mod)| ResultColumn { name, oid, type_mod };
-                let fields: Vec<ResultColumn> = fields.into_iter().map(field).collect();
                 let before = if let Some(Value::Record(before)) = before { Some(&**before) } else { None };
                 self.populate_composite(at, *field_type, &fields, before)
             }
@@ -231,7 +220,7 @@ impl RecordPopulator<'_> {
             JsonItem::String(text) if !matches!(type_oid, oid::JSON | oid::JSONB) => text,
             _ => self.tree.text(at),
         };
-        crate::extensions::base_type::forms::input(type_oid, text, type_mod, self.session)
+        crate::kernel::input(type_oid, text, type_mod, self.session)
     }
 
     fn populate_array(&self, at: usize, key: &str, oid: u32, type_mod: i32) -> Result<Value> {

@@ -3,14 +3,17 @@
 
 use std::{cmp::Ordering, collections::BTreeMap, mem::discriminant, sync::LazyLock};
 
-use rupg_analyze::{CastForm, Expr, ExprKind, Func, FuncForm, RowCompareKind};
 use rupg_pgcatalog::builtin::{self, OperatorRow};
 use rupg_types::{Interval, RegKind, Value, oid};
 
-use crate::{extensions::base_type, functions::overrides};
+use crate::{
+    catalog::{self, BTREE, CastMethod, CoercionContext, TypeKind},
+    extensions::base_type,
+    functions::overrides,
+    node::{Expr, ExprKind, Func, FuncForm, RowCompareKind},
+};
 
-/// `pg_am.oid` of B-trees.
-const BTREE: u32 = 403;
+pub use crate::catalog::types::element_type;
 
 /// How an operator compares its left operand with its right one, in the default order of their types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -135,7 +138,7 @@ impl Operator {
     /// Builds `left = right` with the equality operator of this operator's family.
     pub fn equality(self, left: &Expr, right: &Expr) -> Option<Expr> {
         const EQUAL: i16 = 3;
-        let [from, to] = [left, right].map(|operand| rupg_func::base_type(operand.ty));
+        let [from, to] = [left, right].map(|operand| crate::catalog::types::base_type(operand.ty));
         let row = match is_pseudo_type(self.row.left) {
             true => Some(self.row).filter(|_| self.strategy == Some(Strategy::Equal))?,
             false => builtin::operator_by_oid(builtin::opfamily_member(self.family, from, to, EQUAL)?)?,
@@ -145,7 +148,8 @@ impl Operator {
 }
 
 fn is_pseudo_type(type_oid: u32) -> bool {
-    builtin::type_by_oid(type_oid).is_some_and(|row| row.kind == b'p')
+    let row = crate::catalog::builtin::common_type(type_oid);
+    row.is_some_and(|row| matches!(row.kind, crate::catalog::TypeKind::Pseudo))
 }
 
 fn make_call(oid: u32, form: FuncForm, args: Vec<Expr>, result_type: u32) -> Expr {
@@ -171,7 +175,7 @@ pub fn order_class(type_oid: u32) -> u32 {
     if let Some((extension_type, _)) = base_type::find_through_domains(type_oid) {
         return extension_type;
     }
-    match rupg_func::base_type(type_oid) {
+    match crate::catalog::types::base_type(type_oid) {
         oid::INT2 | oid::INT4 => oid::INT8,
         oid::FLOAT4 => oid::FLOAT8,
         oid::VARCHAR | oid::NAME => oid::TEXT,
@@ -181,20 +185,14 @@ pub fn order_class(type_oid: u32) -> u32 {
     }
 }
 
-/// The type of an array's elements; 0 for another type.
-pub fn element_type(array: u32) -> u32 {
-    rupg_analyze::types::element(rupg_func::base_type(array))
-}
-
 /// Returns whether this is a row type, for which IS NULL tests the fields.
 pub fn is_row_type(type_oid: u32) -> bool {
-    let base = rupg_func::base_type(type_oid);
-    base == oid::RECORD || builtin::type_by_oid(base).is_none_or(|row| row.kind == b'c')
+    catalog::type_of(crate::catalog::types::base_type(type_oid)).is_none_or(|row| row.is_row())
 }
 
 /// Returns `pg_proc.proleakproof`: whether the function reveals its arguments only through its result.
 pub fn is_leakproof(function: u32) -> bool {
-    builtin::proc_by_oid(function).is_some_and(|row| row.leakproof)
+    overrides::function_row(function).is_some_and(|row| row.options.is_leakproof)
 }
 
 /// Compares two values in the sort order of the type `class`, which must be a result of [`order_class`]. Returns `None`
@@ -204,7 +202,10 @@ pub fn compare(class: u32, left: &Value, right: &Value) -> Option<Ordering> {
         Value::Text(_) if !matches!(class, oid::TEXT | oid::BPCHAR) => None,
         Value::Bytea(_) if class != oid::BYTEA => None,
         Value::Array(_) | Value::Record(_) => None,
-        _ => rupg_func::compare(class, left, class, right).ok(),
+        _ => {
+            crate::kernel::register_type(class);
+            rupg_func::compare(class, left, class, right).ok()
+        }
     }
 }
 
@@ -301,14 +302,37 @@ fn canonicalize(expr: &Expr) -> Expr {
         while let ExprKind::Relabel(inner, _) = &expr.kind {
             *expr = Expr { ty: expr.ty, ..Expr::clone(inner) };
         }
-        expr.location = None;
-        match &mut expr.kind {
-            ExprKind::Var(_) | ExprKind::Const(_) => expr.typmod = -1,
-            ExprKind::Func(call) => call.form = FuncForm::Call,
-            ExprKind::CoerceViaIo(_, form) | ExprKind::ArrayCoerce { form, .. } => *form = CastForm::Implicit,
-            _ => {}
+
+        if matches!(expr.kind, ExprKind::Var(_) | ExprKind::Const(_)) {
+            expr.typmod = -1;
         }
         false
     });
     expr
+}
+
+/// Returns the oids of the operators `=` and `<` of a type's default order, if it has one.
+pub(crate) fn default_operators(type_oid: u32) -> Option<(u32, u32)> {
+    let (catalog, base) = (catalog::catalog_of_type(type_oid), crate::catalog::types::base_type(type_oid));
+    let row = catalog.type_of(base)?;
+    // The values of an extension's type are ordered by sort keys.
+    if catalog::extension_types::is_base_type(&row) {
+        return default_operators(oid::TEXT);
+    }
+    let is_ordered = |part: u32| default_operators(part).is_some();
+    let input_type = || match &row.kind {
+        _ if row.is_array() => is_ordered(row.element).then_some(oid::ANYARRAY),
+        TypeKind::Composite(_) => {
+            catalog.fields(base)?.columns.iter().all(|field| is_ordered(field.ty)).then_some(oid::RECORD)
+        }
+        TypeKind::Enum(_) => Some(oid::ANYENUM),
+        TypeKind::Range(_) => Some(oid::ANYRANGE),
+        TypeKind::Multirange(_) => Some(oid::ANYMULTIRANGE),
+        _ => [oid::TEXT, oid::OID, oid::INET, oid::BYTEA].into_iter().find(|other| {
+            crate::catalog::types::builtin_cast(base, *other, CoercionContext::Implicit) == Some(CastMethod::Binary)
+        }),
+    };
+    let class = catalog.default_class(BTREE, base).or_else(|| catalog.default_class(BTREE, input_type()?))?;
+    let member = |strategy| catalog.family_operator(class.family, class.input_type, class.input_type, strategy);
+    member(3).zip(member(1))
 }

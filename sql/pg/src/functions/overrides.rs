@@ -1,50 +1,44 @@
 //! FlareDB's replacements for built-in functions: those for which the rupg library differs from PostgreSQL 18
 //! (including its collation), and those that need the session.
 //!
-//! A call of PostgreSQL's function is rewritten to call the replacement, which has its own oid in `pg_proc` and is run
+//! A call of PostgreSQL's function is rewritten to call the replacement, which has its own oid and is run
 //! by `call`. To add a replacement, add a line to `FUNCTIONS`.
 
-use std::{borrow::Cow, sync::Once};
+use std::{borrow::Cow, sync::Arc};
 
-use rupg_analyze::{Env, Expr, ExprKind, Func, FuncForm, Query, SqlValue};
-use rupg_catalog::FIRST_NORMAL_OID;
 use rupg_common::{Error, Result};
 use rupg_func::Call;
 use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_types::{
     Array, Value,
-    oid::{BOOL, BPCHAR, OID, RECORD, REGCONFIG, TEXT, TEXT_ARRAY, VARCHAR},
+    oid::{BOOL, BPCHAR, OID, TEXT, VARCHAR},
 };
 
 use crate::{
-    AnalyzerCatalog, Host, SqlState,
-    catalog::bivariate,
+    Host, SqlState,
+    catalog::{
+        self, Catalog,
+        builtin::{OidCache, own_rows},
+    },
     compat::{
-        column_definitions, kernels, nested_domains, numeric, text_search,
-        version::{pg15, pg19},
+        kernels, numeric, text_search,
+        version::{
+            differences::{NUMBER_TYPES, may_contain},
+            pg15, pg19,
+        },
     },
-    dialect::{
-        self,
-        differences::{NUMBER_TYPES, may_contain},
-    },
-    extensions,
+    dialect, extensions,
     functions::{
-        check_table,
+        bivariate, check_table,
         collations::{self, CharacterRules},
-        information_schema,
+        column_definitions, domains, information_schema,
         json_rows::{self, FORMS, Signature},
-        partition_classes, partition_tree, record_functions, sizes,
+        partition_hash as hash, partition_tree, record_functions, sizes,
     },
-    oids::OWN_FUNCTIONS,
-    parse::{cast_marks, json_subscripts, regex_locale, walk},
+    node::{Expr, ExprKind, Func, FuncForm, SqlValue},
+    oids::{FIRST_USER, OWN_FUNCTIONS},
+    parse::regex_locale,
 };
-
-/// The oid of an internal schema that is searched before `pg_catalog`. Some of FlareDB's versions of built-in functions
-/// are put there, so that name lookup finds them instead of the rupg library's versions.
-pub(crate) const NAMESPACE: u32 = 3_050_000_000;
-/// `pg_language.oid` of PL/pgSQL. The rupg library does not run functions of this language itself, but calls back into
-/// FlareDB.
-const HANDED_OUT: u32 = 13708;
 
 /// How FlareDB implements a built-in function in place of the rupg library's version.
 #[derive(Clone, Copy)]
@@ -101,19 +95,16 @@ const NUMBER_INPUT: u32 = 42;
 const SUBSTRING_SIMILAR: u32 = 2074;
 const SUBSTRING_REGEX: u32 = 2073;
 const SIMILAR_TO_ESCAPE: u32 = 1986;
-/// The oid of `ts_debug(text)`, followed by the oids of the two functions that its SQL body calls.
-///
-/// FlareDB inlines that body. If the rupg library ran it, the two calls would bypass FlareDB's versions of built-in
-/// functions.
-const TS_DEBUG_DEFAULT: u32 = 6184;
-pub(crate) const TS_DEBUG: u32 = 6183;
-const CURRENT_TS_CONFIG: u32 = 3759;
+/// The `pg_proc.oid` of the two forms of `ts_debug`, whose bodies are queries.
+const TS_DEBUG: [u32; 2] = [6183, 6184];
+/// The functions whose result does not depend on the element type. They get a value of the type `anyarray` as a `text[]`.
+const ANY_ARRAY_FUNCTIONS: [&str; 7] =
+    ["array_dims", "array_length", "array_lower", "array_ndims", "array_to_string", "array_upper", "cardinality"];
 /// The `pg_proc.oid` of `unnest(anyarray)`.
 pub(crate) const UNNEST: u32 = 2331;
 
 /// The `pg_proc.oid` of each replaced function, and its replacement.
 const FUNCTIONS: &[(u32, Implementation)] = &[
-    (json_subscripts::SET_ELEMENT_OID, Implementation::Called(|_, arguments| json_subscripts::set_element(arguments))),
     (MATCH_ARRAY, Implementation::MatchArray),
     (super::current_of::OID, Implementation::Session(|arguments, at| super::current_of::call(arguments, at.host))),
     (3181, Implementation::Called(|_, rows| super::record_image::is_equal(rows, true))),
@@ -129,7 +120,6 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (super::conversion::CONVERT_FROM, Implementation::Called(super::conversion::convert_from)),
     (super::conversion::CONVERT_TO, Implementation::Called(super::conversion::convert_to)),
     (super::conversion::CONVERT, Implementation::Called(super::conversion::convert)),
-    (super::xpath::table::OID, Implementation::Set(super::xpath::table::rows)),
     (2931, Implementation::Called(super::xpath::xpath)),
     (2932, Implementation::Called(super::xpath::xpath)),
     (2614, Implementation::Called(super::xpath::exists)),
@@ -146,17 +136,9 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (1181, Implementation::Called(|_, _| Ok(Value::Int4(0)))),
     (CURRENT_SCHEMA, Implementation::Called(|call, _| Ok(current_schema(call.session)))),
     (1403, Implementation::Called(current_schemas)),
-    (cast_marks::OPERAND_OID, Implementation::Called(|_, given| Ok(given.first().cloned().unwrap_or(Value::Null)))),
-    (cast_marks::RESULT_OID, Implementation::Called(|_, given| Ok(given.first().cloned().unwrap_or(Value::Null)))),
-    (partition_classes::SATISFIES, Implementation::Called(partition_classes::satisfies_stored_constraint)),
-    (
-        partition_classes::CHECKED,
-        Implementation::Called(|call, given| partition_classes::satisfies_checked(call, given, false)),
-    ),
-    (
-        partition_classes::CHECKED_VARIADIC,
-        Implementation::Called(|call, given| partition_classes::satisfies_checked(call, given, true)),
-    ),
+    (hash::SATISFIES, Implementation::Called(hash::satisfies_stored_constraint)),
+    (hash::CHECKED, Implementation::Called(|call, given| hash::satisfies_checked(call, given, false))),
+    (hash::CHECKED_VARIADIC, Implementation::Called(|call, given| hash::satisfies_checked(call, given, true))),
     (320, Implementation::Partial(width_bucket)),
     (2170, Implementation::Partial(width_bucket)),
     (super::statistics::MCV_LIST_ITEMS, Implementation::Set(super::statistics::mcv_list_items)),
@@ -165,7 +147,7 @@ const FUNCTIONS: &[(u32, Implementation)] = &[
     (6363, Implementation::SessionCalled(super::statistics::restore_attribute_stats)),
     (super::catalog_keys::OID, Implementation::Set(|_| Ok(super::catalog_keys::rows()))),
     (3082, Implementation::Set(|_| Ok(extensions::available_extension_rows()))),
-    (nested_domains::CHECK_FUNCTION, Implementation::Called(nested_domains::check)),
+    (domains::CHECK_FUNCTION, Implementation::Called(domains::check)),
     // `pg_logical_slot_get_changes`, `pg_logical_slot_peek_changes` and their binary forms.
     (3782, Implementation::SessionRecords),
     (3783, Implementation::SessionRecords),
@@ -377,106 +359,26 @@ fn is_session_function(row: &ProcRow) -> bool {
 
 /// Returns whether FlareDB has a replacement for this built-in function.
 pub(crate) fn is_replaced(function: u32) -> bool {
-    function < FIRST_NORMAL_OID
-        && (replacement(function).is_some() || builtin::proc_by_oid(function).is_some_and(is_session_function))
+    static KNOWN: OidCache<bool> = OidCache::new();
+    let search = || replacement(function).is_some() || builtin::proc_by_oid(function).is_some_and(is_session_function);
+    function < FIRST_USER && KNOWN.get(function, search).copied().unwrap_or_else(search)
 }
 
-/// Adds FlareDB's own versions of built-in functions to `pg_proc`, once per process.
-pub(crate) fn register() {
-    static ONCE: Once = Once::new();
-    ONCE.call_once(|| {
-        crate::catalog::domain_checks::REPLACE_CALLS.get_or_init(|| replace_in_check);
-        let replaced = builtin::procs().iter().map(|row| row.oid).filter(|oid| is_replaced(*oid));
-        for row in Vec::from_iter(replaced.filter_map(builtin::proc_by_oid)) {
-            // Does the rupg library have its own implementation of this function? If so, the analyser may resolve calls
-            // to that one, and FlareDB redirects them afterwards. If not, name lookup must find FlareDB's version.
-            let is_known = rupg_func::kernel(row.oid).is_some()
-                || matches!(
-                    replacement(row.oid),
-                    Some(Implementation::Sized(_) | Implementation::Regex | Implementation::Regression)
-                );
-            // If a replacement's result differs from the rupg library's, name lookup finds the replacement directly.
-            let differs = matches!(
-                replacement(row.oid),
-                Some(
-                    Implementation::Text(_)
-                        | Implementation::TextSearch
-                        | Implementation::Partial(_)
-                        | Implementation::Pg15(_)
-                        | Implementation::Regex
-                )
-            ) || regex_locale::takes_pattern(row.oid);
-            let (name, namespace) = match is_known && (!differs || row.retset) {
-                true => ("", row.namespace),
-                false => (row.name, NAMESPACE),
-            };
-            builtin::add_system_proc(ProcRow {
-                oid: row.oid + OWN_FUNCTIONS,
-                lang: HANDED_OUT,
-                name,
-                namespace,
-                ..*row
-            });
-        }
-        information_schema::proc_rows(OWN_FUNCTIONS, HANDED_OUT).for_each(builtin::add_system_proc);
-        collations::runtime::proc_rows(OWN_FUNCTIONS, HANDED_OUT).for_each(builtin::add_system_proc);
-        builtin::add_system_proc(check_table::proc_row(OWN_FUNCTIONS, HANDED_OUT));
-        builtin::add_system_proc(json_subscripts::proc_row(OWN_FUNCTIONS, HANDED_OUT));
-        builtin::add_system_proc(super::xpath::table::proc_row(
-            OWN_FUNCTIONS,
-            json_subscripts::proc_row(OWN_FUNCTIONS, HANDED_OUT),
-        ));
-        builtin::add_system_proc(super::current_of::proc_row(OWN_FUNCTIONS, HANDED_OUT));
-        cast_marks::proc_rows(OWN_FUNCTIONS, HANDED_OUT).into_iter().for_each(builtin::add_system_proc);
-        partition_classes::proc_rows(HANDED_OUT).into_iter().for_each(builtin::add_system_proc);
-        super::column_size::stored_variant_row(HANDED_OUT).into_iter().for_each(builtin::add_system_proc);
-        builtin::add_system_proc(ProcRow {
-            oid: OWN_FUNCTIONS + MATCH_ARRAY,
-            name: "",
-            nargs: 4,
-            argtypes: &[TEXT, TEXT_ARRAY, OID, BOOL],
-            rettype: BOOL,
-            ..json_subscripts::proc_row(OWN_FUNCTIONS, HANDED_OUT)
-        });
-    });
+/// Returns the static row of a built-in function, of the one that a replacement stands for, or of one of [`own_rows`].
+pub(crate) fn builtin_row(function: u32) -> Option<&'static ProcRow> {
+    let own = is_override(function).then(|| own_rows().iter().find(|row| row.oid == function)).flatten();
+    own.or_else(|| Some(original_oid(function)).filter(|oid| *oid < FIRST_USER).and_then(builtin::proc_by_oid))
 }
 
-/// Redirects the calls of built-in functions in a query to FlareDB's own versions, where it has them.
-pub(crate) fn replace_in_query(query: &mut Query) {
-    query.each_expr_mut(0, &mut |expr, _| replace_calls(expr));
-    // Under a small LIMIT, use the rupg library's `generate_series`, which can stop early. FlareDB's replacement always
-    // computes the whole series.
-    walk::visit_mut(query, &mut |query| {
-        sizes::each_limited_target(query, false, &mut |expr| {
-            expr.each_mut(0, &mut |expr, depth| {
-                if let (ExprKind::Func(call), 0) = (&mut expr.kind, depth)
-                    && sizes::is_series(original_oid(call.oid))
-                {
-                    call.oid = original_oid(call.oid);
-                }
-                false
-            });
-        });
-    });
-}
-
-/// Rewrites the calls in a domain's CHECK constraint to use the replacement functions.
-fn replace_in_check(check: &mut Expr, domain: u32, names: &AnalyzerCatalog) {
-    replace_calls(check);
-    collations::apply_to_domain_check(check, names.domain_value_collation(domain), names);
+/// Looks up a function by the oid that a lowered tree has for it.
+pub fn function_row(function: u32) -> Option<Arc<catalog::Function>> {
+    let replaced = is_override(function).then(|| builtin_row(function)).flatten();
+    catalog::function(replaced.map_or(function, |row| row.oid))
 }
 
 /// Redirects the calls of built-in functions in an expression to FlareDB's own versions, where it has them.
 pub(crate) fn replace_calls(expr: &mut Expr) {
     expr.each_mut(0, &mut |expr, _| {
-        while let ExprKind::Func(call) = &mut expr.kind
-            && [cast_marks::OPERAND_OID, cast_marks::RESULT_OID].contains(&call.oid.wrapping_sub(OWN_FUNCTIONS))
-        {
-            *expr = call.args.swap_remove(0);
-        }
-        // FlareDB's version of `unnest` is needed only for an array of rows, which the rupg library's version fails to
-        // expand into columns in FROM.
-        let gives_rows = expr.ty == RECORD || builtin::type_by_oid(expr.ty).is_some_and(|row| row.kind == b'c');
         if expr.kind == ExprKind::SqlValue(SqlValue::CurrentSchema) {
             expr.kind = ExprKind::Func(plain_call(CURRENT_SCHEMA, Vec::new()));
         }
@@ -486,6 +388,14 @@ pub(crate) fn replace_calls(expr: &mut Expr) {
         {
             expr.kind = ExprKind::Func(plain_call(NUMBER_INPUT, vec![Expr::clone(value)]));
         }
+        if let ExprKind::Func(call) = &mut expr.kind
+            && let Some(array) = call.args.first_mut().filter(|array| array.ty == rupg_types::oid::ANYARRAY)
+            && builtin::proc_by_oid(call.oid).is_some_and(|row| ANY_ARRAY_FUNCTIONS.contains(&row.name))
+        {
+            let convert =
+                |value, ty| Expr::new(ExprKind::CoerceViaIo(Box::new(value), crate::node::CastForm::Implicit), ty);
+            *array = convert(convert(array.take(), TEXT), rupg_types::oid::TEXT_ARRAY);
+        }
         // Rewrite `substring(s, pattern, escape)` to `substring(s, similar_to_escape(pattern, escape))`, as
         // PostgreSQL's inlining does. An invalid `escape` then raises an error even if `s` is NULL.
         if let ExprKind::Func(call) = &mut expr.kind
@@ -494,15 +404,9 @@ pub(crate) fn replace_calls(expr: &mut Expr) {
             let pattern = Expr::new(ExprKind::Func(plain_call(SIMILAR_TO_ESCAPE, call.args.split_off(1))), TEXT);
             *call = plain_call(SUBSTRING_REGEX, vec![call.args.remove(0), pattern]);
         }
-        if let ExprKind::Func(call) = &mut expr.kind
-            && call.oid == TS_DEBUG_DEFAULT
-            && let Ok(document) = rupg_analyze::expand_arguments(call).map(Cow::into_owned)
-        {
-            let configuration = Expr::new(ExprKind::Func(plain_call(CURRENT_TS_CONFIG, Vec::new())), REGCONFIG);
-            (call.oid, call.args) = (TS_DEBUG, [vec![configuration], document].concat());
-        }
         let function = match &mut expr.kind {
-            ExprKind::Func(call) if call.oid == UNNEST && !gives_rows => return false,
+            // FlareDB's version of `unnest` is needed only for an array of rows.
+            ExprKind::Func(call) if call.oid == UNNEST && !crate::catalog::types::is_row_type(expr.ty) => return false,
             // For a call written with VARIADIC, keep the rupg library's implementation. FlareDB's version cannot tell
             // that the last argument is a VARIADIC array, and would misread it.
             ExprKind::Func(call) if call.variadic && sizes::estimator_for(call.oid).is_some() => return false,
@@ -511,7 +415,7 @@ pub(crate) fn replace_calls(expr: &mut Expr) {
             ExprKind::Window(call) => &mut call.oid,
             // For an operator with ANY or ALL, the rupg library cannot call FlareDB's replacement functions. So turn
             // the whole expression into a call of FlareDB's `match_array`.
-            ExprKind::ScalarArrayOp { func, args, any }
+            ExprKind::ScalarArrayOp { func, args, any, .. }
                 if ILIKE.contains(func) || regex_locale::takes_pattern(*func) =>
             {
                 let constants = [(Value::Oid(*func), OID), (Value::Bool(*any), BOOL)];
@@ -536,12 +440,12 @@ pub(crate) fn plain_call(oid: u32, args: Vec<Expr>) -> Func {
 /// Returns whether the function takes its column definition list as an extra argument.
 pub(crate) fn takes_column_list(function: u32) -> bool {
     let function = original_oid(function);
-    function >= FIRST_NORMAL_OID || function == UNNEST || FORMS.iter().any(|form| form.oid == function)
+    function >= FIRST_USER || function == UNNEST || FORMS.iter().any(|form| form.oid == function)
 }
 
 /// Returns whether the oid is that of one of FlareDB's replacements for a built-in function.
 pub(crate) fn is_override(function: u32) -> bool {
-    (OWN_FUNCTIONS..OWN_FUNCTIONS + FIRST_NORMAL_OID).contains(&function)
+    (OWN_FUNCTIONS..OWN_FUNCTIONS + FIRST_USER).contains(&function)
 }
 
 /// Maps the oid of FlareDB's own version of a built-in function to PostgreSQL's oid for that function. Returns any
@@ -570,7 +474,7 @@ pub(crate) fn needs_session(function: u32) -> bool {
                 | Implementation::XmlMapping
         )
     ) && !information_schema::is_helper_function(original_oid(function));
-    (is_override(function) && is_asked) || session_extension_symbol(function).is_some()
+    (is_override(function) && is_asked) || TS_DEBUG.contains(&function) || session_extension_symbol(function).is_some()
 }
 
 /// Runs FlareDB's own version of a built-in function. Returns its value, or all values of a set-returning function.
@@ -619,7 +523,7 @@ pub(crate) fn call(
         Some(Implementation::Set(run)) => return run(arguments),
         Some(Implementation::SessionSet(run)) => return run(arguments, around.host),
         Some(Implementation::SessionRecords) => return record_functions::call(oid, arguments, around.host),
-        Some(Implementation::JsonRows(form)) => return json_rows::populate_rows(form, call, arguments, around.env),
+        Some(Implementation::JsonRows(form)) => return json_rows::populate_rows(form, call, arguments),
         Some(Implementation::Pg15(_)) if !dialect::is_postgres15() => newer()?,
         Some(Implementation::Partial(run) | Implementation::Pg15(run)) => run(arguments)?.map_or_else(newer, Ok)?,
         Some(Implementation::Sized(estimate)) => {
@@ -787,10 +691,8 @@ fn initcap(text: &str) -> String {
 
 /// The catalog and session that FlareDB's own version of a built-in function can use while it runs.
 pub(crate) struct CallEnvironment<'a> {
-    /// The analyser's environment, for looking up the columns of row types.
-    pub env: &'a dyn Env,
-    /// The analyser catalog of the statement.
-    pub names: Option<&'a AnalyzerCatalog>,
+    /// The catalog of the statement.
+    pub catalog: &'a dyn Catalog,
     /// The interface to the session that runs the statement.
     pub host: &'a dyn Host,
     /// Runs the function with this name, `table_to_xml` or one of its kin, on the arguments of the call.
@@ -801,10 +703,10 @@ impl CallEnvironment<'_> {
     /// Resolves the sequence whose oid is the first argument, and calls `run` with its schema and name.
     fn with_sequence(&self, arguments: &[Value], run: impl Fn(&dyn Host, &str, &str) -> Result<i64>) -> Result<Value> {
         let Some(Value::Oid(oid)) = arguments.first() else { return Ok(Value::Null) };
-        let found = self.names.and_then(|names| names.relation(*oid));
-        let (schema, name) = found
+        let relation = self.catalog.relation(*oid);
+        let (schema, relation) = (relation.and_then(|row| Some((self.catalog.schema(row.namespace)?, row))))
             .ok_or_else(|| Error::new(SqlState::UNDEFINED_TABLE, format!("relation with OID {oid} does not exist")))?;
-        run(self.host, schema, name).map(Value::Int8)
+        run(self.host, &schema.name, &relation.name).map(Value::Int8)
     }
 }
 

@@ -1,7 +1,6 @@
 //! `pg_partition_tree`, `pg_partition_ancestors` and `pg_partition_root` (PostgreSQL manual, table 9.97).
 //!
-//! A statement's `AnalyzerCatalog` holds only some of the tables, so the partition hierarchy is read through the
-//! session.
+//! The partition hierarchy is read through the session.
 
 use rupg_common::Result;
 use rupg_types::{Record, Value, oid};

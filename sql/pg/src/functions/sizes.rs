@@ -3,7 +3,6 @@
 //! A function cannot be interrupted while it runs, so [`crate::functions::overrides`] reserves the estimated memory
 //! before it calls one of these functions.
 
-use rupg_analyze::{Expr, ExprKind, Query};
 use rupg_common::Result;
 use rupg_types::Value;
 
@@ -21,9 +20,6 @@ const MAX_ELEMENTS: f64 = (1 << 27) as f64;
 /// If a quick upper bound for a result's size is below this many bytes, no more precise estimate is computed.
 const SMALL_BYTES: f64 = (1 << 20) as f64;
 const ROW_BYTES: f64 = (size_of::<Vec<Value>>() + size_of::<Value>()) as f64;
-/// The largest LIMIT that counts as small. Under such a LIMIT, no memory is reserved for the result of
-/// `generate_series`.
-const FEW_ROWS: i64 = 100_000;
 
 /// Returns the result size estimator for the function with this `pg_proc.oid`.
 pub(crate) fn estimator_for(function: u32) -> Option<SizeEstimator> {
@@ -42,32 +38,6 @@ pub(crate) fn estimator_for(function: u32) -> Option<SizeEstimator> {
 
 pub(crate) fn is_series(function: u32) -> bool {
     matches!(function, 938 | 939 | 1066..=1069 | 3259 | 3260 | 6274)
-}
-
-/// Calls `see` for each select-list expression if a small LIMIT ends the query after a few rows. A set-returning
-/// function in such an expression never has to produce its whole result.
-pub(crate) fn each_limited_target(query: &mut Query, is_limited: bool, see: &mut impl FnMut(&mut Expr)) {
-    let reads_all = query.grouped || !query.sort.is_empty() || !query.distinct.is_empty() || !query.windows.is_empty();
-    if reads_all
-        || !query.offset.iter().all(is_small_limit)
-        || !(is_limited || query.limit.as_ref().is_some_and(is_small_limit))
-    {
-        return;
-    }
-    query.targets.iter_mut().for_each(|target| see(&mut target.expr));
-    if let ([only], None) = (query.relations.as_mut_slice(), &query.filter) {
-        only.subquery.iter_mut().for_each(|inner| each_limited_target(inner, true, see));
-    }
-}
-
-fn is_small_limit(count: &Expr) -> bool {
-    /// The `pg_proc.oid` of the cast from `int4` to `int8`.
-    const WIDEN: u32 = 481;
-    match &count.kind {
-        ExprKind::Const(count) => count.as_i64().is_some_and(|count| count <= FEW_ROWS),
-        ExprKind::Func(call) => call.oid == WIDEN && call.args.iter().all(is_small_limit),
-        _ => false,
-    }
 }
 
 /// Returns the number of heap bytes that a value holds.

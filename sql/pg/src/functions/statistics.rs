@@ -2,7 +2,6 @@
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::Call;
-use rupg_pgcatalog::builtin;
 use rupg_types::{Array, Record, Recv, Value, oid};
 
 /// The `pg_proc.oid` of `pg_mcv_list_items`.
@@ -158,8 +157,5 @@ pub fn row(types: Vec<u32>, values: Vec<Value>) -> Value {
 
 /// Returns the oids of the operators `=` and `<` of a type's default order. Each is 0 if there is none.
 pub fn comparison_operators(type_oid: u32) -> (u32, u32) {
-    let less = rupg_analyze::sort_operators(type_oid).0;
-    let equal = builtin::operator_by_oid(less)
-        .and_then(|less| builtin::operators_named("=").find(|row| (row.left, row.right) == (less.left, less.right)));
-    (equal.map_or(0, |row| row.oid), less)
+    super::operators::default_operators(type_oid).unwrap_or_default()
 }

@@ -10,7 +10,7 @@ use rupg_sql::{
 use crate::parse::parsed::{ParsedStatement, not_yet};
 
 /// A COPY statement.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub struct Copy {
     /// The table: its schema, if given, and its name.
     pub table: Option<(Option<String>, String)>,
@@ -22,8 +22,8 @@ pub struct Copy {
     pub query_at: usize,
     /// The text of WHERE.
     pub condition: Option<String>,
-    /// The number of characters before the text of WHERE in the statement.
-    pub condition_at: usize,
+    /// The expression of WHERE, and the text of the statement, to which its positions refer.
+    pub parsed_condition: Option<(Node, String)>,
     /// True for COPY … FROM, false for COPY … TO.
     pub from: bool,
     /// The source or target is a file or program on the server, not the client.
@@ -74,10 +74,7 @@ impl Copy {
             columns: names(&copy.attlist),
             query,
             query_at,
-            condition_at: condition
-                .as_ref()
-                .and_then(|condition| text.rfind(condition.as_str()))
-                .map_or(0, |at| text[..at].chars().count()),
+            parsed_condition: copy.whereClause.clone().map(|condition| (condition, text.to_owned())),
             condition,
             from: copy.is_from,
             on_server: copy.is_program || copy.filename.is_some(),
@@ -123,7 +120,8 @@ fn names(list: &[Option<Node>]) -> Vec<String> {
     list.iter().flatten().filter_map(as_string).map(str::to_owned).collect()
 }
 
-pub(crate) fn read_option(node: &Node) -> Option<RawCopyOption> {
+/// Reads an option of the form `name value`. Returns `None` for any other node.
+pub fn read_option(node: &Node) -> Option<RawCopyOption> {
     let Node::DefElem(option) = node else { return None };
     let DefElem { defname, arg, location, .. } = &**option;
     let option_value = match arg {

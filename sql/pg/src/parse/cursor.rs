@@ -9,7 +9,7 @@ use rupg_sql::{
     token,
 };
 
-use crate::parse::parsed::{ParsedStatement, parse};
+use crate::parse::parsed::ParsedStatement;
 
 /// A parsed DECLARE … CURSOR statement.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -50,20 +50,7 @@ pub enum CursorMotion {
     ToRelative(i64),
 }
 
-fn parse_single(text: &str) -> Result<ParsedStatement> {
-    let mut statements = parse(text)?;
-    match (statements.pop(), statements.is_empty()) {
-        (Some(statement), true) => Ok(statement),
-        _ => Err(Error::internal("not one statement about a cursor")),
-    }
-}
-
 impl DeclareCursor {
-    /// Parses a text that holds exactly one DECLARE. Fails with 42601 on a syntax error, whose position is in bytes.
-    pub(crate) fn parse(text: &str) -> Result<Self> {
-        Self::of(&parse_single(text)?, text)
-    }
-
     /// Converts a parsed DECLARE, whose text is `text`.
     pub fn of(parsed: &ParsedStatement, text: &str) -> Result<Self> {
         let Node::DeclareCursorStmt(declare) = &parsed.node else { return Err(Error::internal("no DECLARE")) };
@@ -101,12 +88,6 @@ impl CursorMotion {
 }
 
 impl Fetch {
-    /// Parses a text that holds exactly one FETCH or MOVE. Fails with 42601 on a syntax error, whose position is in
-    /// bytes.
-    pub(crate) fn parse(text: &str) -> Result<Self> {
-        Self::of(&parse_single(text)?)
-    }
-
     /// Converts a parsed FETCH or MOVE.
     pub fn of(parsed: &ParsedStatement) -> Result<Self> {
         let Node::FetchStmt(fetch) = &parsed.node else { return Err(Error::internal("no FETCH")) };
@@ -122,11 +103,11 @@ mod tests {
 
     #[test]
     fn what_stands_where() {
-        let declare =
-            DeclareCursor::parse("declare \"C\" no scroll cursor with hold for select 1 for update ;").unwrap();
+        let text = "declare \"C\" no scroll cursor with hold for select 1 for update ;";
+        let declare = DeclareCursor::of(&crate::parse(text).unwrap()[0], text).unwrap();
         assert_eq!((&declare.name[..], declare.scroll, declare.hold), ("C", Some(false), true));
         assert_eq!((&declare.query[..], declare.query_at, declare.binary), (" select 1 for update ", 42, false));
-        let fetch = |text: &str| Fetch::parse(text).unwrap();
+        let fetch = |text: &str| Fetch::of(&crate::parse(text).unwrap()[0]).unwrap();
         let by = |count| CursorMotion::By(count);
         assert_eq!(fetch("fetch c"), Fetch { name: "c".into(), motion: by(1), moves: false });
         assert_eq!(fetch("move all from c"), Fetch { name: "c".into(), motion: by(i64::MAX), moves: true });
@@ -134,6 +115,5 @@ mod tests {
         assert_eq!(fetch("fetch backward all in c").motion, by(-i64::MAX));
         assert_eq!(fetch("fetch last c").motion, CursorMotion::To(-1));
         assert_eq!(fetch("fetch relative -2 c").motion, CursorMotion::ToRelative(-2));
-        assert_eq!(Fetch::parse("fetch").unwrap_err().state().as_str(), "42601");
     }
 }

@@ -5,7 +5,7 @@ use rupg_sql::{Lexer, character, nodes::Node, token};
 
 use crate::parse::{
     copy::{RawCopyOption, read_option},
-    parsed::{ParsedStatement, parse},
+    parsed::ParsedStatement,
 };
 
 /// A statement nested in EXPLAIN or PREPARE.
@@ -47,18 +47,12 @@ pub struct Execute {
 }
 
 impl Inner {
-    fn from_offset(text: &str, at: usize) -> Self {
+    /// Returns the statement that follows the byte offset `at` of `text`.
+    pub fn from_offset(text: &str, at: usize) -> Self {
         let rest = text.get(at..).unwrap_or_default();
         let blank = rest.len() - rest.trim_start().len();
         let rest = rest.trim().trim_end_matches(';').trim_end();
         Inner { text: rest.to_owned(), at: text.get(..at + blank).map_or(0, |before| before.chars().count()) }
-    }
-}
-
-fn parse_single(text: &str) -> Result<ParsedStatement> {
-    match (parse(text)?.pop(), text) {
-        (Some(statement), _) => Ok(statement),
-        (None, _) => Err(Error::internal("no statement")),
     }
 }
 
@@ -112,11 +106,6 @@ impl Execute {
 }
 
 impl Explain {
-    /// Parses a text that holds exactly one EXPLAIN. Fails with 42601 on a syntax error, whose position is in bytes.
-    pub(crate) fn parse(text: &str) -> Result<Self> {
-        Self::of(&parse_single(text)?, text)
-    }
-
     /// Converts a parsed EXPLAIN, whose text is `text`.
     pub fn of(parsed: &ParsedStatement, text: &str) -> Result<Self> {
         let Node::ExplainStmt(explain) = &parsed.node else { return Err(Error::internal("no EXPLAIN")) };
@@ -165,7 +154,7 @@ mod tests {
     #[test]
     fn the_statement_inside_is_found() {
         let explain = |text: &str| {
-            let explain = Explain::parse(text).unwrap();
+            let explain = Explain::of(&crate::parse(text).unwrap()[0], text).unwrap();
             let names: Vec<String> = explain.options.into_iter().map(|option| option.name).collect();
             (names.join(" "), explain.statement.text, explain.statement.at)
         };
@@ -174,7 +163,6 @@ mod tests {
         assert_eq!(explain("explain (select 1)"), found("", "(select 1)", 8));
         assert_eq!(explain("explain analyze verbose select 1"), found("analyze verbose", "select 1", 24));
         assert_eq!(explain("explain (costs off, format json) (table t)"), found("costs format", "(table t)", 33));
-        assert_eq!(Explain::parse("explain selekt").unwrap_err().state().as_str(), "42601");
     }
 
     #[test]

@@ -9,12 +9,9 @@ use rupg_sql::{
     token,
 };
 
-use crate::{
-    dialect::keywords,
-    parse::{in_lists, tokens::Edits},
-};
+use crate::{dialect::keywords, parse::tokens::Edits};
 
-pub use rupg_analyze::WriteKind;
+pub use crate::node::WriteKind;
 
 /// A relation's schema, if the statement names one, and its name.
 pub type TableName = (Option<String>, String);
@@ -25,13 +22,6 @@ pub struct ParsedStatement {
     pub(crate) node: Node,
     pub(crate) text: Arc<str>,
     pub(crate) range: Range<usize>,
-    /// True if the text has already been rewritten by `compat::source`, which works around the rupg library's
-    /// deviations from PostgreSQL 18.
-    pub(crate) is_corrected: bool,
-    /// True if the user-defined casts have been written into the text.
-    pub(crate) has_written_casts: bool,
-    /// The text may have a COLLATE clause.
-    pub(crate) has_collate: bool,
     /// The quotes that the dialect of PostgreSQL 15 has inserted around newer [`keywords`] before parsing. They are
     /// needed to map error positions back to the original text.
     pub(crate) quoting_edits: Option<Arc<Edits>>,
@@ -44,8 +34,6 @@ pub enum Kind {
     Rows,
     /// DO: a block of code.
     Code,
-    /// DDL: a statement that creates, alters or drops an object.
-    Definition,
     /// Any other statement, such as transaction control or SET.
     Other,
 }
@@ -57,6 +45,19 @@ thread_local! {
 /// Returns how often this thread has called [`parse`]. Tests use it to find statements that are parsed twice.
 pub fn parse_count() -> u64 {
     PARSES.get()
+}
+
+/// Parses the name of a type, such as `varchar(3)[]`. Fails with 42601 if the text is something else.
+pub fn type_name(text: &str) -> Result<rupg_sql::nodes::TypeName> {
+    let invalid = || Error::new(SqlState::SYNTAX_ERROR, format!("invalid type name \"{text}\""));
+    if text.trim().is_empty() {
+        return Err(invalid());
+    }
+    let name = rupg_sql::parse_type_name(text).map_err(|error| {
+        let at = error.location;
+        Error::from(error).with_position(at)
+    })?;
+    if name.setof { Err(invalid()) } else { Ok(name) }
 }
 
 /// Parses a text into its statements. Fails with 42601 on a syntax error, whose position is in bytes.
@@ -72,18 +73,20 @@ pub fn parse(text: &str) -> Result<Vec<ParsedStatement>> {
         .collect())
 }
 
-/// Returns whether PostgreSQL's grammar accepts both texts, and reads them as the same single statement.
-pub fn have_same_tree(text: &str, other: &str) -> bool {
-    let tree = |text: &str| match &mut rupg_sql::parse(text).ok()?.0[..] {
-        [Some(Node::RawStmt(raw))] => raw.stmt.take(),
-        _ => None,
-    };
-    tree(text).zip(tree(other)).is_some_and(|(one, other)| one.equal(&other))
+/// Returns whether PostgreSQL's grammar reads `text` as a single statement with the same tree as `parsed`.
+pub fn has_same_tree(parsed: &ParsedStatement, text: &str) -> bool {
+    let Ok((statements, _)) = rupg_sql::parse(text) else { return false };
+    let [Some(Node::RawStmt(raw))] = &statements[..] else { return false };
+    raw.stmt.as_ref().is_some_and(|node| node.equal(&parsed.node))
 }
 
+/// The hint that only the grammar of PostgreSQL 19 gives.
+const LATER_HINT: &str = "Try the COPY (SELECT ... WHERE ...) TO variant.";
+
 fn parse_verbatim(text: &str) -> Result<Vec<ParsedStatement>> {
-    let (list, _notices) = rupg_sql::parse(text).map_err(|error| {
+    let (list, _notices) = rupg_sql::parse(text).map_err(|mut error| {
         let at = error.location;
+        error.hint = error.hint.filter(|hint| *hint != LATER_HINT);
         Error::from(error).with_position(at)
     })?;
     let text: Arc<str> = text.into();
@@ -95,26 +98,33 @@ fn parse_verbatim(text: &str) -> Result<Vec<ParsedStatement>> {
             Ok(0) | Err(_) => text.len(),
             Ok(length) => (start + length).min(text.len()),
         };
-        if let Some(mut node) = raw.stmt {
-            super::spatial_modifiers::resolve(&mut node, false)?;
-            in_lists::expand_in_lists(&mut node);
-            let has_collate = super::collate::may_have_clause(&text[start..end]);
-            let (text, range) = (Arc::clone(&text), start..end);
-            statements.push(ParsedStatement {
-                node,
-                text,
-                range,
-                is_corrected: false,
-                has_written_casts: false,
-                has_collate,
-                quoting_edits: None,
-            });
+        if let Some(node) = raw.stmt {
+            statements.push(ParsedStatement { node, text: Arc::clone(&text), range: start..end, quoting_edits: None });
         }
     }
     Ok(statements)
 }
 
 impl ParsedStatement {
+    /// The statement's parse tree. Its locations are byte offsets in the whole [`ParsedStatement::source`].
+    pub fn node(&self) -> &Node {
+        &self.node
+    }
+
+    /// Returns a statement whose tree is `node`, which is built from parts of this one. Its locations refer to the same
+    /// [`ParsedStatement::source`], and the positions of its errors stay there.
+    pub fn with_node(self, node: Node) -> Self {
+        ParsedStatement { node, quoting_edits: None, ..self }
+    }
+
+    /// Moves the position of an error from [`ParsedStatement::source`] to the text that was given to [`parse`].
+    pub fn locate(&self, error: Error) -> Error {
+        match &self.quoting_edits {
+            Some(quotes) => quotes.map_error_position(error),
+            None => error,
+        }
+    }
+
     /// The statement's own text.
     pub fn text(&self) -> &str {
         self.text[self.range.clone()].trim()
@@ -127,12 +137,12 @@ impl ParsedStatement {
 
     /// Returns the whole SQL text that the parse tree's locations refer to, and the byte range of this statement within
     /// it.
-    pub(crate) fn source(&self) -> (&str, Range<usize>) {
+    pub fn source(&self) -> (&str, Range<usize>) {
         (&self.text, self.range.clone())
     }
 
     /// Returns the INTO clause of SELECT INTO. In a set operation it is on the first SELECT.
-    pub(crate) fn select_into(&self) -> Option<&rupg_sql::nodes::IntoClause> {
+    pub fn select_into(&self) -> Option<&rupg_sql::nodes::IntoClause> {
         let Node::SelectStmt(select) = &self.node else { return None };
         std::iter::successors(Some(&**select), |select| select.larg.as_deref()).last()?.intoClause.as_deref()
     }
@@ -261,7 +271,7 @@ impl ParsedStatement {
     /// Returns the category of the statement.
     pub fn kind(&self) -> Kind {
         match &self.node {
-            _ if self.select_into().is_some() => Kind::Definition,
+            _ if self.select_into().is_some() => Kind::Other,
             Node::DoStmt(_) => Kind::Code,
             Node::SelectStmt(_)
             | Node::CallStmt(_)
@@ -269,7 +279,6 @@ impl ParsedStatement {
             | Node::UpdateStmt(_)
             | Node::DeleteStmt(_)
             | Node::MergeStmt(_) => Kind::Rows,
-            node if rupg_analyze::is_definition(node) => Kind::Definition,
             _ => Kind::Other,
         }
     }
@@ -289,20 +298,18 @@ pub fn first_parameter(text: &str) -> Option<(i32, usize)> {
     }
 }
 
-/// The name that PostgreSQL gives to a column with this expression. `None` for `?column?`.
-pub fn column_name(expression: &str) -> Option<String> {
-    let Node::SelectStmt(select) = parse(&format!("SELECT {expression}")).ok()?.pop()?.node else { return None };
-    let Node::ResTarget(target) = select.targetList.first()?.as_ref()? else { return None };
-    Some(rupg_analyze::figure_colname(target.val.as_ref())).filter(|name| name != "?column?")
-}
-
 /// Returns a relation's schema, if given, and its name.
 pub(crate) fn table_name(name: &rupg_sql::nodes::RangeVar) -> (Option<String>, String) {
     (name.schemaname.as_deref().map(str::to_owned), name.relname.as_deref().unwrap_or_default().to_owned())
 }
 
+/// Reads a literal of the type `bigint`. Fails with 22P02 or 22003.
+pub fn bigint(digits: &str) -> Result<i64> {
+    rupg_types::int8_in(digits).map_err(rupg_func::type_error)
+}
+
 /// Like `table_name`, for a name that the grammar gives as a list of strings.
-pub(crate) fn name_of(parts: &[Option<Node>]) -> (Option<String>, String) {
+pub fn name_of(parts: &[Option<Node>]) -> (Option<String>, String) {
     let mut parts = parts
         .iter()
         .rev()
@@ -312,7 +319,7 @@ pub(crate) fn name_of(parts: &[Option<Node>]) -> (Option<String>, String) {
 }
 
 /// Returns the error 0A000, "… is not supported yet".
-pub(crate) fn not_yet(description: &str) -> Error {
+pub fn not_yet(description: &str) -> Error {
     Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{description} is not supported yet"))
 }
 
@@ -322,6 +329,6 @@ pub fn quoted(name: &str) -> String {
 }
 
 /// Returns `schema.name`, with each part quoted if necessary.
-pub(crate) fn qualified_name(schema: &str, name: &str) -> String {
+pub fn qualified_name(schema: &str, name: &str) -> String {
     format!("{}.{}", quoted(schema), quoted(name))
 }

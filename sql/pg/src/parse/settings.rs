@@ -1,15 +1,12 @@
 //! SET and RESET: the statements, and the clauses in the definitions of roles, databases and functions.
 
 use rupg_common::{Error, Result, SqlState};
-use rupg_sql::nodes::{Node, TransactionStmtKind, TypeCast, VariableSetKind, VariableSetStmt};
+use rupg_sql::nodes::{A_Const, Node, TransactionStmtKind, TypeCast, VariableSetKind, VariableSetStmt};
 
-use crate::parse::{
-    parsed::{ParsedStatement, not_yet, quoted},
-    tokens::{Edits, Tokens},
-};
+use crate::parse::parsed::{ParsedStatement, not_yet, quoted};
 
 /// The settings whose values are lists of names, which SET quotes where necessary.
-pub(crate) const NAME_LISTS: [&str; 6] = [
+pub const NAME_LISTS: [&str; 6] = [
     "local_preload_libraries",
     "search_path",
     "session_preload_libraries",
@@ -72,9 +69,9 @@ pub struct Assignment {
 }
 
 impl Assignment {
-    /// Converts a parsed SET or RESET. Fails with 0A000 for FROM CURRENT, which [`FromCurrent`] must replace first,
+    /// Converts a parsed SET or RESET. Fails with 0A000 for FROM CURRENT, which [`resolve_current`] must replace first,
     /// and with 22023 for several values of a setting that is no list.
-    pub(crate) fn from_node(set: &VariableSetStmt) -> Result<Self> {
+    pub fn from_node(set: &VariableSetStmt) -> Result<Self> {
         let name = set.name.as_deref().unwrap_or_default();
         let is_list = || NAME_LISTS.iter().chain(&OTHER_LISTS).any(|list| list.eq_ignore_ascii_case(name));
         if set.args.len() > 1 && !is_list() {
@@ -84,7 +81,7 @@ impl Assignment {
     }
 
     /// Like [`Self::from_node`], but takes several values for any setting, as in a function that release 0.1.0 has stored.
-    pub(crate) fn from_stored_node(set: &VariableSetStmt) -> Result<Self> {
+    pub fn from_stored_node(set: &VariableSetStmt) -> Result<Self> {
         if set.kind == VariableSetKind::VAR_SET_CURRENT {
             return Err(not_yet("SET … FROM CURRENT"));
         }
@@ -119,45 +116,37 @@ fn zone_interval(interval: &TypeCast) -> Option<String> {
     Some(format!("INTERVAL '{}{}'", &**text, if is_hours { ":00" } else { "" }))
 }
 
-/// A statement with clauses `SET name FROM CURRENT`, which take their values from the session that runs it.
-#[derive(Clone, Debug)]
-pub struct FromCurrent {
-    /// The statement's text.
-    text: String,
-    /// The settings that the clauses name, in the order of the text.
-    pub names: Vec<String>,
-}
-
-impl FromCurrent {
-    /// Returns `None` if the statement has no such clause.
-    pub fn of(parsed: &ParsedStatement) -> Option<Self> {
-        let clauses = match &parsed.node {
-            Node::VariableSetStmt(set) => vec![&**set],
-            Node::AlterRoleSetStmt(alter) => Vec::from_iter(alter.setstmt.as_deref()),
-            Node::AlterDatabaseSetStmt(alter) => Vec::from_iter(alter.setstmt.as_deref()),
-            other => routine_clauses(other),
-        };
-        let clauses = clauses.into_iter().filter(|set| set.kind == VariableSetKind::VAR_SET_CURRENT);
-        let names = Vec::from_iter(clauses.filter_map(|set| set.name.as_deref().map(str::to_owned)));
-        (!names.is_empty()).then(|| FromCurrent { text: parsed.text().to_owned(), names })
+/// Turns each clause `SET name FROM CURRENT` of a statement's tree into `SET name TO value`. `current` gives the values.
+pub fn resolve_current<E>(
+    parsed: &mut ParsedStatement,
+    current: impl Fn(&str) -> std::result::Result<String, E>,
+) -> std::result::Result<(), E> {
+    fn of_option(option: &mut Option<Node>) -> Option<&mut VariableSetStmt> {
+        let Some(Node::DefElem(option)) = option else { return None };
+        if let Some(Node::VariableSetStmt(set)) = &mut option.arg { Some(&mut **set) } else { None }
     }
-
-    /// Returns the statement with `TO value` in place of each FROM CURRENT. `values` has one for each of the `names`.
-    pub fn with_values(&self, values: &[String]) -> String {
-        let (tokens, mut edits) = (Tokens::new(&self.text), Edits::default());
-        let is_clause = |at: &usize| tokens.is_any_of(*at, &["from"]) && tokens.is_any_of(at + 1, &["current"]);
-        for (at, (name, value)) in (0..tokens.all.len()).filter(is_clause).zip(self.names.iter().zip(values)) {
-            let is_list = NAME_LISTS.iter().any(|setting_name| setting_name.eq_ignore_ascii_case(name));
-            let items = if is_list { split_search_path(value) } else { vec![value.clone()] };
-            let literals = Vec::from_iter(items.iter().map(|item| format!("'{}'", item.replace('\'', "''"))));
-            edits.replace(tokens.span(at..at + 2), format!("TO {}", literals.join(", ")));
-        }
-        edits.apply(&self.text).unwrap_or_else(|| self.text.clone())
+    let clauses = match &mut parsed.node {
+        Node::VariableSetStmt(set) => vec![&mut **set],
+        Node::AlterRoleSetStmt(alter) => Vec::from_iter(alter.setstmt.as_deref_mut()),
+        Node::AlterDatabaseSetStmt(alter) => Vec::from_iter(alter.setstmt.as_deref_mut()),
+        Node::CreateFunctionStmt(create) => create.options.iter_mut().filter_map(of_option).collect(),
+        Node::AlterFunctionStmt(alter) => alter.actions.iter_mut().filter_map(of_option).collect(),
+        _ => Vec::new(),
+    };
+    for set in clauses.into_iter().filter(|set| set.kind == VariableSetKind::VAR_SET_CURRENT) {
+        let name = set.name.as_deref().unwrap_or_default();
+        let value = current(name)?;
+        let is_list = NAME_LISTS.iter().any(|list| list.eq_ignore_ascii_case(name));
+        let items = if is_list { split_search_path(&value) } else { vec![value] };
+        let literal = |item: String| A_Const { val: Some(Node::String(item.into())), isnull: false, location: -1 };
+        set.args = items.into_iter().map(|item| Some(Node::A_Const(Box::new(literal(item))))).collect();
+        set.kind = VariableSetKind::VAR_SET_VALUE;
     }
+    Ok(())
 }
 
 /// Splits a value of `search_path` into its schema names, and removes their quotes.
-pub(crate) fn split_search_path(text: &str) -> Vec<String> {
+pub fn split_search_path(text: &str) -> Vec<String> {
     let mut is_quoted = false;
     let parts = text.split(|sign| {
         is_quoted ^= sign == '"';
@@ -182,7 +171,7 @@ pub struct SetStatement {
 }
 
 impl SetStatement {
-    /// Converts a parsed statement. Returns `None` for any other, including [`TransactionModes`] and [`FromCurrent`].
+    /// Converts a parsed statement. Returns `None` for any other, including [`TransactionModes`] and FROM CURRENT.
     pub fn of(parsed: &ParsedStatement) -> Result<Option<Self>> {
         let Node::VariableSetStmt(set) = &parsed.node else { return Ok(None) };
         let tag = match set.kind {

@@ -1,11 +1,8 @@
 //! Tells from the node of a statement's parse tree which reader converts it.
 
-use rupg_sql::nodes::{Node, ObjectType, RepackCommand, VariableSetKind};
+use rupg_sql::nodes::{Node, ObjectType, RepackCommand, VariableSetKind, VariableSetStmt};
 
-use crate::parse::{
-    parsed::{Kind, ParsedStatement},
-    settings::FromCurrent,
-};
+use crate::parse::parsed::{Kind, ParsedStatement};
 
 /// What a statement is about. A reader may still decline a statement of its subject, which then counts as `Other`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +25,7 @@ pub enum Subject {
     Fetch,
     /// SET or RESET of a setting.
     Set,
-    /// Any statement with the clause `SET name FROM CURRENT`.
+    /// `SET name FROM CURRENT`, alone or in ALTER ROLE or ALTER DATABASE.
     FromCurrent,
     /// VACUUM, ANALYZE, CLUSTER or CHECKPOINT.
     Maintenance,
@@ -52,7 +49,7 @@ pub enum Subject {
     Publication,
     /// DROP, possibly of a kind of object that FlareDB lacks.
     Drop,
-    /// Anything else, which is left to [`crate::ddl::Utility`].
+    /// Anything else, which is left to the analyser.
     Other,
 }
 
@@ -75,6 +72,8 @@ impl Subject {
 impl ParsedStatement {
     /// Returns what the statement is about.
     pub fn subject(&self) -> Subject {
+        let is_current =
+            |set: Option<&VariableSetStmt>| set.is_some_and(|set| set.kind == VariableSetKind::VAR_SET_CURRENT);
         match &self.node {
             Node::TransactionStmt(_) => Subject::Control,
             Node::VariableSetStmt(set) => match set.kind {
@@ -97,7 +96,8 @@ impl ParsedStatement {
             Node::ReindexStmt(_) => Subject::Reindex,
             Node::LoadStmt(_) => Subject::Load,
             _ if matches!(self.kind(), Kind::Rows | Kind::Code) => Subject::Rows,
-            _ if FromCurrent::of(self).is_some() => Subject::FromCurrent,
+            Node::AlterRoleSetStmt(alter) if is_current(alter.setstmt.as_deref()) => Subject::FromCurrent,
+            Node::AlterDatabaseSetStmt(alter) if is_current(alter.setstmt.as_deref()) => Subject::FromCurrent,
             Node::RenameStmt(rename) => Subject::from_object_type(rename.renameType),
             Node::CommentStmt(comment) => Subject::from_object_type(comment.objtype),
             Node::DropStmt(drop) if drop.removeType == ObjectType::OBJECT_POLICY => Subject::Access,

@@ -62,21 +62,6 @@ impl<'a> Tokens<'a> {
         }
         self.all.len()
     }
-
-    /// Returns the index of the first token after the select-list item that begins at token `start`.
-    pub(crate) fn target_end(&self, start: usize) -> usize {
-        const CLAUSES: &str = ", from into where group having window order limit offset fetch for union intersect except \
-                               on returning with using loop";
-        let clauses = Vec::from_iter(CLAUSES.split(' '));
-        let mut end = self.scan_until(start, &clauses);
-        // `IS DISTINCT FROM`, `WITHIN GROUP` and `WITH TIME ZONE` begin no clause.
-        while self.is_any_of(end, &["from", "group"]) && self.is_any_of(end - 1, &["distinct", "within"])
-            || self.is_any_of(end, &["with"]) && self.is_any_of(end + 1, &["time"])
-        {
-            end = self.scan_until(end + 1, &clauses);
-        }
-        end
-    }
 }
 
 /// Replacements in a text, in ascending order.
@@ -95,17 +80,6 @@ impl Edits {
         if !repeats && self.0.get(at).is_none_or(|(next, _)| range.end <= next.start) {
             self.0.insert(at, (range, text));
         }
-    }
-
-    /// Inserts text after token `at`.
-    pub(crate) fn insert_after(&mut self, tokens: &Tokens<'_>, at: usize, text: String) {
-        let end = tokens.span(at..at + 1).end;
-        self.replace(end..end, text);
-    }
-
-    /// Adds the edits of a fragment that begins at `offset`.
-    pub(crate) fn add_fragment_edits(&mut self, offset: usize, fragment: Edits) {
-        fragment.0.into_iter().for_each(|(range, text)| self.replace(range.start + offset..range.end + offset, text));
     }
 
     /// The edited text; `None` without edits.

@@ -1,5 +1,16 @@
-//! Partitioning and inheritance: the table hierarchy, routing of new rows to partitions, and partition pruning.
+//! Partitioning (manual, 5.11): keys and bounds, the routing of new rows to partitions, and partition pruning.
+//!
+//! ```text
+//!   p  PARTITION BY RANGE (a)
+//!   ├─ p1  FOR VALUES FROM (1) TO (10)
+//!   └─ p2  DEFAULT
+//! ```
 
-pub mod hierarchy;
-pub mod partition_bounds;
-pub(crate) mod router;
+mod bounds;
+
+mod router;
+
+pub use crate::catalog::partition::{KeyPart, PartitionBound, PartitionBounds, PartitionKey, RangeBoundValue};
+pub use crate::functions::partition_hash as hash;
+pub use bounds::{BoundConflict, KeyTest};
+pub use router::PartitionRouter;

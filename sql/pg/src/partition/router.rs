@@ -1,18 +1,20 @@
 //! Tuple routing: finds the partition in which a new row belongs. It uses the same bounds and comparisons as partition
 //! pruning.
 
-use std::collections::{BTreeMap, btree_map::Entry};
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    sync::Arc,
+};
 
-use rupg_analyze::{Expr, ExprKind};
-use rupg_catalog::Relation;
-use rupg_common::{Error, Result, SqlState};
+use rupg_common::{Error, Object, Result, SqlState};
 use rupg_types::Value;
 
-use super::partition_bounds::PartitionBounds;
+use super::PartitionBounds;
 use crate::{
-    AnalyzerCatalog, Runtime,
+    Runtime,
+    catalog::{Catalog, Relation, RelationKind},
     eval::{self, ColumnId, RowEnvironment, Scalar},
-    parse::collate::ParenthesesMode,
+    tree::{Expr, ExprKind},
 };
 
 /// The maximum number of bytes of a value that an error message shows, as in PostgreSQL.
@@ -27,7 +29,7 @@ pub struct PartitionRouter {
 
 /// A partitioned table with its direct partitions.
 struct PartitionDispatch {
-    bounds: PartitionBounds,
+    bounds: Arc<PartitionBounds>,
     /// The [routing keys](PartitionBounds::routing_keys), evaluated over a row in the table's column order.
     keys: Vec<Scalar>,
 }
@@ -45,9 +47,8 @@ fn compile_key(mut key: Expr) -> Scalar {
 }
 
 impl PartitionDispatch {
-    fn new(table: u32, names: &AnalyzerCatalog) -> Result<Self> {
-        let bounds =
-            PartitionBounds::of(names, table)?.ok_or_else(|| Error::internal("a table has no partition key"))?;
+    fn new(table: u32, catalog: &dyn Catalog) -> Result<Self> {
+        let bounds = catalog.partition_bounds(table)?.ok_or_else(|| Error::internal("a table has no partition key"))?;
         Ok(PartitionDispatch { keys: bounds.routing_keys().map(compile_key).collect(), bounds })
     }
 
@@ -66,39 +67,36 @@ impl PartitionRouter {
     pub fn route(&mut self, table: u32, mut row: Vec<Value>, runtime: &Runtime<'_>) -> Result<(u32, Vec<Value>)> {
         runtime.activate();
         let mut table = relation(table, runtime)?;
-        self.check_ancestors(table, &row, runtime)?;
-        while table.partition_key.is_some() {
+        self.check_ancestors(&table, &row, runtime)?;
+        while table.kind == RelationKind::Partitioned {
             let level = self.dispatch_for(table.oid, runtime)?;
             let key = level.eval_key(&row, runtime)?;
             let Some(partition) = level.find_partition(&key)? else {
-                let mut printable = table.clone();
-                if let Some(exprs) = printable.partition_key.as_mut().and_then(|key| key.exprs.as_mut()) {
-                    *exprs = crate::compat::operator_lists::to_printable(exprs)?;
-                }
-                let columns = rupg_func::partition_key_columns(&printable, runtime)?;
-                let columns = runtime.shared_catalog()?.with_collate_clauses(&columns, ParenthesesMode::None, &[]);
+                let columns = &level.bounds.label;
                 let value = |key: &Expr| compile_key(key.clone()).eval(&mut RowEnvironment::new(&row, &[], runtime));
                 let key = level.bounds.keys.iter().map(value).collect::<Result<Vec<_>>>()?;
                 let values = format_key_values(level.bounds.keys.iter().map(|key| key.ty), &key, runtime)?;
                 let message = format!("no partition of relation \"{}\" found for row", table.name);
                 let detail = format!("Partition key of the failing row contains ({columns}) = ({values}).");
-                return Err(check_violation_error(table, message, detail, runtime));
+                return Err(check_violation_error(&table, message, detail, runtime));
             };
             let partition = relation(partition, runtime)?;
-            (table, row) = (partition, reorder_columns(row, table, partition));
+            row = reorder_columns(row, &table, &partition);
+            table = partition;
         }
         Ok((table.oid, row))
     }
 
     /// Checks a row against the partition constraint of `table`. Fails with 23514 if routing the row from the root of
     /// the partition tree would not lead to `table`.
-    fn check_ancestors(&mut self, table: &Relation, row: &[Value], runtime: &Runtime<'_>) -> Result<()> {
-        let mut child = table;
-        while let Some(partition) = &child.partition_of {
-            let (parent, level) = (relation(partition.parent, runtime)?, self.dispatch_for(partition.parent, runtime)?);
-            if level.find_partition(&level.eval_key(&reorder_columns(row.to_vec(), table, parent), runtime)?)?
-                != Some(child.oid)
-            {
+    fn check_ancestors(&mut self, table: &Arc<Relation>, row: &[Value], runtime: &Runtime<'_>) -> Result<()> {
+        let mut child = Arc::clone(table);
+        while let Some(parent) = child.parents.first().copied().filter(|_| child.is_partition) {
+            let (parent, level) = (relation(parent, runtime)?, self.dispatch_for(parent, runtime)?);
+            let found =
+                level.find_partition(&level.eval_key(&reorder_columns(row.to_vec(), table, &parent), runtime)?)?;
+            // The parent's bounds lack a partition that is being detached.
+            if found != Some(child.oid) && level.bounds.partitions.contains(&child.oid) {
                 let values = format_key_values(table.columns.iter().map(|column| column.ty), row, runtime)?;
                 let message = format!("new row for relation \"{}\" violates partition constraint", table.name);
                 return Err(check_violation_error(
@@ -116,13 +114,13 @@ impl PartitionRouter {
     fn dispatch_for(&mut self, table: u32, runtime: &Runtime<'_>) -> Result<&PartitionDispatch> {
         Ok(match self.levels.entry(table) {
             Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(slot) => slot.insert(PartitionDispatch::new(table, runtime.shared_catalog()?)?),
+            Entry::Vacant(slot) => slot.insert(PartitionDispatch::new(table, &**runtime.catalog())?),
         })
     }
 }
 
-fn relation<'a>(oid: u32, runtime: &'a Runtime<'_>) -> Result<&'a Relation> {
-    let found = runtime.shared_catalog()?.catalog().relation(oid);
+fn relation(oid: u32, runtime: &Runtime<'_>) -> Result<Arc<Relation>> {
+    let found = runtime.catalog().relation(oid);
     found.ok_or_else(|| Error::internal(format!("cache lookup failed for relation {oid}")))
 }
 
@@ -150,5 +148,7 @@ fn format_key_values(types: impl Iterator<Item = u32>, values: &[Value], runtime
 }
 
 fn check_violation_error(table: &Relation, message: String, detail: String, runtime: &Runtime<'_>) -> Error {
-    rupg_func::with_table(Error::new(SqlState::CHECK_VIOLATION, message).with_detail(detail), table.oid, runtime)
+    let schema = runtime.catalog().schema(table.namespace).map(|schema| schema.name.clone()).unwrap_or_default();
+    let error = Error::new(SqlState::CHECK_VIOLATION, message).with_detail(detail);
+    error.with_object(Object::Schema, schema).with_object(Object::Table, table.name.clone())
 }

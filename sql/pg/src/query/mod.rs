@@ -1,6 +1,9 @@
-//! The representation of analysed statements, in which all names and types are resolved.
+//! Questions about an analysed statement: what it reads, writes, calls and returns.
 
+pub mod current_of;
 pub(crate) mod instance;
-pub(crate) mod json_mutability;
-pub mod statement;
-pub mod system;
+
+mod row_versions;
+mod summary;
+mod write;
+mod xmin_flow;

@@ -1,15 +1,7 @@
 //! The system relations with the columns of PostgreSQL 18, even where the rupg library defines them differently.
 //!
-//! ```text
-//!   FROM pg_database                      parsed
-//!   FROM "pg_catalog 18".pg_database      analysed: an ordinary table, in a schema that no statement can name
-//! ```
-//!
-//! The system views are defined in `catalog::views`.
-//!
-//! The executor supplies the rows of these tables, as it does for a user's table (`query::system`).
-
-pub(crate) mod regclass;
+//! The executor supplies the rows of these tables, as it does for a user's table. [`crate::catalog::builtin`] has
+//! their typed rows, and the queries of the views.
 
 use std::sync::LazyLock;
 
@@ -87,22 +79,6 @@ pub(crate) fn index_of(schema: &str, name: &str) -> Option<usize> {
 /// Looks up a system relation by schema and name.
 pub fn named(schema: &str, name: &str) -> Option<&'static SystemRelation> {
     index_of(schema, name).map(|at| &RELATIONS[at])
-}
-
-/// Returns true if the rupg library's built-in catalog has a table with this name.
-pub fn is_known(name: &str) -> bool {
-    rupg_pgcatalog::catalog(name).is_some()
-}
-
-/// The name of an internal schema with PostgreSQL 18's definitions of system tables. It is needed because the rupg
-/// library's own `pg_catalog` has the columns of a later version. Users' statements cannot refer to this schema.
-pub(crate) const INSIDE: &str = "pg_catalog 18";
-
-/// If both FlareDB and the rupg library define a `pg_catalog` table with this name, returns the position of FlareDB's
-/// definition in `all()`. References to such a table must be redirected to that definition.
-pub(crate) fn index_of_rupg_table(schema: Option<&str>, name: &str) -> Option<usize> {
-    let is_there = schema.is_none_or(|schema| schema == PG_CATALOG) && is_known(name);
-    index_of(PG_CATALOG, name).filter(|_| is_there)
 }
 
 #[cfg(test)]

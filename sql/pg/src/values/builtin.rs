@@ -4,32 +4,29 @@
 //! The fast path for simple lookups by key uses them, so that its operators behave exactly like those of the general
 //! executor (PostgreSQL manual, 10.2 and 10.4).
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, LazyLock, PoisonError, RwLock},
-};
+use std::sync::LazyLock;
 
-use rupg_analyze::{Env, ExprKind, Params, Path};
 use rupg_common::Result;
 use rupg_func::{Call, Kernel};
 use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_types::{Value, oid};
 
 use crate::{
-    AnalyzerCatalog, SessionSnapshot, compat::version::errors, functions::overrides, parse::parsed::parse,
+    SessionSnapshot,
+    catalog::CastMethod,
+    functions::overrides,
     runtime::Runtime,
+    tree::{self, Expr, ExprKind},
 };
 
-pub use rupg_analyze::Context as CastContext;
+pub use crate::catalog::CoercionContext as CastContext;
 
 /// The types whose text form depends on a setting (`extra_float_digits` or `bytea_output`), although `pg_proc` declares
 /// their output functions immutable.
 const SHOWN_BY_SETTINGS: [u32; 3] = [oid::FLOAT4, oid::FLOAT8, oid::BYTEA];
 
-/// A cache of resolved operators, by name and operand types. It stays small, because callers use few operators and only
-/// built-in types.
-type OperatorCache = BTreeMap<(&'static str, Vec<u32>), Option<Arc<Builtin>>>;
-static OPERATORS: RwLock<OperatorCache> = RwLock::new(BTreeMap::new());
+/// The `pg_proc.oid` of `setseed`.
+const SETSEED: u32 = 1599;
 
 static NO_FACTS: LazyLock<SessionSnapshot> = LazyLock::new(SessionSnapshot::default);
 
@@ -66,26 +63,8 @@ enum Step {
 }
 
 impl Builtin {
-    /// Returns the operator that PostgreSQL chooses for one or two operands of built-in types, or `None` if there is
-    /// none or the choice is ambiguous. `oid::UNKNOWN` represents an untyped literal.
-    pub fn operator(name: &'static str, operands: &[u32]) -> Option<Arc<Builtin>> {
-        let key = (name, operands.to_vec());
-        if let Some(cached) = OPERATORS.read().unwrap_or_else(PoisonError::into_inner).get(&key) {
-            return cached.clone();
-        }
-        let resolved = Builtin::resolve_uncached(name, operands).map(Arc::new);
-        OPERATORS.write().unwrap_or_else(PoisonError::into_inner).insert(key, resolved.clone());
-        resolved
-    }
-
-    fn resolve_uncached(name: &'static str, operands: &[u32]) -> Option<Builtin> {
-        let text = if operands.len() == 1 { format!("SELECT {name} $1") } else { format!("SELECT $1 {name} $2") };
-        let types = operands.iter().map(|oid| if *oid == oid::UNKNOWN { 0 } else { *oid }).collect();
-        let (statement, names) = (parse(&text).ok()?.pop()?, AnalyzerCatalog::new());
-        let parameters = Params { types, variable: true };
-        let query =
-            rupg_analyze::analyze(&statement.node, &Runtime::for_analysis(&NO_FACTS, &names), &parameters).ok()?;
-        let expr = &query.targets.first()?.expr;
+    /// Returns the operator `name` that an analysed expression applies, or `None` if it cannot be called in this way.
+    pub fn of_operator(name: &'static str, expr: &Expr) -> Option<Builtin> {
         let ExprKind::Func(call) = &expr.kind else { return None };
         let takes = call.args.iter().map(|argument| argument.ty).collect();
         Some(Builtin::new(name, takes, expr.ty, vec![Step::function(call.oid, &[])?]))
@@ -95,16 +74,23 @@ impl Builtin {
     /// if there is no modifier.
     pub fn cast(from: u32, (to, type_mod): (u32, i32), context: CastContext) -> Option<Builtin> {
         let modifier = |type_mod| [Value::Int4(type_mod), Value::Bool(context == CastContext::Explicit)];
-        let mut steps = match rupg_analyze::find_path(to, from, context) {
-            Path::Func(function) => vec![Step::function(function, &modifier(-1))?, Step::Relabel(to)],
-            Path::Relabel => vec![Step::Relabel(to)],
-            Path::ViaIo => vec![Step::ViaText(from, to)],
-            Path::None | Path::ArrayCoerce => return None,
+        let mut steps = match tree::builtin_cast(from, to, context)? {
+            CastMethod::Function(function) => vec![Step::function(function, &modifier(-1))?, Step::Relabel(to)],
+            CastMethod::Binary => vec![Step::Relabel(to)],
+            CastMethod::InOut => vec![Step::ViaText(from, to)],
         };
         if let Some(length) = builtin::cast(to, to).filter(|_| type_mod >= 0) {
             steps.push(Step::function(length.func, &modifier(type_mod))?);
         }
         Some(Builtin::new("", vec![from], to, steps))
+    }
+
+    /// Runs the kernel of `setseed`. Fails with 22023 unless `seed` is from -1 to 1.
+    pub fn seed_random(seed: f64) -> Result<()> {
+        let found = builtin::proc_by_oid(SETSEED).zip(crate::compat::kernels::for_function(SETSEED));
+        let (row, kernel) = found.ok_or_else(|| rupg_common::Error::internal("setseed has no kernel"))?;
+        NO_SESSION
+            .with(|runtime| Step::Function(row, kernel, Vec::new()).run(&[Value::Float8(seed)], runtime).map(drop))
     }
 
     fn new(name: &'static str, takes: Vec<u32>, result_type: u32, steps: Vec<Step>) -> Self {
@@ -122,7 +108,6 @@ impl Builtin {
             true => NO_SESSION.with(run),
             false => run(&Runtime::without_catalog(&session_snapshot())),
         }
-        .map_err(errors::reword)
     }
 }
 
@@ -166,43 +151,5 @@ impl Step {
             }),
             Step::ViaText(from, to) => runtime.input(*to, &runtime.output(*from, &arguments[0])?, -1),
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn operators_are_chosen_as_postgresql_chooses_them() {
-        let chosen = |name, operands: &[u32]| {
-            Builtin::operator(name, operands).map(|operator| (operator.takes.clone(), operator.gives))
-        };
-        assert_eq!(chosen("+", &[oid::INT2, oid::INT8]), Some((vec![oid::INT2, oid::INT8], oid::INT8)));
-        assert_eq!(chosen("*", &[oid::FLOAT4, oid::NUMERIC]), Some((vec![oid::FLOAT4, oid::FLOAT8], oid::FLOAT8)));
-        assert_eq!(chosen("=", &[oid::VARCHAR, oid::UNKNOWN]), Some((vec![oid::TEXT, oid::TEXT], oid::BOOL)));
-        assert_eq!(chosen("-", &[oid::INT2]), Some((vec![oid::INT2], oid::INT2)));
-        assert_eq!(chosen("%", &[oid::FLOAT8, oid::FLOAT8]), None);
-        assert_eq!(chosen("+", &[oid::UNKNOWN, oid::UNKNOWN]), None);
-    }
-
-    #[test]
-    fn the_context_decides_what_a_cast_may_do() {
-        let cast =
-            |value, from, to, context| Some(Builtin::cast(from, to, context)?.call(&[value], SessionSnapshot::default));
-        let (varchar_2, text) = ((oid::VARCHAR, 6), || Value::text("abc"));
-        assert_eq!(cast(text(), oid::TEXT, varchar_2, CastContext::Explicit).unwrap().unwrap(), Value::text("ab"));
-        let refused = cast(text(), oid::TEXT, varchar_2, CastContext::Assignment).unwrap().unwrap_err();
-        assert_eq!(refused.state().as_str(), "22001");
-        assert!(cast(text(), oid::TEXT, (oid::INT4, -1), CastContext::Assignment).is_none());
-        let as_oid = cast(Value::Int2(-1), oid::INT2, (oid::OID, -1), CastContext::Implicit);
-        assert_eq!(as_oid.unwrap().unwrap(), Value::Oid(u32::MAX));
-    }
-
-    #[test]
-    fn a_cast_that_reads_settings_is_not_immutable() {
-        let is_immutable = |from, to| Builtin::cast(from, (to, -1), CastContext::Explicit).unwrap().is_immutable;
-        assert!(is_immutable(oid::INT4, oid::TEXT) && is_immutable(oid::DATE, oid::TIMESTAMP));
-        assert!(!is_immutable(oid::FLOAT8, oid::TEXT) && !is_immutable(oid::DATE, oid::TIMESTAMPTZ));
     }
 }

@@ -3,7 +3,7 @@
 
 use rupg_pgcatalog::builtin;
 
-use crate::{catalog::types, extensions::base_type, oids::PG_CATALOG};
+use crate::{extensions::base_type, oids::PG_CATALOG};
 
 /// The size of one dimension's header (length and lower bound) in an array's binary format.
 const DIMENSION_BYTES: usize = 8;
@@ -12,7 +12,7 @@ const DIMENSION_BYTES: usize = 8;
 /// copied. `type_oid` is the value's type in the copy; the original's types need not exist any more. Returns `None` for
 /// malformed bytes. Domain constraints are not checked.
 pub fn renumber(type_oid: u32, mut bytes: &mut [u8], new_oid: &dyn Fn(u32) -> u32) -> Option<()> {
-    let (row, rest) = (types::row(type_oid)?, &mut bytes);
+    let (row, rest) = (crate::kernel::type_row(type_oid)?, &mut bytes);
     let element = match row.kind {
         _ if base_type::find_by_oid(type_oid).is_some() => return Some(()),
         b'd' => return renumber(row.base, rest, new_oid),

@@ -5,7 +5,7 @@ use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin;
 use rupg_types::oid;
 
-use crate::{catalog::types, encoding::Encoding, extensions::base_type, oids, parse::parsed::not_yet};
+use crate::{encoding::Encoding, extensions::base_type, oids, parse::parsed::not_yet};
 
 /// The maximum nesting of rows, arrays and ranges. A row's binary form names the types of its fields, so a client could
 /// nest without end.
@@ -38,9 +38,10 @@ fn malformed_error() -> Error {
 }
 
 fn layout(type_oid: u32) -> Result<BinaryLayout> {
-    let unsupported =
-        || not_yet(&format!("the binary form of {} in a client encoding other than UTF8", types::shown(type_oid)));
-    let Some(row) = types::row(type_oid) else {
+    let unsupported = || {
+        not_yet(&format!("the binary form of {} in a client encoding other than UTF8", crate::types::shown(type_oid)))
+    };
+    let Some(row) = crate::kernel::type_row(type_oid) else {
         // The row type of a table or a view has the oid after that of its array type.
         let relation =
             oids::table_of(type_oid).map(oids::oid_of).or(oids::object_of(type_oid).map(oids::oid_of_relation));

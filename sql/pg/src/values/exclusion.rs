@@ -11,7 +11,11 @@ use super::{
     keys,
     terms::is_trigram_class,
 };
-use crate::{Runtime, SessionSnapshot, catalog::types, ddl::RelationName, parse::parsed::not_yet};
+use crate::{
+    Runtime, SessionSnapshot,
+    catalog::types,
+    parse::parsed::{TableName, not_yet},
+};
 
 /// The access methods that support exclusion constraints.
 pub const METHODS: [&str; 4] = ["btree", "hash", "gist", "spgist"];
@@ -28,7 +32,7 @@ impl Operator {
     pub fn find(name: &str, type_oid: u32) -> Option<Self> {
         let taking = |input: u32| builtin::operators_named(name).find(|row| row.left == input && row.right == input);
         let row = input_types(type_oid).into_iter().find_map(taking)?;
-        Some(Operator { row, operand_type: rupg_func::base_type(type_oid) })
+        Some(Operator { row, operand_type: crate::tree::base_type(type_oid) })
     }
 
     /// Returns the operator's oid in `pg_operator`.
@@ -72,8 +76,8 @@ impl Period {
     }
 
     fn multirange_type(type_oid: u32) -> Option<u32> {
-        types::install_types_for(type_oid);
-        let base = rupg_func::base_type(type_oid);
+        crate::kernel::register_type(type_oid);
+        let base = crate::tree::base_type(type_oid);
         builtin::range_multirange(base).or_else(|| builtin::multirange_range(base).map(|_| base))
     }
 
@@ -117,8 +121,8 @@ pub struct Element<'a> {
     pub of: u32,
     /// The operator class that the key names or has by default. Its access method is one of the [`METHODS`].
     pub class: &'a IndexClass,
-    /// The operator after WITH.
-    pub operator: &'a RelationName,
+    /// The schema, if given, and the name of the operator after WITH.
+    pub operator: TableName,
 }
 
 impl Element<'_> {
@@ -127,7 +131,7 @@ impl Element<'_> {
     /// Fails with 42883 for an unknown operator, and with 42809 for one that is not commutative or not in the class.
     /// Fails with 0A000 for an extension's operator other than an equality.
     pub fn check(&self) -> Result<()> {
-        let (class, name) = (self.class, &self.operator.name);
+        let (class, name) = (self.class, &self.operator.1);
         let has_trigrams = is_trigram_class(&class.name);
         if has_trigrams || types::is_of_extension(self.of) {
             let is_ordered = matches!(class.method.as_str(), "btree" | "hash") && keys::is_ordered(self.of);
@@ -145,9 +149,12 @@ impl Element<'_> {
     }
 
     fn commutative_operator(&self) -> Result<Operator> {
-        let Some(found) = Operator::find(&self.operator.name, self.of).filter(|_| is_built_in(self.operator)) else {
+        let (schema, name) = &self.operator;
+        let is_built_in = schema.as_deref().is_none_or(|schema| schema == "pg_catalog");
+        let Some(found) = Operator::find(name, self.of).filter(|_| is_built_in) else {
             let operand = types::shown(self.of);
-            let message = format!("operator does not exist: {operand} {} {operand}", self.operator.shown());
+            let prefix = schema.as_ref().map_or_else(String::new, |schema| format!("{schema}."));
+            let message = format!("operator does not exist: {operand} {prefix}{name} {operand}");
             return Err(Error::new(SqlState::UNDEFINED_FUNCTION, message).with_hint(
                 "No operator matches the given name and argument types. You might need to add explicit type casts.",
             ));
@@ -161,10 +168,6 @@ impl Element<'_> {
         }
         Ok(found)
     }
-}
-
-fn is_built_in(name: &RelationName) -> bool {
-    name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog")
 }
 
 fn not_in_family_error(operator: Operator, family: &str) -> Error {

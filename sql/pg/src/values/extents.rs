@@ -15,12 +15,11 @@
 
 use std::collections::BTreeSet;
 
-use rupg_func::base_type;
 use rupg_pgcatalog::builtin;
 use rupg_types::{Inet, Numeric, NumericSign, RANGE_LB_INC, RANGE_UB_INC, Range, Value, oid};
 
 use super::terms::TermQuery;
-use crate::catalog::types::install_types_for;
+use crate::{kernel::register_type, tree::base_type};
 
 /// The first and the last ordinal of a value.
 pub type Extent = [u64; 2];
@@ -41,7 +40,7 @@ const SPACED_LIMIT: i128 = (1 << 62) - 1;
 
 /// Returns whether the type is a range or multirange whose bounds have ordinals: numbers, dates or times.
 pub fn is_range(type_oid: u32) -> bool {
-    install_types_for(type_oid);
+    register_type(type_oid);
     let base = base_type(type_oid);
     builtin::range_subtype(builtin::multirange_range(base).unwrap_or(base)).is_some_and(|subtype| {
         matches!(base_type(subtype), oid::INT2 | oid::INT4 | oid::INT8 | oid::FLOAT4 | oid::FLOAT8 | oid::NUMERIC)

@@ -78,11 +78,6 @@ pub fn default_among(classes: &[&'static IndexClass], type_oid: u32) -> Option<&
         .find_map(|input| classes.iter().copied().find(|class| class.is_default && class.input == input))
 }
 
-/// Returns whether a built-in btree class is the default for the type `type_oid`.
-pub(crate) fn has_builtin_order(type_oid: u32) -> bool {
-    default_among(&Vec::from_iter(of_method("btree").filter(|class| class.extension.is_none())), type_oid).is_some()
-}
-
 /// Returns the error 42704 for a key of the type `type_oid` that names no class, and whose type has no default one.
 pub fn no_default(method: &str, type_oid: u32) -> Error {
     let message =
@@ -99,7 +94,7 @@ pub(crate) fn is_builtin_default(class: &OpclassRow) -> bool {
 
 /// Returns whether the GiST class of this name is a default although its extension's script does not say so. The script
 /// cannot, because the rupg library has another default for `inet`.
-pub(crate) fn is_undeclared_default(name: &str) -> bool {
+pub fn is_undeclared_default(name: &str) -> bool {
     name == "gist_inet_ops"
 }
 
@@ -129,8 +124,7 @@ impl IndexClass {
             oid: 0,
             family: 0,
             has_distance: extensions::access_method(method).is_some() || create.items.iter().flatten().any(orders),
-            input: match builtin::type_by_name(PG_CATALOG, &name).filter(|row| row.oid < rupg_catalog::FIRST_NORMAL_OID)
-            {
+            input: match builtin::type_by_name(PG_CATALOG, &name).filter(|row| row.oid < crate::oids::FIRST_USER) {
                 Some(row) => InputType::Builtin(row.oid),
                 None if type_name.arrayBounds.is_empty() => InputType::Extension(name),
                 None => InputType::ExtensionArray(name),
@@ -159,7 +153,7 @@ impl IndexClass {
 
 /// Returns the types whose operator classes accept a key of the type `type_oid`, in the order of preference.
 fn candidate_input_types(type_oid: u32) -> Vec<InputType> {
-    types::install_types_for(type_oid);
+    crate::kernel::register_type(type_oid);
     let builtin = input_types(type_oid).into_iter().map(InputType::Builtin);
     if let Some((_, base)) = base_type::find_through_domains(type_oid) {
         return [InputType::Extension(base.name.to_owned())]
@@ -175,8 +169,8 @@ fn candidate_input_types(type_oid: u32) -> Vec<InputType> {
 /// Returns the types whose built-in operator classes and operators accept values of the type `type_oid`, in the order
 /// of preference.
 pub fn input_types(type_oid: u32) -> Vec<u32> {
-    types::install_types_for(type_oid);
-    let base = rupg_func::base_type(type_oid);
+    crate::kernel::register_type(type_oid);
+    let base = crate::tree::base_type(type_oid);
     let polymorphic = builtin::type_by_oid(base).and_then(|row| match (row.kind, row.category) {
         (b'e', _) => Some(oid::ANYENUM),
         (b'r', _) => Some(oid::ANYRANGE),
@@ -193,7 +187,7 @@ pub fn input_types(type_oid: u32) -> Vec<u32> {
 
 /// Returns whether the graph of a vector index can hold values of this vector type.
 pub fn has_vector_graph(type_oid: u32) -> bool {
-    crate::catalog::types::install_types_for(type_oid);
+    crate::kernel::register_type(type_oid);
     crate::extensions::vector_index::has_graph(type_oid)
 }
 

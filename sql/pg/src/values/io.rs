@@ -1,20 +1,23 @@
 //! Converts values to and from their text and binary forms outside statements, and parses type names.
 
+use std::sync::Arc;
+
 use rupg_common::{Error, Result};
 use rupg_pgcatalog::builtin;
 use rupg_types::{Range, Record, Recv, Value, array_recv, multirange_recv, oid, range_recv};
 
+use super::any_array;
 use crate::{
-    AnalyzerCatalog, SessionSnapshot,
-    catalog::types::{self, below_domains, install_types_for},
-    compat::{
-        any_array, nested_domains,
-        version::{lsn_output, pg15},
+    SessionSnapshot,
+    catalog::{
+        Catalog,
+        types::{self, below_domains},
     },
-    extensions::{
-        base_type::{catalog, forms},
-        object_names,
-    },
+    compat::version::pg15,
+    extensions::base_type::forms,
+    functions::domains,
+    kernel::{self, register_type},
+    oids::FIRST_USER,
     runtime::Runtime,
 };
 
@@ -23,22 +26,9 @@ pub fn shown_with(oid: u32, type_mod: i32) -> String {
     types::format_with_typmod(oid, type_mod, &Runtime::for_type(&SessionSnapshot::default(), oid))
 }
 
-/// Parses a built-in type's name, such as `varchar(10)`, `interval day to second` or `int[]`, into its oid and
-/// modifier. Fails with 42704 for an unknown type, and with 42601 for bad syntax.
-pub fn named(text: &str, session_snapshot: &SessionSnapshot) -> Result<(u32, i32)> {
-    named_among(text, &AnalyzerCatalog::new(), session_snapshot)
-}
-
-/// Parses a type name into its oid and modifier. Unlike `named`, it also finds the user-defined types in `names`.
-pub fn named_among(text: &str, names: &AnalyzerCatalog, session_snapshot: &SessionSnapshot) -> Result<(u32, i32)> {
-    let (oid, type_mod) = rupg_analyze::parse_type(text, &Runtime::for_analysis(session_snapshot, names))??;
-    catalog::check_modifier(oid, type_mod)?;
-    Ok((oid, type_mod))
-}
-
 /// Calls the type's input function. Fails with 22P02 or a similar code.
 pub fn input(oid: u32, type_mod: i32, text: &str, session_snapshot: &SessionSnapshot) -> Result<Value> {
-    forms::input(oid, &pg15::adapt_input_text(oid, text)?, type_mod, &Runtime::for_type(session_snapshot, oid))
+    kernel::input(oid, &pg15::adapt_input_text(oid, text)?, type_mod, &Runtime::for_type(session_snapshot, oid))
 }
 
 /// Like `input`, with a fast path for types that need no session: booleans, integers, floats, `oid`, `bytea` and
@@ -63,7 +53,7 @@ pub fn plain_input(type_oid: u32, text: &str) -> Result<Value> {
 /// Checks a value that a client has sent in binary format, as [`input`] checks text. Fails with 55P04 for an enum label
 /// that is not committed yet.
 pub fn check_received(oid: u32, value: &Value) -> Result<()> {
-    crate::parse::input_values::check(oid, value)
+    kernel::input_values::check(oid, value)
 }
 
 /// Checks a value of an extension-defined type against its type modifier, and fails if it does not fit.
@@ -71,23 +61,21 @@ pub fn fitting(oid: u32, type_mod: i32, value: Value) -> Result<Value> {
     if type_mod < 0 || crate::oids::object_of(oid).is_none() {
         return Ok(value);
     }
-    install_types_for(oid);
+    register_type(oid);
     forms::check_typmod(oid, value, type_mod)
 }
 
 /// Returns the built-in types that a type consists of, below its domains, fields, elements and bounds. For a built-in
 /// type, that is the type itself.
 pub fn builtin_parts(oid: u32) -> Vec<u32> {
-    if oid < rupg_catalog::FIRST_NORMAL_OID {
+    if oid < FIRST_USER {
         return vec![oid];
     }
-    let Some(names) = types::catalog_for_type(oid) else { return Vec::new() };
-    install_types_for(oid);
     let (mut next, mut found) = (vec![oid], Vec::new());
-    while let Some(part) = next.pop().map(rupg_func::base_type) {
-        match part < rupg_catalog::FIRST_NORMAL_OID {
+    while let Some(part) = next.pop().map(crate::tree::base_type) {
+        match part < FIRST_USER {
             true => found.push(part),
-            false => next.extend(nested_domains::part_types(part, names.catalog())),
+            false => next.extend(domains::part_types(part)),
         }
     }
     found
@@ -101,21 +89,10 @@ pub fn check_domain(oid: u32, value: &Value, session_snapshot: &SessionSnapshot)
 
 /// Like [`check_domain`], but returns a violation as a value. Fails only if a CHECK cannot be evaluated.
 pub fn domain_violation(oid: u32, value: &Value, session_snapshot: &SessionSnapshot) -> Result<Option<Error>> {
-    if crate::oids::object_of(oid).is_none() && !types::is_stored_row_type(oid) {
+    if !domains::has_constraints(oid) && !domains::has_constrained_part(oid) {
         return Ok(None);
     }
-    let runtime = Runtime::for_type(session_snapshot, oid);
-    let check = || nested_domains::find_violation(oid, value, &runtime);
-    check().or_else(|error| match types::catalog_for_type(oid) {
-        // These errors may mean that the constraint calls a user-defined function. Such functions are not registered
-        // with the rupg library up front, because that is slow. Register them and retry.
-        Some(names) if ["0A000", "42883"].contains(&error.state().as_str()) => {
-            types::install_catalog_types(&names);
-            crate::functions::overrides::register();
-            check()
-        }
-        _ => Err(error),
-    })
+    rupg_func::Session::input_checks(&Runtime::for_type(session_snapshot, oid), oid, value)
 }
 
 /// Returns a value's text form, using its type's output function. Returns `None` for NULL.
@@ -154,7 +131,7 @@ pub fn receive(oid: u32, type_mod: i32, bytes: &[u8], session_snapshot: &Session
             return Ok(Value::Numeric(number));
         }
     }
-    install_types_for(oid);
+    register_type(oid);
     let (oid, type_mod) = below_domains(oid, type_mod);
     if let Some(value) = forms::receive(oid, type_mod, bytes) {
         return value;
@@ -253,34 +230,31 @@ fn receive_row(bytes: &mut Recv<'_>, session_snapshot: &SessionSnapshot) -> Resu
 /// Returns the binary form of a non-NULL value, using its type's send function.
 pub fn send(oid: u32, value: &Value) -> Result<Vec<u8>> {
     let (oid, value) = any_array::inner_array(oid, value);
-    install_types_for(oid);
+    register_type(oid);
     let mut out = Vec::new();
     rupg_func::send(oid, &*forms::to_binary_values(oid, value)?, &mut out)?;
     Ok(out)
 }
 
-impl AnalyzerCatalog {
-    /// Parses a value of `regclass` or another `reg*` type, by looking up the name in this catalog. Fails with 42P01,
-    /// 42704 or 42883 for an unknown name.
-    pub fn input(&self, oid: u32, text: &str, session_snapshot: &SessionSnapshot) -> Result<Value> {
-        forms::input(oid, text, -1, &Runtime::for_analysis(session_snapshot, self))
+/// Like [`input`], with the names in a `regclass` or another `reg*` value looked up in `catalog`. Fails with 42P01,
+/// 42704 or 42883 for an unknown name, and with 42501 without USAGE on its schema.
+pub fn input_in(catalog: &Arc<dyn Catalog>, oid: u32, text: &str, session_snapshot: &SessionSnapshot) -> Result<Value> {
+    let runtime = Runtime::for_analysis(session_snapshot, catalog);
+    let value = kernel::input(oid, text, -1, &runtime)?;
+    runtime.check_named_schema(oid, text, &value).map(|()| value)
+}
+
+/// Like [`output`], with row types and the objects of `reg*` values looked up in `catalog`.
+pub fn output_in(
+    catalog: &Arc<dyn Catalog>,
+    oid: u32,
+    value: &Value,
+    session_snapshot: &SessionSnapshot,
+) -> Result<Option<String>> {
+    if value.is_null() {
+        return Ok(None);
     }
-    /// Returns the binary form of a value whose type needs this catalog, such as a row that contains table rows.
-    pub fn send(&self, oid: u32, value: &Value) -> Result<Vec<u8>> {
-        crate::catalog::thread_types::include(self.types());
-        let (oid, value) = any_array::inner_array(oid, value);
-        let mut out = Vec::new();
-        rupg_func::send(oid, &*forms::to_binary_values(oid, value)?, &mut out)?;
-        Ok(out)
-    }
-    /// Returns the text form of a value that needs this catalog: a row of a table or view, or a `regclass` or other
-    /// `reg*` value.
-    pub fn output(&self, oid: u32, value: &Value, session_snapshot: &SessionSnapshot) -> Result<Option<String>> {
-        if value.is_null() {
-            return Ok(None);
-        }
-        Runtime::for_output(session_snapshot, self).output(oid, value).map(Some)
-    }
+    Runtime::for_analysis(session_snapshot, catalog).output(oid, value).map(Some)
 }
 
 /// Appends the JSON form of a value of the type `type_oid` to `text`. With `is_key`, that is a string.
@@ -292,7 +266,7 @@ pub(crate) fn append_json(
     text: &mut String,
 ) -> Result<()> {
     let value = &*any_array::keep_json_forms(type_oid, value);
-    let value = object_names::to_printable(type_oid, value, runtime);
-    let (printed_type, value) = lsn_output::to_printable(type_oid, &value);
+    register_type(type_oid);
+    let (printed_type, value) = kernel::to_printable(type_oid, value, runtime);
     rupg_func::json_value(printed_type, &value, is_key, runtime, text)
 }

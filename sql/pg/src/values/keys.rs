@@ -5,7 +5,7 @@ use rupg_common::Result;
 use rupg_pgcatalog::builtin;
 use rupg_types::{Interval, Numeric, NumericSign, Range, RegKind, Value, oid};
 
-use crate::{SessionSnapshot, catalog::types::install_types_for, extensions::base_type, values::io};
+use crate::{SessionSnapshot, extensions::base_type, kernel::register_type, values::io};
 
 const DAY_US: i128 = 86_400_000_000;
 const DAYS_OF_A_MONTH: i128 = 30;
@@ -15,18 +15,18 @@ pub fn has(oid: u32) -> bool {
     if base_type::find_through_domains(oid).is_some() {
         return true;
     }
-    let oid = rupg_func::base_type(oid);
+    let oid = crate::tree::base_type(oid);
     matches!(oid, oid::NUMERIC | oid::INTERVAL | oid::TIME | oid::TIMETZ | oid::BPCHAR)
         || builtin::type_by_oid(oid).is_some_and(|row| row.kind == b'e')
 }
 
 /// Returns whether values of the type are equal exactly when their binary forms are.
 pub fn is_bytewise(oid: u32) -> bool {
-    install_types_for(oid);
+    register_type(oid);
     if base_type::find_through_domains(oid).is_some() {
         return false;
     }
-    let oid = rupg_func::base_type(oid);
+    let oid = crate::tree::base_type(oid);
     let subtype = builtin::range_subtype(oid);
     match builtin::type_by_oid(oid) {
         Some(row) if row.kind == b'e' => true,
@@ -64,8 +64,8 @@ pub fn is_bytewise(oid: u32) -> bool {
 
 /// True when the type has a btree operator class, so that its values can be keys.
 pub fn is_ordered(oid: u32) -> bool {
-    install_types_for(oid);
-    rupg_analyze::sort_operators(oid).0 != 0
+    register_type(oid);
+    crate::functions::operators::default_operators(oid).is_some()
 }
 
 /// Returns a canonical binary form, which is the same for all equal values. Fails with 22P03 for malformed bytes.
@@ -76,7 +76,7 @@ pub fn canonical(oid: u32, binary: &[u8]) -> Result<Vec<u8>> {
 }
 
 fn make_canonical(type_oid: u32, value: &mut Value) -> Result<()> {
-    let base = rupg_func::base_type(type_oid);
+    let base = crate::tree::base_type(type_oid);
     let bounds = |range: &mut Range| {
         let subtype = builtin::range_subtype(builtin::multirange_range(base).unwrap_or(base)).unwrap_or_default();
         [&mut range.lower, &mut range.upper].into_iter().try_for_each(|bound| make_canonical(subtype, bound))
@@ -99,7 +99,7 @@ fn make_canonical(type_oid: u32, value: &mut Value) -> Result<()> {
             }
         }
         Value::Array(array) => {
-            let element = rupg_analyze::types::element(base);
+            let element = crate::tree::element_type(base);
             array.values.iter_mut().flatten().try_for_each(|value| make_canonical(element, value))?;
         }
         Value::Record(row) => {

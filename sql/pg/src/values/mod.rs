@@ -12,3 +12,5 @@ pub mod keys;
 pub mod spatial_index;
 pub mod spatial_terms;
 pub mod terms;
+
+pub(crate) mod any_array;

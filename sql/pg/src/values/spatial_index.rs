@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 
-use rupg_analyze::{CastForm, Expr, ExprKind};
 use rupg_common::Result;
 use rupg_types::{Value, oid};
 pub use spatial::cells::Cell;
@@ -14,8 +13,11 @@ use spatial::{Bounds, Kind, Shape, cells::CoordinateSpace, modifier::Modifier, p
 use super::terms::TermQuery;
 use crate::{
     catalog::types::below_domains,
-    extensions::{self, postgis},
-    parse::spatial_modifiers::sql_error,
+    extensions::{
+        self,
+        postgis::{self, sql_error},
+    },
+    tree::{CastForm, Expr, ExprKind},
 };
 
 /// The greatest number of cells that cover the box of a search in the plane. More cells fit it better, and cost more

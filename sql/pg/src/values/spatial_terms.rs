@@ -11,10 +11,10 @@
 
 use std::collections::BTreeSet;
 
-use rupg_func::base_type;
 use rupg_types::{Inet, Value, oid};
 
 use super::terms::TermQuery;
+use crate::tree::base_type;
 
 const X: u8 = b'x';
 const Y: u8 = b'y';

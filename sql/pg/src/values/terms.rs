@@ -63,7 +63,7 @@ pub fn of(type_oid: u32, value: &Value) -> Result<BTreeSet<Vec<u8>>> {
         Value::Text(text) => trigrams(text),
         Value::TsVector(lexemes) => lexemes.iter().map(|lexeme| truncated_term(&[lexeme.word.as_bytes()])).collect(),
         Value::Array(array) => {
-            let element = rupg_analyze::types::element(rupg_func::base_type(type_oid));
+            let element = crate::tree::element_type(type_oid);
             array
                 .values
                 .iter()

@@ -107,15 +107,18 @@ impl<'a> IndexMatch<'a> {
     /// index `(a, b)`. Each comes with its column's position. They are used to filter index entries.
     pub fn of_later_keys(&self, index: &Index, clauses: &[IndexClause<'a>]) -> Vec<(usize, Self)> {
         let end = if index.is_unique { index.own_keys } else { index.keys.len() };
-        let (mut all, mut used) = (Vec::new(), self.used.clone());
+        let mut all = Vec::new();
+        if self.equalities.len() + 1 >= end {
+            return all;
+        }
+        let unused = clauses.iter().filter(|clause| !contains_by_address(&self.used, clause.expr));
+        let mut open = Vec::from_iter(unused.cloned());
         for at in self.equalities.len() + 1..end {
-            let open =
-                Vec::from_iter(clauses.iter().filter(|clause| !contains_by_address(&used, clause.expr)).cloned());
             let mut later = IndexMatch { spans: 1.0, ..IndexMatch::default() };
             if !later.add_equality(&index.keys[at], &open) {
                 later.add_bounds(&index.keys[at..=at], &open);
             }
-            used.extend(&later.used);
+            open.retain(|clause| !contains_by_address(&later.used, clause.expr));
             all.extend((!later.is_unbounded()).then_some((at, later)));
         }
         all

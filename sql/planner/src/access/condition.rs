@@ -1,6 +1,6 @@
 //! Conditions with cached properties that planning needs repeatedly (PostgreSQL's RestrictInfo).
 
-use std::{collections::BTreeSet, rc::Rc};
+use std::rc::Rc;
 
 use pg::{
     Value,
@@ -11,6 +11,7 @@ use pg::{
 
 use super::{Path, PathGoal};
 use crate::{
+    columns::Columns,
     cost::{self, Estimator},
     plan::{ColumnId, Estimate, Filter, Node, NodeKind, Scalar, SortKey, Values},
     predicate::{combine, operands},
@@ -21,7 +22,7 @@ use crate::{
 pub(crate) struct Condition {
     pub scalar: Scalar,
     /// The columns that the condition reads.
-    pub columns: BTreeSet<ColumnId>,
+    pub columns: Columns,
     pub is_volatile: bool,
     pub cost: f64,
 }
@@ -32,7 +33,7 @@ pub(crate) struct PathRequest<'a> {
     /// The conditions that the relation's rows must satisfy.
     pub conditions: &'a [Rc<Condition>],
     /// The registers (column slots) that the nodes above read. The plan must output those that belong to the relation.
-    pub needed: &'a BTreeSet<ColumnId>,
+    pub needed: &'a Columns,
     pub goal: &'a PathGoal,
 }
 
@@ -44,13 +45,20 @@ impl Condition {
     }
 
     /// Splits `exprs` at their ANDs into separate conditions, and drops any constant TRUE.
-    pub fn split(exprs: &[Expr], estimator: &Estimator) -> Vec<Rc<Self>> {
-        let conjuncts = exprs.iter().flat_map(|expr| operands(BoolOp::And, expr));
-        let conjuncts = conjuncts.filter(|expr| expr.as_const() != Some(&Value::Bool(true)));
-        conjuncts
-            .flat_map(|expr| factor_or_clause(expr, estimator))
-            .map(|expr| Condition::new(expr, estimator))
-            .collect()
+    pub fn split(exprs: Vec<Expr>, estimator: &Estimator) -> Vec<Rc<Self>> {
+        let mut all = Vec::with_capacity(exprs.len());
+        for expr in exprs {
+            match expr.kind {
+                ExprKind::Bool(BoolOp::And, parts) => all.extend(Condition::split(parts, estimator)),
+                ExprKind::Bool(BoolOp::Or, _) => {
+                    let factors = factor_or_clause(&expr, estimator);
+                    all.extend(factors.into_iter().map(|factor| Condition::new(factor, estimator)));
+                }
+                _ if expr.as_const() == Some(&Value::Bool(true)) => {}
+                _ => all.push(Condition::new(expr, estimator)),
+            }
+        }
+        all
     }
 
     pub fn expr(&self) -> &Expr {
@@ -111,12 +119,7 @@ pub(crate) fn sort_by_cost(conditions: &[Rc<Condition>]) -> Vec<Scalar> {
 
 /// Adds a Filter node for `conditions` above `input`, unless there are none. `columns` are the columns that `input`
 /// produces.
-pub(crate) fn add_filter(
-    input: Node,
-    conditions: &[Rc<Condition>],
-    columns: &BTreeSet<ColumnId>,
-    estimator: &Estimator,
-) -> Node {
+pub(crate) fn add_filter(input: Node, conditions: &[Rc<Condition>], columns: &Columns, estimator: &Estimator) -> Node {
     if conditions.is_empty() {
         return input;
     }
@@ -143,7 +146,7 @@ impl PathGoal {
             _ => {
                 // An incremental sort returns its first row only after reading the whole first group.
                 let sorted =
-                    BTreeSet::from_iter(self.order[..presorted].iter().flat_map(|(expr, _)| estimator.columns(expr)));
+                    Columns::from_iter(self.order[..presorted].iter().flat_map(|(expr, _)| estimator.columns(expr)));
                 let first_group = estimate.rows / estimator.distinct_combinations(sorted, f64::INFINITY);
                 return cost::for_rows(cost::incremental_sort(estimate), self.rows.map(|rows| rows + first_group));
             }
@@ -152,7 +155,7 @@ impl PathGoal {
     }
 
     /// Returns the longest prefix of the wanted sort order whose keys are plain references to columns in `columns`.
-    pub(crate) fn sort_keys(&self, columns: &BTreeSet<ColumnId>) -> Vec<SortKey> {
+    pub(crate) fn sort_keys(&self, columns: &Columns) -> Vec<SortKey> {
         Vec::from_iter(self.order.iter().map_while(|(expr, order)| {
             let column =
                 as_column(without_relabeling(expr)).filter(|id| columns.contains(id) && order.is_encodable())?;

@@ -16,7 +16,7 @@ use pg::{
     eval,
     oids::oid_of,
     operators::{Strategy, is_same, order_class},
-    partition_bounds::PartitionBounds,
+    partition::PartitionBounds,
     tree::{BoolOp, Expr, ExprKind},
 };
 use table::statistics::{LEAST_ROWS, object::objects_of};
@@ -75,8 +75,7 @@ impl TablePlanner {
         is_beside_large_table: bool,
     ) -> SqlResult<Self> {
         relation.columns.iter().for_each(|(id, _)| catalog.estimator().forget_column(*id));
-        let levels =
-            relation.security.iter().map(|level| Condition::split(std::slice::from_ref(level), catalog.estimator()));
+        let levels = relation.security.iter().map(|level| Condition::split(vec![level.clone()], catalog.estimator()));
         let security = levels.filter(|level| !level.is_empty()).collect();
         let hierarchy = SharedScanProperties { relation, security_conditions: security, is_beside_large_table };
         let TableRelation { table, only, .. } = &hierarchy.relation;
@@ -134,7 +133,7 @@ impl SharedScanProperties {
             });
             return Ok(InheritanceNode::Stored(StoredTable::new(catalog, table, columns, statistics)));
         }
-        let bounds = PartitionBounds::of(catalog.names(), oid_of(table.id))?;
+        let bounds = catalog.names().partition_bounds(oid_of(table.id))?;
         let bounds = bounds.ok_or_else(|| SqlError::internal("a partitioned table has no partition key"))?;
         let mut keys = bounds.keys.clone();
         for key in &mut keys {
@@ -147,7 +146,7 @@ impl SharedScanProperties {
                 false
             });
         }
-        Ok(InheritanceNode::Partitioned(Partitions { bounds: Arc::new(bounds), keys, members: BTreeMap::new() }))
+        Ok(InheritanceNode::Partitioned(Partitions { bounds, keys, members: BTreeMap::new() }))
     }
 
     fn plan(

@@ -1,6 +1,6 @@
 //! Describes a table's indexes, including its primary key, as expressions over the columns of one scan of that table.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 use catalog::Table;
@@ -12,7 +12,8 @@ use pg::{
     tree::Expr,
 };
 use table::{
-    codec::{IndexCodec, KeyForm, Shards, TermKind},
+    codec::{IndexCodec, KeyForm, Shards, TermKind, key::KeyColumn},
+    descriptor_cache::DescriptorCache,
     write::expression_indexes,
 };
 
@@ -114,6 +115,36 @@ pub(super) fn register(columns: &[(ColumnId, ScanColumn)], at: usize) -> ColumnI
     found.map_or(ColumnId(u32::MAX - at as u32), |(id, _)| *id)
 }
 
+/// The part of the [`Index`] of a primary key or an index on plain columns that is the same in every statement.
+struct IndexLayout {
+    codec: Option<Arc<IndexCodec>>,
+    prefix: Bytes,
+    shards: Shards,
+    /// The position in the table, the encoding and the type of each key. An opaque type is `None`, because its
+    /// properties may depend on the statement's catalog.
+    keys: Vec<(usize, KeyColumn, Option<KeyType>)>,
+}
+
+/// Returns the layouts of a table's primary key and of its public indexes on plain columns, in this order.
+fn index_layouts(table: &Table, runtime: &Runtime) -> Arc<Vec<IndexLayout>> {
+    static LAYOUTS: LazyLock<DescriptorCache<Vec<IndexLayout>>> = LazyLock::new(DescriptorCache::default);
+    let layout = |form: &KeyForm, codec| {
+        let keys = form.columns().iter().map(|&(at, encoding)| {
+            let column_type = table.columns[at].column_type;
+            (at, encoding, (!column_type.is_opaque()).then(|| KeyType::new(column_type, encoding, None, runtime)))
+        });
+        IndexLayout { codec, prefix: form.range().start, shards: form.shards(), keys: keys.collect() }
+    };
+    LAYOUTS.get(table, || {
+        let mut layouts = vec![layout(&KeyForm::primary(table), None)];
+        for index in table.public_indexes() {
+            let codec = Arc::new(IndexCodec::new(table, index));
+            layouts.push(layout(codec.form(), Some(Arc::clone(&codec))));
+        }
+        layouts
+    })
+}
+
 /// Returns the table's usable indexes as two lists: the ordered ones, starting with the primary key, and the inverted
 /// ones.
 pub(super) fn usable_indexes(
@@ -121,45 +152,30 @@ pub(super) fn usable_indexes(
     columns: &[(ColumnId, ScanColumn)],
     runtime: &Runtime,
 ) -> (Vec<Index>, Vec<InvertedIndex>) {
-    let keys_of = |form: &KeyForm| {
-        Vec::from_iter(form.columns().iter().map(|&(at, encoding)| {
-            let (column_type, is_nullable) = (table.columns[at].column_type, table.columns[at].nullable);
-            let expr = eval::column(register(columns, at), column_type.pg_type.oid(), column_type.type_mod);
-            IndexKey {
-                expr,
-                key_type: KeyType::new(column_type, encoding, None, runtime),
-                position: Some(at),
-                is_nullable,
-            }
-        }))
+    let bind_key = |&(at, encoding, key_type): &(usize, KeyColumn, Option<KeyType>)| {
+        let (column_type, is_nullable) = (table.columns[at].column_type, table.columns[at].nullable);
+        IndexKey {
+            expr: eval::column(register(columns, at), column_type.pg_type.oid(), column_type.type_mod),
+            key_type: key_type.unwrap_or_else(|| KeyType::new(column_type, encoding, None, runtime)),
+            position: Some(at),
+            is_nullable,
+        }
     };
-    let form = KeyForm::primary(table);
-    let row_keys = keys_of(&form);
-    let secondary = |codec: Arc<IndexCodec>, keys: Vec<IndexKey>, predicate| Index {
-        prefix: codec.form().range().start,
-        shards: codec.form().shards(),
-        is_unique: codec.descriptor.is_strict(),
-        has_dead_rows: false,
-        codec: Some(codec),
-        own_keys: keys.len(),
-        keys: [keys, row_keys.clone()].concat(),
-        predicate,
-    };
-    let (prefix, own_keys) = (form.range().start, row_keys.len());
-    let mut sorted = vec![Index {
-        codec: None,
-        prefix,
-        shards: form.shards(),
-        keys: row_keys.clone(),
-        own_keys,
-        is_unique: true,
-        has_dead_rows: false,
-        predicate: None,
-    }];
-    for index in table.public_indexes() {
-        let codec = Arc::new(IndexCodec::new(table, index));
-        let keys = keys_of(codec.form());
-        sorted.push(secondary(codec, keys, None));
+    let layouts = index_layouts(table, runtime);
+    let row_keys = &layouts[0].keys;
+    let mut sorted = Vec::with_capacity(layouts.len() + table.expression_indexes.len());
+    for IndexLayout { codec, prefix, shards, keys } in layouts.iter() {
+        let tie_breakers = if codec.is_some() { &row_keys[..] } else { &[] };
+        sorted.push(Index {
+            codec: codec.clone(),
+            prefix: prefix.clone(),
+            shards: *shards,
+            keys: keys.iter().chain(tie_breakers).map(bind_key).collect(),
+            own_keys: keys.len(),
+            is_unique: codec.as_ref().is_none_or(|codec| codec.descriptor.is_strict()),
+            has_dead_rows: false,
+            predicate: None,
+        });
     }
     let mut inverted = Vec::new();
     for codec in expression_indexes::of(table).into_iter().filter(|codec| codec.descriptor.public) {
@@ -173,7 +189,16 @@ pub(super) fn usable_indexes(
             let terms = definition.terms.clone();
             inverted.push(InvertedIndex { codec, keys, terms, predicate });
         } else if let Some(keys) = computed_keys(table, &codec, keys, runtime) {
-            sorted.push(secondary(codec, keys, predicate));
+            sorted.push(Index {
+                prefix: codec.form().range().start,
+                shards: codec.form().shards(),
+                is_unique: codec.descriptor.is_strict(),
+                has_dead_rows: false,
+                codec: Some(codec),
+                own_keys: keys.len(),
+                keys: keys.into_iter().chain(row_keys.iter().map(bind_key)).collect(),
+                predicate,
+            });
         }
     }
     // Analysing the index expressions has switched the thread-local catalog of types, so switch back to this

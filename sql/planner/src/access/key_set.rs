@@ -1,7 +1,7 @@
 //! Plans bitmap scans: AND and OR of several indexes (PostgreSQL manual, 11.5), inverted index searches, and lookups by
 //! `ctid`.
 
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 use pg::{
     eval::as_column,
@@ -45,7 +45,10 @@ impl<'a> ScanPlanner<'a> {
     /// Chooses indexes whose intersection contains all rows that satisfy `clauses`. If `clauses` are one arm of an OR,
     /// `around` has the conditions outside that OR, which may narrow the index bounds further.
     fn intersection(&self, clauses: &[IndexClause<'a>], around: &[IndexClause<'a>]) -> Option<KeySetPath<'a>> {
-        let all = [clauses, around].concat();
+        if clauses.is_empty() {
+            return None;
+        }
+        let all = if around.is_empty() { Cow::Borrowed(clauses) } else { Cow::Owned([clauses, around].concat()) };
         let mut parts =
             Vec::from_iter(self.table.indexes.iter().filter_map(|index| self.ordered_index_path(index, &all)));
         parts.retain(|part| clauses.iter().any(|clause| contains_by_address(&part.used_conditions, clause.expr)));

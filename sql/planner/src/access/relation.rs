@@ -13,8 +13,8 @@ use crate::{
 
 /// The catalog and the statistics of the statement that is being planned.
 pub trait AccessCatalog {
-    /// Returns the relations, types and functions that the SQL analyser resolved for this statement.
-    fn names(&self) -> &pg::AnalyzerCatalog;
+    /// Returns the catalog's rows, as the analyser saw them.
+    fn names(&self) -> &dyn pg::Catalog;
     /// Returns the catalog that the statement was analysed against.
     fn snapshot(&self) -> &CatalogSnapshot;
     /// Returns the context for evaluating expressions during planning, for example on a table's sampled rows.

@@ -68,6 +68,8 @@ pub(super) struct ScanPlanner<'a> {
     pub clauses: Vec<IndexClause<'a>>,
     /// The estimated number of rows that satisfy all conditions.
     rows: f64,
+    /// The result of [`ScanPlanner::rows_for`] for all conditions, if it was computed.
+    rows_for_all: Option<f64>,
     /// Whether estimates may use the table's sample. Not under row security, where they could reveal hidden rows.
     may_sample: bool,
 }
@@ -205,10 +207,12 @@ impl<'a> ScanPlanner<'a> {
         }
         ranked.sort_by_key(|(level, condition)| (*level, condition.calls()));
         let conditions = Vec::from_iter(ranked.into_iter().map(|(_, condition)| condition));
-        let mut this = ScanPlanner { table, catalog, request, conditions, clauses, rows: 1.0, may_sample: false };
+        let (rows, rows_for_all, may_sample) = (1.0, None, false);
+        let mut this = ScanPlanner { table, catalog, request, conditions, clauses, rows, rows_for_all, may_sample };
         if !table.is_unique_for(&this.predicates()) {
             this.may_sample = security.is_empty();
             this.rows = this.rows_for(&Vec::from_iter(this.conditions.iter().map(|condition| condition.expr())));
+            this.rows_for_all = Some(this.rows);
         }
         this
     }
@@ -223,6 +227,11 @@ impl<'a> ScanPlanner<'a> {
 
     /// Returns the estimated number of rows that satisfy `conditions`.
     pub fn rows_for(&self, conditions: &[&Expr]) -> f64 {
+        let is_all = conditions.len() == self.conditions.len()
+            && conditions.iter().zip(&self.conditions).all(|(expr, condition)| std::ptr::eq(*expr, condition.expr()));
+        if let Some(rows) = self.rows_for_all.filter(|_| is_all) {
+            return rows;
+        }
         let (estimate, runtime) = (&self.table.estimate, self.may_sample.then(|| self.catalog.runtime()));
         cost::clamp_rows(estimate.rows * estimate.selectivity(conditions, self.catalog.estimator(), runtime))
     }
@@ -317,8 +326,13 @@ impl<'a> ScanPlanner<'a> {
                 if self.is_preferred_to_primary(candidate, &primary) { cost - FULL_SCAN_PENALTY } else { cost },
             )
         };
-        let others = indexes[1..].iter().filter_map(|index| self.secondary_scan(index)).chain(self.key_set_scan());
-        let best = others.reduce(|best, other| if rank(&other) < rank(&best) { other } else { best });
+        let better =
+            |best: ScanCandidate<'a>, other: ScanCandidate<'a>| if rank(&other) < rank(&best) { other } else { best };
+        let best = indexes[1..].iter().filter_map(|index| self.secondary_scan(index)).reduce(&better);
+        if best.as_ref().is_some_and(is_single_row) {
+            return best.unwrap_or(primary);
+        }
+        let best = best.into_iter().chain(self.key_set_scan()).reduce(&better);
         best.filter(|best| rank(best) < rank(&primary)).unwrap_or(primary)
     }
 
@@ -379,9 +393,14 @@ impl<'a> ScanPlanner<'a> {
     fn secondary_scan(&self, index: &Index) -> Option<ScanCandidate<'a>> {
         let found = self.has_all_rows(index.predicate.as_ref(), &[]).then(|| IndexMatch::new(index, &self.clauses))?;
         let is_narrow = index.predicate.is_some() || !(found.used.is_empty() || found.may_be_unbounded());
-        let candidate = self.index_scan(index, found);
-        let is_compact = self.table.estimate.rows > LEAST_ROWS as f64
-            && matches!(candidate.access, Access::Index(IndexScan { is_index_only: true, .. }));
+        let is_large = self.table.estimate.rows > LEAST_ROWS as f64;
+        // Most indexes are of no use to a statement, which is quicker to see than to cost their scans.
+        let may_be_useful = is_narrow
+            || !self.request.goal.order.is_empty()
+            || (is_large && self.needed_columns(&[]).all(|(_, column)| index.covers(column)))
+            || !found.of_later_keys(index, &self.clauses).is_empty();
+        let candidate = may_be_useful.then(|| self.index_scan(index, found))?;
+        let is_compact = is_large && matches!(candidate.access, Access::Index(IndexScan { is_index_only: true, .. }));
         let skips = matches!(&candidate.access, Access::Index(scan) if !scan.skip_prefixes.is_empty());
         (is_narrow || is_compact || skips || candidate.order.keys > 0).then_some(candidate)
     }
@@ -398,9 +417,13 @@ impl<'a> ScanPlanner<'a> {
         let is_index_only = index.codec.is_some()
             && !index.needs_recheck()
             && self.needed_columns(&filter).all(|(_, column)| index.covers(column));
-        let (order, predicates) = (&self.request.goal.order, self.predicates());
-        let [forward, backward] =
-            [false, true].map(|is_backward| index.presorted(order, &predicates, found.listed_keys(index), is_backward));
+        let order = &self.request.goal.order;
+        let [forward, backward] = if order.is_empty() {
+            [IndexOrder::default(); 2]
+        } else {
+            let (predicates, listed_keys) = (self.predicates(), found.listed_keys(index));
+            [false, true].map(|is_backward| index.presorted(order, &predicates, listed_keys, is_backward))
+        };
         let is_backward = backward.keys > forward.keys;
         found.follow_order(index, &order[..forward.keys.max(backward.keys)]);
 

@@ -73,8 +73,8 @@ impl ScanPlanner<'_> {
         let statistics = self.table.estimate.statistics().filter(|statistics| statistics.drawn > 0)?;
         let mut encoded = vec![BytesMut::new(); statistics.drawn];
         for column in keys {
-            let values = statistics.sample_column(&self.table.table, column.position?)?;
-            for (value, prefix) in values.iter().zip(&mut encoded) {
+            let sample = statistics.sample_column(&self.table.table, column.position?)?;
+            for (value, prefix) in sample.values.iter().zip(&mut encoded) {
                 if !value.is_null() {
                     column.key_type.encode(value.clone(), prefix).ok()?;
                 } else if column.key_type.encoding.nullable {

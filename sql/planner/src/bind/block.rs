@@ -15,8 +15,6 @@ use crate::{
     plan::{ColumnId, GroupingSets, SortKey},
 };
 
-/// PostgreSQL's limit on the number of grouping sets. The SQL analyser has already enforced it.
-const MAX_GROUPING_SETS: usize = 4096;
 /// Subqueries nested deeper than this are not offered separately to the columnar engine. Each offered subquery needs a
 /// copy of its whole query tree, so memory use would grow quadratically with the depth.
 const MAX_ORIGIN_DEPTH: usize = 8;
@@ -25,23 +23,26 @@ const MIXED_KEYS: &str = "Some of the datatypes only support hashing, while othe
 impl Binder<'_, '_> {
     pub(super) fn bind_block(&mut self, query: &Query) -> SqlResult<QueryBlock> {
         if !has_grouping_sets(query) {
-            check_comparable(&query.group, "GROUP BY")?;
+            check_comparable(&query.grouping.keys, "GROUP BY")?;
         }
-        check_comparable(&query.distinct, "DISTINCT")?;
+        check_comparable(&query.distinct_clause.keys, "DISTINCT")?;
         let tree = match &query.set_op {
             Some(operation) => self.bind_set_query(query, operation)?,
             None => self.bind_join_tree(query)?,
         };
         let mut block = QueryBlock::new(tree, Vec::new());
-        let (offset, count) = (self.bind_optional(&query.offset)?, self.bind_optional(&query.limit)?);
-        block.limit = LimitClause { offset, count, with_ties: query.with_ties };
+        let (offset, count) =
+            (self.bind_optional(&query.limit_clause.offset)?, self.bind_optional(&query.limit_clause.count)?);
+        block.limit = LimitClause { offset, count, with_ties: query.limit_clause.with_ties };
         let mut grouping = Grouping::default();
         let mut targets = self.bind_targets(query, &mut grouping)?;
-        if query.grouped {
-            grouping.having = self.bind_exprs(&query.having)?;
+        if query.grouping.is_grouped {
+            grouping.having = self.bind_exprs(&query.grouping.having)?;
             grouping.calls = mem::take(&mut self.level.aggregates);
             // As in PostgreSQL, an aggregate that sorts its inputs needs sorted groups.
-            if query.group.iter().any(|key| key.sort == 0) && grouping.calls.iter().any(|(_, call)| sorts_rows(call)) {
+            if query.grouping.keys.iter().any(|key| key.sort == 0)
+                && grouping.calls.iter().any(|(_, call)| sorts_rows(call))
+            {
                 return Err(cannot_implement_error("GROUP BY", MIXED_KEYS));
             }
             grouping.sets = self.bind_grouping_sets(query)?;
@@ -54,8 +55,8 @@ impl Binder<'_, '_> {
         }
         block.windows = self.bind_windows(query, &mut targets, &mut block.window_keys)?;
         self.project(query, &mut targets, &mut block);
-        block.distinct = self.bind_sort_keys(&query.distinct, &mut targets, &mut block.projection);
-        block.is_distinct_on = query.distinct_on;
+        block.distinct = self.bind_sort_keys(&query.distinct_clause.keys, &mut targets, &mut block.projection);
+        block.is_distinct_on = query.distinct_clause.is_on;
         block.sort = self.bind_sort_keys(&query.sort, &mut targets, &mut block.projection);
         block.row_marks = mem::take(&mut self.level.row_marks);
         block.origin = self.block_origin(query, &block.output);
@@ -65,7 +66,7 @@ impl Binder<'_, '_> {
     /// Adds the computation of the select list to `block`, with a register (value slot) for each expression. Volatile
     /// expressions are evaluated from left to right, even if they are also sort keys.
     fn project(&mut self, query: &Query, targets: &mut [Expr], block: &mut QueryBlock) {
-        let own_key = |at: usize| query.sort.iter().chain(&query.distinct).find(|item| item.target == at);
+        let own_key = |at: usize| query.sort.iter().chain(&query.distinct_clause.keys).find(|item| item.target == at);
         // As in PostgreSQL, a volatile select list expression that is identical to an ORDER BY key reuses that key's
         // value.
         let equal_key = |target: &Expr| {
@@ -84,7 +85,7 @@ impl Binder<'_, '_> {
         }
     }
 
-    /// Returns a copy of the query for the columnar engine; `None` if the engine is certain not to be used.
+    /// Returns the analysed query for the columnar engine; `None` if the engine is certain not to be used.
     fn block_origin(&self, query: &Query, output: &[ColumnId]) -> Option<Rc<BlockOrigin>> {
         let may_be_large = |relation: &tree::Relation| {
             relation.values.is_none() && (relation.oid == 0 || !pg::oids::is_system(relation.oid))
@@ -94,16 +95,18 @@ impl Binder<'_, '_> {
             .columnar
             .filter(|_| self.outer_levels.len() <= MAX_ORIGIN_DEPTH && query.relations.iter().any(may_be_large))?;
         let relations = self.level.relations.iter().map(|scope| {
-            (scope.columns.range(1..).map(|(_, value)| eval::as_column(value)).collect(), scope.origin.clone())
+            let columns = &scope.columns[scope.columns.partition_point(|(number, _)| *number < 1)..];
+            (columns.iter().map(|(_, value)| eval::as_column(value)).collect(), scope.origin.clone())
         });
-        Some(Rc::new(BlockOrigin { query: query.clone(), output: output.to_vec(), relations: relations.collect() }))
+        let query = (!std::ptr::eq(query, self.state.request.statement.query())).then(|| query.clone());
+        Some(Rc::new(BlockOrigin { query, output: output.to_vec(), relations: relations.collect() }))
     }
 
     /// Binds the GROUP BY keys, and then the rest of the select list, which may refer to them. Returns the bound list.
     fn bind_targets(&mut self, query: &Query, grouping: &mut Grouping) -> SqlResult<Vec<Expr>> {
         let mut bound = vec![None; query.targets.len()];
         let mut keys = Vec::new();
-        for item in &query.group {
+        for item in &query.grouping.keys {
             let mut target = query.targets[item.target].expr.clone();
             let operand = key_operand(&mut target, item);
             let value = self.bind_expr(operand)?;
@@ -128,19 +131,22 @@ impl Binder<'_, '_> {
     }
 
     fn bind_grouping_sets(&mut self, query: &Query) -> SqlResult<Option<GroupingSets>> {
-        if query.grouping_sets.is_empty() && self.level.groupings.is_empty() {
+        if query.grouping.sets.is_empty() && self.level.groupings.is_empty() {
             return Ok(None);
         }
         let positions = |targets: &Vec<usize>| -> Vec<usize> {
-            targets.iter().filter_map(|target| query.group.iter().position(|item| item.target == *target)).collect()
+            targets
+                .iter()
+                .filter_map(|target| query.grouping.keys.iter().position(|item| item.target == *target))
+                .collect()
         };
         let sets = match has_grouping_sets(query) {
-            true => tree::expand_grouping_sets(&query.grouping_sets, query.group_distinct, MAX_GROUPING_SETS),
-            false => Some(vec![query.group.iter().map(|item| item.target).collect()]),
+            true => tree::expand_grouping_sets(&query.grouping.sets, query.grouping.is_distinct),
+            false => Some(vec![query.grouping.keys.iter().map(|item| item.target).collect()]),
         };
         let mut sets: Vec<_> = sets.ok_or_else(SqlError::too_complex)?.iter().map(positions).collect();
         for set in &sets {
-            check_comparable(set.iter().map(|at| &query.group[*at]), "GROUP BY")?;
+            check_comparable(set.iter().map(|at| &query.grouping.keys[*at]), "GROUP BY")?;
         }
         // Larger sets come first, so that totals follow their detail rows.
         sets.sort_by_key(|set| Reverse(set.len()));
@@ -196,7 +202,7 @@ impl Binder<'_, '_> {
 }
 
 fn has_grouping_sets(query: &Query) -> bool {
-    !query.grouping_sets.is_empty()
+    !query.grouping.sets.is_empty()
 }
 
 /// Returns the expression that is compared when sorting or grouping by the select list entry `target`. That is normally
@@ -228,7 +234,7 @@ fn cast_operand(expr: &mut Expr) -> &mut Expr {
 fn window_order(query: &Query) -> Vec<usize> {
     let mentions = || {
         let of_windows = query.windows.iter().flat_map(|window| window.order.iter().chain(&window.partition));
-        query.sort.iter().chain(&query.group).chain(&query.distinct).chain(of_windows)
+        query.sort.iter().chain(&query.grouping.keys).chain(&query.distinct_clause.keys).chain(of_windows)
     };
     let rank =
         |item: &SortGroup| (mentions().position(|first| first.target == item.target), item.operator, item.nulls_first);

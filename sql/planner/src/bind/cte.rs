@@ -1,8 +1,10 @@
 //! Binds WITH queries (PostgreSQL manual, 7.8.3). A WITH query with a single reference and no side effects is inlined
 //! as a subquery. Any other is materialized, and so computed once.
 //!
-//! The analysed statement has a copy of the WITH query at each reference, and SEARCH and CYCLE are expanded only in
-//! these copies. So a materialized query is planned from its first copy, not from the WITH list.
+//! The analysed statement has a copy of the WITH query at each reference, which counts its levels from there. So a
+//! materialized query is planned from its first copy. Only a large one has no copies, and is planned from the WITH list.
+
+use std::rc::Rc;
 
 use catalog::error::{SqlError, SqlResult};
 use pg::tree::{self, CteRef, Expr, ExprKind, Query, Relation};
@@ -28,6 +30,8 @@ pub(super) struct CteScope {
     visible_ctes: usize,
     /// The query's index in [`crate::plan::Plan::ctes`], once it is planned.
     plan_index: Option<usize>,
+    /// The body, if the references have no copies of it.
+    body: Option<Rc<Query>>,
 }
 
 impl Binder<'_, '_> {
@@ -40,7 +44,8 @@ impl Binder<'_, '_> {
             let is_shared = count_references_in(query, later, &cte.name) > 1;
             let may_inline = !cte.recursive && !cte.materialized.unwrap_or(is_shared);
             let visible = first + if query.recursive { query.ctes.len() } else { at };
-            self.ctes.push(CteScope { name: cte.name.clone(), may_inline, visible_ctes: visible, plan_index: None });
+            let (name, body) = (cte.name.clone(), cte.is_large.then(|| Rc::new(Query::clone(&cte.query))));
+            self.ctes.push(CteScope { name, may_inline, visible_ctes: visible, plan_index: None, body });
         }
         for (at, cte) in query.ctes.iter().enumerate().filter(|(_, cte)| cte.write.is_some()) {
             let rows = self.with_definition_scope(first + at, |binder| binder.bind_and_plan(&cte.query, None))?;
@@ -78,7 +83,9 @@ impl Binder<'_, '_> {
         let cte = match self.ctes[at].plan_index {
             Some(cte) => cte,
             None => {
-                let block = self.with_definition_scope(at, |binder| binder.bind_query(copy()?))?;
+                let body = self.ctes[at].body.clone();
+                let block =
+                    self.with_definition_scope(at, |binder| binder.bind_query(body.as_deref().map_or_else(copy, Ok)?))?;
                 if self.ctes[at].may_inline && !self.usage().block(&block).is_volatile {
                     return Ok(NonTableSource::Block(block));
                 }

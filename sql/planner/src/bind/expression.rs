@@ -6,12 +6,12 @@ use std::mem;
 use catalog::error::{SqlError, SqlResult};
 use pg::{
     eval,
-    tree::{Aggref, Expr, ExprKind, Var},
+    tree::{Aggref, BoolOp, Case, Expr, ExprKind, JoinRow, Var},
 };
 
 use super::Binder;
 use crate::{
-    expression::{Assignments, try_walk},
+    expression::{Assignments, is_not_null, try_walk},
     plan::ColumnId,
 };
 
@@ -32,11 +32,7 @@ impl Binder<'_, '_> {
     /// the subquery's result columns; otherwise it is empty.
     pub(super) fn bind_test_expr(&mut self, source: &Expr, output: &[ColumnId]) -> SqlResult<Expr> {
         let mut expr = source.clone();
-        try_walk::<SqlError>(&mut expr, |part| {
-            // Clear the position in the SQL text, so that two occurrences of one expression compare as equal.
-            part.location = None;
-            Ok(self.bind_node(part, output)?.map(|value| *part = value).is_some())
-        })?;
+        try_walk::<SqlError>(&mut expr, |part| Ok(self.bind_node(part, output)?.map(|value| *part = value).is_some()))?;
         Ok(expr)
     }
 
@@ -48,6 +44,7 @@ impl Binder<'_, '_> {
             ExprKind::Var(var) => return self.bind_var(*var, source).map(Some),
             _ if let Some(column) = self.group_key(source) => column,
             ExprKind::SubLink(link) => return self.bind_sublink(link, source).map(Some),
+            ExprKind::JoinRow(row) if row.alias.is_some() => return self.bind_join_row(row, source).map(Some),
             ExprKind::SubColumn(at) => {
                 *output.get(*at).ok_or_else(|| SqlError::internal("a test reads no column of its subquery"))?
             }
@@ -71,14 +68,28 @@ impl Binder<'_, '_> {
         Ok(Some(eval::column(column, source.ty, source.typmod)))
     }
 
+    /// Binds the whole row of a join. It is NULL if an outer join has NULL-extended all of the join's relations.
+    fn bind_join_row(&mut self, row: &JoinRow, source: &Expr) -> SqlResult<Expr> {
+        let value = eval::named_row(row.names.clone(), self.bind_exprs(&row.fields)?, source.ty);
+        let (mut columns, mut tests) = (Vec::new(), Vec::new());
+        source.each(0, &mut |part, _| columns.extend(part.as_var()));
+        columns.dedup_by_key(|column| column.relation);
+        for column in columns {
+            let relation = self.level_at(column.levels_up)?.relations.get(column.relation);
+            let Some(presence) = relation.and_then(|relation| relation.presence.clone()) else { return Ok(value) };
+            tests.push(is_not_null(presence));
+        }
+        let Some(is_matched) = Expr::connect(BoolOp::Or, tests) else { return Ok(value) };
+        let case = Case { arg: None, whens: vec![(is_matched, value)], default: Box::new(Expr::null(source.ty)) };
+        Ok(Expr::new(ExprKind::Case(case), source.ty))
+    }
+
     fn bind_operands<'e>(&mut self, mut operands: impl Iterator<Item = &'e mut Expr>) -> SqlResult<()> {
         operands.try_for_each(|operand| self.bind_expr(operand).map(|bound| *operand = bound))
     }
 
     fn group_key(&self, source: &Expr) -> Option<ColumnId> {
-        let is_alike =
-            |key: &Expr| key.ty == source.ty && mem::discriminant(&key.kind) == mem::discriminant(&source.kind);
-        self.level.group_keys.iter().find(|key| is_alike(&key.source) && key.source.same(source)).map(|key| key.column)
+        self.level.group_keys.iter().find(|key| key.source == *source).map(|key| key.column)
     }
 
     fn bind_var(&mut self, var: Var, source: &Expr) -> SqlResult<Expr> {
@@ -97,7 +108,7 @@ impl Binder<'_, '_> {
 
     /// Adds an aggregate call to the query level whose rows it aggregates, and returns its register.
     fn bind_aggregate(&mut self, call: &Aggref, source: &Expr) -> SqlResult<ColumnId> {
-        let levels_up = if call.levels_up == 0 { 0 } else { aggregate_level(source).unwrap_or(call.levels_up) };
+        let levels_up = call.levels_up;
         let mut call = Box::new(Aggref { levels_up: 0, ..call.clone() });
         self.bind_operands(call.direct.iter_mut())?;
         let keys = mem::take(&mut self.level_at(levels_up)?.group_keys);
@@ -136,17 +147,4 @@ impl Binder<'_, '_> {
             None => self.assign(value, assignments),
         }
     }
-}
-
-/// Returns the innermost query level whose columns an aggregate call reads. The call's own `levels_up` field can be
-/// wrong: SQL analysis does not update it when it copies a WITH query to another level.
-fn aggregate_level(call: &Expr) -> Option<usize> {
-    let mut levels = Vec::new();
-    call.find(0, &mut |part, depth| {
-        if let ExprKind::Var(var) = part.kind {
-            levels.extend(var.levels_up.checked_sub(depth));
-        }
-        None::<()>
-    });
-    levels.into_iter().min()
 }

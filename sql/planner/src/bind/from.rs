@@ -1,11 +1,11 @@
 //! Binds FROM and WHERE.
 
-use catalog::error::{SqlError, SqlResult};
-use pg::tree::{Expr, FromItem, Join, JoinKind, Query, SecurityGate};
+use catalog::error::SqlResult;
+use pg::tree::{Expr, FromItem, Join, JoinKind, Query};
 
 use super::Binder;
 use crate::{
-    expression::{Columns, conjunction, conjuncts},
+    expression::{Columns, conjuncts},
     join::JoinTree,
     logical::{inner_join, outer_join, tree_columns},
     plan::{ColumnId, JoinType},
@@ -24,17 +24,9 @@ pub(super) struct OuterJoinContext {
 impl Binder<'_, '_> {
     pub(super) fn bind_join_tree(&mut self, query: &Query) -> SqlResult<JoinTree> {
         let position = OuterJoinContext { is_nullable: false, reach: self.level.start };
-        let mut items =
+        let items =
             query.from.iter().map(|item| self.bind_from_item(query, item, position)).collect::<SqlResult<Vec<_>>>()?;
-        let mut conditions = query.filter.iter().flat_map(conjuncts);
-        // In a write through `security_barrier` views, WHERE starts with the views' own conditions. Move those to the
-        // table's security conditions, so that they are tested before the user's.
-        if let Some(JoinTree::Table(table)) = items.first_mut() {
-            for count in &query.barrier {
-                table.security.push(conjunction(self.bind_exprs(conditions.by_ref().take(*count))?));
-            }
-        }
-        self.bind_conditions(inner_join(items, Vec::new()), conditions)
+        self.bind_conditions(inner_join(items, Vec::new()), query.filter.iter().flat_map(conjuncts))
     }
 
     fn bind_from_item(&mut self, query: &Query, item: &FromItem, position: OuterJoinContext) -> SqlResult<JoinTree> {
@@ -43,12 +35,7 @@ impl Binder<'_, '_> {
             FromItem::Join(join) if join.kind == JoinKind::Inner => join,
             FromItem::Join(join) => return self.bind_outer_join(query, join, position.is_nullable),
         };
-        let mut left = self.bind_from_item(query, &join.left, position)?;
-        if SecurityGate::of(&join.right, &query.relations).is_some() {
-            let JoinTree::Table(table) = &mut left else { return Err(SqlError::internal("policies of no table")) };
-            table.security.extend(self.bind_optional(&join.on)?);
-            return Ok(left);
-        }
+        let left = self.bind_from_item(query, &join.left, position)?;
         let right = self.bind_from_item(query, &join.right, position)?;
         self.bind_conditions(inner_join([left, right], Vec::new()), join.on.iter().flat_map(conjuncts))
     }
@@ -62,12 +49,11 @@ impl Binder<'_, '_> {
         let mut right = self.bind_from_item(query, &join.right, position)?;
         let mut conditions = self.take_lateral_conditions(&mut right, &tree_columns(&left));
         conditions.extend(self.bind_optional(&join.on)?);
-        match join.kind {
-            JoinKind::Left => Ok(outer_join(JoinType::Left, left, right, conditions)),
-            JoinKind::Right => Ok(outer_join(JoinType::Left, right, left, conditions)),
-            JoinKind::Full => Ok(outer_join(JoinType::Full, left, right, conditions)),
-            other => Err(SqlError::internal(format!("the analyser has made a join of the kind {other:?}"))),
-        }
+        Ok(match join.kind {
+            JoinKind::Right => outer_join(JoinType::Left, right, left, conditions),
+            JoinKind::Full => outer_join(JoinType::Full, left, right, conditions),
+            _ => outer_join(JoinType::Left, left, right, conditions),
+        })
     }
 
     /// Removes from `right` the conditions that read the join's `left` side, and returns them.

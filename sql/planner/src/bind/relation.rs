@@ -45,18 +45,18 @@ impl Binder<'_, '_> {
         position: OuterJoinContext,
     ) -> SqlResult<JoinTree> {
         let relation = &query.relations[at];
-        let mark = tree::marks(query).find(|(marked, ..)| *marked == at);
+        let mark = query.row_marks.iter().find(|mark| mark.relation == at);
         let source = self.bind_source(relation)?;
         let origin = if let Some(NonTableSource::Block(block)) = &source { block.origin.clone() } else { None };
         let (mut tree, values) = match source {
             Some(NonTableSource::Block(block)) => self.bind_subquery(block, position, mark.is_some()),
             Some(NonTableSource::Leaf(tree, columns)) => (tree, self.column_exprs(&columns)),
             None => {
-                let (tree, mut scope) = match self.state.readable_table(relation.oid) {
+                let (mut tree, mut scope) = match self.state.readable_table(relation.oid) {
                     Some(table) if !pg::oids::is_system(relation.oid) => self.bind_stored_table(relation, table)?,
                     _ => self.bind_system_table(relation)?,
                 };
-                if let (Some((_, strength, wait)), Some(table)) = (mark, &scope.table) {
+                if let (Some(&tree::RowMark { strength, wait, .. }), Some(table)) = (mark, &scope.table) {
                     self.level.row_marks.push(RowMark { table: table.clone(), strength, wait });
                 }
                 if let (Some(_), JoinTree::System(SystemScan { relation: SystemRelation::Sequence(sequence), .. })) =
@@ -66,8 +66,13 @@ impl Binder<'_, '_> {
                     return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
                 }
                 scope.virtual_columns = self.state.virtual_columns(relation.oid)?;
-                scope.presence = scope.columns.get(&TABLE_OID).filter(|_| position.is_nullable).cloned();
+                scope.presence = scope.column(TABLE_OID).filter(|_| position.is_nullable).cloned();
                 self.level.relations[at] = scope;
+                match &mut tree {
+                    JoinTree::Table(table) => table.security = self.bind_exprs(&relation.policies)?,
+                    _ if relation.policies.is_empty() => {}
+                    _ => return Err(SqlError::internal("policies of no stored table")),
+                }
                 return Ok(tree);
             }
         };
@@ -89,8 +94,7 @@ impl Binder<'_, '_> {
         Ok(Some(if let Some(reference) = &relation.cte {
             self.bind_cte_reference(relation, reference)?
         } else if let Some(query) = &relation.subquery {
-            let is_barrier = relation.oid != 0 && self.state.names().view_has_option(relation.oid, "security_barrier");
-            NonTableSource::Block(QueryBlock { is_barrier, ..self.bind_query(query)? })
+            NonTableSource::Block(QueryBlock { is_barrier: relation.is_barrier, ..self.bind_query(query)? })
         } else if let Some(rows) = &relation.values {
             self.bind_values(relation, rows)?
         } else if let Some(function) = &relation.function {
@@ -145,7 +149,9 @@ impl Binder<'_, '_> {
             (ScanColumn::RowValue, None, "row_value", oid::BYTEA),
         ] {
             let register = self.state.named_column(type_oid, &relation.name, name);
-            scope.columns.extend(number.map(|number| (number, self.state.column_expr(register))));
+            if let Some(number) = number {
+                scope.set_column(number, self.state.column_expr(register));
+            }
             columns.push((register, column));
         }
         let alias = self.state.unique_alias(&relation.name, columns.iter().map(|(register, _)| *register));
@@ -165,10 +171,9 @@ impl Binder<'_, '_> {
 
     fn bind_system_table(&mut self, relation: &Relation) -> SqlResult<(JoinTree, RelationScope)> {
         let system = match pg::oids::is_system(relation.oid) {
-            true => self.state.names().relation(relation.oid).map(|(schema, name)| SystemRelation::Table {
-                oid: relation.oid,
-                schema: schema.to_owned(),
-                name: name.to_owned(),
+            true => self.state.names().relation(relation.oid).and_then(|row| {
+                let schema = self.state.names().schema(row.namespace)?.name.clone();
+                Some(SystemRelation::Table { oid: relation.oid, schema, name: row.name.clone() })
             }),
             false => pg::oids::id_of(relation.oid)
                 .and_then(|id| self.state.request.catalog.sequence(id).cloned())
@@ -183,12 +188,12 @@ impl Binder<'_, '_> {
         for number in TABLE_OID + 1..=XMIN {
             let value = Value::Oid(if number == XMIN { FROZEN_TRANSACTION } else { 0 });
             let type_oid = if number % 2 == 0 { oid::XID } else { oid::CID };
-            scope.columns.insert(number, Expr::new(ExprKind::Const(value), type_oid));
+            scope.set_column(number, Expr::new(ExprKind::Const(value), type_oid));
         }
         let mut names = Vec::from_iter(relation.columns.iter().map(|column| column.name.clone()));
         for (number, name, type_oid) in [(TABLE_OID, "tableoid", oid::OID), (CTID, "ctid", oid::TID)] {
             let register = self.state.named_column(type_oid, &relation.name, name);
-            scope.columns.insert(number, self.state.column_expr(register));
+            scope.set_column(number, self.state.column_expr(register));
             registers.push(register);
             names.push(name.to_owned());
         }
@@ -200,7 +205,9 @@ impl Binder<'_, '_> {
     pub(super) fn new_columns(&mut self, relation: &Relation) -> Vec<ColumnId> {
         let columns = relation.columns.iter().enumerate();
         columns
-            .map(|(at, column)| self.state.named_column(column.ty, &relation.name, column_name(relation, at)))
+            .map(|(at, column)| {
+                self.state.named_column(column.ty, &relation.name, column_name(relation, at).to_owned())
+            })
             .collect()
     }
 

@@ -1,6 +1,6 @@
 //! The binder's scopes, which map the analyser's column references to expressions over registers (value slots).
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use catalog::error::{SqlError, SqlResult};
 use pg::{
@@ -51,12 +51,14 @@ pub(super) struct GroupKey {
 /// The columns of one FROM item, as the query's expressions can refer to them.
 #[derive(Clone, Default)]
 pub(super) struct RelationScope {
-    /// The bound expression of each column, by attribute number.
-    pub columns: BTreeMap<i16, Expr>,
+    /// The bound expression of each column, sorted by attribute number.
+    pub columns: Vec<(i16, Expr)>,
     /// The expressions of the virtual generated columns. They take precedence over `columns`.
     pub virtual_columns: Option<Arc<VirtualColumns>>,
-    /// The attribute number and name of each field of a whole-row reference such as `t.*`.
-    fields: Vec<(i16, String)>,
+    /// The attribute number of each field of a whole-row reference such as `t.*`, and its name in `field_names`.
+    fields: Vec<(i16, Range<usize>)>,
+    /// The names of the fields, in one string because they are rarely needed.
+    field_names: String,
     /// An expression that is NULL exactly when an outer join has NULL-extended this relation. `None` if the relation is
     /// not on the nullable side of an outer join.
     pub presence: Option<Expr>,
@@ -84,9 +86,33 @@ impl RelationScope {
         // Collect the field names for whole-row references. For a table or view these ignore column aliases. Dropped
         // columns, which have type OID 0, are skipped.
         let name = |at: usize| if relation.oid == 0 { column_name(relation, at) } else { &relation.columns[at].name };
-        let live = (0..relation.columns.len()).filter(|at| relation.columns[*at].ty != 0);
-        let fields = live.map(|at| (at as i16 + 1, name(at).to_owned())).collect();
-        RelationScope { columns: columns.into_iter().collect(), fields, ..RelationScope::default() }
+        let count = relation.columns.len();
+        let mut scope = RelationScope {
+            columns: Vec::with_capacity(count + SYSTEM_COLUMNS.len()),
+            fields: Vec::with_capacity(count),
+            field_names: String::with_capacity((0..count).map(|at| name(at).len()).sum()),
+            ..RelationScope::default()
+        };
+        for at in (0..count).filter(|at| relation.columns[*at].ty != 0) {
+            let start = scope.field_names.len();
+            scope.field_names.push_str(name(at));
+            scope.fields.push((at as i16 + 1, start..scope.field_names.len()));
+        }
+        columns.into_iter().for_each(|(number, value)| scope.set_column(number, value));
+        scope
+    }
+
+    /// Returns the bound expression of the stored or system column with this attribute number.
+    pub fn column(&self, number: i16) -> Option<&Expr> {
+        self.columns.binary_search_by_key(&number, |(other, _)| *other).ok().map(|at| &self.columns[at].1)
+    }
+
+    /// Sets the bound expression of the column with this attribute number.
+    pub fn set_column(&mut self, number: i16, value: Expr) {
+        match self.columns.binary_search_by_key(&number, |(other, _)| *other) {
+            Ok(at) => self.columns[at].1 = value,
+            Err(at) => self.columns.insert(at, (number, value)),
+        }
     }
 
     /// Returns the expression for the column with this attribute number; 0 means the whole row. Fails with 0A000 for a
@@ -98,7 +124,7 @@ impl RelationScope {
         // In UPDATE and DELETE, the analysed query identifies the old row by a special `ctid` reference, whose type is
         // not `tid`. Bind that reference to the row's storage key.
         let is_version = number == CTID && type_oid != oid::TID;
-        match self.columns.get(&ROW_KEY).filter(|_| is_version).or_else(|| self.columns.get(&number)) {
+        match is_version.then(|| self.column(ROW_KEY)).flatten().or_else(|| self.column(number)) {
             Some(value) if number < 0 && value.as_const().is_some() => Ok(self.null_if_unmatched(value.clone())),
             Some(value) => Ok(value.clone()),
             None if number == 0 => self.whole_row(type_oid),
@@ -122,7 +148,7 @@ impl RelationScope {
 
     fn whole_row(&self, type_oid: u32) -> SqlResult<Expr> {
         let fields = self.fields.iter().map(|(number, _)| self.attribute(*number, 0)).collect::<SqlResult<_>>()?;
-        let names = self.fields.iter().map(|(_, name)| name.clone()).collect();
+        let names = self.fields.iter().map(|(_, name)| self.field_names[name.clone()].to_owned()).collect();
         Ok(self.null_if_unmatched(pg::eval::named_row(names, fields, type_oid)))
     }
 

@@ -22,7 +22,7 @@ impl Binder<'_, '_> {
     /// the leftmost input. So the operation's result is put in scope in place of that input.
     pub(super) fn bind_set_query(&mut self, query: &Query, operation: &SetOp) -> SqlResult<JoinTree> {
         let QueryBlock { tree, output, .. } = self.bind_set_operation(query, operation)?;
-        let leftmost = operation.left.leftmost();
+        let leftmost = operation.leaves()[0];
         let columns = (1..=i16::MAX).zip(self.column_exprs(&output));
         self.level.relations[leftmost] = RelationScope::new(&query.relations[leftmost], columns);
         Ok(tree)
@@ -55,7 +55,7 @@ impl Binder<'_, '_> {
             // set operation.
             let type_oid = self.state.columns[first.index()].type_oid;
             let name = query.targets.get(at).map_or("", |target| &target.name);
-            columns.push(self.state.named_column(type_oid, "", name));
+            columns.push(self.state.named_column(type_oid, "", name.to_owned()));
         }
         let keys = operation.groups.iter().map(|group| {
             let column = columns[group.target];

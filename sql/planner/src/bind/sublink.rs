@@ -108,8 +108,8 @@ impl Binder<'_, '_> {
         let id = match self.level.row_subqueries.get(&number) {
             Some(id) => *id,
             None => {
-                let row = self.level.relations.iter().take(1).flat_map(|relation| relation.columns.values());
-                let updated_row = row.filter_map(eval::as_column).collect();
+                let row = self.level.relations.iter().take(1).flat_map(|relation| &relation.columns);
+                let updated_row = row.filter_map(|(_, value)| eval::as_column(value)).collect();
                 let subquery = SubQuery { updated_row, ..self.bind_sublink_query(link)? };
                 self.add_sublink(subquery)
             }

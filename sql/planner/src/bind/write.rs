@@ -48,7 +48,7 @@ impl<'a> QueryPlanner<'a> for Binder<'_, 'a> {
             binder.level.relations.clear();
             for (relation, row) in clause.relations.iter().zip(rows) {
                 let mut scope = RelationScope::new(relation, row);
-                scope.presence = scope.columns.remove(&PRESENCE);
+                scope.presence = scope.column(PRESENCE).cloned();
                 scope.virtual_columns = binder.state.virtual_columns(relation.oid)?;
                 binder.level.relations.push(scope);
             }

@@ -26,7 +26,7 @@ const MAX_RELATIONS: usize = 101;
 pub(super) fn prepare(state: &PlannerState, mut query: Query, scans: &[&Scan]) -> Option<(ColumnarBlock, Vec<Scalar>)> {
     state.request.runtime.activate();
     // The WITH list is not needed: each reference to a WITH query holds its own copy of that query.
-    query.ctes.clear();
+    tree::visit_queries_mut(&mut query, &mut |query| query.ctes.clear());
     let (mut tables, mut is_closed) = (BTreeMap::new(), !tree::reads_outer(&query));
     tree::visit_queries(&query, &mut |query| {
         is_closed &= query.relations.len() <= MAX_RELATIONS;
@@ -35,7 +35,7 @@ pub(super) fn prepare(state: &PlannerState, mut query: Query, scans: &[&Scan]) -
         is_closed =
             is_closed && query.relations.iter().all(|relation| add_relation(state, relation, scans, &mut tables));
     });
-    if !is_closed || !super::row_order::preserves_row_order(&query, state.request.statement.names()) {
+    if !is_closed || !super::row_order::preserves_row_order(&query) {
         return None;
     }
     // Ignore a constant folding error. The row-at-a-time plan was built without one, so the failing expression is never
@@ -44,7 +44,7 @@ pub(super) fn prepare(state: &PlannerState, mut query: Query, scans: &[&Scan]) -
     let mut arguments = Vec::new();
     query
         .each_expr_mut(0, &mut |expr, _| expr.each_mut(0, &mut |part, _| parameterize_invariant(part, &mut arguments)));
-    let names = Arc::clone(state.request.statement.names());
+    let names = Arc::clone(state.request.statement.catalog());
     Some((ColumnarBlock { query, tables, names }, arguments.into_iter().map(Scalar::new).collect()))
 }
 
@@ -71,7 +71,8 @@ fn add_relation(
     };
     // Include only the partitions that the row-at-a-time plan scans. The pruned ones have no matching rows, and the
     // statement takes no table lock on them. Both engines read them in the same order.
-    let (family, mut members) = (BTreeSet::from_iter(state.request.statement.names().family(relation.oid)), Vec::new());
+    let (family, mut members) =
+        (BTreeSet::from_iter(state.request.statement.catalog().family(relation.oid)), Vec::new());
     for scan in scans.iter().filter(|_| table.family.has_others_rows()) {
         let oid = oids::oid_of(scan.table.id);
         if family.contains(&oid) && !members.contains(&oid) {
@@ -88,17 +89,15 @@ fn add_relation(
 fn parameterize_invariant(expr: &mut Expr, arguments: &mut Vec<Expr>) -> bool {
     // A row comparison must keep one operator call per field, so only the operands of those calls are replaced.
     if let ExprKind::RowCompare(rows) = &mut expr.kind {
-        for comparison in &mut rows.ops {
-            let mut is_root = true;
-            comparison
-                .each_mut(0, &mut |part, _| !std::mem::take(&mut is_root) && parameterize_invariant(part, arguments));
+        for operand in rows.ops.iter_mut().flat_map(Expr::children_mut) {
+            operand.each_mut(0, &mut |part, _| parameterize_invariant(part, arguments));
         }
         return true;
     }
-    if matches!(expr.kind, ExprKind::Const(_) | ExprKind::NamedArg(_)) || !is_invariant(expr) {
+    if expr.as_const().is_some() || !is_invariant(expr) {
         return false;
     }
-    let at = arguments.iter().position(|argument| argument.ty == expr.ty && argument.same(expr)).unwrap_or_else(|| {
+    let at = arguments.iter().position(|argument| argument == expr).unwrap_or_else(|| {
         arguments.push(expr.clone());
         arguments.len() - 1
     });

@@ -5,10 +5,7 @@
 //! partitions in parallel, so it gets no such block. The block's subqueries are still offered to it one by one.
 
 use catalog::types::PgType;
-use pg::{
-    AnalyzerCatalog,
-    tree::{Expr, ExprKind, FrameMode, FromItem, Query, Relation, SecurityGate, SetKind, SortGroup},
-};
+use pg::tree::{Expr, ExprKind, FrameMode, Query, Relation, SetKind, SortGroup};
 
 /// The order in which the executor returns the rows of a query, weakest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,38 +23,38 @@ enum RowOrder {
 }
 
 /// Returns whether the engine gives the executor's result for `query`, in every order that does not depend on the plan.
-pub(super) fn preserves_row_order(query: &Query, names: &AnalyzerCatalog) -> bool {
-    matches!(output_order(query, names), Some(RowOrder::Unspecified | RowOrder::Scan | RowOrder::Sorted))
+pub(super) fn preserves_row_order(query: &Query) -> bool {
+    matches!(output_order(query), Some(RowOrder::Unspecified | RowOrder::Scan | RowOrder::Sorted))
 }
 
 /// Returns the order of the query's result; `None` if one of its clauses observes an order that the engine loses.
-fn output_order(query: &Query, names: &AnalyzerCatalog) -> Option<RowOrder> {
-    let mut order = input_order(query, names)?;
+fn output_order(query: &Query) -> Option<RowOrder> {
+    let mut order = input_order(query)?;
     let has_key = |keys: &[SortGroup], key: &SortGroup| keys.iter().any(|candidate| candidate.target == key.target);
     // Of the engine's aggregates, only those over floats depend on the order of their input: by rounding, and by -0.
-    if query.grouped && order >= RowOrder::Sorted && aggregates_floats(query) {
+    if query.grouping.is_grouped && order >= RowOrder::Sorted && aggregates_floats(query) {
         return None;
     }
     let of_groups = |input: RowOrder, keys: &[SortGroup]| {
         let is_replaced = keys.iter().all(|key| has_key(&query.sort, key));
         if input >= RowOrder::Sorted && !is_replaced { RowOrder::SortedInput } else { RowOrder::Unspecified }
     };
-    if query.grouped {
-        order = of_groups(order, &query.group);
+    if query.grouping.is_grouped {
+        order = of_groups(order, &query.grouping.keys);
     }
     if !query.windows.is_empty() {
         order = order_after_clause(order, numbers_unsorted_rows(query), RowOrder::Implied)?;
     }
-    if query.distinct_on {
-        let has_no_tiebreaker = query.sort.iter().all(|key| has_key(&query.distinct, key));
+    if query.distinct_clause.is_on {
+        let has_no_tiebreaker = query.sort.iter().all(|key| has_key(&query.distinct_clause.keys, key));
         order = order_after_clause(order, has_no_tiebreaker, RowOrder::Implied)?;
-    } else if !query.distinct.is_empty() {
-        order = of_groups(order, &query.distinct);
+    } else if !query.distinct_clause.keys.is_empty() {
+        order = of_groups(order, &query.distinct_clause.keys);
     }
     if !query.sort.is_empty() {
         order = order_after_clause(order, false, RowOrder::Sorted)?;
     }
-    let is_cut = query.limit.is_some() || query.offset.is_some();
+    let is_cut = query.limit_clause.count.is_some() || query.limit_clause.offset.is_some();
     (!is_cut || matches!(order, RowOrder::Unspecified | RowOrder::Sorted)).then_some(order)
 }
 
@@ -80,30 +77,18 @@ fn numbers_unsorted_rows(query: &Query) -> bool {
         let found = target.expr.find(0, &mut |expr, depth| {
             let (ExprKind::Window(call), 0) = (&expr.kind, depth) else { return None };
             let window = query.windows.get(call.winref - 1)?;
-            (window.order.is_empty() && (!call.agg || window.frame.mode() == FrameMode::Rows)).then_some(())
+            (window.order.is_empty() && (!call.agg || window.frame.mode == FrameMode::Rows)).then_some(())
         });
         found.is_some()
     })
 }
 
 /// Returns the order of the rows of FROM and WHERE, or of a set operation.
-fn input_order(query: &Query, names: &AnalyzerCatalog) -> Option<RowOrder> {
-    let (mut subqueries, mut orders, mut has_policies) = (Vec::new(), Vec::new(), false);
-    for expr in query.exprs() {
-        expr.find(0, &mut |expr, depth| {
-            if let (ExprKind::SubLink(link), 0) = (&expr.kind, depth) {
-                subqueries.push(&link.query);
-            }
-            None::<()>
-        });
-    }
-    subqueries.iter().try_for_each(|subquery| output_order(subquery, names).map(drop))?;
-    for (at, relation) in query.relations.iter().enumerate() {
-        match SecurityGate::of(&FromItem::Relation(at), &query.relations) {
-            Some(_) => has_policies = true,
-            None => orders.push(relation_order(relation, names)?),
-        }
-    }
+fn input_order(query: &Query) -> Option<RowOrder> {
+    let subqueries = Vec::from_iter(query.exprs().into_iter().flat_map(Expr::subqueries));
+    subqueries.iter().try_for_each(|subquery| output_order(subquery).map(drop))?;
+    let orders = query.relations.iter().map(relation_order).collect::<Option<Vec<_>>>()?;
+    let has_policies = query.relations.iter().any(|relation| !relation.policies.is_empty());
     // The engine turns a subquery in an expression into a join.
     let is_join = orders.len() > 1 || !subqueries.is_empty();
     Some(match orders.into_iter().max().unwrap_or(RowOrder::Unspecified) {
@@ -116,10 +101,10 @@ fn input_order(query: &Query, names: &AnalyzerCatalog) -> Option<RowOrder> {
     })
 }
 
-fn relation_order(relation: &Relation, names: &AnalyzerCatalog) -> Option<RowOrder> {
+fn relation_order(relation: &Relation) -> Option<RowOrder> {
     let Some(subquery) = &relation.subquery else { return Some(RowOrder::Scan) };
-    let order = output_order(subquery, names)?;
-    Some(if names.view_has_option(relation.oid, "security_barrier") { order_after_barrier(order) } else { order })
+    let order = output_order(subquery)?;
+    Some(if relation.is_barrier { order_after_barrier(order) } else { order })
 }
 
 /// The engine's security barrier merges the partitions of a scan as their batches arrive.

@@ -2,7 +2,7 @@
 
 use std::{
     cell::{Cell, RefCell},
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     rc::Rc,
 };
 
@@ -14,6 +14,7 @@ use pg::{
 };
 
 use super::{ExtendedEstimate, OPERATOR, clamp_rows, extended::GroupKey, selectivity};
+use crate::columns::Columns;
 
 /// The default number of distinct values of an expression without statistics, as in PostgreSQL.
 pub(super) const UNKNOWN_DISTINCT: f64 = 200.0;
@@ -53,7 +54,8 @@ pub struct SubplanSummary {
 /// Estimates selectivities, row widths and expression costs for one statement, from the statistics of its columns.
 #[derive(Debug, Default)]
 pub struct Estimator {
-    columns: RefCell<BTreeMap<ColumnId, ColumnEstimate>>,
+    /// The statistics of the table columns, indexed by [`ColumnId`].
+    columns: RefCell<Vec<Option<ColumnEstimate>>>,
     /// Maps a computed column to the single column that it is computed from, whose statistics it inherits.
     source_columns: RefCell<BTreeMap<ColumnId, ColumnId>>,
     /// The statistics objects of each table that has any, by the table's first register.
@@ -84,13 +86,18 @@ impl Estimator {
     /// Sets the statistics of a column. All partitions of a table share their column ids, so a repeated call merges the
     /// new statistics into the existing ones.
     pub(crate) fn add_column(&self, column: ColumnId, added: ColumnEstimate) {
-        let merge = |estimate: &mut ColumnEstimate| {
-            let grows = added.distinct * 10.0 > added.table_rows;
-            estimate.distinct =
-                if grows { estimate.distinct + added.distinct } else { estimate.distinct.max(added.distinct) };
-            estimate.table_rows += added.table_rows;
+        let mut columns = self.columns.borrow_mut();
+        if columns.len() <= column.index() {
+            columns.resize((column.index() + 1).next_multiple_of(16), None);
+        }
+        let Some(estimate) = &mut columns[column.index()] else {
+            columns[column.index()] = Some(added);
+            return;
         };
-        self.columns.borrow_mut().entry(column).and_modify(merge).or_insert(added);
+        let grows = added.distinct * 10.0 > added.table_rows;
+        estimate.distinct =
+            if grows { estimate.distinct + added.distinct } else { estimate.distinct.max(added.distinct) };
+        estimate.table_rows += added.table_rows;
     }
 
     /// Registers the statistics objects of the table whose first register is `table`.
@@ -100,7 +107,9 @@ impl Estimator {
 
     /// Undoes [`Estimator::add_column`], before a relation is planned again.
     pub(crate) fn forget_column(&self, column: ColumnId) {
-        self.columns.borrow_mut().remove(&column);
+        if let Some(estimate) = self.columns.borrow_mut().get_mut(column.index()) {
+            *estimate = None;
+        }
     }
 
     /// Returns whether a subquery may be planned once more, and counts the attempt against `MAX_ALTERNATIVES`.
@@ -116,11 +125,11 @@ impl Estimator {
     fn table_column(&self, column: ColumnId) -> Option<(ColumnId, ColumnEstimate)> {
         let (columns, sources) = (self.columns.borrow(), self.source_columns.borrow());
         let chain = std::iter::successors(Some(column), |column| sources.get(column).copied());
-        chain.take(sources.len() + 1).find_map(|column| Some((column, *columns.get(&column)?)))
+        chain.take(sources.len() + 1).find_map(|column| Some((column, (*columns.get(column.index())?)?)))
     }
 
     pub(super) fn only_column(&self, expr: &Expr) -> Option<ColumnId> {
-        as_column(expr).or_else(|| Some(self.columns(expr)).filter(|all| all.len() == 1)?.pop_first())
+        as_column(expr).or_else(|| Some(self.columns(expr)).filter(|all| all.len() == 1)?.into_iter().next())
     }
 
     /// Returns the statistics of the column that `expr` reads, if it reads exactly one.
@@ -139,8 +148,8 @@ impl Estimator {
     }
 
     /// Returns the columns that an expression reads, including those that its subqueries read.
-    pub fn columns(&self, expr: &Expr) -> BTreeSet<ColumnId> {
-        let mut all = BTreeSet::new();
+    pub fn columns(&self, expr: &Expr) -> Columns {
+        let mut all = Columns::new();
         self.reads(expr, |column| {
             all.insert(column);
             false
@@ -164,7 +173,12 @@ impl Estimator {
     pub fn cost(&self, expr: &Expr) -> f64 {
         let own_cost = match &expr.kind {
             ExprKind::SubColumn(id) => self.subplans.borrow().get(id).map_or(0.0, |subplan| subplan.cost),
-            _ => expr.own_cost() * OPERATOR,
+            ExprKind::ScalarArrayOp { .. } | ExprKind::MinMax { .. } => OPERATOR,
+            ExprKind::CoerceViaIo(..) => 2.0 * OPERATOR,
+            ExprKind::Agg(_) | ExprKind::Window(_) => 0.0,
+            _ => pg::tree::called_function(expr)
+                .and_then(pg::tree::function)
+                .map_or(0.0, |called| called.cost * OPERATOR),
         };
         own_cost + expr.children().into_iter().map(|child| self.cost(child)).sum::<f64>()
     }
@@ -179,7 +193,7 @@ impl Estimator {
     /// Returns the estimated number of distinct values of `keys` among `rows` rows. Each key is a register, with the
     /// expression that computes it.
     pub fn groups(&self, keys: &[(ColumnId, Expr)], rows: f64) -> f64 {
-        let (mut count, mut unmeasured, extended) = (1.0, BTreeSet::new(), self.extended_statistics.borrow());
+        let (mut count, mut unmeasured, extended) = (1.0, Columns::new(), self.extended_statistics.borrow());
         // For each analysed table: its rows, and its group keys, each with its register unless it is an expression.
         let mut tables = BTreeMap::<ColumnId, (f64, Vec<(Option<ColumnId>, GroupKey)>)>::new();
         let mut add = |table: ColumnId, rows: f64, key: (Option<ColumnId>, GroupKey)| {

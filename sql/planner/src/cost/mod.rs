@@ -6,6 +6,7 @@ mod estimator;
 mod extended;
 mod generic;
 mod sample;
+mod sample_search;
 mod selectivity;
 
 pub(crate) use estimator::ColumnEstimate;

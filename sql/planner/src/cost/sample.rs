@@ -1,7 +1,8 @@
 //! Row estimates for one stored table. Conditions are tested on a random sample of the table's rows, which accounts for
 //! correlations between columns. Conditions on the keys of statistics objects are estimated from those objects instead.
+//! Comparisons are not evaluated row by row, but answered by binary search (`sample_search`).
 
-use std::{cell::RefCell, collections::BTreeMap, rc::Rc, sync::Arc};
+use std::{cell::RefCell, rc::Rc, sync::Arc};
 
 use catalog::{Table, types::PgType};
 use pg::{
@@ -14,6 +15,7 @@ use table::statistics::TableStatistics;
 use super::{
     ColumnEstimate, Estimator, ExtendedEstimate, OPERATOR,
     estimator::{UNKNOWN_DISTINCT, UNKNOWN_WIDTH},
+    sample_search::{RowSet, SampleSearch},
     selectivity::{NARROW, SelectivityModel, list_length},
 };
 use crate::{
@@ -34,8 +36,13 @@ const SLOW_WIDTH: f64 = 100.0;
 /// With fewer matching rows than this, the sample says nothing about how close together such rows lie.
 const MIN_DENSITY_HITS: usize = 8;
 
-/// The results of testing one condition on the leading rows of a table's sample: `true` for each row that passes.
-type SampleMatches = Rc<[bool]>;
+/// The result of testing one condition on a table's sample.
+struct SampleMatches {
+    /// The rows that pass.
+    rows: RowSet,
+    /// The number of rows that count as tested. They are the first in the order of [`scattered_rows`].
+    tested: usize,
+}
 
 /// The row count and column statistics of one scanned table, with the columns identified by their registers (value
 /// slots).
@@ -47,10 +54,10 @@ pub(crate) struct TableEstimate {
     pub extended: Option<Rc<ExtendedEstimate>>,
     table: Table,
     statistics: Option<Arc<TableStatistics>>,
-    /// The statistics of each scanned column, keyed by its register (value slot), with the column's position in the
+    /// The statistics of each scanned column, sorted by its register (value slot), with the column's position in the
     /// table (`None` for a system column).
-    columns: BTreeMap<ColumnId, (Option<usize>, ColumnEstimate)>,
-    match_cache: RefCell<Vec<(Expr, Option<SampleMatches>)>>,
+    columns: Vec<(ColumnId, (Option<usize>, ColumnEstimate))>,
+    match_cache: RefCell<Vec<(Expr, Option<Rc<SampleMatches>>)>>,
 }
 
 impl TableEstimate {
@@ -74,12 +81,13 @@ impl TableEstimate {
         let system = |distinct, width| {
             (None, ColumnEstimate { distinct, null_share: 0.0, width, table_rows: rows, measured_in })
         };
-        let columns = BTreeMap::from_iter(columns.iter().map(|(id, source)| match *source {
+        let mut columns = Vec::from_iter(columns.iter().map(|(id, source)| match *source {
             ScanColumn::Column(at) => (*id, (Some(at), column(at))),
             ScanColumn::TableOid => (*id, system(1.0, 4.0)),
             ScanColumn::RowValue => (*id, system(rows, row_bytes)),
             _ => (*id, system(rows, 6.0)),
         }));
+        columns.sort_by_key(|(id, _)| *id);
         columns.iter().for_each(|(id, (_, estimate))| estimator.add_column(*id, *estimate));
         let (table, matches) = (Arc::clone(table), RefCell::default());
         TableEstimate { rows, row_bytes, extended: None, table, statistics, columns, match_cache: matches }
@@ -90,9 +98,14 @@ impl TableEstimate {
         self.statistics.as_deref()
     }
 
+    /// Returns the position in the table and the statistics of the column in register `id`.
+    fn column(&self, id: ColumnId) -> Option<(Option<usize>, ColumnEstimate)> {
+        self.columns.binary_search_by_key(&id, |(id, _)| *id).ok().map(|at| self.columns[at].1)
+    }
+
     /// Returns whether `expr` reads a column of this table.
     pub fn is_read_by(&self, expr: &Expr, estimator: &Estimator) -> bool {
-        estimator.reads(expr, |column| self.columns.contains_key(&column))
+        estimator.reads(expr, |column| self.column(column).is_some())
     }
 
     /// Returns the fraction of rows that satisfy all conditions. With a `runtime`, the values in statistics objects and
@@ -108,7 +121,7 @@ impl TableEstimate {
     fn sampled_selectivity(&self, conditions: &[&Expr], estimator: &Estimator, runtime: Option<&Runtime>) -> f64 {
         let model = SelectivityModel {
             reads_row: &|expr| self.is_read_by(expr, estimator),
-            origin: &|expr| Some(self.columns.get(&estimator.only_column(expr)?)?.1),
+            origin: &|expr| Some(self.column(estimator.only_column(expr)?)?.1),
         };
         let (mut sampled, mut matches, mut others) = (Vec::new(), Vec::new(), Vec::new());
         for condition in conditions.iter().copied() {
@@ -120,8 +133,13 @@ impl TableEstimate {
                 None => others.push(condition),
             }
         }
-        let Some(drawn) = matches.iter().map(|found| found.len()).min() else { return model.all(&others) };
-        let hits = (0..drawn).filter(|row| matches.iter().all(|found| found[*row])).count() as f64;
+        let Some((first, rest)) = matches.split_first() else { return model.all(&others) };
+        let drawn = rest.iter().fold(first.tested, |least, found| least.min(found.tested));
+        let rows = rest.iter().fold(first.rows.clone(), |rows, found| rows.intersection(&found.rows));
+        let hits = match self.statistics().filter(|statistics| drawn < statistics.drawn) {
+            Some(statistics) => scattered_rows(statistics.drawn).take(drawn).filter(|row| rows.contains(*row)).count(),
+            None => rows.count(),
+        } as f64;
         let expected = model.all(&sampled) * drawn as f64;
         // If the sample agrees with the estimate from column statistics to within sampling error, use that estimate.
         // This keeps sampling noise from changing the plan.
@@ -137,17 +155,17 @@ impl TableEstimate {
     /// tell.
     pub fn density(&self, conditions: &[&Expr], estimator: &Estimator, runtime: &Runtime) -> Option<f64> {
         let drawn = self.statistics.as_ref()?.drawn;
-        let (mut is_match, stride) = (vec![true; drawn], coprime_stride(drawn));
+        let mut all = Vec::new();
         for condition in conditions {
-            let matches = self.sample_matches(condition, estimator, runtime).filter(|found| found.len() == drawn)?;
-            matches.iter().enumerate().for_each(|(number, is_met)| is_match[number * stride % drawn] &= is_met);
+            all.push(self.sample_matches(condition, estimator, runtime).filter(|found| found.tested == drawn)?);
         }
+        let is_match = Vec::from_iter((0..drawn).map(|row| all.iter().all(|found| found.rows.contains(row))));
         let hits = is_match.iter().filter(|is_met| **is_met).count();
         let pairs = is_match.windows(2).filter(|pair| pair[0] && pair[1]).count();
         (hits >= MIN_DENSITY_HITS).then(|| pairs as f64 / hits as f64)
     }
 
-    fn sample_matches(&self, condition: &Expr, estimator: &Estimator, runtime: &Runtime) -> Option<SampleMatches> {
+    fn sample_matches(&self, condition: &Expr, estimator: &Estimator, runtime: &Runtime) -> Option<Rc<SampleMatches>> {
         let statistics = self.statistics.as_ref().filter(|candidate| candidate.drawn > 0)?;
         let mut cache = self.match_cache.borrow_mut();
         if let Some((_, found)) = cache.iter().find(|(other, _)| other == condition) {
@@ -156,7 +174,7 @@ impl TableEstimate {
         if cache.len() >= MAX_SAMPLED_CONDITIONS || !self.needs_sample(condition, estimator) {
             return None;
         }
-        let found = self.evaluate_on_sample(condition, statistics, estimator, runtime);
+        let found = self.evaluate_on_sample(condition, statistics, estimator, runtime).map(Rc::new);
         // Decoding the sampled rows has switched the thread-local catalog of types, so switch back to this statement's
         // catalog.
         runtime.activate();
@@ -181,10 +199,10 @@ impl TableEstimate {
             ExprKind::ScalarArrayOp { func, .. }
             | ExprKind::Distinct { equal: func, .. }
             | ExprKind::NullIf { equal: func, .. } => pg::oids::object_of(func).is_some(),
-            _ => as_column(expr).is_some_and(|column| !self.columns.contains_key(&column)),
+            _ => as_column(expr).is_some_and(|column| self.column(column).is_none()),
         };
         let is_counted = |predicate: Predicate| {
-            let column_estimate = as_column(predicate.subject).and_then(|column| self.columns.get(&column));
+            let column_estimate = as_column(predicate.subject).and_then(|column| self.column(column));
             list_length(&predicate.test) > MAX_SAMPLED_CALLS
                 || (predicate.is_list()
                     && column_estimate.is_some_and(|(_, column_estimate)| column_estimate.distinct >= 0.95 * self.rows))
@@ -205,7 +223,7 @@ impl TableEstimate {
     ) -> Option<SampleMatches> {
         let (mut columns, mut rows) = (Vec::new(), statistics.drawn);
         for id in estimator.columns(condition) {
-            let (at, estimate) = *self.columns.get(&id)?;
+            let (at, estimate) = self.column(id)?;
             let pg_type = self.table.columns[at?].column_type.pg_type;
             if estimate.width > SLOW_WIDTH
                 || pg_type.is_array()
@@ -213,25 +231,37 @@ impl TableEstimate {
             {
                 rows = rows.min(SLOW_SAMPLE_ROWS);
             }
-            columns.push((id.index(), statistics.sample_column(&self.table, at?)?));
+            columns.push((id, statistics.sample_column(&self.table, at?)?));
         }
-        let mut registers = vec![Value::Null; columns.last()?.0 + 1];
-        let (test, stride) = (Scalar::new(condition.clone()), coprime_stride(statistics.drawn));
-        let meets = |number: usize| {
-            for (register, values) in &columns {
-                registers[*register].clone_from(values.get(number * stride % statistics.drawn)?);
+        let last_register = columns.last()?.0.index();
+        // Decoding the columns may have switched the thread-local catalog of types.
+        runtime.activate();
+        let search = SampleSearch { columns: &columns, may_derive: rows == statistics.drawn, estimator, runtime };
+        if let Some(found) = search.rows(condition) {
+            return Some(SampleMatches { rows: found, tested: rows });
+        }
+        let mut test = condition.clone();
+        search.fold_arguments(&mut test);
+        let (test, mut registers) = (Scalar::new(test), vec![Value::Null; last_register + 1]);
+        let mut found = RowSet::new(statistics.drawn);
+        for row in scattered_rows(statistics.drawn).take(rows) {
+            for (id, column) in &columns {
+                registers[id.index()].clone_from(column.values.get(row)?);
             }
-            test.is_true(&mut RowEnvironment::new(&registers, &estimator.example_parameters, runtime)).ok()
-        };
-        (0..rows).map(meets).collect()
+            if test.is_true(&mut RowEnvironment::new(&registers, &estimator.example_parameters, runtime)).ok()? {
+                found.insert(row);
+            }
+        }
+        Some(SampleMatches { rows: found, tested: rows })
     }
 }
 
-/// Returns a step size for visiting all `rows` sampled rows in a scattered order (it is coprime to `rows`). The sample
-/// is sorted by key, so a scattered order stays representative even if the visit stops early.
-fn coprime_stride(rows: usize) -> usize {
+/// Returns the positions of all `rows` sampled rows in a scattered order, by a step that is coprime to `rows`. The
+/// sample is sorted by key, so only a scattered order stays representative if the visit stops early.
+fn scattered_rows(rows: usize) -> impl Iterator<Item = usize> {
     const PRIME: usize = 617;
-    if rows.is_multiple_of(PRIME) { 1 } else { PRIME }
+    let stride = if rows.is_multiple_of(PRIME) { 1 } else { PRIME };
+    (0..rows).map(move |number| number * stride % rows)
 }
 
 /// Returns the statistics of the column at position `at`. `first` is the first register of the table's scan.

@@ -2,10 +2,9 @@
 
 use std::{cell::Cell, collections::BTreeMap};
 
+use analyzer::deparse::Deparser;
 use pg::{
-    Runtime,
     eval::as_column,
-    plan_text::ExprPrinter,
     quoted,
     tree::{Expr, ExprKind},
 };
@@ -26,7 +25,7 @@ enum ColumnDefinition<'a> {
 /// Formats the expressions of one plan for EXPLAIN.
 pub(super) struct ExprWriter<'a> {
     plan: &'a Plan,
-    runtime: &'a Runtime<'a>,
+    deparser: Deparser<'a>,
     definitions: BTreeMap<ColumnId, ColumnDefinition<'a>>,
     /// Whether column names are qualified with their relation's name.
     is_qualified: bool,
@@ -34,7 +33,7 @@ pub(super) struct ExprWriter<'a> {
 }
 
 impl<'a> ExprWriter<'a> {
-    pub fn new(plan: &'a Plan, runtime: &'a Runtime<'a>, is_verbose: bool) -> Self {
+    pub fn new(plan: &'a Plan, deparser: Deparser<'a>, is_verbose: bool) -> Self {
         let (mut exprs, mut copies, mut leaves) = (Vec::new(), Vec::new(), 0);
         for node in plan.nodes() {
             leaves += usize::from(node.inputs().is_empty());
@@ -73,7 +72,7 @@ impl<'a> ExprWriter<'a> {
         let copies = copies.into_iter().map(|(to, from)| (to, ColumnDefinition::Copy(from)));
         let definitions =
             copies.chain(exprs.into_iter().map(|(id, expr)| (id, ColumnDefinition::Expr(expr)))).collect();
-        ExprWriter { plan, runtime, definitions, is_qualified: leaves > 1, is_verbose }
+        ExprWriter { plan, deparser, definitions, is_qualified: leaves > 1, is_verbose }
     }
 
     /// The name of a subplan.
@@ -97,11 +96,11 @@ impl<'a> ExprWriter<'a> {
             ExprKind::SubColumn(id) => {
                 let is_hashed =
                     self.plan.subplans.get(id).is_some_and(|subplan| matches!(subplan.kind, SubplanKind::Hashed(_)));
-                format!("({}{})", if is_hashed { "hashed " } else { "" }, self.subplan_name(id))
+                Some(format!("({}{})", if is_hashed { "hashed " } else { "" }, self.subplan_name(id)))
             }
-            _ => as_column(expr).map(|id| self.format_column(id, scanned, expansions)).unwrap_or_default(),
+            _ => as_column(expr).map(|id| self.format_column(id, scanned, expansions)),
         };
-        ExprPrinter { runtime: self.runtime, reference: &reference }.text(expr)
+        self.deparser.plan_expression(&pg::written_form(expr), &reference).unwrap_or_else(|_| "?".to_owned())
     }
 
     fn format_column(&self, id: ColumnId, scanned: Option<&str>, expansions: &Cell<usize>) -> String {
@@ -114,7 +113,7 @@ impl<'a> ExprWriter<'a> {
             _ => return "?column?".to_owned(),
         };
         let is_qualified = match scanned {
-            Some(scanned_relation) => self.is_verbose || scanned_relation != column.relation,
+            Some(scanned_relation) => self.is_verbose || scanned_relation != &*column.relation,
             None => self.is_qualified,
         };
         match is_qualified && !column.relation.is_empty() {
@@ -168,4 +167,10 @@ impl<'a> ExprWriter<'a> {
 
 fn join_with_and(parts: Vec<String>) -> Property {
     Property::Text(if parts.len() > 1 { format!("({})", parts.join(" AND ")) } else { parts.concat() })
+}
+
+/// Returns the name of a function. FlareDB's own version of a built-in function has the name of the built-in.
+pub(super) fn function_name(oid: u32) -> String {
+    let row = pg::catalog::function(pg::overrides::original_oid(oid)).or_else(|| pg::catalog::function(oid));
+    row.map_or_else(|| "?".to_owned(), |row| row.name.clone())
 }

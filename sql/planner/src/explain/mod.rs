@@ -117,6 +117,11 @@ impl Property {
     fn to_plain_text(&self) -> String {
         match self {
             Property::Text(text) => text.clone(),
+            // Formatting an integer is much faster than formatting a float.
+            Property::Number(number, places) if (1.0..1e15).contains(number) && number.fract() == 0.0 => match places {
+                0 => (*number as u64).to_string(),
+                _ => format!("{}.{:0places$}", *number as u64, 0),
+            },
             Property::Number(number, places) => format!("{number:.places$}"),
             Property::Bool(truth) => truth.to_string(),
             Property::Time(time) => format!("{:.3}", time.as_secs_f64() * 1000.0),
@@ -150,7 +155,11 @@ impl ExplainNode {
 
     /// Adds a property, unless its value is empty.
     fn with_property(mut self, key: &'static str, value: Property) -> Self {
-        self.properties.extend((!value.to_plain_text().is_empty()).then_some((key, value)));
+        let is_empty = match &value {
+            Property::Text(text) => text.is_empty(),
+            other => other.to_plain_text().is_empty(),
+        };
+        self.properties.extend((!is_empty).then_some((key, value)));
         self
     }
 

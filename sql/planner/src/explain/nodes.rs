@@ -1,7 +1,8 @@
 //! The title and the properties of each kind of node.
 
-use pg::{plan_text::function_name, tree::ExprKind};
+use pg::tree::ExprKind;
 
+use super::expression::function_name;
 use super::{
     ExplainNode, Property,
     scans::with_target,
@@ -80,7 +81,7 @@ impl TreeBuilder<'_> {
 
     fn function_scan(&self, scan: &FunctionScan) -> ExplainNode {
         let name = match &scan.calls[..] {
-            [(only, _)] if let ExprKind::Func(call) = &only.expr().kind => function_name(call.oid),
+            [(only, _)] if let ExprKind::Func(call) = &only.expr().kind => &function_name(call.oid),
             _ => &scan.alias,
         };
         let calls =
@@ -137,7 +138,7 @@ fn aggregate_node(title: &str, strategy: &str) -> ExplainNode {
 fn join_node(node_type: &str, join_type: JoinType) -> ExplainNode {
     let title = match join_type {
         JoinType::Inner => node_type.to_owned(),
-        other => format!("{} {other:?} Join", node_type.trim_end_matches(" Join")),
+        other => format!("{} {other:?} Join", node_type.strip_suffix(" Join").unwrap_or(node_type)),
     };
     ExplainNode::new(node_type).titled(title, "Join Type", &format!("{join_type:?}"))
 }

@@ -1,8 +1,9 @@
 //! EXPLAIN output for the nodes that read tables.
 
 use catalog::descriptor::ROW_ID_COLUMN;
-use pg::{eval::RowEnvironment, plan_text::function_name, quoted, tree::ExprKind};
+use pg::{eval::RowEnvironment, quoted, tree::ExprKind};
 
+use super::expression::function_name;
 use super::{ExplainNode, Property, tree::TreeBuilder};
 use crate::plan::{
     Access, ColumnarOperator, ColumnarScan, IndexBounds, IndexScan, Instrumentation, KeySet, Node, Scalar, Scan,

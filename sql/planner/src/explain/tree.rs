@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use analyzer::deparse::Deparser;
 use pg::{
     Runtime, Value,
     tree::{Expr, ExprKind},
@@ -40,7 +41,9 @@ impl PlanExplainer<'_> {
     /// Builds the EXPLAIN tree, and returns its root.
     pub fn explain(self) -> ExplainNode {
         self.runtime.activate();
-        let writer = ExprWriter::new(self.plan, self.runtime, self.options.verbose);
+        let session = self.runtime.current_session_snapshot();
+        let deparser = Deparser::display(self.runtime.catalog(), &session, false).on_one_line();
+        let writer = ExprWriter::new(self.plan, deparser, self.options.verbose);
         let mut builder = TreeBuilder { input: self, writer, shown_subplans: BTreeSet::new() };
         let mut top = builder.node(&self.plan.root, &self.plan.output);
         for (at, cte) in self.plan.ctes.iter().enumerate() {

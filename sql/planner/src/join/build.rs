@@ -1,6 +1,6 @@
 //! Builds the plan nodes for the join order and join methods that the search has chosen.
 
-use std::{collections::BTreeSet, rc::Rc};
+use std::rc::Rc;
 
 use catalog::error::SqlResult;
 use pg::{eval::as_column, tree::Expr};
@@ -14,10 +14,11 @@ use super::{
 };
 use crate::{
     access::{Condition, PathGoal, PathRequest, sort_by_cost},
+    columns::Columns,
     cost,
     plan::{
-        ColumnId, Distinct, Estimate, Filter, HashJoin, JoinKey, JoinType, Materialize, Memoize, NestedLoop, Node,
-        NodeKind, Project, Scalar, SortKey,
+        Distinct, Estimate, Filter, HashJoin, JoinKey, JoinType, Materialize, Memoize, NestedLoop, Node, NodeKind,
+        Project, Scalar, SortKey,
     },
 };
 
@@ -79,7 +80,7 @@ impl JoinSearch<'_> {
         if self.is_unique(item, clauses) {
             return input;
         }
-        let (mut keys, mut columns, mut read) = (Vec::new(), Vec::new(), BTreeSet::new());
+        let (mut keys, mut columns, mut read) = (Vec::new(), Vec::new(), Columns::new());
         let clauses = clauses.iter().map(|at| &self.graph.clauses[*at]);
         for JoinKey { inner, order, .. } in
             clauses.filter_map(|clause| join_key(&clause.condition, clause.side_of(item)?))
@@ -109,7 +110,7 @@ pub(super) fn plan_full_join(
     host: &mut dyn JoinHost,
     sides: &mut [Relation; 2],
     on: &[Rc<Condition>],
-    needed: &BTreeSet<ColumnId>,
+    needed: &Columns,
 ) -> SqlResult<Node> {
     let needed = on.iter().flat_map(|condition| &condition.columns).chain(needed).copied().collect();
     let request = PathRequest { conditions: &[], needed: &needed, goal: &PathGoal::default() };

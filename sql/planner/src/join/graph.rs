@@ -1,9 +1,6 @@
 //! The join graph: where each condition can be tested, and which relations (items) must be joined before which.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    rc::Rc,
-};
+use std::rc::Rc;
 
 use pg::{
     eval::SortOrder,
@@ -13,6 +10,7 @@ use pg::{
 use super::{equivalence::EquivalenceClass, item_set::ItemSet, relation::JoinList};
 use crate::{
     access::{Condition, PathGoal, PathRequest},
+    columns::Columns,
     cost::Estimator,
     plan::{ColumnId, JoinType},
     predicate::{combine, operands},
@@ -27,10 +25,10 @@ pub(super) struct JoinGraph {
     /// The conditions that read none of the joined relations, and so are tested only once.
     pub one_time: Vec<Rc<Condition>>,
     /// The columns that the scans of the joined relations must output, because a join or a node above reads them.
-    pub needed: BTreeSet<ColumnId>,
+    pub needed: Columns,
     equivalences: Vec<EquivalenceClass>,
-    /// For each register (value slot), the index of the joined relation that outputs it.
-    column_owners: BTreeMap<ColumnId, usize>,
+    /// For each register (value slot), the index of the joined relation that outputs it. Sorted by register.
+    column_owners: Vec<(ColumnId, usize)>,
 }
 
 pub(super) struct JoinVertex {
@@ -75,7 +73,9 @@ impl JoinClause {
 impl JoinGraph {
     pub fn new(list: &JoinList, request: PathRequest, estimator: &Estimator) -> Self {
         let items = || list.items.iter().enumerate();
-        let owners = items().flat_map(|(at, item)| item.relation.columns.iter().map(move |id| (*id, at))).collect();
+        let mut owners =
+            Vec::from_iter(items().flat_map(|(at, item)| item.relation.columns.iter().map(move |id| (*id, at))));
+        owners.sort_unstable();
         let mut graph = JoinGraph { needed: request.needed.clone(), column_owners: owners, ..JoinGraph::default() };
         for item in &list.items {
             let lateral = graph.items_of(&item.relation.outer_columns);
@@ -88,8 +88,11 @@ impl JoinGraph {
             });
         }
         let (mut conditions, mut implied) = ([&list.conditions[..], request.conditions].concat(), Vec::new());
-        let is_inner = |id: ColumnId| Some(list.items[*graph.column_owners.get(&id)?].join_type == JoinType::Inner);
-        graph.equivalences = EquivalenceClass::all(&conditions, &is_inner, estimator);
+        let is_inner = |id: ColumnId| Some(list.items[graph.owner_of(id)?].join_type == JoinType::Inner);
+        // A lone condition on a lone relation implies no other, and matters only for the sort order.
+        if list.items.len() > 1 || conditions.len() > 1 || !request.goal.order.is_empty() {
+            graph.equivalences = EquivalenceClass::all(&conditions, &is_inner, estimator);
+        }
         for (at, class) in graph.equivalences.iter().enumerate() {
             implied.extend(class.expand(&mut conditions, estimator).into_iter().map(|condition| (condition, Some(at))));
         }
@@ -104,8 +107,14 @@ impl JoinGraph {
         graph
     }
 
-    fn items_of(&self, columns: &BTreeSet<ColumnId>) -> ItemSet {
-        columns.iter().filter_map(|id| self.column_owners.get(id).copied()).collect()
+    /// Returns the index of the joined relation that outputs `column`; the last one if there are several.
+    fn owner_of(&self, column: ColumnId) -> Option<usize> {
+        let end = self.column_owners.partition_point(|(other, _)| *other <= column);
+        self.column_owners[..end].last().filter(|(other, _)| *other == column).map(|(_, item)| *item)
+    }
+
+    fn items_of(&self, columns: &Columns) -> ItemSet {
+        columns.iter().filter_map(|id| self.owner_of(*id)).collect()
     }
 
     fn assign_condition(

@@ -1,12 +1,13 @@
 //! Chooses how to execute one join (nested loop or hash join), and estimates the cost of each method.
 
-use std::{collections::BTreeSet, rc::Rc};
+use std::rc::Rc;
 
 use catalog::error::SqlResult;
 
 use super::search::{CandidateSet, JoinCandidate, JoinSearch, JoinStep};
 use crate::{
     access::{Path, PathGoal},
+    columns::Columns,
     cost::{self, BYTE, HASH_BUILD, HASH_PROBE, ROW},
     plan::{Estimate, JoinType, Node, NodeKind},
 };
@@ -220,7 +221,7 @@ impl JoinSearch<'_> {
         let relation = &self.list.items[item].relation;
         let read =
             pushed.iter().flat_map(|at| &self.graph.clauses[*at].condition.columns).chain(&relation.outer_columns);
-        let outer_columns = &BTreeSet::from_iter(read.copied()) - &relation.columns;
+        let outer_columns = &Columns::from_iter(read.copied()) - &relation.columns;
         // As in PostgreSQL, memoize only if the distinct counts come from real statistics.
         let estimator = self.host.estimator();
         let is_measured = outer_columns.iter().all(|column| estimator.is_analyzed(*column));

@@ -2,13 +2,12 @@
 //!
 //! A column that none of the joined relations produces belongs to an outer query, and counts as an unknown constant.
 
-use std::collections::BTreeSet;
-
 use catalog::error::SqlResult;
 use pg::tree::Expr;
 
 use crate::{
     access::{AccessCatalog, Path, PathGoal, TableRelation},
+    columns::Columns,
     plan::{ColumnId, JoinType, SystemScan},
 };
 
@@ -18,7 +17,7 @@ pub struct JoinProblem {
     /// The relations to join, with their WHERE and ON conditions.
     pub tree: JoinTree,
     /// The columns that are needed after the joins, and so must be in their output.
-    pub needed: BTreeSet<ColumnId>,
+    pub needed: Columns,
     /// The wanted order and number of rows.
     pub goal: PathGoal,
 }
@@ -95,11 +94,6 @@ pub enum DerivedSource {
 pub trait JoinHost: AccessCatalog {
     /// Plans the [`DerivedSource::Subquery`] `id`, filtered by `conditions`. The plan outputs at least those of the
     /// subquery's columns that are in `needed`.
-    fn plan_subquery(
-        &mut self,
-        id: usize,
-        conditions: Vec<Expr>,
-        needed: &BTreeSet<ColumnId>,
-        goal: &PathGoal,
-    ) -> SqlResult<Path>;
+    fn plan_subquery(&mut self, id: usize, conditions: Vec<Expr>, needed: &Columns, goal: &PathGoal)
+    -> SqlResult<Path>;
 }

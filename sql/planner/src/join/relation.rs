@@ -1,6 +1,6 @@
 //! Flattens a join tree into lists of relations that may be joined in any order. A list can be nested in another.
 
-use std::{collections::BTreeSet, rc::Rc};
+use std::rc::Rc;
 
 use catalog::error::SqlResult;
 use pg::{eval::as_column, operators::order_class, tree::Expr};
@@ -9,6 +9,7 @@ use table::statistics::LEAST_ROWS;
 use super::{DerivedRelation, DerivedSource, JoinHost, JoinTree, build, search};
 use crate::{
     access::{self, Condition, Path, PathGoal, PathRequest, TablePlanner},
+    columns::Columns,
     cost::{self, Estimator},
     expression::has_subplan,
     plan::{ColumnId, Estimate, JoinType, Node, NodeKind, Project, Scalar, SystemScan, Values},
@@ -19,9 +20,9 @@ use crate::{
 pub(super) struct Relation {
     source: RelationSource,
     /// The columns that the relation produces.
-    pub columns: BTreeSet<ColumnId>,
+    pub columns: Columns,
     /// The columns from outside that the relation reads, such as LATERAL references.
-    pub outer_columns: BTreeSet<ColumnId>,
+    pub outer_columns: Columns,
     pub is_volatile: bool,
 }
 
@@ -87,16 +88,16 @@ impl JoinTreeFlattener<'_> {
                     self.add(one_row(), list)?;
                 }
                 items.into_iter().try_for_each(|item| self.add(item, list))?;
-                list.conditions.extend(self.split_conditions(&conditions));
+                list.conditions.extend(self.split_conditions(conditions));
                 return Ok(());
             }
             JoinTree::Outer { join_type: JoinType::Full, left, right, conditions } => {
-                let (sides, on) = ([self.relation(*left)?, self.relation(*right)?], self.split_conditions(&conditions));
+                let (sides, on) = ([self.relation(*left)?, self.relation(*right)?], self.split_conditions(conditions));
                 ColumnFootprint::from_parts(&sides, &on).into_relation(RelationSource::Full(Box::new(sides), on))
             }
             JoinTree::Outer { join_type, left, right, conditions } => {
                 self.add(*left, list)?;
-                list.items.push(self.right_side(join_type, *right, &conditions)?);
+                list.items.push(self.right_side(join_type, *right, conditions)?);
                 return Ok(());
             }
             JoinTree::Project { input, columns } => {
@@ -111,7 +112,7 @@ impl JoinTreeFlattener<'_> {
                 let sample =
                     table.sample.iter().flat_map(|sample| [&sample.percentage].into_iter().chain(&sample.seed));
                 let exprs = Vec::from_iter(sample.map(Scalar::expr).chain(&table.security).cloned());
-                let mut footprint = ColumnFootprint::from_parts([], &self.split_conditions(&exprs));
+                let mut footprint = ColumnFootprint::from_parts([], &self.split_conditions(exprs));
                 footprint.columns.extend(table.columns.iter().map(|(id, _)| *id));
                 footprint.is_volatile |= table.sample.is_some();
                 footprint.into_relation(RelationSource::Table(Box::new(TablePlanner::new(
@@ -136,14 +137,14 @@ impl JoinTreeFlattener<'_> {
         Ok(())
     }
 
-    fn split_conditions(&self, conditions: &[Expr]) -> Vec<Rc<Condition>> {
+    fn split_conditions(&self, conditions: Vec<Expr>) -> Vec<Rc<Condition>> {
         Condition::split(conditions, self.host.estimator())
     }
 
     /// Builds the item for the right side of an outer, semi or anti join. That side's own non-volatile filter
     /// conditions are moved into the ON clause. The result is the same, and a correlated equality can then serve as a
     /// hash key.
-    fn right_side(&mut self, join_type: JoinType, tree: JoinTree, on: &[Expr]) -> SqlResult<JoinItem> {
+    fn right_side(&mut self, join_type: JoinType, tree: JoinTree, on: Vec<Expr>) -> SqlResult<JoinItem> {
         let mut list = JoinList::default();
         self.add(tree, &mut list)?;
         let on = list
@@ -171,8 +172,8 @@ fn one_row() -> JoinTree {
 /// The columns that a relation or nested join produces, and the columns that its expressions read.
 #[derive(Default)]
 struct ColumnFootprint {
-    columns: BTreeSet<ColumnId>,
-    read_columns: BTreeSet<ColumnId>,
+    columns: Columns,
+    read_columns: Columns,
     is_volatile: bool,
 }
 

@@ -127,9 +127,15 @@ impl JoinSearch<'_> {
         clauses.iter().map(|at| Rc::clone(&self.graph.clauses[*at].condition)).collect()
     }
 
+    /// Returns the conditions on the relation `item` alone, followed by the join `clauses`.
+    fn item_conditions(&self, item: usize, clauses: &[usize]) -> Vec<Rc<Condition>> {
+        let of_joins = clauses.iter().map(|at| &self.graph.clauses[*at].condition);
+        self.graph.vertices[item].restrictions.iter().chain(of_joins).cloned().collect()
+    }
+
     /// Plans one relation of the join with its own conditions, plus the pushed-down join `clauses`.
     pub fn plan_item(&mut self, item: usize, clauses: &[usize], goal: &PathGoal) -> SqlResult<Path> {
-        let conditions = [self.graph.vertices[item].restrictions.clone(), self.conditions(clauses)].concat();
+        let conditions = self.item_conditions(item, clauses);
         self.list.items[item]
             .relation
             .plan(self.host, PathRequest { conditions: &conditions, needed: &self.graph.needed, goal })
@@ -137,8 +143,7 @@ impl JoinSearch<'_> {
 
     /// Returns whether at most one row of the relation `item` satisfies its own conditions and the join `clauses`.
     pub fn is_unique(&self, item: usize, clauses: &[usize]) -> bool {
-        let conditions = [self.graph.vertices[item].restrictions.clone(), self.conditions(clauses)].concat();
-        self.list.items[item].relation.is_unique_for(&conditions, self.host.estimator())
+        self.list.items[item].relation.is_unique_for(&self.item_conditions(item, clauses), self.host.estimator())
     }
 
     pub fn may_plan_again(&self, item: usize) -> bool {
@@ -212,7 +217,7 @@ impl JoinSearch<'_> {
         let [left, right] = [0, 1].map(|at: usize| {
             let rows = sides[at].iter().map(|item| self.base_rows(item)).fold(1.0, f64::max);
             estimator
-                .source_estimate(expr.children()[at])
+                .source_estimate(Vec::from_iter(expr.children())[at])
                 .map_or((rows, rows), |origin| (origin.distinct, origin.table_rows))
         });
         ClauseEstimate {

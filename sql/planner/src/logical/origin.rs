@@ -20,7 +20,8 @@ type RelationOrigin = (Vec<Option<ColumnId>>, Option<Rc<BlockOrigin>>);
 /// columns.
 #[derive(Debug)]
 pub(crate) struct BlockOrigin {
-    pub query: Query,
+    /// A copy of the query; `None` for the statement's own query, which the methods take as `statement`.
+    pub query: Option<Query>,
     /// The register (value slot) of each output column of the query. Junk targets, such as extra sort keys, are left
     /// out.
     pub output: Vec<ColumnId>,
@@ -31,8 +32,8 @@ pub(crate) struct BlockOrigin {
 impl BlockOrigin {
     /// Returns the analysed query, reduced to the output `columns` and with `conditions` added as a filter. Returns
     /// `None` if a condition contains a subquery or reads a column that is not in `columns`.
-    pub fn result_query(&self, columns: &[ColumnId], conditions: &[Expr]) -> Option<Query> {
-        let mut query = Query { write: None, ..self.query.clone() };
+    pub fn result_query(&self, statement: &Query, columns: &[ColumnId], conditions: &[Expr]) -> Option<Query> {
+        let mut query = Query { write: None, ..self.query.as_ref().unwrap_or(statement).clone() };
         let mut remaining = columns.iter().peekable();
         for (target, column) in query.targets.iter_mut().filter(|target| !target.junk).zip(&self.output) {
             target.junk = remaining.next_if_eq(&column).is_none();
@@ -69,8 +70,9 @@ impl BlockOrigin {
 
     /// Returns a query that selects `columns` from this query's FROM and WHERE, without the later clauses. Returns
     /// `None` if one of the columns is a system column or belongs to an outer query.
-    pub fn join_query(&self, columns: &[ColumnId]) -> Option<Query> {
-        let Query { mut relations, from, filter, set_op: None, .. } = self.query.clone() else { return None };
+    pub fn join_query(&self, statement: &Query, columns: &[ColumnId]) -> Option<Query> {
+        let query = self.query.as_ref().unwrap_or(statement);
+        let Query { mut relations, from, filter, set_op: None, .. } = query.clone() else { return None };
         let targets = columns
             .iter()
             .map(|column| self.to_query_column(&mut relations, *column).map(tree::target))

@@ -11,10 +11,18 @@ use crate::{
 
 /// Builds an inner join of `parts`, flattening nested inner joins. Their conditions come before `exprs`.
 pub(crate) fn inner_join(parts: impl IntoIterator<Item = JoinTree>, exprs: Vec<Expr>) -> JoinTree {
-    let (mut items, mut conditions) = (Vec::new(), Vec::new());
-    for (more_items, more_conditions) in parts.into_iter().map(into_items) {
-        items.extend(more_items);
-        conditions.extend(more_conditions);
+    let (mut items, mut conditions) = (Vec::<JoinTree>::new(), Vec::<Expr>::new());
+    for part in parts {
+        match part {
+            JoinTree::Inner { items: first_items, conditions: first } if items.is_empty() && conditions.is_empty() => {
+                (items, conditions) = (first_items, first);
+            }
+            JoinTree::Inner { items: more_items, conditions: more } => {
+                items.extend(more_items);
+                conditions.extend(more);
+            }
+            other => items.push(other),
+        }
     }
     conditions.extend(exprs);
     if items.len() == 1 && conditions.is_empty() { items.remove(0) } else { JoinTree::Inner { items, conditions } }

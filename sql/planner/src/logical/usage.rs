@@ -36,7 +36,10 @@ impl<'e> ColumnUsage<'e> {
 
     pub fn exprs<'x>(&mut self, exprs: impl IntoIterator<Item = &'x Expr>) -> &mut Self {
         for expr in exprs {
-            self.read.extend(self.estimator.columns(expr));
+            self.estimator.reads(expr, |column| {
+                self.read.insert(column);
+                false
+            });
             self.is_volatile |= self.estimator.is_volatile(expr);
         }
         self

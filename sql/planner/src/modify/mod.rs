@@ -1,15 +1,6 @@
 //! Plans writes and row locks. The joins below them are planned like those of any query.
 //!
-//! SQL analysis represents a write as a query whose target list has the layout below. Brackets mark optional parts.
-//!
-//! ```text
-//!   INSERT   new row
-//!   UPDATE   new row, what RETURNING reads of other relations, [tableoid], row id   (a view ends with its old row)
-//!   DELETE   [old row, what RETURNING reads of other relations], [tableoid], row id
-//!   MERGE    old row, [tableoid], row id, a marker, what the WHEN clauses and RETURNING read of the source
-//! ```
-//!
-//! In a row of MERGE, the row id is NULL without a target row, and the marker is NULL without a source row.
+//! [`Write`] describes the rows that the query of a write yields.
 
 mod clause;
 mod relation;
@@ -19,7 +10,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use catalog::error::{SqlError, SqlResult};
 use pg::{
     WriteKind,
-    tree::{Expr, MatchKind, MergeCommand, Query, WaitPolicy, WriteClause},
+    tree::{Expr, MatchKind, MergeCommand, Query, WaitPolicy, Write},
 };
 
 use crate::{
@@ -42,7 +33,7 @@ const WRITE_COST: f64 = 5.0;
 /// The state for planning one write.
 struct WritePlanner<'p, 'a> {
     planner: &'p mut dyn QueryPlanner<'a>,
-    write: &'p WriteClause,
+    write: &'p Write,
     relation: Arc<ResultRelation>,
 }
 
@@ -60,16 +51,15 @@ struct WriteInput {
 /// Plans an INSERT, UPDATE, DELETE or MERGE. The result's columns are those of RETURNING.
 pub(crate) fn plan(planner: &mut dyn QueryPlanner<'_>, query: &Query) -> SqlResult<Branch> {
     let write = query.write.as_ref().ok_or_else(|| SqlError::internal("a query was planned as a write"))?;
-    let relation = Arc::new(relation::resolve_target(planner.state(), query, write)?);
+    let relation = Arc::new(relation::resolve_target(planner.state(), write)?);
     let effects = relation::effects(planner.state(), &relation)?;
     planner.state().request.runtime.activate();
     let mut planner = WritePlanner { planner, write, relation };
-    let rows = planner.source_query(query);
     let WriteInput { node: input, old_row, recheck, actions, source_marker, returning_values: carried } =
         match (write.kind, write.instead) {
-            (WriteKind::Merge, true) => planner.plan_view_merge_input(rows)?,
-            (WriteKind::Insert, _) | (_, true) => planner.plan_computed_input(rows)?,
-            _ => planner.plan_table_input(rows)?,
+            (WriteKind::Merge, true) => planner.plan_view_merge_input(query)?,
+            (WriteKind::Insert, _) | (_, true) => planner.plan_computed_input(query)?,
+            _ => planner.plan_table_input(query)?,
         };
     let returning = planner.plan_returning(carried)?;
     let columns = returning.iter().flat_map(|returning| &returning.columns).map(|(column, _)| *column).collect();
@@ -83,7 +73,7 @@ pub(crate) fn plan(planner: &mut dyn QueryPlanner<'_>, query: &Query) -> SqlResu
         actions,
         source_marker,
         on_conflict: planner.plan_on_conflict()?,
-        policies: planner.plan_policies(query)?,
+        policies: planner.plan_policies()?,
         view_checks: planner.plan_view_checks()?,
         returning,
         effects,
@@ -93,42 +83,18 @@ pub(crate) fn plan(planner: &mut dyn QueryPlanner<'_>, query: &Query) -> SqlResu
 }
 
 impl WritePlanner<'_, '_> {
-    /// Returns the query that produces the rows to write. The SQL analyser may wrap it in an outer query that computes
-    /// generated columns and checks. That wrapper is removed, because the executor does this work after the BEFORE
-    /// triggers.
-    fn source_query<'q>(&self, query: &'q Query) -> &'q Query {
-        let mut columns = self.relation.table.iter().flat_map(|table| &table.columns);
-        let may_wrap = !self.write.checks.is_empty() || columns.any(|column| column.generated.is_some());
-        match &query.relations[..] {
-            [only] if may_wrap && only.oid == 0 && only.name == self.write.name && query.filter.is_none() => {
-                only.subquery.as_deref().unwrap_or(query)
-            }
-            _ => query,
-        }
-    }
-
-    /// Returns whether the SQL analyser added `tableoid` to the write's target list, as it does for partitioned tables
-    /// and tables with inheritance children.
-    fn has_table_oid(&self) -> bool {
-        self.write.inherit || self.relation.table.as_ref().is_some_and(|table| table.family.partitioned_by.is_some())
-    }
-
     /// Plans the input of an INSERT, or of a write to a view. Such writes never recompute a row after a lock wait, so
     /// the input plan can compute all new values itself.
     fn plan_computed_input(&mut self, query: &Query) -> SqlResult<WriteInput> {
         let Branch { node, mut columns } = self.planner.plan_rows(query)?;
-        let (kind, state) = (self.write.kind, self.planner.state());
-        let width = query
-            .relations
-            .first()
-            .filter(|_| kind == WriteKind::Delete)
-            .map_or(self.write.width, |view| view.columns.len());
+        let (kind, width, state) = (self.write.kind, self.write.width, self.planner.state());
         let old_row = match kind {
             WriteKind::Insert => OldRow::None,
             _ => OldRow::View { columns: columns.split_off(columns.len().saturating_sub(width)), marker: None },
         };
         let mut exprs = columns.into_iter().map(|column| state.column_expr(column));
-        let values = Vec::from_iter(exprs.by_ref().take(width).map(Scalar::new));
+        let values =
+            Vec::from_iter(exprs.by_ref().take(if kind == WriteKind::Delete { 0 } else { width }).map(Scalar::new));
         let command = match kind {
             WriteKind::Insert => WriteCommand::Insert(values),
             WriteKind::Update => WriteCommand::Update(values.into_iter().enumerate().collect()),
@@ -142,23 +108,21 @@ impl WritePlanner<'_, '_> {
     /// Plans the input of a MERGE whose actions go to the INSTEAD OF triggers of a view.
     fn plan_view_merge_input(&mut self, query: &Query) -> SqlResult<WriteInput> {
         let (Branch { node, mut columns }, width) = (self.planner.plan_rows(query)?, self.write.width);
-        let state = self.planner.state();
+        let (target_marker, state) = (columns.pop(), self.planner.state());
         let mut old = Vec::from_iter(columns.iter().map(|column| state.column_expr(*column)));
-        let (source, marker) = (old.split_off(width + 2), old.swap_remove(width + 1));
-        let actions = self.merge_actions((1..).zip(old).take(width).collect(), &source, &marker)?;
-        let marker = Some(columns[width]);
+        let (source, marker) = (old.split_off(width + 1), old.swap_remove(width));
+        let actions = self.merge_actions((1..).zip(old).collect(), &source, &marker)?;
         columns.truncate(width);
-        let old_row = OldRow::View { columns, marker };
+        let old_row = OldRow::View { columns, marker: target_marker };
         Ok(WriteInput { node, old_row, recheck: Vec::new(), actions, source_marker: None, returning_values: source })
     }
 
     fn plan_table_input(&mut self, query: &Query) -> SqlResult<WriteInput> {
         let WriteSource { node, mut targets, table, mut recheck } = self.planner.plan_source(query, 0)?;
-        let (width, identity) = (table.table.visible().count(), 1 + usize::from(self.has_table_oid()));
-        let (mut carried, mut source_marker) = (targets.split_off(width.min(targets.len())), None);
+        let width = if self.write.kind == WriteKind::Delete { 0 } else { self.write.width };
+        let (mut carried, mut source_marker) = (targets.split_off(width), None);
         let actions = if self.write.kind == WriteKind::Merge {
-            let marker = carried.remove(identity);
-            carried.drain(..identity);
+            let marker = carried.remove(0);
             source_marker = pg::eval::as_column(&marker);
             source_marker.into_iter().for_each(|marker| keep_source_row(&mut recheck, marker));
             let mut old = BTreeMap::from_iter((1..).zip(targets));
@@ -171,7 +135,6 @@ impl WritePlanner<'_, '_> {
             }
             self.merge_actions(old, &carried, &marker)?
         } else {
-            carried.truncate(carried.len().saturating_sub(identity));
             let command = match self.write.kind {
                 WriteKind::Update => WriteCommand::Update(clause::assignments(query, targets, width)),
                 _ => WriteCommand::Delete,
@@ -199,8 +162,8 @@ impl WritePlanner<'_, '_> {
     ) -> SqlResult<Vec<WriteAction>> {
         let (write, mut actions) = (self.write, Vec::new());
         let rows = [old, (1..).zip(source.iter().cloned()).collect()];
-        for when in write.merge.iter().flat_map(|merge| &merge.clauses) {
-            let query = self.source_query(&when.query);
+        for when in &write.merge {
+            let query = &*when.query;
             let clause = self.planner.plan_clause(query, rows.to_vec())?;
             let values = clause.targets;
             let command = match when.command {

@@ -3,14 +3,15 @@
 
 use std::sync::{Arc, OnceLock};
 
+use crate::triggers::{Event, Operation};
 use catalog::{
     Table,
     error::{SqlError, SqlResult},
 };
 use pg::{
-    Event, Operation, WriteKind,
+    WriteKind,
     oids::{object_of, oid_of},
-    tree::{self, MergeCommand, Query, Volatility, WriteClause},
+    tree::{self, MergeCommand, OnConflict, Volatility, Write},
 };
 use table::{expression::Check, write::locking::unique_columns};
 
@@ -35,12 +36,8 @@ pub(super) fn member_tables<'a>(
 }
 
 /// Resolves the target of a write. Fails with 42809 for a materialized view and 0A000 for a system table.
-pub(super) fn resolve_target(
-    state: &PlannerState<'_>,
-    query: &Query,
-    write: &WriteClause,
-) -> SqlResult<ResultRelation> {
-    let names = state.request.statement.names();
+pub(super) fn resolve_target(state: &PlannerState<'_>, write: &Write) -> SqlResult<ResultRelation> {
+    let names = state.request.statement.catalog();
     let stored = || state.find_table(write.table).ok_or_else(|| SqlError::unsupported("a change of a system table"));
     let table = (!write.instead).then(stored).transpose()?;
     table.iter().try_for_each(|table| table.check_changeable())?;
@@ -53,23 +50,25 @@ pub(super) fn resolve_target(
         operation,
         updated: updated.clone(),
     });
-    let inferred = write.on_conflict.as_ref().filter(|conflict| !conflict.all);
-    if let Some((conflict, table)) = inferred.filter(|conflict| conflict.update.is_some()).zip(table.as_ref())
-        && table.exclusions().any(|(index, _)| conflict.arbiters.iter().any(|at| write.unique[*at].name == index.name))
+    let conflict = write.on_conflict.as_ref();
+    let arbiters = conflict.map(|conflict| arbiter_names(state, conflict)).transpose()?.flatten();
+    if let (Some(names), Some(table)) = (&arbiters, &table)
+        && conflict.is_some_and(|conflict| conflict.update.is_some())
+        && table.exclusions().any(|(index, _)| names.contains(&index.name))
     {
         let message = "ON CONFLICT DO UPDATE not supported with exclusion constraints";
         return Err(SqlError::new(catalog::error::SqlState::WRONG_OBJECT_TYPE, message));
     }
-    let mut scanned =
-        std::iter::successors(query.relations.first(), |outer| outer.subquery.as_ref()?.relations.first());
-    let scanned = scanned.find(|relation| relation.oid == write.table && write.kind != WriteKind::Insert);
     Ok(ResultRelation {
         oid: write.table,
-        schema: names.relation(write.table).map(|(schema, _)| schema.to_owned()).unwrap_or_default(),
+        schema: names
+            .relation(write.table)
+            .and_then(|row| Some(names.schema(row.namespace)?.name.clone()))
+            .unwrap_or_default(),
         name: write.name.clone(),
-        alias: write.alias.clone().or_else(|| Some(scanned?.name.clone())).unwrap_or_else(|| write.name.clone()),
+        alias: write.alias.clone(),
         operations: events.map(|event| StatementTriggers::new(names, &event)).collect::<SqlResult<_>>()?,
-        arbiters: inferred.map(|conflict| arbiter_names(state, write, &conflict.arbiters)).transpose()?,
+        arbiters,
         names: Arc::clone(names),
         member_tables: members.map(|(oid, table)| (oid, (table, OnceLock::new()))).collect(),
         updated_columns: updated,
@@ -77,29 +76,34 @@ pub(super) fn resolve_target(
     })
 }
 
-/// Returns the names of the arbiter indexes among those at these places of `write.unique`. Fails with 42P10 if the
-/// statement's parameters leave none.
-fn arbiter_names(state: &PlannerState<'_>, write: &WriteClause, places: &[usize]) -> SqlResult<Vec<String>> {
-    let request = &state.request;
-    let is_top_level = request.statement.query().write.as_ref().is_some_and(|query| query.table == write.table);
-    let excluded =
-        if is_top_level { request.statement.false_arbiters(request.parameters, request.runtime)? } else { Vec::new() };
-    let indexes = places.iter().map(|at| &write.unique[*at]).filter(|index| !excluded.contains(&index.oid));
-    let names = Vec::from_iter(indexes.map(|index| index.name.clone()));
-    if names.is_empty() && !places.is_empty() {
+/// Returns the names of the arbiter indexes, or `None` if every index is one. A partial index is an arbiter if the
+/// clause's condition implies its predicate. Fails with 42P10 if no index is left.
+fn arbiter_names(state: &PlannerState<'_>, conflict: &OnConflict) -> SqlResult<Option<Vec<String>>> {
+    let (Some(candidates), request) = (&conflict.arbiters, &state.request) else { return Ok(None) };
+    let mut names = Vec::new();
+    for index in candidates {
+        if index
+            .predicate
+            .as_ref()
+            .map_or(Ok(true), |predicate| conflict.implies(predicate, request.parameters, request.runtime))?
+        {
+            names.push(index.name.clone());
+        }
+    }
+    if names.is_empty() {
         let message = "there is no unique or exclusion constraint matching the ON CONFLICT specification";
         return Err(SqlError::new(catalog::error::SqlState("42P10"), message));
     }
-    Ok(names)
+    Ok(Some(names))
 }
 
-fn operations(write: &WriteClause) -> Vec<Operation> {
-    let Some(merge) = &write.merge else {
+fn operations(write: &Write) -> Vec<Operation> {
+    if write.kind != WriteKind::Merge {
         let updates = write.on_conflict.iter().filter(|conflict| conflict.update.is_some());
         return [write.kind.into()].into_iter().chain(updates.map(|_| Operation::Update)).collect();
-    };
+    }
     let all = [MergeCommand::Insert, MergeCommand::Update, MergeCommand::Delete].into_iter().zip(ROW_OPERATIONS);
-    all.filter(|(command, _)| merge.clauses.iter().any(|when| when.command == *command))
+    all.filter(|(command, _)| write.merge.iter().any(|when| when.command == *command))
         .map(|(_, operation)| operation)
         .collect()
 }
@@ -108,7 +112,7 @@ fn operations(write: &WriteClause) -> Vec<Operation> {
 pub(super) fn function_effects(state: &PlannerState<'_>) -> Effects {
     state.request.runtime.activate();
     let mut effects = Effects::default();
-    for oid in &state.request.statement.query().funcs {
+    for oid in state.request.statement.function_oids() {
         let (volatility, asks) =
             tree::function(*oid).map_or((Volatility::Volatile, true), |function| (function.volatility, function.asks));
         let (is_volatile, is_users) = (volatility == Volatility::Volatile, asks && object_of(*oid).is_some());

@@ -57,7 +57,7 @@ pub struct ColumnarBlock {
     /// The tables that the query reads, by OID.
     pub tables: BTreeMap<u32, ColumnarTable>,
     /// The relations, types and functions that the SQL analyser resolved for the statement.
-    pub names: Arc<pg::AnalyzerCatalog>,
+    pub names: Arc<dyn pg::Catalog>,
 }
 
 /// A table of a [`ColumnarBlock`].

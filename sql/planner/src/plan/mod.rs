@@ -14,6 +14,8 @@ mod recheck;
 mod scan;
 mod walk;
 
+use std::{borrow::Cow, sync::Arc};
+
 pub use columnar::*;
 pub use modify::*;
 pub use node::*;
@@ -48,9 +50,9 @@ pub struct PlanColumn {
     /// The `pg_type.oid` of the column's type.
     pub type_oid: u32,
     /// The alias of the relation that the column belongs to; empty for a computed value.
-    pub relation: String,
+    pub relation: Arc<str>,
     /// The column's name; empty for a computed value, which EXPLAIN shows as its expression.
-    pub name: String,
+    pub name: Cow<'static, str>,
 }
 
 /// The plan of a subquery that appears in an expression.

@@ -110,7 +110,7 @@ fn sequences_of<'a>(row: impl Iterator<Item = &'a Scalar>) -> Option<Vec<&'a Val
 }
 
 fn constant_under_casts(expr: &Expr) -> Option<&Value> {
-    match (&expr.kind, &expr.children()[..]) {
+    match (&expr.kind, &Vec::from_iter(expr.children())[..]) {
         (ExprKind::Const(value), _) => Some(value),
         (ExprKind::Func(_) | ExprKind::Relabel(..) | ExprKind::CoerceViaIo(..), [only]) => constant_under_casts(only),
         _ => None,

@@ -69,7 +69,7 @@ pub(super) fn plan_window(state: &PlannerState, input: OrderedPlan, clause: &Win
         input,
         partition: clause.partition.clone(),
         order: clause.order.clone(),
-        frame: WindowFrame::new(clause.frame.clone()),
+        frame: WindowFrame::new(clause.frame.clone(), clause.order.first().map(|key| &key.order)),
         calls: clause.calls.iter().map(|(column, call)| (*column, WindowCall::new(call.clone()))).collect(),
     };
     OrderedPlan { node: Node::new(NodeKind::Window(window), estimate), order }

@@ -59,7 +59,8 @@ pub(super) fn call_rows(state: &PlannerState, expr: &Expr) -> f64 {
         ("unnest", _) => Some(UNKNOWN_ELEMENTS),
         _ => None,
     };
-    state.request.statement.names().function_rows(call.oid).or(row_count).unwrap_or(UNKNOWN_ROWS).max(1.0)
+    let declared = pg::oids::object_of(call.oid).and_then(|_| state.request.statement.catalog().function(call.oid));
+    declared.map(|function| f64::from(function.options.rows)).or(row_count).unwrap_or(UNKNOWN_ROWS).max(1.0)
 }
 
 fn series_length(arguments: &[Expr]) -> Option<f64> {

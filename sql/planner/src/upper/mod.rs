@@ -71,7 +71,8 @@ fn plan_block(
             && common_prefix_length(&stream.order, &demand.order) > common_prefix_length(&order, &demand.order),
         only_projects: conditions.is_empty() && (block.is_plain() || has_small_windows(block, &stream.node)),
     };
-    let leaf = columnar::choose_engine(state, &stream.node, offer, || origin.result_query(&block.output, &conditions));
+    let query = || origin.result_query(state.request.statement.query(), &block.output, &conditions);
+    let leaf = columnar::choose_engine(state, &stream.node, offer, query);
     Ok(leaf.map_or(stream, |node| OrderedPlan { node, order }))
 }
 
@@ -156,8 +157,9 @@ fn plan_from(
         loses_order: path.presorted > 0 && !can_hash,
         only_projects: false,
     };
+    let statement = state.request.statement.query();
     if let Some(origin) = block.origin.as_ref().filter(|_| block.row_marks.is_empty())
-        && let Some(leaf) = columnar::choose_engine(state, &path.node, offer, || origin.join_query(&columns))
+        && let Some(leaf) = columnar::choose_engine(state, &path.node, offer, || origin.join_query(statement, &columns))
     {
         return Ok((OrderedPlan::unordered(leaf), recheck));
     }

@@ -19,11 +19,11 @@ use sqlparser::ast::{
 };
 use syntax::{identifier::folded, row_lock, type_names};
 
-/// Returns whether PostgreSQL's grammar accepts `sql`, and finds exactly those parts of `statement` in it that a key
-/// plan can use.
-pub fn has_same_tree_in_grammar(sql: &str, statement: &Statement) -> bool {
-    let mut printer = Printer { text: String::with_capacity(2 * sql.len()), checked_types: Vec::new() };
-    printer.statement(statement).is_some() && pg::parsed::have_same_tree(sql, &printer.text)
+/// Returns whether PostgreSQL's grammar has found, in `parsed`, exactly those parts of `statement` that a key plan can
+/// use.
+pub fn has_same_tree_in_grammar(parsed: &pg::ParsedStatement, statement: &Statement) -> bool {
+    let mut printer = Printer { text: String::with_capacity(2 * parsed.text().len()), checked_types: Vec::new() };
+    printer.statement(statement).is_some() && pg::parsed::has_same_tree(parsed, &printer.text)
 }
 
 /// Prints the canonical form. Each method returns `None` for a part that key plans do not support.

@@ -12,6 +12,7 @@ use sqlparser::ast::{
     TableWithJoins, Update,
 };
 use syntax::{
+    candidate::{FUNCTIONS, OPERATORS},
     identifier::{folded, relation_name},
     row_lock::{self, RowLockClause},
     scalar::{CompileError, Compiler, Scalar, StatementInputs, assignment},
@@ -25,11 +26,6 @@ use crate::keyplan::{
     returning::mark,
 };
 
-/// The built-in functions that a key plan can call.
-const FUNCTIONS: &[&str] = &["now", "transaction_timestamp", "nextval"];
-/// The built-in operators that a key plan can apply.
-const OPERATORS: &[&str] = &["=", "<>", "<", "<=", ">", ">=", "+", "-", "*", "/", "%"];
-
 /// A plan and its parameters' types.
 pub struct CompiledPlan {
     pub plan: KeyPlan,
@@ -39,28 +35,30 @@ pub struct CompiledPlan {
 
 type Result<T> = std::result::Result<T, CompileError>;
 
-/// Compiles a simple statement, which was parsed from `sql`, to direct key accesses. Fails with `CompileError::Unknown`
-/// if the statement needs the planner and the executor, or if PostgreSQL's grammar does not read `sql` as `statement`.
+/// Compiles a simple statement to direct key accesses. Fails with `CompileError::Unknown` if the statement needs the
+/// planner and the executor, or if PostgreSQL's grammar, whose tree is `parsed`, does not read it as `statement`.
+///
+/// Only statements that [`syntax::candidate`] accepts are sure to get here.
 pub fn compile(
-    sql: &str,
+    parsed: &pg::ParsedStatement,
     statement: &Statement,
     catalog: &CatalogSnapshot,
     params: StatementInputs,
 ) -> Result<CompiledPlan> {
     let compiled = match statement {
-        _ if catalog.hides_builtins(FUNCTIONS, OPERATORS) => Err(CompileError::Unknown),
-        // Key plans convert between strings and other types without a look at the user's casts.
-        _ if catalog.of_kind(pg::ObjectKind::Cast).any(|cast| cast.others == [pg::REPLACES_CONVERSION]) => {
-            Err(CompileError::Unknown)
-        }
         Statement::Query(query) => compile_select(query, catalog, params),
         Statement::Insert(insert) => compile_insert(insert, catalog, params),
         Statement::Update(update) => compile_update(update, catalog, params),
         Statement::Delete(delete) => compile_delete(delete, catalog, params),
         _ => Err(CompileError::Unknown),
     };
-    let is_declined =
-        matches!(compiled, Err(CompileError::Unknown)) || !canonical::has_same_tree_in_grammar(sql, statement);
+    // Key plans convert between strings and other types without a look at the user's casts.
+    let is_declined = matches!(compiled, Err(CompileError::Unknown))
+        || catalog.hides_builtins(FUNCTIONS, OPERATORS)
+        || catalog
+            .of_kind(pg::ObjectKind::Cast)
+            .any(|cast| cast.others == [analyzer::ddl::object::REPLACES_CONVERSION])
+        || !canonical::has_same_tree_in_grammar(parsed, statement);
     if is_declined { Err(CompileError::Unknown) } else { compiled }
 }
 

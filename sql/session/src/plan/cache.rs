@@ -13,7 +13,7 @@ use catalog::{
     CatalogSnapshot,
     aging_cache::AgingCache,
     snapshot::SearchPathAndRole,
-    types::{Datum, FormatSettings, PgType, Text, datetime::DAY_US, text},
+    types::{Datum, FormatSettings, PgType, Text, text},
 };
 use parking_lot::Mutex;
 use syntax::{
@@ -29,8 +29,7 @@ const MAX_BYTES: usize = 64 << 20;
 const PLAN_FACTOR: usize = 32;
 /// Estimated bytes of an entry, excluding its texts.
 const ENTRY_BYTES: usize = 512;
-/// How many times the cache tries to turn a statement's literals into parameters before it gives up. Each attempt
-/// analyses the statement twice.
+/// How many times the cache tries to turn a statement's literals into parameters before it gives up.
 const MAX_ATTEMPTS: u8 = 3;
 
 /// The session state that a statement's meaning depends on, and that is therefore part of the cache key.
@@ -106,6 +105,30 @@ struct CacheEntry {
 }
 
 impl CacheEntry {
+    /// Creates the entry of a statement that is cached by its exact text.
+    fn of_text(plan: &Arc<StatementPlan>, command: &Command, analysis: &Arc<Analysis>) -> Self {
+        let source = Some((command.clone(), Arc::clone(analysis)));
+        CacheEntry { plan: Some(Arc::clone(plan)), source, ..CacheEntry::default() }
+    }
+
+    /// Returns the plan and the parameter values for `sql`, a statement of this entry's shape, if the plan serves it.
+    fn instance(
+        &self,
+        sql: &str,
+        literals: &[Literal],
+        scope: CacheScope<'_>,
+    ) -> Option<(Arc<StatementPlan>, Vec<Datum>)> {
+        let pairs = || literals.iter().zip(&self.constants);
+        if pairs().any(|(literal, constant)| {
+            constant.as_deref().is_some_and(|constant| *constant != sql[literal.start..literal.end])
+        }) {
+            return None;
+        }
+        let plan = self.valid_plan(scope.catalog)?;
+        let varying = pairs().filter(|(_, constant)| constant.is_none()).map(|(literal, _)| literal);
+        scope.parse_literals(sql, varying, &plan.param_types).map(|values| (plan, values))
+    }
+
     fn bytes(&self, key: &CacheKey) -> usize {
         let texts = key.text.len() + self.constants.iter().flatten().map(String::len).sum::<usize>();
         (ENTRY_BYTES + texts) * if self.plan.is_some() { PLAN_FACTOR } else { 1 }
@@ -196,50 +219,75 @@ impl StatementPlanner {
         scope: CacheScope<'_>,
     ) {
         let Some(key) = scope.key(sql, false, declared.to_vec()).filter(|_| is_shareable(plan)) else { return };
-        let entry = match self.cache.get(&key) {
-            None => CacheEntry::default(),
-            Some(cached) if cached.failures > 0 => return,
-            Some(_) => match analyze_twice([sql, sql], [declared, declared], analysis) {
-                Some([later, now]) if later.is_instance(&[], &now) => {
-                    let source = Some((command.clone(), Arc::clone(analysis)));
-                    CacheEntry { plan: Some(Arc::clone(plan)), source, ..CacheEntry::default() }
-                }
-                _ => CacheEntry { failures: 1, ..CacheEntry::default() },
-            },
-        };
-        self.cache.put(key, entry);
+        let is_known = self.cache.get(&key).is_some();
+        self.cache
+            .put(key, if is_known { CacheEntry::of_text(plan, command, analysis) } else { CacheEntry::default() });
     }
 
-    /// Looks up a simple-protocol statement by its shape (its text without literals). Returns the plan, and the values
-    /// of the literals that are the plan's parameters.
-    pub fn find_shape(&self, sql: &str, scope: CacheScope<'_>) -> Option<(Arc<StatementPlan>, Vec<Datum>)> {
-        let (key, literals) = scope.shape_key(sql)?;
-        let entry = self.cache.get(&key)?;
-        let pairs = || literals.iter().zip(&entry.constants);
-        if pairs().any(|(literal, constant)| {
-            constant.as_deref().is_some_and(|constant| *constant != sql[literal.start..literal.end])
-        }) {
-            return None;
+    /// Looks up a simple-protocol statement by its shape (its text without literals), or else by its text. Returns the
+    /// plan, and the values of the literals that are the plan's parameters.
+    pub fn find_simple(&self, sql: &str, scope: CacheScope<'_>) -> Option<(Arc<StatementPlan>, Vec<Datum>)> {
+        if let Some((key, literals)) = scope.shape_key(sql) {
+            // The text of an unknown shape is not looked up, because shapes are recorded first.
+            let entry = self.cache.get(&key)?;
+            if let Some(found) = entry.instance(sql, &literals, scope) {
+                return Some(found);
+            }
         }
-        let plan = entry.valid_plan(scope.catalog)?;
-        let varying = pairs().filter(|(_, constant)| constant.is_none()).map(|(literal, _)| literal);
-        scope.parse_literals(sql, varying, &plan.param_types).map(|values| (plan, values))
+        let (plan, ..) = self.find_text(sql, &[], scope)?;
+        plan.param_types.is_empty().then_some((plan, Vec::new()))
     }
 
-    /// Offers a simple-protocol statement's plan to the cache after [`Self::find_shape`] has missed it. If possible,
-    /// caches one plan for all statements that differ from it only in their literals.
-    pub fn offer_shape(&self, sql: &str, plan: &StatementPlan, analysis: &Analysis, scope: CacheScope<'_>) {
-        let Some((key, literals)) = is_shareable(plan).then(|| scope.shape_key(sql)).flatten() else { return };
-        let (cached, version) = (self.cache.get(&key), Some(scope.catalog.version));
-        let valid_plan = cached.as_ref().and_then(|cached| cached.valid_plan(scope.catalog));
+    /// Offers a simple-protocol statement's plan to the cache after [`Self::find_simple`] has missed it. The first miss
+    /// of a shape only records that shape and its literals, which together stand for the text.
+    pub fn offer_simple(
+        &self,
+        sql: &str,
+        command: &Command,
+        plan: &Arc<StatementPlan>,
+        analysis: &Arc<Analysis>,
+        scope: CacheScope<'_>,
+    ) {
+        if !is_shareable(plan) {
+            return;
+        }
+        let Some((key, literals)) = scope.shape_key(sql) else {
+            return self.offer_text(sql, command, &[], plan, analysis, scope);
+        };
+        let texts = literals.iter().map(|literal| &sql[literal.start..literal.end]);
+        let Some(cached) = self.cache.get(&key) else {
+            let constants = texts.map(|text| Some(text.to_owned())).collect();
+            return self.cache.put(key, CacheEntry { constants, ..CacheEntry::default() });
+        };
+        let is_same_text = texts.map(Some).eq(cached.constants.iter().map(Option::as_deref));
+        self.offer_shape(sql, (key, &literals), &cached, plan, analysis, scope);
+        if !is_same_text {
+            self.offer_text(sql, command, &[], plan, analysis, scope);
+        } else if let Some(key) = scope.key(sql, false, Vec::new()) {
+            self.cache.put(key, CacheEntry::of_text(plan, command, analysis));
+        }
+    }
+
+    /// If possible, caches one plan for all statements that differ from `sql` only in their literals. `cached` is the
+    /// present entry of their shape.
+    fn offer_shape(
+        &self,
+        sql: &str,
+        (key, literals): (CacheKey, &[Literal]),
+        cached: &CacheEntry,
+        plan: &StatementPlan,
+        analysis: &Analysis,
+        scope: CacheScope<'_>,
+    ) {
+        let (valid_plan, version) = (cached.valid_plan(scope.catalog), Some(scope.catalog.version));
         if valid_plan.as_ref().is_some_and(|valid_plan| matches!(valid_plan.kind, PlanKind::Key(_))) {
             return;
         }
         let texts = literals.iter().map(|literal| &sql[literal.start..literal.end]);
-        let entry = match (&plan.kind, cached) {
-            (PlanKind::Key(_), Some(cached)) if cached.no_key_plan_at == version => return,
-            (PlanKind::Key(_), _) => {
-                let [text, _] = aligned_texts(sql, &literals);
+        let entry = match &plan.kind {
+            PlanKind::Key(_) if cached.no_key_plan_at == version => return,
+            PlanKind::Key(_) => {
+                let text = template_text(sql, literals);
                 let plan = self.compile_shape(&text, &key.types, scope.catalog).map(Arc::new);
                 CacheEntry {
                     plan,
@@ -248,10 +296,7 @@ impl StatementPlanner {
                     ..CacheEntry::default()
                 }
             }
-            (_, None) => {
-                CacheEntry { constants: texts.map(|text| Some(text.to_owned())).collect(), ..CacheEntry::default() }
-            }
-            (_, Some(cached)) => {
+            _ => {
                 let constants = Vec::from_iter(
                     texts
                         .zip(&cached.constants)
@@ -270,7 +315,7 @@ impl StatementPlanner {
                 {
                     return;
                 }
-                match Self::parameterize(sql, &varying, analysis, scope) {
+                match Self::parameterize(sql, &varying, plan, analysis, scope) {
                     Some(plan) => CacheEntry { plan: Some(Arc::new(plan)), constants, ..CacheEntry::default() },
                     None => CacheEntry {
                         plan: valid_plan,
@@ -289,43 +334,35 @@ impl StatementPlanner {
     fn parameterize(
         sql: &str,
         varying: &[Literal],
-        analysis: &Analysis,
+        instance: &StatementPlan,
+        Analysis { catalog, session_snapshot }: &Analysis,
         scope: CacheScope<'_>,
     ) -> Option<StatementPlan> {
+        let PlanKind::Query(instance) = &instance.kind else { return None };
         let declared = Vec::from_iter(varying.iter().map(|literal| literal.literal_type(sql)));
-        let [general, special] = aligned_texts(sql, varying);
-        let [template, instance] = analyze_twice([&general, &special], [&declared, &[]], analysis)?;
+        let template =
+            QueryStatement::analyze(&template_text(sql, varying), catalog, &declared, session_snapshot).ok()?;
         let types = &template.parameter_types;
         if template.has_domain_parameters || !types.iter().all(|pg_type| has_plain_input(*pg_type)) {
             return None;
         }
         let values = template.parameters(&scope.parse_literals(sql, varying.iter(), types)?).ok()?;
-        template.is_instance(&values, &instance).then(|| StatementPlan::query(template, &analysis.catalog).ok())?
+        template.is_instance(&values, instance).then(|| StatementPlan::query(template, catalog).ok())?
     }
 }
 
-/// Returns whether a plan may be cached. DO may not: its body is compiled for each run, as in PostgreSQL.
+/// Returns whether a plan may be cached. DO may not: its body is compiled for each run, as in PostgreSQL. Nor may a
+/// statement whose analysis raises a warning, which every client must get, reads the clock, or applies rules that add
+/// queries.
 fn is_shareable(plan: &StatementPlan) -> bool {
     plan.as_of.is_none()
         && match &plan.kind {
-            PlanKind::Query(statement) => statement.tag != Some("DO"),
+            PlanKind::Query(statement) => {
+                let is_repeatable = statement.notices.is_empty() && !statement.lookups.reads_clock;
+                is_repeatable && statement.tag != Some("DO") && statement.queries.len() == 1
+            }
             kind => matches!(kind, PlanKind::Key(_)),
         }
-}
-
-/// Analyses two statement texts so that the caller can compare the results. The first is analysed with the clock set
-/// half a year ahead, so that a time-dependent literal such as `'today'` shows up as a difference.
-fn analyze_twice(
-    texts: [&str; 2],
-    declared: [&[PgType]; 2],
-    Analysis { catalog, session_snapshot }: &Analysis,
-) -> Option<[QueryStatement; 2]> {
-    let later = pg::SessionSnapshot {
-        transaction_start: session_snapshot.transaction_start + 182 * DAY_US + DAY_US / 7,
-        ..session_snapshot.clone()
-    };
-    let first = QueryStatement::analyze(texts[0], catalog, declared[0], &later).ok()?;
-    Some([first, QueryStatement::analyze(texts[1], catalog, declared[1], session_snapshot).ok()?])
 }
 
 /// Returns whether a literal of this type can safely be replaced by a parameter in a cached plan. That excludes types
@@ -338,17 +375,12 @@ fn has_plain_input(pg_type: PgType) -> bool {
     }
 }
 
-/// Returns two versions of `sql`: one with `$n` in place of these literals, and one with the literals. Both are padded
-/// with spaces so that their tokens have the same offsets.
-fn aligned_texts(sql: &str, literals: &[Literal]) -> [String; 2] {
-    let (mut texts, mut copied) = ([String::new(), String::new()], 0);
+/// Returns `sql` with `$n` in place of these literals.
+fn template_text(sql: &str, literals: &[Literal]) -> String {
+    let (mut text, mut copied) = (String::new(), 0);
     for (number, literal) in (1..).zip(literals) {
-        let tokens = [&*format!("${number}"), &sql[literal.start..literal.end]];
-        let width = tokens[0].len().max(tokens[1].len()) + 1;
-        for (text, token) in texts.iter_mut().zip(tokens) {
-            text.extend([&sql[copied..literal.start], " ", token, &" ".repeat(width - token.len())]);
-        }
+        text.extend([&sql[copied..literal.start], &format!(" ${number} ")]);
         copied = literal.end;
     }
-    texts.map(|text| text + &sql[copied..])
+    text + &sql[copied..]
 }

@@ -14,14 +14,11 @@ use catalog::{
     types::{PgType, values},
 };
 use sqlparser::ast::Statement;
-use syntax::{
-    Command,
-    locate::locate,
-    parse_one,
-    scalar::{CompileError, StatementInputs},
-};
+use syntax::{Command, parse_one, scalar::StatementInputs};
 
-use super::{PlanKind, PlanOptions, QueryStatement, StatementPlan, cache::StatementCache};
+use super::{
+    PlanKind, PlanOptions, QueryStatement, StatementPlan, cache::StatementCache, query_statement::parse_single,
+};
 use crate::{
     field::Field,
     keyplan::{KeyPlan, ModifyPlan, compile},
@@ -54,9 +51,10 @@ impl StatementPlanner {
         catalog: &CatalogSnapshot,
     ) -> Option<StatementPlan> {
         // Parsing fails if a parameter has replaced a literal that the grammar requires.
-        let Ok(Command::Sql(statement)) = parse_one(text) else { return None };
+        let Ok(Command::Sql(statement, parsed)) = parse_one(text) else { return None };
+        let parsed = grammar_tree(text, parsed).ok()?;
         self.count_run();
-        let compiled = compile::compile(text, &statement, catalog, StatementInputs::new(types, None)).ok()?;
+        let compiled = compile::compile(&parsed, &statement, catalog, StatementInputs::new(types, None)).ok()?;
         let fits = compiled.params.len() == types.len() && is_permitted(&compiled.plan, catalog);
         let plan = StatementPlan::from_key_plan(compiled.plan, compiled.params, catalog);
         (fits
@@ -115,14 +113,11 @@ impl StatementPlanner {
                 let plan = self.plan(text, command, catalog, options)?;
                 Ok(StatementPlan { as_of: Some(Arc::clone(time)), ..plan })
             }
-            Command::Rows(Some(parsed)) if parsed.is_parsed_from(sql) => {
-                let statement =
-                    QueryStatement::analyze_parsed(parsed, sql, catalog, options.declared, options.session_snapshot);
-                statement.and_then(|statement| executor_plan(statement, catalog)).map_err(|error| locate(error, sql))
-            }
-            Command::Rows(_) => self.analyze(sql, catalog, options, None).map_err(|error| locate(error, sql)),
-            Command::Sql(statement) => {
-                self.plan_by_key_or_analyze(sql, statement, catalog, options).map_err(|error| locate(error, sql))
+            Command::Rows(Some(parsed)) => self.analyze_parsed(sql, parsed, catalog, options),
+            Command::Rows(None) => self.analyze(sql, catalog, options),
+            Command::Sql(statement, parsed) => {
+                let parsed = grammar_tree(sql, parsed.clone())?;
+                self.plan_by_key_or_analyze(sql, statement, &parsed, catalog, options)
             }
         }
     }
@@ -131,54 +126,57 @@ impl StatementPlanner {
         &self,
         sql: &str,
         statement: &Arc<Statement>,
+        parsed: &pg::ParsedStatement,
         catalog: &Arc<CatalogSnapshot>,
         options: PlanOptions<'_>,
     ) -> SqlResult<StatementPlan> {
         self.count_run();
         let inputs =
             |types: &[PgType]| StatementInputs::new(types, Some(values::input_settings(options.session_snapshot)));
-        match compile::compile(sql, statement, catalog, inputs(options.declared)) {
+        match compile::compile(parsed, statement, catalog, inputs(options.declared)) {
             Ok(compiled) if is_permitted(&compiled.plan, catalog) => {
                 let plan = StatementPlan::from_key_plan(compiled.plan, compiled.params, catalog);
                 check_materialized(&plan, catalog)?;
                 let needs_executor =
                     has_triggers_or_rules(&plan, catalog) || returns_oid_alias(&plan) || has_virtual_columns(&plan);
-                return if needs_executor { self.analyze(sql, catalog, options, None) } else { Ok(plan) };
+                return if needs_executor { self.analyze_parsed(sql, parsed, catalog, options) } else { Ok(plan) };
             }
-            Err(CompileError::Error(error)) => return self.analyze(sql, catalog, options, Some(error)),
-            Ok(_) | Err(CompileError::Unknown) => {}
+            // The analyser reports every error, with its position.
+            Ok(_) | Err(_) => {}
         }
-        self.analyze(sql, catalog, options, None)
+        self.analyze_parsed(sql, parsed, catalog, options)
     }
 
-    /// Analyses a statement for the executor. `refused` is the error, if any, from an earlier attempt to compile it to
-    /// a key plan. That error is returned instead if it is certain, or if the analyser only says "not supported".
+    /// Like [`Self::analyze`], but uses the tree `parsed` if its locations refer to `sql`.
+    fn analyze_parsed(
+        &self,
+        sql: &str,
+        parsed: &pg::ParsedStatement,
+        catalog: &Arc<CatalogSnapshot>,
+        options: PlanOptions<'_>,
+    ) -> SqlResult<StatementPlan> {
+        if !parsed.is_parsed_from(sql) {
+            return self.analyze(sql, catalog, options);
+        }
+        let statement =
+            QueryStatement::analyze_parsed(parsed, sql, catalog, options.declared, options.session_snapshot);
+        executor_plan(statement?, catalog)
+    }
+
+    /// Analyses a statement for the executor.
     pub fn analyze(
         &self,
         sql: &str,
         catalog: &Arc<CatalogSnapshot>,
         options: PlanOptions<'_>,
-        refused: Option<SqlError>,
     ) -> SqlResult<StatementPlan> {
-        if let Some(error) = refused.as_ref().filter(|error| !may_be_compiler_limit(error)) {
-            return Err(error.clone());
-        }
-        let plan =
-            QueryStatement::analyze(sql, catalog, options.declared, options.session_snapshot).map_err(|error| {
-                match refused {
-                    // The key plan compiler's error is more specific than the analyser's "not supported". The exception
-                    // is "unknown table", because that compiler does not know the system tables.
-                    Some(refused)
-                        if error.sqlstate == SqlState::FEATURE_NOT_SUPPORTED
-                            && refused.sqlstate != SqlState::UNDEFINED_TABLE =>
-                    {
-                        refused
-                    }
-                    _ => error,
-                }
-            })?;
-        executor_plan(plan, catalog)
+        executor_plan(QueryStatement::analyze(sql, catalog, options.declared, options.session_snapshot)?, catalog)
     }
+}
+
+/// Returns the tree of PostgreSQL's grammar for `sql`, which is parsed now unless the tree is `known`.
+fn grammar_tree(sql: &str, known: Option<Arc<pg::ParsedStatement>>) -> SqlResult<Arc<pg::ParsedStatement>> {
+    known.map_or_else(|| parse_single(sql).map(Arc::new), Ok)
 }
 
 fn executor_plan(statement: QueryStatement, catalog: &CatalogSnapshot) -> SqlResult<StatementPlan> {
@@ -252,14 +250,6 @@ fn check_cursor(cursor: &pg::DeclareCursor, query: &StatementPlan) -> SqlResult<
             .with_detail("Scrollable cursors must be READ ONLY."));
     }
     Ok(())
-}
-
-/// Returns whether the key plan compiler's error may just reflect that compiler's limits, so that the statement should
-/// be tried in the executor.
-fn may_be_compiler_limit(error: &SqlError) -> bool {
-    let state = error.sqlstate.0;
-    // Class 22 and 55P04 are included because only the analyser reports the position of an invalid value.
-    ["0A", "22", "42", "55P04", "XX"].iter().any(|class| state.starts_with(class))
 }
 
 /// Returns whether a result column is a `regclass` or another OID alias type, whose names only the executor resolves.

@@ -43,7 +43,7 @@ pub enum PlanKind {
     /// DDL for views, types, functions and the like, with its command tag.
     Define(&'static str),
     /// A CREATE TABLE AS statement, which creates a table and fills it from a query.
-    CreateAs(Arc<pg::ddl::CreateTableAs>),
+    CreateAs(Arc<analyzer::ddl::CreateTableAs>),
     /// A COPY FROM STDIN or COPY TO STDOUT statement.
     Copy(Arc<CopyStatement>),
     /// A DECLARE statement, which opens a cursor.
@@ -100,7 +100,7 @@ pub struct Analysis {
     /// The catalog snapshot in which the names were resolved. It includes the session's search path and user.
     pub catalog: Arc<CatalogSnapshot>,
     /// The session's settings and current time, as used to parse literals.
-    pub session_snapshot: pg::SessionSnapshot,
+    pub session_snapshot: Arc<pg::SessionSnapshot>,
 }
 
 /// The checks of foreign keys and deferrable constraints that a write statement needs.

@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
+use analyzer::Lookups;
 use catalog::{
-    CatalogSnapshot, analyzer_catalog,
+    CatalogSnapshot,
     error::{SqlError, SqlResult},
-    name::quoted,
     oids,
     table_locks::Mode,
     types::{ColumnType, Datum, PgType, values},
     user_types,
 };
 use executor::plan_cache::{CachedQuery, ValidCatalog};
-use pg::{AnalyzerCatalog, Kind, Statement, Value, WriteKind};
+use pg::{Kind, Value, WriteKind};
 
 use crate::field::Field;
 
@@ -35,14 +35,21 @@ pub struct QueryStatement {
     pub has_domain_parameters: bool,
     /// The table locks of all queries, except those that are only known after planning.
     pub locks: Vec<(u32, Mode)>,
-    /// The statement's text plus the names of its parameter types, and the part of the catalog that was loaded for the
-    /// names in that text. The statement was analysed against that part.
-    pub(super) text_and_catalog: (String, Arc<AnalyzerCatalog>),
+    /// The warnings that the analysis has raised. Their positions are byte offsets in the statement's text.
+    pub notices: Vec<pg::Error>,
+    /// What the analysis has looked up in the catalog.
+    pub(super) lookups: Lookups,
     valid_for: ValidCatalog,
 }
 
 fn not_a_query_error() -> SqlError {
     SqlError::unsupported("a statement other than one query, write, CALL or DO where a query is expected")
+}
+
+/// Parses a text with PostgreSQL's grammar. Fails with 42601, and with 0A000 unless it is exactly one statement.
+pub(super) fn parse_single(sql: &str) -> SqlResult<pg::ParsedStatement> {
+    let mut statements = pg::parse(sql).map_err(|error| SqlError::located(error, sql))?;
+    statements.pop().filter(|_| statements.is_empty()).ok_or_else(not_a_query_error)
 }
 
 impl QueryStatement {
@@ -54,9 +61,7 @@ impl QueryStatement {
         declared: &[PgType],
         session_snapshot: &pg::SessionSnapshot,
     ) -> SqlResult<Self> {
-        let statements = pg::parse(sql).map_err(|error| SqlError::located(error, sql))?;
-        let [parsed] = &statements[..] else { return Err(not_a_query_error()) };
-        Self::analyze_parsed(parsed, sql, catalog, declared, session_snapshot)
+        Self::analyze_parsed(&parse_single(sql)?, sql, catalog, declared, session_snapshot)
     }
 
     /// Like [`Self::analyze`], for a statement that has been parsed from `sql`.
@@ -68,53 +73,24 @@ impl QueryStatement {
         session_snapshot: &pg::SessionSnapshot,
     ) -> SqlResult<Self> {
         let located = |error| SqlError::located(error, sql);
-        // Also load the types of the declared parameters into the analyser's catalog, since the text need not name
-        // them.
-        let types = declared.iter().filter_map(|pg_type| catalog.object(pg::oids::object_of(pg_type.oid())?));
-        let naming = types.fold(sql.to_owned(), |text, object| text + "\n" + &quoted(&object.name));
-        let tables = declared.iter().filter_map(|pg_type| catalog.by_id(pg::oids::table_of_type(pg_type.oid())?));
-        let naming = tables.fold(naming, |text, object| text + "\n" + &quoted(&object.name));
-        let names = analyzer_catalog::of(&naming, catalog)?;
         let declared =
             Vec::from_iter(declared.iter().map(|pg_type| if *pg_type == PgType::Unknown { 0 } else { pg_type.oid() }));
-        let mut analyzed = QueryStatement {
-            text_and_catalog: (naming, Arc::clone(&names)),
-            write_kind: parsed.write_kind(),
-            ..Self::default()
-        };
-        let mut types = Vec::new();
-        let statements = match parsed.kind() {
-            // The body of DO is compiled as an anonymous function that is private to this statement.
+        let names: Arc<dyn pg::Catalog> = Arc::<CatalogSnapshot>::clone(catalog);
+        let analysis = match parsed.kind() {
             Kind::Code => {
-                let mut names = Arc::unwrap_or_clone(names);
-                let call = pg::parse(&names.add_code(parsed, session_snapshot).map_err(located)?)?
-                    .pop()
-                    .ok_or_else(not_a_query_error)?;
-                analyzed.tag = Some("DO");
-                vec![(Statement::new(&call, Arc::new(names), &[], false, session_snapshot)?, true)]
+                let call = executor::routine::code_statement(parsed, &names, session_snapshot);
+                let query = CachedQuery::new(call.map_err(located)?, sql.into(), catalog)?;
+                return Ok(QueryStatement { tag: Some("DO"), ..Self::of_cursor(query) });
             }
-            Kind::Rows => {
-                match Statement::by_rules(parsed, Arc::clone(&names), &declared, true, session_snapshot)
-                    .map_err(located)?
-                {
-                    Some((products, original_types, no_copy)) => {
-                        (types, analyzed.no_copy) = (original_types, no_copy.map(SqlError::from));
-                        products
-                    }
-                    None => {
-                        analyzed.tag = parsed.is_call().then_some("CALL");
-                        let statement = Statement::with_needed_types(parsed, names, &declared, true, session_snapshot);
-                        vec![(statement.map_err(located)?, true)]
-                    }
-                }
-            }
+            Kind::Rows => analyzer::analyze(parsed, &names, &declared, true, session_snapshot),
             _ => return Err(not_a_query_error()),
         };
-        for (statement, is_main) in statements {
-            if statement.parameters().len() > types.len() || types.contains(&0) {
-                types = statement.parameters().to_vec();
-            }
-            analyzed.main = is_main.then_some(analyzed.queries.len()).or(analyzed.main);
+        let analyzer::Analysis { statements, main, parameter_types: types, copy_error, notices, lookups } =
+            analysis.map_err(located)?;
+        let (write_kind, no_copy) = (parsed.write_kind(), copy_error.map(SqlError::from));
+        let tag = parsed.is_call().then_some("CALL");
+        let mut analyzed = QueryStatement { main, tag, write_kind, no_copy, notices, lookups, ..Self::default() };
+        for statement in statements {
             let query = CachedQuery::new(statement, sql.into(), catalog)?;
             analyzed.locks.extend(&query.locks);
             analyzed.queries.push(query);
@@ -149,21 +125,19 @@ impl QueryStatement {
 
     /// Whether an analysis against `catalog` would give the same statement.
     pub fn is_valid(&self, catalog: &Arc<CatalogSnapshot>) -> bool {
-        let (text, names) = &self.text_and_catalog;
         self.queries.first().is_some_and(|first| Arc::ptr_eq(first.catalog(), catalog))
             || self.valid_for.check(catalog, || {
                 !self.queries.is_empty()
                     && self.queries.iter().all(|query| query.is_valid(catalog))
-                    && analyzer_catalog::of(text, catalog).is_ok_and(|now| Arc::ptr_eq(&now, names))
+                    && self.lookups.is_valid(&**catalog)
             })
     }
 
     /// Returns whether substituting `values` for this statement's parameters gives the statement `other`; see
-    /// [`Statement::is_instance`].
+    /// [`pg::Statement::is_instance`].
     pub(super) fn is_instance(&self, values: &[Value], other: &QueryStatement) -> bool {
         let ([query], [other_query]) = (&self.queries[..], &other.queries[..]) else { return false };
-        Arc::ptr_eq(&self.text_and_catalog.1, &other.text_and_catalog.1)
-            && query.statement().is_instance(values, other_query.statement())
+        query.statement().is_instance(values, other_query.statement())
     }
 
     /// Returns the result columns for RowDescription; `None` if the statement returns no rows.
@@ -178,7 +152,8 @@ impl QueryStatement {
     /// Returns the position and the columns of the SELECT among the actions of the statement's rules, whose rows the
     /// simple query protocol sends. Fails with 0A000 if the statement would return several results.
     pub fn select_action(&self) -> SqlResult<Option<(usize, Arc<[Field]>)>> {
-        let mut selects = (0..self.queries.len()).filter(|at| self.queries[*at].statement().is_select_action());
+        let others = (0..self.queries.len()).filter(|at| Some(*at) != self.main);
+        let mut selects = others.filter(|at| self.queries[*at].statement().is_select_action());
         let Some(at) = self.write_kind.and_then(|_| selects.next()) else { return Ok(None) };
         if selects.next().is_some() || self.fields()?.is_some() {
             return Err(SqlError::unsupported("a statement whose rules make it return several results"));

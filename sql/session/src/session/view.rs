@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
+use analyzer::ddl::CreateTable;
 use catalog::{
-    CatalogSnapshot, analyzer_catalog,
+    CatalogSnapshot,
     descriptor::TEMPORARY,
     error::{SqlError, SqlResult},
     name::{INFORMATION_SCHEMA, PG_CATALOG, RelationName},
@@ -14,7 +15,6 @@ use catalog::{
 };
 use gateway::cancel::StatementGuard;
 use parking_lot::Mutex;
-use pg::ddl::CreateTable;
 use table::write::Target;
 
 use super::{SessionView, functions::OF_TRANSACTION, settings::Settings, transaction::TransactionState};
@@ -123,9 +123,15 @@ impl SessionView<'_> {
     /// Returns the session state for analysis and evaluation, from a cache. It is rebuilt only after the catalog or a
     /// setting has changed.
     pub fn shared_session_snapshot(&self) -> Arc<pg::SessionSnapshot> {
-        let (catalog, generation, start) = (self.snapshot(), self.settings.generation, values::to_epoch(self.now_us()));
+        self.shared_session_snapshot_in(self.snapshot())
+    }
+
+    /// Like [`Self::shared_session_snapshot`], for a catalog that [`Self::snapshot`] has returned.
+    pub(crate) fn shared_session_snapshot_in(&self, catalog: Arc<CatalogSnapshot>) -> Arc<pg::SessionSnapshot> {
+        let (generation, start) = (self.settings.generation, values::to_epoch(self.now_us()));
         let mut views = self.names.views.lock();
-        let Some(CachedCatalogView { session_snapshot, .. }) = views.first_mut() else {
+        let latest = views.first_mut().filter(|cached| Arc::ptr_eq(&cached.view, &catalog));
+        let Some(CachedCatalogView { session_snapshot, .. }) = latest else {
             return Arc::new(self.session_snapshot_in(catalog));
         };
         session_snapshot.take_if(|(cached_generation, _)| *cached_generation != generation);
@@ -217,8 +223,8 @@ impl SessionView<'_> {
 
     /// Resolves an object's name to a value of `regclass` or another OID alias type.
     pub(crate) fn resolve_object_name(&self, text: &str, pg_type: PgType) -> SqlResult<Datum> {
-        let names = analyzer_catalog::of(pg_type.sql_name(), &self.snapshot())?;
-        values::datum(names.input(pg_type.oid(), text, &self.session_snapshot())?, pg_type.plain())
+        let value = pg::io::input_in(&self.snapshot().shared(), pg_type.oid(), text, &self.session_snapshot())?;
+        values::datum(value, pg_type.plain())
     }
 
     /// Returns the schema-qualified name for a new table, and whether that name is already taken. Fails with 3F000 if

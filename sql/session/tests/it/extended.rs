@@ -79,7 +79,8 @@ async fn a_prepared_statement_is_planned_once() {
     let rows = prepared(&mut session, &[b"-3", b"1"], Format::Text).await.unwrap();
     assert_eq!(rows, ["22", "UPDATE 1"]);
     assert_eq!(node.planner_runs(), before);
-    // In the simple protocol, statements that differ only in their literals share a plan.
+    // In the simple protocol, statements that differ only in their literals share a plan, from the second on.
+    simple(&mut session, "select v from t where k = 0").await.unwrap();
     simple(&mut session, "select v from t where k = 1").await.unwrap();
     let before = node.planner_runs();
     assert_eq!(simple(&mut session, "select v from t where k = 2;").await.unwrap(), ["20", "SELECT 1"]);

@@ -74,7 +74,7 @@ async fn old_definitions_are_bound_beside_one_that_cannot_be() {
     }
     let error = rows(&mut session, "INSERT INTO app.t VALUES (2, 'new')").await.expect_err("the check holds");
     assert_eq!(error.sqlstate, SqlState::CHECK_VIOLATION);
-    let listing = "SELECT count(*) FROM pg_type";
+    let listing = "SELECT relname FROM pg_class";
     rows(&mut session, listing).await.expect_err("a dump must not omit the broken view");
     rows(&mut session, "DROP VIEW app.broken").await.expect("the broken view can be dropped");
     rows(&mut session, listing).await.expect(listing);

@@ -266,7 +266,15 @@ impl<'a> Compiler<'a> {
                 typed(Scalar::Param(at), to)
             }
             Scalar::Literal(Datum::Text(text)) if let Some(settings) = &self.params.settings => {
-                typed(Scalar::Literal(catalog::types::text::parse_plain(&text, to, settings)?), to)
+                let value = catalog::types::text::parse_plain(&text, to, settings)?;
+                // The plan may be cached, so a literal such as `'now'` is left to the analyser.
+                if let Some(shift) = analyzer::clock_probe_shift(to.row().category as u8) {
+                    let later = FormatSettings { now_us: settings.now_us + shift, ..settings.clone() };
+                    if catalog::types::text::parse_plain(&text, to, &later)? != value {
+                        return Err(CompileError::Unknown);
+                    }
+                }
+                typed(Scalar::Literal(value), to)
             }
             Scalar::Literal(Datum::Text(text)) if !depends_on_session(text.as_str(), to) => {
                 let value = catalog::types::text::parse_plain(&text, to, &FormatSettings::default())?;

@@ -24,7 +24,7 @@ pub struct Function {
 impl Function {
     /// The operator that PostgreSQL chooses for these operands. `None` when there is no such operator, or several.
     pub fn operator(name: &'static str, operands: &[PgType]) -> Option<Function> {
-        let builtin = Builtin::operator(name, &Vec::from_iter(operands.iter().map(|operand| operand.oid())))?;
+        let builtin = analyzer::builtin_operator(name, &Vec::from_iter(operands.iter().map(|operand| operand.oid())))?;
         let type_of = |oid: &u32| Some(PgType::from_oid(*oid).filter(|pg_type| pg_type.is_known())?.plain());
         let takes = builtin.takes.iter().map(type_of).collect::<Option<_>>()?;
         Some(Function { takes, gives: type_of(&builtin.gives)?, builtin })

@@ -7,7 +7,7 @@ use catalog::{
     oids,
     system_table::{SystemTable, int4, oid, text},
 };
-use pg::dependencies::PG_NAMESPACE;
+use pg::catalog::PG_NAMESPACE;
 
 use super::privileges;
 

@@ -1,7 +1,7 @@
 //! `pg_policy`: row security policies.
 
 use catalog::{
-    CatalogSnapshot, analyzer_catalog,
+    CatalogSnapshot,
     error::SqlResult,
     name::PG_CATALOG,
     oids,
@@ -9,13 +9,11 @@ use catalog::{
     types::Datum,
 };
 
+use crate::functions::condition_placeholder;
+
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_policy");
-    let schemas = snapshot.searched().lookup_order();
-    let condition = |id: Option<u32>| match id {
-        Some(id) => SqlResult::Ok(text(analyzer_catalog::about(id, snapshot)?.shown_condition(id, &schemas)?)),
-        None => Ok(Datum::Null),
-    };
+    let condition = |id: Option<u32>| id.map_or(Datum::Null, |id| text(condition_placeholder(oids::view(id))));
     for (table, policy) in snapshot.policies() {
         let roles: Vec<String> = policy.roles.iter().map(ToString::to_string).collect();
         rows.push(&[
@@ -25,8 +23,8 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ("polcmd", text(char::from(policy.command as u8).to_string())),
             ("polpermissive", truth(policy.permissive)),
             ("polroles", text(format!("{{{}}}", roles.join(",")))),
-            ("polqual", condition(policy.using)?),
-            ("polwithcheck", condition(policy.check)?),
+            ("polqual", condition(policy.using)),
+            ("polwithcheck", condition(policy.check)),
         ]);
     }
     Ok(rows)

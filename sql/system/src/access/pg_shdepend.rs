@@ -10,7 +10,7 @@ use catalog::{
     oids,
     system_table::{SystemTable, int4, oid, text},
 };
-use pg::dependencies::PG_SUBSCRIPTION;
+use pg::catalog::PG_SUBSCRIPTION;
 
 use super::pg_default_acl;
 
@@ -69,9 +69,7 @@ fn role_dependencies(snapshot: &CatalogSnapshot) -> SqlResult<Vec<(Address, u32,
                 uses.extend(addresses.iter().map(|address| (Address { column, ..*address }, role, kind)));
             }
             let policies = protection.policies.iter().filter(|policy| policy.roles.contains(&role));
-            uses.extend(
-                policies.map(|policy| (Address::new(pg::dependencies::PG_POLICY, oids::of(policy.id)), role, "r")),
-            );
+            uses.extend(policies.map(|policy| (Address::new(pg::catalog::PG_POLICY, oids::of(policy.id)), role, "r")));
         }
     }
     for (oid, _, default) in pg_default_acl::entries(snapshot) {

@@ -3,16 +3,16 @@
 
 use std::sync::Arc;
 
+use analyzer::ddl::RoleName;
 use catalog::{
     Address, CatalogSnapshot,
     access::{Class, Securable, all_privileges, roles},
-    analyzer_catalog,
     error::{SqlError, SqlResult, SqlState},
     oids,
     role::acl::{self, HeldPrivileges, Privileges},
     types::Datum,
 };
-use pg::{RoleName, Value, authority::Authority};
+use pg::{Value, authority::Authority};
 
 /// Maps the `x` in a function name `has_x_privilege` to the class of object that the function checks.
 const CLASSES: [(&str, Class); 9] = [
@@ -198,10 +198,8 @@ fn resolve_object(catalog: &CatalogSnapshot, class: Class, argument: &Datum) -> 
         Class::Function | Class::Type => {
             let alias = if class == Class::Type { pg::oid::REGTYPE } else { pg::oid::REGPROCEDURE };
             let session_snapshot = pg::SessionSnapshot { schemas: catalog.schemas(), ..pg::SessionSnapshot::default() };
-            Ok(analyzer_catalog::of(name, catalog)?
-                .input(alias, name, &session_snapshot)?
-                .as_oid()
-                .and_then(|oid| catalog.securable(oid)))
+            let object = pg::Runtime::for_analysis(&session_snapshot, &catalog.shared()).input(alias, name, -1)?;
+            Ok(object.as_oid().and_then(|oid| catalog.securable(oid)))
         }
         _ => catalog.securable_relation(&oids::relation_name(name)).map(Some),
     }

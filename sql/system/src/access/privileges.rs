@@ -64,7 +64,7 @@ pub fn fill(snapshot: &CatalogSnapshot, name: &str, table: &mut SystemTable) -> 
                 .databases()
                 .map(|database| Securable::database(&database))
                 .find(|candidate| candidate.oid == oid),
-            _ if oid < oids::of(0) && !snapshot.protections().contains_key(&(scope, oid)) => None,
+            _ if oid < oids::of(0) && snapshot.protections().get(&(scope, oid)).is_none() => None,
             _ => snapshot.securable(oid),
         };
         let Some(object) = object else {

@@ -9,7 +9,7 @@ use catalog::{
 };
 use pg::{
     Address,
-    dependencies::{
+    catalog::{
         PG_ATTRDEF, PG_CLASS, PG_CONSTRAINT, PG_OPCLASS, PG_OPERATOR, PG_OPFAMILY, PG_POLICY, PG_PROC,
         PG_PUBLICATION_NAMESPACE, PG_PUBLICATION_REL, PG_REWRITE, PG_TRIGGER, PG_TYPE,
     },

@@ -2,28 +2,24 @@
 
 use std::sync::Arc;
 
+use analyzer::ddl::ObjectReference;
 use catalog::{
-    CatalogSnapshot, analyzer_catalog,
+    CatalogSnapshot,
     error::{SqlError, SqlResult, SqlState},
     name::PG_CATALOG,
     oids,
     role::acl,
-    types::Datum,
 };
 use pg::{
     Address, Value,
     authority::Authority,
-    ddl::ObjectReference,
-    dependencies::{
-        PG_ATTRDEF, PG_CONSTRAINT, PG_OPERATOR, PG_PROC, PG_PUBLICATION_NAMESPACE, PG_PUBLICATION_REL, PG_TYPE,
-    },
+    catalog::{PG_ATTRDEF, PG_CONSTRAINT, PG_OPERATOR, PG_PROC, PG_PUBLICATION_NAMESPACE, PG_PUBLICATION_REL, PG_TYPE},
 };
 
 use super::{
     DEFAULT_ACL_KINDS, NAMED_KINDS, NamedObjectKind, PG_CAST, PG_DEFAULT_ACL, PG_LARGEOBJECT, Row, class_of,
     invalid_parameter_error,
 };
-use crate::functions::FunctionCatalog;
 
 /// The kinds of relations, each with its letters in `pg_class.relkind`.
 const RELATION_KINDS: [(&str, &[u8]); 6] = [
@@ -173,7 +169,11 @@ impl NameResolver<'_> {
     /// Returns the rows of a system table that have this name, in the order of the search path. `columns` are those of
     /// the name and of the schema.
     fn visible_rows(&self, table: &str, columns: [&str; 2], names: &[String]) -> SqlResult<Vec<Row>> {
-        let (schemas, name) = self.search_path(names, table == "pg_class")?;
+        let (mut schemas, name) = self.search_path(names, table == "pg_class")?;
+        // The search path finds only relations and types in the temporary schema.
+        if names.len() == 1 && !matches!(table, "pg_class" | "pg_type") {
+            schemas.retain(|schema| *schema != oids::temporary(&self.0.searched().temporary));
+        }
         let rank = |row: &Row| schemas.iter().position(|schema| *schema == row.oid(columns[1]));
         let mut rows = Row::find_all(self.0, table, columns[0], &Value::text(name))?;
         rows.retain(|row| rank(row).is_some());
@@ -257,13 +257,10 @@ impl NameResolver<'_> {
     }
 
     fn resolve_type(&self, text: &str) -> SqlResult<u32> {
-        // An array type's name is its element's name with a leading underscore, so load that name too.
-        let names = analyzer_catalog::for_definition(
-            &format!("{text} {}", text.replace("._", ".").trim_start_matches('_')),
-            self.0,
-        )?;
         let session_snapshot = pg::SessionSnapshot { schemas: self.0.schemas(), ..pg::SessionSnapshot::default() };
-        Ok(pg::io::named_among(text, &names, &session_snapshot).map_err(|error| error.with_position(None))?.0)
+        Ok(pg::catalog::Analysis::parse_type(&**self.0, text, &session_snapshot)
+            .map_err(|error| error.with_position(None))?
+            .0)
     }
 
     fn resolve_types(&self, texts: &[String]) -> SqlResult<Vec<u32>> {
@@ -271,10 +268,7 @@ impl NameResolver<'_> {
     }
 
     fn format_type(&self, oid: u32) -> String {
-        match FunctionCatalog::of(self.0).type_name(&Datum::Oid(oid), &Datum::Null) {
-            Datum::Text(name) => name.as_str().to_owned(),
-            _ => oid.to_string(),
-        }
+        self.0.shown_type(oid)
     }
 
     fn resolve_routine(&self, kind: &str, names: &[String], arguments: Option<&[String]>) -> SqlResult<Address> {

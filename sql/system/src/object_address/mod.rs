@@ -8,13 +8,14 @@ mod lookup;
 
 use std::sync::Arc;
 
+use analyzer::ddl::ObjectReference;
 use catalog::{
     CatalogSnapshot,
     error::{SqlError, SqlResult, SqlState},
     name::{PG_CATALOG, quoted},
     system_table::SystemTable,
 };
-use pg::{Address, Value, ddl::ObjectReference};
+use pg::{Address, Value};
 
 use crate::access::{pg_default_acl::CLASS as PG_DEFAULT_ACL, privileges};
 
@@ -185,8 +186,15 @@ pub(crate) fn describe_global_object(
         let found = defaults.find(|(oid, ..)| *oid == address.oid);
         return Ok(Some(found.map(|(_, schema, default)| default.described(catalog.roles(), schema.as_deref()))));
     }
-    let is_its_kind = |kind: &&NamedObjectKind| kind.schema_column.is_empty() && class_of(kind.table) == address.class;
+    // All conversions and parsers are in `pg_catalog`, so their names need no schema.
+    let is_built_in = |kind: &NamedObjectKind| matches!(kind.table, "pg_conversion" | "pg_ts_parser");
+    let is_its_kind = |kind: &&NamedObjectKind| {
+        (kind.schema_column.is_empty() || is_built_in(kind)) && class_of(kind.table) == address.class
+    };
     let Some(kind) = NAMED_KINDS.iter().find(is_its_kind) else { return Ok(None) };
     let row = Row::by_oid(catalog, kind.table, address.oid)?;
-    Ok(Some(row.map(|row| format!("{} {}", kind.noun, row.text(kind.name_column)))))
+    let name = |row: &Row| {
+        if is_built_in(kind) { quoted(row.text(kind.name_column)) } else { row.text(kind.name_column).to_owned() }
+    };
+    Ok(Some(row.map(|row| format!("{} {}", kind.noun, name(&row)))))
 }

@@ -1,17 +1,25 @@
 //! `pg_cast`: the built-in casts, those of range types and of extensions, and those of CREATE CAST.
 
-use catalog::{CatalogSnapshot, analyzer_catalog, error::SqlResult, name::PG_CATALOG, system_table::SystemTable};
-use pg::{ObjectKind, Value};
+use catalog::{CatalogSnapshot, error::SqlResult, system_table::SystemTable};
+use pg::catalog::{Cast, CastMethod, extension_types};
 
-use crate::builtin;
+use super::user_objects;
+use crate::{builtin, row::row};
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    let mut table = builtin::rows(snapshot, "pg_cast")?.unwrap_or_else(|| SystemTable::of(PG_CATALOG, "pg_cast"));
-    for group in analyzer_catalog::groups(snapshot.of_kind(ObjectKind::Cast).map(|cast| cast.id), snapshot)? {
-        for (oids, letters) in group.ids.iter().filter_map(|id| group.kept.names.cast_row(*id)) {
-            table.extend(vec![oids.map(Value::Oid).into_iter().chain(letters.map(Value::Char)).collect()]);
-        }
-    }
-    table.extend(super::type_members::casts(snapshot)?);
+    let mut casts = Vec::from_iter(user_objects::rows::<Cast>(snapshot)?.iter().map(|cast| **cast));
+    casts.extend(
+        user_objects::base_types(snapshot)?.iter().flat_map(|row| extension_types::listed_casts(snapshot, row)),
+    );
+    let convert = |cast: Cast| {
+        let (function, method) = match cast.method {
+            CastMethod::Function(function) => (function, b'f'),
+            CastMethod::InOut => (0, b'i'),
+            CastMethod::Binary => (0, b'b'),
+        };
+        row![cast.oid, cast.source, cast.target, function, cast.context.code(), method]
+    };
+    let mut table = builtin::table("pg_cast");
+    table.extend(casts.into_iter().map(convert).collect());
     Ok(table)
 }

@@ -1,7 +1,7 @@
 //! `pg_collation`: the predefined and the user-defined collations.
 
 use catalog::{
-    CatalogSnapshot, analyzer_catalog,
+    CatalogSnapshot,
     error::{SqlError, SqlResult, SqlState},
     name::PG_CATALOG,
     oids,
@@ -9,7 +9,7 @@ use catalog::{
     types::Datum,
 };
 use pg::{
-    ObjectKind,
+    catalog::{Catalog, Collation},
     collation::{CollationDefinition, KEY_VERSION, LocaleProvider, predefined},
 };
 
@@ -19,15 +19,8 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     for builtin in predefined() {
         push_collation(&mut rows, builtin.oid, &builtin.name, oids::PG_CATALOG_NAMESPACE, Some(&builtin.definition));
     }
-    for object in snapshot.of_kind(ObjectKind::Collation) {
-        let (names, collation_oid) = (analyzer_catalog::about(object.id, snapshot)?, oids::view(object.id));
-        push_collation(
-            &mut rows,
-            collation_oid,
-            &object.name,
-            oids::schema_of(snapshot, &object.schema),
-            names.collation_definition(collation_oid),
-        );
+    for own in super::user_objects::rows::<Collation>(snapshot)? {
+        push_collation(&mut rows, own.oid, &own.name, own.namespace, own.definition.as_ref());
     }
     Ok(rows)
 }
@@ -78,9 +71,8 @@ pub(crate) fn database_version(snapshot: &CatalogSnapshot, database: u32) -> Dat
 
 /// Implements `pg_collation_actual_version`. Fails with 42704 for an unknown oid.
 pub(crate) fn actual_version(snapshot: &CatalogSnapshot, collation: u32) -> SqlResult<Datum> {
-    let names = snapshot.callable(std::iter::empty()).names()?;
     let unknown =
         || SqlError::new(SqlState::UNDEFINED_OBJECT, format!("collation with OID {collation} does not exist"));
-    let found = names.collation(collation).ok_or_else(unknown)?;
+    let found = snapshot.collation(collation).ok_or_else(unknown)?.rules;
     Ok(version(found.collator.is_some() && collation != oids::DEFAULT_COLLATION))
 }

@@ -1,17 +1,91 @@
 //! The rows of `pg_depend`: the [dependencies](catalog::dependency) between catalog objects.
 
+use std::collections::BTreeSet;
+
 use catalog::{Address, CatalogSnapshot, dependency, error::SqlResult, name::PG_CATALOG, system_table::SystemTable};
-use pg::Value;
+use pg::{
+    Dependency,
+    DependencyKind::{self, Auto, Internal, Normal, PartitionPri, PartitionSec},
+    ObjectKind, Value,
+    catalog::{
+        Function, PG_CAST, PG_COLLATION, PG_CONSTRAINT, PG_EXTENSION, PG_LANGUAGE, PG_NAMESPACE, PG_OPERATOR, PG_PROC,
+        PG_TRIGGER, PG_TYPE, RelationKind, Trigger, extension_types,
+    },
+    oids::{PLPGSQL, definer_of_type, object_of},
+};
+
+use super::user_objects;
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_depend");
     let all = dependency::all(snapshot).into_iter().chain(crate::relations::internal_objects::dependencies(snapshot));
-    for pg::Dependency { dependent, referenced, kind } in all {
+    let all = all.chain(of_type_members(snapshot)?).chain(implied_dependencies(snapshot)?);
+    for Dependency { dependent, referenced, kind } in all {
         let address =
             |address: Address| [Value::Oid(address.class), Value::Oid(address.oid), Value::Int4(address.column as i32)];
         let row = [dependent, referenced].into_iter().flat_map(address).chain([Value::Char(kind.code() as u8)]);
         rows.extend(vec![row.collect()]);
     }
-    rows.extend(super::type_members::dependencies(snapshot)?);
+    Ok(rows)
+}
+
+/// Returns the rows that DROP does not need, because others imply them: those of views' columns, of languages, of the
+/// constructors of ranges, and of the copies of triggers on partitions.
+fn implied_dependencies(snapshot: &CatalogSnapshot) -> SqlResult<BTreeSet<Dependency>> {
+    let mut rows = BTreeSet::new();
+    let mut add = |dependent, kind, referenced| _ = rows.insert(Dependency { dependent, referenced, kind });
+    let user_defined = |class: u32, oid: u32| definer_of_type(oid).map(|_| Address::new(class, oid));
+    for view in user_objects::relations(snapshot)?.iter().filter(|relation| relation.kind == RelationKind::View) {
+        for (column, own) in (1..).zip(&view.columns) {
+            for used in user_defined(PG_TYPE, own.ty).into_iter().chain(user_defined(PG_COLLATION, own.collation)) {
+                add(Address { column, ..Address::relation(view.oid) }, Normal, used);
+            }
+        }
+    }
+    for function in user_objects::rows::<Function>(snapshot)? {
+        let (own, object) =
+            (Address::new(PG_PROC, function.oid), object_of(function.oid).and_then(|id| snapshot.object(id)));
+        if function.language == PLPGSQL {
+            add(own, Normal, Address::new(PG_LANGUAGE, PLPGSQL));
+        } else if object.is_some_and(|object| object.kind == ObjectKind::Type && object.extension.is_none()) {
+            let types = function.input_types.iter().chain([&function.result]);
+            types.filter_map(|ty| user_defined(PG_TYPE, *ty)).for_each(|used| add(own, Normal, used));
+            add(own, Normal, Address::new(PG_NAMESPACE, function.namespace));
+        }
+    }
+    for (trigger, parent) in
+        user_objects::rows::<Trigger>(snapshot)?.iter().flat_map(|own| snapshot.with_trigger_copies(own))
+    {
+        let (own, table) = (Address::new(PG_TRIGGER, trigger.oid), Address::relation(trigger.relation));
+        let constraint = trigger.constraint.map(|constraint| Address::new(PG_CONSTRAINT, constraint.oid));
+        constraint.into_iter().for_each(|constraint| add(constraint, Auto, table));
+        if parent != 0 {
+            constraint.into_iter().for_each(|constraint| add(constraint, Internal, own));
+            add(own, Auto, table);
+            add(own, PartitionSec, table);
+            add(own, PartitionPri, Address::new(PG_TRIGGER, parent));
+            user_defined(PG_PROC, trigger.function).into_iter().for_each(|function| add(own, Normal, function));
+        }
+    }
+    Ok(rows)
+}
+
+/// Makes the operators and casts of an extension's base types members of the extension, so that pg_dump omits them.
+fn of_type_members(snapshot: &CatalogSnapshot) -> SqlResult<Vec<Dependency>> {
+    let mut rows = Vec::new();
+    for base in user_objects::base_types(snapshot)? {
+        let Some(extension) = object_of(base.oid).and_then(|id| snapshot.object(id)?.extension) else {
+            continue;
+        };
+        let referenced = Address::new(PG_EXTENSION, catalog::oids::view(extension));
+        let operators = extension_types::operators(&base).into_iter().map(|row| Address::new(PG_OPERATOR, row.oid));
+        let casts =
+            extension_types::listed_casts(snapshot, &base).into_iter().map(|row| Address::new(PG_CAST, row.oid));
+        rows.extend(operators.chain(casts).map(|dependent| Dependency {
+            dependent,
+            referenced,
+            kind: DependencyKind::Extension,
+        }));
+    }
     Ok(rows)
 }

@@ -1,26 +1,15 @@
 //! `pg_enum`: the labels of enums.
 
-use catalog::{
-    CatalogSnapshot,
-    error::SqlResult,
-    name::PG_CATALOG,
-    system_table::{SystemTable, oid, text},
-    types::Datum,
-};
-use pg::ObjectKind;
+use catalog::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, system_table::SystemTable};
+
+use super::user_objects;
+use crate::row::row;
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_enum");
-    let types = snapshot.of_kind(ObjectKind::Type);
-    for (type_oid, labels) in types.filter_map(|object| pg::types::labels(object.id)) {
-        for label in labels {
-            rows.push(&[
-                ("oid", oid(label.oid)),
-                ("enumtypid", oid(type_oid)),
-                ("enumsortorder", Datum::Float4(label.sort_order)),
-                ("enumlabel", text(label.label)),
-            ]);
-        }
+    for own in user_objects::types(snapshot)? {
+        let labels = own.labels().unwrap_or_default().iter();
+        rows.extend(labels.map(|label| row![label.oid, own.oid, label.sort_order, &label.label]).collect());
     }
     Ok(rows)
 }

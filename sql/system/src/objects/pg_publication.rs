@@ -5,16 +5,18 @@ use std::collections::BTreeSet;
 use catalog::{
     CatalogSnapshot, TableDescriptor,
     access::Class,
-    analyzer_catalog,
     error::SqlResult,
     name::PG_CATALOG,
     object::properties::PublishedTable,
     oids,
     system_table::{SystemTable, oid, text, truth},
 };
-use pg::{ObjectKind, ShownExpression, Value};
+use pg::{ObjectKind, Value};
 
-use crate::{access::privileges, functions::FORMS};
+use crate::{
+    access::privileges,
+    functions::definitions::{expand, filter_placeholder},
+};
 
 /// The rows of `pg_publication`.
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
@@ -53,7 +55,8 @@ pub fn relations(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     for publication in snapshot.of_kind(ObjectKind::Publication) {
         for (member, table, listed) in snapshot.listed_tables(publication.id) {
             let ids = [oids::view(member.id), oids::view(publication.id), oids::of(table.id)].map(Value::Oid);
-            let clauses = [filter_value(snapshot, table, Some(listed))?, column_numbers(&listed.columns)];
+            let clauses =
+                [filter_tree(table, Some(listed)).map_or(Value::Null, Value::Text), column_numbers(&listed.columns)];
             rows.extend(vec![ids.into_iter().chain(clauses).collect()]);
         }
     }
@@ -72,8 +75,9 @@ pub fn tables(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
                     .map(|(_, column)| column.name.clone()),
             );
             let columns = if names.is_empty() { Value::Null } else { privileges::array(names.into_iter()) };
-            let filter =
-                deparse_row_filter(snapshot, table, listed)?.map_or(Value::Null, |filter| Value::Text(filter.plain));
+            let filter = filter_tree(table, listed)
+                .map_or(Ok(None), |tree| expand(snapshot, &tree))?
+                .map_or(Value::Null, Value::Text);
             let names = [&publication.name, &table.schema, &table.name].map(|name| Value::Text(name.clone()));
             rows.extend(vec![names.into_iter().chain([columns, filter]).collect()]);
         }
@@ -92,7 +96,10 @@ pub fn tables_of(snapshot: &CatalogSnapshot, names: &[&str]) -> SqlResult<pg::Ro
             let columns = table.visible().filter(|(_, column)| publication.sends(column, listed));
             let columns = column_numbers(&Vec::from_iter(columns.map(|(_, column)| column.id)));
             let (publication_oid, table_oid) = (Value::Oid(oids::view(object.id)), Value::Oid(oids::of(table.id)));
-            rows.push((table.id, vec![publication_oid, table_oid, columns, filter_value(snapshot, table, listed)?]));
+            rows.push((
+                table.id,
+                vec![publication_oid, table_oid, columns, filter_tree(table, listed).map_or(Value::Null, Value::Text)],
+            ));
             published.insert(table.id);
         }
     }
@@ -110,21 +117,7 @@ fn column_numbers(ids: &[u32]) -> Value {
     Value::Array(Box::new(pg::Array::vector(numbers)))
 }
 
-fn deparse_row_filter(
-    snapshot: &CatalogSnapshot,
-    table: &TableDescriptor,
-    listed: Option<&PublishedTable>,
-) -> SqlResult<Option<ShownExpression>> {
-    let Some(filter) = listed.and_then(|listed| listed.filter.as_ref()) else { return Ok(None) };
-    Ok(Some(analyzer_catalog::of_table(table, snapshot)?.shown_check(table.id, filter, &[])?))
-}
-
-/// Returns the row filter in the form that `pg_get_expr` takes, or NULL.
-fn filter_value(
-    snapshot: &CatalogSnapshot,
-    table: &TableDescriptor,
-    listed: Option<&PublishedTable>,
-) -> SqlResult<Value> {
-    let filter = deparse_row_filter(snapshot, table, listed)?;
-    Ok(filter.map_or(Value::Null, |deparsed| Value::Text(format!("{}{FORMS}{}", deparsed.plain, deparsed.pretty))))
+/// Returns the row filter in the form that `pg_get_expr` takes.
+fn filter_tree(table: &TableDescriptor, listed: Option<&PublishedTable>) -> Option<String> {
+    Some(filter_placeholder(table, listed?.filter.as_ref()?))
 }

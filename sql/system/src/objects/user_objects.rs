@@ -1,24 +1,23 @@
-//! System table data that the crate `pg` derives from user-defined objects: view columns, rules and comments.
+//! What the system tables show of user-defined objects: their typed rows, their expressions and their comments.
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
+use analyzer::ddl::comment::CommentTarget;
 use catalog::{
-    CatalogSnapshot, ColumnDescriptor, Object, TableDescriptor,
+    CatalogSnapshot, Object, TableDescriptor,
     access::Class,
-    analyzer_catalog::{self, Group},
     error::{SqlError, SqlResult, SqlState},
-    name::PG_CATALOG,
     oids,
-    system_table::SystemTable,
-    types::{ColumnType, PgType},
 };
 use pg::{
     Address, ObjectKind, Value,
-    comment::CommentTarget,
-    dependencies::{PG_CONSTRAINT, PG_EXTENSION, PG_LANGUAGE, PG_NAMESPACE, PG_POLICY, PG_PROC},
+    catalog::{
+        Catalog, CatalogRow, Comment, PG_CONSTRAINT, PG_EXTENSION, PG_LANGUAGE, PG_NAMESPACE, PG_POLICY, PG_PROC,
+        Relation, Type, extension_types,
+    },
 };
 
-use crate::builtin;
+use crate::{builtin, row::row};
 
 /// `pg_extension.oid` of PL/pgSQL.
 pub const PLPGSQL_EXTENSION: u32 = 13_559;
@@ -37,12 +36,13 @@ pub struct Description {
 
 /// The `pg_description` rows of PostgreSQL's built-in functions, types and other objects.
 pub static BUILTIN_DESCRIPTIONS: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
-    let table = SystemTable::of(PG_CATALOG, "pg_description");
-    let rows = builtin::own_rows(&table, "pg_description").unwrap_or_default();
+    let mut rows = builtin::table("pg_description").into_rows();
+    let of_languages = pg::catalog::builtin::text_search().all::<Comment>();
+    rows.extend(of_languages.map(|comment| row![comment.subject.oid, comment.subject.class, 0i32, &comment.text]));
     // Skip the comments on functions newer than PostgreSQL 18. Also skip those on schemas and on PL/pgSQL, because
     // `descriptions` supplies them.
     let is_ours = |row: &Vec<Value>| match row[1] {
-        Value::Oid(PG_PROC) => matches!(row[0], Value::Oid(oid) if pg::pg19::later_function(oid)),
+        Value::Oid(PG_PROC) => matches!(row[0], Value::Oid(oid) if pg::catalog::builtin::function(oid).is_none()),
         Value::Oid(class) => matches!(class, PG_NAMESPACE | PG_LANGUAGE | PG_EXTENSION),
         _ => true,
     };
@@ -62,70 +62,45 @@ pub fn builtin_description(object: u32, class: Option<u32>, column: i64) -> Opti
     }
 }
 
-/// A view, with the details that the system tables show.
-pub struct View<'a> {
-    /// The view's stored definition.
-    pub object: &'a Object,
-    /// The view's output columns.
-    pub columns: Vec<ColumnDescriptor>,
-    /// For each column, the oid of its collation, if it may differ from its type's. May be shorter than `columns`.
-    pub collations: Vec<Option<u32>>,
-    /// `reloptions`, such as `check_option=local`.
-    pub options: Vec<String>,
-    /// The defaults of the view's columns, by `attnum`.
-    pub defaults: Vec<(i16, pg::ShownExpression)>,
-}
-
-/// Calls `read` for each object of a kind, with an analyser catalog that contains the object.
-fn for_each_object<'a, T>(
-    snapshot: &'a CatalogSnapshot,
-    kind: ObjectKind,
-    read: impl Fn(&pg::AnalyzerCatalog, &'a Object) -> T,
-) -> SqlResult<Vec<T>> {
-    let mut found = Vec::new();
-    for group in analyzer_groups(snapshot, snapshot.of_kind(kind))? {
-        found.extend(
-            group.ids.iter().filter_map(|id| snapshot.object(*id)).map(|object| read(&group.kept.names, object)),
-        );
+/// Returns the rows of one kind in the objects with these ids. Fails if a definition cannot be read, because leaving
+/// that object out would let pg_dump succeed with an incomplete dump.
+fn rows_in<R: CatalogRow>(snapshot: &CatalogSnapshot, ids: impl Iterator<Item = u32>) -> SqlResult<Vec<Arc<R>>> {
+    let mut rows = Vec::new();
+    for id in ids {
+        let definition = snapshot.definition_of(id).map_err(|error| match snapshot.object(id) {
+            Some(object) => error.with_hint(format!("Drop {}.{}, and create it again.", object.schema, object.name)),
+            None => error,
+        })?;
+        rows.extend(definition.all::<R>().cloned());
     }
-    Ok(found)
+    rows.sort_by_key(|row| row.oid());
+    Ok(rows)
 }
 
-fn analyzer_groups<'a>(snapshot: &CatalogSnapshot, objects: impl Iterator<Item = &'a Object>) -> SqlResult<Vec<Group>> {
-    analyzer_catalog::groups(objects.map(|object| object.id), snapshot)
+/// Returns the rows of one kind of all objects other than tables and sequences, ordered by oid.
+pub(crate) fn rows<R: CatalogRow>(snapshot: &CatalogSnapshot) -> SqlResult<Vec<Arc<R>>> {
+    rows_in(snapshot, snapshot.objects_with(R::CLASS))
 }
 
-/// Returns all user-defined views, with their columns, options and column defaults.
-pub fn views(snapshot: &CatalogSnapshot) -> SqlResult<Vec<View<'_>>> {
-    let column = |(number, (name, oid, type_mod)): (u32, (String, u32, i32))| {
-        let pg_type = PgType::from_oid(oid).unwrap_or(PgType::Unknown);
-        ColumnDescriptor::new(number, name, ColumnType { pg_type, type_mod })
-    };
-    let schemas = snapshot.searched().lookup_order();
-    let views = for_each_object(snapshot, ObjectKind::View, |names, object| {
-        let collated = names.view_collations(object.id, &pg::SessionSnapshot::without_path()).unwrap_or_default();
-        let mut columns = names.shown_columns_of_view(object.id);
-        columns
-            .iter_mut()
-            .zip(&collated)
-            .for_each(|((.., type_mod), collated_column)| *type_mod = collated_column.type_mod.max(*type_mod));
-        Ok(View {
-            object,
-            columns: (1..).zip(columns).map(column).collect(),
-            collations: collated.iter().map(|collated_column| collated_column.collation).collect(),
-            options: names.options_of_view(object.id),
-            defaults: names.shown_defaults(oids::view(object.id), &schemas)?,
-        })
-    });
-    views?.into_iter().collect()
+/// Returns the types of CREATE TYPE and CREATE DOMAIN, with their arrays and multiranges.
+pub(crate) fn types(snapshot: &CatalogSnapshot) -> SqlResult<Vec<Arc<Type>>> {
+    rows_in(snapshot, snapshot.of_kind(ObjectKind::Type).map(|object| object.id))
 }
 
-/// Returns all rewrite rules on INSERT, UPDATE and DELETE.
-pub fn rules(snapshot: &CatalogSnapshot) -> SqlResult<impl Iterator<Item = pg::definitions::Rule>> {
-    let rule_of = |names: &pg::AnalyzerCatalog, object: &Object| {
-        names.rules().into_iter().find(|rule| pg::oids::object_of(rule.oid) == Some(object.id))
-    };
-    Ok(for_each_object(snapshot, ObjectKind::Rule, rule_of)?.into_iter().flatten())
+/// Returns the base types of extensions.
+pub(crate) fn base_types(snapshot: &CatalogSnapshot) -> SqlResult<Vec<Arc<Type>>> {
+    Ok(types(snapshot)?.into_iter().filter(|row| extension_types::is_base_type(row)).collect())
+}
+
+/// Returns the views and the relations of composite types.
+pub(crate) fn relations(snapshot: &CatalogSnapshot) -> SqlResult<Vec<Arc<Relation>>> {
+    rows(snapshot)
+}
+
+/// Returns the `attnum` of each of these columns of a relation.
+pub(crate) fn column_numbers(snapshot: &CatalogSnapshot, relation: u32, names: &[String]) -> Vec<i16> {
+    let relation = Catalog::relation(snapshot, relation);
+    names.iter().filter_map(|name| Some(relation.as_ref()?.column_named(name)?.1.number)).collect()
 }
 
 /// Returns the COMMENT ON texts of user-defined objects. `oid` is a hint that only this object's comments are needed;
@@ -148,19 +123,10 @@ pub fn descriptions(snapshot: &CatalogSnapshot, oid: Option<u32>) -> SqlResult<V
     all.extend(holders.iter().filter_map(|holder| {
         Some(Description { subject: holder.own_address()?, text: holder.properties.as_ref()?.comment().to_owned() })
     }));
-    let says = |object: &&Object| object.statements.iter().any(|text| pg::definitions::is_comment(text));
-    for group in analyzer_groups(snapshot, holders.into_iter().filter(says))? {
-        let is_own =
-            |(subject, _): &(Address, &str)| pg::oids::object_of(subject.oid).is_some_and(|id| group.ids.contains(&id));
-        all.extend(
-            group
-                .kept
-                .names
-                .comments()
-                .filter(is_own)
-                .map(|(subject, text)| Description { subject, text: text.to_owned() }),
-        );
-    }
+    // Only a definition of several statements can have a comment.
+    let commented = holders.iter().filter(|holder| holder.statements.len() > 1).map(|holder| holder.id);
+    let comments = rows_in::<Comment>(snapshot, commented)?;
+    all.extend(comments.iter().map(|comment| Description { subject: comment.subject, text: comment.text.clone() }));
     let description =
         |oid, class, text: &str| Description { subject: Address { class, oid, column: 0 }, text: text.to_owned() };
     if all.iter().all(|description| description.subject.oid != oids::PUBLIC_NAMESPACE) {
@@ -181,12 +147,6 @@ pub fn descriptions(snapshot: &CatalogSnapshot, oid: Option<u32>) -> SqlResult<V
     }
     all.retain(|description| !description.text.is_empty());
     Ok(all)
-}
-
-/// Returns the rows that the system table named `table` has for user-defined types. The rows have the columns of
-/// `like`.
-pub fn of_types(snapshot: &CatalogSnapshot, like: &SystemTable, table: &str) -> SqlResult<pg::Rows> {
-    builtin::rows_of(&analyzer_groups(snapshot, snapshot.of_kind(ObjectKind::Type))?, like, table)
 }
 
 /// Returns the address of the table, column, index or constraint that a COMMENT statement names. Fails with 42703 for a
@@ -222,7 +182,7 @@ pub fn read_note(catalog: &CatalogSnapshot, note: &Object) -> Option<Description
         }
         // Older FlareDB versions stored the whole COMMENT statement instead of its text, so parse that statement.
         _ => {
-            let (commented, text) = pg::parse(note.statements.last()?).ok()?.pop()?.comment()?;
+            let (commented, text) = CommentTarget::of(&pg::parse(note.statements.last()?).ok()?.pop()?)?;
             let id = *note.tables.first()?;
             let subject =
                 catalog.by_id(id).map_or(Ok(Address::relation(oids::of(id))), |table| subject_in(table, &commented));

@@ -2,11 +2,11 @@
 //! the objects of CREATE STATISTICS (PostgreSQL manual, 53.53, 54.28 and 54.29).
 
 use catalog::{
-    CatalogSnapshot, Object, Table, access::Securable, analyzer_catalog, error::SqlResult, name::PG_CATALOG, oids,
+    CatalogSnapshot, Object, Table, access::Securable, error::SqlResult, name::PG_CATALOG, oids,
     system_table::SystemTable,
 };
 use pg::{
-    Array, ArrayDim, ObjectKind, SessionSnapshot, StatisticsDefinition, Value,
+    Array, ArrayDim, ObjectKind, SessionSnapshot, Value,
     statistics::{McvItem, mcv_list, numbers_by_columns},
 };
 use table::statistics::{
@@ -21,6 +21,15 @@ use super::statistics::{DistributionColumns, array_or_null};
 const DATA: &str = "pg_statistic_ext_data";
 /// The system relations that this module builds.
 pub const NAMES: [&str; 3] = [DATA, "pg_stats_ext", "pg_stats_ext_exprs"];
+
+/// The definition of a statistics object, as the views show it.
+struct StatisticsDefinition {
+    /// The names of the columns, in the table's order.
+    columns: Vec<String>,
+    expressions: Vec<String>,
+    /// The letters of `pg_statistic_ext.stxkind`.
+    kinds: Vec<u8>,
+}
 
 /// The data of one statistics object, about a table with or without its descendants.
 struct StatisticsObjectData<'a> {
@@ -52,12 +61,16 @@ pub async fn rows(
     }
     let ids = Vec::from_iter(objects.iter().map(|(object, _)| object.id));
     let records = statistics::read_objects(client, &ids).await?;
-    let path = Vec::from_iter(snapshot.searched().schemas().map(str::to_owned));
     let mut rows = SystemTable::of(PG_CATALOG, name);
     for ((object, table), record) in objects.into_iter().zip(records) {
         let Some(record) = record else { continue };
+        let Some(own) = snapshot.definition_of(object.id)?.first::<pg::catalog::Statistics>().cloned() else {
+            continue;
+        };
+        let columns = table.visible().map(|(_, column)| &column.name).filter(|name| own.columns.contains(name));
+        let expressions = crate::relations::pg_statistic_ext::expressions(snapshot, &own)?;
         let stored_definition =
-            analyzer_catalog::about(object.id, snapshot)?.statistics_definition(object.id, &path)?;
+            StatisticsDefinition { columns: columns.cloned().collect(), expressions, kinds: own.kinds.clone() };
         let Ok(definition) = Definition::compile(object, table, snapshot) else { continue };
         for inherited in [false, true] {
             let Some(statistics) = definition.decode(&record, inherited) else { continue };

@@ -4,7 +4,7 @@
 use catalog::{Address, CatalogSnapshot, name::PG_CATALOG, toast::ToastTable};
 use pg::{
     Dependency, DependencyKind,
-    dependencies::{PG_CLASS, PG_CONSTRAINT},
+    catalog::{PG_CLASS, PG_CONSTRAINT},
 };
 
 use super::internal_triggers;

@@ -11,7 +11,7 @@ use catalog::{
     oids,
     system_table::{SystemTable, int2, int4, oid, text, truth},
     toast::ToastTable,
-    types::PgType,
+    types::{ColumnType, PgType},
 };
 use pg::Value;
 
@@ -35,17 +35,22 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         push_templates(&mut rows, oids::of(sequence.id), &OF_SEQUENCE);
         push_templates(&mut rows, oids::of(sequence.id), &SYSTEM_COLUMNS);
     }
-    for view in user_objects::views(snapshot)? {
-        let relation = oids::view(view.object.id);
-        for (at, column) in view.columns.iter().enumerate() {
-            push_attribute(&mut rows, relation, column.id, column);
-            if let Some(Some(collation)) = view.collations.get(at) {
-                rows.amend(&[("attcollation", oid(*collation))]);
-            }
-            rows.amend(&[("atthasdef", truth(view.defaults.iter().any(|(number, _)| *number == column.id as i16)))]);
+    for relation in user_objects::relations(snapshot)? {
+        let mut next = 1;
+        for own in &relation.columns {
+            let (number, pg_type) = (own.number as u32, PgType::of_column(own.ty).unwrap_or(PgType::Other(own.ty)));
+            (next..number).for_each(|number| push_dropped(&mut rows, relation.oid, number));
+            let column = ColumnDescriptor::new(number, &own.name, ColumnType { pg_type, type_mod: own.typmod });
+            push_attribute(&mut rows, relation.oid, number, &column);
+            rows.amend(&[
+                ("atttypid", oid(own.ty)),
+                ("attcollation", oid(own.collation)),
+                ("atthasdef", truth(own.default.is_some())),
+            ]);
+            next = number + 1;
         }
+        (next..=relation.last_attribute as u32).for_each(|number| push_dropped(&mut rows, relation.oid, number));
     }
-    rows.extend(user_objects::of_types(snapshot, &rows, "pg_attribute")?);
     rows.extend(SYSTEM.clone());
     Ok(rows)
 }
@@ -132,9 +137,9 @@ fn push_toast(rows: &mut SystemTable, toast: ToastTable<'_>) {
 
 fn push_attribute(rows: &mut SystemTable, relation: u32, number: u32, column: &ColumnDescriptor) {
     let row = column.column_type.pg_type.row();
-    let type_row = pg::types::row(row.oid);
+    let type_row = pg::catalog::type_of(column.column_type.pg_type.oid()).map(|row| row.layout);
     let letter =
-        |field: fn(&pg::types::TypeRow) -> u8| text(type_row.map_or('i', |row| char::from(field(row))).to_string());
+        |field: fn(pg::catalog::TypeLayout) -> u8| text(type_row.map_or('i', |row| char::from(field(row))).to_string());
     rows.push(&[
         ("attrelid", oid(relation)),
         ("attname", text(&column.name)),
@@ -144,7 +149,7 @@ fn push_attribute(rows: &mut SystemTable, relation: u32, number: u32, column: &C
         // FlareDB does not store an array column's declared number of dimensions, so report 1.
         ("attndims", int2((row.category == 'A').into())),
         ("atttypmod", int4(column.column_type.type_mod)),
-        ("attbyval", truth(type_row.is_some_and(|row| row.by_val))),
+        ("attbyval", truth(type_row.is_some_and(|row| row.by_value))),
         ("attalign", letter(|row| row.align)),
         ("attstorage", letter(|row| row.storage)),
         ("attcompression", text("")),

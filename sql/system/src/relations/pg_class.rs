@@ -20,7 +20,7 @@ use catalog::{
 };
 use pg::Value;
 
-use crate::objects::{pg_type, user_objects};
+use crate::objects::user_objects;
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_class");
@@ -37,24 +37,27 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         let relation = PgClassRow { oid, name, namespace, kind: "S", column_count: 3, ..PgClassRow::default() };
         push_relation(&mut rows, &PgClassRow { persistence, ..relation });
     }
-    for user_objects::View { object: view, columns, options, .. } in user_objects::views(snapshot)? {
-        let namespace = oids::schema_of(snapshot, &view.schema);
-        let (oid, name, columns) = (oids::view(view.id), &view.name, columns.len());
-        let persistence = persistence(&view.schema, None);
-        let relation = PgClassRow { oid, name, namespace, kind: "v", column_count: columns, ..PgClassRow::default() };
-        let has_triggers = snapshot.users_of(view.id).any(|dependent| dependent.kind == pg::ObjectKind::Trigger);
+    for own in user_objects::relations(snapshot)? {
+        let (is_view, options) = (own.view.is_some(), own.options.join(","));
+        let object = pg::oids::object_of(own.oid).and_then(|id| snapshot.object(id));
+        let mut users = object.iter().flat_map(|object| snapshot.users_of(object.id));
         push_relation(
             &mut rows,
             &PgClassRow {
-                persistence,
-                has_triggers,
-                has_rules: true,
-                options: Some(&*options.join(",")).filter(|all| !all.is_empty()),
-                ..relation
+                oid: own.oid,
+                name: &own.name,
+                namespace: own.namespace,
+                kind: if is_view { "v" } else { "c" },
+                column_count: own.columns.len().max(own.last_attribute as usize),
+                persistence: object.and_then(|object| persistence(&object.schema, None)),
+                has_triggers: is_view && users.any(|user| user.kind == pg::ObjectKind::Trigger),
+                has_rules: is_view,
+                options: Some(&*options).filter(|all| !all.is_empty()),
+                ..PgClassRow::default()
             },
         );
+        rows.amend(&[("reltype", oid(own.row_type))]);
     }
-    rows.extend(user_objects::of_types(snapshot, &rows, "pg_class")?);
     rows.extend(SYSTEM.clone());
     Ok(rows)
 }
@@ -115,7 +118,7 @@ fn push_relation(rows: &mut SystemTable, relation: &PgClassRow<'_>) {
         ),
         ("relowner", oid(oids::OWNER)),
         ("relam", oid(relation.access_method)),
-        ("relfilenode", oid(if matches!(relation.kind, "v" | "I") { 0 } else { relation.oid })),
+        ("relfilenode", oid(if matches!(relation.kind, "v" | "I" | "c") { 0 } else { relation.oid })),
         ("reltablespace", oid(0)),
         ("relpages", int4(0)),
         ("reltuples", Datum::Float4(-1.0)),
@@ -165,7 +168,10 @@ static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
             },
         );
         let has_index = super::system_indexes::ALL.iter().any(|index| index.table.oid == relation.oid);
-        rows.amend(&[("reltype", oid(pg_type::row_type(relation))), ("relhasindex", truth(has_index))]);
+        rows.amend(&[
+            ("reltype", oid(pg::catalog::builtin::system_row_type(relation.oid))),
+            ("relhasindex", truth(has_index)),
+        ]);
         if relation.schema == PG_CATALOG {
             rows.amend(&[("relreplident", text("n"))]);
         }
@@ -194,7 +200,9 @@ static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
 
 /// Returns the table's expiration expression as an element of the array literal of `reloptions`.
 fn ttl_option(snapshot: &CatalogSnapshot, table: &TableDescriptor) -> Option<String> {
-    let expression = snapshot.without_aliases(table.ttl_expression()?).replace('\\', "\\\\").replace('"', "\\\"");
+    let (text, schemas) = (table.ttl_expression()?, Vec::from_iter(snapshot.searched().schemas().map(str::to_owned)));
+    let shown = snapshot.shown_expression(table, (pg::binding::TextKind::Expression, text), &schemas, false);
+    let expression = shown.as_deref().unwrap_or(text).replace('\\', "\\\\").replace('"', "\\\"");
     Some(format!("\"{}={expression}\"", catalog::descriptor::ttl::EXPIRATION_EXPRESSION))
 }
 

@@ -1,7 +1,7 @@
 //! `pg_constraint`: the constraints of tables and domains, and constraint triggers.
 
 use catalog::{
-    CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor, analyzer_catalog,
+    CatalogSnapshot, ForeignKeyDescriptor, Table, TableDescriptor,
     dependency::partition_members,
     descriptor::{PRIMARY_INDEX, TemporalKey, annotation::AnnotationKind, foreign_key::Deferral},
     error::SqlResult,
@@ -12,7 +12,9 @@ use catalog::{
     types::Datum,
 };
 
-use crate::{builtin, functions::expression_placeholder, objects::user_objects};
+use pg::catalog::{Catalog, Trigger};
+
+use crate::{functions::expression_placeholder, objects::user_objects};
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_constraint");
@@ -54,10 +56,41 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             push_foreign_key(&mut rows, snapshot, constraint.child, table, &key, Some(constraint.parent_id));
         }
     }
-    let triggers = snapshot.of_kind(pg::ObjectKind::Trigger).map(|trigger| trigger.id);
-    rows.extend(builtin::rows_of(&analyzer_catalog::groups(triggers, snapshot)?, &rows, "pg_constraint")?);
-    rows.extend(user_objects::of_types(snapshot, &rows, "pg_constraint")?);
+    push_object_constraints(&mut rows, snapshot)?;
     Ok(rows)
+}
+
+/// Adds the constraints of constraint triggers and of domains.
+fn push_object_constraints(rows: &mut SystemTable, snapshot: &CatalogSnapshot) -> SqlResult<()> {
+    for (trigger, _) in
+        user_objects::rows::<Trigger>(snapshot)?.iter().flat_map(|own| snapshot.with_trigger_copies(own))
+    {
+        let Some((constraint, table)) = trigger.constraint.zip(Catalog::relation(snapshot, trigger.relation)) else {
+            continue;
+        };
+        push_common(rows, (constraint.oid, &trigger.name), table.namespace, table.oid, "t");
+        rows.amend(&[
+            ("condeferrable", truth(constraint.is_deferrable)),
+            ("condeferred", truth(constraint.is_deferred)),
+        ]);
+        rows.amend(&[("conislocal", truth(true)), ("coninhcount", int2(0)), ("connoinherit", truth(true))]);
+    }
+    for domain in user_objects::types(snapshot)? {
+        for constraint in domain.domain().iter().flat_map(|domain| &domain.constraints) {
+            let condition = constraint.check.as_ref().map(|_| text(expression_placeholder(constraint.oid)));
+            push_common(
+                rows,
+                (constraint.oid, &constraint.name),
+                domain.namespace,
+                0,
+                if condition.is_some() { "c" } else { "n" },
+            );
+            rows.amend(&[("contypid", oid(domain.oid)), ("convalidated", truth(constraint.is_validated))]);
+            rows.amend(&[("conislocal", truth(true)), ("coninhcount", int2(0)), ("connoinherit", truth(false))]);
+            rows.amend(&[("conbin", condition.unwrap_or(Datum::Null))]);
+        }
+    }
+    Ok(())
 }
 
 /// Adds a row for a valid and immediate constraint of `table`, with this oid and name. The caller adds the columns
@@ -69,12 +102,16 @@ fn push_constraint(
     (id, name): (u32, &String),
     kind: &str,
 ) {
+    push_common(rows, (id, name), oids::schema_of(snapshot, &table.schema), oids::of(table.id), kind);
+}
+
+fn push_common(rows: &mut SystemTable, (id, name): (u32, &String), namespace: u32, relation: u32, kind: &str) {
     rows.push(&[
         ("oid", oid(id)),
         ("conname", text(name)),
-        ("connamespace", oid(oids::schema_of(snapshot, &table.schema))),
+        ("connamespace", oid(namespace)),
         ("contype", text(kind)),
-        ("conrelid", oid(oids::of(table.id))),
+        ("conrelid", oid(relation)),
     ]);
     rows.amend(&["convalidated", "conenforced"].map(|column| (column, truth(true))));
     rows.amend(&["condeferrable", "condeferred", "conperiod"].map(|column| (column, truth(false))));

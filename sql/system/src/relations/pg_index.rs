@@ -1,7 +1,5 @@
 //! `pg_index`: the details of indexes that `pg_class` lacks.
 
-use std::sync::Arc;
-
 use catalog::{
     CatalogSnapshot, TableDescriptor,
     descriptor::annotation::{AnnotationKind, WHOLE},
@@ -13,10 +11,10 @@ use catalog::{
     toast::ToastTable,
     types::Datum,
 };
-use pg::ShownExpression;
+use pg::binding::TextKind;
 
 use super::opclasses;
-use crate::functions::FORMS;
+use crate::functions::{condition_placeholder, expression_placeholder};
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_index");
@@ -57,26 +55,20 @@ fn collation(snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &Index<
         return table.collation_of(column);
     }
     let derived = || {
-        let expr = &index.on_expressions?.keys.get(at)?.expr;
-        let sql = format!("SELECT ({expr}) FROM {}.{}", pg::quoted(&table.schema), pg::quoted(&table.name));
-        let mut names = Arc::unwrap_or_clone(catalog::analyzer_catalog::of_table(table, snapshot).ok()?);
-        names.add_aliases(&sql).ok()?;
-        let (parsed, session_snapshot) =
-            (pg::parse(&sql).ok()?.pop()?, pg::SessionSnapshot::without_path().with_markers(&sql));
-        pg::Statement::new(&parsed, Arc::new(names), &[], false, &session_snapshot).ok()?.collation(0)
+        let key = &index.on_expressions?.keys.get(at)?.expr;
+        Some(snapshot.analyze_stored(table, (TextKind::Expression, key)).ok()?.first()?.collation)
     };
     match oids::collation_of(key.column_type.pg_type) {
         0 => 0,
-        of_type => derived().map_or(of_type, |collation| collation.oid),
+        of_type => derived().unwrap_or(of_type),
     }
 }
 
 fn push_index(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescriptor, index: &Index<'_>) {
     let keys = || index.columns.iter().filter_map(|column| Some((column.column_type.pg_type, column.key.as_ref()?)));
-    let deparsed = index.on_expressions.map(|on_expressions| indexes::shown(snapshot, table, on_expressions));
-    let expression_datum = |expression: Option<&ShownExpression>| {
-        expression.map_or(Datum::Null, |deparsed| text(format!("{}{FORMS}{}", deparsed.plain, deparsed.pretty)))
-    };
+    let placeholder =
+        |is_present: bool, make: fn(u32) -> String| if is_present { text(make(index.oid)) } else { Datum::Null };
+    let has_predicate = index.on_expressions.is_some_and(|own| own.predicate.is_some());
     let id = table.index_id(index.name).unwrap_or_default();
     let is_chosen =
         |topic| truth(table.annotation(topic, WHOLE).is_some_and(|annotation| annotation.parse() == Ok(index.oid)));
@@ -106,7 +98,7 @@ fn push_index(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
             format_vector(keys().map(|(pg_type, key)| opclasses::key_opclass_oid(snapshot, index, pg_type, key))),
         ),
         ("indoption", format_vector(keys().map(|(_, key)| u32::from(key.descending) + 2 * u32::from(key.nulls_first)))),
-        ("indexprs", expression_datum(deparsed.as_ref().and_then(|deparsed| deparsed.expressions.as_ref()))),
-        ("indpred", expression_datum(deparsed.as_ref().and_then(|deparsed| deparsed.predicate.as_ref()))),
+        ("indexprs", placeholder(index.columns.iter().any(|column| column.number == 0), expression_placeholder)),
+        ("indpred", placeholder(has_predicate, condition_placeholder)),
     ]);
 }

@@ -8,7 +8,7 @@ use catalog::{
     oids,
     system_table::{SystemTable, int4, oid, truth},
 };
-use pg::dependencies::PG_CLASS;
+use pg::catalog::PG_CLASS;
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_inherits");

@@ -1,22 +1,20 @@
 //! The rows of `pg_rewrite`: the `_RETURN` rules of views, and the rules from CREATE RULE.
 
 use catalog::{
-    CatalogSnapshot, Object, analyzer_catalog,
+    CatalogSnapshot, Object,
     error::SqlResult,
     name::PG_CATALOG,
     oids,
     system_table::{SystemTable, oid, text, truth},
 };
-use pg::ObjectKind;
+use pg::{ObjectKind, catalog::Rule};
 
 use crate::objects::user_objects;
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_rewrite");
     let has_query = |object: &&Object| matches!(object.kind, ObjectKind::View | ObjectKind::Query);
-    let groups = analyzer_catalog::groups(snapshot.objects().filter(has_query).map(|view| view.id), snapshot)?;
-    let members = groups.iter().flat_map(|group| group.ids.iter().map(move |id| (*id, &group.kept.names)));
-    for (view, names) in members.filter_map(|(id, names)| Some((snapshot.object(id)?, names))) {
+    for view in snapshot.objects().filter(has_query) {
         rows.push(&[
             ("oid", oid(oids::rule(view.id))),
             ("rulename", text("_RETURN")),
@@ -24,19 +22,19 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
             ("ev_type", text("1")),
             ("ev_enabled", text("O")),
             ("is_instead", truth(true)),
-            ("ev_action", text(query_tree(snapshot, &names.origins_of_view(view.id)))),
+            ("ev_action", text(query_tree(&snapshot.origins_of(view.id)?))),
             ("ev_qual", text("<>")),
         ]);
     }
-    for rule in user_objects::rules(snapshot)? {
+    for rule in user_objects::rows::<Rule>(snapshot)? {
         let object = pg::oids::object_of(rule.oid).and_then(|id| snapshot.object(id));
         rows.push(&[
             ("oid", oid(rule.oid)),
             ("rulename", text(&rule.name)),
             ("ev_class", oid(rule.relation)),
-            ("ev_type", text(rule.event.to_string())),
+            ("ev_type", text(char::from(rule.event as u8).to_string())),
             ("ev_enabled", text(object.map_or("O", |rule| snapshot.rule_state(rule)))),
-            ("is_instead", truth(rule.instead)),
+            ("is_instead", truth(rule.is_instead)),
             ("ev_qual", text("<>")),
         ]);
     }
@@ -44,18 +42,10 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
 }
 
 /// Returns a view's query in PostgreSQL's node format, reduced to the origin of each output column. PostgREST reads
-/// these origins to find the keys behind views. `origins` has a relation's oid and a position among its visible
-/// columns, counted from 1.
-fn query_tree(snapshot: &CatalogSnapshot, origins: &[Option<(u32, i16)>]) -> String {
-    let column = |(relation, position): (u32, i16)| {
-        let at = usize::try_from(position - 1).ok()?;
-        match pg::oids::id_of(relation).and_then(|id| snapshot.by_id(id)) {
-            Some(table) => Some((relation, table.visible().nth(at)?.1.id)),
-            None => snapshot.object(pg::oids::object_of(relation)?).map(|_| (relation, at as u32 + 1)),
-        }
-    };
+/// these origins to find the keys behind views. `origins` has a relation's oid and a column's `attnum`.
+fn query_tree(origins: &[Option<(u32, i16)>]) -> String {
     let entry = |(number, origin): (u32, &Option<(u32, i16)>)| {
-        let (table, column) = origin.and_then(column).unwrap_or_default();
+        let (table, column) = origin.unwrap_or_default();
         format!("{{TARGETENTRY :resno {number} :resorigtbl {table} :resorigcol {column} :resjunk false}}")
     };
     let entries = Vec::from_iter((1..).zip(origins).map(entry));

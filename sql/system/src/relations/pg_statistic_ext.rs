@@ -1,31 +1,46 @@
 //! `pg_statistic_ext`: the objects of CREATE STATISTICS.
 
-use catalog::{CatalogSnapshot, analyzer_catalog, error::SqlResult, name::PG_CATALOG, system_table::SystemTable};
-use pg::{ObjectKind, Value};
+use analyzer::{
+    Place,
+    deparse::{Deparser, Rows},
+};
+use catalog::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, oids::OWNER, system_table::SystemTable};
+use pg::catalog::Statistics;
 
-use crate::builtin;
-
-const NAME: &str = "pg_statistic_ext";
+use crate::{
+    objects::user_objects,
+    row::{array, row, vector},
+};
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    let mut table = SystemTable::of(PG_CATALOG, NAME);
-    let groups = analyzer_catalog::groups(snapshot.of_kind(ObjectKind::Statistics).map(|object| object.id), snapshot)?;
-    let mut rows = builtin::rows_of(&groups, &table, NAME)?;
-    let (Some(relation), Some(keys)) = (table.place("stxrelid"), table.place("stxkeys")) else { return Ok(table) };
+    let mut table = SystemTable::of(PG_CATALOG, "pg_statistic_ext");
     // The pg_dump of PostgreSQL 15 would read NULL, the default target, as 0.
-    let target = table.place("stxstattarget").filter(|_| pg::dialect::is_postgres15());
-    for row in &mut rows {
-        if let Some(at) = target.filter(|at| row[*at].is_null()) {
-            row[at] = Value::Int2(-1);
-        }
-        // The analyser numbers only the visible columns, but `attnum` also counts the dropped ones.
-        let stored = row[relation].as_oid().and_then(pg::oids::id_of).and_then(|id| snapshot.by_id(id));
-        let (Some(stored), Value::Array(numbers)) = (stored, &mut row[keys]) else { continue };
-        for number in numbers.values.iter_mut().flatten() {
-            let column = number.as_i64().and_then(|number| stored.visible().nth(usize::try_from(number - 1).ok()?));
-            column.into_iter().for_each(|(_, column)| *number = Value::Int2(column.id as i16));
-        }
+    let default_target = pg::dialect::is_postgres15().then_some(-1);
+    for own in user_objects::rows::<Statistics>(snapshot)? {
+        let mut keys = user_objects::column_numbers(snapshot, own.relation, &own.columns);
+        keys.sort_unstable();
+        let expressions = (!own.expressions.is_empty()).then(|| crate::functions::expression_placeholder(own.oid));
+        let (target, kinds) = (own.target.or(default_target), array(own.kinds.iter().copied()));
+        table.extend(vec![row![
+            own.oid,
+            own.relation,
+            &own.name,
+            own.namespace,
+            OWNER,
+            vector(keys),
+            target,
+            kinds,
+            expressions
+        ]]);
     }
-    table.extend(rows);
     Ok(table)
+}
+
+/// Returns the texts of a statistics object's expressions.
+pub(crate) fn expressions(snapshot: &CatalogSnapshot, own: &Statistics) -> SqlResult<Vec<String>> {
+    let (catalog, session) = (snapshot.shared(), snapshot.display_settings());
+    let deparser = Deparser::display(&catalog, &session, false);
+    let shown =
+        |sql| Ok(deparser.stored_expression(sql, Place::StatisticsExpression, Rows::Table(own.relation), None)?);
+    own.expressions.iter().map(shown).collect()
 }

@@ -1,33 +1,50 @@
 //! `pg_trigger`: triggers, their copies on partitions, and the internal triggers of constraints.
 
 use catalog::{
-    CatalogSnapshot, analyzer_catalog,
+    CatalogSnapshot,
     descriptor::foreign_key::Deferral,
     error::SqlResult,
     name::PG_CATALOG,
     oids,
     system_table::{SystemTable, int2, oid, text, truth},
 };
-use pg::{ObjectKind, Value};
+use pg::{Value, catalog::Trigger};
 
 use super::internal_triggers;
-use crate::builtin;
+use crate::{
+    functions::condition_placeholder,
+    objects::user_objects,
+    row::{row, vector},
+};
 
 pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_trigger");
-    let groups = analyzer_catalog::groups(snapshot.of_kind(ObjectKind::Trigger).map(|trigger| trigger.id), snapshot)?;
-    rows.extend(builtin::rows_of(&groups, &rows, "pg_trigger")?);
-    let (Some(relation), Some(columns)) = (rows.place("tgrelid"), rows.place("tgattr")) else { return Ok(rows) };
-    // The PostgreSQL emulation (crate `pg`) numbers only the visible columns. Convert those numbers to `attnum`, which
-    // has gaps for dropped columns.
-    for row in rows.rows_mut() {
-        let table = row[relation].as_oid().and_then(pg::oids::id_of).and_then(|id| snapshot.by_id(id));
-        let (Some(table), Value::Array(places)) = (table, &mut row[columns]) else { continue };
-        for place in places.values.iter_mut().flatten() {
-            if let Some((_, column)) = place.as_i64().and_then(|place| table.visible().nth(place as usize - 1)) {
-                *place = Value::Int2(column.id as i16);
-            }
-        }
+    for (trigger, parent) in
+        user_objects::rows::<Trigger>(snapshot)?.iter().flat_map(|own| snapshot.with_trigger_copies(own))
+    {
+        let constraint = trigger.constraint.unwrap_or_default();
+        let arguments = trigger.arguments.iter().flat_map(|argument| argument.bytes().chain([0]));
+        rows.extend(vec![row![
+            trigger.oid,
+            trigger.relation,
+            parent,
+            &trigger.name,
+            trigger.function,
+            trigger.flags,
+            trigger.enabled,
+            false,
+            constraint.referenced,
+            0u32,
+            constraint.oid,
+            constraint.is_deferrable,
+            constraint.is_deferred,
+            trigger.arguments.len() as i16,
+            vector(user_objects::column_numbers(snapshot, trigger.relation, &trigger.columns)),
+            Value::Bytea(arguments.collect()),
+            trigger.condition.as_ref().map(|_| condition_placeholder(trigger.oid)),
+            trigger.old_table.as_ref(),
+            trigger.new_table.as_ref(),
+        ]]);
     }
     push_internal(&mut rows, snapshot);
     Ok(rows)

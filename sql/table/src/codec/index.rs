@@ -25,20 +25,20 @@ mod exclusion;
 
 use std::sync::Arc;
 
+use analyzer::deparse::{Deparser, Rows};
 use bytes::{BufMut, Bytes, BytesMut};
 use catalog::{
     TableDescriptor,
-    descriptor::{
-        ExpressionIndex, IndexColumn, IndexDescriptor, IndexEntryKind, KeyOrder, PRIMARY_INDEX, PUBLIC_SCHEMA,
-    },
+    binding::Clause,
+    descriptor::{ExpressionIndex, IndexColumn, IndexDescriptor, IndexEntryKind, KeyOrder, PRIMARY_INDEX},
     error::{SqlError, SqlResult, SqlState},
     foreign_key::Deferral,
-    name::quoted,
     types::{ColumnType, Datum, PgType, values},
 };
 use pg::extensions::vector_index::VectorIndex;
 use pg::spatial_index::SpatialKey;
 use pg::tree::{BoolOp, Expr, ExprKind};
+use pg::{SessionSnapshot, binding::TextKind};
 use proto::{
     KeyRange,
     keyspace::{PREFIX_LEN, SQL_KEYSPACE, index_prefix, index_range},
@@ -731,13 +731,15 @@ impl IndexCodec {
 /// Formats an index expression for messages: in parentheses, unless it is a column or a function call. Functions
 /// outside `public` are schema-qualified.
 fn label(text: &str, table: &TableDescriptor) -> String {
-    let is_column = pg::binding::columns_of(text).iter().any(|name| quoted(name) == text);
-    let display_text = pg::aliases::remove(text, |id| {
-        let function =
-            table.family.callable.objects().iter().find(|object| object.id == id && object.schema != PUBLIC_SCHEMA);
-        function.map_or_else(String::new, |function| format!("{}.", quoted(&function.schema)))
-    });
-    if is_column || pg::binding::called_function(text).is_some() { display_text } else { format!("({display_text})") }
+    let shown = || {
+        let (clause, stored) = (Clause::of_kind(TextKind::Expression), SessionSnapshot::without_path());
+        let (catalog, exprs) = table.family.callable.catalog().analyze_clause(table, clause, text, &stored).ok()?;
+        let (expr, rows, reader) =
+            (exprs.first()?, Rows::Table(pg::oids::oid_of(table.id)), SessionSnapshot::default());
+        let deparser = Deparser::display(&catalog, &reader, true);
+        if expr.as_var().is_some() { deparser.expression(expr, rows) } else { deparser.key(expr, rows) }.ok()
+    };
+    shown().unwrap_or_else(|| text.to_owned())
 }
 
 fn corrupt(description: &str) -> SqlError {

@@ -8,16 +8,14 @@
 //! The entries have no useful order. They are what the stores build their graphs from (`kv::graphs`), and what an exact
 //! search reads.
 
+use analyzer::ddl::CreateIndex;
 use bytes::Bytes;
 use catalog::{
     descriptor::ExpressionIndex,
     error::{SqlError, SqlResult, SqlState},
     types::{ColumnType, Datum},
 };
-use pg::{
-    ddl::CreateIndex,
-    extensions::vector_index::{VectorIndex, VectorIndexClauses},
-};
+use pg::extensions::vector_index::{VectorIndex, VectorIndexClauses};
 
 /// The format version of an entry's value. It differs from that of other indexes, whose values may hold a row key.
 const VERSION: u8 = 50;

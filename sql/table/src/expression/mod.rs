@@ -10,16 +10,22 @@ use std::{
     sync::{Arc, LazyLock},
 };
 
+use analyzer::{
+    Analyzer, Coercion, Place,
+    table::{called_function, volatility},
+};
 use catalog::{
     CatalogSnapshot, ColumnDescriptor, ReferencedRoutines, TableDescriptor,
-    analyzer_catalog::{self, new_column},
+    binding::Clause,
     descriptor::CheckDescriptor,
-    error::{SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult},
     name::quoted,
     types::{ColumnType, Datum, FormatSettings, PgType, values},
 };
 use pg::{
-    AnalyzerCatalog, Host, NoHost, Runtime, SessionSnapshot, Statement, Value,
+    NoHost, Runtime, SessionSnapshot, Value,
+    binding::TextKind,
+    catalog::{Attribute, Catalog, Relation, StoredSql},
     collation::Collator,
     eval::{self, ColumnId, RowEnvironment, Scalar},
     oid,
@@ -27,13 +33,6 @@ use pg::{
 };
 
 pub mod virtual_columns;
-
-/// The name of a dummy table. Analysing an INSERT of an expression into this table makes the SQL analyser add the
-/// assignment cast to the expression.
-const ASSIGNED: &str = "assigned to";
-
-/// The id of the dummy table `ASSIGNED`. No user table has this id.
-const ASSIGNED_ID: u32 = 499_999_999;
 
 /// `pg_attribute.attnum` of `tableoid`.
 const TABLE_OID: i16 = -6;
@@ -59,13 +58,13 @@ impl Evaluator for FormatSettings {
         if !session_snapshot.user.has_search_path {
             session_snapshot.schemas.clone_from(&expression.body_path);
         }
-        expression.compute(registers, &session_snapshot, &NoHost)
+        expression.compute(registers, &Runtime::new(&session_snapshot, &expression.catalog, &NoHost))
     }
 }
 
 impl Evaluator for Runtime<'_> {
     fn evaluate(&self, expression: &Expression, registers: &[Value]) -> SqlResult<Value> {
-        expression.compute(registers, self.session_snapshot, self.host())
+        expression.compute(registers, self)
     }
 }
 
@@ -75,21 +74,11 @@ impl<E: Evaluator + ?Sized> Evaluator for &E {
     }
 }
 
-/// Runs `work`, which evaluates several expressions for each of many rows. Outside a running statement, each change
-/// between two expressions would register their types with the thread again.
-pub async fn with_retained_types<T>(work: impl Future<Output = SqlResult<T>>) -> SqlResult<T> {
-    let (names, mut work) = (Arc::new(ReferencedRoutines::default().names()?), std::pin::pin!(work));
-    std::future::poll_fn(|context| {
-        let _statement = Runtime::new(&DEFAULT_FACTS, &names, &NoHost);
-        work.as_mut().poll(context)
-    })
-    .await
-}
-
 /// A compiled SQL expression. It reads the columns of one table row, or no columns at all, as a default does.
 pub struct Expression {
     scalar: Scalar,
-    analyzer_catalog: Arc<AnalyzerCatalog>,
+    /// A catalog with the types and functions that the expression uses.
+    catalog: Arc<dyn Catalog>,
     /// The columns that the expression reads, by ascending position.
     input_columns: Vec<(usize, ColumnType)>,
     result_type: ColumnType,
@@ -111,95 +100,72 @@ impl fmt::Debug for Expression {
     }
 }
 
-/// Analyses a statement that was built around a stored expression, such as a default or a check. The names in that
-/// expression were already resolved when it was defined.
-fn analyze_statement(sql: &str, mut names: AnalyzerCatalog) -> SqlResult<Statement> {
-    let parsed = pg::parse(sql)?.pop().ok_or_else(|| SqlError::syntax("syntax error at end of input"))?;
-    names.add_aliases(sql)?;
-    let session = pg::SessionSnapshot::without_path().with_markers(sql);
-    Ok(Statement::with_needed_types(&parsed, Arc::new(names), &[], false, &session)?)
+/// Analyses one stored expression of `table` in `catalog`. Returns the catalog with the table, and the tree as written.
+fn analyze(
+    catalog: &CatalogSnapshot,
+    table: &TableDescriptor,
+    clause: Clause<'_>,
+    text: &str,
+) -> SqlResult<(Arc<dyn Catalog>, Expr)> {
+    let (catalog, mut exprs) = catalog.analyze_clause(table, clause, text, &SessionSnapshot::without_path())?;
+    Ok((catalog, exprs.pop().ok_or_else(|| SqlError::syntax("syntax error at end of input"))?))
 }
 
-fn build_select(text: &str, table: &TableDescriptor) -> String {
-    format!("SELECT ({text}) FROM {}.{}", quoted(&table.schema), quoted(&table.name))
+fn assignment(column: &ColumnDescriptor) -> Clause<'_> {
+    Clause { column: &column.name, ..Clause::of_kind(column.assignment()) }
 }
 
-/// Builds the statement that assigns an expression over the rows of `table` to the column of [`ASSIGNED`].
-pub(crate) fn build_assignment(text: &str, table: &TableDescriptor) -> String {
-    format!("INSERT INTO public.{} {}", quoted(ASSIGNED), build_select(text, table))
-}
-
-/// Analyses `sql`, which may read `table` and write `column` of [`ASSIGNED`].
-pub(crate) fn analyze_over_row(
-    sql: &str,
-    callable: &ReferencedRoutines,
-    table: Option<&TableDescriptor>,
-    column: Option<&ColumnDescriptor>,
-) -> SqlResult<Statement> {
-    let mut names = callable.names()?;
-    if let Some(table) = table {
-        let columns = Vec::from_iter(table.visible().map(|(_, column)| new_column(column)));
-        names.add_table(table.id, (&table.schema, &table.name), &columns, &[])?;
-        analyzer_catalog::add_collations(&mut names, table);
-    }
-    if let Some(column) = column {
-        names.add_table(ASSIGNED_ID, ("public", ASSIGNED), &[new_column(column)], &[])?;
-    }
-    callable.add_relations(&mut names)?;
-    analyze_statement(sql, names)
-}
-
-fn result_type(statement: &Statement) -> SqlResult<ColumnType> {
-    let (oid, type_mod) = statement.columns().first().map(|column| (column.oid, column.type_mod)).unwrap_or_default();
-    let pg_type = PgType::from_oid(oid)
-        .ok_or_else(|| SqlError::unsupported(format!("a stored expression of type {}", pg::types::shown(oid))))?;
-    Ok(ColumnType { pg_type, type_mod })
+fn result_type(expr: &Expr) -> SqlResult<ColumnType> {
+    let pg_type = PgType::from_oid(if expr.ty == oid::UNKNOWN { oid::TEXT } else { expr.ty });
+    let pg_type = pg_type
+        .ok_or_else(|| SqlError::unsupported(format!("a stored expression of type {}", pg::types::shown(expr.ty))))?;
+    Ok(ColumnType { pg_type, type_mod: expr.typmod })
 }
 
 impl Expression {
-    /// Compiles `sql`, which computes one value from a row of `table`. With `column`, it writes that column of
-    /// [`ASSIGNED`], so that the value gets the assignment cast to the column's type.
+    /// Compiles a tree as it is written, which may read the row of `table` and has the type of `column`.
     fn new(
-        sql: &str,
+        (catalog, written): (Arc<dyn Catalog>, Expr),
         callable: &ReferencedRoutines,
         table: Option<&TableDescriptor>,
         column: Option<&ColumnDescriptor>,
     ) -> SqlResult<Self> {
-        let statement = analyze_over_row(sql, callable, table, column)?;
-        let output_type = column.map_or_else(|| result_type(&statement), |column| Ok(column.column_type))?;
-        let (mut expr, mut reads) = (single_target_expr(&statement)?, BTreeMap::new());
+        let session = SessionSnapshot::without_path();
+        let _current = Runtime::for_analysis(&session, &catalog);
+        let result_type = column.map_or_else(|| result_type(&written), |column| Ok(column.column_type))?;
+        let (declared, collation) = (volatility(&*catalog, &written)?, catalog.collation(written.collation));
+        let has_collation_conflict =
+            written.collation == 0 && catalog.type_of(written.ty).is_some_and(|row| row.collation != 0);
+        let mut expr = Analyzer::new(&catalog, &session).finish_expression(written)?;
         if let Some(table) = table.filter(|table| table.has_virtual_columns()) {
             virtual_columns::expand(&mut expr, table)?;
         }
-        statement.recall_functions();
-        let volatility = match statement.is_volatile() {
-            true => Volatility::Volatile,
-            false if is_immutable(&expr) => Volatility::Immutable,
-            false => Volatility::Stable,
+        let volatility = match declared {
+            pg::catalog::Volatility::Volatile => Volatility::Volatile,
+            _ if is_immutable(&expr) => Volatility::Immutable,
+            _ => Volatility::Stable,
         };
-        let volatility = volatility.max(tree::default_argument_volatility(&expr));
-        let checks_domain =
-            expr.find(0, &mut |part, _| matches!(part.kind, ExprKind::CoerceToDomain(..)).then_some(())).is_some();
-        let calls_users = statement.calls_users();
-        let mut bound = Ok(());
+        let is_of_user =
+            |function: u32| pg::oids::object_of(function).is_some() && !pg::extensions::is_native(function);
+        let calls_users = expr.find_local(&|part| called_function(part).is_some_and(is_of_user)).is_some();
+        let checks_domain = expr.find_local(&|part| matches!(part.kind, ExprKind::CoerceToDomain(..))).is_some();
+        let (mut bound, mut reads) = (Ok(()), BTreeMap::new());
         expr.each_mut(0, &mut |part, _| {
             bind_column(part, table, &mut reads).map_err(|error| bound = Err(error)).unwrap_or(true)
         });
         bound?;
+        let is_constant = volatility == Volatility::Immutable && declared == pg::catalog::Volatility::Immutable;
         let mut expression = Expression {
             scalar: Scalar::new(expr),
-            analyzer_catalog: Arc::clone(statement.names()),
+            catalog: Arc::clone(&catalog),
             input_columns: reads.into_iter().collect(),
-            result_type: output_type,
-            collator: statement.collation(0).and_then(|collation| collation.collator),
-            has_collation_conflict: statement.has_collation_conflict(0),
+            result_type,
+            collator: collation.and_then(|collation| collation.rules.collator),
+            has_collation_conflict,
             body_path: callable.body_path(),
             volatility,
             calls_users,
-            is_self_contained: volatility == Volatility::Immutable
-                && !statement.is_mutable()
-                && !calls_users
-                && !checks_domain,
+            is_self_contained: is_constant && !calls_users && !checks_domain,
         };
         if expression.is_self_contained {
             expression.scalar = Scalar::new(expression.fold_constants(pg::fold::expression));
@@ -207,44 +173,61 @@ impl Expression {
         Ok(expression)
     }
 
-    /// Compiles a column's DEFAULT, including the assignment cast to the column's type.
+    /// Compiles a column's DEFAULT, including the assignment cast to the column's type. The text `DEFAULT` stands for
+    /// the default of that type.
     pub fn default(text: &str, column: &ColumnDescriptor, callable: &ReferencedRoutines) -> SqlResult<Self> {
-        let sql = format!("INSERT INTO public.{} VALUES ({text})", quoted(ASSIGNED));
-        Self::new(&sql, callable, None, Some(column)).map_err(|error| match error.sqlstate {
-            SqlState::DATATYPE_MISMATCH => {
-                let message = error.message.replacen(" but expression is of", " but default expression is of", 1);
-                SqlError::new(error.sqlstate, message).with_hint("You will need to rewrite or cast the expression.")
-            }
-            _ => error,
-        })
+        Self::default_in(&callable.catalog(), text, column, callable)
+    }
+
+    /// Like [`Self::default`], for a default that may look up any sequence of `catalog` by name when it is evaluated.
+    pub fn default_in(
+        catalog: &CatalogSnapshot,
+        text: &str,
+        column: &ColumnDescriptor,
+        callable: &ReferencedRoutines,
+    ) -> SqlResult<Self> {
+        let (catalog, session) = (catalog.shared(), SessionSnapshot::without_path());
+        let (ty, typmod) = (column.column_type.pg_type.oid(), column.column_type.type_mod);
+        let default = (text != "DEFAULT").then(|| StoredSql::expression(text));
+        let attribute = Attribute::new(&column.name, 1, ty, typmod, catalog.type_of(ty).map_or(0, |row| row.collation));
+        let table = Relation { columns: vec![Attribute { default, ..attribute }], ..Relation::default() };
+        let mut analyzer = Analyzer::new(&catalog, &session);
+        let value = match analyzer.column_default(&table, 1)? {
+            Some(value) => value,
+            None => analyzer
+                .coerce(Expr::null(oid::UNKNOWN), ty, typmod, Coercion::Assignment, None)?
+                .unwrap_or(Expr::null(ty)),
+        };
+        Self::new((Arc::clone(&catalog), value), callable, None, Some(column))
     }
 
     /// Compiles a CHECK condition over a table's rows. Fails with 42804 if it is not boolean.
     pub fn check(text: &str, table: &TableDescriptor) -> SqlResult<Self> {
-        let expression = Self::computed(text, table)?;
-        if expression.result_type.pg_type != PgType::Bool {
-            let message = format!(
-                "argument of CHECK must be type boolean, not type {}",
-                expression.result_type.pg_type.sql_name()
-            );
-            return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
-        }
-        Ok(expression)
+        let callable = &table.family.callable;
+        Self::new(analyze(&callable.catalog(), table, Clause::new(Place::Check), text)?, callable, Some(table), None)
     }
 
     /// Compiles an expression of any type over a table's rows.
     pub fn computed(text: &str, table: &TableDescriptor) -> SqlResult<Self> {
-        Self::new(&build_select(text, table), &table.family.callable, Some(table), None)
+        let (callable, clause) = (&table.family.callable, Clause::of_kind(TextKind::Expression));
+        Self::new(analyze(&callable.catalog(), table, clause, text)?, callable, Some(table), None)
+    }
+
+    /// Compiles a stored expression over a table's rows, which may use any object of `catalog`.
+    pub fn in_catalog(sql: &StoredSql, table: &TableDescriptor, catalog: &CatalogSnapshot) -> SqlResult<Self> {
+        let ((shared, relation), session) = (catalog.with_table(table)?, SessionSnapshot::without_path());
+        let analyze = |analyzer: &mut Analyzer<'_>| {
+            analyzer.table_expression(&relation, sql.node()?, Place::ColumnTransform, None)
+        };
+        let written = Analyzer::new(&shared, &session).stored(sql, analyze)?;
+        Self::new((shared, written), &catalog.callable([sql.text()].into_iter()), Some(table), None)
     }
 
     /// Returns the type of an expression over a table's rows, and whether it calls a function that is not IMMUTABLE.
     /// The expression may call user-defined functions.
     pub fn described(text: &str, table: &TableDescriptor, catalog: &CatalogSnapshot) -> SqlResult<(ColumnType, bool)> {
-        let sql = build_select(text, table);
-        let statement = analyze_statement(&sql, Arc::unwrap_or_clone(analyzer_catalog::of(&sql, catalog)?))?;
-        statement.recall_functions();
-        let of_defaults = tree::default_argument_volatility(&single_target_expr(&statement)?);
-        Ok((result_type(&statement)?, statement.is_mutable() || of_defaults != Volatility::Immutable))
+        let (catalog, expr) = analyze(catalog, table, Clause::of_kind(TextKind::Expression), text)?;
+        Ok((result_type(&expr)?, volatility(&*catalog, &expr)? != pg::catalog::Volatility::Immutable))
     }
 
     /// Returns the expression's result type.
@@ -265,17 +248,8 @@ impl Expression {
     /// Compiles an expression over a table's rows, with the assignment cast to `column`. Fails with 42804 if there is
     /// no such cast.
     pub fn assigned(text: &str, table: &TableDescriptor, column: &ColumnDescriptor) -> SqlResult<Self> {
-        let (target, callable) = (quoted(ASSIGNED), &table.family.callable);
-        Self::new(&build_assignment(text, table), callable, Some(table), Some(column)).or_else(|error| {
-            if error.sqlstate != SqlState::CANNOT_COERCE {
-                return Err(error);
-            }
-            // A row constructor can be cast to a composite type only where it is written, not as a query's column.
-            let (schema, name) = (quoted(&table.schema), quoted(&table.name));
-            let sql = format!("UPDATE public.{target} SET {target} = ({text}) FROM {schema}.{name}");
-            let column = ColumnDescriptor { name: ASSIGNED.to_owned(), ..column.clone() };
-            Self::new(&sql, callable, Some(table), Some(&column))
-        })
+        let callable = &table.family.callable;
+        Self::new(analyze(&callable.catalog(), table, assignment(column), text)?, callable, Some(table), Some(column))
     }
 
     /// Returns the expression after constant folding with `fold`, a function of [`pg::fold`]. If folding fails, returns
@@ -286,13 +260,13 @@ impl Expression {
     ) -> Expr {
         let (expr, session_snapshot) =
             (self.scalar.expr(), SessionSnapshot { schemas: self.body_path.clone(), ..SessionSnapshot::default() });
-        fold(expr.clone(), None, &Runtime::new(&session_snapshot, &self.analyzer_catalog, &NoHost))
+        fold(expr.clone(), None, &Runtime::new(&session_snapshot, &self.catalog, &NoHost))
             .unwrap_or_else(|_| expr.clone())
     }
 
-    /// Returns the types, functions and relations that the expression refers to.
-    pub fn names(&self) -> &Arc<AnalyzerCatalog> {
-        &self.analyzer_catalog
+    /// Returns a catalog with the types, functions and relations that the expression refers to.
+    pub fn catalog(&self) -> &Arc<dyn Catalog> {
+        &self.catalog
     }
 
     /// Whether the expression calls a user-defined function.
@@ -313,11 +287,6 @@ impl Expression {
     /// Whether the assignment cast to the expression's column is not IMMUTABLE.
     pub fn has_mutable_cast(&self) -> bool {
         tree::has_mutable_implicit_cast(self.scalar.expr())
-    }
-
-    /// Returns true if the expression has SQL/JSON whose result may depend on a setting.
-    pub fn has_mutable_json(&self) -> bool {
-        self.scalar.expr().find(0, &mut |part, _| eval::is_mutable_json(part).then_some(())).is_some()
     }
 
     /// Returns the positions of the columns that the expression reads. A virtual column counts as those that it reads.
@@ -343,7 +312,7 @@ impl Expression {
             registers.push(values::value(&row[*at], *column_type)?);
         }
         let value = match self.is_self_contained {
-            true => self.compute(&registers, &DEFAULT_FACTS, &NoHost)?,
+            true => self.compute(&registers, &Runtime::for_execution(&DEFAULT_FACTS, &self.catalog, &NoHost))?,
             false => evaluator.evaluate(self, &registers)?,
         };
         values::datum(value, self.result_type)
@@ -351,7 +320,7 @@ impl Expression {
 
     /// Returns a function that does what [`Expression::eval`] does. It sets up the evaluation only once for many rows.
     fn for_many_rows<'a>(&'a self, evaluator: &'a dyn Evaluator) -> impl FnMut(&[Datum]) -> SqlResult<Datum> {
-        let runtime = self.is_self_contained.then(|| Runtime::new(&DEFAULT_FACTS, &self.analyzer_catalog, &NoHost));
+        let runtime = self.is_self_contained.then(|| Runtime::for_execution(&DEFAULT_FACTS, &self.catalog, &NoHost));
         let mut registers = vec![Value::Null; self.input_columns.last().map_or(0, |(at, _)| at + 1)];
         move |row| {
             let Some(runtime) = &runtime else { return self.eval(row, evaluator) };
@@ -362,28 +331,9 @@ impl Expression {
         }
     }
 
-    fn compute(&self, registers: &[Value], session_snapshot: &SessionSnapshot, host: &dyn Host) -> SqlResult<Value> {
-        let runtime = Runtime::new(session_snapshot, &self.analyzer_catalog, host);
-        Ok(self.scalar.eval(&mut RowEnvironment::new(registers, &[], &runtime))?)
+    fn compute(&self, registers: &[Value], runtime: &Runtime<'_>) -> SqlResult<Value> {
+        Ok(self.scalar.eval(&mut RowEnvironment::new(registers, &[], runtime))?)
     }
-}
-
-/// Returns the expression that a single-column SELECT or INSERT computes. For INSERT … SELECT, that is the selected
-/// expression inside the INSERT's assignment cast.
-pub(crate) fn single_target_expr(statement: &Statement) -> SqlResult<Expr> {
-    let first = |query: &tree::Query| query.targets.first().map(|target| target.expr.clone());
-    let query = statement.query();
-    let mut expr = first(query).ok_or_else(|| SqlError::internal("an expression without a value"))?;
-    if let Some(selected) = query.relations.first().and_then(|relation| first(relation.subquery.as_deref()?)) {
-        expr.each_mut(0, &mut |part, _| {
-            let is_column = matches!(part.kind, ExprKind::Var(_));
-            if is_column {
-                part.clone_from(&selected);
-            }
-            is_column
-        });
-    }
-    Ok(expr)
 }
 
 /// If `expr` is a column reference, rewrites it to read that column from the input row, adds the column to `reads`, and

@@ -9,57 +9,30 @@ use std::{
     sync::{Arc, LazyLock},
 };
 
-use catalog::{
-    ColumnDescriptor, Table, TableDescriptor,
-    error::{SqlError, SqlResult, SqlState},
-};
+use catalog::{ColumnDescriptor, Table, TableDescriptor, error::SqlResult};
 use pg::{
     eval,
-    oids::{definer_of_type, object_of},
     tree::{Expr, ExprKind, Var},
 };
 
 use crate::{
     descriptor_cache::DescriptorCache,
-    expression::{Check, analyze_over_row, build_assignment, single_target_expr},
+    expression::{Check, assignment},
 };
 
 /// The expressions of a table's virtual columns. Columns are numbered from 1 among the visible ones, in the keys and in
 /// the expressions' column references.
 pub type VirtualColumns = BTreeMap<i16, Expr>;
 
-/// Analyses the expression of a virtual column, with the cast to the column's type. Fails with 0A000 if it uses a
-/// user-defined type or function, and with 42P17 if it reads a generated column or the whole row.
-///
-/// This replaces the thread's current catalog of types.
-pub fn analyze(table: &TableDescriptor, column: &ColumnDescriptor) -> SqlResult<Expr> {
-    let sql = build_assignment(column.generated.as_deref().unwrap_or("NULL"), table);
-    let statement = analyze_over_row(&sql, &table.family.callable, Some(table), Some(column))?;
-    let mut value = single_target_expr(&statement)?;
-    let is_generated = |attnum: i16| {
-        let mut columns = (1_i16..).zip(table.visible());
-        attnum == 0 || columns.any(|(number, (_, input))| number == attnum && input.generated.is_some())
-    };
-    let (mut has_user_type, mut is_nested) = (definer_of_type(column.column_type.pg_type.oid()).is_some(), false);
+/// Analyses the expression of a virtual column, with the cast to the column's type.
+fn analyze(table: &TableDescriptor, column: &ColumnDescriptor) -> SqlResult<Expr> {
+    let (text, session) = (column.generated.as_deref().unwrap_or("NULL"), pg::SessionSnapshot::without_path());
+    let (catalog, written) = super::analyze(&table.family.callable.catalog(), table, assignment(column), text)?;
+    let mut value = analyzer::Analyzer::new(&catalog, &session).finish_expression(written)?;
     value.each_mut(0, &mut |part, _| {
         part.location = None;
-        has_user_type |= definer_of_type(part.ty).is_some();
-        is_nested |= matches!(part.kind, ExprKind::Var(var) if is_generated(var.attnum));
         false
     });
-    if is_nested {
-        let message = "cannot use a generated column or the whole row in column generation expression";
-        return Err(SqlError::new(SqlState("42P17"), message));
-    }
-    if pg::types::row(column.column_type.pg_type.oid()).is_some_and(|row| row.kind == b'd') {
-        let message = format!("virtual generated column \"{}\" cannot have a domain type", column.name);
-        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
-    }
-    if has_user_type || statement.query().funcs.iter().any(|function| object_of(*function).is_some()) {
-        let message =
-            format!("virtual generated column \"{}\" cannot use a user-defined type or function", column.name);
-        return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("Declare the column STORED."));
-    }
     Ok(value)
 }
 
@@ -68,7 +41,7 @@ fn analyze_all(table: &TableDescriptor) -> SqlResult<VirtualColumns> {
     columns.map(|(attnum, (_, column))| Ok((attnum, analyze(table, column)?))).collect()
 }
 
-/// Returns the virtual columns of a table, which are analysed once for each descriptor. See [`analyze`].
+/// Returns the virtual columns of a table, which are analysed once for each descriptor.
 pub fn of(table: &Table) -> SqlResult<Arc<VirtualColumns>> {
     static ANALYSED: LazyLock<DescriptorCache<SqlResult<Arc<VirtualColumns>>>> =
         LazyLock::new(DescriptorCache::default);

@@ -203,7 +203,7 @@ impl IndexAnalysis {
         for (at, (key, column)) in expression_index.keys.iter().zip(&index.columns).enumerate() {
             if let Some(default) = default_target
                 && column.number == 0
-                && pg::ddl::collated_column(&key.expr).is_none()
+                && analyzer::ddl::collated_column(&key.expr).is_none()
             {
                 let target = u32::try_from(table.index_statistics_target(index.oid, at)).unwrap_or(default);
                 keys.push((Expression::computed(&key.expr, table).ok()?, at as u32 + 1, target));

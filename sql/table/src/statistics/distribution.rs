@@ -229,7 +229,7 @@ pub fn element_type(type_oid: u32) -> Option<u32> {
         oid::TSVECTOR => Some(oid::TEXT),
         oid::INT2VECTOR | oid::OIDVECTOR => None,
         base => {
-            let element = pg::types::row(base).filter(|row| row.category == b'A')?.elem;
+            let element = pg::catalog::type_of(base).filter(|row| row.category == b'A')?.element;
             (pg::keys::is_ordered(element) && !WITHOUT_HASH.contains(&element)).then_some(element)
         }
     }

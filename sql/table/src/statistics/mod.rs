@@ -28,6 +28,7 @@ pub mod multivariate;
 pub mod object;
 pub mod partitioned;
 mod sample;
+mod sample_column;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -68,6 +69,7 @@ use crate::{
 pub use self::{
     analysis::AnalyzeOptions,
     sample::{ColumnSummary, Sampler, Summary},
+    sample_column::SampleColumn,
 };
 
 /// A table with fewer rows than this counts as small, and any plan for it is fast. The planner normally ignores
@@ -118,12 +120,9 @@ pub struct TableStatistics {
     /// A cache of the sample's columns as Arrow arrays, for the columnar query engine. Keyed by column id and type.
     pub decoded: Mutex<HashMap<(u32, ColumnType), ArrayRef>>,
     /// The columns of the sample that the planner has decoded, by their ids and types.
-    decoded_columns: Mutex<HashMap<(u32, ColumnType), SampleColumn>>,
+    decoded_columns: Mutex<HashMap<(u32, ColumnType), Arc<SampleColumn>>>,
     objects: Arc<[CachedObject]>,
 }
-
-/// The values of one column in the rows of a sample.
-pub type SampleColumn = Arc<[Value]>;
 
 impl TableStatistics {
     fn new(summary: Summary, sample: SortedRun, objects: Arc<[CachedObject]>) -> Self {
@@ -153,7 +152,7 @@ impl TableStatistics {
     }
 
     /// Returns the sample's values of the table's column at position `at`, or `None` if the sample does not decode.
-    pub fn sample_column(&self, table: &Table, at: usize) -> Option<SampleColumn> {
+    pub fn sample_column(&self, table: &Table, at: usize) -> Option<Arc<SampleColumn>> {
         let ColumnDescriptor { id, column_type, .. } = table.columns[at];
         if let Some(cached) = self.decoded_columns.lock().get(&(id, column_type)) {
             return Some(Arc::clone(cached));
@@ -164,7 +163,7 @@ impl TableStatistics {
             codec.decode_into(key, StoredValue::Lent(value), Some(&wanted_columns), &mut row).ok()?;
             values::value(&std::mem::take(&mut row[at]), column_type).ok()
         });
-        let column = column.collect::<Option<SampleColumn>>()?;
+        let column = SampleColumn::new(column.collect::<Option<Vec<Value>>>()?);
         self.decoded_columns.lock().insert((id, column_type), Arc::clone(&column));
         Some(column)
     }

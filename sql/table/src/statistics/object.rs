@@ -3,14 +3,19 @@
 use std::sync::Arc;
 
 use catalog::{
-    CatalogSnapshot, ColumnDescriptor, Object, ReferencedRoutines, TableDescriptor, analyzer_catalog,
+    CatalogSnapshot, ColumnDescriptor, Object, TableDescriptor,
     annotation::AnnotationKind,
-    error::SqlResult,
+    error::{SqlError, SqlResult},
     name::quoted,
     types::{Datum, values},
 };
 use parking_lot::Mutex;
-use pg::{ObjectKind, Value, collation::Collator, tree::Expr};
+use pg::{
+    ObjectKind, Value,
+    catalog::{Statistics, StoredSql},
+    collation::Collator,
+    tree::Expr,
+};
 use prost::Message;
 
 use super::{
@@ -21,7 +26,7 @@ use crate::expression::{Evaluator, Expression};
 
 /// Returns the statistics objects of the table with this id, oldest first.
 pub fn objects_of(catalog: &CatalogSnapshot, table: u32) -> impl Iterator<Item = &Object> {
-    catalog.users_of(table).filter(move |object| object.kind == ObjectKind::Statistics && object.goes_with(table))
+    catalog.attached_to(table).filter(move |object| object.kind == ObjectKind::Statistics && object.goes_with(table))
 }
 
 /// Returns the statistics target that ALTER COLUMN has set, if any.
@@ -52,7 +57,7 @@ pub(super) fn adapt_to_type(
     target: u32,
 ) -> SqlResult<Distribution> {
     let base = pg::types::below_domains(type_oid, -1).0;
-    let is_range = pg::types::row(base).is_some_and(|row| matches!(row.kind, b'r' | b'm'));
+    let is_range = pg::catalog::type_of(base).is_some_and(|row| matches!(row.kind_code(), b'r' | b'm'));
     let whole = if is_range || base == pg::oid::TSVECTOR {
         Distribution { distinct: rows * (1.0 - found.null_share), ..found.without_lists() }
     } else if pg::keys::is_ordered(type_oid) {
@@ -66,7 +71,7 @@ pub(super) fn adapt_to_type(
 /// Returns the average size in bytes of the values of the type `type_oid`, with their length headers.
 pub(super) fn average_width(values: &[Value], type_oid: u32) -> u32 {
     const HEADER_BYTES: usize = 4;
-    if let Some(fixed) = pg::types::row(type_oid).and_then(|row| u32::try_from(row.len).ok()) {
+    if let Some(fixed) = pg::catalog::type_of(type_oid).and_then(|row| u32::try_from(row.layout.length).ok()) {
         return fixed;
     }
     let sizes = values.iter().filter(|value| !value.is_null()).filter_map(|value| pg::io::send(type_oid, value).ok());
@@ -113,13 +118,14 @@ pub struct ObjectStatistics {
 }
 
 impl Definition {
-    /// Compiles the keys of a statistics object on `table`. This replaces the thread's current catalog of types.
+    /// Compiles the keys of a statistics object on `table`.
     pub fn compile(object: &Object, table: &TableDescriptor, catalog: &CatalogSnapshot) -> SqlResult<Self> {
-        let definition = analyzer_catalog::about(object.id, catalog)?.statistics_definition(object.id, &[])?;
-        let mut table = table.clone();
-        table.family.callable = ReferencedRoutines::of_object(object, catalog);
-        let texts = definition.columns.iter().map(|name| quoted(name)).chain(definition.expressions.iter().cloned());
-        let keys = texts.map(|text| Expression::computed(&text, &table)).collect::<SqlResult<Vec<_>>>()?;
+        let stored = catalog.definition_of(object.id)?;
+        let definition =
+            stored.first::<Statistics>().ok_or_else(|| SqlError::internal("a statistics object has no row"))?;
+        let texts = definition.columns.iter().map(|name| StoredSql::expression(&quoted(name)));
+        let texts = texts.chain(definition.expressions.iter().cloned());
+        let keys = texts.map(|sql| Expression::in_catalog(&sql, table, catalog)).collect::<SqlResult<Vec<_>>>()?;
         let columns = definition.columns.iter().map(|name| table.place_of(name)).collect::<SqlResult<Vec<_>>>()?;
         let read = keys.iter().flat_map(|key| key.columns()).map(|at| table.columns[at].column_type);
         let types = read
@@ -127,7 +133,7 @@ impl Definition {
             .collect();
         let has = |kind: u8| definition.kinds.contains(&kind);
         let kinds = StatisticsKinds { distinct: has(b'd'), dependencies: has(b'f'), common: has(b'm') };
-        let of_columns = columns.iter().filter_map(|at| column_target(&table, &table.columns[*at])).max();
+        let of_columns = columns.iter().filter_map(|at| column_target(table, &table.columns[*at])).max();
         let target = definition.target.and_then(|target| u32::try_from(target).ok()).or(of_columns);
         Ok(Definition { keys, columns, kinds, target, types })
     }

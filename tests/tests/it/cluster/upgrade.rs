@@ -49,7 +49,6 @@ const GATED: &[(u32, &str)] = &[
     (3, "CREATE TABLE visits (e timestamptz) WITH (ttl_expiration_expression = 'e')"),
     (3, "CREATE TABLE days (day date PRIMARY KEY, start timestamp REFERENCES days)"),
     (4, "CREATE TABLE ordered (id uuid DEFAULT uuidv7())"),
-    (4, "CREATE TABLE large (n int CHECK (n > 1_000))"),
     (4, "CREATE TABLE paths (j jsonb CHECK (j @? '$.a.integer()'))"),
     (4, "CREATE VIEW sample AS SELECT any_value(v) FROM t"),
     (4, "CREATE VIEW reads AS SELECT count(*) FROM pg_stat_io"),
@@ -218,7 +217,7 @@ async fn version_four_changes_the_dialect() {
     output(cluster.nodes()[0].command("backup").arg("--to").arg(&backup)).expect("the backup succeeds");
 
     rows(&client, "DROP TABLE powers; DROP INDEX by_weight").await;
-    let insert = "INSERT INTO codes (k) VALUES (1) RETURNING code";
+    let insert = "INSERT INTO codes VALUES (1, '010') RETURNING code";
     rows(&client, "CREATE TABLE codes (k int, code oid DEFAULT '010')").await;
     for _ in 0..3 {
         assert_eq!(rows(&client, insert).await, "10");
@@ -228,6 +227,8 @@ async fn version_four_changes_the_dialect() {
     }
     finalize_to(&cluster, 4).await;
     assert_eq!(rows(&client, insert).await, "8");
+    // A default keeps the value that its literal had when it was defined.
+    assert_eq!(rows(&client, "INSERT INTO codes (k) VALUES (1) RETURNING code").await, "10");
     for statement in NEWER_ROUTINES {
         rows(&client, statement).await;
     }

@@ -19,24 +19,42 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("node", &["proto", "raftstore", "kv", "pd"]),
     ("plpgsql", &[]),
     ("spatial", &[]),
-    ("pg", &["plpgsql", "spatial"]),
-    ("catalog", &["proto", "kv", "pg"]),
-    ("table", &["proto", "kv", "pg", "catalog"]),
-    ("planner", &["proto", "kv", "pg", "catalog", "table"]),
-    ("executor", &["proto", "kv", "pg", "catalog", "table", "planner"]),
+    ("pg", &["spatial"]),
+    ("analyzer", &["pg"]),
+    ("catalog", &["proto", "kv", "pg", "analyzer"]),
+    ("table", &["proto", "kv", "pg", "analyzer", "catalog"]),
+    ("planner", &["proto", "kv", "pg", "analyzer", "catalog", "table"]),
+    ("executor", &["proto", "kv", "plpgsql", "pg", "analyzer", "catalog", "table", "planner"]),
     ("columnar", &["proto", "kv", "pg", "catalog", "table", "planner"]),
-    ("syntax", &["proto", "kv", "pg", "catalog", "table", "planner"]),
+    ("syntax", &["proto", "kv", "pg", "analyzer", "catalog", "table", "planner"]),
     ("copy_format", &["pg", "catalog", "table", "syntax"]),
     ("gateway", &["proto", "kv", "pg", "catalog", "table", "planner", "syntax"]),
     ("replication", &["proto", "kv", "pg", "catalog", "table", "gateway"]),
-    ("system", &["proto", "kv", "pg", "catalog", "table", "planner", "gateway", "replication"]),
-    ("ddl", &["proto", "kv", "pg", "catalog", "table", "planner", "syntax", "gateway", "replication", "system"]),
+    ("system", &["proto", "kv", "pg", "analyzer", "catalog", "table", "planner", "gateway", "replication"]),
+    (
+        "ddl",
+        &[
+            "proto",
+            "kv",
+            "pg",
+            "analyzer",
+            "catalog",
+            "table",
+            "planner",
+            "executor",
+            "syntax",
+            "gateway",
+            "replication",
+            "system",
+        ],
+    ),
     (
         "session",
         &[
             "proto",
             "kv",
             "pg",
+            "analyzer",
             "catalog",
             "table",
             "planner",
@@ -50,7 +68,22 @@ const ARROWS: &[(&str, &[&str])] = &[
             "ddl",
         ],
     ),
-    ("subscriber", &["kv", "pg", "catalog", "table", "executor", "copy_format", "gateway", "replication", "session"]),
+    (
+        "subscriber",
+        &[
+            "kv",
+            "pg",
+            "analyzer",
+            "catalog",
+            "table",
+            "planner",
+            "executor",
+            "copy_format",
+            "gateway",
+            "replication",
+            "session",
+        ],
+    ),
     ("ttl", &["kv", "pg", "catalog", "table", "gateway", "replication", "session"]),
     ("cron", &["kv", "pg", "catalog", "gateway", "session"]),
     ("backup", &["proto", "kv", "pg", "catalog", "table", "syntax", "gateway", "ddl", "platform", "tools"]),
@@ -245,10 +278,9 @@ fn module_arrows(name: &str) -> BTreeMap<String, BTreeSet<String>> {
 #[test]
 fn modules_of_the_sql_crates_import_downwards() {
     assert!(module_arrows("executor")["operator"].contains("execution"));
-    let crates =
-        ["plpgsql", "pg", "catalog", "table", "planner", "executor", "columnar", "gateway", "replication", "session"];
+    let crates = "plpgsql pg analyzer catalog table planner executor columnar gateway replication session".split(' ');
     let finding = |name| Some(format!("{name}: {}", circle(&module_arrows(name))?.join(" → ")));
-    none("circles between modules", crates.into_iter().filter_map(finding).collect());
+    none("circles between modules", crates.filter_map(finding).collect());
 }
 
 /// Building the simulator alone (`-p sim`) must not compile the SQL crates, so that it stays fast. The workspace's

@@ -177,7 +177,7 @@ impl DatabaseCopy<'_> {
                 ..Protection::clone(&self.pending.catalog.protection(&securable))
             },
         };
-        let mut of_objects = Vec::from_iter(all.protections().range((database.id, 0)..=(database.id, u32::MAX)));
+        let mut of_objects = Vec::from_iter(all.protections().iter().filter(|((scope, _), _)| *scope == database.id));
         of_objects.retain(|((_, oid), _)| pg::oids::object_of(*oid).is_none_or(|id| self.source_catalog.has(id)));
         let missing = self.roles.missing(|role| {
             of_database.mentions(role) || of_objects.iter().any(|(_, protection)| protection.mentions(role))

@@ -6,8 +6,9 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, values},
 };
-use pg::{Operation, RowCheck, Timing, Trigger, Value, WriteKind};
+use pg::{RowCheck, Value, WriteKind};
 use planner::plan::{OldRow, ResultTable, RowColumn, RowConditions, RowRegisters, WriteAction, WriteCommand};
+use planner::triggers::{Operation, Timing, Trigger};
 use proto::version::Feature;
 use table::{codec::Xmin, constraint::RowChange, write::target::failing_row};
 
@@ -302,7 +303,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         let columns = new_row.unwrap_or_default();
         let (names, session_snapshot) = (&self.node.relation.names, self.execution.runtime.session_snapshot);
         let texts = columns.iter().zip(values).map(|(column, value)| {
-            Ok(names.output(column.expr().ty, value, session_snapshot)?.unwrap_or("null".into()))
+            Ok(pg::io::output_in(names, column.expr().ty, value, session_snapshot)?.unwrap_or("null".into()))
         });
         Ok(format!("Failing row contains ({}).", texts.collect::<SqlResult<Vec<String>>>()?.join(", ")))
     }

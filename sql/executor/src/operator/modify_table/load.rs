@@ -118,7 +118,7 @@ impl ModifyTableCall<'_, '_> {
                 false => None,
             };
             // A partition may have got a trigger while the statement waited for its lock.
-            let triggers = table.triggers(pg::Operation::Insert);
+            let triggers = table.triggers(planner::triggers::Operation::Insert);
             let has_triggers = !triggers.before.is_empty() || !triggers.after.is_empty();
             if writer.is_none() && !has_triggers && !session.reader.is_unpublished(storage_id) {
                 writer = LoadWriter::runs(

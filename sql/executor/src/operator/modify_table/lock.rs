@@ -5,8 +5,9 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use catalog::{error::SqlResult, planted::Planted};
 use kv::{LockedRow, OnLocked, OwnChange, RowLockMode, Txn};
-use pg::{Operation, WriteKind};
+use pg::WriteKind;
 use planner::plan::{ColumnId, ModifyTable, NodeKind, OldRow, Plan, ResultTable, RowIdentity, WriteCommand};
+use planner::triggers::Operation;
 use table::{
     dead_rows::is_dead,
     write::locking::{RowVersion, concurrent_change, known_version},

@@ -18,12 +18,13 @@ use std::{
 };
 
 use catalog::{
-    CatalogSnapshot, analyzer_catalog,
+    CatalogSnapshot,
     error::{SqlError, SqlResult, SqlState},
     table_locks::Mode,
 };
-use pg::{Operation, PartitionRouter, WriteKind};
+use pg::{PartitionRouter, WriteKind};
 use planner::plan::{ModifyTable, NodeKind, OldRow, Plan, ResultTable};
+use planner::triggers::Operation;
 use table::{
     counters::Counter,
     write::{conflict::ConflictCache, locking::check_uncontended},
@@ -309,7 +310,7 @@ impl ModifyTableCall<'_, '_> {
                 check_replica_identity(self.node, now.id, catalog)?;
             }
             if now.version != planned.version || catalog.version != before.version {
-                table = Arc::new(relation.prepare(now, &analyzer_catalog::around(now, catalog)?)?);
+                table = Arc::new(relation.prepare(now, &catalog.shared())?);
             }
         }
         self.state.tables.insert(oid, (Arc::clone(&table), [0; 3]));

@@ -14,8 +14,9 @@ use catalog::{
     types::{Datum, values},
 };
 use kv::{OwnChange, RowLockMode, Txn};
-use pg::{Operation, RowCheck, Value, WriteKind};
+use pg::{RowCheck, Value, WriteKind};
 use planner::plan::{ColumnId, ResultTable, RowIdentity, Scalar, WriteAction, WriteCommand};
+use planner::triggers::Operation;
 use table::{
     constraint::RowChange,
     write::{
@@ -380,7 +381,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         let may_wait = self.node.kind == WriteKind::Update
             && self.state.is_only_write
             && !self.node.effects.is_observed
-            && !table.triggers(Operation::Update).after.iter().any(pg::Trigger::reads_versions);
+            && !table.triggers(Operation::Update).after.iter().any(planner::triggers::Trigger::reads_versions);
         let (old_row, new_row) =
             (Some(WrittenRow::Old(table, &change.old)), Some(WrittenRow::Stored(table, &change.row)));
         if !may_wait || (self.state.unfinished_updates.is_empty() && !new.takes_keys()) {

@@ -17,8 +17,9 @@ use std::{
 
 use bytes::Bytes;
 use catalog::{error::SqlResult, types::Datum};
-use pg::{Operation, RowCheck, Value, WriteKind};
+use pg::{RowCheck, Value, WriteKind};
 use planner::plan::{ModifyTable, OldRow, Plan, ResultTable, WriteCommand};
+use planner::triggers::Operation;
 use table::{
     codec::row::StoredValue,
     dead_rows::is_dead,

@@ -45,7 +45,7 @@ impl Frame {
     pub fn rows(&mut self, rows: &mut PartitionReader) -> SqlResult<FrameRows> {
         self.positions = [self.locate(false, rows)?, self.locate(true, rows)?];
         let ([start, end], current) = (self.positions, self.current..self.current + 1);
-        let (excluded, retained) = match rows.node.frame.frame().exclusion() {
+        let (excluded, retained) = match rows.node.frame.frame().exclusion {
             FrameExclusion::NoOthers => return Ok([start..end.max(start), 0..0, 0..0]),
             FrameExclusion::CurrentRow => (current, 0..0),
             FrameExclusion::Group => (self.peers(rows)?, 0..0),
@@ -61,7 +61,7 @@ impl Frame {
     /// in place of its peers, even if it is outside the frame. Selecting it then gives `None`.
     pub fn select(&mut self, skipped: Option<usize>, rows: &mut PartitionReader) -> SqlResult<Option<usize>> {
         let mut parts = self.rows(rows)?;
-        if rows.node.frame.frame().exclusion() == FrameExclusion::Ties && parts[0].end < parts[2].start {
+        if rows.node.frame.frame().exclusion == FrameExclusion::Ties && parts[0].end < parts[2].start {
             parts[1] = self.current..self.current + 1;
         }
         let mut all = parts.into_iter().flatten();

@@ -7,12 +7,10 @@ use bigdecimal::{Signed, Zero, num_bigint::BigInt};
 use rupg_common::{Error, Result, SqlState};
 use rupg_types::{Numeric, Value, oid};
 
+use super::differences::{NUMBER_TYPES, has_newer_number};
 use crate::{
     compat::numeric::{numeric_from_digits, numeric_text},
-    dialect::{
-        self,
-        differences::{NUMBER_TYPES, has_newer_number},
-    },
+    dialect::{self},
 };
 
 /// Computes a function as PostgreSQL 15 does. Returns `None` where later versions do the same.

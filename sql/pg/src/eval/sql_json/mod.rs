@@ -7,7 +7,6 @@
 mod query;
 mod table;
 
-use rupg_analyze::{Expr, ExprKind, IsJson, JsonCtor, JsonCtorKind, JsonFormatKind};
 use rupg_common::Result;
 use rupg_types::{Value, oid};
 
@@ -15,26 +14,25 @@ use super::{
     compiler::Compiler,
     node::{CompiledExpr, eval_all},
 };
-use crate::{Runtime, extensions::base_type::runtime::with_json_casts, values::io::append_json};
+use crate::{
+    Runtime,
+    extensions::base_type::runtime::with_json_casts,
+    tree::{IsJson, JsonCtor, JsonCtorKind, JsonFormatKind, JsonItemType},
+    values::io::append_json,
+};
 
 impl Compiler<'_> {
     pub fn is_json(self, test: &IsJson) -> Result<CompiledExpr> {
-        let (operand, base_type, item, unique) = (self.compile(&test.expr)?, test.base_type, test.item, test.unique);
+        let (operand, item, unique) = (self.compile(&test.expr)?, test.item, test.unique);
+        let is_parsed = test.base_type != oid::TEXT;
         Ok(CompiledExpr::predicate(move |scope| {
-            operand.inspect(scope, |value, _| {
-                Ok(value.as_str().map(|text| rupg_func::is_json(text, base_type, item, unique)))
-            })
+            operand.inspect(scope, |value, _| Ok(value.as_str().map(|text| is_json(text, is_parsed, item, unique))))
         }))
     }
 
     /// Compiles a constructor, followed by the cast to the type after RETURNING.
     pub fn json_constructor(self, constructor: &JsonCtor) -> Result<CompiledExpr> {
         let document = match &constructor.func {
-            // The analyser wraps the subquery of JSON_ARRAY in COALESCE, because PostgreSQL 19 gives `[]` for no rows.
-            // PostgreSQL 18 gives NULL.
-            Some(Expr { kind: ExprKind::Coalesce(operands), .. }) if let [subquery, _] = &operands[..] => {
-                self.compile(subquery)?
-            }
             Some(aggregate) => self.compile(aggregate)?,
             None => {
                 let (arguments, constructor) = (self.compile_all(&constructor.args)?, constructor.clone());
@@ -51,6 +49,20 @@ impl Compiler<'_> {
             scope.with_placeholder(document, |scope| cast.value(scope))
         }))
     }
+}
+
+/// Computes IS JSON. With `is_parsed`, the text is known to be well-formed.
+fn is_json(text: &str, is_parsed: bool, item: JsonItemType, unique: bool) -> bool {
+    let start = text.trim_ascii_start();
+    let has_shape = match item {
+        JsonItemType::Any => true,
+        JsonItemType::Object => start.starts_with('{'),
+        JsonItemType::Array => start.starts_with('['),
+        JsonItemType::Scalar => !start.starts_with(['{', '[']),
+    };
+    has_shape
+        && (is_parsed || rupg_types::json_in(text).is_ok())
+        && (!unique || rupg_func::json_ctor_parse(text, false).is_ok())
 }
 
 /// Builds the `json` or `jsonb` value of a constructor from the values of its arguments.

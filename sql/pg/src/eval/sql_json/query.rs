@@ -2,9 +2,8 @@
 //!
 //! An evaluation keeps no state, so NULL input gives NULL whatever the row before gave.
 
-use rupg_analyze::{Expr, ExprKind, JsonBehavior, JsonExpr, JsonExprOp, JsonWrapper};
 use rupg_common::{Error, Result, SqlState};
-use rupg_func::{Call, PathVar, Session, SqlJsonItem};
+use rupg_func::{Call, PathVar, SqlJsonItem};
 use rupg_types::{JsonItem, JsonTree, Value, oid};
 
 use crate::{
@@ -13,9 +12,10 @@ use crate::{
         compiler::Compiler,
         node::{CompiledExpr, EvalScope},
     },
-    extensions::base_type::forms,
     functions::json_rows,
+    kernel,
     parse::regex_locale,
+    tree::{Expr, ExprKind, JsonBehavior, JsonExpr, JsonExprOp, JsonWrapper},
 };
 
 /// The compiled arguments of a PASSING clause, each with its name and type.
@@ -148,7 +148,7 @@ impl QueryFunction {
     }
 
     fn convert_test(&self, exists: bool, runtime: &Runtime<'_>) -> Result<Value> {
-        match rupg_func::base_type(self.call.returning.ty) {
+        match crate::tree::base_type(self.call.returning.ty) {
             oid::BOOL => self.check_domains(Value::Bool(exists), runtime),
             oid::INT4 => self.check_domains(Value::Int4(exists.into()), runtime),
             _ => self.convert_text(&exists.to_string(), runtime),
@@ -212,11 +212,11 @@ impl QueryFunction {
     }
 
     fn convert_text(&self, text: &str, runtime: &Runtime<'_>) -> Result<Value> {
-        self.check_domains(forms::input(self.call.returning.ty, text, self.call.returning.typmod, runtime)?, runtime)
+        self.check_domains(kernel::input(self.call.returning.ty, text, self.call.returning.typmod, runtime)?, runtime)
     }
 
     fn check_domains(&self, value: Value, runtime: &Runtime<'_>) -> Result<Value> {
         runtime.activate();
-        runtime.input_checks(self.call.returning.ty, &value)?.map_or(Ok(value), Err)
+        crate::eval::check_domains(self.call.returning.ty, &value, runtime).map(|()| value)
     }
 }

@@ -1,16 +1,18 @@
 //! JSON_TABLE (manual, 9.16.4). A NESTED path is an outer join with its parent, and sibling paths form a union.
 
-use rupg_analyze::{JsonTable, JsonTablePlan};
 use rupg_common::Result;
 use rupg_func::PathVar;
 use rupg_types::{Array, Value};
 
 use super::query::{Passing, run_path};
-use crate::eval::{
-    LARGE_VALUE_BYTES,
-    compiler::Compiler,
-    node::{CompiledExpr, EvalScope},
-    record_of, value_bytes,
+use crate::{
+    eval::{
+        LARGE_VALUE_BYTES,
+        compiler::Compiler,
+        node::{CompiledExpr, EvalScope},
+        record_of, value_bytes,
+    },
+    tree::{JsonTable, JsonTablePlan},
 };
 
 impl Compiler<'_> {

@@ -1,19 +1,20 @@
 //! The helper functions that cast, compare and sort values of extension-defined types at run time. The module `lower`
 //! inserts calls of them into queries. Each function works for all such types.
 
-use std::{cmp::Ordering, sync::Once};
+use std::cmp::Ordering;
 
-use rupg_analyze::{Expr, ExprKind, Func, FuncForm};
 use rupg_common::Result;
 use rupg_func::Call;
-use rupg_pgcatalog::builtin::{self, ProcRow};
 use rupg_types::{Array, Value, oid};
 
-use super::{BaseType, Cast, element_type, find_through_arrays, find_through_domains, forms};
 use crate::{
+    catalog::extension_types::first_helper,
     extensions::{NativeFunction, int_argument, text_argument},
-    oids,
-    oids::MAX_OBJECTS,
+    kernel::{
+        base_type::{BaseType, Cast, find_through_arrays, find_through_domains},
+        below_domains, element_type, forms,
+    },
+    node::Expr,
     parse::parsed::not_yet,
 };
 
@@ -68,26 +69,13 @@ pub(in crate::extensions) const FUNCTIONS: [(&str, NativeFunction); 18] = [
 impl HelperFunction {
     /// Returns the helper function's `pg_proc` oid, which comes from a reserved range that no real object uses.
     pub(super) fn oid(self) -> u32 {
-        oids::object_oid_range(MAX_OBJECTS - 2).start + self as u32
+        first_helper() + self as u32
     }
 
     /// Builds a call of this function with the result type `result_type`.
     pub(super) fn make_call(self, args: Vec<Expr>, result_type: u32) -> Expr {
-        let call = Func { oid: self.oid(), args, form: FuncForm::Call, variadic: false, retset: false };
-        Expr::new(ExprKind::Func(call), result_type)
+        Expr::call(self.oid(), args, result_type)
     }
-}
-
-/// Registers the functions with rupg, once per process.
-pub(super) fn register() {
-    static ONCE: Once = Once::new();
-    ONCE.call_once(|| {
-        let Some(like) = builtin::procs_named("hashtext").next() else { return };
-        for (oid, (name, _)) in (HelperFunction::Key.oid()..=HelperFunction::Replace.oid()).zip(FUNCTIONS) {
-            let (lang, strict) = (oids::PLPGSQL, oid < HelperFunction::NullIf.oid());
-            builtin::add_system_proc(ProcRow { oid, name, src: name, namespace: 0, lang, strict, ..*like });
-        }
-    });
 }
 
 fn argument_type(call: &Call<'_>, at: usize) -> u32 {
@@ -125,8 +113,7 @@ fn compare_arguments(call: &Call<'_>, arguments: &[Value], left: usize, right: u
 
 /// Returns the cast from the type `from` to the type `to`, if either is an extension type that defines this cast.
 pub(super) fn declared_cast(from: u32, to: u32) -> Option<&'static Cast> {
-    let among =
-        |casts: &'static [Cast], other| casts.iter().find(|(cast_type, _)| *cast_type == rupg_func::base_type(other));
+    let among = |casts: &'static [Cast], other| casts.iter().find(|(cast_type, _)| *cast_type == below_domains(other));
     find_through_domains(to)
         .and_then(|(_, base)| among(base.casts_from, from))
         .or_else(|| among(find_through_domains(from)?.1.casts_to, to))

@@ -19,8 +19,8 @@ use spatial::{
 };
 
 use crate::{
+    extensions::postgis::sql_error,
     extensions::{NativeFunction, bytes_argument, int_argument, make_array, text_argument},
-    parse::spatial_modifiers::sql_error,
 };
 
 /// The version of PostGIS whose behaviour the extension follows.

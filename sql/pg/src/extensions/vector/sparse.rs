@@ -9,7 +9,7 @@ use super::{Precision, array_elements, check_dimensions, data_error, out_of_rang
 use crate::extensions::{
     base_type::{self, BaseType, TypmodChecks},
     cube::push_sparse_key,
-    invalid_parameter_error, text_argument,
+    text_argument,
 };
 
 pub(super) const TYPE: BaseType = BaseType {
@@ -21,10 +21,8 @@ pub(super) const TYPE: BaseType = BaseType {
     sort_key: |text| Ok(SparseVector::parse(text)?.sort_key()),
     canonical: |text| Ok(text.to_owned()),
     modifier: Some(TypmodChecks {
-        check: |dimensions| match i64::from(dimensions) {
-            ..=MAX_DIMENSIONS => Ok(()),
-            _ => Err(invalid_parameter_error(format!("dimensions for type sparsevec cannot exceed {MAX_DIMENSIONS}"))),
-        },
+        parse: |name, words| crate::extensions::dimensions_modifier(name, words, MAX_DIMENSIONS as i32),
+        show: |dimensions| format!("({dimensions})"),
         fit: |text, wanted| check_dimensions(SparseVector::parse(text)?.dimensions as usize, wanted).map(|()| None),
     }),
     casts_from: &[

@@ -8,7 +8,6 @@
 //!   a ~ b          refusal(a) ~ b                              if the collation is nondeterministic
 //! ```
 
-use rupg_analyze::{Aggref, Expr, ExprKind, Func, FuncForm};
 use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
@@ -18,13 +17,15 @@ use super::{
     runtime, written_arguments,
 };
 use crate::{
-    AnalyzerCatalog,
-    collation::{C, Collation, Collator, DEFAULT, PREFIX_FUNCTION, is_row, key_type},
+    catalog::{self, Catalog, FunctionKind},
+    collation::{C, Collation, Collator, DEFAULT, PREFIX_FUNCTION},
     extensions::{self, base_type},
     functions::{
+        collations::values::{is_row, key_type},
         operators::{Operator, Strategy},
         overrides,
     },
+    node::{Aggref, Expr, ExprKind, Func, FuncForm},
     oids::{OWN_FUNCTIONS, PLPGSQL, SQL, object_of},
     parse::{parsed::not_yet, regex_locale},
 };
@@ -44,10 +45,10 @@ const SUBSTRING_SEARCHES: [&str; 7] =
 
 /// Returns the number of parameters of a user-defined function whose body is a string. Returns `None` for other
 /// functions: a parsed body had its collations fixed at creation.
-pub(super) fn string_body_arity(function: u32, names: &AnalyzerCatalog) -> Option<usize> {
-    let definition = object_of(function).and_then(|_| names.catalog().function(function))?;
-    (matches!(definition.lang, SQL | PLPGSQL) && definition.kind == b'f' && !definition.src.is_empty())
-        .then_some(definition.argtypes.len())
+pub(super) fn string_body_arity(function: u32, catalog: &dyn Catalog) -> Option<usize> {
+    let definition = object_of(function).and_then(|_| catalog.function(function))?;
+    let is_string = matches!(definition.language, SQL | PLPGSQL) && definition.sql_body.is_none();
+    (is_string && definition.kind == FunctionKind::Function).then_some(definition.input_types.len())
 }
 
 /// Returns true for a function that returns the least or the greatest of its arguments.
@@ -59,8 +60,9 @@ fn is_greatest_or_least(function: u32) -> bool {
 
 /// Returns true for `min`, `max` and the aggregates that are defined like them.
 fn is_min_max_aggregate(aggregate: u32) -> bool {
-    let row = builtin::aggregate(overrides::original_oid(aggregate));
-    row.is_some_and(|row| is_greatest_or_least(row.transfn) && row.finalfn == 0 && row.initval.is_none())
+    catalog::aggregate(overrides::original_oid(aggregate)).is_some_and(|row| {
+        is_greatest_or_least(row.plain.function) && row.plain.final_function == 0 && row.plain.initial.is_none()
+    })
 }
 
 /// Builds the extra argument by which a user-defined function learns the collation of its call.
@@ -70,7 +72,7 @@ fn collation_argument(collation: Collation) -> Expr {
 
 /// The rewriting of one operation, whose inputs have the common collation `inputs`.
 pub(super) struct CollatedOperation<'a> {
-    pub names: &'a AnalyzerCatalog,
+    pub catalog: &'a dyn Catalog,
     pub inputs: ExprCollation,
 }
 
@@ -78,14 +80,11 @@ impl CollatedOperation<'_> {
     /// Rewrites `expr`. As in PostgreSQL, an operation that the collation does not allow fails only when it runs.
     pub(super) fn apply(&self, expr: &mut Expr) {
         let Err(error) = self.rewrite(expr) else { return };
-        let has_variable = expr.children().iter().any(|operand| operand.as_const().is_none());
-        let (mut is_operand, mut error) = (false, Some(error));
-        expr.each_mut(0, &mut |operand, _| {
-            if let Some(error) = error.take_if(|_| is_operand && (operand.as_const().is_none() || !has_variable)) {
-                replace(operand, |inner| error_expr(inner, &error));
-            }
-            std::mem::replace(&mut is_operand, true)
-        });
+        let has_variable = expr.children().into_iter().any(|operand| operand.as_const().is_none());
+        let mut operands = expr.children_mut().into_iter();
+        if let Some(operand) = operands.find(|operand| operand.as_const().is_none() || !has_variable) {
+            replace(operand, |inner| error_expr(inner, &error));
+        }
     }
 
     fn rewrite(&self, expr: &mut Expr) -> Result<()> {
@@ -93,7 +92,8 @@ impl CollatedOperation<'_> {
         let compared = match &mut expr.kind {
             // The comparisons of the fields are lowered already.
             ExprKind::RowCompare(rows) => {
-                let is_keyed = |field: &Expr| field.children().first().is_some_and(|left| left.ty == oid::BYTEA);
+                let is_keyed =
+                    |field: &Expr| field.children().into_iter().next().is_some_and(|left| left.ty == oid::BYTEA);
                 let keyed = rows.ops.iter().zip(&mut rows.compares).filter(|(field, _)| is_keyed(field));
                 keyed.for_each(|(_, compare)| *compare = BYTEA_COMPARE);
                 return Ok(());
@@ -123,12 +123,14 @@ impl CollatedOperation<'_> {
                 return Ok(());
             }
             ExprKind::Func(call) => return self.rewrite_call(call),
-            ExprKind::Distinct { equal: function, args, .. } | ExprKind::ScalarArrayOp { func: function, args, .. } => {
+            ExprKind::Distinct { equal: function, operator, args, .. }
+            | ExprKind::ScalarArrayOp { func: function, operator, args, .. } => {
                 if object_of(*function).is_some() && !extensions::is_native(*function) && self.has_non_default_order() {
                     return Err(not_yet("a user-defined operator in this place under another collation"));
                 }
                 self.check_pattern(*function)?;
-                return self.rewrite_comparison(function, args).map(drop);
+                *operator = self.rewrite_comparison(function, args)?.unwrap_or(*operator);
+                return Ok(());
             }
             ExprKind::NullIf { args, .. } => {
                 match nondeterministic_collator(self.collator("string comparison")?) {
@@ -159,16 +161,18 @@ impl CollatedOperation<'_> {
 
     /// Returns true if the inputs have a collation that orders texts otherwise than the database's.
     fn has_non_default_order(&self) -> bool {
-        self.inputs.collation().is_some_and(|collation| collation.collator != self.names.collations.default.collator)
+        self.inputs
+            .collation()
+            .is_some_and(|collation| collation.collator != self.catalog.default_collation().rules.collator)
     }
 
     /// Returns the collation to pass to the functions of an aggregate, if it is user-defined and needs one.
     fn aggregate_collation(&self, function: u32) -> Option<Collation> {
-        let row = object_of(function).and_then(|_| builtin::aggregate(function))?;
-        let is_routine = |function_oid: u32| string_body_arity(function_oid, self.names).is_some();
-        self.inputs
-            .collation()
-            .filter(|_| self.has_non_default_order() && (is_routine(row.transfn) || is_routine(row.finalfn)))
+        let row = object_of(function).and_then(|_| self.catalog.aggregate(function))?;
+        let is_routine = |function_oid: u32| string_body_arity(function_oid, self.catalog).is_some();
+        self.inputs.collation().filter(|_| {
+            self.has_non_default_order() && (is_routine(row.plain.function) || is_routine(row.plain.final_function))
+        })
     }
 
     /// Passes the collation on to a user-defined aggregate, as an extra argument after the declared ones.
@@ -217,8 +221,9 @@ impl CollatedOperation<'_> {
     /// Replaces the operands that contain texts with their keys. Returns true if the first one is a `bytea` then,
     /// rather than an array or a row.
     fn replace_with_keys(&self, collator: Collator, operands: &mut [Expr]) -> bool {
-        let has_texts =
-            |type_oid: u32| self.names.type_collation(type_oid).is_some() || key_type(type_oid) != oid::BYTEA;
+        let has_texts = |type_oid: u32| {
+            self.catalog.type_of(type_oid).is_some_and(|row| row.collation != 0) || key_type(type_oid) != oid::BYTEA
+        };
         for operand in operands.iter_mut().filter(|operand| has_texts(operand.ty)) {
             replace(operand, |inner| collator.key_of(inner));
         }
@@ -247,8 +252,9 @@ impl CollatedOperation<'_> {
     }
 
     fn rewrite_call(&self, call: &mut Func) -> Result<()> {
-        if let Some(count) = string_body_arity(call.oid, self.names) {
-            return self.add_collation_argument(call, count);
+        if let Some(count) = string_body_arity(call.oid, self.catalog) {
+            self.add_collation_argument(call, count);
+            return Ok(());
         }
         if let Some(collator) = nondeterministic_collator(self.inputs.collator())
             && let Some(function) = runtime::nondeterministic_search(builtin_name(call.oid))
@@ -306,13 +312,10 @@ impl CollatedOperation<'_> {
 
     /// Passes the collation on to a function with `count` parameters. The extra argument follows the declared
     /// ones, so that a column definition list stays last.
-    fn add_collation_argument(&self, call: &mut Func, count: usize) -> Result<()> {
-        let Some(collation) = self.inputs.collation().filter(|candidate| candidate.oid != DEFAULT) else {
-            return Ok(());
-        };
-        call.args = rupg_analyze::expand_arguments(call)?.into_owned();
-        call.form = FuncForm::Call;
-        call.args.insert(count.min(call.args.len()), collation_argument(collation));
-        Ok(())
+    fn add_collation_argument(&self, call: &mut Func, count: usize) {
+        if let Some(collation) = self.inputs.collation().filter(|candidate| candidate.oid != DEFAULT) {
+            call.form = FuncForm::Call;
+            call.args.insert(count.min(call.args.len()), collation_argument(collation));
+        }
     }
 }

@@ -1,33 +1,33 @@
 //! Applies collations to an analysed statement, so that the layers below need only compare bytes.
 //!
 //! ```text
-//!   derive    finds the collation of each expression (manual, 24.2.2), and removes the markers of COLLATE clauses
+//!   pass      walks a statement, and finds the order of rows and other containers, which have no collation
 //!   lower     rewrites the operations that depend on a collation
 //!   runtime   the functions that the rewritten operations call; `substrings` has those that search in a text
 //! ```
 
-mod derive;
 mod lower;
+mod pass;
 pub(crate) mod runtime;
 mod substrings;
+pub(crate) mod values;
 
-use rupg_analyze::{Env, Expr, ExprKind, Func, Query, types};
 use rupg_common::{Error, Result, SqlState};
 use rupg_pgcatalog::builtin;
 use rupg_types::{Value, oid};
 
 use crate::{
-    AnalyzerCatalog,
-    collation::{C, Collation, Collator, KEY_FUNCTION, PREFIX_FUNCTION},
+    catalog::Catalog,
+    collation::{C, Collator, KEY_FUNCTION, PREFIX_FUNCTION},
     functions::overrides,
+    node::{Expr, ExprKind, Func, Query},
     oids::{self, OWN_FUNCTIONS, object_of},
-    parse::{
-        regex_locale,
-        walk::{visit, visit_mut},
-    },
+    parse::regex_locale,
 };
-use derive::CollationPass;
-pub(crate) use derive::ExprCollation;
+
+use pass::CollationPass;
+
+pub use pass::ExprCollation;
 
 /// `pg_proc.oid` of `pg_collation_for`, which implements COLLATION FOR.
 const COLLATION_FOR: u32 = 3162;
@@ -43,14 +43,14 @@ fn collation_to_type(collation: u32) -> u32 {
 fn type_to_collation(type_oid: u32) -> Option<u32> {
     match type_oid {
         PREDEFINED_TYPES..USER_TYPES => Some(type_oid - PREDEFINED_TYPES),
-        USER_TYPES.. if !oids::is_system(type_oid) => Some(oids::oid_of_relation(type_oid - USER_TYPES)),
+        USER_TYPES.. if type_oid - USER_TYPES < oids::MAX_OBJECTS => Some(oids::oid_of_relation(type_oid - USER_TYPES)),
         _ => None,
     }
 }
 
 /// For a call of a user-defined function, returns the argument types without the one that [`apply_to_query`] added, and the oid
 /// of the collation that it stands for.
-pub(crate) fn split_routine_collation(declared: usize, types: &[u32]) -> (&[u32], Option<u32>) {
+pub fn split_routine_collation(declared: usize, types: &[u32]) -> (&[u32], Option<u32>) {
     match types.get(declared).copied().and_then(type_to_collation) {
         Some(collation) => (&types[..declared], Some(collation)),
         None => (types, None),
@@ -109,7 +109,7 @@ fn has_pattern(call: &Func, test: fn(&str) -> bool) -> bool {
 }
 
 /// Returns the arguments of a call without the one that names a collation.
-pub(crate) fn written_arguments(call: &Func) -> &[Expr] {
+pub fn written_arguments(call: &Func) -> &[Expr] {
     let Some((last, rest)) = call.args.split_last() else { return &[] };
     let is_added = type_to_collation(last.ty).is_some()
         || (overrides::is_override(call.oid) && runtime::implementation(overrides::original_oid(call.oid)).is_some())
@@ -118,81 +118,26 @@ pub(crate) fn written_arguments(call: &Func) -> &[Expr] {
 }
 
 /// If `expr` only converts a value to or from the form in which its collation compares it, returns that value.
-pub(crate) fn uncollated_operand(expr: &Expr) -> Option<&Expr> {
+pub fn uncollated_operand(expr: &Expr) -> Option<&Expr> {
     let ExprKind::Func(call) = &expr.kind else { return None };
     let conversions = [KEY_FUNCTION, PREFIX_FUNCTION, runtime::UNPREFIXED].map(|offset| OWN_FUNCTIONS + offset);
     call.args.first().filter(|_| conversions.contains(&call.oid))
 }
 
-/// Gives the parameters in the body of an SQL function the collation of the call, by a marker with the collation's oid.
-pub(crate) fn mark_parameters(query: &mut Query, collation: u32) {
-    visit_mut(query, &mut |query| {
-        for expr in query.exprs_mut() {
-            expr.each_mut(0, &mut |expr, depth| {
-                let is_marked = depth == 0 && matches!(expr.kind, ExprKind::Param(_)) && types::collatable(expr.ty);
-                if is_marked {
-                    let args = vec![expr.clone(), Expr::new(ExprKind::Const(Value::Oid(collation)), oid::OID)];
-                    expr.kind = ExprKind::Func(overrides::plain_call(OWN_FUNCTIONS + runtime::MARKER, args));
-                }
-                is_marked || depth > 0
-            });
-        }
-    });
+/// Applies the collations of a statement. Must run after FlareDB's replacement functions have been substituted. Returns
+/// the collations of its result columns. Fails with 42P22 for a sort key with conflicting ones.
+pub(crate) fn apply_to_query(query: &mut Query, catalog: &dyn Catalog) -> Result<Vec<ExprCollation>> {
+    CollationPass::new(catalog).visit_query(query)
 }
 
-/// Returns true if a statement needs its collations derived although its catalog has none in particular. The type
-/// `name` has the collation "C", which matters to some functions.
-fn needs_derivation(query: &Query, names: &AnalyzerCatalog) -> bool {
-    let mut is_affected = |expr: &Expr, _| {
-        let ExprKind::Func(call) = &expr.kind else { return None };
-        (runtime::is_marker(call.oid)
-            || call.oid == COLLATION_FOR
-            || overrides::uses_collation(call.oid)
-            || lower::string_body_arity(call.oid, names).is_some())
-        .then_some(())
-    };
-    let mut found = false;
-    visit(query, &mut |query| {
-        found = found || query.exprs().into_iter().any(|expr| expr.find(0, &mut is_affected).is_some());
-    });
-    found
+/// Like [`apply_to_query`], for an expression that stands alone.
+pub(crate) fn apply_to_expression(expr: &mut Expr, catalog: &dyn Catalog) -> Result<ExprCollation> {
+    CollationPass::new(catalog).visit_expr(expr)
 }
 
-/// Applies the collations of a statement, whose names are resolved under the search path `schemas`. Must run after
-/// FlareDB's replacement functions have been substituted. Returns what is known about the collations of its targets,
-/// which is nothing if all follow their types.
-///
-/// Fails with 42704 for an unknown collation, and with 42P21 or 42P22 for conflicting ones.
-pub(crate) fn apply_to_query(
-    query: &mut Query,
-    names: &AnalyzerCatalog,
-    env: &dyn Env,
-    schemas: impl FnOnce() -> Vec<String>,
-) -> Result<Vec<ExprCollation>> {
-    if !names.has_collations() && !needs_derivation(query, names) {
-        return Ok(Vec::new());
-    }
-    CollationPass::new(names, Some(env), &schemas()).visit_query(query)
-}
-
-/// Applies the collations of a stored expression that may read the old and the new row of the table with this oid.
-/// Returns what is known about the order of its values. Errors are as for [`apply_to_query`].
-pub(crate) fn apply_to_expression(expr: &mut Expr, table: u32, names: &AnalyzerCatalog) -> Result<ExprCollation> {
-    CollationPass::new(names, None, &[]).derive_for_table(expr, table)
-}
-
-/// Returns the collator of the values of a type, unless something else gives them a collation. The types of `names`
-/// must be registered on this thread.
-pub(crate) fn collator_of_type(type_oid: u32, names: &AnalyzerCatalog) -> Option<Collator> {
-    CollationPass::new(names, None, &[]).type_collation(type_oid).collator()
-}
-
-/// Applies the collations of a CHECK constraint of a domain whose values have the collation `collation`. An error is
-/// put off until the constraint is checked.
-pub(crate) fn apply_to_domain_check(check: &mut Expr, collation: Option<Collation>, names: &AnalyzerCatalog) {
-    if let Err(error) = CollationPass::new(names, None, &[]).derive_for_domain(check, collation) {
-        *check = error_expr(Expr::new(ExprKind::Const(Value::Bool(true)), oid::BOOL), &error);
-    }
+/// Returns the collator of the values of a type, unless something else gives them a collation.
+pub fn collator_of_type(type_oid: u32, catalog: &dyn Catalog) -> Option<Collator> {
+    CollationPass::new(catalog).type_collation(type_oid).collator()
 }
 
 /// Builds an expression of the operand's type that fails with the message of `error` unless the operand is NULL.
@@ -205,8 +150,7 @@ fn error_expr(operand: Expr, error: &Error) -> Expr {
 
 /// Returns the name of a built-in function, or of the one that FlareDB's function replaces. Empty for any other.
 fn builtin_name(function: u32) -> &'static str {
-    let function =
-        Some(overrides::original_oid(function)).filter(|original| *original < rupg_catalog::FIRST_NORMAL_OID);
+    let function = Some(overrides::original_oid(function)).filter(|original| *original < crate::oids::FIRST_USER);
     function.and_then(builtin::proc_by_oid).map_or("", |row| row.name)
 }
 

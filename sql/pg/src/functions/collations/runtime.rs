@@ -2,21 +2,18 @@
 
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::Call;
-use rupg_pgcatalog::builtin::ProcRow;
 use rupg_types::{Value, oid};
 
 use super::substrings;
 use crate::{
-    collation::{Collator, KEY_FUNCTION, PREFIX_FUNCTION, TextComparison},
+    collation::{Collator, KEY_FUNCTION, PREFIX_FUNCTION},
     extensions::base_type,
-    oids::{OWN_FUNCTIONS, PG_CATALOG},
-    parse::{collate, json_subscripts},
+    functions::collations::values::TextComparison,
+    oids::OWN_FUNCTIONS,
 };
 
 /// The made-up `pg_proc.oid` of the function that computes [`Collator::strip_key_prefixes`].
 pub(super) const UNPREFIXED: u32 = KEY_FUNCTION + 2;
-/// The made-up oid of the marker that stands for a COLLATE clause. It returns its first argument.
-pub(super) const MARKER: u32 = KEY_FUNCTION + 3;
 /// The made-up oids of NULLIF, GREATEST and LEAST under a nondeterministic collation.
 pub(super) const NULL_IF: u32 = KEY_FUNCTION + 4;
 pub(super) const GREATEST: u32 = KEY_FUNCTION + 5;
@@ -25,8 +22,6 @@ pub(super) const LEAST: u32 = KEY_FUNCTION + 6;
 pub(super) const REFUSAL: u32 = KEY_FUNCTION + 7;
 /// The made-up oid of the function that is like [`REFUSAL`], but fails with 42P22 instead of 0A000.
 pub(super) const CONFLICT: u32 = KEY_FUNCTION + 8;
-/// The made-up oid of the marker with a third argument, which leaves a literal its type `unknown`.
-const UNTYPED_MARKER: u32 = KEY_FUNCTION + 9;
 /// The made-up oids of the functions that search in a text under a nondeterministic collation.
 const LIKE: u32 = KEY_FUNCTION + 10;
 const NOT_LIKE: u32 = KEY_FUNCTION + 11;
@@ -40,17 +35,15 @@ type Implementation = fn(&Call<'_>, &[Value]) -> Result<Value>;
 type FastImplementation = fn(&Value, &Value, u32) -> Option<Value>;
 
 /// The oid, the name that EXPLAIN shows, and the implementation of each function.
-const FUNCTIONS: [(u32, &str, Implementation); 16] = [
+const FUNCTIONS: [(u32, &str, Implementation); 14] = [
     (KEY_FUNCTION, "collation_key", |call, all| call_unary(call, all, Collator::to_sort_key_value)),
     (PREFIX_FUNCTION, "with_sort_key", |call, all| call_unary(call, all, Collator::add_key_prefixes)),
     (UNPREFIXED, "without_sort_key", |call, all| call_unary(call, all, Collator::strip_key_prefixes)),
-    (MARKER, collate::MARKER, |_, all| Ok(all.first().cloned().unwrap_or(Value::Null))),
     (NULL_IF, "nullif", null_if),
     (GREATEST, "greatest", |call, all| greatest_or_least(call, all, <[u8]>::gt)),
     (LEAST, "least", |call, all| greatest_or_least(call, all, <[u8]>::lt)),
     (REFUSAL, "refusal", |_, all| Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message_argument(all)))),
     (CONFLICT, "collation_conflict", |_, all| Err(indeterminate_error(message_argument(all)))),
-    (UNTYPED_MARKER, collate::MARKER, |_, all| Ok(all.first().cloned().unwrap_or(Value::Null))),
     (LIKE, "like", substrings::like::<true>),
     (NOT_LIKE, "notlike", substrings::like::<false>),
     (POSITION, "strpos", substrings::position),
@@ -72,14 +65,9 @@ pub(super) fn nondeterministic_search(name: &str) -> Option<u32> {
     })
 }
 
-/// Returns true if the function with this `pg_proc.oid` stands for a COLLATE clause.
-pub(crate) fn is_marker(function: u32) -> bool {
-    matches!(function.checked_sub(OWN_FUNCTIONS), Some(MARKER | UNTYPED_MARKER))
-}
-
 /// Returns the implementation of the function with this made-up oid.
 pub(crate) fn implementation(function: u32) -> Option<Implementation> {
-    FUNCTIONS.get(function.checked_sub(KEY_FUNCTION)? as usize).map(|(_, _, body)| *body)
+    FUNCTIONS.iter().find(|(oid, ..)| *oid == function).map(|(_, _, body)| *body)
 }
 
 /// Returns a faster implementation of a function that runs for each row, if its first argument has the type `type_oid`.
@@ -93,24 +81,6 @@ pub(crate) fn fast_path(function: u32, type_oid: u32) -> Option<FastImplementati
         }
         _ => None,
     }
-}
-
-/// Returns the `pg_proc` rows of the functions, with `offset` added to their oids. Only the markers are in a schema.
-pub(crate) fn proc_rows(offset: u32, lang: u32) -> impl Iterator<Item = ProcRow> {
-    FUNCTIONS.into_iter().map(move |(function, name, _)| ProcRow {
-        oid: offset + function,
-        name,
-        namespace: if matches!(function, MARKER | UNTYPED_MARKER) { PG_CATALOG } else { 0 },
-        strict: !matches!(function, NULL_IF | GREATEST | LEAST | STRING_TO_ARRAY),
-        leakproof: function == KEY_FUNCTION,
-        nargs: if function == UNTYPED_MARKER { 3 } else { 2 },
-        rettype: if function == UNTYPED_MARKER { oid::UNKNOWN } else { oid::ANYCOMPATIBLE },
-        argtypes: match function {
-            UNTYPED_MARKER => &[oid::ANY, oid::TEXT, oid::BOOL],
-            _ => &[oid::ANYCOMPATIBLE, oid::TEXT],
-        },
-        ..json_subscripts::proc_row(offset, lang)
-    })
 }
 
 /// Returns the error 42P22 with this message.

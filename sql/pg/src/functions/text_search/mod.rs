@@ -8,7 +8,6 @@ mod headline;
 
 use std::collections::BTreeMap;
 
-use rupg_analyze::tsdict::{self, Dictionary};
 use rupg_common::{Error, Result, SqlState};
 use rupg_func::Call;
 use rupg_pgcatalog::builtin;
@@ -18,6 +17,7 @@ use rupg_types::{
 };
 
 use crate::{
+    catalog,
     collation::LetterRules,
     compat::{
         kernels::call_builtin,
@@ -39,13 +39,13 @@ const SIMPLE: u32 = 3748;
 /// Runs a function for which [`text_search::input_kind`] returns a value, with any configuration or dictionary.
 pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let (catalog, is_headline) =
-        (call.session.catalog(), text_search::input_kind(function) == Some(TextSearchInput::Headline));
-    let has_filters = catalog.is_some_and(|catalog| catalog.ts_dictionaries().any(unaccent::is_unaccent_dictionary));
-    let Some(row) = builtin::proc_by_oid(function).filter(|_| has_filters || is_headline) else {
-        return text_search::call(function, call, arguments);
+        (catalog::current(), text_search::input_kind(function) == Some(TextSearchInput::Headline));
+    let Some(row) = builtin::proc_by_oid(function) else { return text_search::call(function, call, arguments) };
+    let is_filter = |oid: u32| {
+        crate::oids::object_of(oid)
+            .and_then(|_| catalog.text_search_dictionary(oid))
+            .is_some_and(|row| unaccent::is_unaccent_dictionary(&row))
     };
-    let is_filter =
-        |oid: u32| catalog.and_then(|all| all.ts_dictionary(oid)).is_some_and(unaccent::is_unaccent_dictionary);
     let is_given = row.argtypes.first() == Some(&oid::REGCONFIG);
     let configuration = match arguments {
         [Value::Oid(dictionary), Value::Text(word)] if function == LEXIZE && is_filter(*dictionary) => {
@@ -58,18 +58,16 @@ pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Resul
         [first, ..] if is_given => first.as_oid(),
         _ => call_builtin(CURRENT_CONFIGURATION, call, &[])?.as_oid(),
     };
-    let mappings = configuration.map(|oid| tsdict::mappings(catalog, oid)).unwrap_or_default();
+    let configuration = configuration.and_then(|oid| catalog.text_search_configuration(oid)).unwrap_or_default();
     // In JSON, an escape may stand for a character beyond ASCII.
     let is_ascii = |value: &Value| value.as_str().is_none_or(|text| text.is_ascii() && !text.contains("\\u"));
     let is_plain = LetterRules::of_session(call.session) != LetterRules::Turkic && arguments.iter().all(is_ascii);
-    if (!is_headline || is_plain) && !mappings.iter().any(|mapping| is_filter(mapping.dict)) {
+    if (!is_headline || is_plain) && !configuration.mappings.values().flatten().any(|oid| is_filter(*oid)) {
         return text_search::call(function, call, arguments);
     }
-    let mut search = TextSearchCall { call, dictionaries: BTreeMap::new() };
-    for mapping in mappings {
-        let stemmer = if is_filter(mapping.dict) { None } else { Some(tsdict::dictionary(catalog, mapping.dict)?) };
-        search.dictionaries.entry(mapping.token).or_default().push(stemmer);
-    }
+    let without_filters = |all: &Vec<u32>| all.iter().map(|oid| Some(*oid).filter(|oid| !is_filter(*oid))).collect();
+    let dictionaries = configuration.mappings.iter().map(|(token, all)| (*token, without_filters(all))).collect();
+    let search = TextSearchCall { call, dictionaries };
     if is_headline {
         return search.headline(arguments.get(usize::from(is_given)..).unwrap_or_default(), row.rettype);
     }
@@ -95,7 +93,7 @@ fn call_with_simple_config(name: &str, result: u32, call: &Call<'_>, arguments: 
 struct TextSearchCall<'a> {
     call: &'a Call<'a>,
     /// The dictionaries of each token type, in order. `None` stands for `unaccent`.
-    dictionaries: BTreeMap<i32, Vec<Option<Dictionary>>>,
+    dictionaries: BTreeMap<i32, Vec<Option<u32>>>,
 }
 
 impl TextSearchCall<'_> {
@@ -147,7 +145,12 @@ impl TextSearchCall<'_> {
     fn lexize(&self, kind: i32, token: &str) -> Option<Option<String>> {
         let mut word = token.to_owned();
         let mut lexemes = self.dictionaries.get(&kind)?.iter().find_map(|dictionary| match dictionary {
-            Some(dictionary) => dictionary.lexize(&word),
+            Some(dictionary) => match call_builtin(LEXIZE, self.call, &[Value::Oid(*dictionary), Value::text(&word)]) {
+                Ok(Value::Array(all)) => {
+                    Some(Vec::from_iter(all.values.iter().flatten().filter_map(Value::as_str).map(str::to_owned)))
+                }
+                _ => None,
+            },
             None => {
                 word = unaccent::unaccent(&word);
                 None

@@ -29,7 +29,7 @@ pub(crate) fn quoting_edits(text: &str) -> Edits {
 }
 
 /// Returns the edits that quote the names in `text` that became keywords after PostgreSQL 15.
-pub(super) fn edits(text: &str) -> Edits {
+pub(crate) fn edits(text: &str) -> Edits {
     let mut edits = Edits::default();
     // A quick test that avoids lexing most texts.
     let lower = text.to_ascii_lowercase();
@@ -50,7 +50,7 @@ pub(super) fn edits(text: &str) -> Edits {
 }
 
 /// Returns the index and the content of the token that is the body of a CREATE FUNCTION, if that is a string.
-pub(super) fn string_body<'a>(tokens: &'a Tokens<'_>) -> Option<(usize, &'a str)> {
+pub(crate) fn string_body<'a>(tokens: &'a Tokens<'_>) -> Option<(usize, &'a str)> {
     let is_body = |at: &usize| tokens.all[*at].kind == token::SCONST && tokens.is_any_of(at - 1, &["as"]);
     let at = (1..tokens.all.len()).find(is_body)?;
     Some((at, tokens.all[at].text()?))

@@ -12,7 +12,6 @@
 //!
 //! The dialect belongs to the process and not to a session, because stored expressions are also evaluated without one.
 
-pub(crate) mod differences;
 pub(crate) mod keywords;
 
 use std::sync::{
@@ -20,7 +19,6 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-pub use differences::{Difference, Differences, differences_in_text, differences_of_function_name};
 pub use keywords::with_quoted_keywords;
 
 /// The setting `server_version` in the dialect of PostgreSQL 15.

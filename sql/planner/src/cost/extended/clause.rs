@@ -75,7 +75,7 @@ impl<'a> StatisticsClause<'a> {
 
     /// Converts a comparison of a key with ANY or ALL of a list of constants.
     fn from_list(condition: &'a Expr, keys: &[Expr]) -> Option<Self> {
-        let ExprKind::ScalarArrayOp { func, any, args } = &condition.kind else { return None };
+        let ExprKind::ScalarArrayOp { func, any, args, .. } = &condition.kind else { return None };
         let (operator, [subject, array]) = (Operator::of_function(*func)?, &args[..]) else { return None };
         let (class, other) = operator.classes(subject.ty, element_type(array.ty));
         let key = keys.iter().position(|key| is_same(key, subject) && [class, other] == [order_class(key.ty); 2])?;

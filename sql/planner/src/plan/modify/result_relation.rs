@@ -5,11 +5,12 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+use crate::triggers::{self, Event, Operation, Timing, Trigger};
 use catalog::{
     Table,
     error::{SqlError, SqlResult},
 };
-use pg::{AnalyzerCatalog, Event, Operation, Timing, Trigger};
+use pg::Catalog;
 use table::{
     expression::Expression,
     write::{Target, conflict::Arbiters, locking::unique_columns},
@@ -35,8 +36,8 @@ pub struct ResultRelation {
     pub arbiters: Option<Vec<String>>,
     /// The columns that SET assigns, as zero-based positions among the visible columns.
     pub(crate) updated_columns: Vec<usize>,
-    /// The relations, functions and triggers that the SQL analyser resolved for the statement.
-    pub names: Arc<AnalyzerCatalog>,
+    /// The catalog that the statement was analysed with.
+    pub names: Arc<dyn Catalog>,
     /// The tables that store the rows, by OID. Each is prepared on first use, as most statements write few partitions.
     pub(crate) member_tables: BTreeMap<u32, (Table, OnceLock<Arc<ResultTable>>)>,
 }
@@ -86,13 +87,15 @@ pub struct ResultTable {
 }
 
 impl StatementTriggers {
-    pub(crate) fn new(names: &Arc<AnalyzerCatalog>, event: &Event) -> SqlResult<Self> {
-        let (after, of_rows) =
-            (names.triggers(event, Timing::AfterStatement)?, names.triggers(event, Timing::AfterRow)?);
+    pub(crate) fn new(names: &Arc<dyn Catalog>, event: &Event) -> SqlResult<Self> {
+        let (after, of_rows) = (
+            triggers::triggers(names, event, Timing::AfterStatement)?,
+            triggers::triggers(names, event, Timing::AfterRow)?,
+        );
         Ok(StatementTriggers {
             operation: event.operation,
-            before: names.triggers(event, Timing::BeforeStatement)?,
-            instead: names.triggers(event, Timing::InsteadOfRow)?,
+            before: triggers::triggers(names, event, Timing::BeforeStatement)?,
+            instead: triggers::triggers(names, event, Timing::InsteadOfRow)?,
             transition_tables: [0, 1]
                 .map(|side: usize| after.iter().chain(&of_rows).any(|trigger| trigger.transition_tables()[side])),
             after,
@@ -121,7 +124,7 @@ impl ResultRelation {
 
     /// Prepares `table` for writing. It is the statement's target table, or one of its partitions or children. Its
     /// triggers are looked up in `names`, which must describe the same version of the table.
-    pub fn prepare(&self, table: &Table, names: &Arc<AnalyzerCatalog>) -> SqlResult<ResultTable> {
+    pub fn prepare(&self, table: &Table, names: &Arc<dyn Catalog>) -> SqlResult<ResultTable> {
         let (named_table, oid) = (self.table.as_ref().unwrap_or(table), pg::oids::oid_of(table.id));
         let positions =
             named_table.visible().map(|(_, column)| table.place_of(&column.name)).collect::<SqlResult<Vec<_>>>()?;
@@ -140,8 +143,8 @@ impl ResultRelation {
         let triggers = |operation| -> SqlResult<RowTriggers> {
             let event = Event { relation: oid, operation, updated: updated.clone() };
             Ok(RowTriggers {
-                before: names.triggers(&event, Timing::BeforeRow)?,
-                after: names.triggers(&event, Timing::AfterRow)?,
+                before: triggers::triggers(names, &event, Timing::BeforeRow)?,
+                after: triggers::triggers(names, &event, Timing::AfterRow)?,
             })
         };
         Ok(ResultTable {

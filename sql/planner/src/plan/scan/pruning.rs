@@ -10,7 +10,7 @@ use pg::{
     Value,
     eval::{Environment, Scalar},
     operators::Strategy,
-    partition_bounds::{KeyTest, PartitionBounds},
+    partition::{KeyTest, PartitionBounds},
 };
 
 /// Chooses among the branches of an [`crate::plan::Append`] over one level of partitions.

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use catalog::{
-    CatalogSnapshot, ColumnDescriptor, Object, Table, TableDescriptor, analyzer_catalog,
+    CatalogSnapshot, ColumnDescriptor, Object, Table, TableDescriptor,
     error::{SqlError, SqlResult, SqlState},
-    name::quoted,
     types::{ColumnType, PgType},
 };
 use ddl::PendingDdl;
+use pg::catalog::{Relation, Trigger};
 use syntax::CopyStatement;
 
 use crate::session::TransactionAccess;
@@ -16,10 +16,11 @@ use crate::session::TransactionAccess;
 /// Describes a view as a table without a key, so that COPY can parse rows for it. Nothing is stored under its id.
 pub(crate) fn view_as_table(view: &Object, snapshot: &CatalogSnapshot) -> SqlResult<Table> {
     let mut columns = Vec::new();
-    for (id, (name, oid, type_mod)) in (1..).zip(analyzer_catalog::about(view.id, snapshot)?.columns_of_view(view.id)) {
-        let pg_type =
-            PgType::from_oid(oid).ok_or_else(|| SqlError::unsupported("COPY into a view's column of this type"))?;
-        columns.push(ColumnDescriptor::new(id, name, ColumnType { pg_type, type_mod }));
+    let definition = snapshot.definition_of(view.id)?;
+    for (id, column) in (1..).zip(definition.all::<Relation>().flat_map(|relation| &relation.columns)) {
+        let pg_type = PgType::from_oid(column.ty)
+            .ok_or_else(|| SqlError::unsupported("COPY into a view's column of this type"))?;
+        columns.push(ColumnDescriptor::new(id, column.name.clone(), ColumnType { pg_type, type_mod: column.typmod }));
     }
     let table = TableDescriptor::new(view.id, view.name.as_str(), columns, Vec::new());
     Ok(Arc::new(TableDescriptor { schema: view.schema.clone(), ..table }))
@@ -34,8 +35,8 @@ pub(crate) fn copy_refusal(
     snapshot: &CatalogSnapshot,
 ) -> SqlResult<Option<SqlError>> {
     if snapshot.by_id(table.id).is_none() {
-        let insert = format!("INSERT INTO {}.{}", quoted(&table.schema), quoted(&table.name));
-        if !analyzer_catalog::of(&insert, snapshot)?.has_instead_of_insert(table.id) {
+        let triggers = snapshot.shared().triggers(catalog::oids::view(table.id));
+        if !triggers.iter().any(|trigger| trigger.has(Trigger::INSTEAD | Trigger::INSERT)) {
             let error = SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("cannot copy to view \"{}\"", table.name));
             return Ok(Some(error.with_hint("To enable copying to a view, provide an INSTEAD OF INSERT trigger.")));
         }

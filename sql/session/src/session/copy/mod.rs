@@ -409,7 +409,7 @@ impl Session {
                     .map_or(CopyInSink::Undecided, CopyInSink::Bulk),
             ),
         };
-        input.names = NameParser::new(&table, &snapshot)?.map(|names| (names, self.view().session_snapshot()));
+        input.names = NameParser::new(&table, &snapshot).map(|names| (names, self.view().session_snapshot()));
         let sequence = |(at, stored): &(usize, Scalar)| {
             let id = table.columns[*at].sequence.unwrap_or(0);
             let sequence = snapshot.sequence(id).ok_or_else(|| SqlError::undefined_table(&id.to_string()))?;
@@ -579,8 +579,10 @@ fn copied_table<'a>(
     let way = if from { "to" } else { "from" };
     let refused =
         |what: &str| SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("cannot copy {way} {what} \"{name}\""));
+    // Under row security, COPY TO is a query on the table alone, which finds no rows in a partitioned one.
+    let is_query = |table: &Table| snapshot.has_row_security(table, snapshot.user());
     let unknown = match snapshot.resolve(schema.as_deref(), name) {
-        Ok(table) if table.family.partitioned_by.is_some() && !from => {
+        Ok(table) if table.family.partitioned_by.is_some() && !from && !is_query(table) => {
             return Err(refused("partitioned table").with_hint("Try the COPY (SELECT ...) TO variant."));
         }
         Ok(table) if table.family.materialized.is_none() => return Ok(table),
@@ -620,6 +622,24 @@ fn table_query(
             let schema = named.0.as_deref().unwrap_or("pg_catalog");
             Ok((format!("SELECT {names} FROM {}.{}", quoted(schema), quoted(&named.1)), None))
         }
+        Err(error) if [SqlState::WRONG_OBJECT_TYPE, SqlState::FEATURE_NOT_SUPPORTED].contains(&error.sqlstate) => {
+            check_readable(snapshot, named, columns).and(Err(error))
+        }
         Err(error) => Err(error),
     }
+}
+
+/// Checks that a relation has the columns `names`, and that the user may read them, or all if there are no names. These
+/// errors, 42703 and 42501, come before those about the kind of the relation.
+fn check_readable(snapshot: &CatalogSnapshot, named: &(Option<String>, String), names: &[String]) -> SqlResult<()> {
+    let relation = snapshot.securable_relation(named)?;
+    let mut columns = snapshot.columns_of(&relation);
+    if let Some(unknown) = names.iter().find(|name| columns.iter().all(|(_, own)| own != *name)) {
+        return Err(SqlError::undefined_column(unknown, &relation.name));
+    }
+    columns.retain(|(_, name)| names.is_empty() || names.contains(name));
+    let is_granted = |(number, _): &(u32, String)| {
+        snapshot.held_on_column(snapshot.user(), &relation, *number).privileges & acl::SELECT != 0
+    };
+    if !columns.is_empty() && columns.iter().all(is_granted) { Ok(()) } else { snapshot.check(&relation, acl::SELECT) }
 }

@@ -59,9 +59,12 @@ impl Session {
         }
         self.portals.check_new_name(&cursor.name)?;
         // Force the executor. A key plan (direct key accesses) cannot scroll, nor lock rows only as they are fetched.
-        let command =
-            if matches!(declare.query, Command::Sql(_)) { Command::Rows(None) } else { declare.query.clone() };
+        let command = match &declare.query {
+            Command::Sql(_, parsed) => Command::Rows(parsed.clone()),
+            other => other.clone(),
+        };
         let prepared = self.preparer().prepare_command(cursor.query.clone(), command, types)?;
+        self.preparer().report_notices(&prepared, cursor.query_at as u32);
         // As in PostgreSQL, `pg_cursors` shows the client's whole query string.
         let shown = if self.transaction.is_in_function() { text.to_owned() } else { self.backend.current_query() };
         let named = Some(PreparedInfo::new(&shown, true, &self.gateway));

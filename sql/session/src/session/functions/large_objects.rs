@@ -1,5 +1,6 @@
 //! The functions and statements for large objects (PostgreSQL manual, 35). [`catalog::large_object`] stores them.
 
+use analyzer::ddl::access::{AccessChange, ObjectName};
 use catalog::{
     access::{Class, denied, roles},
     error::{SqlError, SqlResult, SqlState},
@@ -9,7 +10,6 @@ use catalog::{
 };
 use ddl::access::grant;
 use gateway::cancel::StatementGuard;
-use pg::access::{AccessChange, ObjectName};
 use proto::version::Feature;
 
 use crate::session::TransactionAccess;

@@ -47,7 +47,7 @@ impl Evaluator for SessionEvaluator<'_> {
         let mut session = self.session.lock();
         let schema_changes = session.names.schema_changes;
         let depth = self.run_as_role.map(|owner| session.settings_editor().enter_restricted(owner)).transpose()?;
-        let value = session.with_runtime(expression.names(), HostScope::default(), |_, runtime| {
+        let value = session.with_runtime(expression.catalog(), HostScope::default(), |_, runtime| {
             Evaluator::evaluate(runtime, expression, registers)
         });
         depth.into_iter().for_each(|depth| session.settings.leave_frames(depth));

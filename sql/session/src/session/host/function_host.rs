@@ -86,7 +86,8 @@ impl SessionHost<'_> {
     }
 }
 
-fn severity_of(notice: &pg::Error) -> Severity {
+/// Returns the severity with which a notice is sent.
+pub(crate) fn severity_of(notice: &pg::Error) -> Severity {
     match notice.level() {
         Some(pg::Level::Debug) => Severity::Debug,
         Some(pg::Level::Log) => Severity::Log,

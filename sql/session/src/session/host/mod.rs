@@ -2,7 +2,7 @@
 
 pub(super) mod clock;
 pub(super) mod evaluator;
-mod function_host;
+pub(super) mod function_host;
 mod nested;
 pub(super) mod nested_reads;
 pub(super) mod tables;
@@ -13,7 +13,7 @@ use std::{cell::RefCell, pin::Pin, sync::Arc, time::Duration};
 use catalog::{error::SqlResult, system_table::SystemTable};
 use executor::{backend::Backend, plan_cache::CachedQuery};
 use gateway::cancel::StatementGuard;
-use pg::{AnalyzerCatalog, CallScope, Runtime};
+use pg::{CallScope, Catalog, Runtime};
 use planner::plan::{SystemRelation, SystemScan};
 use system::cluster::subscriptions;
 use table::reader::Reader;
@@ -53,16 +53,24 @@ impl Default for HostScope<'_> {
 }
 
 impl Session {
-    /// Runs `work` with a runtime that evaluates expressions and calls functions in this session. `names` is the
-    /// catalog against which those expressions were analysed. Must be called on the session's dedicated thread.
+    /// Runs `work` with a runtime that evaluates expressions and calls functions in this session. `catalog` is the
+    /// one against which those expressions were analysed. Must be called on the session's dedicated thread.
     pub fn with_runtime<T>(
         &mut self,
-        names: &Arc<AnalyzerCatalog>,
+        catalog: &Arc<dyn Catalog>,
         scope: HostScope<'_>,
         work: impl FnOnce(&SessionHost<'_>, &Runtime<'_>) -> SqlResult<T>,
     ) -> SqlResult<T> {
         let (session_snapshot, guard, depth) =
             (self.view().shared_session_snapshot(), self.guard(), self.settings.frame_depth());
+        // A cached query outlives its catalog, but a value such as a `regclass` may name any object that exists now.
+        // The function that stands for the code of DO exists only in the catalog of its statement.
+        let current = scope.query.and_then(|query| {
+            let current: Arc<dyn Catalog> = self.snapshot();
+            let mut called = query.statement().function_oids().iter();
+            called.all(|oid| pg::oids::object_of(*oid).is_none() || current.function(*oid).is_some()).then_some(current)
+        });
+        let catalog = current.as_ref().unwrap_or(catalog);
         let host = SessionHost {
             session: RefCell::new(self),
             guard,
@@ -71,7 +79,7 @@ impl Session {
             inserts: Default::default(),
             reads: Default::default(),
         };
-        let result = work(&host, &Runtime::new(&session_snapshot, names, &host));
+        let result = work(&host, &Runtime::new(&session_snapshot, catalog, &host));
         let result = match (result, host.run_postponed_checks()) {
             // INSERTs in functions may postpone their uniqueness checks until here. A violation takes precedence over
             // an error from `work`, because the INSERT ran first.

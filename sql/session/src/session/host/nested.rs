@@ -3,17 +3,14 @@
 
 use std::{cell::Cell, sync::Arc};
 
-use catalog::{
-    analyzer_catalog,
-    error::{SqlResult, outside},
-};
+use catalog::error::{SqlResult, outside};
 use executor::{
     execution::Demand,
-    plan_cache::{CachedQuery, PlanCacheMode, ValidCatalog},
+    plan_cache::{CachedQuery, PlanCacheMode},
 };
 use gateway::thread;
 use pg::{
-    AnalyzerCatalog, CallScope, CursorMotion, Value,
+    CallScope, Catalog, CursorMotion, Value,
     host::{NestedStatement, RowBatch, RowSink, StatementHost, SuspendedQuery, ValueStore, invalid_termination},
 };
 use table::spill::{RecordCursor, RowStore};
@@ -34,7 +31,6 @@ use crate::{
 /// What the session keeps for a statement of a function.
 struct NestedPlans {
     query: Arc<CachedQuery>,
-    valid_for: ValidCatalog,
     /// The plan of the portal that was last opened for the statement.
     portal_plan: Cell<Option<Arc<StatementPlan>>>,
 }
@@ -53,6 +49,11 @@ impl ValueStore for SpilledValues {
     }
 }
 
+fn calls_procedure(statement: &pg::Statement) -> bool {
+    let mut called = statement.function_oids().iter().filter_map(|oid| statement.catalog().function(*oid));
+    called.any(|function| function.kind == pg::catalog::FunctionKind::Procedure)
+}
+
 impl SessionHost<'_> {
     /// Returns the statement text that lock views show for this session.
     fn shown_text(&self) -> Arc<str> {
@@ -69,7 +70,7 @@ impl SessionHost<'_> {
         if nested.plans.get().is_none() {
             let query = CachedQuery::new(nested.statement.clone(), self.shown_text(), &self.function_catalog())
                 .map_err(outside)?;
-            let plans = NestedPlans { query, valid_for: ValidCatalog::default(), portal_plan: Cell::default() };
+            let plans = NestedPlans { query, portal_plan: Cell::default() };
             nested.plans.get_or_init(|| Box::new(plans));
         }
         nested
@@ -117,34 +118,18 @@ impl SessionHost<'_> {
 }
 
 impl StatementHost for SessionHost<'_> {
-    fn routine_names(&self, callers: &AnalyzerCatalog, texts: &[String]) -> pg::Result<Arc<AnalyzerCatalog>> {
-        analyzer_catalog::for_routines(callers, texts, &self.function_catalog(), &self.introspection_catalog())
-            .map_err(outside)
+    fn catalog(&self) -> pg::Result<Arc<dyn Catalog>> {
+        Ok(self.function_catalog().shared())
     }
 
-    fn lock_dynamic(&self, text: &str) -> pg::Result<Vec<String>> {
-        self.with_session(|session| {
-            loop {
-                session.open_transaction(false)?;
-                let catalog = session.snapshot();
-                let locks = analyzer_catalog::table_locks(text, &catalog);
-                if thread::block_on(session.transaction().try_lock_tables(&locks, &catalog, text))?? {
-                    return Ok(analyzer_catalog::needed_by(text, &catalog));
-                }
-            }
-        })
+    fn described_catalog(&self) -> Option<Arc<dyn Catalog>> {
+        let described = self.introspection_catalog();
+        (!Arc::ptr_eq(&described, &self.function_catalog())).then(|| described.shared())
     }
 
     fn is_valid(&self, statement: &NestedStatement, accepts_older: bool) -> pg::Result<bool> {
-        let (NestedPlans { query, valid_for, .. }, now) = (self.nested_plans(statement)?, self.function_catalog());
-        // A statement also depends on the tables whose row types it uses.
-        let has_same_columns = |id: u32| {
-            query.catalog().by_id(id).map(|table| &table.columns) == now.by_id(id).map(|table| &table.columns)
-        };
-        let is_unchanged = || {
-            query.is_valid(&now) && query.statement().names().tables().filter_map(pg::oids::id_of).all(has_same_columns)
-        };
-        Ok(Arc::ptr_eq(query.catalog(), &now) || (accepts_older && valid_for.check(&now, is_unchanged)))
+        let (query, now) = (self.cached_query(statement)?, self.function_catalog());
+        Ok(Arc::ptr_eq(query.catalog(), &now) || (accepts_older && query.is_valid(&now)))
     }
 
     fn lock(&self, statement: &NestedStatement) -> pg::Result<bool> {
@@ -165,7 +150,7 @@ impl StatementHost for SessionHost<'_> {
         self.query_request(query, |session| {
             // A CALL with output arguments runs as a nested query, and may commit. So run the postponed uniqueness
             // checks of earlier INSERTs first.
-            if self.scope.may_commit && !query.statement().query().out_args.is_empty() {
+            if self.scope.may_commit && calls_procedure(query.statement()) {
                 self.run_postponed_checks()?;
             }
             let options = QueryOptions {

@@ -7,7 +7,7 @@ use std::{
 };
 
 use catalog::{
-    CatalogSnapshot, FenceOutcome, Table, analyzer_catalog,
+    CatalogSnapshot, FenceOutcome, Table,
     error::{SqlError, SqlResult},
     table_locks::Mode,
     types::{FormatSettings, values},
@@ -20,6 +20,7 @@ use executor::{
 };
 use gateway::thread;
 use pg::WriteKind;
+use pg::catalog::RuleEvent;
 use table::{
     constraint::{ConstraintState, EventQueue, foreign},
     load::LoadWriter,
@@ -179,21 +180,18 @@ fn prepare_fk_action(
             ..access.view().session_snapshot()
         };
         let parsed = pg::parse(&action.text)?.pop().ok_or_else(|| SqlError::internal("an empty action"))?;
-        let names = analyzer_catalog::of(&action.text, &catalog)?;
+        let analyze =
+            |session: &pg::SessionSnapshot| analyzer::analyze(&parsed, &catalog.shared(), &types, false, session);
         // The actions of rules are not exempt, so they are analysed for the current user: the child table's owner.
-        if catalog.has_rules(action.child)
-            && let as_owner =
-                (pg::SessionSnapshot { schemas: session_snapshot.schemas.clone(), ..access.view().session_snapshot() })
-            && let Some((products, ..)) =
-                pg::Statement::by_rules(&parsed, Arc::clone(&names), &types, false, &as_owner)?
-        {
-            let queries = rule_products(action, products, &catalog)?;
+        if has_rules_for(action, &parsed, &catalog) {
+            let as_owner = pg::SessionSnapshot { schemas: Vec::new(), ..access.view().session_snapshot() };
+            let queries = rule_products(action, analyze(&as_owner)?, &catalog)?;
             if queries.iter().try_fold(true, |all, query| SqlResult::Ok(all && access.lock_query(query)?))? {
                 return Ok(queries);
             }
             continue;
         }
-        let statement = pg::Statement::new(&parsed, names, &types, false, &session_snapshot)?;
+        let statement = analyze(&session_snapshot)?.into_single()?;
         let query = CachedQuery::new(statement, Arc::clone(&action.text), &catalog)?;
         ACTIONS.with_borrow_mut(|actions| {
             actions.retain(|cached| !is_same_action(cached));
@@ -206,22 +204,32 @@ fn prepare_fk_action(
     }
 }
 
-/// Prepares the statements that rules have made of a foreign key action, each with whether it is the action's own.
-/// Fails with XX000 if none is, as PostgreSQL does, and with 0A000 if policies could hide children from it.
+/// Returns whether a rule rewrites the statement of a foreign key action.
+fn has_rules_for(action: &foreign::Statement, parsed: &pg::ParsedStatement, catalog: &CatalogSnapshot) -> bool {
+    let event = if parsed.write_kind() == Some(pg::WriteKind::Delete) { RuleEvent::Delete } else { RuleEvent::Update };
+    catalog.shared().rules(pg::oids::oid_of(action.child)).iter().any(|rule| rule.event == event)
+}
+
+/// Prepares the statements that rules have made of a foreign key action. Fails with XX000 if none is the action's own,
+/// as PostgreSQL does, and with 0A000 if policies could hide children from it.
 fn rule_products(
     action: &foreign::Statement,
-    products: Vec<(pg::Statement, bool)>,
+    analysis: analyzer::Analysis,
     catalog: &Arc<CatalogSnapshot>,
 ) -> SqlResult<Vec<Arc<CachedQuery>>> {
     let child = catalog.by_id(action.child).ok_or_else(|| SqlError::internal("an action without a table"))?;
     if child.family.row_security {
         return Err(SqlError::unsupported("a foreign key's action on a table with rules and row security"));
     }
-    if products.iter().all(|(_, is_own)| !is_own) {
+    if analysis.main.is_none() {
         let message = format!("referential integrity query on \"{}\" gave unexpected result", child.name);
         return Err(
             SqlError::internal(message).with_hint("This is most likely due to a rule having rewritten the query.")
         );
     }
-    products.into_iter().map(|(statement, _)| CachedQuery::new(statement, Arc::clone(&action.text), catalog)).collect()
+    analysis
+        .statements
+        .into_iter()
+        .map(|statement| CachedQuery::new(statement, Arc::clone(&action.text), catalog))
+        .collect()
 }

@@ -19,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The number of polls between two evictions of unused entries. An entry that is used every 10 s is never evicted.
 const POLLS_PER_EVICTION: u32 = 40;
 /// The number of evictions after the last catalog change. The first ends the period of the change, and the second
-/// evicts plans. The others evict the analyser catalogs that those plans, or closing sessions, have held.
+/// evicts plans. The others evict the descriptors that those plans, or closing sessions, have held.
 const EVICTIONS_PER_CHANGE: u32 = 4;
 
 impl SqlNode {
@@ -62,7 +62,6 @@ impl SqlNode {
         self.gateway.seen_catalogs().evict_databases(&is_dropped);
         table::descriptor_cache::evict_dropped(&catalog);
         system::cache::evict_unused();
-        catalog::analyzer_catalog::analyzer_cache::evict_dropped(&catalog);
         catalog::user_types::evict_dropped();
     }
 
@@ -74,7 +73,6 @@ impl SqlNode {
         self.gateway.evict_dropped_sequences();
         table::descriptor_cache::evict_unused();
         system::cache::evict_unused();
-        catalog::analyzer_catalog::analyzer_cache::evict_unused();
         catalog::user_types::evict_dropped();
     }
 }

@@ -24,6 +24,7 @@ impl SqlNode {
     /// Creates the service, which accepts no sessions until [`SqlNode::start`] has succeeded. `publishers` opens the
     /// connections of subscriptions; without it, no subscription can reach its publisher.
     pub fn new(gateway: Arc<Gateway>, publishers: Option<Arc<dyn Connector>>) -> Arc<Self> {
+        executor::routine::install();
         Arc::new(SqlNode { gateway, planner: StatementPlanner::default(), publisher_connector: publishers })
     }
 

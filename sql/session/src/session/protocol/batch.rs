@@ -49,8 +49,12 @@ impl Batch {
     /// Creates a batch that can be retried as a whole, if there are at least two statements and all are queries or DML.
     /// Otherwise gives `queue` back as `Err`, to be run without such retries.
     pub(crate) fn new(queue: Box<Queue>, statements: Vec<SimpleStatement>) -> Result<Box<Self>, Box<Queue>> {
-        let rows =
-            |parsed: &SimpleStatement| matches!(parsed.classified, ClassifiedStatement::Command(Command::Sql(_)));
+        let rows = |statement: &SimpleStatement| match &statement.classified {
+            ClassifiedStatement::Command(Command::Rows(Some(parsed))) => {
+                parsed.kind() == pg::Kind::Rows && !parsed.is_call()
+            }
+            other => matches!(other, ClassifiedStatement::Command(Command::Sql(..))),
+        };
         if statements.len() < 2 || !statements.iter().all(rows) {
             return Err(queue);
         }

@@ -41,8 +41,8 @@ impl Session {
 
     async fn run_function_call(&mut self, call: FunctionCall) -> SqlResult<Bytes> {
         let FunctionCall { function, formats, arguments, result_format } = call;
-        let (name, types) = match pg::securables::builtin_signature(function) {
-            Some(signature) => signature,
+        let (name, types) = match pg::catalog::builtin::function(function).filter(|_| function < pg::oids::FIRST_USER) {
+            Some(row) => (row.name.clone(), row.input_types.clone()),
             None if pg::oids::object_of(function).is_some() => {
                 return Err(SqlError::unsupported("a FunctionCall message for a user-defined function"));
             }
@@ -58,7 +58,7 @@ impl Session {
             return Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, message));
         }
         let parameters = Vec::from_iter((1..=types.len()).map(|number| format!("${number}"))).join(", ");
-        self.parse(NAME, &format!("SELECT pg_catalog.{}({parameters})", quoted(name)), types).await?;
+        self.parse(NAME, &format!("SELECT pg_catalog.{}({parameters})", quoted(&name)), &types).await?;
         self.bind(NAME, NAME, &formats, arguments, &[result_format]).await?;
         self.execute(NAME, 0, true).await?;
         let mut row = BytesMut::new();

@@ -46,6 +46,8 @@ pub(crate) struct PreparedStatement {
     /// The number of characters before `sql` in the message with its PREPARE. As in PostgreSQL, the position of an
     /// error in a later analysis counts from the start of that message.
     pub sql_offset: u32,
+    /// The number of characters before the statement in the Query message that runs it.
+    pub message_offset: u32,
     /// The statement to run for [`crate::plan::PlanKind::Utility`].
     pub utility: Option<Arc<dyn UtilityStatement>>,
 }
@@ -64,6 +66,7 @@ impl PreparedStatement {
             simple: false,
             named: None,
             sql_offset: 0,
+            message_offset: 0,
             utility: None,
         }
     }

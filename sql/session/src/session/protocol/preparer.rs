@@ -18,7 +18,7 @@ use crate::{
     plan::{Analysis, PlanKind, PlanOptions, StatementPlan},
     session::{
         Preparer,
-        host::tables::PreparedInfo,
+        host::{function_host::severity_of, tables::PreparedInfo},
         utility::{self, ClassifiedStatement, control::show_fields},
     },
 };
@@ -49,6 +49,7 @@ impl Preparer<'_> {
         }
         let classified = utility::classify(sql, &self.access.backend.database.name)?;
         let prepared = self.prepare_classified(sql.to_owned(), classified, declared.clone())?;
+        self.report_notices(&prepared, 0);
         if let Some(analysis) = &prepared.analysis {
             let scope = self.access.settings.cache_scope(&analysis.catalog);
             self.node.planner.offer_text(sql, &prepared.command, &declared, &prepared.plan, analysis, scope);
@@ -62,26 +63,28 @@ impl Preparer<'_> {
         self.access.transaction.check_not_failed().ok()?;
         let (sql, catalog, planner) = (trim_statement(sql), self.access.snapshot(), &self.node.planner);
         let scope = self.access.settings.cache_scope(&catalog);
-        let (plan, params) = planner.find_shape(sql, scope).or_else(|| {
-            let (plan, ..) = planner.find_text(sql, &[], scope)?;
-            plan.param_types.is_empty().then_some((plan, Vec::new()))
-        })?;
+        let (plan, params) = planner.find_simple(sql, scope)?;
         let prepared =
             PreparedStatement { unparsed: true, simple: true, ..PreparedStatement::new(sql.to_owned(), plan) };
         Some(Portal::new(Arc::new(prepared), params))
     }
 
     /// Runs PREPARE: plans the inner statement and stores it under its name.
-    pub(crate) fn prepare_named(&mut self, prepare: &PrepareStatement, text: &str) -> SqlResult<RunningStatement> {
+    pub(crate) fn prepare_named(
+        &mut self,
+        prepare: &PrepareStatement,
+        outer: &PreparedStatement,
+    ) -> SqlResult<RunningStatement> {
         let InnerStatement { sql, at, command } = &prepare.inner;
         let catalog = self.access.snapshot();
         let types = prepare.types.iter().map(|name| ddl::type_name::of_parameter(name, &catalog));
         let prepared = self.prepare_command(sql.clone(), command.clone(), types.collect::<SqlResult<_>>()?);
         // PostgreSQL shows the client's whole message as the text of a prepared statement.
         let is_in_function = self.access.transaction.is_in_function();
-        let message = if is_in_function { text.to_owned() } else { self.access.backend.current_query() };
-        let before = message.find(text).map_or(0, |start| message[..start].chars().count() as u32);
+        let message = if is_in_function { outer.sql.clone() } else { self.access.backend.current_query() };
+        let before = outer.message_offset;
         let prepared = prepared.map_err(|error| error.shifted(*at))?;
+        self.report_notices(&prepared, before + *at);
         let prepared = PreparedStatement { sql_offset: before + *at, ..prepared };
         self.statements.add(&prepare.name, prepared, || PreparedInfo::new(&message, true, self.access.gateway))?;
         Ok(RunningStatement::completed("PREPARE"))
@@ -111,7 +114,7 @@ impl Preparer<'_> {
         declared: Vec<PgType>,
     ) -> SqlResult<PreparedStatement> {
         let catalog = self.access.snapshot();
-        let session_snapshot = self.access.view().session_snapshot_in(Arc::clone(&catalog));
+        let session_snapshot = self.access.view().shared_session_snapshot_in(Arc::clone(&catalog));
         let options = PlanOptions { declared: &declared, session_snapshot: &session_snapshot };
         let plan = self.node.planner.plan(&sql, &command, &catalog, options);
         // In a failed transaction, 25P02 takes precedence over any planning error.
@@ -126,6 +129,17 @@ impl Preparer<'_> {
         let declared = if plan.param_types.is_empty() { declared } else { plan.param_types.clone() };
         let (plan, analysis) = (Arc::new(plan), Some(Arc::new(Analysis { catalog, session_snapshot })));
         Ok(PreparedStatement { command, declared, analysis, ..PreparedStatement::new(sql, plan) })
+    }
+
+    /// Queues the warnings of a statement's analysis for the client. `offset` is the number of characters before the
+    /// statement in the client's text.
+    pub(crate) fn report_notices(&mut self, prepared: &PreparedStatement, offset: u32) {
+        let PlanKind::Query(statement) = &prepared.plan.kind else { return };
+        let is_in_function = self.access.transaction.is_in_function();
+        self.access.outbox.add_notices(statement.notices.iter().map(|notice| {
+            let report = SqlError::located(notice.clone(), &prepared.sql).with_severity(severity_of(notice));
+            if is_in_function { report.without_position() } else { report.shifted(offset) }
+        }));
     }
 
     /// Returns the result columns of a FETCH, EXECUTE or SHOW; `None` for any other statement.

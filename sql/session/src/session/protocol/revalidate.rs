@@ -6,6 +6,10 @@
 
 use std::sync::Arc;
 
+use analyzer::{
+    Analyzer, Parameters,
+    deparse::{Deparser, Rows},
+};
 use catalog::{
     CatalogSnapshot, FenceOutcome,
     error::{SqlError, SqlResult, SqlState},
@@ -16,7 +20,7 @@ use syntax::{Command, parse_one};
 use super::portal::{Portal, PreparedStatement, no_statement_error};
 use crate::{
     keyplan::KeyPlan,
-    plan::{Analysis, PlanKind, PlanOptions, QueryStatement, StatementPlan},
+    plan::{Analysis, PlanKind, PlanOptions, StatementPlan},
     session::Preparer,
 };
 
@@ -39,10 +43,13 @@ fn with_renamed_labels(prepared: &PreparedStatement, now: &CatalogSnapshot) -> O
     {
         return None;
     }
-    let original = QueryStatement::analyze(&prepared.sql, before, &prepared.declared, session_snapshot).ok()?;
-    let statements = Vec::from_iter(original.queries.iter().map(|query| query.statement()));
-    let names = catalog::analyzer_catalog::of(&prepared.sql, now).ok()?;
-    pg::Statement::with_renamed_labels(&statements, &prepared.sql, &names, session_snapshot).ok()?
+    let (before, now) = (before.shared(), now.shared());
+    let parameters =
+        Parameters { types: prepared.declared.iter().map(|pg_type| pg_type.oid()).collect(), is_open: false };
+    let parsed = pg::parse(&prepared.sql).ok()?.pop()?;
+    let query = Analyzer::new(&before, session_snapshot).with_parameters(parameters).statement(parsed.node()).ok()?;
+    let text = |catalog| Deparser::stored(catalog).analysed_under(&before).statement(&query, Rows::None).ok();
+    text(&now).filter(|renamed| Some(renamed) != text(&before).as_ref())
 }
 
 impl Preparer<'_> {
@@ -81,7 +88,7 @@ impl Preparer<'_> {
     fn fit_key_plan_to_snapshot(&mut self, portal: &mut Portal, catalog: &Arc<CatalogSnapshot>) -> SqlResult<()> {
         let PlanKind::Key(plan) = &portal.plan.kind else { return Ok(()) };
         if portal.starts_at_bind {
-            return self.replace_key_plan(portal, catalog, None);
+            return self.replace_key_plan(portal, catalog);
         }
         let Some(open) = self.access.transaction.as_open_mut().filter(|_| portal.plan.as_of.is_none()) else {
             return Ok(());
@@ -93,26 +100,20 @@ impl Preparer<'_> {
         let is_newer =
             plan.index().is_some_and(|index| catalog.is_index_newer((table.id, index.descriptor.id), Some(read_ts)));
         match is_newer || self.access.transaction.may_have_dead_rows(std::slice::from_ref(table), catalog) {
-            true => self.replace_key_plan(portal, catalog, None),
+            true => self.replace_key_plan(portal, catalog),
             false => Ok(()),
         }
     }
 
-    /// Replaces a portal's key plan (direct key accesses) with a plan for the executor. `refusal` is the error with
-    /// which the key plan failed, if any.
-    pub(crate) fn replace_key_plan(
-        &mut self,
-        portal: &mut Portal,
-        catalog: &Arc<CatalogSnapshot>,
-        refusal: Option<SqlError>,
-    ) -> SqlResult<()> {
+    /// Replaces a portal's key plan (direct key accesses) with a plan for the executor.
+    pub(crate) fn replace_key_plan(&mut self, portal: &mut Portal, catalog: &Arc<CatalogSnapshot>) -> SqlResult<()> {
         let (prepared, catalog) = (&portal.prepared, portal_catalog(portal, catalog));
         let sql = if let Command::AsOf(_, _, text) = &prepared.command { text } else { &*prepared.sql };
         let options = PlanOptions {
             declared: &prepared.declared,
             session_snapshot: &self.access.view().session_snapshot_in(Arc::clone(&catalog)),
         };
-        let plan = self.node.planner.analyze(sql, &catalog, options, refusal)?;
+        let plan = self.node.planner.analyze(sql, &catalog, options)?;
         portal.plan = Arc::new(StatementPlan { as_of: portal.plan.as_of.clone(), ..plan });
         if prepared.unparsed {
             // The cached plan took the statement's literals as parameters. The new plan contains them as constants.
@@ -141,14 +142,15 @@ impl Preparer<'_> {
         let renamed = with_renamed_labels(prepared, &snapshot);
         let is_valid = |analysis: &Arc<Analysis>| renamed.is_some() || !snapshot.invalidates(&analysis.catalog, &used);
         let valid = prepared.analysis.clone().filter(is_valid);
-        let analysis = valid
-            .unwrap_or_else(|| Arc::new(Analysis { catalog: Arc::clone(&snapshot), session_snapshot: now.clone() }));
+        let analysis = valid.unwrap_or_else(|| {
+            Arc::new(Analysis { catalog: Arc::clone(&snapshot), session_snapshot: Arc::new(now.clone()) })
+        });
         let version = snapshot.plan_version();
         let catalog = snapshot.without_later_namesakes(&analysis.catalog, &used).map_or(snapshot, Arc::new);
-        let session_snapshot = pg::SessionSnapshot { user: now.user, ..analysis.session_snapshot.clone() };
+        let session_snapshot = pg::SessionSnapshot { user: now.user, ..(*analysis.session_snapshot).clone() };
         let options = PlanOptions { declared: &prepared.declared, session_snapshot: &session_snapshot };
         let plan = match &renamed {
-            Some(sql) => self.node.planner.analyze(sql, &catalog, options, None),
+            Some(sql) => self.node.planner.analyze(sql, &catalog, options),
             None => self.node.planner.plan(&prepared.sql, &prepared.command, &catalog, options),
         };
         let plan = plan.map_err(|error| error.shifted(prepared.sql_offset))?;

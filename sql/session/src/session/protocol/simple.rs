@@ -146,7 +146,7 @@ impl Session {
             }
             let step = self.advance_portal(&mut portal, &mut None).await?;
             match step {
-                Some(Step::Done(_) | Step::Empty) => {}
+                Some(Step::Done(_) | Step::Empty) => self.finished_statement = Some(Arc::clone(&portal.prepared)),
                 _ => queue.current_portal = Some(portal),
             }
             self.active = ActiveWork::Simple(queue);
@@ -176,17 +176,17 @@ impl Session {
         let checked = if has_own { Ok(()) } else { check_no_parameters(&sql) };
         let planned = checked.and_then(|()| self.preparer().prepare_classified(sql, classified, Vec::new()));
         let prepared = match planned {
-            Ok(prepared) => Arc::new(PreparedStatement { simple: true, ..prepared }),
+            Ok(prepared) => Arc::new(PreparedStatement { simple: true, message_offset: before, ..prepared }),
             Err(error) => {
                 self.abort_after_error(queue.has_one_statement);
                 return Err(error.shifted(before));
             }
         };
+        self.preparer().report_notices(&prepared, before);
         if let Some(analysis) = prepared.analysis.as_ref().filter(|_| queue.has_one_statement) {
             let (sql, planner, scope) =
                 (trim_statement(&prepared.sql), &self.node.planner, self.settings.cache_scope(&analysis.catalog));
-            planner.offer_shape(sql, &prepared.plan, analysis, scope);
-            planner.offer_text(sql, &prepared.command, &[], &prepared.plan, analysis, scope);
+            planner.offer_simple(sql, &prepared.command, &prepared.plan, analysis, scope);
         }
         let formats = self.portals.simple_formats(&prepared.command);
         queue.current_portal = Some(Portal { formats, ..Portal::new(prepared, Vec::new()) });

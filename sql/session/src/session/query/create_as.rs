@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use analyzer::ddl::{AlterAction, AlterTable, ColumnDefinition, CreateTable, CreateTableAs, Ddl, RelationName};
 use catalog::{
     access::{Class, Securable},
     error::{SqlError, SqlResult},
@@ -10,9 +11,9 @@ use catalog::{
 };
 use ddl::{table::materialized::Change, type_name};
 use futures::future::BoxFuture;
-use pg::ddl::{AlterAction, AlterTable, ColumnDefinition, CreateTable, CreateTableAs, Ddl, RelationName};
 use syntax::{Command, parse_one};
 
+use super::explain::without_key_plan;
 use crate::session::{
     Preparer, Session, TransactionAccess,
     protocol::portal::{Portal, RunningStatement},
@@ -67,9 +68,10 @@ impl Session {
         };
         let lifted = allow_owner_to_fill(&mut self.transaction(), &name)?;
         let outcome = match create.with_data {
-            true => CreateAsOutcome::Filled(
-                self.fill_table(create.insert_statement(&name.to_string())?, types, params).await?.inserted_rows()?,
-            ),
+            true => {
+                let (text, insert) = insert_command(create, &name)?;
+                CreateAsOutcome::Filled(self.fill_table(text, insert, types, params).await?)
+            }
             false => CreateAsOutcome::Empty,
         };
         set_protection(&mut self.transaction(), lifted)?;
@@ -86,7 +88,8 @@ impl Session {
     ) -> SqlResult<(CreateTableAs, Vec<PgType>, Vec<Datum>)> {
         match parse_one(&create.query)? {
             Command::Execute(execute) => {
-                let (prepared, params) = self.bind_execute_arguments(&execute).await?;
+                let bound = self.bind_execute_arguments(&execute).await;
+                let (prepared, params) = bound.map_err(|error| error.shifted(create.query_at as u32))?;
                 let create = CreateTableAs { query: prepared.sql.to_string(), ..create.clone() };
                 Ok((create, prepared.plan.param_types.clone(), params))
             }
@@ -148,17 +151,24 @@ impl Session {
         Ok(())
     }
 
-    /// Runs the internal INSERT that fills a table for CREATE TABLE AS or a similar statement.
+    /// Runs the internal INSERT that fills a table for CREATE TABLE AS or a similar statement. Returns its row count.
     pub(crate) async fn fill_table(
         &mut self,
         text: String,
+        insert: Command,
         types: &[PgType],
         params: &[Datum],
-    ) -> SqlResult<RunningStatement> {
-        let prepared = self.preparer().prepare_command(text.clone(), parse_one(&text)?, types.to_vec())?;
+    ) -> SqlResult<u64> {
+        let prepared = self.preparer().prepare_command(text, insert, types.to_vec())?;
         let mut portal = Portal::new(Arc::new(prepared), params.to_vec());
-        self.start_portal(&mut portal, false).await
+        self.start_portal(&mut portal, false).await?.inserted_rows()
     }
+}
+
+/// Returns the text that the positions of the INSERT into `table` refer to, and that INSERT.
+pub(super) fn insert_command(create: &CreateTableAs, table: &RelationName) -> SqlResult<(String, Command)> {
+    let insert = create.insert_statement(table)?;
+    Ok((insert.source().0.to_owned(), Command::Rows(Some(Arc::new(insert)))))
 }
 
 /// Lets the owner of a table fill it, even if the owner's privileges were revoked. Returns the table's protection
@@ -199,11 +209,13 @@ fn result_columns(
     types: &[PgType],
 ) -> SqlResult<Vec<ColumnDefinition>> {
     let query = parse_one(&create.query)
-        .and_then(|query| preparer.prepare_command(create.query.clone(), query, types.to_vec()));
+        .and_then(|query| preparer.prepare_command(create.query.clone(), without_key_plan(&query), types.to_vec()));
     let query = query.map_err(|error| error.shifted(create.query_at as u32))?;
-    let view = preparer.access.view();
-    let collations =
-        ddl::table::collation::of_result(&view.snapshot(), (&create.query, types), &view.session_snapshot())?;
+    preparer.report_notices(&query, create.query_at as u32);
+    let collations = match query.plan.queries() {
+        [only] => ddl::table::collation::of_result(only.catalog(), only.statement())?,
+        _ => Vec::new(),
+    };
     let fields = query.plan.fields.as_ref().ok_or_else(|| SqlError::syntax("the query has no result"))?;
     if create.columns.len() > fields.len() {
         return Err(SqlError::syntax("too many column names were specified"));

@@ -1,21 +1,24 @@
 //! Runs EXECUTE, and computes its arguments. Constants and other simple expressions need no plan.
 
-use std::{ops::ControlFlow, sync::Arc};
+use std::sync::Arc;
 
+use analyzer::{Analyzer, Coercion, ExpressionScope, Place};
 use catalog::{
-    CatalogSnapshot, analyzer_catalog,
+    CatalogSnapshot,
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, PgType, values},
 };
 use executor::plan_cache::CachedQuery;
 use futures::FutureExt;
 use gateway::thread;
-use sqlparser::ast::{Expr, Value, visit_expressions_mut};
+use pg::{
+    ast::Node,
+    tree::{self, Query},
+};
 use syntax::{
-    ExecuteArgument, ExecuteStatement,
+    ExecuteStatement,
     scalar::{CompileError, Compiler, Env, StatementInputs},
 };
-use system::functions;
 
 use super::QueryOptions;
 use crate::{
@@ -26,74 +29,42 @@ use crate::{
     },
 };
 
-/// Returns the SQL text of an argument. Strings are printed as `E'…'`, because sqlparser does not escape every quote
-/// in a plain string.
-fn argument_sql(argument: &ExecuteArgument) -> String {
-    let mut argument = match argument {
-        ExecuteArgument::Tree(expr) => expr.clone(),
-        ExecuteArgument::Text(text) => return text.clone(),
+/// Analyses the argument for the parameter `number`, from 1, of the EXECUTE in `text`, as a query
+/// that returns a value of the type `to`.
+fn argument_query(
+    view: &SessionView<'_>,
+    text: &str,
+    (number, to): (usize, u32),
+    catalog: &Arc<CatalogSnapshot>,
+) -> SqlResult<Arc<CachedQuery>> {
+    let located = |error| SqlError::located(error, text);
+    let parsed = pg::parse(text).map_err(located)?.pop();
+    let Some(Node::ExecuteStmt(execute)) = parsed.as_ref().map(pg::ParsedStatement::node) else {
+        return Err(SqlError::internal("a statement is no EXECUTE"));
     };
-    let _ = visit_expressions_mut(&mut argument, |part| {
-        if let Expr::Value(literal) = part
-            && let Value::SingleQuotedString(text) = &literal.value
-        {
-            literal.value = Value::EscapedStringLiteral(text.clone());
-        }
-        ControlFlow::<()>::Continue(())
-    });
-    argument.to_string()
-}
-
-fn type_name(oid: u32, catalog: &Arc<CatalogSnapshot>) -> SqlResult<String> {
-    match functions::call("format_type", catalog, &[Datum::Oid(oid), Datum::Int4(-1)]).transpose()? {
-        Some(Datum::Text(name)) => Ok(name.as_str().to_owned()),
-        _ => Err(SqlError::internal("a parameter's type has no name")),
-    }
+    let node =
+        execute.params.iter().flatten().nth(number - 1).ok_or_else(|| SqlError::internal("an empty argument"))?;
+    let (shared, session_snapshot) = (catalog.shared(), view.session_snapshot());
+    let mut analyzer = Analyzer::new(&shared, &session_snapshot);
+    let value = analyzer.standalone(node, Place::ExecuteParameter, ExpressionScope::Empty, None).map_err(located)?;
+    let (from, at) = (value.ty, value.place());
+    let Some(value) = analyzer.coerce(value, to, -1, Coercion::Assignment, None).map_err(located)? else {
+        let [from, to] = [from, to].map(|type_oid| analyzer.type_text(type_oid));
+        let message = format!("parameter ${number} of type {from} cannot be coerced to the expected type {to}");
+        let error = pg::Error::new(pg::SqlState::DATATYPE_MISMATCH, message).with_position(at);
+        return Err(located(error.with_hint("You will need to rewrite or cast the expression.")));
+    };
+    let analysis = analyzer.compile(Query { targets: vec![tree::target(value)], ..Query::default() })?;
+    CachedQuery::new(analysis.into_single()?, text.into(), catalog)
 }
 
 impl Session {
-    /// Computes the argument of EXECUTE for the parameter `number`, from 1, as a value of type `to`. Fails with 42804
+    /// Computes the argument of the EXECUTE in `text` for the parameter `number`, from 1, as a value of type `to`. Fails with 42804
     /// if no assignment cast gives that type, and with 0A000 for a subquery.
-    pub(crate) async fn eval_argument(
-        &mut self,
-        argument: &ExecuteArgument,
-        number: usize,
-        to: PgType,
-    ) -> SqlResult<Datum> {
+    pub(crate) async fn eval_argument(&mut self, text: &str, number: usize, to: PgType) -> SqlResult<Datum> {
         thread::enter().await?;
         let query = loop {
-            let (catalog, argument) = (self.snapshot(), argument_sql(argument));
-            let parameter_type = type_name(to.oid(), &catalog)?;
-            // The cast that computes the value is explicit, and so allows more than PostgreSQL does.
-            let text = format!("SELECT pg_catalog.pg_typeof({argument}), NULL::{parameter_type}");
-            let typed = analyse_text(&self.view(), &text, &catalog)?;
-            let argument_type = typed.query().targets.first().and_then(|call| Some(call.expr.children().first()?.ty));
-            if let Some(argument_type) =
-                argument_type.filter(|argument_type| !pg::tree::is_assignable(*argument_type, to.oid()))
-            {
-                let argument_type = type_name(argument_type, &catalog)?;
-                let message = format!(
-                    "parameter ${number} of type {argument_type} cannot be coerced to the expected type \
-                     {parameter_type}"
-                );
-                return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message)
-                    .with_hint("You will need to rewrite or cast the expression."));
-            }
-            let text = format!("SELECT CAST(({argument}) AS {parameter_type})");
-            let statement = analyse_text(&self.view(), &text, &catalog)?;
-            let mut queries = 0;
-            pg::tree::visit_queries(statement.query(), &mut |_| queries += 1);
-            if queries > 1 {
-                let message = "cannot use subquery in EXECUTE parameter";
-                return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
-            }
-            if statement.query().grouped || !statement.query().windows.is_empty() || statement.query().has_target_srfs()
-            {
-                return Err(SqlError::unsupported(
-                    "an aggregate, window or set-returning function in an EXECUTE parameter",
-                ));
-            }
-            let query = CachedQuery::new(statement, text.into(), &catalog)?;
+            let query = argument_query(&self.view(), text, (number, to.oid()), &self.snapshot())?;
             if self.transaction().lock_query(&query)? {
                 break query;
             }
@@ -111,7 +82,7 @@ impl Session {
         &mut self,
         execute: &ExecuteStatement,
     ) -> SqlResult<(Arc<PreparedStatement>, Vec<Datum>)> {
-        let ExecuteStatement { name, arguments } = execute;
+        let ExecuteStatement { name, text, arguments } = execute;
         let prepared = self.preparer().prepared_statement(name)?;
         let types = &prepared.plan.param_types;
         if arguments.len() != types.len() {
@@ -122,10 +93,8 @@ impl Session {
         let now_us = self.gateway.config().clock.wall_us() as i64;
         for (argument, pg_type) in arguments.iter().zip(types) {
             let scalar = match argument {
-                ExecuteArgument::Tree(expr) => {
-                    Compiler::new(StatementInputs::default()).assigned(expr, pg_type.plain(), "parameter")
-                }
-                ExecuteArgument::Text(_) => Err(CompileError::Unknown),
+                Some(expr) => Compiler::new(StatementInputs::default()).assigned(expr, pg_type.plain(), "parameter"),
+                None => Err(CompileError::Unknown),
             };
             params.push(match scalar.map_err(|refusal| refusal.into_error("this argument of EXECUTE")) {
                 Ok(scalar) => scalar.eval(&Env { row: &[], params: &[], now_us, settings: &self.settings.format })?,
@@ -134,7 +103,7 @@ impl Session {
                 {
                     return Err(error);
                 }
-                Err(_) => self.eval_argument(argument, params.len() + 1, *pg_type).boxed().await?,
+                Err(_) => self.eval_argument(text, params.len() + 1, *pg_type).boxed().await?,
             });
         }
         Ok((prepared, params))
@@ -158,9 +127,4 @@ impl Session {
         outer.rule_rows = portal.rule_rows;
         started
     }
-}
-
-fn analyse_text(view: &SessionView<'_>, text: &str, catalog: &Arc<CatalogSnapshot>) -> SqlResult<pg::Statement> {
-    let parsed = pg::parse(text)?.pop().ok_or_else(|| SqlError::internal("an empty argument"))?;
-    Ok(pg::Statement::new(&parsed, analyzer_catalog::of(text, catalog)?, &[], false, &view.session_snapshot())?)
 }

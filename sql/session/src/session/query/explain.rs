@@ -3,6 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use analyzer::ddl::Utility;
 use catalog::{
     error::{SqlError, SqlResult},
     types::{Datum, PgType, values},
@@ -15,7 +16,7 @@ use executor::{
 use futures::future::BoxFuture;
 use gateway::Gateway;
 use kv::{RoundTrips, critical_path::PathMark};
-use pg::{Value, ddl::Utility};
+use pg::Value;
 use planner::{
     explain::{self, ExplainNode, ExplainQuery, Options, PlanExplainer, Property},
     plan::{ColumnarOperator, Instrumentation},
@@ -25,7 +26,7 @@ use syntax::{Command, ExplainStatement, InnerStatement, check_no_parameters, par
 
 use super::{
     QueryOptions,
-    create_as::{allow_owner_to_fill, set_protection},
+    create_as::{allow_owner_to_fill, insert_command, set_protection},
 };
 use crate::{
     keyplan::{self, KeyPlan, explain::region_lines, run::Rows},
@@ -129,9 +130,11 @@ impl Session {
         let began = self.gateway.config().clock.now();
         let prepared = self.preparer().prepare_command(inner.sql.clone(), inner.command.clone(), types.to_vec());
         let prepared = prepared.map_err(|error| error.shifted(inner.at))?;
+        self.preparer().report_notices(&prepared, inner.at);
         let portal = match &inner.command {
             Command::Execute(execute) => {
-                self.bind_execute_arguments(execute).await.map(|(prepared, params)| Portal::new(prepared, params))?
+                let bound = self.bind_execute_arguments(execute).await.map_err(|error| error.shifted(inner.at));
+                bound.map(|(prepared, params)| Portal::new(prepared, params))?
             }
             Command::Declare(declare) => {
                 let (sql, command) = (declare.cursor.query.clone(), without_key_plan(&declare.query));
@@ -168,7 +171,7 @@ impl Session {
         let name = self.create_result_table(&create, &types, is_view).await;
         let Some(name) = name.map_err(|error| error.shifted(explain.inner.at))? else { return Ok(Vec::new()) };
         if create.with_data {
-            inner.sql = create.insert_statement(&name.to_string())?;
+            (inner.sql, inner.command) = insert_command(&create, &name)?;
         }
         let options = Options { analyze: create.with_data, ..explain.options };
         let lifted = allow_owner_to_fill(&mut self.transaction(), &name)?;
@@ -234,7 +237,8 @@ impl Session {
                 plan.map_or_else(|| self.plan_query(query, parameters), |chosen| Ok(Arc::clone(&chosen.plan)))?;
             executor::check_replica_identities(&plan, &self.snapshot())?;
             let (reader, _) = self.guard().block_on(self.transaction().reader())??;
-            Executor::new(plan, parameters.to_vec(), reader, self.transaction.cumulative.spill.clone(), Demand::All)
+            let spill = self.transaction.cumulative.spill.clone();
+            Executor::start(plan, parameters.to_vec(), Some(reader), spill, Demand::All)
         };
         let (time, gateway, plan) =
             (time_since(&self.gateway, began), Arc::clone(&self.gateway), Arc::clone(executor.plan()));
@@ -244,7 +248,7 @@ impl Session {
             measured.columnar.iter().for_each(|top| add_columnar_trips(&trips, top));
         }
         let (scope, catalog) = (HostScope { query: Some(query), ..HostScope::default() }, self.snapshot());
-        let plan = self.with_runtime(query.statement().names(), scope, |host, runtime| {
+        let plan = self.with_runtime(query.statement().catalog(), scope, |host, runtime| {
             executor.describe_columnar_leaves(host, runtime)?;
             let regions = |ranges: &[KeyRange]| {
                 let lines = host.guard.block_on(region_lines(gateway.client(), &catalog, ranges, "range")).flatten();
@@ -290,9 +294,9 @@ impl Session {
 }
 
 /// Returns the command in a form that is always planned for the executor, never as a key plan (direct key accesses).
-fn without_key_plan(command: &Command) -> Command {
+pub(super) fn without_key_plan(command: &Command) -> Command {
     match command {
-        Command::Sql(_) => Command::Rows(None),
+        Command::Sql(_, parsed) => Command::Rows(parsed.clone()),
         other => other.clone(),
     }
 }

@@ -105,7 +105,7 @@ impl PlanMaker for SessionPlanMaker<'_> {
             thread::block_on(Box::pin(gateway.check_cluster_version(&[Feature::RowVersions])))??;
         }
         self.session.with_runtime(
-            statement.names(),
+            statement.catalog(),
             HostScope { query: Some(query), ..HostScope::default() },
             |host, runtime| {
                 let (versions, failure) = (RefCell::new(Vec::<(Table, u64)>::new()), RefCell::new(Ok(())));
@@ -300,7 +300,7 @@ impl RunningQuery {
         session.transaction.active_queries.push(Arc::clone(query));
         let scope = HostScope { query: Some(query), reader: Some(reader), call: scope, may_commit: *may_commit };
         let result =
-            session.with_runtime(query.statement().names(), scope, |host, runtime| work(executor, host, runtime));
+            session.with_runtime(query.statement().catalog(), scope, |host, runtime| work(executor, host, runtime));
         session.transaction.active_queries.pop();
         if let Some(fills) = outer_fills {
             session.transaction.fills = fills;

@@ -257,7 +257,7 @@ impl Session {
         self.transaction().propagate_read_only()?;
         if statement.has_domain_parameters {
             let (analysed, scope) = (query.statement(), HostScope { query: Some(query), ..HostScope::default() });
-            self.with_runtime(analysed.names(), scope, |_, runtime| {
+            self.with_runtime(analysed.catalog(), scope, |_, runtime| {
                 Ok(analysed.check_parameters(&parameters, runtime)?)
             })?;
         }
@@ -377,24 +377,29 @@ impl Session {
             }
             return Ok(RowBatch::from_datums(Arc::clone(shape), rows.count, datums));
         }
-        let names = query.statement().names();
-        self.with_runtime(names, HostScope { query: Some(query), ..HostScope::default() }, |_, runtime| {
-            for (value, (at, column)) in cells {
-                let (oid, is_binary) =
-                    (query.column_types[at], formats.get(at).or(formats.first()) == Some(&Format::Binary));
-                datums.push(match value {
-                    Value::Null => Datum::Null,
-                    value if is_plain(column) => values::datum(value, *column)?,
-                    value if !is_binary || ACLITEM_TYPES.contains(&oid) => Datum::text(runtime.output(oid, &value)?),
-                    value if column.pg_type.is_shown() => {
-                        Datum::shown(&names.send(oid, &value)?, &runtime.output(oid, &value)?)
-                    }
-                    value if column.is_opaque() => Datum::Other(names.send(oid, &value)?.into()),
-                    value => values::datum(value, *column)?,
-                });
-            }
-            Ok(RowBatch::from_datums(Arc::clone(shape), rows.count, datums))
-        })
+        self.with_runtime(
+            query.statement().catalog(),
+            HostScope { query: Some(query), ..HostScope::default() },
+            |_, runtime| {
+                for (value, (at, column)) in cells {
+                    let (oid, is_binary) =
+                        (query.column_types[at], formats.get(at).or(formats.first()) == Some(&Format::Binary));
+                    datums.push(match value {
+                        Value::Null => Datum::Null,
+                        value if is_plain(column) => values::datum(value, *column)?,
+                        value if !is_binary || ACLITEM_TYPES.contains(&oid) => {
+                            Datum::text(runtime.output(oid, &value)?)
+                        }
+                        value if column.pg_type.is_shown() => {
+                            Datum::shown(&pg::io::send(oid, &value)?, &runtime.output(oid, &value)?)
+                        }
+                        value if column.is_opaque() => Datum::Other(pg::io::send(oid, &value)?.into()),
+                        value => values::datum(value, *column)?,
+                    });
+                }
+                Ok(RowBatch::from_datums(Arc::clone(shape), rows.count, datums))
+            },
+        )
     }
 }
 

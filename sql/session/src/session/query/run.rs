@@ -165,7 +165,7 @@ impl Session {
                 }
                 PlanKind::Explain(explain) => self.explain_statement(&explain, portal, single).await,
                 PlanKind::Prepare(prepare) => {
-                    let done = self.preparer().prepare_named(&prepare, &portal.prepared.sql)?;
+                    let done = self.preparer().prepare_named(&prepare, &portal.prepared)?;
                     Box::pin(self.lock_prepared(&prepare.name)).await.map(|()| done)
                 }
                 PlanKind::Fetch(fetch) => {
@@ -278,7 +278,7 @@ impl Session {
         let mut running = match started {
             Err(error) if plan.needs_executor_after(&error) => {
                 thread::enter().await?;
-                self.start_without_key_plan(portal, error, single)?
+                self.start_without_key_plan(portal, single)?
             }
             other => other?,
         };
@@ -305,14 +305,9 @@ impl Session {
     }
 
     /// Reruns in the executor a read that the fast path for key lookups could not handle.
-    fn start_without_key_plan(
-        &mut self,
-        portal: &mut Portal,
-        refusal: SqlError,
-        single: bool,
-    ) -> SqlResult<RunningStatement> {
+    fn start_without_key_plan(&mut self, portal: &mut Portal, single: bool) -> SqlResult<RunningStatement> {
         let catalog = self.snapshot();
-        self.preparer().replace_key_plan(portal, &catalog, Some(refusal))?;
+        self.preparer().replace_key_plan(portal, &catalog)?;
         portal.plan.check_privileges()?;
         let plan = Arc::clone(&portal.plan);
         let PlanKind::Query(statement) = &plan.kind else {

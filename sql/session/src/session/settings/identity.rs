@@ -17,13 +17,10 @@ use pg::settings::Assignment;
 use super::{ROLE, SessionIdentity, Settings, TEXT_SEARCH, identity_setting, needs_superuser};
 use crate::session::{SessionView, SettingsEditor, transaction::Transaction};
 
-/// The `pg_proc.oid` of `setseed`.
-const SETSEED: u32 = 1599;
-
 impl Transaction {
     /// Seeds `random`. Fails with 22023 unless `seed` is from -1 to 1.
     pub(crate) fn set_seed(&mut self, seed: f64) -> SqlResult<()> {
-        pg::AnalyzerCatalog::new().inquire(SETSEED, &[pg::Value::Float8(seed)], &[])?;
+        pg::Builtin::seed_random(seed)?;
         self.routines.is_seeded = true;
         self.note_lasting_effect();
         Ok(())
@@ -136,11 +133,10 @@ impl SettingsEditor<'_> {
         entered.inspect_err(|_| self.settings.leave_frames(depth)).map(|()| depth)
     }
 
-    /// Validates the SET clauses in `sql`, which creates or alters a function or a procedure. A role or a text search
+    /// Validates the SET clauses of a statement that creates or alters a function or a procedure. A role or a text search
     /// configuration that does not exist causes a notice, and with `is_strict` also an error.
-    pub(crate) fn check_routine_settings(&mut self, sql: &str, is_strict: bool) -> SqlResult<()> {
-        let Some(parsed) = pg::parse(sql).unwrap_or_default().pop() else { return Ok(()) };
-        for Assignment { name, value } in Assignment::of_routine(&parsed)? {
+    pub(crate) fn check_routine_settings(&mut self, parsed: &pg::ParsedStatement, is_strict: bool) -> SqlResult<()> {
+        for Assignment { name, value } in Assignment::of_routine(parsed)? {
             let (Some(name), Some(value)) = (name, value) else { continue };
             self.view().check_setting(&name, self.settings.session_roles().user)?;
             if name == "transaction_timeout" && pg::dialect::is_postgres15() {

@@ -144,6 +144,7 @@ const ROWS: &[SettingDefinition] = &[
     define("synchronous_commit", "on", SettingKind::OneOf(COMMIT_LEVELS), false),
     define(REPLICATION_ROLE, "origin", SettingKind::OneOf(&["origin", "replica", "local"]), false),
     define("row_security", "on", BOOL, false),
+    define("restrict_nonsystem_relation_kind", "", SettingKind::AnyOf(&["view", "foreign-table"]), false),
     define("createrole_self_grant", "", SettingKind::AnyOf(&["inherit", "set"]), false),
     define("password_encryption", "scram-sha-256", SettingKind::OneOf(&["md5", "scram-sha-256"]), false),
     define("scram_iterations", "4096", SettingKind::DefaultOnly, true),
@@ -346,8 +347,15 @@ pub(super) struct ParsedSettings {
     pub log: LogSettings,
     pub track_counts: bool,
     pub track_functions: TrackFunctions,
+    rewriting: RewriteSettings,
+}
+
+/// The settings that decide which policies, rules and views apply to a statement.
+#[derive(Clone, Copy, Debug)]
+struct RewriteSettings {
     row_security: bool,
     is_replica_role: bool,
+    restricts_views: bool,
 }
 
 /// The oids of the session user (SET SESSION AUTHORIZATION) and of the role chosen by SET ROLE, if any.
@@ -460,10 +468,6 @@ fn slot_of(name: &str) -> SqlResult<SettingSlot> {
     if is_custom_name(&lower) && !lower.starts_with("flaredb.") {
         return Ok(SettingSlot::Custom(lower));
     }
-    // `pg_settings` must not list this setting, because pg_dump would then set it.
-    if lower == "restrict_nonsystem_relation_kind" {
-        return Err(SqlError::unsupported(format!("the setting {lower}")));
-    }
     Err(unknown_setting_error(name))
 }
 
@@ -501,8 +505,7 @@ impl Default for Settings {
             log: LogSettings::parse(default),
             track_counts: true,
             track_functions: TrackFunctions::None,
-            row_security: true,
-            is_replica_role: false,
+            rewriting: RewriteSettings { row_security: true, is_replica_role: false, restricts_views: false },
         };
         Settings {
             analysis_key: values.analysis_key(),
@@ -550,8 +553,9 @@ impl Settings {
         SessionRoles {
             user,
             session_user,
-            row_security: self.parsed.row_security,
-            replica: self.parsed.is_replica_role,
+            row_security: self.parsed.rewriting.row_security,
+            replica: self.parsed.rewriting.is_replica_role,
+            restricts_views: self.parsed.rewriting.restricts_views,
         }
     }
     /// Switches to an identity that the caller has checked. Returns the changes to report to the client.
@@ -863,8 +867,11 @@ impl Settings {
             "TimeZone" => self.format.time_zone = pg::Zone::named(value).unwrap_or_else(pg::Zone::utc),
             SEARCH_PATH => self.search_path = oids::split_list(value).into(),
             ROLE | SESSION_AUTHORIZATION => self.update_user_names(),
-            REPLICATION_ROLE => self.parsed.is_replica_role = value == "replica",
-            "row_security" => self.parsed.row_security = value == "on",
+            REPLICATION_ROLE => self.parsed.rewriting.is_replica_role = value == "replica",
+            "restrict_nonsystem_relation_kind" => {
+                self.parsed.rewriting.restricts_views = value.to_lowercase().contains("view")
+            }
+            "row_security" => self.parsed.rewriting.row_security = value == "on",
             "client_encoding" => {
                 self.parsed.client_encoding = pg::Encoding::named(value).ok().flatten().unwrap_or_default()
             }

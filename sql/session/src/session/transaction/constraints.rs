@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use analyzer::ddl::{Deferral, SetConstraints};
 use catalog::{
-    CatalogSnapshot, analyzer_catalog,
+    CatalogSnapshot,
     error::{Severity, SqlError, SqlResult, SqlState},
     name::RelationName,
 };
 use futures::FutureExt;
-use pg::ddl::{Deferral, SetConstraints};
 use table::constraint::{ConstraintEnforcer, ConstraintState, EventQueue, Step};
 
 use crate::session::{
@@ -148,8 +148,9 @@ fn constraints_named(catalog: &CatalogSnapshot, schema: &str, name: &str) -> Sql
     }
     for trigger in catalog.objects() {
         if trigger.kind == pg::ObjectKind::Trigger && trigger.name == name && trigger.schema == schema {
-            let deferrable = analyzer_catalog::about(trigger.id, catalog)?.is_deferrable_trigger(trigger.id);
-            ids.extend(deferrable.map(|deferrable| deferrable.then_some(trigger.id)));
+            let definition = catalog.definition_of(trigger.id)?;
+            let constraints = definition.all::<pg::catalog::Trigger>().filter_map(|row| row.constraint);
+            ids.extend(constraints.map(|constraint| constraint.is_deferrable.then_some(trigger.id)));
         }
     }
     Ok(ids)

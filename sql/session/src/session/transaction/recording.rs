@@ -1,6 +1,7 @@
 //! The session's part in recording changes for logical decoding ([`table::write::recorder`]): the recorder's catalog,
 //! TRUNCATE, `pg_logical_emit_message`, and tables whose rows are recorded only after they were written.
 
+use analyzer::ddl::{RelationName, Truncate};
 use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, LeasedCatalog, Table,
@@ -11,7 +12,6 @@ use catalog::{
 use ddl::table::truncate;
 use gateway::backend::Backend;
 use kv::{CommitOptions, ScanOptions, Txn};
-use pg::ddl::{RelationName, Truncate};
 use proto::{Timestamp, version::Feature};
 use table::write::recorder::{ChangeRecorder, LoadRecorder};
 

@@ -89,6 +89,7 @@ impl Session {
             active: _,
             copy_in: _,
             deadline: _,
+            finished_statement: _,
             names: _,
         } = self;
         let RoutineState {

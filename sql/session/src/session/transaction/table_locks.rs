@@ -2,10 +2,10 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use analyzer::ddl::Lock;
 use catalog::{
     CatalogSnapshot, FenceOutcome, LeasedCatalog,
     access::{Class, denied},
-    analyzer_catalog,
     error::{SqlError, SqlResult, SqlState},
     name::RelationName,
     role::acl,
@@ -18,13 +18,25 @@ use gateway::{
     table_locks::{TableLockRequest, WeakLockRequest, not_available},
     thread,
 };
-use pg::ddl::Lock;
 
 use super::{Transaction, TransactionState};
 use crate::session::{
     TransactionAccess,
     protocol::portal::{PreparedStatement, RunningStatement},
 };
+
+/// Returns the oids of the relations that a view reads, also through other views. Each comes with the view whose owner
+/// needs the privileges on it, or `None` if the current user does.
+fn relations_of_view(view: &catalog::Object, catalog: &CatalogSnapshot) -> SqlResult<Vec<(u32, Option<u32>)>> {
+    let text = format!("TABLE {}", pg::parsed::qualified_name(&view.schema, &view.name));
+    let parsed = pg::parse(&text)?.pop().ok_or_else(|| SqlError::internal("a view has no name"))?;
+    let analysis = analyzer::analyze(&parsed, &catalog.shared(), &[], false, &pg::SessionSnapshot::default())?;
+    let mut found = Vec::new();
+    pg::tree::visit_queries(analysis.into_single()?.query(), &mut |query| {
+        found.extend(query.relations.iter().map(|relation| (relation.oid, relation.permissions.check_as)));
+    });
+    Ok(found)
+}
 
 /// Returns the ids and names of the relations that LOCK TABLE locks for `name`: a table and its descendants, or a view
 /// and all that it reads. Fails with 42501 if the user lacks the privilege for `mode`.
@@ -58,7 +70,7 @@ fn lock_targets(
     };
     catalog.check(&found, any)?;
     let mut targets = vec![(view.id, view.name.clone())];
-    for (oid, through) in analyzer_catalog::about(view.id, catalog)?.relations_of_view(&view.schema, &view.name)? {
+    for (oid, through) in relations_of_view(view, catalog)? {
         let Some(relation) = catalog.securable(oid) else { continue };
         match (view_of(oid), pg::oids::id_of(oid).and_then(|id| catalog.by_id(id))) {
             (Some(inner), _) => targets.push((inner.id, inner.name.clone())),

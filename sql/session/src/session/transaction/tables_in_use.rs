@@ -1,11 +1,11 @@
 //! Refuses DDL on a table that the same transaction still uses in a cursor, a deferred check or a deferred trigger.
 
+use analyzer::ddl::{Ddl, Deferral};
 use catalog::{
     CatalogSnapshot, Table,
     error::{SqlError, SqlResult, SqlState},
 };
 use ddl::PendingDdl;
-use pg::ddl::{Ddl, Deferral};
 use table::{
     constraint::{exclusion::ExclusionSearch, unique::has_duplicate},
     write::Target,
@@ -103,7 +103,7 @@ impl Session {
 /// Returns the ids of the tables that must not be in use (by a cursor or a deferred check) for this CREATE INDEX or
 /// ALTER TABLE. The list is empty for a rename. Dropping a foreign key adds the referenced table.
 fn named_tables(statement: &Ddl, catalog: &CatalogSnapshot) -> Vec<u32> {
-    use pg::ddl::AlterAction::{DropConstraint, Rename, RenameColumn, RenameConstraint, SetSchema};
+    use analyzer::ddl::AlterAction::{DropConstraint, Rename, RenameColumn, RenameConstraint, SetSchema};
     let tables = match statement {
         Ddl::CreateIndex(create) => catalog.relation(&create.table).map(|table| catalog.with_partitions(table.id)),
         Ddl::AlterTable(alter) => match &alter.actions[..] {

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
-use catalog::{analyzer_catalog, error::SqlResult};
+use analyzer::ddl::Truncate;
+use catalog::error::SqlResult;
 use ddl::table::truncate;
 use executor::trigger::fire_for_statement;
 use gateway::thread;
-use pg::{AnalyzerCatalog, Event, Operation, Timing, Trigger, ddl::Truncate, oids::oid_of};
+use pg::{Catalog, oids::oid_of};
+use planner::triggers::{Event, Operation, Timing, Trigger, triggers};
 use table::constraint::{self, EventKind, TriggerEvent};
 
 use crate::session::{Session, host::HostScope, protocol::portal::RunningStatement, utility::command::SchemaStatement};
@@ -14,7 +16,7 @@ use crate::session::{Session, host::HostScope, protocol::portal::RunningStatemen
 /// The AFTER ROW triggers of one table and operation, looked up once for many deferred events.
 pub(crate) struct DeferredTriggers {
     table_and_operation: (u32, Operation),
-    catalog: Arc<AnalyzerCatalog>,
+    catalog: Arc<dyn Catalog>,
     triggers: Vec<Trigger>,
 }
 
@@ -48,13 +50,16 @@ impl Session {
     fn fire_truncate(&mut self, tables: &[u32], timing: Timing) -> SqlResult<()> {
         for id in tables {
             let (catalog, is_replica) = (self.snapshot(), self.settings.session_roles().replica);
-            let Some(table) = catalog.by_id(*id) else { continue };
-            let names = analyzer_catalog::around(table, &catalog)?;
-            let triggers = names.triggers(
+            if catalog.by_id(*id).is_none() {
+                continue;
+            }
+            let catalog = catalog.shared();
+            let triggers = triggers(
+                &catalog,
                 &Event { relation: oid_of(*id), operation: Operation::Truncate, updated: Vec::new() },
                 timing,
             )?;
-            self.with_runtime(&names, HostScope::default(), |_, runtime| {
+            self.with_runtime(&catalog, HostScope::default(), |_, runtime| {
                 fire_for_statement(&triggers, is_replica, runtime)
             })?;
         }
@@ -76,10 +81,10 @@ impl Session {
         };
         let at = cache.iter().take_while(|cached| cached.table_and_operation != (table.id, operation)).count();
         if at == cache.len() {
-            let (names, updated) = (analyzer_catalog::around(table, &catalog)?, (0..table.columns.len()).collect());
+            let (catalog, updated) = (catalog.shared(), (0..table.columns.len()).collect());
             let triggers =
-                names.triggers(&Event { relation: oid_of(table.id), operation, updated }, Timing::AfterRow)?;
-            cache.push(DeferredTriggers { table_and_operation: (table.id, operation), catalog: names, triggers });
+                triggers(&catalog, &Event { relation: oid_of(table.id), operation, updated }, Timing::AfterRow)?;
+            cache.push(DeferredTriggers { table_and_operation: (table.id, operation), catalog, triggers });
         }
         let Some(trigger) = cache[at].triggers.iter().find(|trigger| trigger.id() == event.constraint) else {
             return Ok(());
@@ -89,7 +94,7 @@ impl Session {
             self.settings_editor().enter_frame(&[], Some(role))?;
         }
         let result = self.with_runtime(&cache[at].catalog, HostScope::default(), |_, runtime| {
-            Ok(trigger.call(old, new, &[None, None], runtime).map(drop)?)
+            Ok(executor::call_trigger(trigger, old, new, &[None, None], runtime).map(drop)?)
         });
         self.settings.leave_frames(depth);
         result

@@ -2,6 +2,11 @@
 
 use std::sync::Arc;
 
+use analyzer::ddl::{
+    RoleName,
+    access::{AccessChange, AccessStatement, ObjectName},
+    policy::PolicyAction,
+};
 use catalog::{
     CatalogSnapshot,
     access::{Class, roles},
@@ -14,11 +19,6 @@ use ddl::{
     drop::Request,
 };
 use futures::future::BoxFuture;
-use pg::{
-    RoleName,
-    access::{AccessChange, AccessStatement, ObjectName},
-    policy::PolicyAction,
-};
 use proto::version::Feature;
 
 use super::{UtilityStatement, command::SchemaStatement};

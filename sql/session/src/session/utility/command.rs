@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use analyzer::ddl::{Ddl, SubscriptionStatement, access::AccessChange};
 use catalog::{
     CatalogSnapshot,
     access::{Class, Securable},
-    error::{Severity, SqlError, SqlResult, SqlState},
+    error::{SqlError, SqlResult},
     planted::Planted,
     table_locks::Mode,
     types::FormatSettings,
@@ -24,10 +25,6 @@ use ddl::{
     table::{alter_table, materialized, rewrite::LateLock, truncate},
 };
 use futures::{FutureExt, future::BoxFuture};
-use pg::{
-    access::AccessChange,
-    ddl::{Ddl, SubscriptionStatement},
-};
 use table::write::Isolation;
 
 use super::{access::change_access, subscription::change_subscription};
@@ -50,16 +47,16 @@ pub enum SchemaStatement<'a> {
     Ddl(&'a Ddl, &'a str),
     /// DDL for views, types, functions and the like: the statement's text and its command tag.
     Define(&'a str, &'static str),
-    Domain(&'a pg::domains::AlterDomain),
-    Role(&'a pg::RoleStatement),
+    Domain(&'a analyzer::ddl::object::AlterDomain),
+    Role(&'a analyzer::ddl::RoleStatement),
     Materialized(&'a materialized::Change<'a>),
-    Database(&'a pg::DatabaseStatement),
+    Database(&'a analyzer::ddl::DatabaseStatement),
     Access(&'a AccessChange),
-    Publication(&'a pg::ddl::PublicationStatement),
-    EventTrigger(&'a pg::ddl::EventTriggerStatement),
+    Publication(&'a analyzer::ddl::PublicationStatement),
+    EventTrigger(&'a analyzer::ddl::EventTriggerStatement),
     /// A statement about a subscription, with the ids of the local tables that its publications include, if it has
     /// asked the publisher for them.
-    Subscription(&'a pg::ddl::SubscriptionStatement, Option<&'a [u32]>),
+    Subscription(&'a analyzer::ddl::SubscriptionStatement, Option<&'a [u32]>),
     /// A DROP of entities that are already resolved and authorized.
     Drop(&'a Request),
 }
@@ -72,7 +69,8 @@ impl SchemaStatement<'_> {
             _ if catalog.is_superuser() => Ok(()),
             Self::Ddl(statement, _) => authorize::statement(catalog, statement),
             Self::Domain(alter) => {
-                Securable::object(domain::find(catalog, alter)?).map_or(Ok(()), |found| catalog.check_owner(&found))
+                let found = domain::find(catalog, alter).and_then(|domain| Securable::object(domain));
+                found.map_or(Ok(()), |found| catalog.check_owner(&found))
             }
             Self::Materialized(Change::Close { name, query: Some(_), .. }) => {
                 authorize::owner(catalog, Class::Table, name)
@@ -301,45 +299,16 @@ impl Session {
 
     /// Runs DDL for views, types, functions and the like, adding its catalog changes to `pending`.
     async fn define_object(&mut self, pending: &mut PendingDdl, sql: &str, tag: &str) -> SqlResult<()> {
-        let schema = self.view().temporary_schema();
-        let temporary = pg::objects::temporary_relation(sql, &schema).map_err(|error| SqlError::located(error, sql))?;
-        let all: Vec<String> = pending.catalog.searched().schemas().map(str::to_owned).collect();
-        // Triggers and rules are created in the schema of their table.
-        let makes = tag.starts_with("CREATE") && !matches!(tag, "CREATE TRIGGER" | "CREATE RULE");
-        let mut schemas = match temporary.is_some() || !makes || pending.catalog.searched().begins_with_temporary {
-            true => all.clone(),
-            false => pending.catalog.searched().path.to_vec(),
-        };
-        // Include the temporary schema for CREATE FUNCTION, because the function's body may refer to temporary tables.
-        let has_body = matches!(tag, "CREATE FUNCTION" | "CREATE PROCEDURE") && !schemas.is_empty();
-        if makes
-            && ((has_body && all.contains(&schema)) || catalog::snapshot::directory::words(sql).contains("pg_temp"))
-            && !schemas.contains(&schema)
-        {
-            schemas.push(schema.clone());
-        }
+        let parsed = self.with_current_settings(object::parse_statement(sql)?)?;
         let check_bodies = self.settings.show("check_function_bodies").is_ok_and(|value| value == "on");
         if matches!(tag.split_once(' '), Some((_, "FUNCTION" | "PROCEDURE" | "ROUTINE"))) {
-            self.settings_editor().check_routine_settings(sql, check_bodies && makes)?;
+            self.settings_editor().check_routine_settings(&parsed, check_bodies && tag.starts_with("CREATE"))?;
         }
-        let schemas = pending.catalog.searched().with_builtins(schemas);
+        let searched = pending.catalog.searched();
+        let schemas = searched.with_builtins(searched.schemas().map(str::to_owned).collect());
         let session_snapshot = pg::SessionSnapshot { schemas, check_bodies, ..self.view().session_snapshot() };
-        let sql = temporary.as_deref().unwrap_or(sql);
-        let mut defined = object::define(&self.gateway, pending, sql, &session_snapshot).await;
-        let unknown = matches!(&defined, Err(error) if error.sqlstate == SqlState::UNDEFINED_TABLE);
-        // A view over temporary tables becomes temporary too.
-        if unknown
-            && self.names.has_temporary
-            && temporary.is_none()
-            && let Some((sql, notice)) = pg::objects::view_of_temporary(sql, &schema)?
-            && let Ok(notices) =
-                object::define(&self.gateway, pending, &sql, &pg::SessionSnapshot { schemas: all, ..session_snapshot })
-                    .await
-        {
-            let notice = SqlError::notice(Severity::Notice, SqlState::SUCCESS, notice);
-            defined = Ok(std::iter::once(notice).chain(notices).collect());
-        }
-        self.outbox.add_notices(defined?);
+        self.outbox.add_notices(object::run(&self.gateway, pending, &parsed, &session_snapshot).await?);
+        let schema = self.view().temporary_schema();
         self.names.has_temporary |= pending.changes.put_objects.iter().any(|object| object.schema == schema);
         Ok(())
     }
@@ -354,7 +323,7 @@ impl Session {
         earlier: &mut Vec<SqlError>,
     ) -> SqlResult<Vec<SqlError>> {
         let schema = match statement {
-            Ddl::CreateTable(create) => Some(pending.catalog.creation_schema(&create.name, create.temporary)?),
+            Ddl::CreateTable(create) => Some(ddl::table::create_table::target_schema(&pending.catalog, create)?),
             Ddl::CreateSequence(create) => Some(pending.catalog.creation_schema(&create.name, create.temporary)?),
             _ => None,
         };
@@ -492,7 +461,9 @@ impl TransactionAccess<'_> {
         // As in PostgreSQL, ALTER SYSTEM is no write. So it can undo its own `default_transaction_read_only`.
         let is_alter_system = matches!(
             statement,
-            SchemaStatement::Role(pg::RoleStatement::SystemSetting { .. } | pg::RoleStatement::ResetSystemSettings)
+            SchemaStatement::Role(
+                analyzer::ddl::RoleStatement::SystemSetting { .. } | analyzer::ddl::RoleStatement::ResetSystemSettings
+            )
         );
         if is_alter_system { self.check_not_as_of(command) } else { self.admit_write(command, false) }?;
         statement.authorize(&self.snapshot())
@@ -551,7 +522,7 @@ impl TransactionAccess<'_> {
 async fn change_roles(
     access: &mut TransactionAccess<'_>,
     pending: &mut PendingDdl,
-    statement: &pg::RoleStatement,
+    statement: &analyzer::ddl::RoleStatement,
 ) -> SqlResult<(&'static str, Vec<SqlError>)> {
     let hashes_by_md5 = access.settings.show("password_encryption")? == "md5";
     let warns_of_md5 = access.settings.show("md5_password_warnings").is_ok_and(|value| value == "on");
@@ -565,7 +536,7 @@ async fn change_roles(
         has_membership_options,
     };
     let done = role::run(client, pending, statement, settings, crate::session::settings::needs_superuser).await?;
-    if let pg::RoleStatement::Drop { roles, .. } = statement {
+    if let analyzer::ddl::RoleStatement::Drop { roles, .. } = statement {
         check_roles_without_large_objects(access, roles).await?;
     }
     Ok(done)

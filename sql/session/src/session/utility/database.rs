@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use analyzer::ddl::DatabaseStatement;
 use catalog::{
     access::{Securable, denied},
     error::{SqlError, SqlResult, SqlState},
@@ -16,7 +17,6 @@ use ddl::{
     replication::subscription,
 };
 use futures::future::BoxFuture;
-use pg::DatabaseStatement;
 use proto::wire::SignalRequest;
 
 use super::{UtilityStatement, command::SchemaStatement};

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use analyzer::ddl::DatabaseStatement;
 use catalog::{
     CatalogSnapshot,
     error::{SqlError, SqlResult, SqlState},
@@ -13,7 +14,6 @@ use catalog::{
 };
 use ddl::database::database_copy::{self, RecordSource, Records, SourceDatabase, SourceKind};
 use futures::{FutureExt, TryStreamExt, future::BoxFuture};
-use pg::DatabaseStatement;
 use proto::KeyRange;
 
 use super::command::SchemaStatement;

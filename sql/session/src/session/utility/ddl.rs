@@ -2,19 +2,17 @@
 
 use std::sync::Arc;
 
+use analyzer::ddl::{
+    AlterAction, AlterTable, CreateTable, Ddl, DetachMode, EventTriggerStatement, Lock, PublicationStatement,
+};
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
     name::RelationName,
 };
 use ddl::table::{alter_table, definition};
 use futures::future::BoxFuture;
-use pg::ddl::{
-    AlterAction, AlterTable, ColumnValue, CreateTable, Ddl, DetachMode, EventTriggerStatement, Lock,
-    PublicationStatement,
-};
-use syntax::Command;
 
-use super::{ClassifiedStatement, UtilityStatement, command::SchemaStatement};
+use super::{UtilityStatement, command::SchemaStatement};
 use crate::session::{Session, protocol::portal::RunningStatement, settings::log_settings::LogClass};
 
 /// A parsed statement together with its SQL text.
@@ -36,32 +34,12 @@ impl UtilityStatement for EventTriggerStatement {
     }
 }
 
-impl UtilityStatement for pg::ddl::DropOfNothing {
+impl UtilityStatement for analyzer::ddl::DropOfNothing {
     fn run<'a>(&'a self, session: &'a mut Session, _: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             let notices = ddl::drop::of_nothing(&session.snapshot(), self)?;
             session.outbox.add_notices(notices);
             Ok(RunningStatement::completed(self.tag))
-        })
-    }
-}
-
-impl UtilityStatement for pg::settings::FromCurrent {
-    fn has_own_parameters(&self) -> bool {
-        true
-    }
-    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        Box::pin(async move {
-            let settings = session.view().settings_with_modes()?;
-            let values = self.names.iter().map(|name| settings.show(name).map(str::to_owned));
-            let sql = self.with_values(&values.collect::<SqlResult<Vec<_>>>()?);
-            match super::classify(&sql, &session.view().session_snapshot().database)? {
-                ClassifiedStatement::Utility(statement) => statement.run(session, single).await,
-                ClassifiedStatement::Command(Command::Define(tag)) => {
-                    session.run_schema_change(SchemaStatement::Define(&sql, tag), single).await
-                }
-                ClassifiedStatement::Command(_) => Err(SqlError::unsupported("this form of SET … FROM CURRENT")),
-            }
         })
     }
 }
@@ -86,7 +64,6 @@ impl UtilityStatement for WithText<Ddl> {
         let (change, sql) = (SchemaStatement::Ddl(&self.statement, &self.sql), &self.sql);
         match &self.statement {
             Ddl::CreateTable(create) if self.has_steps() => Box::pin(session.create_like(create, sql, single)),
-            Ddl::CreateTable(create) => Box::pin(session.create_table(change, create, sql, single)),
             Ddl::Truncate(truncate) => Box::pin(session.truncate(change, truncate, single)),
             Ddl::AlterTable(alter) if alter_table::is_of_view(&session.snapshot(), alter) => {
                 Box::pin(session.run_schema_change(SchemaStatement::Define(sql, "ALTER TABLE"), single))
@@ -96,47 +73,12 @@ impl UtilityStatement for WithText<Ddl> {
             {
                 Box::pin(session.detach_concurrently(change, alter, sql, single))
             }
-            Ddl::AlterTable(alter) if matches!(alter.actions[..], [AlterAction::Attach(..)]) => Box::pin(async move {
-                // Only PostgreSQL's analyser knows the position of a mistake in the bound.
-                let (catalog, session_snapshot) = (session.snapshot(), session.view().session_snapshot());
-                session.run_schema_change(change, single).await.map_err(|error| {
-                    located_analyzer_error(sql, &catalog, &session_snapshot)
-                        .filter(|found| found.message == error.message)
-                        .unwrap_or(error)
-                })
-            }),
             _ => Box::pin(session.run_schema_change(change, single)),
         }
     }
 }
 
 impl Session {
-    /// Runs CREATE TABLE. PostgreSQL's analyser checks generated columns, and supplies error positions.
-    async fn create_table(
-        &mut self,
-        change: SchemaStatement<'_>,
-        create: &CreateTable,
-        sql: &str,
-        single: bool,
-    ) -> SqlResult<RunningStatement> {
-        let (catalog, session_snapshot) = (self.snapshot(), self.view().session_snapshot());
-        let mistake = || located_analyzer_error(sql, &catalog, &session_snapshot);
-        if create.columns.iter().any(|column| matches!(column.value, Some(ColumnValue::Generated { .. }))) {
-            let is_of_clause =
-                |error: &SqlError| matches!(error.sqlstate.0, "42601" | "42P10" | "42P17" | "42P20" | "42803");
-            mistake().filter(is_of_clause).map_or(Ok(()), Err)?;
-        }
-        self.run_schema_change(change, single).await.map_err(|error| {
-            mistake()
-                .filter(|found| {
-                    found.message == error.message
-                        || found.message.contains(" in DEFAULT expression")
-                        || found.message.contains(" named in partition key")
-                })
-                .unwrap_or(error)
-        })
-    }
-
     /// Runs DETACH PARTITION CONCURRENTLY in two transactions. In between, waits for the transactions that use the
     /// parent table. Fails with 25001 in a transaction block.
     async fn detach_concurrently(
@@ -184,10 +126,7 @@ impl Session {
         let mut whole = CreateTable { likes: Vec::new(), ..create.clone() };
         let (mut indexes, mut comments) = (Vec::new(), Vec::new());
         for like in create.likes.iter().filter(|_| !(exists && create.if_not_exists)) {
-            let copy = definition::of_like(&self.snapshot(), like, &name).map_err(|error| {
-                let found = located_analyzer_error(sql, &self.snapshot(), &self.view().session_snapshot());
-                found.filter(|found| found.message == error.message).unwrap_or(error)
-            })?;
+            let copy = definition::of_like(&self.snapshot(), like, &name)?;
             let at = like.position + whole.columns.len() - create.columns.len();
             whole.columns.splice(at..at, copy.columns);
             whole.constraints.extend(copy.constraints);
@@ -208,14 +147,4 @@ impl Session {
         }
         Ok(RunningStatement::completed("CREATE TABLE"))
     }
-}
-
-/// Returns the error that PostgreSQL's analyser finds in CREATE TABLE or ALTER TABLE, if it has a position.
-fn located_analyzer_error(
-    sql: &str,
-    catalog: &catalog::CatalogSnapshot,
-    session_snapshot: &pg::SessionSnapshot,
-) -> Option<SqlError> {
-    let error = catalog::analyzer_catalog::of(sql, catalog).ok()?.mistake_in_table(sql, session_snapshot)?;
-    Some(SqlError::located(error, sql)).filter(|error| error.position.is_some())
 }

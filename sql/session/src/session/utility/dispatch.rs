@@ -1,14 +1,15 @@
 //! The way in for every statement: parses it, and picks its implementation by the subject of its parse tree.
 
+use analyzer::ddl::{
+    DropOfNothing, EventTriggerStatement, PublicationStatement, SubscriptionStatement, Utility,
+    access::AccessStatement, object::AlterDomain,
+};
 use catalog::error::{SqlError, SqlResult, SqlState};
 use futures::future::BoxFuture;
 use pg::{
     ParsedStatement, Subject,
-    access::AccessStatement,
-    ddl::{DropOfNothing, EventTriggerStatement, PublicationStatement, SubscriptionStatement, Utility},
-    domains::AlterDomain,
     maintenance::{Maintenance, Reindex},
-    settings::{FromCurrent, SetStatement, loaded_file},
+    settings::{SetStatement, loaded_file},
 };
 use syntax::{Command, namespace_grant, operator_chains, parse::begins_with, parse_one, split_points};
 
@@ -26,6 +27,35 @@ struct RejectedStatement(SqlError);
 impl UtilityStatement for RejectedStatement {
     fn run<'a>(&'a self, _: &'a mut Session, _: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async { Err(self.0.clone()) })
+    }
+}
+
+/// A statement with `SET name FROM CURRENT`, which takes the value from the session that runs it.
+#[derive(Debug)]
+struct FromCurrent(ParsedStatement);
+
+impl UtilityStatement for FromCurrent {
+    fn has_own_parameters(&self) -> bool {
+        true
+    }
+    fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        Box::pin(async move {
+            let parsed = session.with_current_settings(self.0.clone())?;
+            match classify_utility(&parsed, parsed.source().0, &session.view().session_snapshot().database)? {
+                ClassifiedStatement::Utility(statement) => statement.run(session, single).await,
+                ClassifiedStatement::Command(_) => Err(SqlError::unsupported("this form of SET … FROM CURRENT")),
+            }
+        })
+    }
+}
+
+impl Session {
+    /// Gives the statement's clauses `SET name FROM CURRENT` the session's values. Fails with 42704 for an unknown name.
+    pub(super) fn with_current_settings(&self, mut parsed: ParsedStatement) -> SqlResult<ParsedStatement> {
+        pg::settings::resolve_current(&mut parsed, |name| {
+            self.view().settings_with_modes()?.show(name).map(str::to_owned)
+        })?;
+        Ok(parsed)
     }
 }
 
@@ -52,13 +82,13 @@ fn classify_utility(parsed: &ParsedStatement, sql: &str, database: &str) -> SqlR
         Subject::Maintenance => Ok(Some(into_arc(Maintenance::of(parsed).map_err(located)?))),
         Subject::Reindex => Ok(Some(into_arc(Reindex::of(parsed).map_err(located)?))),
         Subject::Load => Ok(loaded_file(parsed).map(LoadStatement).map(into_arc)),
-        Subject::FromCurrent => Ok(FromCurrent::of(parsed).map(into_arc)),
+        Subject::FromCurrent => Ok(Some(into_arc(FromCurrent(parsed.clone())))),
         Subject::Drop => Ok(DropOfNothing::of(parsed).map(into_arc)),
         Subject::Set => SetStatement::of(parsed).map(|set| set.map(into_arc)),
         Subject::Access => AccessStatement::of(parsed).map(|access| access.map(into_arc)),
         Subject::Domain => AlterDomain::of(parsed).map(|alter| alter.map(into_arc)),
-        Subject::Database => pg::DatabaseStatement::of(parsed).map(|statement| statement.map(into_arc)),
-        Subject::Role => pg::RoleStatement::of(parsed).map(|statement| statement.map(into_arc)),
+        Subject::Database => analyzer::ddl::DatabaseStatement::of(parsed).map(|statement| statement.map(into_arc)),
+        Subject::Role => analyzer::ddl::RoleStatement::of(parsed).map(|statement| statement.map(into_arc)),
         Subject::EventTrigger => EventTriggerStatement::of(parsed).map(|statement| statement.map(into_arc)),
         Subject::Subscription => SubscriptionStatement::of(parsed).map(|statement| statement.map(into_arc)),
         Subject::Publication => PublicationStatement::of(parsed, database).map(|statement| statement.map(into_arc)),

@@ -7,8 +7,9 @@
 //! All of that is one transaction. A command with CONCURRENTLY has its own transactions, so its first and last events
 //! have theirs too.
 
+use analyzer::ddl::{CommandSubject, CreateIndex, Ddl, DdlCommand, DdlEvent, Utility, access::AccessStatement};
 use catalog::{
-    Address, analyzer_catalog,
+    Address,
     error::{SqlError, SqlResult, SqlState},
     oids,
     types::Datum,
@@ -19,11 +20,7 @@ use ddl::{
     object::event_trigger,
 };
 use gateway::thread;
-use pg::{
-    ObjectKind, ParsedStatement, Rows,
-    access::AccessStatement,
-    ddl::{CommandSubject, CreateIndex, Ddl, DdlCommand, DdlEvent, Utility},
-};
+use pg::{ObjectKind, ParsedStatement, Rows};
 use syntax::split_points;
 
 use super::{
@@ -146,9 +143,8 @@ impl Session {
         frame.event = Some(event);
         let (tag, catalog) = (frame.tag, self.snapshot());
         for id in event_trigger::functions(&catalog, event, tag) {
-            let (names, function) = (analyzer_catalog::about(id, &catalog)?, oids::view(id));
-            self.with_runtime(&names, HostScope::default(), |_, runtime| {
-                Ok(runtime.call_event_trigger(function, event, tag)?)
+            self.with_runtime(&catalog.shared(), HostScope::default(), |_, runtime| {
+                Ok(executor::routine::call_event_trigger(runtime, oids::view(id), event, tag)?)
             })?;
         }
         self.transaction.routines.command_frame()?.event = None;
@@ -231,7 +227,7 @@ impl EventTriggerRunner<'_> {
                 .map(|request| request.named)
                 .unwrap_or_default());
         }
-        if self.parsed.dropping().is_none() || !self.command.dropped_parts.is_empty() {
+        if analyzer::ddl::object::DropStatement::of(self.parsed).is_none() || !self.command.dropped_parts.is_empty() {
             return Ok(Vec::new());
         }
         if !self.command.is_concurrent {
@@ -250,7 +246,7 @@ impl EventTriggerRunner<'_> {
         if !has_xid && open.pending.is_none() && !open.txn.as_ref().is_some_and(has_written) {
             return Ok(());
         }
-        if self.parsed.dropping().is_some() {
+        if analyzer::ddl::object::DropStatement::of(self.parsed).is_some() {
             let dry_run = self.session.dry_run(SchemaStatement::Define(self.parsed.text(), self.command.tag)).await?;
             if dry_run.changes.put.iter().all(|table| table.is_temporary()) {
                 return Ok(());

@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use analyzer::ddl::{AlterAction, AlterTable, Ddl, Hint};
 use catalog::{
     CatalogSnapshot, Table, TableDescriptor,
     access::{Class, Securable},
@@ -15,10 +16,7 @@ use catalog::{
 use ddl::{PendingDdl, constraint::foreign_key};
 use futures::future::BoxFuture;
 use gateway::{backend::Backend, table_locks::TableLockRequest};
-use pg::{
-    ddl::{AlterAction, AlterTable, Ddl, Hint},
-    maintenance::{Maintenance, MaintenanceTarget, RelationName},
-};
+use pg::maintenance::{Maintenance, MaintenanceTarget, RelationName};
 use table::{
     counters::{Counter, Totals},
     expression::SharedEvaluator,
@@ -117,7 +115,7 @@ impl Session {
         if table.family.partitioned_by.is_some() {
             return ddl::table::hint::check_clusterable(table, index);
         }
-        let name = pg::ddl::RelationName::qualified(&table.schema, &table.name);
+        let name = analyzer::ddl::RelationName::qualified(&table.schema, &table.name);
         let actions = vec![AlterAction::Hint(Hint::Cluster(Some(index.to_owned())))];
         let alter = Ddl::AlterTable(AlterTable { class: Class::Table, name, if_exists: false, only: false, actions });
         self.open_transaction(false)?;

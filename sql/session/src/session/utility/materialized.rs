@@ -1,5 +1,6 @@
 //! CREATE and REFRESH MATERIALIZED VIEW. Each runs in one transaction, and fills the view with an ordinary INSERT.
 
+use analyzer::ddl::{CreateTableAs, Refresh};
 use catalog::{
     access::Securable,
     error::{SqlError, SqlResult, SqlState},
@@ -7,10 +8,8 @@ use catalog::{
 };
 use ddl::table::materialized::{self, Change};
 use futures::future::BoxFuture;
-use pg::{
-    Value, aliases,
-    ddl::{CreateTableAs, Refresh},
-};
+use pg::{Value, aliases};
+use syntax::Command;
 
 use super::{UtilityStatement, command::SchemaStatement};
 use crate::{
@@ -157,8 +156,7 @@ impl Session {
         let filled = match (concurrently, with_data) {
             (true, _) => self.replace_rows(&shown, &query).map(|()| 0),
             (false, true) => {
-                let insert = self.fill_table(format!("INSERT INTO {shown} {query}"), &[], &[]).await;
-                insert.and_then(|insert| insert.inserted_rows())
+                self.fill_table(format!("INSERT INTO {shown} {query}"), Command::Rows(None), &[], &[]).await
             }
             (false, false) => Ok(0),
         };

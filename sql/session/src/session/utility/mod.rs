@@ -22,13 +22,10 @@ mod temporary;
 
 use std::{fmt, sync::Arc};
 
+use analyzer::ddl::{SetConstraints, object::AlterDomain};
 use catalog::{error::SqlResult, snapshot::placement};
 use futures::future::BoxFuture;
-use pg::{
-    ddl::SetConstraints,
-    domains::AlterDomain,
-    settings::{Assignment, SetStatement},
-};
+use pg::settings::{Assignment, SetStatement};
 use syntax::{Command, SplitStatement};
 
 use self::command::SchemaStatement;
@@ -93,7 +90,7 @@ impl UtilityStatement for SplitStatement {
     }
 }
 
-impl UtilityStatement for pg::RoleStatement {
+impl UtilityStatement for analyzer::ddl::RoleStatement {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             // Validate the value of ALTER ROLE or ALTER DATABASE … SET. The setting `role` is only checked at login,

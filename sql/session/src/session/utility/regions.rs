@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use analyzer::ddl::{CreateTable, Ddl};
 use bytes::Bytes;
 use catalog::{
     CatalogSnapshot, Table,
@@ -11,7 +12,6 @@ use catalog::{
 };
 use ddl::table::{create_table, split_keys};
 use gateway::{Gateway, split::split_at};
-use pg::ddl::{CreateTable, Ddl};
 use sqlparser::ast::ObjectName;
 use syntax::{
     identifier::relation_name,

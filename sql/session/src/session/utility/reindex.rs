@@ -114,7 +114,8 @@ impl Session {
         self.open_transaction(false)?;
         if let Some(table) = self.snapshot().by_id(id).filter(|table| table.check_collator_versions().is_err()).cloned()
         {
-            let rebuild = pg::ddl::Ddl::RebuildKeys(pg::ddl::RelationName::qualified(&table.schema, &table.name));
+            let rebuild =
+                analyzer::ddl::Ddl::RebuildKeys(analyzer::ddl::RelationName::qualified(&table.schema, &table.name));
             return self.run_schema_change(super::command::SchemaStatement::Ddl(&rebuild, TAG), false).await.map(drop);
         }
         let mode = if concurrently { Mode::ShareUpdateExclusive } else { Mode::Share };

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use analyzer::ddl::{SubscriptionAction, SubscriptionStatement};
 use catalog::{
     CatalogSnapshot, ObjectDescriptor,
     access::denied,
@@ -13,7 +14,6 @@ use catalog::{
 };
 use ddl::{PendingDdl, replication::subscription::changed};
 use futures::future::BoxFuture;
-use pg::ddl::{SubscriptionAction, SubscriptionStatement};
 use proto::{version::Feature, wire::SignalRequest};
 use replication::{
     Lsn,

@@ -15,6 +15,7 @@ use std::{
     sync::Arc,
 };
 
+use analyzer::ddl::{Ddl, DdlEvent, Utility};
 use catalog::{
     CatalogSnapshot, TableDescriptor,
     changes::CatalogChanges,
@@ -29,7 +30,6 @@ use ddl::{
 };
 use executor::plan_cache::CachedQuery;
 use parking_lot::Mutex;
-use pg::ddl::{Ddl, DdlEvent, Utility};
 use planner::plan::{NodeKind, Plan, Scan, ScanColumn};
 
 use super::{command::SchemaStatement, dry_run::DryRun, event_triggers::EventTriggerRunner};

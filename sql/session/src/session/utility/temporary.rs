@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use analyzer::ddl::{Ddl, TableTarget, Truncate};
 use catalog::{
     Address, Table,
     descriptor::TEMPORARY,
@@ -12,7 +13,6 @@ use catalog::{
     role::POSTGRES_OID,
 };
 use ddl::drop::Request;
-use pg::ddl::{Ddl, TableTarget, Truncate};
 use proto::wire::StoreState;
 
 use super::command::SchemaStatement;

@@ -10,14 +10,13 @@ use bytes::Bytes;
 use catalog::{
     ForeignKeyDescriptor, Table,
     access::Securable,
-    analyzer_catalog,
     error::{SqlError, SqlResult},
     foreign_key::Action,
     name::quoted,
     types::{ColumnType, Datum, FormatSettings, PgType, values},
 };
 use kv::RowLockMode;
-use pg::{Operation, WriteKind};
+use pg::{Operation, catalog::Trigger};
 
 use super::{
     children::{ChildScan, ROWS_AT_ONCE},
@@ -135,8 +134,8 @@ impl ConstraintEnforcer<'_> {
             .check_replica_identity(child, if key_action.deletes() { Operation::Delete } else { Operation::Update })?;
         // If `child` is a partition, the action may have to run on its partitioned table instead. That is so for an
         // update, which may move rows between partitions, and if that table's rules or statement triggers must fire.
-        let is_on_root = root.id != child.id
-            && (!key_action.deletes() || catalog.has_rules(root.id) || self.fires_on_delete(root)?);
+        let is_on_root =
+            root.id != child.id && (!key_action.deletes() || catalog.has_rules(root.id) || self.fires_on_delete(root));
         if !is_on_root && !self.needs_statement(key_action)? {
             return self.change_children(queue, key_action, &events, settings).await;
         }
@@ -172,10 +171,17 @@ impl ConstraintEnforcer<'_> {
         Ok(())
     }
 
-    fn fires_on_delete(&self, table: &Table) -> SqlResult<bool> {
+    fn fires_on_delete(&self, table: &Table) -> bool {
         let catalog = &self.state.catalog;
-        Ok(catalog.has_triggers(table.id)
-            && analyzer_catalog::around(table, catalog)?.fires(table.id, WriteKind::Delete, &[]))
+        let (shared, partitioned) = (catalog.shared(), catalog.upwards(table.id).skip(1));
+        let fires = |trigger: &Arc<Trigger>, state: u8| trigger.has(Trigger::DELETE) && state != b'D';
+        let own = shared.triggers(pg::oids::oid_of(table.id));
+        let mut inherited = partitioned.flat_map(|above| shared.triggers(pg::oids::oid_of(above.id)));
+        // A trigger that cannot be read makes the action's statement fail.
+        let key = |table: &Table| pg::catalog::Key::Relation(pg::catalog::PG_TRIGGER, pg::oids::oid_of(table.id));
+        catalog.upwards(table.id).any(|holder| shared.check_definitions(key(holder)).is_err())
+            || own.iter().any(|trigger| fires(trigger, trigger.enabled))
+            || inherited.any(|trigger| trigger.has(Trigger::ROW) && fires(&trigger, trigger.enabled_in_partitions))
     }
 
     /// Whether the action must run as SQL, because triggers, rules, defaults, domains, generated columns or
@@ -186,7 +192,7 @@ impl ConstraintEnforcer<'_> {
             _ if self.state.catalog.has_rules(child.id) => true,
             true => {
                 (!child.expression_indexes.is_empty() && child.family.callable.has_session_expression())
-                    || self.fires_on_delete(child)?
+                    || self.fires_on_delete(child)
             }
             false => action.action == Action::SetDefault || self.state.catalog.computes_rows(child.id),
         })

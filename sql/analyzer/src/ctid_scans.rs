@@ -1,0 +1,76 @@
+//! The queries by which tools copy a table in parts. They take `ctid` for a row's position in a file, but in FlareDB it
+//! follows from the row's key, and may lie far beyond the table's size.
+
+use pg::{
+    Result, Value, oid, oids,
+    parse::parsed::not_yet,
+    tree::{BoolOp, Expr, ExprKind, Query, SortGroup, Target},
+};
+
+/// `pg_attribute.attnum` of `ctid`.
+const CTID: i16 = -1;
+/// The `pg_proc.oid` of `tidge`.
+const TID_GE: u32 = 2792;
+/// The `pg_proc.oid` of `tidle`.
+const TID_LE: u32 = 2793;
+/// An ascending sort key of the type `tid`, with the oids of `<`, `tidlt` and `tideq`.
+const TID_ORDER: SortGroup =
+    SortGroup { target: 0, operator: 2799, sort: 2791, equal: 1292, nulls_first: false, hashable: true };
+
+fn is_ctid(expr: &Expr) -> bool {
+    expr.ty == oid::TID && matches!(&expr.kind, ExprKind::Var(var) if var.attnum == CTID)
+}
+
+/// If `condition` compares `ctid` by `function`, returns the other operand.
+fn ctid_bound(condition: &Expr, function: u32) -> Option<&Expr> {
+    let ExprKind::Func(call) = &condition.kind else { return None };
+    let [column, value] = &call.args[..] else { return None };
+    (call.oid == function && is_ctid(column)).then_some(value)
+}
+
+/// Returns whether a `tid` is a parameter, or the end of a page other than the highest one.
+fn may_be_page_end(tid: &Expr) -> bool {
+    match &tid.kind {
+        ExprKind::Const(Value::Int8(packed)) => *packed as u16 == u16::MAX && (*packed >> 16) < i64::from(u32::MAX),
+        other => matches!(other, ExprKind::Param(_)),
+    }
+}
+
+/// Fails with 0A000 if WHERE has `ctid BETWEEN` up to the end of a page. A tool that reads such ranges stops at the
+/// table's size, and would miss most rows. Tools that cut at the beginnings of pages leave their last range open.
+pub(super) fn check_page_ranges(query: &Query) -> Result<()> {
+    let mut is_page_range = |expr: &Expr, _: usize| {
+        let ExprKind::Bool(BoolOp::And, parts) = &expr.kind else { return None };
+        let has_start = parts.iter().any(|part| ctid_bound(part, TID_GE).is_some());
+        (has_start && parts.iter().any(|part| ctid_bound(part, TID_LE).is_some_and(may_be_page_end))).then_some(())
+    };
+    if query.filter.as_ref().is_some_and(|filter| filter.find(0, &mut is_page_range).is_some()) {
+        let hint = "A row's ctid may lie beyond the table's size. Divide the table by its primary key.";
+        return Err(not_yet("a closed range of pages by ctid").with_hint(hint));
+    }
+    Ok(())
+}
+
+/// Adds `ORDER BY ctid` to a plain scan of one table that returns `ctid` or its text. PostgreSQL's scan has that order,
+/// and tools resume an interrupted copy after the last `ctid` that they have received.
+pub(super) fn add_ctid_order(query: &mut Query) {
+    let is_plain_scan = matches!(&query.relations[..], [table] if oids::id_of(table.oid).is_some())
+        && query.write.is_none()
+        && query.limit_clause.count.is_none()
+        && !query.grouping.is_grouped
+        && query.sort.is_empty()
+        && query.distinct_clause.keys.is_empty()
+        && query.windows.is_empty()
+        && query.row_marks.is_empty();
+    if !is_plain_scan {
+        return;
+    }
+    let returned = query.targets.iter().find_map(|target| match &target.expr.kind {
+        ExprKind::CoerceViaIo(value, _) => is_ctid(value).then(|| Expr::clone(value)),
+        _ => is_ctid(&target.expr).then(|| target.expr.clone()),
+    });
+    if let Some(expr) = returned {
+        query.sort.push(SortGroup { target: query.targets.len(), ..TID_ORDER });
+        query.targets.push(Target { name: "ctid".into(), expr, origin: None, junk: true });
+    }
+}

@@ -1,0 +1,60 @@
+//! CREATE and ALTER SCHEMA. The statements inside CREATE SCHEMA are run separately, as is AUTHORIZATION.
+
+use pg::{
+    Error, ObjectKind, Result, SqlState,
+    ast::{CreateSchemaStmt, Node},
+    catalog::{Definition, Schema},
+};
+
+use super::{
+    definer::Definer,
+    writer::{Writer, found},
+};
+use crate::deparse::identifier;
+
+fn check_not_reserved(name: &str) -> Result<()> {
+    if name.starts_with("pg_") {
+        return Err(Error::new(SqlState::RESERVED_NAME, format!("unacceptable schema name \"{name}\""))
+            .with_detail("The prefix \"pg_\" is reserved for system schemas."));
+    }
+    Ok(())
+}
+
+fn duplicate_schema(name: &str) -> Error {
+    Error::new(SqlState::DUPLICATE_SCHEMA, format!("schema \"{name}\" already exists"))
+}
+
+pub(super) fn create(definer: &mut Definer<'_>, create: &CreateSchemaStmt) -> Result<Definition> {
+    let name = definer.stored.map(|stored| stored.schema).or(create.schemaname.as_deref()).unwrap_or_default();
+    if !definer.is_loading() {
+        check_not_reserved(name)?;
+        if definer.catalog().schema_named(name).is_some() {
+            return definer.skip_if(create.if_not_exists, duplicate_schema(name)).map(|()| Definition::default());
+        }
+    }
+    let mut definition = Definition::new(definer.id);
+    definition.push(Schema { oid: definer.first_oid(), name: name.to_owned() });
+    Ok(definition)
+}
+
+pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node: &Node) -> Result<()> {
+    if definer.is_loading() {
+        return Ok(());
+    }
+    let schema = found(definition.all_mut::<Schema>().next())?;
+    let (_, name) = definer.moved(node, 0, &schema.name)?;
+    if definer.catalog().schema_named(&name).is_some_and(|_| !pg::aliases::is_alias_schema(&name)) {
+        return Err(duplicate_schema(&name));
+    }
+    check_not_reserved(&name)?;
+    schema.name = name;
+    Ok(())
+}
+
+pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<()> {
+    let name = &found(definition.first::<Schema>())?.name;
+    let object = &mut writer.stored.object;
+    (object.kind, object.schema, object.name) = (ObjectKind::Schema, name.clone(), name.clone());
+    writer.push(format!("CREATE SCHEMA {}", identifier(name)));
+    Ok(())
+}

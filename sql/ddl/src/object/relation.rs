@@ -1,0 +1,50 @@
+//! The rules for the names of triggers on partitioned tables. Pure logic, without I/O.
+
+use std::sync::Arc;
+
+use catalog::{
+    CatalogSnapshot, Table,
+    error::{SqlError, SqlResult, SqlState},
+};
+use pg::{
+    catalog::{Definition, Trigger},
+    oids::{id_of, object_of, oid_of},
+};
+
+use crate::PendingDdl;
+
+/// Checks a trigger that a statement has stored in `pending`, and ignores any other object. With OR REPLACE, a row-level
+/// trigger takes the place of its namesakes on partitions.
+pub(crate) fn settle(pending: &mut PendingDdl, definition: &Definition, replaces: bool) -> SqlResult<()> {
+    let Some((trigger, table)) = definition.first::<Trigger>().and_then(|row| Some((row, id_of(row.relation)?))) else {
+        return Ok(());
+    };
+    let catalog = Arc::clone(&pending.catalog);
+    let (shared, partitions) = (catalog.shared(), Vec::from_iter(catalog.with_partitions(table).into_iter().skip(1)));
+    if replaces && trigger.has(Trigger::ROW) {
+        let own = partitions.iter().flat_map(|partition| shared.triggers(oid_of(partition.id)));
+        let namesakes = own.filter(|own| own.name == trigger.name && own.constraint.is_none());
+        namesakes.filter_map(|own| object_of(own.oid)).for_each(|id| pending.drop_object(id));
+    }
+    check_partitions(&pending.catalog, trigger, partitions.into_iter())
+}
+
+/// Fails with 42710 if one of `partitions` has a trigger with the name of a row-level trigger that it inherits.
+fn check_partitions<'a>(
+    catalog: &CatalogSnapshot,
+    trigger: &Trigger,
+    mut partitions: impl Iterator<Item = &'a Table>,
+) -> SqlResult<()> {
+    let shared = catalog.shared();
+    let has_namesake = |table: &&Table| shared.triggers(oid_of(table.id)).iter().any(|own| own.name == trigger.name);
+    let Some(partition) = partitions.find(has_namesake).filter(|_| trigger.has(Trigger::ROW)) else { return Ok(()) };
+    let message = format!("trigger \"{}\" for relation \"{}\" already exists", trigger.name, partition.name);
+    Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message))
+}
+
+/// Checks that a table which has become a partition can inherit the triggers of its ancestors.
+pub(crate) fn check_inherited_triggers(catalog: &CatalogSnapshot, partition: u32) -> SqlResult<()> {
+    let shared = catalog.shared();
+    let mut triggers = catalog.upwards(partition).skip(1).flat_map(|above| shared.triggers(oid_of(above.id)));
+    triggers.try_for_each(|trigger| check_partitions(catalog, &trigger, catalog.with_partitions(partition).into_iter()))
+}

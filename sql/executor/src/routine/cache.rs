@@ -1,0 +1,154 @@
+//! A session's cache of what it has analysed in the bodies of functions.
+//!
+//! Each session has its own thread, so the cache is thread-local. It has one entry, a [`CatalogView`], for each recent
+//! combination of catalog version, user and search path.
+
+use std::{
+    any::Any,
+    cell::{Cell, OnceCell, RefCell},
+    collections::HashMap,
+    rc::Rc,
+    sync::Arc,
+};
+
+use pg::{
+    Catalog, Error, Result, Runtime, Statement, authority::Authority, catalog::FunctionKind, eval::Scalar, fold,
+    host::NestedStatement, tree,
+};
+
+use super::{
+    plpgsql::{self, DynamicQueries, TypeCache},
+    sql::SqlFunction,
+};
+
+/// The maximum number of `CatalogView`s in one `RoutineCache` cache. There is one per combination of catalog version, user
+/// and search path, so functions with SECURITY DEFINER or SET clauses need several.
+const MAX_VIEWS: usize = 12;
+
+thread_local! {
+    /// The cache of the session that runs on this thread.
+    static OF_SESSION: Rc<RoutineCache> = Rc::default();
+    static GENERATION: Cell<u64> = const { Cell::new(0) };
+}
+
+/// Empties this thread's cache of compiled functions and their analysed statements. Functions that are currently
+/// running are not affected.
+pub(super) fn clear() {
+    drop(OF_SESSION.with(|cache| cache.views.take()));
+    plpgsql::clear_cache();
+}
+
+/// The analysed statements of functions.
+#[derive(Default)]
+pub(super) struct RoutineCache {
+    /// The cached statements for each combination of catalog version, user and search path, most recently used first.
+    views: RefCell<Vec<Rc<CatalogView>>>,
+}
+
+/// One version of the catalog, as seen by one user with one search path, and the statements analysed against it.
+pub(super) struct CatalogView {
+    key: CatalogViewKey,
+    pub catalog: Arc<dyn Catalog>,
+    /// A number that identifies this `CatalogView` within the thread.
+    pub generation: u64,
+    pub types: TypeCache,
+    pub dynamic_queries: DynamicQueries,
+    /// The forms of each function in SQL, by its oid.
+    pub sql_functions: RefCell<HashMap<u32, Vec<Rc<SqlFunction>>>>,
+}
+
+/// Identifies the catalog version, user and search path for which a `CatalogView` is valid.
+enum CatalogViewKey {
+    Session(Arc<dyn Authority>),
+    /// The key used when there is no session: just the search path.
+    Path(Vec<String>),
+}
+
+/// A statement of a function, ready to run.
+pub(super) struct PreparedStatement {
+    pub nested: NestedStatement,
+    /// The compiled select list, if the statement is a SELECT with no other clause. It then runs without the executor.
+    pub expressions: Option<Vec<Scalar>>,
+    /// The command's name if the statement writes or locks rows, which only a VOLATILE function may do.
+    pub writing_command: Option<&'static str>,
+}
+
+impl PreparedStatement {
+    pub(super) fn new(statement: Statement, runtime: &Runtime<'_>) -> Result<Rc<Self>> {
+        PreparedStatement::prepare(statement, false, runtime)
+    }
+
+    /// Prepares a statement of a body, or with `is_dynamic` one of EXECUTE. Fails with 42501 if a privilege is missing.
+    pub(super) fn prepare(statement: Statement, is_dynamic: bool, runtime: &Runtime<'_>) -> Result<Rc<Self>> {
+        statement.check_privileges()?;
+        register_types(&statement);
+        let query = statement.query();
+        let compile = |target: &tree::Target| fold::expression(target.expr.clone(), None, runtime).map(Scalar::new);
+        let expressions =
+            tree::is_select_list(query).then(|| query.targets.iter().map(compile).collect()).transpose()?;
+        let is_call = statement.function_oids().iter().any(|oid| {
+            statement.catalog().function(*oid).is_some_and(|function| function.kind == FunctionKind::Procedure)
+        });
+        Ok(Rc::new(PreparedStatement {
+            expressions,
+            writing_command: statement.writing_command().or(is_call.then_some("CALL")),
+            nested: NestedStatement { statement, is_dynamic, plans: OnceCell::new() },
+        }))
+    }
+}
+
+/// Makes the user-defined types of a statement known to the kernels, for evaluating its expressions directly.
+#[inline]
+pub(super) fn register_types(statement: &Statement) {
+    statement.user_types().iter().copied().for_each(pg::kernel::register_type);
+}
+
+impl RoutineCache {
+    /// Returns the cache for the calling statement. Without a session it lasts only as long as `caller`.
+    pub(super) fn for_caller(caller: &Runtime<'_>) -> Result<Rc<Self>> {
+        if caller.host().statements().is_some() {
+            return Ok(OF_SESSION.with(Rc::clone));
+        }
+        let routines = caller.routine_cache.get_or_init(|| -> Rc<dyn Any> { Rc::new(RoutineCache::default()) });
+        Rc::clone(routines).downcast().map_err(|_| Error::internal("a runtime has a foreign cache of functions"))
+    }
+
+    /// Returns the entry for the session's current catalog version, user and search path.
+    pub(super) fn current_view(&self, runtime: &Runtime<'_>) -> Result<Rc<CatalogView>> {
+        let session = runtime.host().statements().zip(runtime.host().authority());
+        let key = match &session {
+            Some((_, authority)) => CatalogViewKey::Session(Arc::clone(authority)),
+            None => CatalogViewKey::Path(runtime.schemas()),
+        };
+        let is_same = |view: &Rc<CatalogView>| match (&view.key, &key) {
+            (CatalogViewKey::Session(cached), CatalogViewKey::Session(now)) => Arc::ptr_eq(cached, now),
+            (CatalogViewKey::Path(cached), CatalogViewKey::Path(now)) => {
+                cached == now && Arc::ptr_eq(&view.catalog, runtime.catalog())
+            }
+            _ => false,
+        };
+        let mut views = self.views.borrow_mut();
+        if let Some(at) = views.iter().position(is_same) {
+            views[..=at].rotate_right(1);
+            return Ok(Rc::clone(&views[0]));
+        }
+        let catalog = match session {
+            Some((session, authority)) => {
+                authority.role_names().install();
+                session.catalog()?
+            }
+            None => Arc::clone(runtime.catalog()),
+        };
+        let view = Rc::new(CatalogView {
+            key,
+            catalog,
+            generation: GENERATION.replace(GENERATION.get() + 1),
+            types: TypeCache::default(),
+            dynamic_queries: DynamicQueries::default(),
+            sql_functions: RefCell::default(),
+        });
+        views.truncate(MAX_VIEWS - 1);
+        views.insert(0, Rc::clone(&view));
+        Ok(view)
+    }
+}

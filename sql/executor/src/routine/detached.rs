@@ -1,0 +1,127 @@
+//! Runs a function's query where there is no session, as in an index expression or the constraint of a domain. Such a
+//! query can read no table.
+
+use std::{future::Future, pin::Pin, sync::Arc, time::Duration};
+
+use catalog::{
+    CatalogSnapshot, Table,
+    error::{SqlError, SqlResult, outside},
+    system_table::SystemTable,
+    table_locks::Mode,
+    types::FormatSettings,
+};
+use pg::{Result, Rows, Runtime, Statement, Value, parsed::not_yet};
+use planner::{PlanRequest, plan::SystemScan};
+use table::{
+    constraint::{ConstraintState, EventQueue, foreign},
+    load::LoadWriter,
+    spill::SpillSpace,
+};
+
+use crate::{
+    Executor,
+    backend::{Backend, WriteBackend},
+    execution::Demand,
+    trigger::TriggerQueue,
+};
+
+fn no_tables_error() -> pg::Error {
+    not_yet("a function that uses a table or a sequence in a constraint, an index or ALTER TABLE")
+}
+
+fn refusal<T>() -> SqlResult<T> {
+    Err(SqlError::from(no_tables_error()))
+}
+
+/// Returns the rows of a query. Fails with 0A000 if it uses a table.
+pub(super) fn run(statement: &Statement, parameters: &[Value], runtime: &Runtime<'_>) -> Result<Rows> {
+    if !statement.relations().is_empty() {
+        return Err(no_tables_error());
+    }
+    let plan = planner::plan(PlanRequest {
+        statement,
+        catalog: &Arc::new(CatalogSnapshot::default()),
+        read_ts: None,
+        has_dead_rows: false,
+        runtime,
+        parameters: None,
+        example_parameters: &[],
+        statistics: &|_| None,
+        columnar: None,
+        wanted_rows: None,
+    });
+    let plan = Arc::new(plan.map_err(outside)?);
+    let mut executor = Executor::start(plan, parameters.to_vec(), None, SpillSpace::default(), Demand::All);
+    let mut rows = Rows::new();
+    while executor.next_row(&NoSession(runtime), runtime).map_err(outside)? {
+        rows.push(executor.row().cloned().collect());
+    }
+    Ok(rows)
+}
+
+/// The backend of a query without tables.
+struct NoSession<'r, 'a>(&'r Runtime<'a>);
+
+impl Backend for NoSession<'_, '_> {
+    fn block_on(&self, future: Pin<&mut (dyn Future<Output = ()> + '_)>) -> SqlResult<()> {
+        futures::FutureExt::now_or_never(future).map_or_else(refusal, Ok)
+    }
+
+    fn check_interrupts(&self) -> SqlResult<()> {
+        Ok(self.0.host().interrupted()?)
+    }
+
+    fn has_busy_neighbours(&self) -> bool {
+        false
+    }
+
+    fn elapsed(&self) -> Duration {
+        Duration::ZERO
+    }
+
+    fn system_table(&self, _: &SystemScan, _: &kv::Txn) -> SqlResult<Arc<SystemTable>> {
+        refusal()
+    }
+}
+
+impl WriteBackend for NoSession<'_, '_> {
+    fn lock_tables(&self, _: &[(u32, Mode)]) -> SqlResult<ConstraintState> {
+        refusal()
+    }
+
+    fn settings(&self) -> FormatSettings {
+        FormatSettings::default()
+    }
+
+    fn next_row_id(&self) -> SqlResult<i64> {
+        refusal()
+    }
+
+    fn expect_nextval_calls(&self, _: usize) -> usize {
+        0
+    }
+
+    fn run_action(&self, _: foreign::Statement, _: &mut Option<Box<TriggerQueue>>) -> SqlResult<()> {
+        refusal()
+    }
+
+    fn current_user(&self) -> u32 {
+        pg::oids::OWNER
+    }
+
+    fn run_trigger_as(&self, _: u32, _: &mut dyn FnMut() -> SqlResult<()>) -> SqlResult<()> {
+        refusal()
+    }
+
+    fn is_nested(&self) -> bool {
+        true
+    }
+
+    fn begin_load(&self, _: &Table, _: bool) -> SqlResult<Option<LoadWriter>> {
+        refusal()
+    }
+
+    fn end_load(&self, _: &mut EventQueue) -> SqlResult<()> {
+        refusal()
+    }
+}

@@ -1,0 +1,197 @@
+//! The call frame of one running user-defined function. It tracks catalog changes and runs the function's statements.
+
+use std::{cell::RefCell, rc::Rc, sync::Arc};
+
+use analyzer::{Analysis, Analyzer};
+use pg::{
+    CallScope, ParsedStatement, Result, Rows, Runtime, SessionSnapshot, User, Value,
+    eval::RowEnvironment,
+    host::{RowSink, StatementHost},
+    parsed::not_yet,
+};
+
+use super::{
+    cache::{CatalogView, PreparedStatement, RoutineCache, register_types},
+    detached,
+};
+
+pub(super) struct CallFrame<'a> {
+    routines: Rc<RoutineCache>,
+    view: RefCell<Rc<CatalogView>>,
+    /// The runtime for the catalog of `view`.
+    runtime: RefCell<Rc<Runtime<'a>>>,
+}
+
+fn body_runtime<'a>(
+    caller: &Runtime<'a>,
+    view: &CatalogView,
+    scope: &'a CallScope,
+    routines: &Rc<RoutineCache>,
+) -> Runtime<'a> {
+    let described = caller.host().statements().and_then(StatementHost::described_catalog);
+    caller.for_body(described.as_ref().unwrap_or(&view.catalog), scope, Rc::<RoutineCache>::clone(routines))
+}
+
+impl<'a> CallFrame<'a> {
+    /// Creates the call frame for one function call.
+    pub(super) fn new(caller: &Runtime<'a>, scope: &'a CallScope) -> Result<Self> {
+        let routines = RoutineCache::for_caller(caller)?;
+        let view = routines.current_view(caller)?;
+        let runtime = body_runtime(caller, &view, scope, &routines);
+        Ok(CallFrame { routines, view: RefCell::new(view), runtime: RefCell::new(Rc::new(runtime)) })
+    }
+
+    #[inline]
+    pub(super) fn runtime(&self) -> Rc<Runtime<'a>> {
+        Rc::clone(&self.runtime.borrow())
+    }
+
+    /// Returns the number that identifies the current [`CatalogView`].
+    #[inline]
+    pub(super) fn generation(&self) -> u64 {
+        self.view.borrow().generation
+    }
+
+    /// Returns the session's current user, search path and settings, for analysing a statement.
+    pub(super) fn session_snapshot(&self) -> SessionSnapshot {
+        let runtime = self.runtime();
+        let user = runtime.authority().map_or_else(|| runtime.session_snapshot.user.clone(), User::of);
+        SessionSnapshot { user, schemas: runtime.schemas(), ..runtime.current_session_snapshot() }
+    }
+
+    pub(super) fn view(&self) -> Rc<CatalogView> {
+        Rc::clone(&self.view.borrow())
+    }
+
+    /// Returns the session's statement interface. Fails with 0A000 if there is no session.
+    pub(super) fn session(&self) -> Result<&'a dyn StatementHost> {
+        self.runtime()
+            .host()
+            .statements()
+            .ok_or_else(|| not_yet("a function that runs statements in an index, a constraint or a domain"))
+    }
+
+    /// Picks up changes to the session's catalog, user or search path, which any statement may have made.
+    pub(super) fn refresh(&self) -> Result<()> {
+        let runtime = self.runtime();
+        if runtime.host().statements().is_some() {
+            let view = self.routines.current_view(&runtime)?;
+            if !Arc::ptr_eq(&view.catalog, &self.view.borrow().catalog) {
+                self.runtime.replace(Rc::new(body_runtime(&runtime, &view, runtime.call_scope(), &self.routines)));
+            }
+            self.view.replace(view);
+        }
+        self.runtime().activate();
+        Ok(())
+    }
+
+    /// Starts the analysis of a statement of the function, under `session`.
+    pub(super) fn analyzer<'s>(&self, view: &'s CatalogView, session: &'s SessionSnapshot) -> Analyzer<'s> {
+        let transition_tables = self.runtime().call_scope().transition_relations();
+        Analyzer::new(&view.catalog, session).with_transition_tables(transition_tables)
+    }
+
+    /// Sends the notices of an analysis to the client, and returns the rest of it.
+    pub(super) fn report(&self, analysis: Result<Analysis>) -> Result<Analysis> {
+        let (runtime, mut analysis) = (self.runtime(), analysis?);
+        runtime.activate();
+        analysis.notices.drain(..).for_each(|notice| runtime.host().notice(notice.with_position(None)));
+        Ok(analysis)
+    }
+
+    /// Prepares a statement and locks its tables. If the catalog has changed by the time the locks are held, calls
+    /// `prepare` again.
+    pub(super) fn prepare_and_lock(
+        &self,
+        mut prepare: impl FnMut() -> Result<Rc<PreparedStatement>>,
+    ) -> Result<Rc<PreparedStatement>> {
+        loop {
+            let prepared = prepare()?;
+            if self.try_lock(&prepared)? {
+                return Ok(prepared);
+            }
+        }
+    }
+
+    /// Takes a statement's table locks. Returns `false` if the catalog has changed, so that the statement must be
+    /// prepared again.
+    pub(super) fn try_lock(&self, prepared: &PreparedStatement) -> Result<bool> {
+        let runtime = self.runtime();
+        runtime.host().interrupted()?;
+        prepared.writing_command.map_or(Ok(()), |command| runtime.call_scope().check_writes(command))?;
+        match runtime.host().statements().filter(|_| prepared.expressions.is_none()) {
+            Some(session) if !session.lock(&prepared.nested)? => self.refresh().map(|()| false),
+            _ => Ok(true),
+        }
+    }
+
+    /// Runs a statement whose tables are already locked; see [`StatementHost::execute`]. A procedure that EXECUTE calls
+    /// may not end the transaction.
+    pub(super) fn run_into(
+        &self,
+        prepared: &PreparedStatement,
+        parameters: &[Value],
+        limit: Option<u64>,
+        sink: &mut RowSink<'_>,
+    ) -> Result<u64> {
+        let (runtime, statement) = (self.runtime(), &prepared.nested.statement);
+        let atomic = prepared.nested.is_dynamic.then(|| runtime.call_scope().to_atomic());
+        let scope = atomic.as_ref().unwrap_or(runtime.call_scope());
+        let count = if let Some(expressions) = &prepared.expressions {
+            register_types(statement);
+            let own_runtime = atomic
+                .as_ref()
+                .map(|scope| runtime.for_body(runtime.catalog(), scope, Rc::<RoutineCache>::clone(&self.routines)));
+            let mut environment = RowEnvironment::new(&[], parameters, own_runtime.as_ref().unwrap_or(&runtime));
+            sink(expressions.iter().map(|expression| expression.eval(&mut environment)).collect::<Result<_>>()?)?;
+            1
+        } else if runtime.host().statements().is_none() {
+            let mut rows = detached::run(statement, parameters, &runtime)?;
+            rows.truncate(limit.map_or(usize::MAX, |limit| limit as usize));
+            let count = rows.len() as u64;
+            rows.into_iter().try_for_each(sink)?;
+            count
+        } else {
+            self.session()?.execute(&prepared.nested, parameters, scope, limit, sink)?
+        };
+        self.refresh().map(|()| count)
+    }
+
+    /// Like [`CallFrame::run_into`], but returns the rows.
+    pub(super) fn run(&self, prepared: &PreparedStatement, parameters: &[Value], limit: Option<u64>) -> Result<Rows> {
+        let mut rows = Rows::new();
+        self.run_into(prepared, parameters, limit, &mut |row| {
+            rows.push(row);
+            Ok(())
+        })?;
+        Ok(rows)
+    }
+
+    /// Analyses and runs a statement without parameters. Returns its columns and its rows.
+    pub(super) fn run_parsed(&self, parsed: &ParsedStatement) -> Result<(Vec<pg::Column>, Rows)> {
+        let prepared = self.prepare_and_lock(|| {
+            let analysis = analyzer::analyze(parsed, &self.view().catalog, &[], false, &self.session_snapshot());
+            PreparedStatement::new(self.report(analysis)?.into_single()?, &self.runtime())
+        })?;
+        Ok((prepared.nested.statement.columns(), self.run(&prepared, &[], None)?))
+    }
+
+    /// Runs a statement that is neither a query nor a change of rows.
+    pub(super) fn run_utility(&self, text: &str) -> Result<u64> {
+        self.runtime().call_scope().check_writes(&command_name(text))?;
+        let count = self.session()?.utility(text)?;
+        self.refresh().map(|()| count)
+    }
+}
+
+/// The first word of a statement; two words for CREATE, ALTER and DROP.
+pub(super) fn command_name(text: &str) -> String {
+    let words = text.split_whitespace().map(str::to_uppercase);
+    let words = Vec::from_iter(
+        words.filter(|word| !matches!(&**word, "OR" | "REPLACE" | "TEMP" | "TEMPORARY" | "UNIQUE")).take(2),
+    );
+    match &words[..] {
+        [first, _] if !matches!(&**first, "CREATE" | "ALTER" | "DROP") => first.clone(),
+        _ => words.join(" "),
+    }
+}

@@ -1,0 +1,277 @@
+//! Calls of user-defined functions, procedures and trigger functions.
+//!
+//! A body runs on the thread of its caller. Plain expressions are computed here; the session runs all other statements,
+//! through [`pg::host::StatementHost`]. After the first call nothing is parsed, analysed or planned until the catalog
+//! changes.
+
+mod cache;
+mod data_type;
+mod detached;
+mod frame;
+mod plpgsql;
+mod sql;
+mod utility;
+mod xml_mapping;
+
+use std::sync::Arc;
+
+use analyzer::{Analyzer, FunctionCall, ddl::DdlEvent};
+use pg::{
+    CallScope, Catalog, Error, Functions, ParsedStatement, Result, Rows, Runtime, SessionSnapshot, SqlState,
+    StackGuard, Statement, Value, ValueStream,
+    ast::Node,
+    catalog::{Definition, Function, FunctionKind, MemoryCatalog, Volatility},
+    column_definitions::{self, ResultColumn},
+    oid,
+    oids::{self, INLINE_CODE, PLPGSQL, SQL, object_of},
+    tree::{self, Expr, Query},
+    trigger_functions::{self, TriggerCall},
+};
+
+use self::frame::CallFrame;
+pub use self::plpgsql::validate;
+
+/// Lets every [`Runtime`] of the process call user-defined functions.
+pub fn install() {
+    pg::install_functions(&UserFunctionExecutor);
+}
+
+/// Runs the function with this oid as an event trigger of the command `tag`. Fails if the function does.
+pub fn call_event_trigger(runtime: &Runtime<'_>, function: u32, event: DdlEvent, tag: &str) -> Result<()> {
+    let function = definition(runtime, function)?;
+    let scope = runtime.call_scope().for_function(function.volatility == Volatility::Volatile, false);
+    let call = || plpgsql::run_event_trigger(&CallFrame::new(runtime, &scope)?, &function, [event.name(), tag]);
+    with_settings(runtime, &function, call)
+}
+
+/// Turns DO into a query that calls a function which only that query knows. Fails if the code cannot be parsed.
+pub fn code_statement(
+    parsed: &ParsedStatement,
+    catalog: &Arc<dyn Catalog>,
+    session: &SessionSnapshot,
+) -> Result<Statement> {
+    let Node::DoStmt(statement) = parsed.node() else { return Err(Error::internal("a statement is not DO")) };
+    let code = plpgsql::syntax::inline_code(statement)?;
+    plpgsql::validate_inline(code, parsed.source().0, catalog, session)?;
+    let (oid, mut definition) = (oids::oid_of_relation(INLINE_CODE), Definition::new(INLINE_CODE));
+    definition.push(Function {
+        oid,
+        name: plpgsql::INLINE_NAME.to_owned(),
+        language: PLPGSQL,
+        result: oid::VOID,
+        source: code.to_owned(),
+        ..Function::default()
+    });
+    let catalog: Arc<dyn Catalog> = Arc::new(MemoryCatalog::over(Arc::clone(catalog)).with(definition));
+    let query = Query { targets: vec![tree::target(Expr::call(oid, Vec::new(), oid::VOID))], ..Query::default() };
+    Statement::new(query, Vec::new(), &catalog)
+}
+
+/// A call as lowering has prepared it: behind the declared arguments may come a collation and a column definition list.
+struct Invocation<'a> {
+    function: Arc<Function>,
+    types: &'a [u32],
+    arguments: &'a [Value],
+    collation: Option<u32>,
+    result: u32,
+    columns: Option<Vec<ResultColumn>>,
+}
+
+impl<'a> Invocation<'a> {
+    fn new(function: Arc<Function>, (types, result): (&'a [u32], u32), arguments: &'a [Value]) -> Self {
+        let declared = function.input_types.len();
+        let columns =
+            (arguments.len() > declared).then(|| column_definitions::from_call(function.oid, arguments)).flatten();
+        let types = &types[..types.len().saturating_sub(usize::from(columns.is_some()))];
+        let (types, collation) = pg::split_routine_collation(declared, types);
+        let (types, arguments) = (&types[..declared.min(types.len())], &arguments[..declared.min(arguments.len())]);
+        Invocation { function, types, arguments, collation, result, columns }
+    }
+
+    fn call(&self) -> FunctionCall<'_> {
+        let (collation, columns) = (self.collation.unwrap_or(0), self.columns.as_deref());
+        FunctionCall { function: &self.function, argument_types: self.types, collation, result: self.result, columns }
+    }
+
+    fn run_plpgsql(&self, runtime: &Runtime<'_>) -> Result<plpgsql::ResultSet> {
+        run_in_frame(runtime, &self.function, |frame| match is_do_block(&self.function) {
+            true => plpgsql::run_inline(frame, &self.function.source, false),
+            false => plpgsql::run_function(frame, self.call(), self.arguments),
+        })
+    }
+}
+
+struct UserFunctionExecutor;
+
+impl Functions for UserFunctionExecutor {
+    fn values(
+        &self,
+        runtime: &Runtime<'_>,
+        function: u32,
+        types: (&[u32], u32),
+        arguments: &[Value],
+        is_granted: bool,
+    ) -> Result<Vec<Value>> {
+        let function = definition(runtime, function)?;
+        if !matches!(function.language, SQL | PLPGSQL)
+            && let Some(values) = runtime.call_native(function.oid, types, arguments)
+        {
+            return values;
+        }
+        if !is_granted {
+            check_execute(runtime, &function)?;
+        }
+        let call = Invocation::new(function, types, arguments);
+        match call.function.language {
+            SQL => run_in_frame(runtime, &call.function, |frame| sql::call(frame, call.call(), call.arguments)),
+            _ => call.run_plpgsql(runtime)?.into_values(),
+        }
+    }
+
+    fn stream(
+        &self,
+        runtime: &Runtime<'_>,
+        function: u32,
+        types: (&[u32], u32),
+        arguments: &[Value],
+        is_in_from: bool,
+    ) -> Result<Option<Box<dyn ValueStream>>> {
+        let function = runtime.host().statements().and_then(|_| definition(runtime, function).ok());
+        let Some(function) = function else { return Ok(None) };
+        let call = Invocation::new(function, types, arguments);
+        Ok(Some(match call.function.language {
+            // The function runs to its end, and its values wait in a store that can spill to disk.
+            PLPGSQL => {
+                check_execute(runtime, &call.function)?;
+                Box::new(call.run_plpgsql(runtime)?)
+            }
+            // In FROM, a function's SET clause must apply to the whole call.
+            SQL if !is_in_from || call.function.options.settings.is_empty() => {
+                check_execute(runtime, &call.function)?;
+                let rows = run_in_frame(runtime, &call.function, |frame| {
+                    sql::start(frame, call.call(), call.arguments, true)
+                })?;
+                Box::new(SqlSetCall { function: call.function, rows })
+            }
+            _ => return Ok(None),
+        }))
+    }
+
+    fn inlinable_body(&self, runtime: &Runtime<'_>, function: u32, types: &[u32]) -> Option<Query> {
+        let function = definition(runtime, function).ok()?;
+        let declared = pg::split_routine_collation(function.input_types.len(), types).0;
+        (declared.len() == function.input_types.len()).then_some(())?;
+        let analyzer = Analyzer::new(runtime.catalog(), runtime.session_snapshot);
+        let result = analyzer.resolve_polymorphic(declared, &mut function.input_types.clone(), function.result).ok()?;
+        let call = Invocation::new(function, (types, result), &[]);
+        let frame = CallFrame::new(runtime, runtime.call_scope()).ok();
+        let query = frame.and_then(|frame| sql::inlinable_body(&frame, call.call()));
+        runtime.activate();
+        query
+    }
+
+    fn trigger(&self, runtime: &Runtime<'_>, call: TriggerCall<'_>, of_call: CallScope) -> Result<Option<Vec<Value>>> {
+        let function = definition(runtime, call.trigger.function)?;
+        if function.language != PLPGSQL {
+            return trigger_functions::call(runtime, call);
+        }
+        let mut scope = of_call.for_function(function.volatility == Volatility::Volatile, false);
+        scope.transition_tables = of_call.transition_tables;
+        run_call(runtime, &function, || plpgsql::run_trigger(&CallFrame::new(runtime, &scope)?, &function, call))
+    }
+
+    fn query(&self, runtime: &Runtime<'_>, text: &str) -> Result<(Vec<u32>, Rows)> {
+        let parsed = pg::parse(text)?;
+        let [query] = parsed.as_slice() else {
+            return Err(Error::new(SqlState::INVALID_CURSOR_DEFINITION, "cannot open multi-query plan as cursor"));
+        };
+        let scope = runtime.call_scope().for_function(false, false);
+        let result = StackGuard::run(|| CallFrame::new(runtime, &scope)?.run_parsed(query));
+        runtime.activate();
+        result.map(|(columns, rows)| (columns.iter().map(|column| column.oid).collect(), rows))
+    }
+
+    fn clear_cache(&self) {
+        cache::clear();
+    }
+
+    fn map_to_xml(&self, runtime: &Runtime<'_>, name: &str, arguments: &[Value]) -> Result<Value> {
+        xml_mapping::call(runtime, name, arguments)
+    }
+}
+
+/// A call of a set-returning SQL function that is suspended between batches of rows. The function's SET clauses and
+/// SECURITY DEFINER are in effect only while it computes a batch.
+struct SqlSetCall {
+    function: Arc<Function>,
+    rows: sql::ResultRows,
+}
+
+impl ValueStream for SqlSetCall {
+    fn next(&mut self, most: usize, runtime: &Runtime<'_>) -> Result<Vec<Value>> {
+        let read = || std::iter::from_fn(|| self.rows.next(runtime).transpose()).take(most).collect();
+        with_settings(runtime, &self.function, read)
+    }
+}
+
+/// Looks up a function. A session has its current definition, which may be newer than the calling statement's plan.
+fn definition(runtime: &Runtime<'_>, function: u32) -> Result<Arc<Function>> {
+    let current = || cache::RoutineCache::for_caller(runtime)?.current_view(runtime);
+    let of_session = runtime.host().statements().and_then(|_| current().ok()?.catalog.function(function));
+    let found = of_session.or_else(|| runtime.catalog().function(function)).or_else(|| pg::catalog::function(function));
+    found.ok_or_else(|| Error::internal(format!("cache lookup failed for function {function}")))
+}
+
+/// Returns whether the function is the temporary one that holds the code of a DO block.
+fn is_do_block(function: &Function) -> bool {
+    object_of(function.oid) == Some(INLINE_CODE)
+}
+
+/// Checks the EXECUTE privilege for one call. Checking once per statement would not be enough, because a function may
+/// also be called indirectly, by a domain's constraint or a stored expression.
+fn check_execute(runtime: &Runtime<'_>, function: &Function) -> Result<()> {
+    runtime.authority().map_or(Ok(()), |user| user.check_execute(function.oid))
+}
+
+/// Runs a function's body in a call frame of its own.
+fn run_in_frame<T>(
+    runtime: &Runtime<'_>,
+    function: &Function,
+    body: impl FnOnce(&CallFrame<'_>) -> Result<T>,
+) -> Result<T> {
+    let is_code = is_do_block(function);
+    let may_commit = is_code || (function.kind == FunctionKind::Procedure && function.language != SQL);
+    let scope =
+        runtime.call_scope().for_function(may_commit || function.volatility == Volatility::Volatile, may_commit);
+    run_call(runtime, function, || body(&CallFrame::new(runtime, &scope)?))
+}
+
+/// Runs the `body` of one call with the function's settings, and counts the call if `track_functions` says so.
+#[inline]
+fn run_call<T>(runtime: &Runtime<'_>, function: &Function, body: impl FnOnce() -> Result<T>) -> Result<T> {
+    let is_tracked = runtime.host().begin_tracked_call(function.language == SQL);
+    let result = with_settings(runtime, function, body);
+    if is_tracked {
+        runtime.host().end_tracked_call((result.is_ok() && !is_do_block(function)).then_some(function.oid));
+    }
+    result
+}
+
+/// Runs `body` with the function's SET clauses applied, and as the function's owner if it is SECURITY DEFINER. Fails
+/// with 54001 if calls nest too deeply.
+fn with_settings<T>(runtime: &Runtime<'_>, function: &Function, body: impl FnOnce() -> Result<T>) -> Result<T> {
+    let result = if function.options.is_security_definer || !function.options.settings.is_empty() {
+        runtime.check_function_settings(&function.options.settings)?;
+        runtime
+            .host()
+            .enter_function(&function.options.settings, function.options.is_security_definer.then_some(function.oid))?;
+        runtime.push_function_settings(&function.options.settings);
+        let result = StackGuard::run(body);
+        runtime.pop_function_settings();
+        runtime.host().leave_function().and(result)
+    } else {
+        StackGuard::run(body)
+    };
+    runtime.activate();
+    result
+}

@@ -1,0 +1,188 @@
+//! Variable substitution (manual, 41.11.1): the analyser asks for the names of a statement that may be variables, and
+//! gets a parameter for each.
+
+use std::{cell::RefCell, rc::Rc};
+
+use analyzer::{Precedence, Variables};
+use pg::{
+    Error, Result, SqlState, Value,
+    parsed::not_yet,
+    tree::{Expr, ExprKind},
+    trigger_functions::SystemColumns,
+};
+use plpgsql::{Scope, TypeClass, VariableConflict, VariableId};
+
+use super::{FunctionCall, types::RowShape};
+use crate::routine::data_type;
+
+/// The columns that every table has.
+const SYSTEM_COLUMNS: [&str; 6] = ["tableoid", "ctid", "xmin", "xmax", "cmin", "cmax"];
+
+/// The position that stands for a system column of a trigger's row OLD or NEW.
+const SYSTEM_FIELD: usize = usize::MAX;
+
+/// The variable, or the field of one, that a parameter stands for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct VariableParameter {
+    pub variable: VariableId,
+    /// The field's position at the time of analysis, and its name.
+    pub field: Option<(usize, String)>,
+    pub oid: u32,
+    pub type_mod: i32,
+    /// The oid of the collation, or 0 for that of the type.
+    collation: u32,
+}
+
+/// The parameters that stand for the variables of a statement, and what their types depend on.
+#[derive(Default)]
+pub(super) struct VariableBinding {
+    pub parameters: Vec<VariableParameter>,
+    /// The shapes that the variables had which are parameters as a whole, unless they are scalars.
+    shapes: Vec<(VariableId, Option<Rc<RowShape>>)>,
+}
+
+impl VariableBinding {
+    /// Returns whether the analysed statement suits the current types of the variables.
+    #[inline]
+    pub(super) fn matches_variable_types(&self, call: &FunctionCall<'_, '_>) -> bool {
+        self.shapes.iter().all(|(id, shape)| call.shapes[*id] == *shape)
+    }
+
+    /// Returns the current value of the parameter at a 0-based position. A field is found by its name. Fails with 42703
+    /// if its record has lost it, and with 42804 if its type has changed since the analysis.
+    #[inline]
+    pub(super) fn argument(&self, position: usize, call: &FunctionCall<'_, '_>) -> Result<Value> {
+        let VariableParameter { variable, field, oid: analysed, .. } = &self.parameters[position];
+        let Some((at, name)) = field else { return Ok(call.values[*variable].clone()) };
+        let shape = call.shapes[*variable]
+            .as_ref()
+            .filter(|candidate| candidate.fields.get(*at).is_some_and(|field| field.name == *name));
+        let (shape, at) = match shape {
+            Some(shape) => (shape, *at),
+            None if *at == SYSTEM_FIELD => return call.system_column(*variable, name),
+            None => call.field(*variable, name)?,
+        };
+        if shape.fields[at].oid != *analysed {
+            let ([now, before], number) = ([shape.fields[at].oid, *analysed].map(data_type::name), position + 1);
+            let message =
+                format!("type of parameter {number} ({now}) does not match that when preparing the plan ({before})");
+            return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+        }
+        Ok(match &call.values[*variable] {
+            Value::Record(row) => row.values.get(at).cloned().unwrap_or(Value::Null),
+            _ => Value::Null,
+        })
+    }
+
+    /// Returns the current values of all parameters. Fails like [`VariableBinding::argument`].
+    pub(super) fn arguments(&self, call: &FunctionCall<'_, '_>) -> Result<Vec<Value>> {
+        (0..self.parameters.len()).map(|position| self.argument(position, call)).collect()
+    }
+}
+
+/// The variables that one statement can see.
+pub(super) struct Binder<'c, 'a, 'b> {
+    call: &'c FunctionCall<'a, 'b>,
+    scope: Scope,
+    pub binding: RefCell<VariableBinding>,
+}
+
+impl<'c, 'a, 'b> Binder<'c, 'a, 'b> {
+    pub(super) fn new(call: &'c FunctionCall<'a, 'b>, scope: Scope) -> Self {
+        Binder { call, scope, binding: RefCell::default() }
+    }
+
+    /// Returns the reference to a variable or a field. Each gets one parameter, however often it is used.
+    fn reference(&self, parameter: VariableParameter) -> Expr {
+        let (mut binding, id) = (self.binding.borrow_mut(), parameter.variable);
+        let is_row = self.call.function.program.variables[id].data_type.class != TypeClass::Scalar;
+        if is_row && parameter.field.is_none() && binding.shapes.iter().all(|(other, _)| *other != id) {
+            binding.shapes.push((id, self.call.shapes[id].clone()));
+        }
+        let at = binding.parameters.iter().position(|other| *other == parameter).unwrap_or(binding.parameters.len());
+        let expr = Expr::new(ExprKind::Param(at + 1), parameter.oid);
+        let expr = expr.with_typmod(parameter.type_mod).with_collation(parameter.collation);
+        if at == binding.parameters.len() {
+            binding.parameters.push(parameter);
+        }
+        expr
+    }
+}
+
+impl Variables for Binder<'_, '_, '_> {
+    fn precedence(&self) -> Precedence {
+        match self.call.function.program.options.variable_conflict {
+            VariableConflict::Error => Precedence::Neither,
+            VariableConflict::UseVariable => Precedence::Variable,
+            VariableConflict::UseColumn => Precedence::Column,
+        }
+    }
+
+    fn named(&self, names: &[&str], is_row: bool, is_required: bool) -> Result<Option<Expr>> {
+        let parts = Vec::from_iter(names.iter().copied().chain(is_row.then_some("*")));
+        let Some((variable, used)) = self.call.function.program.lookup(self.scope, &parts) else { return Ok(None) };
+        let field = match names.get(used..) {
+            Some([]) => None,
+            Some([name]) if !is_row => Some(*name),
+            _ => return Ok(None),
+        };
+        match self.call.parameter(variable, field) {
+            Err(_) if !is_required => Ok(None),
+            parameter => Ok(Some(self.reference(parameter?))),
+        }
+    }
+
+    fn numbered(&self, number: usize) -> Result<Option<Expr>> {
+        self.named(&[&format!("${number}")], false, true)
+    }
+
+    fn fields(&self, parameter: usize) -> Result<Option<Vec<(String, Expr)>>> {
+        let whole = self.binding.borrow().parameters.get(parameter - 1).filter(|whole| whole.field.is_none()).cloned();
+        let Some(VariableParameter { variable, .. }) = whole else { return Ok(None) };
+        let field = |(at, name): (usize, &String)| {
+            let (shape, field) = (self.call.shape_of(variable)?, Some((at, name.clone())));
+            let (oid, type_mod, collation) = (shape.fields[at].oid, shape.fields[at].type_mod, shape.collation(at));
+            Ok((name.clone(), self.reference(VariableParameter { variable, field, oid, type_mod, collation })))
+        };
+        let names = self.call.shape_of(variable)?.fields.iter().map(|field| &field.name);
+        names.enumerate().map(field).collect::<Result<_>>().map(Some)
+    }
+
+    fn parameter_types(&self) -> Vec<u32> {
+        self.binding.borrow().parameters.iter().map(|parameter| parameter.oid).collect()
+    }
+}
+
+impl FunctionCall<'_, '_> {
+    /// Returns a system column of OLD or NEW, which is NULL if the trigger has no such row.
+    #[cold]
+    fn system_column(&self, variable: VariableId, name: &str) -> Result<Value> {
+        let columns = self.system_columns.get(variable).filter(|_| !self.values[variable].is_null());
+        columns.map_or(Ok(Value::Null), |columns| columns.get(name))
+    }
+
+    /// Describes a variable, or a field of it, as a parameter.
+    fn parameter(&self, variable: VariableId, field: Option<&str>) -> Result<VariableParameter> {
+        let Some(name) = field else {
+            let ((oid, type_mod), collation) = (self.type_of(variable), self.function.collation_of(variable));
+            return Ok(VariableParameter { variable, field: None, oid, type_mod, collation });
+        };
+        let (shape, at) = match self.field(variable, name) {
+            Err(error) if error.state() == SqlState::UNDEFINED_COLUMN && SYSTEM_COLUMNS.contains(&name) => {
+                let column_type = SystemColumns::type_of(name).filter(|_| variable < self.system_columns.len());
+                let oid = column_type.ok_or_else(|| not_yet(&format!("{name} as a field of a record")))?;
+                let field = Some((SYSTEM_FIELD, name.to_owned()));
+                return Ok(VariableParameter { variable, field, oid, type_mod: -1, collation: 0 });
+            }
+            found => found?,
+        };
+        let (field, collation) = (&shape.fields[at], shape.collation(at));
+        Ok(VariableParameter {
+            variable,
+            field: Some((at, name.to_owned())),
+            oid: field.oid,
+            type_mod: field.type_mod,
+            collation,
+        })
+    }
+}

@@ -1,0 +1,296 @@
+//! The parsed functions of a session. A function is parsed once for each combination of argument types, for each
+//! collation and for each trigger. It is parsed again only if its definition or a type that it declares has changed.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::{BTreeMap, VecDeque},
+    rc::Rc,
+    sync::Arc,
+};
+
+use analyzer::is_polymorphic;
+use pg::{
+    Error, Result, Runtime, SqlState, Value,
+    catalog::{Function, FunctionKind, Relation},
+    column_definitions::ResultColumn,
+    oid,
+    oids::PLPGSQL,
+    parsed::not_yet,
+};
+use plpgsql::{Options, Program, Signature, VariableConflict, VariableId};
+
+use super::{
+    parse::{self as parser, DeclaredTypes},
+    query::BoundQuery,
+    syntax::with_internal_query,
+    types::RowShape,
+};
+use crate::routine::{data_type, frame::CallFrame};
+
+/// The number of functions at which a thread's cache is emptied.
+const MAX_FUNCTIONS: usize = 1024;
+/// The most forms of one function that a thread keeps: for other argument types, triggers or sessions.
+const MAX_FORMS: usize = 128;
+/// The number of catalog views in which a function is remembered to be valid. Each calling statement has its own view.
+const MAX_CHECKED_VIEWS: usize = 32;
+
+thread_local! {
+    /// The forms of each function by its oid, the newest first.
+    static FUNCTIONS: RefCell<BTreeMap<u32, Vec<Rc<CompiledFunction>>>> = const { RefCell::new(BTreeMap::new()) };
+}
+
+/// Drops the parsed functions of the calling thread. Running calls keep theirs.
+pub(in crate::routine) fn clear_cache() {
+    drop(FUNCTIONS.take());
+}
+
+/// What a function is parsed for.
+#[derive(Default)]
+struct FunctionVariant {
+    /// The session's process id. Sessions share nothing, because a statement keeps the objects that it first found.
+    session_pid: Option<i32>,
+    argument_types: Vec<u32>,
+    /// The oid of the collation that the arguments of the call have in common, unless it is the default.
+    collation: Option<u32>,
+    trigger_oid: Option<u32>,
+}
+
+/// A parsed function with its analysed statements.
+pub(super) struct CompiledFunction {
+    pub program: Program,
+    /// The name with the argument types, for the CONTEXT of errors.
+    pub name: Rc<str>,
+    /// The type of the result, or of each row of a set.
+    pub gives: u32,
+    /// That type is a composite type, or a domain over one.
+    pub gives_composite: bool,
+    pub is_set: bool,
+    /// The variables of the input parameters.
+    pub inputs: Vec<VariableId>,
+    /// The variables of the output parameters.
+    pub outputs: Vec<VariableId>,
+    /// The row that the output parameters make up; `None` for a function with fewer than two.
+    pub output_row: Option<Rc<RowShape>>,
+    /// The analysed forms of each SQL text, by its number, the last used first.
+    pub queries: Vec<RefCell<Vec<Rc<BoundQuery>>>>,
+    variant: FunctionVariant,
+    /// `None` for the code of DO.
+    definition: Option<Arc<Function>>,
+    declared_types: DeclaredTypes,
+    /// The generations of the catalog views in which `declared_types` has been checked.
+    checked_generations: RefCell<VecDeque<u64>>,
+    /// The row type of a trigger's table.
+    trigger_row_shape: RefCell<Option<Rc<RowShape>>>,
+    /// The last argument of [`CompiledFunction::domain_and_element_type`], with its result.
+    last_structure: Cell<(u32, (bool, u32))>,
+}
+
+/// Returns the value of one of PL/pgSQL's boolean settings.
+pub(super) fn is_on(name: &str, default: bool, runtime: &Runtime<'_>) -> bool {
+    runtime.setting(name).and_then(|value| runtime.input(oid::BOOL, &value, -1).ok()?.as_bool()).unwrap_or(default)
+}
+
+fn options(runtime: &Runtime<'_>) -> Options {
+    let conflict = runtime.setting("plpgsql.variable_conflict").unwrap_or_default().to_ascii_lowercase();
+    Options {
+        variable_conflict: VariableConflict::named(&conflict).unwrap_or_default(),
+        prints_strict_parameters: is_on("plpgsql.print_strict_params", false, runtime),
+    }
+}
+
+fn is_same_definition(one: &Arc<Function>, other: &Arc<Function>) -> bool {
+    fn essence(function: &Function) -> impl PartialEq {
+        let arguments = function.arguments.iter().map(|argument| (&argument.name, argument.ty, argument.mode));
+        (
+            &function.source,
+            &function.name,
+            function.result,
+            function.returns_set,
+            function.kind,
+            Vec::from_iter(arguments),
+        )
+    }
+    Arc::ptr_eq(one, other) || essence(one) == essence(other)
+}
+
+impl CompiledFunction {
+    /// Returns the parsed form of a function, for these types of its arguments and its result and this collation, or
+    /// for a trigger.
+    pub(super) fn get_or_compile(
+        frame: &CallFrame<'_>,
+        function: &Arc<Function>,
+        arguments: &[u32],
+        result_type: u32,
+        collation: Option<u32>,
+        trigger: Option<u32>,
+    ) -> Result<Rc<Self>> {
+        let runtime = frame.runtime();
+        let session = runtime.host().statements().map(|_| runtime.session_snapshot.pid);
+        let is_form = |function: &CompiledFunction| {
+            (function.variant.session_pid, function.variant.collation, function.variant.trigger_oid, function.gives)
+                == (session, collation, trigger, result_type)
+                && function.variant.argument_types == arguments
+        };
+        let cached =
+            FUNCTIONS.with_borrow(|all| all.get(&function.oid)?.iter().find(|compiled| is_form(compiled)).cloned());
+        if let Some(cached) = cached
+            && cached.definition.as_ref().is_some_and(|definition| is_same_definition(definition, function))
+            && cached.has_same_types(frame)
+        {
+            return Ok(cached);
+        }
+        let form = FunctionVariant {
+            session_pid: session,
+            argument_types: arguments.to_vec(),
+            collation,
+            trigger_oid: trigger,
+        };
+        let compiled = Rc::new(CompiledFunction::compile_function(frame, function, form, result_type)?);
+        FUNCTIONS.with_borrow_mut(|all| {
+            if all.len() >= MAX_FUNCTIONS {
+                all.clear();
+            }
+            let forms = all.entry(function.oid).or_default();
+            forms.retain(|candidate| !is_form(candidate));
+            forms.truncate(MAX_FORMS - 1);
+            forms.insert(0, Rc::clone(&compiled));
+        });
+        Ok(compiled)
+    }
+
+    /// Returns the function's `pg_proc.oid`; 0 for the code of DO.
+    pub(super) fn oid(&self) -> u32 {
+        self.definition.as_ref().map_or(0, |definition| definition.oid)
+    }
+
+    /// Parses the code of DO, which is not cached.
+    pub(super) fn compile_inline(frame: &CallFrame<'_>, code: &str, checks_syntax: bool) -> Result<Self> {
+        CompiledFunction::parse(frame, code, &parser::inline_signature(options(&frame.runtime())), checks_syntax)
+    }
+
+    fn parse(frame: &CallFrame<'_>, source: &str, signature: &Signature, checks_syntax: bool) -> Result<Self> {
+        let runtime = frame.runtime();
+        runtime.activate();
+        let parsed = parser::parse_body(source, signature, runtime.catalog(), &frame.session_snapshot(), checks_syntax);
+        let (program, declared) = parsed.map_err(|error| with_internal_query(error, source))?;
+        Ok(CompiledFunction {
+            name: signature.name.as_str().into(),
+            gives: oid::VOID,
+            gives_composite: false,
+            is_set: signature.is_set,
+            inputs: Vec::new(),
+            outputs: Vec::new(),
+            output_row: None,
+            queries: (0..program.sql_count).map(|_| RefCell::default()).collect(),
+            variant: FunctionVariant::default(),
+            definition: None,
+            declared_types: declared,
+            checked_generations: RefCell::new([frame.generation()].into()),
+            trigger_row_shape: RefCell::default(),
+            last_structure: Cell::default(),
+            program,
+        })
+    }
+
+    fn compile_function(
+        frame: &CallFrame<'_>,
+        function: &Arc<Function>,
+        form: FunctionVariant,
+        result_type: u32,
+    ) -> Result<Self> {
+        if function.language != PLPGSQL {
+            return Err(not_yet("a function in this language"));
+        }
+        if matches!(function.result, oid::TRIGGER | oid::EVENT_TRIGGER) && form.trigger_oid.is_none() {
+            let error = Error::new(SqlState::FEATURE_NOT_SUPPORTED, "trigger functions can only be called as triggers");
+            return Err(
+                error.with_context(format!("compilation of PL/pgSQL function \"{}\" near line 1", function.name))
+            );
+        }
+        if form.argument_types.contains(&oid::ANYARRAY) {
+            let error = Error::new(SqlState::FEATURE_NOT_SUPPORTED, "PL/pgSQL functions cannot accept type anyarray");
+            return Err(
+                error.with_context(format!("compilation of PL/pgSQL function \"{}\" near line 1", function.name))
+            );
+        }
+        let (runtime, view, session) = (frame.runtime(), frame.view(), frame.session_snapshot());
+        let columns = frame.analyzer(&view, &session).resolve_outputs(function, &form.argument_types)?;
+        let mut parameters = Vec::from_iter(function.arguments.iter().map(|argument| argument.ty));
+        let inputs = Vec::from_iter((0..parameters.len()).filter(|at| function.arguments[*at].mode.is_input()));
+        let outputs = Vec::from_iter((0..parameters.len()).filter(|at| function.arguments[*at].mode.is_output()));
+        let resolved =
+            outputs.iter().zip(columns.iter().map(|(_, oid)| oid)).chain(inputs.iter().zip(&form.argument_types));
+        for (at, actual) in resolved.filter(|(at, _)| is_polymorphic(function.arguments[**at].ty)) {
+            parameters[*at] = *actual;
+        }
+        let fields = Vec::from_iter(columns.into_iter().map(|(name, oid)| ResultColumn { name, oid, type_mod: -1 }));
+        let has_row = fields.len() > 1 || (function.kind == FunctionKind::Procedure && !fields.is_empty());
+        let signature = parser::signature(function, &parameters, result_type, options(&runtime));
+        let parsed = CompiledFunction::parse(frame, &function.source, &signature, false)?;
+        Ok(CompiledFunction {
+            name: runtime.output(oid::REGPROCEDURE, &Value::Oid(function.oid))?.into(),
+            gives: result_type,
+            gives_composite: data_type::is_complex(data_type::base(result_type)),
+            inputs,
+            outputs,
+            output_row: has_row.then(|| RowShape::new(oid::RECORD, fields)),
+            variant: form,
+            definition: Some(Arc::clone(function)),
+            ..parsed
+        })
+    }
+
+    /// Returns whether the declared types still mean the same. One that has left the search path is kept.
+    fn has_same_types(&self, frame: &CallFrame<'_>) -> bool {
+        let generation = frame.generation();
+        if self.declared_types.is_empty() || self.checked_generations.borrow().contains(&generation) {
+            return true;
+        }
+        let runtime = frame.runtime();
+        runtime.activate();
+        let (view, session) = (frame.view(), frame.session_snapshot());
+        let mut analyzer = frame.analyzer(&view, &session);
+        let is_same =
+            self.declared_types.iter().all(|(name, before)| match parser::declared_type(name, &mut analyzer) {
+                Ok(Some(now)) => *before == Some(now),
+                _ => before.is_none_or(|before| view.catalog.type_of(before.oid).is_some()),
+            });
+        if is_same {
+            let mut checked = self.checked_generations.borrow_mut();
+            checked.truncate(MAX_CHECKED_VIEWS - 1);
+            checked.push_front(generation);
+        }
+        is_same
+    }
+
+    /// Returns the oid of a variable's collation: the declared one, or else that of the call. 0 if neither is set.
+    pub(super) fn collation_of(&self, id: VariableId) -> u32 {
+        match self.program.variables[id].data_type.collation {
+            0 => self.variant.collation.unwrap_or(0),
+            declared => declared,
+        }
+    }
+
+    /// Returns whether a type is a domain, and the oid of its elements if it is an array, or else 0. Neither can change
+    /// while the type exists.
+    pub(super) fn domain_and_element_type(&self, type_oid: u32) -> (bool, u32) {
+        if self.last_structure.get().0 != type_oid {
+            self.last_structure.set((type_oid, (data_type::base(type_oid) != type_oid, data_type::element(type_oid))));
+        }
+        self.last_structure.get().1
+    }
+
+    /// Returns the row type of a trigger's table.
+    pub(super) fn table_shape(&self, table: &Relation) -> Rc<RowShape> {
+        let columns = || table.columns.iter().map(|column| (&column.name, column.ty, column.typmod));
+        let is_current = |shape: &Rc<RowShape>| {
+            (shape.oid, shape.fields.len()) == (table.row_type, table.columns.len())
+                && shape.fields.iter().zip(columns()).all(|(field, (name, column_type, type_mod))| {
+                    field.name == *name && (field.oid, field.type_mod) == (column_type, type_mod)
+                })
+        };
+        let mut cached = self.trigger_row_shape.borrow_mut();
+        let shape = cached.take().filter(is_current).unwrap_or_else(|| RowShape::of_relation(table));
+        Rc::clone(cached.insert(shape))
+    }
+}

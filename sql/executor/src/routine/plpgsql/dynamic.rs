@@ -1,0 +1,290 @@
+//! EXECUTE (manual, 43.5.4), and the utility statements of a function.
+
+use std::{cell::RefCell, rc::Rc};
+
+use analyzer::{Coercion, ExpressionScope, Parameters, Place};
+use pg::{
+    Error, Fetch, Kind, ParsedStatement, Result, SqlState, StackGuard, Value,
+    ast::{ExecuteStmt, ExplainStmt, Node},
+    column_definitions::ResultColumn,
+    eval::{RowEnvironment, Scalar},
+    host::RowBatch,
+    oid, parse,
+    parsed::not_yet,
+    quoted, tree,
+};
+use plpgsql::{Sql, SqlMode};
+
+use super::{
+    FunctionCall,
+    bind::Binder,
+    query::{AnalysedQuery, RowConsumer, RowSource, with_sql_context, with_statement},
+    syntax::inline_code,
+    types::{RowShape, TypedValue},
+};
+use crate::routine::{
+    frame::{CallFrame, command_name},
+    sql::has_time_constant,
+    utility::{self, parse_one},
+};
+
+/// The most statements of EXECUTE that are kept for one version of the catalog.
+const MAX_DYNAMIC_QUERIES: usize = 16;
+/// The length in bytes of the longest such statement.
+const MAX_DYNAMIC_BYTES: usize = 4096;
+
+/// A statement of EXECUTE: its text, the types of its parameters, and its analysed form.
+type DynamicQuery = (Rc<str>, Vec<u32>, Rc<AnalysedQuery>);
+
+/// The latest statements of EXECUTE that another analysis would not change, the newest first.
+#[derive(Default)]
+pub(in crate::routine) struct DynamicQueries(RefCell<Vec<DynamicQuery>>);
+
+impl DynamicQueries {
+    fn get(&self, text: &str, values: &[TypedValue]) -> Option<Rc<AnalysedQuery>> {
+        let (all, types) = (self.0.borrow(), || values.iter().map(|typed| &typed.oid));
+        all.iter()
+            .find(|(cached_text, cached_types, _)| **cached_text == *text && cached_types.iter().eq(types()))
+            .map(|(.., query)| Rc::clone(query))
+    }
+
+    /// Keeps a query, unless it may depend on more than the catalog: on the time, a setting or a user's function.
+    fn insert(&self, text: &Rc<str>, values: &[TypedValue], query: &Rc<AnalysedQuery>) {
+        let is_stable = text.len() <= MAX_DYNAMIC_BYTES
+            && !query.statements().any(|statement| statement.calls_users() || has_time_constant(statement));
+        if is_stable {
+            let mut all = self.0.borrow_mut();
+            all.truncate(MAX_DYNAMIC_QUERIES - 1);
+            all.insert(0, (Rc::clone(text), values.iter().map(|typed| typed.oid).collect(), Rc::clone(query)));
+        }
+    }
+}
+
+fn parameters_for(values: &[TypedValue]) -> Parameters {
+    Parameters { types: values.iter().map(|typed| typed.oid).collect(), is_open: false }
+}
+
+fn source_of(query: Rc<AnalysedQuery>, values: &[TypedValue]) -> RowSource {
+    RowSource::Query(query, values.iter().map(|typed| typed.value.clone()).collect())
+}
+
+/// Runs the statements of an EXECUTE up to the last one, and returns that one's source.
+pub(super) fn execute(
+    frame: &CallFrame<'_>,
+    text: &Rc<str>,
+    values: &[TypedValue],
+    purpose: RowConsumer,
+) -> Result<RowSource> {
+    // The name of a transition table means something else in each trigger.
+    let is_shared = frame.runtime().call_scope().transition_tables.is_empty();
+    if is_shared && let Some(query) = frame.view().dynamic_queries.get(text, values) {
+        purpose.check(&query, text)?;
+        if with_sql_context(SqlMode::Statement, text, || query.lock(frame))? {
+            return Ok(source_of(query, values));
+        }
+    }
+    let statements = with_sql_context(SqlMode::Statement, text, || parse(text))?;
+    match purpose {
+        _ if statements.len() == 1 => {}
+        RowConsumer::Execute => {}
+        RowConsumer::Cursor => {
+            return Err(Error::new(SqlState::INVALID_CURSOR_DEFINITION, "cannot open multi-query plan as cursor"));
+        }
+        RowConsumer::ReturnQuery => return Err(not_yet("RETURN QUERY EXECUTE of other than one statement")),
+    }
+    if purpose == RowConsumer::Execute && statements.last().is_some_and(|last| last.select_into().is_some()) {
+        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "EXECUTE of SELECT ... INTO is not implemented")
+            .with_hint("You might want to use EXECUTE ... INTO or EXECUTE CREATE TABLE ... AS instead."));
+    }
+    let mut source = RowSource::Count(0);
+    for parsed in &statements {
+        with_sql_context(SqlMode::Statement, text, || source.run(frame, None, &mut |_| Ok(())))?;
+        source = if parsed.kind() == Kind::Rows {
+            with_sql_context(SqlMode::Statement, text, || analyse_and_lock(frame, parsed, values))?
+        } else {
+            check_utility(parsed, purpose, "EXECUTE of transaction commands is not implemented")?;
+            with_sql_context(SqlMode::Statement, text, || execute_utility(frame, parsed, values, false))?
+        };
+        if let RowSource::Query(query, _) = &source {
+            purpose.check(query, text)?;
+            if is_shared && statements.len() == 1 && parsed.kind() == Kind::Rows {
+                frame.view().dynamic_queries.insert(text, values, query);
+            }
+        }
+    }
+    Ok(source)
+}
+
+/// Analyses a query whose parameters have these values, and locks its tables.
+pub(super) fn analyse_and_lock(
+    frame: &CallFrame<'_>,
+    parsed: &ParsedStatement,
+    values: &[TypedValue],
+) -> Result<RowSource> {
+    loop {
+        let (view, session) = (frame.view(), frame.session_snapshot());
+        let analyzer = frame.analyzer(&view, &session).with_parameters(parameters_for(values));
+        let query = AnalysedQuery::new(frame, parsed, analyzer, true)?;
+        if query.lock(frame)? {
+            return Ok(source_of(Rc::new(query), values));
+        }
+    }
+}
+
+/// Fails for a utility statement that a function cannot run, or that has no rows for `purpose`. `transactions` is the
+/// message for a transaction command.
+fn check_utility(parsed: &ParsedStatement, purpose: RowConsumer, transactions: &str) -> Result<()> {
+    match parsed.node() {
+        Node::ExplainStmt(_) | Node::VariableShowStmt(_) | Node::ExecuteStmt(_) => Ok(()),
+        Node::FetchStmt(fetch) if !fetch.ismove => Ok(()),
+        _ if parsed.select_into().is_some() => purpose.check_rows_not_needed("SELECT INTO", parsed.text()),
+        _ if purpose != RowConsumer::Execute => {
+            purpose.check_rows_not_needed(&command_name(parsed.text()), parsed.text())
+        }
+        Node::TransactionStmt(_) => Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, transactions)),
+        Node::CopyStmt(copy) if copy.filename.is_none() => {
+            Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot COPY to/from client in PL/pgSQL"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Runs a utility statement whose parameters have these values. With `may_commit`, a DO may end the transaction.
+fn execute_utility(
+    frame: &CallFrame<'_>,
+    parsed: &ParsedStatement,
+    values: &[TypedValue],
+    may_commit: bool,
+) -> Result<RowSource> {
+    let runtime = frame.runtime();
+    let check_writes = |command: &str| runtime.call_scope().check_writes(command);
+    let source = match parsed.node() {
+        Node::DoStmt(statement) => {
+            check_writes("DO")?;
+            let (code, scope) = (inline_code(statement)?, runtime.call_scope().for_function(true, may_commit));
+            let result = StackGuard::run(|| super::run_inline(&CallFrame::new(&runtime, &scope)?, code, true));
+            result.and_then(|_| frame.refresh()).map(|()| RowSource::Count(0))
+        }
+        Node::ExplainStmt(statement) => {
+            check_writes("EXPLAIN")?;
+            explain(frame, statement, &inline_parameters(frame, parsed, values)?)
+        }
+        Node::VariableShowStmt(show) => {
+            check_writes("SHOW")?;
+            let text = match show.name.as_deref().unwrap_or_default() {
+                "all" => "SELECT name, setting, short_desc AS description FROM pg_catalog.pg_settings".to_owned(),
+                name => {
+                    let column = quoted(&frame.session()?.setting_spelling(name));
+                    format!("SELECT pg_catalog.current_setting('{}') AS {column}", name.replace('\'', "''"))
+                }
+            };
+            analyse_and_lock(frame, &parse_one(&text)?, &[])
+        }
+        Node::FetchStmt(_) => {
+            let (fetch, session) = (Fetch::of(parsed)?, frame.session()?);
+            let shape = RowShape::of_result((*session.cursor_statement(&fetch.name)?).as_ref());
+            let RowBatch { values, count } = session.fetch_cursor(&fetch.name, fetch.motion, !fetch.moves)?;
+            frame.refresh()?;
+            if fetch.moves {
+                // As in PostgreSQL, EXECUTE of a MOVE sets ROW_COUNT to 0.
+                return Ok(RowSource::Count(0));
+            }
+            let mut values = values.into_iter();
+            let rows = (0..count).map(|_| values.by_ref().take(shape.fields.len()).collect()).collect();
+            Ok(RowSource::Rows(shape, rows))
+        }
+        Node::ExecuteStmt(statement) => prepared_statement(frame, statement),
+        _ => frame.run_utility(&inline_parameters(frame, parsed, values)?).map(RowSource::Count),
+    };
+    // A position would refer to a text that the function has not written.
+    source.map_err(|error| error.with_position(None))
+}
+
+/// Returns the text of a utility statement with the values of its parameters written as constants. Fails with 0A000 if
+/// EXPLAIN reads a transition table, because the session runs it outside of the trigger.
+fn inline_parameters(frame: &CallFrame<'_>, parsed: &ParsedStatement, values: &[TypedValue]) -> Result<String> {
+    let explains_in_trigger =
+        matches!(parsed.node(), Node::ExplainStmt(_)) && !frame.runtime().call_scope().transition_tables.is_empty();
+    if values.is_empty() && !explains_in_trigger {
+        return Ok(parsed.text().to_owned());
+    }
+    utility::with_values(frame, parsed, |analyzer, node| {
+        let mut query = analyzer.with_parameters(parameters_for(values)).statement(node)?;
+        let mut reads_transition = false;
+        tree::each_relation(&mut query, &mut |relation| {
+            reads_transition |= relation.cte.as_ref().is_some_and(|cte| cte.transition)
+        });
+        if explains_in_trigger && reads_transition {
+            return Err(not_yet("EXPLAIN of a query over a transition table"));
+        }
+        Ok((query, values.iter().map(|typed| typed.value.clone()).collect()))
+    })
+}
+
+/// Runs EXPLAIN, whose text is `text`.
+fn explain(frame: &CallFrame<'_>, statement: &ExplainStmt, text: &str) -> Result<RowSource> {
+    let format = statement.options.iter().flatten().rev().find_map(|option| match option {
+        Node::DefElem(option) if option.defname.as_deref() == Some("format") => option.arg.as_ref(),
+        _ => None,
+    });
+    let oid = match format {
+        Some(Node::String(name)) if &**name == "json" => oid::JSON,
+        Some(Node::String(name)) if &**name == "xml" => oid::XML,
+        _ => oid::TEXT,
+    };
+    let rows = frame.session()?.explain(text)?.into_iter().map(|row| vec![Value::Text(row)]).collect();
+    let column = ResultColumn { name: "QUERY PLAN".to_owned(), oid, type_mod: -1 };
+    frame.refresh().map(|()| RowSource::Rows(RowShape::new(oid::RECORD, vec![column]), rows))
+}
+
+/// Makes a statement of PREPARE ready to run. Fails with 26000 for an unknown name, and with 42601 or 42804 for wrong
+/// arguments.
+fn prepared_statement(frame: &CallFrame<'_>, statement: &ExecuteStmt) -> Result<RowSource> {
+    let name = statement.name.as_deref().unwrap_or_default();
+    let (source, types) = frame.session()?.prepared_statement(name)?;
+    if !types.is_empty() && types.len() != statement.params.len() {
+        let message = format!("wrong number of parameters for prepared statement \"{name}\"");
+        let detail = format!("Expected {} parameters but got {}.", types.len(), statement.params.len());
+        return Err(Error::new(SqlState::SYNTAX_ERROR, message).with_detail(detail));
+    }
+    let parsed = parse_one(&source)?;
+    if parsed.kind() != Kind::Rows {
+        return Err(not_yet("EXECUTE of a statement that is no query or change"));
+    }
+    let (runtime, view, session) = (frame.runtime(), frame.view(), frame.session_snapshot());
+    let (mut analyzer, mut values) = (frame.analyzer(&view, &session), Vec::new());
+    for (node, declared) in statement.params.iter().flatten().zip(types) {
+        let argument = analyzer.standalone(node, Place::ExecuteParameter, ExpressionScope::Empty, None)?;
+        let found = argument.ty;
+        let Some(argument) = analyzer.coerce(argument, declared, -1, Coercion::Assignment, None)? else {
+            let (number, found, declared) = (values.len() + 1, analyzer.type_text(found), analyzer.type_text(declared));
+            let message =
+                format!("parameter ${number} of type {found} cannot be coerced to the expected type {declared}");
+            let hint = "You will need to rewrite or cast the expression.";
+            return Err(Error::new(SqlState::DATATYPE_MISMATCH, message).with_hint(hint));
+        };
+        let argument = Scalar::new(analyzer.finish_expression(argument)?);
+        values.push(TypedValue::new(argument.eval(&mut RowEnvironment::new(&[], &[], &runtime))?, declared));
+    }
+    analyse_and_lock(frame, &parsed, &values)
+}
+
+impl FunctionCall<'_, '_> {
+    /// Runs a utility statement of the body.
+    pub(super) fn run_utility(&self, sql: &Sql, purpose: RowConsumer) -> Result<RowSource> {
+        let parsed = with_statement(sql, |parsed| {
+            let binder = Binder::new(self, sql.scope);
+            let text = utility::with_values(self.frame, parsed, |analyzer, node| {
+                let query = analyzer.with_variables(&binder).statement(node)?;
+                Ok((query, binder.binding.borrow().arguments(self)?))
+            })?;
+            if text == parsed.text() {
+                Ok(parsed.clone())
+            } else {
+                parse_one(&text).map_err(|error| error.with_position(None))
+            }
+        })?;
+        check_utility(&parsed, purpose, "unsupported transaction command in PL/pgSQL")?;
+        with_sql_context(sql.mode, &sql.text, || execute_utility(self.frame, &parsed, &[], true))
+    }
+}

@@ -1,0 +1,177 @@
+//! Calls of PL/pgSQL functions: the host of the interpreter in the crate `plpgsql`.
+//!
+//! ```text
+//!   parse       the declared types, and the checks of a new function
+//!   compiled    the session's cache of parsed functions
+//!   bind        turns the variables in a statement into parameters
+//!   query       analyses statements, and keeps them while they are valid
+//!   arithmetic  a shortcut for expressions over integers
+//!   dynamic     EXECUTE and utility statements
+//!   variables   reads and assigns variables;   types: the fields of rows, and casts
+//!   rows        FOR loops and cursors;   results: RETURN and its sets
+//! ```
+
+mod arithmetic;
+mod bind;
+mod compiled;
+mod dynamic;
+mod host;
+mod parse;
+mod query;
+mod results;
+mod rows;
+pub(super) mod syntax;
+mod types;
+mod variables;
+
+use std::{rc::Rc, sync::Arc};
+
+use pg::{
+    Array, Result, Statement, Value,
+    catalog::{Attribute, Function},
+    oid,
+    trigger_functions::{SystemColumns, TriggerCall},
+};
+use plpgsql::TypeClass;
+
+pub use self::parse::validate;
+use self::{
+    compiled::CompiledFunction,
+    results::CallResult,
+    types::{RowShape, TypedValue},
+};
+pub(super) use self::{
+    compiled::clear_cache,
+    dynamic::DynamicQueries,
+    parse::{INLINE_NAME, validate_inline},
+    results::ResultSet,
+    types::TypeCache,
+};
+use super::frame::CallFrame;
+
+/// One running call of a function.
+struct FunctionCall<'a, 'b> {
+    frame: &'a CallFrame<'b>,
+    function: &'a CompiledFunction,
+    /// The values of the variables. A simple expression reads them in place, as its registers.
+    values: Vec<Value>,
+    /// For each variable that is not a scalar: the type and the fields of its current value.
+    shapes: Vec<Option<Rc<RowShape>>>,
+    results: CallResult,
+    /// The number of running FOR loops over a statement that writes.
+    writing_loops: usize,
+    /// The statement of the cursor that was fetched from last, with its columns.
+    last_fetched_statement: Option<(Arc<dyn AsRef<Statement>>, Rc<RowShape>)>,
+    /// In a trigger function: the system columns of the first two variables, NEW and OLD. Otherwise empty.
+    system_columns: &'a [SystemColumns],
+}
+
+impl<'a, 'b> FunctionCall<'a, 'b> {
+    fn new(frame: &'a CallFrame<'b>, function: &'a CompiledFunction, results: CallResult) -> Self {
+        let count = function.program.variables.len();
+        let (values, shapes) = ((0..count).map(|_| Value::Null).collect(), vec![None; count]);
+        FunctionCall {
+            frame,
+            function,
+            values,
+            shapes,
+            results,
+            writing_loops: 0,
+            last_fetched_statement: None,
+            system_columns: &[],
+        }
+    }
+
+    fn run(mut self) -> Result<ResultSet> {
+        let function = self.function;
+        plpgsql::run(&function.program, &function.name, &mut self)?;
+        Ok(self.results.values)
+    }
+}
+
+/// Runs a function or a procedure.
+pub(super) fn run_function(
+    frame: &CallFrame<'_>,
+    form: analyzer::FunctionCall<'_>,
+    arguments: &[Value],
+) -> Result<ResultSet> {
+    let (types, list) = (form.argument_types, form.columns.map(<[_]>::to_vec));
+    let collation = Some(form.collation).filter(|oid| *oid != 0);
+    let function = CompiledFunction::get_or_compile(frame, form.function, types, form.result, collation, None)?;
+    let mut call = FunctionCall::new(frame, &function, CallResult::for_function(frame, &function, list)?);
+    let outputs = function.outputs.iter().map(|id| (*id, Value::Null, oid::RECORD));
+    let inputs = function
+        .inputs
+        .iter()
+        .zip(arguments)
+        .zip(types)
+        .map(|((id, value), argument_type)| (*id, value.clone(), *argument_type));
+    for (id, value, value_type) in outputs.chain(inputs) {
+        let declared = function.program.variables[id].data_type;
+        match declared.class {
+            TypeClass::Scalar => call.values[id] = value,
+            TypeClass::Composite => call.store(id, TypedValue::new(value, declared.oid))?,
+            TypeClass::Record | TypeClass::Any => call.store(id, TypedValue::new(value, value_type))?,
+        }
+    }
+    call.run()
+}
+
+/// Runs the code of DO. `checks_syntax` is false if its SQL has been parsed before.
+pub(super) fn run_inline(frame: &CallFrame<'_>, code: &str, checks_syntax: bool) -> Result<ResultSet> {
+    let function = CompiledFunction::compile_inline(frame, code, checks_syntax)?;
+    FunctionCall::new(frame, &function, CallResult::for_function(frame, &function, None)?).run()
+}
+
+/// Runs a trigger function. Returns its row, or `None` for NULL.
+pub(super) fn run_trigger(
+    frame: &CallFrame<'_>,
+    known_function: &Arc<Function>,
+    event: TriggerCall<'_>,
+) -> Result<Option<Vec<Value>>> {
+    let TriggerCall { trigger, when, level, op, table, schema, mut new, old, system_columns } = event;
+    // Generated columns are not computed yet, whatever an earlier trigger has assigned to them.
+    if let ("BEFORE", Some(row)) = (when, &mut new) {
+        let is_reset = |column: &Attribute| column.generated.is_some() && (column.is_virtual || op == "UPDATE");
+        let generated = row.iter_mut().zip(&table.columns).filter(|(_, column)| is_reset(column));
+        generated.for_each(|(value, _)| *value = Value::Null);
+    }
+    let function = CompiledFunction::get_or_compile(frame, known_function, &[], oid::TRIGGER, None, Some(trigger.oid))?;
+    let shape = function.table_shape(table);
+    let mut call = FunctionCall::new(frame, &function, CallResult::for_trigger(Rc::clone(&shape)));
+    call.system_columns = &system_columns;
+    let [new, old] = [new, old].map(|row| row.map_or(Value::Null, |row| shape.make_row(row)));
+    let arguments = Vec::from_iter(trigger.arguments.iter().map(|argument| Some(Value::Text(argument.clone()))));
+    let values: [Value; parse::TRIGGER_VARIABLES.len()] = [
+        new,
+        old,
+        Value::text(trigger.name.as_str()),
+        Value::text(when),
+        Value::text(level),
+        Value::text(op),
+        Value::Oid(table.oid),
+        Value::text(table.name.as_str()),
+        Value::text(table.name.as_str()),
+        Value::text(schema),
+        Value::Int4(arguments.len() as i32),
+        if arguments.is_empty() { Value::Null } else { Value::Array(Box::new(Array::vector(arguments))) },
+    ];
+    call.values.iter_mut().zip(values).for_each(|(variable, value)| *variable = value);
+    call.shapes.iter_mut().take(2).for_each(|row| *row = Some(Rc::clone(&shape)));
+    Ok(match call.run()?.into_values()?.pop() {
+        Some(Value::Record(row)) => Some(row.values),
+        _ => None,
+    })
+}
+
+/// Runs the function of an event trigger. `variables` are the values of `TG_EVENT` and `TG_TAG`.
+pub(super) fn run_event_trigger(
+    frame: &CallFrame<'_>,
+    known_function: &Arc<Function>,
+    variables: [&str; 2],
+) -> Result<()> {
+    let function = CompiledFunction::get_or_compile(frame, known_function, &[], oid::VOID, None, Some(0))?;
+    let mut call = FunctionCall::new(frame, &function, CallResult::for_function(frame, &function, None)?);
+    call.values.iter_mut().zip(variables).for_each(|(variable, value)| *variable = Value::text(value));
+    call.run().map(drop)
+}

@@ -1,0 +1,639 @@
+//! The queries and expressions of a function: their analysis, their cache (manual, 43.11.2), and their execution.
+//!
+//! A statement is analysed when it first runs, and kept until something that it uses changes. A *simple* expression,
+//! one without a table or a subquery, is evaluated directly on the variables.
+
+use std::{
+    cell::{Cell, OnceCell},
+    rc::Rc,
+};
+
+use analyzer::Analyzer;
+use pg::{
+    Error, Kind, ParsedStatement, Result, Rows, Runtime, SqlState, Statement, Value, WriteKind,
+    ast::Node,
+    catalog::Volatility,
+    eval::{self, ColumnId, Environment, Scalar, SubplanId},
+    host::RowSink,
+    oid,
+    oids::{self, SQL},
+    overrides,
+    tree::{self, Expr, ExprKind},
+};
+use plpgsql::{Command, CommandKind, Destination, Outcome, Sql, SqlMode, StackEntry, Step, Target, VariableId};
+
+use super::{
+    FunctionCall,
+    arithmetic::IntegerExpr,
+    bind::{Binder, VariableBinding},
+    dynamic,
+    syntax::{report_to_error, with_internal_query},
+    types::{RowShape, TypedValue, cast},
+    variables::Row,
+};
+use crate::routine::{
+    cache::{PreparedStatement, register_types},
+    data_type,
+    frame::CallFrame,
+    utility::parse_one,
+};
+
+/// The most analysed forms of one statement that are kept: for other users, search paths or types of records.
+const MAX_FORMS: usize = 4;
+/// `pg_proc.oid` of `array_append`.
+const ARRAY_APPEND: u32 = 378;
+/// The types whose input and output look up an object of the catalog.
+const OBJECT_TYPES: [u32; 9] = [
+    oid::REGCONFIG,
+    oid::REGDICTIONARY,
+    oid::REGCLASS,
+    oid::REGTYPE,
+    oid::REGPROC,
+    oid::REGPROCEDURE,
+    oid::REGOPER,
+    oid::REGOPERATOR,
+    oid::REGNAMESPACE,
+];
+
+/// An analysed query, write or CALL.
+pub(super) struct AnalysedQuery {
+    /// The statement itself, or what rules have made of it.
+    parts: Vec<Rc<PreparedStatement>>,
+    /// The part that yields the rows and the count; `None` if rules have removed it.
+    main_part: Option<usize>,
+    /// The columns of the result; `None` if the statement returns no rows by its form.
+    pub columns: Option<Rc<RowShape>>,
+    pub kind: CommandKind,
+    /// Running the query shows in the session: it calls a volatile or a user's function, or locks rows.
+    pub has_effects: bool,
+    /// The query reads a system table.
+    pub reads_catalog: bool,
+    /// The command's name for messages.
+    tag: &'static str,
+    /// For CALL, the name of each output parameter, and the number of the parameter that is its argument or else 0.
+    call_outputs: Vec<(String, usize)>,
+}
+
+impl AnalysedQuery {
+    /// Analyses a statement and prepares it for running. `is_dynamic` is true for EXECUTE. Fails with 42501 if a
+    /// privilege is missing.
+    pub(super) fn new(
+        frame: &CallFrame<'_>,
+        parsed: &ParsedStatement,
+        mut analyzer: Analyzer<'_>,
+        is_dynamic: bool,
+    ) -> Result<Self> {
+        let (query, outputs) = match parsed.node() {
+            Node::CallStmt(call) => {
+                let (call, outputs) = analyzer.procedure_call(call)?;
+                (analyzer.call_query(call)?, outputs)
+            }
+            node => (analyzer.statement(node)?, Vec::new()),
+        };
+        let number = |argument: &Expr| if let ExprKind::Param(number) = argument.kind { number } else { 0 };
+        let call_outputs = Vec::from_iter(outputs.into_iter().map(|(name, argument)| (name, number(&argument))));
+        let analyzer::Analysis { statements, main, .. } = frame.report(analyzer.compile(query))?;
+        let columns = main.map(|at| &statements[at]).and_then(|statement| {
+            let has_rows = match &statement.query().write {
+                Some(write) => write.returning.is_some(),
+                None => !parsed.is_call() || !call_outputs.is_empty(),
+            };
+            has_rows.then(|| RowShape::of_result(statement))
+        });
+        let (kind, tag) = match parsed.write_kind() {
+            Some(WriteKind::Insert) => (CommandKind::Write, "INSERT"),
+            Some(WriteKind::Update) => (CommandKind::Write, "UPDATE"),
+            Some(WriteKind::Delete) => (CommandKind::Write, "DELETE"),
+            Some(WriteKind::Merge) => (CommandKind::Write, "MERGE"),
+            None if parsed.is_call() => (CommandKind::Utility, "CALL"),
+            None => (CommandKind::Query, "SELECT"),
+        };
+        let prepare = |statement: Statement| {
+            PreparedStatement::prepare(statement, is_dynamic, &frame.runtime())
+                .map_err(|error| error.with_position(None))
+        };
+        let has_effects = statements.iter().any(|part| part.is_volatile() || part.calls_users() || part.locks_rows());
+        let reads_catalog = statements.iter().any(|part| part.relations().into_iter().any(oids::is_system));
+        let parts = statements.into_iter().map(prepare).collect::<Result<_>>()?;
+        Ok(AnalysedQuery { parts, main_part: main, columns, kind, has_effects, reads_catalog, tag, call_outputs })
+    }
+
+    /// Returns the analysed statements.
+    pub(super) fn statements(&self) -> impl Iterator<Item = &Statement> {
+        self.parts.iter().map(|part| &part.nested.statement)
+    }
+
+    /// Returns the statement, unless rules have made several of it.
+    pub(super) fn single_statement(&self) -> Option<&Rc<PreparedStatement>> {
+        self.parts.first().filter(|_| self.parts.len() == 1)
+    }
+
+    /// Takes the table locks. Returns `false` if the catalog has changed, so that the query must be analysed again.
+    pub(super) fn lock(&self, frame: &CallFrame<'_>) -> Result<bool> {
+        for part in &self.parts {
+            if !frame.try_lock(part)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Runs the query, whose tables are locked. Returns the number of rows that it has returned or written.
+    pub(super) fn run(
+        &self,
+        frame: &CallFrame<'_>,
+        parameters: &[Value],
+        limit: Option<u64>,
+        sink: &mut RowSink<'_>,
+    ) -> Result<u64> {
+        let mut count = 0;
+        for (at, part) in self.parts.iter().enumerate() {
+            if self.main_part == Some(at) {
+                count = frame.run_into(part, parameters, limit, sink)?;
+            } else {
+                frame.run_into(part, parameters, None, &mut |_| Ok(()))?;
+            }
+        }
+        Ok(count)
+    }
+}
+
+/// A query of a function's body, with its variables as parameters.
+pub(super) struct BoundQuery {
+    query: Rc<AnalysedQuery>,
+    pub binding: VariableBinding,
+    /// A simple expression with its type and type modifier. Its registers are the variables, and its subplans are the
+    /// parameters that stand for fields.
+    simple_expr: Option<(Scalar, u32, i32)>,
+    /// The same expression, if it only computes with integers and booleans.
+    integer_expr: Option<IntegerExpr>,
+    /// For an assignment of a string constant: the constant, and its value once it has been read as the target's type.
+    pub literal: Option<(String, OnceCell<TypedValue>)>,
+    /// If the expression appends to the array in a variable: that variable, and the new element.
+    pub append: Option<(VariableId, Scalar)>,
+    /// The generation of the catalog view in which the query was last found to be valid.
+    checked_generation: Cell<u64>,
+    /// The catalog and the search path at the time of analysis.
+    catalog_generation: u64,
+    search_path: Vec<String>,
+    /// The query may look up objects while it runs, so its catalog must be up to date.
+    looks_up_objects: bool,
+}
+
+impl BoundQuery {
+    fn new(frame: &CallFrame<'_>, query: AnalysedQuery, binding: VariableBinding, mode: SqlMode) -> Result<Self> {
+        let runtime = frame.runtime();
+        let simple = match query.single_statement().and_then(|only| only.expressions.as_deref()) {
+            Some([only]) if mode != SqlMode::Statement => Some(params_to_variables(only.expr().clone(), &binding)),
+            _ => None,
+        };
+        let append = simple.as_ref().and_then(|expr| match &expr.kind {
+            ExprKind::Func(call) if overrides::original_oid(call.oid) == ARRAY_APPEND => {
+                let [array, element] = &call.args[..] else { return None };
+                let is_exact = array.ty == expr.ty && element.ty == data_type::element(expr.ty);
+                Some((eval::as_column(array).filter(|_| is_exact)?.index(), Scalar::new(element.clone())))
+            }
+            _ => None,
+        });
+        let looks_up_objects = query.reads_catalog || query.statements().any(looks_up_objects);
+        let arithmetic = simple.as_ref().and_then(IntegerExpr::from_expr);
+        let column = query.columns.as_ref().and_then(|columns| columns.fields.first());
+        let simple = simple.zip(column).map(|(expr, column)| (Scalar::new(expr), column.oid, column.type_mod));
+        if let Some(session) = runtime.host().statements() {
+            // The first check ties a statement to the catalog that it was analysed with.
+            query.parts.iter().try_for_each(|part| session.is_valid(&part.nested, false).map(drop))?;
+        }
+        Ok(BoundQuery {
+            query: Rc::new(query),
+            binding,
+            simple_expr: simple,
+            integer_expr: arithmetic,
+            literal: None,
+            append,
+            checked_generation: Cell::new(frame.generation()),
+            catalog_generation: frame.view().catalog.generation(),
+            search_path: runtime.schemas(),
+            looks_up_objects,
+        })
+    }
+
+    fn is_valid(&self, frame: &CallFrame<'_>) -> Result<bool> {
+        let runtime = frame.runtime();
+        let has_same_catalog = self.catalog_generation == frame.view().catalog.generation();
+        let Some(session) = runtime.host().statements() else {
+            return Ok(has_same_catalog && self.search_path == runtime.schemas());
+        };
+        for part in &self.query.parts {
+            if !session.is_valid(&part.nested, has_same_catalog || !self.looks_up_objects)? {
+                return Ok(false);
+            }
+        }
+        // If rules have left nothing of the statement, only the catalog tells whether they still exist.
+        Ok(has_same_catalog || !self.query.parts.is_empty())
+    }
+}
+
+/// Makes an expression read the variables themselves instead of its parameters.
+fn params_to_variables(mut expr: Expr, binding: &VariableBinding) -> Expr {
+    expr.each_mut(0, &mut |expr, _| {
+        let ExprKind::Param(number) = expr.kind else { return false };
+        let Some(parameter) = binding.parameters.get(number.wrapping_sub(1)) else { return true };
+        expr.kind = match parameter.field {
+            Some(_) => eval::subplan(SubplanId(number as u32 - 1), expr.ty, -1).kind,
+            None => eval::column(ColumnId(parameter.variable as u32), expr.ty, -1).kind,
+        };
+        true
+    });
+    expr
+}
+
+/// The inputs of a simple expression.
+struct ExpressionInputs<'a, 'b> {
+    call: &'a FunctionCall<'a, 'b>,
+    binding: &'a VariableBinding,
+    runtime: &'a Runtime<'a>,
+}
+
+impl Environment for ExpressionInputs<'_, '_> {
+    fn registers(&self) -> &[Value] {
+        &self.call.values
+    }
+    fn parameters(&self) -> &[Value] {
+        &[]
+    }
+    fn runtime(&self) -> &Runtime<'_> {
+        self.runtime
+    }
+    fn subplan(&mut self, id: SubplanId) -> Result<Value> {
+        self.binding.argument(id.index(), self.call)
+    }
+}
+
+/// Returns the string constant that is the whole select list of a query without other clauses.
+fn only_literal(parsed: &ParsedStatement) -> Option<String> {
+    let Node::SelectStmt(select) = parsed.node() else { return None };
+    let [Some(Node::ResTarget(target))] = &select.targetList[..] else { return None };
+    let Some(Node::A_Const(constant)) = &target.val else { return None };
+    if let Some(Node::String(text)) = &constant.val { Some(text.to_string()) } else { None }
+}
+
+/// Returns whether the input and the output of a type look up an object of the catalog.
+pub(super) fn is_object_id_type(type_oid: u32) -> bool {
+    let base_oid = data_type::base(type_oid);
+    OBJECT_TYPES.contains(&base_oid) || OBJECT_TYPES.contains(&data_type::base(data_type::element(base_oid)))
+}
+
+/// Returns whether a statement may find objects by name or by oid while it runs. So may an SQL function that the
+/// planner inlines.
+fn looks_up_objects(statement: &Statement) -> bool {
+    let is_lookup = |oid: &u32| match statement.catalog().function(*oid) {
+        Some(function) if oids::object_of(*oid).is_some() => function.language == SQL,
+        Some(function) => {
+            let has_prefix = ["pg_", "has_"].iter().any(|prefix| function.name.starts_with(prefix));
+            function.volatility != Volatility::Immutable && (has_prefix || function.input_types.contains(&oid::OID))
+        }
+        None => true,
+    };
+    let mut found = statement.function_oids().iter().any(is_lookup) || statement.parameters().contains(&oid::RECORD);
+    tree::visit_exprs(statement.query(), &mut |expr| found = found || is_object_id_type(expr.ty));
+    found
+}
+
+/// Runs `work` for an SQL text. An error gets that text as its query if it has a position, and else as its context.
+pub(super) fn with_sql_context<T>(mode: SqlMode, text: &Rc<str>, work: impl FnOnce() -> Result<T>) -> Result<T> {
+    let _entry = StackEntry::sql(mode, text);
+    work().map_err(|error| match (error.position(), error.internal_query().is_some() && error.context().is_none()) {
+        (Some(_), _) => with_internal_query(error, text),
+        (None, true) => error,
+        (None, false) => error.with_context(mode.describe(text)),
+    })
+}
+
+/// Returns the mode and the text of a command, for [`with_sql_context`].
+pub(super) fn text_of<'c>(command: &'c Command<'_, TypedValue>) -> (SqlMode, &'c Rc<str>) {
+    match command {
+        Command::Static(sql) => (sql.mode, &sql.text),
+        Command::Dynamic(text, _) => (SqlMode::Statement, text),
+    }
+}
+
+/// Calls `work` with the statement that runs `sql`, and moves the position of an error into the text of `sql`.
+pub(super) fn with_statement<T>(sql: &Sql, work: impl FnOnce(&ParsedStatement) -> Result<T>) -> Result<T> {
+    with_sql_context(sql.mode, &sql.text, || {
+        parse_one(&sql.statement()).and_then(|parsed| work(&parsed).map_err(|error| parsed.locate(error))).map_err(
+            |error| {
+                let position = error.position().map(|offset| sql.offset_in_text(offset));
+                error.with_position(position)
+            },
+        )
+    })
+}
+
+/// What the caller of a statement does with its rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RowConsumer {
+    /// It takes any statement.
+    Execute,
+    /// FOR or OPEN.
+    Cursor,
+    ReturnQuery,
+}
+
+impl RowConsumer {
+    /// Fails if the caller needs rows. `tag` names the command that returns none, and `text` is its text.
+    pub(super) fn check_rows_not_needed(self, tag: &str, text: &str) -> Result<()> {
+        match self {
+            RowConsumer::Execute => Ok(()),
+            RowConsumer::Cursor => {
+                Err(Error::new(SqlState::INVALID_CURSOR_DEFINITION, format!("cannot open {tag} query as cursor")))
+            }
+            RowConsumer::ReturnQuery => {
+                let error = Error::new(SqlState::SYNTAX_ERROR, format!("{tag} query does not return tuples"));
+                Err(error.with_context(SqlMode::Statement.describe(text)))
+            }
+        }
+    }
+
+    pub(super) fn check(self, query: &AnalysedQuery, text: &str) -> Result<()> {
+        if query.columns.is_some() { Ok(()) } else { self.check_rows_not_needed(query.tag, text) }
+    }
+}
+
+/// A statement that is ready to yield its result.
+pub(super) enum RowSource {
+    /// A query whose tables are locked, with the values of its parameters.
+    Query(Rc<AnalysedQuery>, Vec<Value>),
+    /// The rows of a utility statement that has run.
+    Rows(Rc<RowShape>, Rows),
+    /// The row count of a utility statement that has run and returns no rows.
+    Count(u64),
+}
+
+impl RowSource {
+    pub(super) fn columns(&self) -> Option<Rc<RowShape>> {
+        match self {
+            RowSource::Query(query, _) => query.columns.clone(),
+            RowSource::Rows(shape, _) => Some(Rc::clone(shape)),
+            RowSource::Count(_) => None,
+        }
+    }
+
+    /// Hands the rows to `sink`, and returns the row count.
+    pub(super) fn run(self, frame: &CallFrame<'_>, limit: Option<u64>, sink: &mut RowSink<'_>) -> Result<u64> {
+        match self {
+            RowSource::Query(query, parameters) => query.run(frame, &parameters, limit, sink),
+            RowSource::Rows(_, rows) => {
+                let count = rows.len() as u64;
+                rows.into_iter().try_for_each(sink).map(|()| count)
+            }
+            RowSource::Count(count) => Ok(count),
+        }
+    }
+
+    /// Returns all rows.
+    pub(super) fn collect(self, frame: &CallFrame<'_>) -> Result<Rows> {
+        let mut rows = Rows::new();
+        self.run(frame, None, &mut |row| {
+            rows.push(row);
+            Ok(())
+        })?;
+        Ok(rows)
+    }
+}
+
+impl FunctionCall<'_, '_> {
+    /// Returns the analysed form of an SQL text for the current catalog and variables; `None` for a utility statement.
+    #[inline]
+    pub(super) fn bound_query(&self, sql: &Sql) -> Result<Option<Rc<BoundQuery>>> {
+        let is_current = |query: &&Rc<BoundQuery>| {
+            query.checked_generation.get() == self.frame.generation() && query.binding.matches_variable_types(self)
+        };
+        let last = self.function.queries[sql.id].borrow().first().filter(is_current).cloned();
+        if last.is_some() { Ok(last) } else { self.revalidate_query(sql) }
+    }
+
+    #[cold]
+    fn revalidate_query(&self, sql: &Sql) -> Result<Option<Rc<BoundQuery>>> {
+        let (frame, slot) = (self.frame, &self.function.queries[sql.id]);
+        frame.refresh()?;
+        let (mut forms, mut found) = (slot.borrow().clone(), None);
+        for (at, form) in forms.iter().enumerate() {
+            if form.binding.matches_variable_types(self)
+                && (form.checked_generation.get() == frame.generation() || form.is_valid(frame)?)
+            {
+                found = Some(at);
+                break;
+            }
+        }
+        let bound = match found {
+            Some(at) => forms.remove(at),
+            None => match with_statement(sql, |parsed| self.analyse_sql(sql, parsed))? {
+                Some(bound) => Rc::new(bound),
+                None => return Ok(None),
+            },
+        };
+        bound.checked_generation.set(frame.generation());
+        forms.truncate(MAX_FORMS - 1);
+        forms.insert(0, Rc::clone(&bound));
+        slot.replace(forms);
+        Ok(Some(bound))
+    }
+
+    fn analyse_sql(&self, sql: &Sql, parsed: &ParsedStatement) -> Result<Option<BoundQuery>> {
+        if parsed.kind() != Kind::Rows {
+            return Ok(None);
+        }
+        let (view, session, binder) = (self.frame.view(), self.frame.session_snapshot(), Binder::new(self, sql.scope));
+        let analyzer = self.frame.analyzer(&view, &session).with_variables(&binder);
+        let query = AnalysedQuery::new(self.frame, parsed, analyzer, false)?;
+        let bound = BoundQuery::new(self.frame, query, binder.binding.take(), sql.mode)?;
+        let literal = only_literal(parsed).filter(|_| sql.mode == SqlMode::Assignment && bound.simple_expr.is_some());
+        Ok(Some(BoundQuery { literal: literal.map(|text| (text, OnceCell::new())), ..bound }))
+    }
+
+    #[inline]
+    pub(super) fn bound_expression(&self, sql: &Sql) -> Result<Rc<BoundQuery>> {
+        self.bound_query(sql)?.ok_or_else(|| Error::new(SqlState::SYNTAX_ERROR, "syntax error at or near \"INTO\""))
+    }
+
+    /// Evaluates a simple expression of `bound`.
+    #[inline]
+    pub(super) fn eval_simple(&self, expression: &Scalar, bound: &BoundQuery) -> Result<Value> {
+        let runtime = self.frame.runtime();
+        bound.query.statements().for_each(register_types);
+        let value =
+            expression.eval(&mut ExpressionInputs { call: self, binding: &bound.binding, runtime: &runtime })?;
+        if bound.query.has_effects {
+            self.frame.refresh()?;
+        }
+        Ok(value)
+    }
+
+    /// Computes an expression as the integer type `type_oid`, if the shortcut for integers can.
+    #[inline]
+    pub(super) fn eval_integer(&self, bound: &BoundQuery, type_oid: u32) -> Option<Value> {
+        let arithmetic =
+            bound.integer_expr.as_ref().filter(|_| !matches!(bound.simple_expr, Some((_, oid::BOOL, _))))?;
+        eval::integer_value(arithmetic.evaluate(self, &bound.binding)?, type_oid)
+    }
+
+    /// Evaluates a condition. NULL counts as false.
+    #[inline]
+    pub(super) fn eval_condition(&self, sql: &Sql) -> Result<bool> {
+        let value = match sql.variable {
+            Some(id) => self.value_of(id),
+            None => {
+                let bound = self.bound_expression(sql)?;
+                if let (Some(arithmetic), Some((_, oid::BOOL, _))) = (&bound.integer_expr, &bound.simple_expr)
+                    && let Some(truth) = arithmetic.evaluate(self, &bound.binding)
+                {
+                    return Ok(truth != 0);
+                }
+                self.value_of_query(sql, &bound)?
+            }
+        };
+        Ok(cast(self.frame, value, oid::BOOL, -1)?.as_bool() == Some(true))
+    }
+
+    #[inline]
+    pub(super) fn value_of_expression(&self, sql: &Sql) -> Result<TypedValue> {
+        match sql.variable {
+            Some(id) => Ok(self.value_of(id)),
+            None => self.value_of_query(sql, &*self.bound_expression(sql)?),
+        }
+    }
+
+    #[inline]
+    pub(super) fn value_of_query(&self, sql: &Sql, bound: &BoundQuery) -> Result<TypedValue> {
+        match &bound.simple_expr {
+            Some((_, oid, _)) if let Some(value) = self.eval_integer(bound, *oid) => Ok(TypedValue::new(value, *oid)),
+            Some((simple, oid, type_mod)) => {
+                Ok(TypedValue { value: self.eval_simple(simple, bound)?, oid: *oid, type_mod: *type_mod })
+            }
+            None => self.value_from_executor(sql),
+        }
+    }
+
+    #[inline(never)]
+    fn value_from_executor(&self, sql: &Sql) -> Result<TypedValue> {
+        let Outcome { count, first, .. } = self.run_for_first_row(&Command::Static(sql), Some(2))?;
+        let Row { shape, values } = first.ok_or_else(|| Error::internal("an expression without a result"))?;
+        let (width, line) = (shape.fields.len(), || format!("query: {}", sql.text));
+        let error = match (width, count) {
+            (1, 0 | 1) => return Ok(shape.typed_values(values).next().unwrap_or(TypedValue::NULL)),
+            (1, _) => {
+                Error::new(SqlState::CARDINALITY_VIOLATION, "query returned more than one row").with_context(line())
+            }
+            _ if sql.mode == SqlMode::Assignment => {
+                Error::new(SqlState::SYNTAX_ERROR, format!("assignment source returned {width} columns"))
+                    .with_context(sql.mode.describe(&sql.text))
+            }
+            _ => Error::new(SqlState::SYNTAX_ERROR, format!("query returned {width} columns")).with_context(line()),
+        };
+        Err(error)
+    }
+
+    /// Returns the analysed form of a statement with its tables locked; `None` for a utility statement.
+    fn bind_and_lock(&self, sql: &Sql, purpose: RowConsumer) -> Result<Option<Rc<BoundQuery>>> {
+        loop {
+            let Some(bound) = self.bound_query(sql)? else { return Ok(None) };
+            purpose.check(&bound.query, &sql.text)?;
+            if with_sql_context(sql.mode, &sql.text, || bound.query.lock(self.frame))? {
+                return Ok(Some(bound));
+            }
+        }
+    }
+
+    fn source_of(&self, sql: &Sql, bound: &BoundQuery) -> Result<RowSource> {
+        let arguments = bound.binding.arguments(self).map_err(|error| error.with_context(sql.mode.describe(&sql.text)));
+        Ok(RowSource::Query(Rc::clone(&bound.query), arguments?))
+    }
+
+    /// Makes a statement ready to run. A utility statement runs at once.
+    pub(super) fn prepare_row_source(
+        &self,
+        command: &Command<'_, TypedValue>,
+        purpose: RowConsumer,
+    ) -> Result<RowSource> {
+        match command {
+            Command::Static(sql) => match self.bind_and_lock(sql, purpose)? {
+                Some(bound) => self.source_of(sql, &bound),
+                None => self.run_utility(sql, purpose),
+            },
+            Command::Dynamic(text, values) => dynamic::execute(self.frame, text, values, purpose),
+        }
+    }
+
+    /// Runs a statement, and keeps its first row.
+    pub(super) fn run_for_first_row(
+        &self,
+        command: &Command<'_, TypedValue>,
+        limit: Option<u64>,
+    ) -> Result<Outcome<Row>> {
+        self.first_row(self.prepare_row_source(command, RowConsumer::Execute)?, text_of(command), limit)
+    }
+
+    fn first_row(
+        &self,
+        source: RowSource,
+        (mode, text): (SqlMode, &Rc<str>),
+        limit: Option<u64>,
+    ) -> Result<Outcome<Row>> {
+        let kind = if let RowSource::Query(query, _) = &source { query.kind } else { CommandKind::Utility };
+        let (columns, mut values) = (source.columns(), None);
+        let mut keep_first = |row: Vec<Value>| -> Result<()> {
+            values.get_or_insert(row);
+            Ok(())
+        };
+        let count = with_sql_context(mode, text, || source.run(self.frame, limit, &mut keep_first))?;
+        let first = columns.map(|shape| Row { values: values.unwrap_or_else(|| shape.null_values()), shape });
+        Ok(Outcome { kind, count, first })
+    }
+
+    /// Runs CALL, and assigns the output parameters (manual, 43.6.3).
+    pub(super) fn call_procedure(&mut self, sql: &Sql) -> Result<()> {
+        let bound =
+            self.bind_and_lock(sql, RowConsumer::Execute)?.ok_or_else(|| Error::internal("CALL is no query"))?;
+        let mut targets = Vec::new();
+        for (name, number) in &bound.query.call_outputs {
+            let Some(parameter) = bound.binding.parameters.get(number.wrapping_sub(1)) else {
+                let message = format!(
+                    "procedure parameter {name} is an output parameter but corresponding argument is not writable"
+                );
+                return Err(Error::new(SqlState::SYNTAX_ERROR, message));
+            };
+            let variable = parameter.variable;
+            self.function.program.variables[variable].check_assignable().map_err(report_to_error)?;
+            let path = Vec::from_iter(parameter.field.iter().map(|(_, name)| Step::Field(name.clone())));
+            targets.push(Target { variable, path });
+        }
+        match self.first_row(self.source_of(sql, &bound)?, (sql.mode, &sql.text), None)?.first {
+            Some(row) => self.store_row(&Destination::List(targets), &row.shape, row.values),
+            None => Ok(()),
+        }
+    }
+
+    /// Lists the parameters of a statement with their values, for `#print_strict_params`.
+    pub(super) fn list_parameters(&self, command: &Command<'_, TypedValue>) -> Result<Option<String>> {
+        let named: Vec<(String, TypedValue)> = match command {
+            Command::Static(sql) => {
+                let Some(bound) = self.bound_query(sql)? else { return Ok(None) };
+                let mut ids = Vec::from_iter(bound.binding.parameters.iter().map(|parameter| parameter.variable));
+                ids.sort_unstable();
+                ids.dedup();
+                ids.into_iter()
+                    .map(|id| (self.function.program.variables[id].name.clone(), self.value_of(id)))
+                    .collect()
+            }
+            Command::Dynamic(_, values) => (1_usize..).map(|n| format!("${n}")).zip(values.iter().cloned()).collect(),
+        };
+        let mut items = Vec::new();
+        for (name, typed) in named {
+            items.push(match typed.value {
+                Value::Null => format!("{name} = NULL"),
+                value => format!("{name} = '{}'", self.frame.runtime().output(typed.oid, &value)?.replace('\'', "''")),
+            });
+        }
+        Ok((!items.is_empty()).then(|| items.join(", ")))
+    }
+}

@@ -1,0 +1,235 @@
+//! The result of a call: RETURN, RETURN NEXT and RETURN QUERY (manual, 43.6.1).
+
+use std::{collections::VecDeque, rc::Rc};
+
+use pg::{
+    Error, Result, Runtime, SqlState, Value, ValueStream,
+    column_definitions::{self, ResultColumn},
+    eval::value_bytes,
+    host::ValueStore,
+    oid,
+};
+use plpgsql::{Command, Sql, TypeClass};
+
+use super::{
+    FunctionCall,
+    compiled::CompiledFunction,
+    query::{RowConsumer, text_of, with_sql_context},
+    types::{RowShape, TypedValue, cast},
+};
+use crate::routine::{data_type, frame::CallFrame};
+
+/// The bytes of a set that are kept as values. The rest goes to a store that can spill to disk. It is PostgreSQL's
+/// default `work_mem`.
+const MAX_KEPT_BYTES: usize = 4 << 20;
+
+/// The values that a call has returned.
+#[derive(Default)]
+pub(in crate::routine) struct ResultSet {
+    buffered: VecDeque<Value>,
+    bytes: usize,
+    /// The values behind `buffered`. `None` without a session, and for a function that returns no set.
+    rest: Option<Box<dyn ValueStore>>,
+}
+
+impl ResultSet {
+    /// Creates a set whose values can spill to disk, if there is a session.
+    fn with_spill(frame: &CallFrame<'_>) -> Self {
+        ResultSet { rest: frame.session().ok().map(|session| session.new_store()), ..ResultSet::default() }
+    }
+
+    #[inline]
+    fn push(&mut self, value: Value) -> Result<()> {
+        match &mut self.rest {
+            Some(rest) if self.bytes > MAX_KEPT_BYTES => return rest.push(&value),
+            Some(_) => self.bytes += size_of::<Value>() + value_bytes(&value),
+            None => {}
+        }
+        self.buffered.push_back(value);
+        Ok(())
+    }
+
+    fn pop(&mut self) -> Result<Option<Value>> {
+        match (self.buffered.pop_front(), &mut self.rest) {
+            (None, Some(rest)) => rest.pop(),
+            (value, _) => Ok(value),
+        }
+    }
+
+    pub(in crate::routine) fn into_values(mut self) -> Result<Vec<Value>> {
+        match self.rest {
+            Some(_) => std::iter::from_fn(|| self.pop().transpose()).collect(),
+            None => Ok(self.buffered.into()),
+        }
+    }
+}
+
+impl ValueStream for ResultSet {
+    fn next(&mut self, most: usize, _: &Runtime<'_>) -> Result<Vec<Value>> {
+        if self.buffered.len() >= most {
+            return Ok(self.buffered.drain(..most).collect());
+        }
+        std::iter::from_fn(|| self.pop().transpose()).take(most).collect()
+    }
+
+    fn is_complete(&self) -> bool {
+        true
+    }
+}
+
+/// What a call must return, and what it has returned so far.
+#[derive(Default)]
+pub(super) struct CallResult {
+    pub values: ResultSet,
+    is_row: bool,
+    /// The fields that those rows must have; `None` if any will do.
+    expected_shape: Option<Rc<RowShape>>,
+}
+
+impl CallResult {
+    /// `list` is the column definition list of a call in FROM.
+    pub(super) fn for_function(
+        frame: &CallFrame<'_>,
+        function: &CompiledFunction,
+        list: Option<Vec<ResultColumn>>,
+    ) -> Result<Self> {
+        let expected = match function.gives {
+            oid::RECORD => function.output_row.clone().or_else(|| list.map(|list| RowShape::new(oid::RECORD, list))),
+            result_type if function.gives_composite => Some(RowShape::of_type(frame, result_type)?),
+            _ => None,
+        };
+        let values = if function.is_set { ResultSet::with_spill(frame) } else { ResultSet::default() };
+        Ok(CallResult { values, is_row: expected.is_some() || function.gives == oid::RECORD, expected_shape: expected })
+    }
+
+    pub(super) fn for_trigger(table: Rc<RowShape>) -> Self {
+        CallResult { is_row: true, expected_shape: Some(table), ..CallResult::default() }
+    }
+}
+
+/// Fails with 42804 and `message` unless the types are those of the expected fields.
+fn check_types(returned: &[u32], expected: &[ResultColumn], message: &str) -> Result<()> {
+    let detail = if returned.len() != expected.len() {
+        let (count, expected) = (returned.len(), expected.len());
+        format!("Number of returned columns ({count}) does not match expected column count ({expected}).")
+    } else if let Some(at) = column_definitions::first_mismatch(returned, expected) {
+        let ([actual, wanted], column) = ([returned[at], expected[at].oid].map(data_type::name), &expected[at].name);
+        format!(
+            "Returned type {actual} does not match expected type {wanted} in column \"{column}\" (position {}).",
+            at + 1
+        )
+    } else {
+        return Ok(());
+    };
+    Err(Error::new(SqlState::DATATYPE_MISMATCH, message).with_detail(detail))
+}
+
+impl FunctionCall<'_, '_> {
+    pub(super) fn check_is_row(&self, typed: &TypedValue) -> Result<()> {
+        if !self.results.is_row || matches!(typed.value, Value::Null | Value::Record(_)) {
+            return Ok(());
+        }
+        let message = "cannot return non-composite value from function returning composite type";
+        Err(Error::new(SqlState::DATATYPE_MISMATCH, message))
+    }
+
+    /// Evaluates the expression of RETURN NEXT. Fails with 55000 for a record variable that has no value.
+    pub(super) fn eval_return_next(&self, expression: &Sql) -> Result<TypedValue> {
+        let is_record = |id: &usize| self.function.program.variables[*id].data_type.class == TypeClass::Record;
+        expression.variable.filter(is_record).map(|id| self.shape_of(id)).transpose()?;
+        self.value_of_expression(expression)
+    }
+
+    /// Returns the current values of the output parameters, as one value.
+    fn output_parameters(&self) -> TypedValue {
+        match (&self.function.output_row, &self.function.outputs[..]) {
+            (Some(shape), all) => {
+                TypedValue::new(shape.make_row(all.iter().map(|id| self.values[*id].clone()).collect()), oid::RECORD)
+            }
+            (None, [only]) => self.value_of(*only),
+            (None, _) => TypedValue::new(Value::Text(String::new()), oid::VOID),
+        }
+    }
+
+    /// Converts a value to the type of the result. The fields of a row must have exactly the expected types.
+    fn cast_to_result_type(&self, typed: TypedValue) -> Result<Value> {
+        let (frame, result_type) = (self.frame, self.function.gives);
+        self.check_is_row(&typed)?;
+        match (typed, &self.results.expected_shape) {
+            (TypedValue { value: Value::Record(row), oid: row_type, .. }, Some(expected)) => {
+                let message = match result_type {
+                    oid::TRIGGER => "returned row structure does not match the structure of the triggering table",
+                    _ => "returned record type does not match expected record type",
+                };
+                check_types(&row.types, &expected.fields, message)?;
+                let row = match row_type == expected.oid && row_type != oid::RECORD {
+                    true => Value::Record(row),
+                    false => expected.cast_row(frame, TypedValue::fields(*row))?,
+                };
+                if result_type == oid::TRIGGER {
+                    Ok(row)
+                } else {
+                    cast(frame, TypedValue::new(row, expected.oid), result_type, -1)
+                }
+            }
+            _ if result_type == oid::TRIGGER => Ok(Value::Null),
+            _ if result_type == oid::VOID => Ok(Value::Text(String::new())),
+            (typed, _) => cast(frame, typed, result_type, -1),
+        }
+    }
+
+    /// Adds the value of RETURN or RETURN NEXT to the result, or without one the output parameters.
+    #[inline]
+    pub(super) fn add_result(&mut self, typed: Option<TypedValue>) -> Result<()> {
+        match typed {
+            Some(typed) if !self.results.is_row && typed.oid == self.function.gives && typed.oid != oid::VOID => {
+                self.results.values.push(typed.value)
+            }
+            typed => self.cast_and_add_result(typed),
+        }
+    }
+
+    #[inline(never)]
+    fn cast_and_add_result(&mut self, typed: Option<TypedValue>) -> Result<()> {
+        let value = match (
+            self.cast_to_result_type(typed.unwrap_or_else(|| self.output_parameters()))?,
+            &self.results.expected_shape,
+        ) {
+            (Value::Null, Some(expected)) if self.function.is_set => expected.make_row(expected.null_values()),
+            (value, _) => value,
+        };
+        self.results.values.push(value)
+    }
+
+    /// Runs RETURN QUERY. The rows go straight from the executor into the result, unless they need a cast.
+    pub(super) fn add_query_rows(&mut self, command: &Command<'_, TypedValue>) -> Result<u64> {
+        let (source, (mode, text)) = (self.prepare_row_source(command, RowConsumer::ReturnQuery)?, text_of(command));
+        let (frame, result_type, is_row) = (self.frame, self.function.gives, self.results.is_row);
+        let returned = source.columns().ok_or_else(|| Error::internal("RETURN QUERY without rows"))?;
+        let expected = match &self.results.expected_shape {
+            Some(expected) => Rc::clone(expected),
+            None if is_row => Rc::clone(&returned),
+            None => {
+                RowShape::new(result_type, vec![ResultColumn { name: String::new(), oid: result_type, type_mod: -1 }])
+            }
+        };
+        with_sql_context(mode, text, || {
+            let types = Vec::from_iter(returned.fields.iter().map(|field| field.oid));
+            check_types(&types, &expected.fields, "structure of query does not match function result type")?;
+            let mut pairs = returned.fields.iter().zip(&expected.fields);
+            if expected.oid == result_type && pairs.all(|(from, to)| to.type_mod < 0 || to.type_mod == from.type_mod) {
+                let values = &mut self.results.values;
+                return source.run(frame, None, &mut |mut row: Vec<Value>| {
+                    values.push(if is_row { expected.make_row(row) } else { row.pop().unwrap_or(Value::Null) })
+                });
+            }
+            // A cast may call a function, which the session cannot run while it hands out rows.
+            let mut rows = ResultSet::with_spill(frame);
+            let count = source.run(frame, None, &mut |row| rows.push(returned.make_row(row)))?;
+            while let Some(row) = rows.pop()? {
+                self.add_result(Some(TypedValue::new(row, oid::RECORD)))?;
+            }
+            Ok(count)
+        })
+    }
+}

@@ -1,0 +1,234 @@
+//! FOR loops over rows, and cursors (manual, 43.6.6 and 43.7).
+//!
+//! A loop reads its query in batches through a cursor of the session. So it needs little memory, outlives a COMMIT, and
+//! keeps its tables from being altered.
+
+use std::{rc::Rc, sync::Arc};
+
+use pg::{
+    Array, CursorMotion, Error, Result, Rows, Value,
+    host::{RowBatch, is_about_row},
+    kernel::format_type,
+    oid, quoted,
+};
+use plpgsql::{Command, CommandKind, Destination, Direction};
+
+use super::{
+    FunctionCall, dynamic,
+    query::{RowConsumer, RowSource, text_of, with_sql_context},
+    types::{RowShape, TypedValue},
+};
+use crate::routine::{frame::CallFrame, utility::parse_one};
+
+/// The size of a loop's first batch. It is PostgreSQL's, because functions and row locks show how far a query has run.
+const FIRST_BATCH: u64 = 10;
+/// PostgreSQL's size of the later batches.
+const VISIBLE_BATCH: u64 = 50;
+/// The sizes of the first and of the later batches of a query that has no visible effects. Each ends where one of
+/// PostgreSQL's does.
+const LARGE_BATCHES: [u64; 2] = [FIRST_BATCH + VISIBLE_BATCH, 10 * VISIBLE_BATCH];
+
+/// The remaining rows of a FOR loop.
+pub(super) struct LoopRows {
+    shape: Rc<RowShape>,
+    batch: RowBatch,
+    /// The number of rows of `batch` that the loop has taken.
+    batch_position: usize,
+    /// The number of rows before `batch`.
+    rows_before_batch: u64,
+    /// The pinned cursor that has the rows behind `batch`.
+    cursor: Option<String>,
+    /// Whether the cursor may have such rows.
+    has_more: bool,
+    /// The sizes of the next batch and of all later ones.
+    batch_sizes: [u64; 2],
+    /// Whether PostgreSQL would read the rows one by one.
+    reads_singly: bool,
+    /// The error to raise at the end of `batch`.
+    error: Option<Error>,
+    has_started: bool,
+    writes: bool,
+}
+
+impl LoopRows {
+    fn new(shape: Rc<RowShape>, rows: Rows, cursor: Option<String>) -> Self {
+        LoopRows {
+            shape,
+            batch: RowBatch { count: rows.len() as u64, values: rows.into_iter().flatten().collect() },
+            batch_position: 0,
+            rows_before_batch: 0,
+            cursor,
+            has_more: true,
+            batch_sizes: [1, 1],
+            reads_singly: true,
+            error: None,
+            has_started: false,
+            writes: false,
+        }
+    }
+
+    /// Reads the next batch. If that goes further than PostgreSQL would, the error of a row waits until the loop gets
+    /// to the batch in which PostgreSQL reads that row.
+    #[inline(never)]
+    fn refill(&mut self, frame: &CallFrame<'_>) -> Result<()> {
+        if let (Some(cursor), true) = (&self.cursor, self.has_more) {
+            let is_ahead = self.reads_singly || self.batch_sizes[0] > VISIBLE_BATCH;
+            (self.rows_before_batch, self.batch.count, self.batch_position) =
+                (self.rows_before_batch + self.batch.count, 0, 0);
+            match frame.session()?.read_cursor(cursor, self.batch_sizes[0], &mut self.batch) {
+                Err(error) if is_ahead && is_about_row(error.state().as_str()) => {
+                    if !self.reads_singly {
+                        self.batch.count = rows_in_whole_batches(self.rows_before_batch + self.batch.count)
+                            .saturating_sub(self.rows_before_batch);
+                    }
+                    (self.error, self.has_more) = (Some(error), false);
+                }
+                other => self.has_more = other?,
+            }
+            self.batch_sizes[0] = self.batch_sizes[1];
+            frame.refresh()?;
+        }
+        self.error.take_if(|_| self.batch_position as u64 == self.batch.count).map_or(Ok(()), Err)
+    }
+}
+
+/// Returns how many of a loop's first `rows` rows lie in batches that PostgreSQL would have read completely.
+fn rows_in_whole_batches(rows: u64) -> u64 {
+    rows.checked_sub(FIRST_BATCH).map_or(0, |later| rows - later % VISIBLE_BATCH)
+}
+
+/// Returns a query that yields the given rows.
+fn query_over(frame: &CallFrame<'_>, shape: &RowShape, rows: Rows) -> Result<RowSource> {
+    let runtime = frame.runtime();
+    let types =
+        shape.fields.iter().map(|field| format_type(&**runtime.catalog(), &[], field.oid, Some(field.type_mod)));
+    let definitions = Vec::from_iter(types.enumerate().map(|(at, name)| format!("c{at} {name}"))).join(", ");
+    let outputs = shape.fields.iter().enumerate().map(|(at, field)| format!("c{at} AS {}", quoted(&field.name)));
+    let text =
+        format!("SELECT {} FROM pg_catalog.unnest($1) AS given ({definitions})", Vec::from_iter(outputs).join(", "));
+    let array = Array::one(rows.into_iter().map(|row| Some(shape.make_row(row))).collect());
+    dynamic::analyse_and_lock(
+        frame,
+        &parse_one(&text)?,
+        &[TypedValue::new(Value::Array(Box::new(array)), oid::RECORD_ARRAY)],
+    )
+}
+
+fn columns(source: &RowSource) -> Result<Rc<RowShape>> {
+    source.columns().ok_or_else(|| Error::internal("a cursor over a statement without rows"))
+}
+
+impl FunctionCall<'_, '_> {
+    pub(super) fn start_loop(&mut self, command: &Command<'_, TypedValue>) -> Result<LoopRows> {
+        let (frame, source, (mode, text)) =
+            (self.frame, self.prepare_row_source(command, RowConsumer::Cursor)?, text_of(command));
+        let (shape, runtime) = (columns(&source)?, frame.runtime());
+        let writes = matches!(&source, RowSource::Query(query, _) if query.kind == CommandKind::Write);
+        // A system table shows the catalog of the moment when it is read, which the loop's body may change.
+        let rows = if let (RowSource::Query(query, parameters), Some(session)) = (&source, runtime.host().statements())
+            && let Some(prepared) =
+                query.single_statement().filter(|statement| statement.expressions.is_none() && !query.reads_catalog)
+        {
+            let name =
+                with_sql_context(mode, text, || session.open_loop(&prepared.nested, parameters, runtime.call_scope()))?;
+            frame.refresh()?;
+            // Where COMMIT is possible, PostgreSQL reads one row at a time.
+            let reads_singly = !runtime.call_scope().is_atomic;
+            let sizes = match query.has_effects {
+                true if reads_singly => [1, 1],
+                true => [FIRST_BATCH, VISIBLE_BATCH],
+                false => LARGE_BATCHES,
+            };
+            LoopRows { batch_sizes: sizes, reads_singly, ..LoopRows::new(shape, Rows::new(), Some(name)) }
+        } else {
+            LoopRows::new(shape, with_sql_context(mode, text, || source.collect(frame))?, None)
+        };
+        self.writing_loops += usize::from(writes);
+        Ok(LoopRows { writes, ..rows })
+    }
+
+    /// Starts a loop over an open cursor. It reads one row at a time, so that the cursor is on the loop's row.
+    pub(super) fn start_cursor_loop(&self, name: &str) -> Result<LoopRows> {
+        let session = self.frame.session()?;
+        let shape = RowShape::of_result((*session.cursor_statement(name)?).as_ref());
+        session.pin_cursor(name, true);
+        Ok(LoopRows::new(shape, Rows::new(), Some(name.to_owned())))
+    }
+
+    pub(super) fn advance_loop(&mut self, rows: &mut LoopRows, destination: &Destination) -> Result<bool> {
+        if rows.batch_position as u64 == rows.batch.count {
+            rows.refill(self.frame)?;
+        }
+        let is_first = !std::mem::replace(&mut rows.has_started, true);
+        if rows.batch_position as u64 == rows.batch.count {
+            let stored = is_first.then(|| self.store_row(destination, &rows.shape, rows.shape.null_values()));
+            return stored.transpose().map(|_| false);
+        }
+        let width = rows.shape.fields.len();
+        let row = &mut rows.batch.values[rows.batch_position * width..][..width];
+        rows.batch_position += 1;
+        let values = row.iter_mut().map(|value| std::mem::replace(value, Value::Null));
+        self.store_row(destination, &rows.shape, values).map(|()| true)
+    }
+
+    pub(super) fn end_loop(&mut self, rows: LoopRows) {
+        self.writing_loops -= usize::from(rows.writes);
+        if let (Some(name), Ok(session)) = (rows.cursor, self.frame.session()) {
+            session.pin_cursor(&name, false);
+            // An error may have closed the cursor already.
+            drop(session.close_cursor(&name));
+        }
+    }
+
+    pub(super) fn open_named_cursor(
+        &self,
+        name: Option<String>,
+        command: &Command<'_, TypedValue>,
+        scroll: Option<bool>,
+    ) -> Result<String> {
+        let (frame, mut source, (mode, text)) =
+            (self.frame, self.prepare_row_source(command, RowConsumer::Cursor)?, text_of(command));
+        with_sql_context(mode, text, || {
+            if !matches!(&source, RowSource::Query(query, _) if query.single_statement().is_some()) {
+                let shape = columns(&source)?;
+                source = query_over(frame, &shape, source.collect(frame)?)?;
+            }
+            match &source {
+                RowSource::Query(query, parameters) if let Some(prepared) = query.single_statement() => {
+                    let session = frame.session()?;
+                    let name = name.unwrap_or_else(|| session.new_cursor_name());
+                    session.open_cursor(&name, &prepared.nested, parameters, frame.runtime().call_scope(), scroll)?;
+                    frame.refresh().map(|()| name)
+                }
+                _ => Err(Error::internal("a cursor without a query")),
+            }
+        })
+    }
+
+    pub(super) fn move_cursor(
+        &mut self,
+        name: &str,
+        (direction, distance): (Direction, i64),
+        destination: Option<&Destination>,
+    ) -> Result<u64> {
+        let motion = match direction {
+            Direction::Forward => CursorMotion::By(distance),
+            Direction::Backward => CursorMotion::By(distance.saturating_neg()),
+            Direction::Absolute => CursorMotion::To(distance),
+            Direction::Relative => CursorMotion::ToRelative(distance),
+        };
+        let session = self.frame.session()?;
+        let RowBatch { values, count } = session.fetch_cursor(name, motion, destination.is_some())?;
+        self.frame.refresh()?;
+        if let Some(destination) = destination {
+            let statement = session.cursor_statement(name)?;
+            let shape = match self.last_fetched_statement.take() {
+                Some((cached, shape)) if Arc::ptr_eq(&cached, &statement) => shape,
+                _ => RowShape::of_result((*statement).as_ref()),
+            };
+            self.store_row(destination, &shape, if count == 0 { shape.null_values() } else { values })?;
+            self.last_fetched_statement = Some((statement, shape));
+        }
+        Ok(count)
+    }
+}

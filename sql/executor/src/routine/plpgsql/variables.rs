@@ -1,0 +1,517 @@
+//! Reads and assigns variables, their fields and their elements (manual, 43.5.1).
+
+use std::rc::Rc;
+
+use pg::{
+    Array, ArrayDim, Error, Result, SqlState, Value,
+    eval::{RowEnvironment, Scalar, overwrite},
+    oid,
+    tree::{self, Expr, ExprKind},
+};
+use plpgsql::{
+    Destination, ExtraCheck, Host, Item, Level, Report, Sql, SqlMode, Step, Subscript, Target, TypeClass, VariableId,
+};
+
+use super::{
+    FunctionCall,
+    query::{BoundQuery, is_object_id_type, with_sql_context},
+    syntax::report_to_error,
+    types::{RowShape, TypedValue, cast, read_literal},
+};
+use crate::routine::data_type;
+
+const NO_ROW: &str = "cannot assign non-composite value to a record variable";
+
+fn is_hstore(type_oid: u32) -> bool {
+    pg::types::is_of_extension(type_oid) && pg::catalog::type_of(type_oid).is_some_and(|row| row.name == "hstore")
+}
+
+/// A row of a query.
+pub(super) struct Row {
+    pub shape: Rc<RowShape>,
+    pub values: Vec<Value>,
+}
+
+fn type_mismatch_error(message: impl Into<String>) -> Error {
+    Error::new(SqlState::DATATYPE_MISMATCH, message)
+}
+
+fn as_element(value: Value) -> Option<Value> {
+    Some(value).filter(|value| !value.is_null())
+}
+
+/// Appends an element to an array of one dimension. Returns the element if the array has another form or is full.
+fn append_element(array: &mut Array<Value>, element: Value) -> Option<Value> {
+    match &mut array.dims[..] {
+        [ArrayDim { len, lower }] if lower.checked_add(*len).is_some_and(|end| end < i32::MAX) => *len += 1,
+        _ => return Some(element),
+    }
+    array.values.push(as_element(element));
+    None
+}
+
+impl FunctionCall<'_, '_> {
+    /// Returns the type and the type modifier of a variable's current value.
+    pub(super) fn type_of(&self, id: VariableId) -> (u32, i32) {
+        let declared = self.function.program.variables[id].data_type;
+        match (declared.class, &self.shapes[id]) {
+            (TypeClass::Record | TypeClass::Any, Some(shape)) => (shape.oid, -1),
+            (TypeClass::Composite, _) => (declared.oid, -1),
+            _ => (declared.oid, declared.modifier),
+        }
+    }
+
+    pub(super) fn value_of(&self, id: VariableId) -> TypedValue {
+        let (oid, type_mod) = self.type_of(id);
+        TypedValue { value: self.values[id].clone(), oid, type_mod }
+    }
+
+    /// Returns the shape of a variable that has fields. Fails with 55000 for a record that has no value yet.
+    pub(super) fn shape_of(&self, id: VariableId) -> Result<&Rc<RowShape>> {
+        self.shapes[id].as_ref().ok_or_else(|| {
+            let message = format!("record \"{}\" is not assigned yet", self.function.program.variables[id].name);
+            Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .with_detail("The tuple structure of a not-yet-assigned record is indeterminate.")
+        })
+    }
+
+    /// Returns the shape of a variable and the position of a field in it. Fails like [`FunctionCall::shape_of`], and
+    /// with 42703 for an unknown field.
+    pub(super) fn field(&self, id: VariableId, name: &str) -> Result<(&Rc<RowShape>, usize)> {
+        let (variable, shape) = (&self.function.program.variables[id].name, self.shape_of(id)?);
+        match shape.fields.iter().position(|field| field.name == name) {
+            Some(at) => Ok((shape, at)),
+            None => {
+                Err(Error::new(SqlState::UNDEFINED_COLUMN, format!("record \"{variable}\" has no field \"{name}\"")))
+            }
+        }
+    }
+
+    /// Assigns a whole variable.
+    #[inline]
+    pub(super) fn store(&mut self, id: VariableId, typed: TypedValue) -> Result<()> {
+        let variable = &self.function.program.variables[id];
+        let declared = variable.data_type;
+        if declared.class != TypeClass::Scalar || variable.is_not_null {
+            return self.store_checked(id, typed);
+        }
+        overwrite(&mut self.values[id], cast(self.frame, typed, declared.oid, declared.modifier)?);
+        Ok(())
+    }
+
+    /// Assigns a whole variable that has a shape, or is declared NOT NULL.
+    #[inline(never)]
+    fn store_checked(&mut self, id: VariableId, typed: TypedValue) -> Result<()> {
+        let (frame, function) = (self.frame, self.function);
+        let variable = &function.program.variables[id];
+        let declared = variable.data_type;
+        let (value, shape) = match (declared.class, typed.value) {
+            (TypeClass::Scalar, value) => {
+                (cast(frame, TypedValue { value, ..typed }, declared.oid, declared.modifier)?, None)
+            }
+            (TypeClass::Composite, value) => {
+                let shape = RowShape::of_type(frame, declared.oid)?;
+                (cast(frame, TypedValue { value, ..typed }, declared.oid, -1)?, Some(shape))
+            }
+            (TypeClass::Any, value) => {
+                let current_shape = self.shapes[id].clone().filter(|shape| shape.oid == typed.oid);
+                (value, current_shape.or_else(|| Some(RowShape::new(typed.oid, Vec::new()))))
+            }
+            (TypeClass::Record, Value::Null) => (Value::Null, None),
+            (TypeClass::Record, Value::Record(row)) => {
+                let shape = RowShape::of_row(frame, typed.oid, &row)?;
+                (shape.make_row(row.values), Some(shape))
+            }
+            (TypeClass::Record, value)
+                if let Some(shape) = self.shapes[id].clone().filter(|candidate| candidate.oid != oid::RECORD) =>
+            {
+                (cast(frame, TypedValue { value, ..typed }, shape.oid, -1)?, Some(shape))
+            }
+            (TypeClass::Record, _) => return Err(type_mismatch_error(NO_ROW)),
+        };
+        if variable.is_not_null && value.is_null() {
+            let message = format!("null value cannot be assigned to variable \"{}\" declared NOT NULL", variable.name);
+            return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message));
+        }
+        (self.values[id], self.shapes[id]) = (value, shape);
+        Ok(())
+    }
+
+    /// Assigns a variable or a part of it. A field or an element is changed in place, unless a domain must check the
+    /// whole value first. After an error the variable is unchanged.
+    #[inline]
+    pub(super) fn store_target(&mut self, target: &Target, new: TypedValue) -> Result<()> {
+        if target.path.is_empty() { self.store(target.variable, new) } else { self.store_part(target, new) }
+    }
+
+    #[inline(never)]
+    fn store_part(&mut self, target: &Target, new: TypedValue) -> Result<()> {
+        let (id, (variable_type, type_mod)) = (target.variable, self.type_of(target.variable));
+        let (is_domain, element) = self.function.domain_and_element_type(variable_type);
+        match &target.path[..] {
+            [Step::Field(name)] if !is_domain && self.function.program.variables[id].data_type.is_row() => {
+                let (shape, at) = self.field(id, name).map(|(shape, at)| (Rc::clone(shape), at))?;
+                let value = cast(self.frame, new, shape.fields[at].oid, shape.fields[at].type_mod)?;
+                if self.values[id].is_null() {
+                    self.values[id] = shape.make_row(shape.null_values());
+                }
+                if let Value::Record(row) = &mut self.values[id]
+                    && let Some(field) = row.values.get_mut(at)
+                {
+                    *field = value;
+                }
+                Ok(())
+            }
+            [Step::Subscripts(subscripts)]
+                if !is_domain
+                    && element != 0
+                    && let [Subscript { upper: Some(index), is_slice: false, .. }] = &subscripts[..] =>
+            {
+                let (index, value) = (self.eval_subscript(index)?, cast(self.frame, new, element, type_mod)?);
+                self.store_element(id, index, value)
+            }
+            path => {
+                if let (Some(Step::Field(name)), true) =
+                    (path.first(), self.shapes[id].is_some() || variable_type == oid::RECORD)
+                {
+                    self.field(id, name)?;
+                }
+                let value = self.replace_part(self.value_of(id), self.shapes[id].clone(), path, new)?;
+                self.values[id] = value;
+                Ok(())
+            }
+        }
+    }
+
+    fn store_element(&mut self, id: VariableId, index: i32, mut value: Value) -> Result<()> {
+        if let Value::Array(array) = &mut self.values[id]
+            && let [ArrayDim { len, lower }] = array.dims[..]
+            && let Ok(at) = usize::try_from(i64::from(index) - i64::from(lower))
+        {
+            if let Some(element) = array.values.get_mut(at) {
+                *element = as_element(value);
+                return Ok(());
+            }
+            if at == len as usize {
+                let Some(refused) = append_element(array, value) else { return Ok(()) };
+                value = refused;
+            }
+        }
+        let array = if let Value::Array(array) = &self.values[id] { Array::clone(array) } else { Array::empty() };
+        self.values[id] = Value::Array(Box::new(array.set_element(&[index], as_element(value))?));
+        Ok(())
+    }
+
+    /// Runs an assignment. `a := array_append(a, x)` and `a := a || x` extend the array in place.
+    pub(super) fn store_expression(&mut self, target: &Target, expression: &Sql) -> Result<()> {
+        let (id, declared) = (target.variable, self.function.program.variables[target.variable].data_type);
+        if let (Some(Step::Field(name)), true) = (target.path.first(), declared.is_row()) {
+            self.field(id, name).map_err(|error| error.with_context(expression.mode.describe(&expression.text)))?;
+        }
+        if declared.class == TypeClass::Composite && expression.mode != SqlMode::Assignment {
+            // Only an assignment statement casts other values to a row, and a declaration does not.
+            return match self.value_of_expression(expression)? {
+                row @ TypedValue { value: Value::Null | Value::Record(_), .. } => self.store(id, row),
+                _ => Err(type_mismatch_error(NO_ROW)),
+            };
+        }
+        if let Some(source) = expression.variable {
+            return self.store_target(target, self.value_of(source));
+        }
+        let bound = self.bound_expression(expression)?;
+        if target.path.is_empty()
+            && declared.class == TypeClass::Scalar
+            && let Some(value) = self.eval_integer(&bound, declared.oid)
+        {
+            overwrite(&mut self.values[id], value);
+            return Ok(());
+        }
+        if let Some((extended, element)) = &bound.append
+            && *extended == id
+            && target.path.is_empty()
+            && declared.modifier < 0
+            && let Value::Array(array) = &self.values[id]
+            && let [ArrayDim { len, lower }] = array.dims[..]
+            && let Some(index) = lower.checked_add(len)
+        {
+            let element = self.eval_simple(element, &bound)?;
+            return self.store_element(id, index, element);
+        }
+        let value = match bound.literal {
+            Some(_) => self.value_of_literal(target, expression, &bound)?,
+            None => self.value_of_query(expression, &bound)?,
+        };
+        self.store_target(target, value)
+    }
+
+    /// Returns the value of an assignment's string constant. As in PostgreSQL it is read only once, so `'now'` stays
+    /// the time of the first assignment.
+    #[inline(never)]
+    fn value_of_literal(&self, target: &Target, sql: &Sql, bound: &BoundQuery) -> Result<TypedValue> {
+        let declared = self.function.program.variables[target.variable].data_type;
+        let target_type = match &target.path[..] {
+            [] if declared.class == TypeClass::Scalar => Some((declared.oid, declared.modifier)),
+            [Step::Field(name)] if declared.is_row() => self
+                .field(target.variable, name)
+                .map(|(shape, at)| Some((shape.fields[at].oid, shape.fields[at].type_mod)))?,
+            _ => None,
+        };
+        let Some(((text, literal_type), target_type)) = bound.literal.as_ref().zip(target_type) else {
+            return self.value_of_query(sql, bound);
+        };
+        if let Some(value) = literal_type.get() {
+            return Ok(value.clone());
+        }
+        let locate = |error: Error| {
+            let position = error.position().map(|_| sql.offset_in_text(0));
+            error.with_position(position)
+        };
+        let value =
+            with_sql_context(sql.mode, &sql.text, || read_literal(self.frame, text, target_type).map_err(locate))?;
+        // The name of an object is read each time, because the object may be dropped and created again.
+        Ok(if is_object_id_type(target_type.0) { value } else { literal_type.get_or_init(|| value).clone() })
+    }
+
+    fn eval_subscript(&self, expression: &Sql) -> Result<i32> {
+        match cast(self.frame, self.value_of_expression(expression)?, oid::INT4, -1)? {
+            Value::Int4(index) => Ok(index),
+            _ => Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "array subscript in assignment must not be null")),
+        }
+    }
+
+    /// Returns `old` with the part at `path` replaced by `new`. `shape` has the fields of `old`, if they are known.
+    fn replace_part(
+        &self,
+        old: TypedValue,
+        shape: Option<Rc<RowShape>>,
+        path: &[Step],
+        new: TypedValue,
+    ) -> Result<Value> {
+        let TypedValue { value, oid: old_type, type_mod } = old;
+        let Some((step, rest)) = path.split_first() else { return cast(self.frame, new, old_type, type_mod) };
+        let (base, base_mod) = data_type::base_typmod(old_type, type_mod);
+        let value = match step {
+            Step::Field(name) => {
+                let refuse = |reason: &str| format!("cannot assign to field \"{name}\" because {reason}");
+                let shape = match shape {
+                    Some(shape) => shape,
+                    None if data_type::is_complex(base) => RowShape::of_type(self.frame, base)?,
+                    None => {
+                        return Err(type_mismatch_error(refuse(&format!(
+                            "type {} is not composite",
+                            data_type::name(old_type)
+                        ))));
+                    }
+                };
+                let Some(at) = shape.fields.iter().position(|field| field.name == *name) else {
+                    let reason = format!("there is no such column in data type {}", data_type::name(old_type));
+                    return Err(Error::new(SqlState::UNDEFINED_COLUMN, refuse(&reason)));
+                };
+                let mut values = if let Value::Record(row) = value { row.values } else { Vec::new() };
+                values.resize(shape.fields.len(), Value::Null);
+                let value = std::mem::replace(&mut values[at], Value::Null);
+                let field = TypedValue { value, oid: shape.fields[at].oid, type_mod: shape.fields[at].type_mod };
+                values[at] = self.replace_part(field, None, rest, new)?;
+                shape.make_row(values)
+            }
+            Step::Subscripts(subscripts) if rest.is_empty() && (base == oid::JSONB || is_hstore(base)) => {
+                self.replace_at_keys(value, base, subscripts, new)?
+            }
+            Step::Subscripts(subscripts) => {
+                self.replace_in_array(TypedValue { value, oid: base, type_mod: base_mod }, subscripts, rest, new)?
+            }
+        };
+        cast(self.frame, TypedValue { value, oid: base, type_mod: base_mod }, old_type, type_mod)
+    }
+
+    fn replace_in_array(
+        &self,
+        old: TypedValue,
+        subscripts: &[Subscript],
+        rest: &[Step],
+        new: TypedValue,
+    ) -> Result<Value> {
+        let element = pg::catalog::type_of(old.oid).map_or(0, |row| row.element);
+        if element == 0 {
+            let name = data_type::name(old.oid);
+            return Err(type_mismatch_error(format!(
+                "cannot subscript type {name} because it does not support subscripting"
+            )));
+        }
+        let constant = |value: Value, type_oid: u32| Expr::new(ExprKind::Const(value), type_oid);
+        let bound = |bound: &Option<Sql>| -> Result<Option<Expr>> {
+            let index = bound.as_ref().map(|bound| self.eval_subscript(bound)).transpose()?;
+            Ok(index.map(|index| constant(Value::Int4(index), oid::INT4)))
+        };
+        let (mut lower, mut upper) = (Vec::new(), Vec::new());
+        for subscript in subscripts {
+            lower.push(if subscript.is_slice {
+                bound(&subscript.lower)?
+            } else {
+                Some(constant(Value::Int4(1), oid::INT4))
+            });
+            upper.push(bound(&subscript.upper)?);
+        }
+        let is_slice = subscripts.iter().any(|subscript| subscript.is_slice);
+        let (container, part) = (constant(old.value, old.oid), if is_slice { old.oid } else { element });
+        let mut access = tree::Subscript { container, upper, lower: is_slice.then_some(lower), assign: None };
+        let evaluate = |access: tree::Subscript, type_oid: u32| {
+            let expression = Scalar::new(Expr::new(ExprKind::Subscript(Box::new(access)), type_oid));
+            expression.eval(&mut RowEnvironment::new(&[], &[], &self.frame.runtime()))
+        };
+        let value = if rest.is_empty() { Value::Null } else { evaluate(access.clone(), part)? };
+        let value = self.replace_part(TypedValue { value, oid: part, type_mod: old.type_mod }, None, rest, new)?;
+        access.assign = Some(constant(value, part));
+        evaluate(access, old.oid)
+    }
+
+    /// Assigns an element of a `jsonb` or `hstore` value (manual, 8.14.5). A NULL value counts as an empty one.
+    fn replace_at_keys(&self, old: Value, container: u32, subscripts: &[Subscript], new: TypedValue) -> Result<Value> {
+        let is_json = container == oid::JSONB;
+        if !is_json && !matches!(subscripts, [Subscript { is_slice: false, .. }]) {
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "hstore allows only one subscript"));
+        }
+        let (constant, mut upper) = (|value, type_oid| Expr::constant(value, type_oid, -1, None), Vec::new());
+        for subscript in subscripts {
+            let Subscript { upper: Some(key), is_slice: false, .. } = subscript else {
+                return Err(type_mismatch_error("jsonb subscript does not support slices"));
+            };
+            let key = self.value_of_expression(key)?;
+            let key_type = if is_json && key.value.as_i64().is_some() { oid::INT4 } else { oid::TEXT };
+            upper.push(Some(constant(cast(self.frame, key, key_type, -1)?, key_type)));
+        }
+        let part_type = if is_json { oid::JSONB } else { oid::TEXT };
+        let assign = Some(constant(cast(self.frame, new, part_type, -1)?, part_type));
+        let access = tree::Subscript { container: constant(old, container), upper, lower: None, assign };
+        let assignment = Scalar::new(Expr::new(ExprKind::Subscript(Box::new(access)), container));
+        assignment.eval(&mut RowEnvironment::new(&[], &[], &self.frame.runtime()))
+    }
+
+    /// Assigns a row whose columns are `shape`.
+    pub(super) fn store_row(
+        &mut self,
+        destination: &Destination,
+        shape: &Rc<RowShape>,
+        values: impl IntoIterator<Item = Value>,
+    ) -> Result<()> {
+        let id = match destination {
+            Destination::List(targets) => {
+                self.check_multi_assignment(shape.fields.len(), targets.len())?;
+                return self.store_list(targets, shape.typed_values(values));
+            }
+            Destination::Row(id) => *id,
+        };
+        let declared = self.function.program.variables[id].data_type;
+        if declared.class == TypeClass::Composite {
+            let declared_shape = RowShape::of_type(self.frame, declared.oid)?;
+            self.check_multi_assignment(shape.fields.len(), declared_shape.fields.len())?;
+            let row = declared_shape.cast_row(self.frame, shape.typed_values(values))?;
+            if declared_shape.oid != declared.oid {
+                return self.store(id, TypedValue::new(row, declared_shape.oid));
+            }
+            (self.values[id], self.shapes[id]) = (row, Some(declared_shape));
+            return Ok(());
+        }
+        match &mut self.values[id] {
+            Value::Record(row) if self.shapes[id].as_ref() == Some(shape) => {
+                row.values.iter_mut().zip(values).for_each(|(field, value)| overwrite(field, value));
+            }
+            other => {
+                *other = shape.make_row(values.into_iter().collect());
+                self.shapes[id] = Some(Rc::clone(shape));
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies the extra check `strict_multi_assignment` to an assignment of `columns` values to `targets` variables.
+    fn check_multi_assignment(&self, columns: usize, targets: usize) -> Result<()> {
+        const CHECK: &str = "strict_multi_assignment";
+        let Some(check) = (columns != targets).then(|| self.extra_check(CHECK)).flatten() else { return Ok(()) };
+        let setting = if check == ExtraCheck::Error { "extra_errors" } else { "extra_warnings" };
+        let message = "number of source and target fields in assignment does not match";
+        let report = Report::new(SqlState::DATATYPE_MISMATCH.as_str(), message)
+            .with(Item::Detail, format!("{CHECK} check of {setting} is active."))
+            .with(Item::Hint, "Make sure the query returns the exact list of columns.");
+        if check == ExtraCheck::Error {
+            return Err(report_to_error(report));
+        }
+        let report = report.with(Item::Stack, plpgsql::call_stack());
+        (0..targets.saturating_sub(columns).max(1)).try_for_each(|_| self.notify(Level::Warning, report.clone()))?;
+        Ok(())
+    }
+
+    fn store_list(&mut self, targets: &[Target], mut values: impl Iterator<Item = TypedValue>) -> Result<()> {
+        targets.iter().try_for_each(|target| self.store_target(target, values.next().unwrap_or(TypedValue::NULL)))
+    }
+
+    /// Assigns the loop variables of FOREACH.
+    pub(super) fn store_array_element(&mut self, destination: &Destination, element: TypedValue) -> Result<()> {
+        match (destination, element) {
+            (Destination::Row(id), element) => self.store(*id, element),
+            (Destination::List(targets), element) if targets.len() == 1 => self.store_target(&targets[0], element),
+            (Destination::List(targets), TypedValue { value: Value::Null, .. }) => {
+                self.store_list(targets, std::iter::empty())
+            }
+            (Destination::List(targets), TypedValue { value: Value::Record(row), .. }) => {
+                self.store_list(targets, TypedValue::fields(*row))
+            }
+            _ => Err(type_mismatch_error("cannot assign non-composite value to a row variable")),
+        }
+    }
+
+    /// Splits the array of FOREACH into elements, or into slices of `slice` dimensions (manual, 43.6.7).
+    pub(super) fn split_array(
+        &self,
+        typed: TypedValue,
+        slice: usize,
+        destination: &Destination,
+    ) -> Result<Vec<TypedValue>> {
+        let (base_oid, type_mod) = data_type::base_typmod(typed.oid, typed.type_mod);
+        let array = match typed.value {
+            Value::Array(array) => *array,
+            Value::Null => {
+                return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "FOREACH expression must not be null"));
+            }
+            _ => {
+                return Err(type_mismatch_error(format!(
+                    "FOREACH expression must yield an array, not type {}",
+                    data_type::name(base_oid)
+                )));
+            }
+        };
+        let Some(outer) = array.dims.len().checked_sub(slice) else {
+            let message = format!("slice dimension ({slice}) is out of the valid range 0..{}", array.dims.len());
+            return Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, message));
+        };
+        let variable = match destination {
+            Destination::List(targets) => match &targets[..] {
+                [Target { variable, path }] => match path.first() {
+                    Some(Step::Field(name)) => self.field(*variable, name).map(|(shape, at)| shape.fields[at].oid)?,
+                    _ => self.type_of(*variable).0,
+                },
+                _ => oid::RECORD,
+            },
+            Destination::Row(_) => oid::RECORD,
+        };
+        match (slice, data_type::element(variable)) {
+            (0, 0) => {
+                let oid = data_type::element(base_oid);
+                Ok(array
+                    .values
+                    .into_iter()
+                    .map(|element| TypedValue { value: element.unwrap_or(Value::Null), oid, type_mod })
+                    .collect())
+            }
+            (0, _) => Err(type_mismatch_error("FOREACH loop variable must not be of an array type")),
+            (_, 0) => Err(type_mismatch_error("FOREACH ... SLICE loop variable must be of an array type")),
+            _ => {
+                let dims = &array.dims[outer..];
+                let length = dims.iter().map(|dimension| dimension.len as usize).product::<usize>();
+                let part = |values: &[Option<Value>]| Array { dims: dims.to_vec(), values: values.to_vec() };
+                let parts = array.values.chunks(length.max(1)).map(|values| Value::Array(Box::new(part(values))));
+                Ok(parts.map(|value| TypedValue { value, oid: base_oid, type_mod }).collect())
+            }
+        }
+    }
+}

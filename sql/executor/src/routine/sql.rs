@@ -1,0 +1,308 @@
+//! Calls of SQL functions that the planner has not inlined (manual, 36.5).
+//!
+//! A statement is analysed when it first runs, because an earlier one may create what it needs.
+
+use std::{
+    cell::{Cell, OnceCell},
+    rc::Rc,
+    sync::Arc,
+};
+
+use analyzer::{Analyzer, FunctionCall, standard_statements};
+use pg::{
+    Error, Kind, ParsedStatement, Record, Result, Runtime, SessionSnapshot, SqlState, Statement, Value,
+    ast::Node,
+    column_definitions::{self, ResultColumn},
+    host::SuspendedQuery,
+    oid::{RECORD, VOID},
+    tree::{self, Query},
+};
+
+use super::{cache::PreparedStatement, data_type, frame::CallFrame, utility};
+
+/// An SQL function, specialised for the types and the collation of a call.
+pub(super) struct SqlFunction {
+    function: Arc<pg::catalog::Function>,
+    argument_types: Vec<u32>,
+    collation: u32,
+    result: u32,
+    columns: Option<Vec<ResultColumn>>,
+    /// The statements of a body that is a string.
+    parsed: Vec<ParsedStatement>,
+    statements: Vec<OnceCell<Rc<BodyStatement>>>,
+    /// If a statement has a literal such as `'today'`, the start of the client's statement in which that was read.
+    read_at: Cell<Option<i64>>,
+}
+
+/// An analysed statement of a body.
+struct BodyStatement {
+    /// The statement itself, or what rules have made of it.
+    parts: Vec<Rc<PreparedStatement>>,
+    /// The part that yields the rows.
+    main: Option<usize>,
+    shape: Option<ResultShape>,
+}
+
+/// How the rows of the last statement become the function's values.
+#[derive(Clone, Default)]
+struct ResultShape {
+    /// If the columns are the fields of a value, their types. Otherwise the only column is the value.
+    packed_types: Option<Vec<u32>>,
+    /// The fields that a value of type `record` must have.
+    fields: Option<Arc<[ResultColumn]>>,
+    names: Option<Arc<[String]>>,
+}
+
+impl ResultShape {
+    fn value(&self, row: Vec<Value>) -> Result<Value> {
+        let mut record = match &self.packed_types {
+            Some(types) => Box::new(Record::new(types.clone(), row)),
+            None => match (row.into_iter().next().unwrap_or(Value::Null), &self.fields) {
+                (Value::Record(mut record), Some(fields)) => {
+                    let base = |field: &ResultColumn| ResultColumn { oid: data_type::base(field.oid), ..field.clone() };
+                    let returned = Vec::from_iter(record.types.iter().copied().map(data_type::base));
+                    column_definitions::check(&returned, &Vec::from_iter(fields.iter().map(base)))?;
+                    record.types = fields.iter().map(|field| field.oid).collect();
+                    record
+                }
+                (value, _) => return Ok(value),
+            },
+        };
+        record.names.clone_from(&self.names);
+        Ok(Value::Record(record))
+    }
+}
+
+/// The rows of a function's last statement.
+#[derive(Default)]
+pub(super) struct ResultRows {
+    rows: std::vec::IntoIter<Vec<Value>>,
+    /// If rows are computed on demand: the suspended query, and the CONTEXT line to add to its errors.
+    suspended_query: Option<(SuspendedQuery, String)>,
+    shape: ResultShape,
+}
+
+impl ResultRows {
+    /// Returns the function's next value, or `None` at the end.
+    pub(super) fn next(&mut self, runtime: &Runtime<'_>) -> Result<Option<Value>> {
+        let row = match self.suspended_query.as_mut().zip(runtime.host().statements()) {
+            Some(((query, line), session)) => {
+                session.resume(query).map_err(|error| error.with_position(None).with_context(line.clone()))?
+            }
+            None => self.rows.next(),
+        };
+        row.map(|row| self.shape.value(row)).transpose()
+    }
+}
+
+/// Returns whether a statement has a constant that may have been read from a literal such as `'today'`.
+pub(super) fn has_time_constant(statement: &Statement) -> bool {
+    let mut found = false;
+    tree::visit_exprs(statement.query(), &mut |expr| {
+        found = found || (expr.as_const().is_some_and(|value| !value.is_null()) && pg::may_contain_time(expr.ty));
+    });
+    found
+}
+
+/// Returns the settings for analysing a body. Outside a client's session, it has the search path of its creation.
+fn body_session(frame: &CallFrame<'_>, function: &pg::catalog::Function) -> SessionSnapshot {
+    let mut session = frame.session_snapshot();
+    let sets_path = function.options.settings.iter().any(|setting| setting.starts_with("search_path="));
+    if !session.user.has_search_path && !sets_path && function.sql_body.is_none() {
+        session.schemas.clone_from(&function.options.path);
+    }
+    session
+}
+
+impl SqlFunction {
+    fn new(call: FunctionCall<'_>) -> Result<Self> {
+        let function = Arc::clone(call.function);
+        let (parsed, count) = match &function.sql_body {
+            Some(body) => (Vec::new(), standard_statements(body.node()?).len()),
+            None => pg::parse(&function.source).map(|parsed| (parsed, 0))?,
+        };
+        Ok(SqlFunction {
+            function,
+            argument_types: call.argument_types.to_vec(),
+            collation: call.collation,
+            result: call.result,
+            columns: call.columns.map(<[_]>::to_vec),
+            statements: (0..count + parsed.len()).map(|_| OnceCell::new()).collect(),
+            parsed,
+            read_at: Cell::new(None),
+        })
+    }
+
+    /// Returns the form of a function for a call in the frame's current catalog.
+    fn cached(frame: &CallFrame<'_>, call: FunctionCall<'_>) -> Result<Rc<Self>> {
+        let view = frame.view();
+        let mut all = view.sql_functions.borrow_mut();
+        let forms = all.entry(call.function.oid).or_default();
+        forms.retain(|form| form.read_at.get().is_none_or(|start| start == frame.runtime().statement_start()));
+        let fits = |form: &&Rc<SqlFunction>| {
+            (&form.argument_types[..], form.collation, form.result)
+                == (call.argument_types, call.collation, call.result)
+                && form.columns.as_deref() == call.columns
+                && Arc::ptr_eq(&form.function, call.function)
+        };
+        if let Some(form) = forms.iter().find(fits) {
+            return Ok(Rc::clone(form));
+        }
+        let form = Rc::new(SqlFunction::new(call)?);
+        forms.push(Rc::clone(&form));
+        Ok(form)
+    }
+
+    fn call(&self) -> FunctionCall<'_> {
+        let SqlFunction { function, argument_types, collation, result, columns, .. } = self;
+        FunctionCall { function, argument_types, collation: *collation, result: *result, columns: columns.as_deref() }
+    }
+
+    fn node(&self, at: usize) -> Result<&Node> {
+        match &self.function.sql_body {
+            Some(body) => Ok(standard_statements(body.node()?)[at]),
+            None => Ok(self.parsed[at].node()),
+        }
+    }
+
+    /// Casts the columns of the last statement to the result.
+    fn shape(&self, analyzer: &mut Analyzer<'_>, query: &mut Query) -> Result<ResultShape> {
+        let is_packed = analyzer.cast_result(self.call(), Some(query))?;
+        let fields = if self.result == RECORD { analyzer.result_fields(self.call())? } else { None };
+        let names = match &fields {
+            Some(fields) => Some(fields.iter().map(|field| field.name.clone()).collect()),
+            None => (self.result == RECORD).then(|| query.outputs().map(|target| target.name.clone()).collect()),
+        };
+        Ok(ResultShape {
+            packed_types: is_packed.then(|| query.outputs().map(|target| target.expr.ty).collect()),
+            fields: fields.map(Arc::from),
+            names,
+        })
+    }
+
+    fn analyze(&self, frame: &CallFrame<'_>, at: usize) -> Result<(analyzer::Analysis, Option<ResultShape>)> {
+        let (view, session) = (frame.view(), body_session(frame, &self.function));
+        let mut analyzer = frame.analyzer(&view, &session);
+        let mut query = analyzer.function_statement(self.call(), self.node(at)?)?;
+        let is_result = at + 1 == self.statements.len() && self.result != VOID;
+        let shape = is_result.then(|| self.shape(&mut analyzer, &mut query)).transpose()?;
+        let analysis = frame.report(analyzer.compile(query))?;
+        if self.function.sql_body.is_none() && analysis.statements.iter().any(has_time_constant) {
+            self.read_at.set(Some(frame.runtime().statement_start()));
+        }
+        Ok((analysis, shape))
+    }
+
+    fn prepared(&self, frame: &CallFrame<'_>, at: usize) -> Result<Rc<BodyStatement>> {
+        if let Some(statement) = self.statements[at].get() {
+            return Ok(Rc::clone(statement));
+        }
+        let (analysis, shape) = self.analyze(frame, at)?;
+        let parts = analysis.statements.into_iter().map(|part| PreparedStatement::new(part, &frame.runtime()));
+        let statement = Rc::new(BodyStatement { parts: parts.collect::<Result<_>>()?, main: analysis.main, shape });
+        Ok(Rc::clone(self.statements[at].get_or_init(|| statement)))
+    }
+
+    /// Runs a utility statement, whose query may read the arguments.
+    fn run_utility(&self, frame: &CallFrame<'_>, parsed: &ParsedStatement, arguments: &[Value]) -> Result<()> {
+        let text = utility::with_values(frame, parsed, |mut analyzer, node| {
+            Ok((analyzer.function_statement(self.call(), node)?, arguments.to_vec()))
+        })?;
+        frame.run_utility(&text).map(drop)
+    }
+
+    /// Adds the CONTEXT line to an error in a statement, or makes the body its query if it has a position there.
+    fn locate(&self, error: Error, stage: &str) -> Error {
+        let error = match self.function.sql_body {
+            None => super::plpgsql::syntax::with_internal_query(error, &self.function.source),
+            Some(_) => error.with_position(None),
+        };
+        error.with_context(format!("SQL function \"{}\" {stage}", self.function.name))
+    }
+}
+
+/// Returns the query of a function whose body is one query without locks and without a literal such as `'today'`.
+pub(super) fn inlinable_body(frame: &CallFrame<'_>, call: FunctionCall<'_>) -> Option<Query> {
+    let function = SqlFunction::cached(frame, call).ok().filter(|function| function.statements.len() == 1)?;
+    matches!(function.node(0).ok()?, Node::SelectStmt(_) | Node::ReturnStmt(_)).then_some(())?;
+    let statement = function.analyze(frame, 0).ok()?.0.into_single().ok()?;
+    let is_plain = statement.privilege_error.is_none()
+        && statement.writing_command().is_none()
+        && !statement.locks_rows()
+        && !statement.relations().into_iter().any(pg::oids::is_system)
+        && function.read_at.get().is_none();
+    is_plain.then(|| statement.into_query())
+}
+
+/// Runs the function. Returns its value, or all values of a set-returning function.
+pub(super) fn call(frame: &CallFrame<'_>, call: FunctionCall<'_>, arguments: &[Value]) -> Result<Vec<Value>> {
+    let mut rows = start(frame, call, arguments, false)?;
+    match call.function.returns_set {
+        true => std::iter::from_fn(|| rows.next(&frame.runtime()).transpose()).collect(),
+        false => Ok(vec![rows.next(&frame.runtime())?.unwrap_or(Value::Null)]),
+    }
+}
+
+/// Runs the statements of an SQL function. With `is_lazy`, a read-only last statement is only started, and yields its
+/// rows on demand (manual, 36.5.9).
+pub(super) fn start(
+    frame: &CallFrame<'_>,
+    call: FunctionCall<'_>,
+    arguments: &[Value],
+    is_lazy: bool,
+) -> Result<ResultRows> {
+    let at_startup = |error: Error| {
+        let error = super::plpgsql::syntax::with_internal_query(error, &call.function.source);
+        error.with_context(format!("SQL function \"{}\" during startup", call.function.name))
+    };
+    let (function, mut result) = (SqlFunction::cached(frame, call).map_err(at_startup)?, ResultRows::default());
+    let (count, generation) = (function.statements.len(), frame.generation());
+    let is_query = |at: usize| function.parsed.get(at).is_none_or(|parsed| parsed.kind() == Kind::Rows);
+    if call.result != VOID && !count.checked_sub(1).is_some_and(is_query) {
+        let (view, session) = (frame.view(), frame.session_snapshot());
+        frame.analyzer(&view, &session).cast_result(call, None).map_err(at_startup)?;
+    }
+    for at in 0..count {
+        let stage = || format!("statement {}", at + 1);
+        let in_statement = |error: Error| function.locate(error.with_position(None), &stage());
+        if !is_query(at) {
+            if matches!(function.parsed[at].node(), Node::TransactionStmt(_)) {
+                let command = super::frame::command_name(function.parsed[at].text());
+                let message = format!("{command} is not allowed in an SQL function");
+                return Err(at_startup(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)));
+            }
+            function.run_utility(frame, &function.parsed[at], arguments).map_err(in_statement)?;
+            continue;
+        }
+        let statement = loop {
+            let is_current = frame.generation() == generation;
+            let form = if is_current { Rc::clone(&function) } else { SqlFunction::cached(frame, call)? };
+            let statement = form.prepared(frame, at).map_err(|error| function.locate(error, &stage()))?;
+            let lock = |is_valid: bool, part: &Rc<PreparedStatement>| Ok(is_valid && frame.try_lock(part)?);
+            let mut commands = statement.parts.iter().filter_map(|part| part.writing_command);
+            commands.try_for_each(|command| frame.runtime().call_scope().check_writes(command)).map_err(at_startup)?;
+            if statement.parts.iter().try_fold(true, lock).map_err(in_statement)? {
+                break statement;
+            }
+        };
+        for (number, part) in statement.parts.iter().enumerate() {
+            let Some(shape) = statement.shape.as_ref().filter(|_| statement.main == Some(number)) else {
+                frame.run_into(part, arguments, None, &mut |_| Ok(())).map_err(in_statement)?;
+                continue;
+            };
+            let query = part.nested.statement.query();
+            let writes = query.write.is_some() || query.ctes.iter().any(|cte| cte.write.is_some());
+            if is_lazy && !writes && part.expressions.is_none() && statement.parts.len() == 1 {
+                let query = frame.session()?.start(&part.nested, arguments, frame.runtime().call_scope());
+                let line = format!("SQL function \"{}\" {}", call.function.name, stage());
+                result.suspended_query = Some((query.map_err(in_statement)?, line));
+                frame.refresh()?;
+            } else {
+                let limit = (!call.function.returns_set).then_some(1);
+                result.rows = frame.run(part, arguments, limit).map_err(in_statement)?.into_iter();
+            }
+            result.shape = shape.clone();
+        }
+    }
+    Ok(result)
+}

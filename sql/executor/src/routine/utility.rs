@@ -1,0 +1,82 @@
+//! Lets the query within EXPLAIN, CREATE TABLE AS or DECLARE read the variables and arguments of a function.
+//!
+//! The session runs such a statement from its text, without parameters. So the query is analysed here, and deparsed
+//! with the values as constants.
+
+use std::ops::Range;
+
+use analyzer::{
+    Analyzer,
+    ddl::Utility,
+    deparse::{Deparser, Rows},
+};
+use pg::{
+    DeclareCursor, Error, Explain, Kind, ParsedStatement, Result, SqlState, Value,
+    ast::{Node, ObjectType},
+    tree::{self, ExprKind, Query},
+};
+
+use super::frame::CallFrame;
+
+/// Parses a text that holds one statement.
+pub(super) fn parse_one(text: &str) -> Result<ParsedStatement> {
+    pg::parse(text)?.pop().ok_or_else(|| Error::new(SqlState::SYNTAX_ERROR, "syntax error at end of input"))
+}
+
+/// Returns the query within a utility statement, and its byte range in the statement's source.
+fn inner_query(parsed: &ParsedStatement, database: &str) -> Result<Option<(ParsedStatement, Range<usize>)>> {
+    let (source, own) = parsed.source();
+    let (start, text) = (own.start, &source[own]);
+    let (start, characters, inner) = match parsed.node() {
+        Node::ExplainStmt(_) => Explain::of(parsed, text).map(|it| (start, it.statement.at, it.statement.text))?,
+        Node::DeclareCursorStmt(_) => DeclareCursor::of(parsed, text).map(|it| (start, it.query_at, it.query))?,
+        Node::CreateTableAsStmt(create) if create.objtype == ObjectType::OBJECT_TABLE => {
+            match Utility::of(parsed, database)? {
+                Some(Utility::CreateTableAs(outer)) => (0, outer.query_at, outer.query),
+                _ => return Ok(None),
+            }
+        }
+        _ => return Ok(None),
+    };
+    let offset = start + source[start..].chars().take(characters).map(char::len_utf8).sum::<usize>();
+    let found = match parse_one(&inner)? {
+        query if query.kind() == Kind::Rows => Some((query, 0..inner.len())),
+        utility => inner_query(&utility, database)?,
+    };
+    Ok(found.map(|(query, range)| (query, offset + range.start..offset + range.end)))
+}
+
+/// Returns the text of a utility statement with the values of its query's parameters as constants. `analyze` gives that
+/// query and those values. The position of an error refers to the statement's source.
+pub(super) fn with_values(
+    frame: &CallFrame<'_>,
+    outer: &ParsedStatement,
+    analyze: impl FnOnce(Analyzer<'_>, &Node) -> Result<(Query, Vec<Value>)>,
+) -> Result<String> {
+    let (view, session) = (frame.view(), frame.session_snapshot());
+    let Some((parsed, range)) = inner_query(outer, &session.database)? else { return Ok(outer.text().to_owned()) };
+    let (mut query, values) = analyze(frame.analyzer(&view, &session), parsed.node()).map_err(|error| {
+        let at = error.position().map(|at| at + range.start);
+        error.with_position(at)
+    })?;
+    let mut has_parameter = false;
+    tree::visit_queries_mut(&mut query, &mut |query| {
+        for expr in query.exprs_mut() {
+            expr.each_mut(0, &mut |expr, _| {
+                if let ExprKind::Param(number) = expr.kind {
+                    expr.kind = ExprKind::Const(values.get(number - 1).cloned().unwrap_or(Value::Null));
+                    has_parameter = true;
+                }
+                false
+            });
+        }
+    });
+    if !has_parameter {
+        return Ok(outer.text().to_owned());
+    }
+    let written = Deparser::stored(&view.catalog).statement(&query, Rows::None);
+    frame.runtime().activate();
+    let (source, own) = outer.source();
+    let (head, tail) = (&source[own.start..range.start], source.get(range.end..own.end).unwrap_or_default());
+    Ok(format!("{} {} {tail}", head.trim_start(), written?))
+}

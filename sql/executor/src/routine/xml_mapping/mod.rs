@@ -1,0 +1,287 @@
+//! `table_to_xml` and its kin, which map the rows of tables, queries and cursors to XML (manual, 9.15.4).
+//!
+//! The functions read both the rows and the catalog with ordinary read-only queries, so privileges and row security
+//! apply. [`schema`] writes the XML Schema documents.
+
+mod schema;
+
+use std::fmt::Write;
+
+use pg::{
+    Column, CursorMotion, Error, Kind, Result, Rows, Runtime, SqlState, StackGuard, Value, host::StatementHost, parse,
+    parsed::not_yet, quoted, xml_name,
+};
+
+use super::frame::{CallFrame, command_name};
+
+/// The condition on the schemas `n` that belong to a database's document.
+const VISIBLE_SCHEMA: &str = "n.nspname !~ '^pg_' AND n.nspname NOT IN ('information_schema', 'flaredb') \
+                              AND pg_catalog.has_schema_privilege(n.oid, 'USAGE')";
+/// The condition on the relations `c` that belong to a schema's document.
+const VISIBLE_TABLE: &str = "c.relkind IN ('r', 'm', 'v') AND pg_catalog.has_table_privilege(c.oid, 'SELECT')";
+
+/// A table or a view.
+struct Relation {
+    oid: u32,
+    schema: String,
+    name: String,
+}
+
+impl Relation {
+    fn select_sql(&self) -> String {
+        format!("SELECT * FROM {}.{}", quoted(&self.schema), quoted(&self.name))
+    }
+}
+
+/// One call of a mapping function, with the arguments that all of them have.
+struct XmlMapping<'r, 'a> {
+    runtime: &'r Runtime<'a>,
+    /// NULL becomes an element with `xsi:nil`, instead of no element.
+    shows_nulls: bool,
+    /// Each row is an element with the table's name, and no element encloses the rows.
+    is_forest: bool,
+    /// The XML namespace of the result; empty for none.
+    namespace: &'r str,
+}
+
+/// The place of an element in the result.
+#[derive(Clone, Copy)]
+enum Nesting<'s> {
+    /// The element declares the namespaces, and begins with this XML Schema document.
+    Outermost(Option<&'s str>),
+    Inner,
+}
+
+/// Runs the mapping function with this name.
+pub(super) fn call(runtime: &Runtime<'_>, name: &str, arguments: &[Value]) -> Result<Value> {
+    let ([source @ .., Value::Bool(nulls), Value::Bool(forest), Value::Text(namespace)], Some((kind, result))) =
+        (arguments, name.split_once("_to_"))
+    else {
+        return Ok(Value::Null);
+    };
+    let mapping = XmlMapping { runtime, shows_nulls: *nulls, is_forest: *forest, namespace };
+    let (has_schema, has_data) = (result != "xml", result != "xmlschema");
+    let mut out = String::new();
+    let described = match (kind, source) {
+        ("table", [Value::Oid(oid)]) => {
+            let missing = || Error::new(SqlState::UNDEFINED_TABLE, format!("relation with OID {oid} does not exist"));
+            let table = mapping.relations(&format!("c.oid = {oid}"))?.pop().ok_or_else(missing)?;
+            let described = has_schema.then(|| schema::table_xsd(&mapping, &table)).transpose()?;
+            if has_data {
+                mapping.write_table(&table, Nesting::Outermost(described.as_deref()), &mut out)?;
+            }
+            described
+        }
+        ("query", [Value::Text(query)]) => mapping.run(query, |runtime, columns, rows| {
+            let described = has_schema.then(|| schema::result_xsd(&mapping, &columns)).transpose()?;
+            if has_data {
+                let nesting = Nesting::Outermost(described.as_deref());
+                mapping.write_rows(runtime, &columns, &rows, None, nesting, &mut out)?;
+            }
+            Ok(described)
+        })?,
+        ("cursor", [Value::Text(cursor)]) => {
+            let statement = mapping.session()?.cursor_statement(cursor)?;
+            Some(schema::result_xsd(&mapping, &(*statement).as_ref().columns())?)
+        }
+        ("cursor", [Value::Text(cursor), Value::Int4(count)]) => {
+            mapping.write_cursor(cursor, *count, &mut out).map(|()| None)?
+        }
+        ("schema", [Value::Text(name)]) => {
+            let tables = mapping.tables_of(name)?;
+            let described = has_schema.then(|| schema::schema_xsd(&mapping, name, &tables)).transpose()?;
+            if has_data {
+                mapping.write_schema(name, &tables, Nesting::Outermost(described.as_deref()), &mut out)?;
+            }
+            described
+        }
+        _ => {
+            let described = has_schema.then(|| schema::database_xsd(&mapping)).transpose()?;
+            if has_data {
+                mapping.write_database(Nesting::Outermost(described.as_deref()), &mut out)?;
+            }
+            described
+        }
+    };
+    Ok(Value::Text(described.filter(|_| !has_data).unwrap_or(out)))
+}
+
+fn element_name(name: &str) -> String {
+    xml_name(name, true, false)
+}
+
+fn text_at(row: &[Value], at: usize) -> String {
+    row.get(at).and_then(Value::as_str).unwrap_or_default().to_owned()
+}
+
+fn oid_at(row: &[Value], at: usize) -> u32 {
+    row.get(at).and_then(Value::as_oid).unwrap_or_default()
+}
+
+impl XmlMapping<'_, '_> {
+    fn session(&self) -> Result<&dyn StatementHost> {
+        self.runtime.host().statements().ok_or_else(|| not_yet("a cursor in this place"))
+    }
+
+    /// Runs read-only statements. Hands the result of the last one to `see`, with a runtime that knows its types.
+    fn run<T>(&self, text: &str, see: impl FnOnce(&Runtime<'_>, Vec<Column>, Rows) -> Result<T>) -> Result<T> {
+        let in_query = |error: Error| match error.position() {
+            Some(position) => error.with_internal(text, Some(position)).with_position(None),
+            None => error,
+        };
+        let scope = self.runtime.call_scope().for_function(false, false);
+        let result = StackGuard::run(|| {
+            let (frame, mut last) = (CallFrame::new(self.runtime, &scope)?, None);
+            for parsed in parse(text).map_err(in_query)? {
+                if parsed.kind() != Kind::Rows {
+                    scope.check_writes(&command_name(parsed.text()))?;
+                }
+                last = Some(frame.run_parsed(&parsed).map_err(in_query)?);
+            }
+            let (columns, rows) = last.ok_or_else(|| Error::new(SqlState::DATA_EXCEPTION, "invalid query"))?;
+            let runtime = frame.runtime();
+            see(&runtime, columns, rows)
+        });
+        self.runtime.activate();
+        result
+    }
+
+    fn select(&self, query: &str) -> Result<Rows> {
+        self.run(query, |_, _, rows| Ok(rows))
+    }
+
+    /// Returns the relations `c` in schemas `n` that satisfy `condition`, by name.
+    fn relations(&self, condition: &str) -> Result<Vec<Relation>> {
+        let rows = self.select(&format!(
+            "SELECT c.oid, n.nspname, c.relname FROM pg_catalog.pg_class c \
+             JOIN pg_catalog.pg_namespace n ON n.oid = c.relnamespace WHERE {condition} ORDER BY c.relname"
+        ))?;
+        Ok(rows
+            .iter()
+            .map(|row| Relation { oid: oid_at(row, 0), schema: text_at(row, 1), name: text_at(row, 2) })
+            .collect())
+    }
+
+    /// Returns the tables of a schema that the user may read. Fails with 3F000 for an unknown schema, and with 42501
+    /// without USAGE on it.
+    fn tables_of(&self, schema: &str) -> Result<Vec<Relation>> {
+        let literal = format!("'{}'", schema.replace('\'', "''"));
+        let usage = self.select(&format!("SELECT pg_catalog.has_schema_privilege({literal}, 'USAGE')"))?;
+        if usage.concat().first() != Some(&Value::Bool(true)) {
+            return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, format!("permission denied for schema {schema}")));
+        }
+        self.relations(&format!("n.nspname = {literal} AND {VISIBLE_TABLE}"))
+    }
+
+    fn schemas(&self) -> Result<Vec<String>> {
+        let query = format!("SELECT n.nspname FROM pg_catalog.pg_namespace n WHERE {VISIBLE_SCHEMA} ORDER BY 1");
+        Ok(self.select(&query)?.iter().map(|row| text_at(row, 0)).collect())
+    }
+
+    fn write_start_tag(&self, name: &str, nesting: Nesting<'_>, out: &mut String) {
+        _ = write!(out, "<{name}");
+        if let Nesting::Outermost(schema) = nesting {
+            out.push_str(" xmlns:xsi=\"http://www.w3.org/2001/XMLSchema-instance\"");
+            match (self.namespace, schema) {
+                ("", None) => {}
+                ("", Some(_)) => out.push_str(" xsi:noNamespaceSchemaLocation=\"#\""),
+                (namespace, None) => _ = write!(out, " xmlns=\"{namespace}\""),
+                (namespace, Some(_)) => _ = write!(out, " xmlns=\"{namespace}\" xsi:schemaLocation=\"{namespace} #\""),
+            }
+        }
+        out.push_str(">\n");
+    }
+
+    /// Writes an element around what `content` writes; without a `name`, only the XML Schema document before it.
+    fn write_element(
+        &self,
+        name: Option<&str>,
+        nesting: Nesting<'_>,
+        out: &mut String,
+        content: impl FnOnce(&mut String) -> Result<()>,
+    ) -> Result<()> {
+        if let Some(name) = name {
+            self.write_start_tag(name, nesting, out);
+            out.push('\n');
+        }
+        if let Nesting::Outermost(Some(schema)) = nesting {
+            _ = writeln!(out, "{schema}\n");
+        }
+        content(out)?;
+        out.extend(name.map(|name| format!("</{name}>\n")));
+        Ok(())
+    }
+
+    /// Writes the rows of a table, or of a query if `table` is `None`. `runtime` must know the types of the columns.
+    fn write_rows(
+        &self,
+        runtime: &Runtime<'_>,
+        columns: &[Column],
+        rows: &[Vec<Value>],
+        table: Option<&str>,
+        nesting: Nesting<'_>,
+        out: &mut String,
+    ) -> Result<()> {
+        let names = Vec::from_iter(columns.iter().map(|column| element_name(&column.name)));
+        let row_name = table.filter(|_| self.is_forest).unwrap_or("row");
+        let row_nesting = match nesting {
+            Nesting::Outermost(_) if self.is_forest => Nesting::Outermost(None),
+            _ => Nesting::Inner,
+        };
+        self.write_element((!self.is_forest).then(|| table.unwrap_or("table")), nesting, out, |out| {
+            for row in rows {
+                self.runtime.host().interrupted()?;
+                runtime.activate();
+                self.write_start_tag(row_name, row_nesting, out);
+                for ((column, name), value) in columns.iter().zip(&names).zip(row) {
+                    if !value.is_null() {
+                        let text = runtime.xml_content(column.oid, value)?;
+                        _ = writeln!(out, "  <{name}>{text}</{name}>");
+                    } else if self.shows_nulls {
+                        _ = writeln!(out, "  <{name} xsi:nil=\"true\"/>");
+                    }
+                }
+                _ = writeln!(out, "</{row_name}>\n");
+            }
+            Ok(())
+        })
+    }
+
+    fn write_cursor(&self, name: &str, count: i32, out: &mut String) -> Result<()> {
+        let statement = self.session()?.cursor_statement(name)?;
+        let statement = (*statement).as_ref();
+        let batch = self.session()?.fetch_cursor(name, CursorMotion::By(count.into()), true)?;
+        let (columns, mut values) = (statement.columns(), batch.values.into_iter());
+        let rows = Rows::from_iter((0..batch.count).map(|_| values.by_ref().take(columns.len()).collect()));
+        let session_snapshot = self.runtime.current_session_snapshot();
+        let runtime = Runtime::new(&session_snapshot, statement.catalog(), self.runtime.host());
+        self.write_rows(&runtime, &columns, &rows, None, Nesting::Outermost(None), out)
+    }
+
+    fn write_table(&self, table: &Relation, nesting: Nesting<'_>, out: &mut String) -> Result<()> {
+        let name = element_name(&table.name);
+        self.run(&table.select_sql(), |runtime, columns, rows| {
+            self.write_rows(runtime, &columns, &rows, Some(&name), nesting, out)
+        })
+    }
+
+    fn write_schema(&self, name: &str, tables: &[Relation], nesting: Nesting<'_>, out: &mut String) -> Result<()> {
+        self.write_element(Some(&element_name(name)), nesting, out, |out| {
+            for table in tables {
+                self.write_table(table, Nesting::Inner, out)?;
+                out.push('\n');
+            }
+            Ok(())
+        })
+    }
+
+    fn write_database(&self, nesting: Nesting<'_>, out: &mut String) -> Result<()> {
+        self.write_element(Some(&element_name(&self.runtime.session_snapshot.database)), nesting, out, |out| {
+            for name in self.schemas()? {
+                self.write_schema(&name, &self.tables_of(&name)?, Nesting::Inner, out)?;
+                out.push('\n');
+            }
+            Ok(())
+        })
+    }
+}

@@ -1,0 +1,245 @@
+//! The operators and casts that come with the base types of extensions, whose scripts create only the functions.
+//!
+//! Values of these types are compared by sort keys of type `text`. So an operator has the function of the operator of
+//! `text` with its name, and a cast goes through the text form. Lowering puts the keys and the real casts in. The system
+//! tables list the extension's own functions instead.
+
+use std::sync::{Arc, LazyLock};
+
+use rupg_types::oid;
+
+use super::{builtin, lookup::Catalog, row::*};
+use crate::oids::{self, MAX_OBJECTS, PG_CATALOG};
+
+/// The offset from a type's oid to that of its first operator.
+const FIRST_OPERATOR: u32 = 930;
+/// The offset from a type's oid to that of its first cast.
+const FIRST_CAST: u32 = 970;
+
+/// The comparison operators, each with the end of the name of its function. `hstore` has only the first two.
+const COMPARISONS: [(&str, &str); 6] =
+    [("=", "eq"), ("<>", "ne"), ("<", "lt"), ("<=", "le"), (">", "gt"), (">=", "ge")];
+/// The operators of `citext` for prefix searches, each with its function.
+const PATTERN_COMPARISONS: [(&str, &str); 4] = [
+    ("~<~", "citext_pattern_lt"),
+    ("~<=~", "citext_pattern_le"),
+    ("~>~", "citext_pattern_gt"),
+    ("~>=~", "citext_pattern_ge"),
+];
+/// The operators that match a `citext` with a `citext` or a `text`, each with its function.
+const MATCHES: [(&str, &str); 8] = [
+    ("~", "texticregexeq"),
+    ("~*", "texticregexeq"),
+    ("!~", "texticregexne"),
+    ("!~*", "texticregexne"),
+    ("~~", "texticlike"),
+    ("~~*", "texticlike"),
+    ("!~~", "texticnlike"),
+    ("!~~*", "texticnlike"),
+];
+/// The source type, the target type, `castcontext` and the function of each cast. A binary cast has no function.
+const CASTS: [(&str, &str, u8, &str); 50] = [
+    ("citext", "text", b'i', ""),
+    ("citext", "varchar", b'i', ""),
+    ("citext", "bpchar", b'a', ""),
+    ("text", "citext", b'a', ""),
+    ("varchar", "citext", b'a', ""),
+    ("bpchar", "citext", b'a', "citext"),
+    ("bool", "citext", b'a', "citext"),
+    ("inet", "citext", b'a', "citext"),
+    ("_text", "hstore", b'e', "hstore"),
+    ("hstore", "json", b'e', "hstore_to_json"),
+    ("hstore", "jsonb", b'e', "hstore_to_jsonb"),
+    ("vector", "vector", b'i', "vector"),
+    ("vector", "_float4", b'i', "vector_to_float4"),
+    ("vector", "halfvec", b'i', "vector_to_halfvec"),
+    ("_int4", "vector", b'a', "array_to_vector"),
+    ("_float4", "vector", b'a', "array_to_vector"),
+    ("_float8", "vector", b'a', "array_to_vector"),
+    ("_numeric", "vector", b'a', "array_to_vector"),
+    ("halfvec", "halfvec", b'i', "halfvec"),
+    ("halfvec", "_float4", b'a', "halfvec_to_float4"),
+    ("halfvec", "vector", b'a', "halfvec_to_vector"),
+    ("_int4", "halfvec", b'a', "array_to_halfvec"),
+    ("_float4", "halfvec", b'a', "array_to_halfvec"),
+    ("_float8", "halfvec", b'a', "array_to_halfvec"),
+    ("_numeric", "halfvec", b'a', "array_to_halfvec"),
+    ("sparsevec", "sparsevec", b'i', "sparsevec"),
+    ("sparsevec", "vector", b'a', "sparsevec_to_vector"),
+    ("sparsevec", "halfvec", b'a', "sparsevec_to_halfvec"),
+    ("vector", "sparsevec", b'i', "vector_to_sparsevec"),
+    ("halfvec", "sparsevec", b'i', "halfvec_to_sparsevec"),
+    ("_int4", "sparsevec", b'a', "array_to_sparsevec"),
+    ("_float4", "sparsevec", b'a', "array_to_sparsevec"),
+    ("_float8", "sparsevec", b'a', "array_to_sparsevec"),
+    ("_numeric", "sparsevec", b'a', "array_to_sparsevec"),
+    ("geometry", "geography", b'i', "geography"),
+    ("geography", "geometry", b'e', "geometry"),
+    ("geometry", "box2d", b'i', "box2d"),
+    ("geometry", "box3d", b'i', "box3d"),
+    ("box2d", "geometry", b'i', "geometry"),
+    ("box3d", "geometry", b'i', "geometry"),
+    ("box2d", "box3d", b'i', "box3d"),
+    ("box3d", "box2d", b'i', "box2d"),
+    ("text", "geometry", b'i', "geometry"),
+    ("bytea", "geometry", b'i', "geometry"),
+    ("bytea", "geography", b'i', "geography"),
+    ("geometry", "bytea", b'i', "bytea"),
+    ("geography", "bytea", b'i', "bytea"),
+    ("geometry", "json", b'e', "json"),
+    ("geometry", "jsonb", b'e', "jsonb"),
+    ("geometry", "text", b'i', "text"),
+];
+
+/// The symbols of the functions that lowering calls. The first four are strict.
+pub(crate) const HELPERS: [&str; 8] =
+    ["sort_key", "type_cast", "type_json", "fold_wide", "type_nullif", "type_greatest", "type_least", "type_replace"];
+
+/// Returns the oid of the first of [`HELPERS`]. It is in the range of an id that no object gets.
+pub(crate) fn first_helper() -> u32 {
+    oids::object_oid_range(MAX_OBJECTS - 2).start
+}
+
+/// Looks up one of the functions that lowering calls.
+pub(super) fn helper_function(function: u32) -> Option<Arc<Function>> {
+    static ROWS: LazyLock<Vec<Arc<Function>>> = LazyLock::new(|| {
+        let row = |(at, symbol): (u32, &str)| Function {
+            oid: first_helper() + at,
+            name: symbol.to_owned(),
+            source: symbol.to_owned(),
+            language: oids::C,
+            is_strict: at < 4,
+            volatility: Volatility::Immutable,
+            options: FunctionOptions { cost: 1.0, ..FunctionOptions::default() },
+            ..Function::default()
+        };
+        (0..).zip(HELPERS).map(row).map(Arc::new).collect()
+    });
+    ROWS.get(function.checked_sub(first_helper())? as usize).cloned()
+}
+
+/// Returns true for a base type of an extension, but not for its array.
+pub fn is_base_type(row: &Type) -> bool {
+    matches!(row.kind, TypeKind::Base) && row.element == 0 && oids::object_of(row.oid).is_some()
+}
+
+/// Returns the symbol, the name of the listed function and the right type of each operator of a base type.
+fn signatures(row: &Type) -> Vec<(&'static str, String, u32)> {
+    let count = match row.name.as_str() {
+        "lquery" | "ltxtquery" | "box2d" | "box3d" | "spheroid" => 0,
+        "hstore" => 2,
+        _ => COMPARISONS.len(),
+    };
+    let mut all =
+        Vec::from_iter(COMPARISONS[..count].iter().map(|(name, end)| (*name, format!("{}_{end}", row.name), row.oid)));
+    if row.category == b'S' {
+        for (names, right) in [(&PATTERN_COMPARISONS[..], row.oid), (&MATCHES[..], row.oid), (&MATCHES[..], oid::TEXT)]
+        {
+            all.extend(names.iter().map(|(name, function)| (*name, (*function).to_owned(), right)));
+        }
+    }
+    all
+}
+
+fn text_operator(name: &str) -> Option<Arc<Operator>> {
+    builtin::operator_for(PG_CATALOG, name, oid::TEXT, oid::TEXT)
+}
+
+/// Returns the operators of a base type. They are in its schema and in the range of its oids.
+pub fn operators(row: &Type) -> Vec<Operator> {
+    let all = (row.oid + FIRST_OPERATOR..).zip(signatures(row));
+    let all = Vec::from_iter(all.filter_map(|(oid, (name, _, right))| Some((oid, text_operator(name)?, right))));
+    let operator = |(oid, like, right): &(u32, Arc<Operator>, u32)| {
+        let partner = |wanted: u32| {
+            all.iter().find(|other| (other.1.oid, other.2) == (wanted, *right)).map_or(0, |other| other.0)
+        };
+        let (commutator, negator) = (partner(like.commutator), partner(like.negator));
+        Operator {
+            oid: *oid,
+            namespace: row.namespace,
+            left: row.oid,
+            right: *right,
+            commutator,
+            negator,
+            ..Operator::clone(like)
+        }
+    };
+    all.iter().map(operator).collect()
+}
+
+/// Returns the base type that an operator comes with, and the operator's position among that type's.
+fn owner(catalog: &(impl Catalog + ?Sized), operator: u32) -> Option<(Arc<Type>, usize)> {
+    let row = catalog.type_of(oids::oid_of_relation(oids::object_of(operator)?) + 1).filter(|row| is_base_type(row))?;
+    let position = operator.checked_sub(row.oid + FIRST_OPERATOR)?;
+    Some((row, position as usize))
+}
+
+/// Returns the memberships of a base type's operator, which are those of the operator of `text` with its name.
+pub(super) fn memberships(catalog: &(impl Catalog + ?Sized), operator: u32) -> Vec<FamilyOperator> {
+    let like = owner(catalog, operator).and_then(|_| text_operator(&catalog.operator(operator)?.name));
+    like.iter().flat_map(|like| builtin::memberships(like.oid)).map(|row| FamilyOperator { operator, ..*row }).collect()
+}
+
+/// Returns the function that `pg_operator` lists for an operator. An extension from release 0.1 lacks its own.
+pub fn listed_function(catalog: &dyn Catalog, operator: &Operator) -> u32 {
+    let own = owner(catalog, operator.oid).and_then(|(row, position)| {
+        let candidates = catalog.functions_named(row.namespace, &signatures(&row).get(position)?.1);
+        Some(candidates.iter().find(|function| function.input_types == [operator.left, operator.right])?.oid)
+    });
+    own.unwrap_or(operator.function)
+}
+
+/// Returns the support functions that `pg_type` lists for a base type.
+pub fn listed_type_functions(catalog: &dyn Catalog, row: &Type) -> TypeFunctions {
+    let find = |suffix: &str, fallback: u32| {
+        let names = [format!("{}_{suffix}", row.name), format!("{}{suffix}", row.name)];
+        names.iter().find_map(|name| catalog.functions_named(row.namespace, name).pop()).map_or(fallback, |own| own.oid)
+    };
+    let TypeFunctions { input, output, receive, send, .. } = row.functions;
+    let (input, output, receive, send) =
+        (find("in", input), find("out", output), find("recv", receive), find("send", send));
+    TypeFunctions { input, output, receive, send, ..row.functions }
+}
+
+/// Returns the cast between two types of which one is a base type of an extension, and the name of its function.
+fn named_cast(source: &Type, target: &Type) -> Option<(Cast, &'static str)> {
+    let is_eligible =
+        |row: &Type| is_base_type(row) || row.namespace == PG_CATALOG && oids::object_of(row.oid).is_none();
+    let owner = [source, target]
+        .into_iter()
+        .find(|row| is_base_type(row))
+        .filter(|_| is_eligible(source) && is_eligible(target))?;
+    let own = CASTS.iter().filter(|(from, to, ..)| *from == owner.name || *to == owner.name);
+    let (oid, (.., context, function)) =
+        (owner.oid + FIRST_CAST..).zip(own).find(|(_, cast)| (cast.0, cast.1) == (&source.name, &target.name))?;
+    let context = match context {
+        b'i' => CoercionContext::Implicit,
+        b'a' => CoercionContext::Assignment,
+        _ => CoercionContext::Explicit,
+    };
+    let method = if function.is_empty() { CastMethod::Binary } else { CastMethod::InOut };
+    Some((Cast { oid, source: source.oid, target: target.oid, context, method }, function))
+}
+
+/// Looks up the cast between two different types of which one is a base type of an extension.
+pub(super) fn cast(catalog: &(impl Catalog + ?Sized), source: u32, target: u32) -> Option<Cast> {
+    oids::object_of(source.max(target)).filter(|_| source != target)?;
+    named_cast(&*catalog.type_of(source)?, &*catalog.type_of(target)?).map(|(cast, _)| cast)
+}
+
+/// Returns the casts that `pg_cast` lists with a base type: those from it, and those from built-in types to it.
+pub fn listed_casts(catalog: &dyn Catalog, row: &Type) -> Vec<Cast> {
+    let listed = |(from, to, ..): &(&str, &str, u8, &str)| {
+        let find =
+            |name: &str| builtin::type_named(PG_CATALOG, name).or_else(|| catalog.type_named(row.namespace, name));
+        let (source, target) = (find(from)?, find(to)?);
+        let (cast, name) =
+            named_cast(&source, &target).filter(|(cast, _)| oids::object_of(cast.oid) == oids::object_of(row.oid))?;
+        let is_own = |function: &Arc<Function>| {
+            function.input_types.first() == Some(&source.oid) && function.input_types.len() != 2
+        };
+        let function = catalog.functions_named(row.namespace, name).into_iter().find(is_own);
+        Some(Cast { method: function.map_or(cast.method, |function| CastMethod::Function(function.oid)), ..cast })
+    };
+    CASTS.iter().filter(|(from, to, ..)| *from == row.name || *to == row.name).filter_map(listed).collect()
+}

@@ -1,0 +1,193 @@
+//! Fast paths for the common cases of common functions, working on borrowed values.
+//!
+//! A fast path returns `None` for NULL, for any error and for any case that it does not handle. The function's kernel
+//! (its general implementation in the rupg library) then runs instead.
+
+pub(crate) mod decimal;
+pub(super) mod jsonb;
+mod regex_match;
+
+use std::cmp::Ordering;
+
+use rupg_pgcatalog::builtin::{self, ProcRow};
+use rupg_types::{
+    ArrayDim, Numeric, Value,
+    oid::{self, FLOAT4, FLOAT8, INT2, INT4, INT8, NAME, NUMERIC, TEXT},
+};
+
+use self::decimal::Decimal;
+
+/// A fast implementation of a function. The last parameter of `Unary` and `Binary` is the result type's oid.
+#[derive(Clone, Copy)]
+pub(crate) enum FastPath {
+    /// A comparison operator. Holds the operator's result for each outcome of [`compare`]: less, equal and greater.
+    Comparison([bool; 3]),
+    Unary(fn(&Value, u32) -> Option<Value>),
+    Binary(fn(&Value, &Value, u32) -> Option<Value>),
+}
+
+/// The fast path of a built-in function.
+pub(super) fn for_builtin(function: &ProcRow) -> Option<FastPath> {
+    let operator = builtin::operators().iter().find(|row| row.code == function.oid);
+    operator.and_then(|row| for_operator(row.name, row.left, row.right)).or_else(|| for_function(function))
+}
+
+fn for_operator(name: &str, left: u32, right: u32) -> Option<FastPath> {
+    if (is_comparable(left) && is_comparable(right)) || (left == oid::ANYENUM && matches!(name, "=" | "<>")) {
+        let accepts = ['<', '=', '>'].map(|sign| name.contains(sign));
+        if matches!(name, "=" | "<>" | "<" | "<=" | ">" | ">=") {
+            return Some(FastPath::Comparison(accepts));
+        }
+    }
+    let widen = |type_oid| if matches!(type_oid, INT2 | INT4) { INT8 } else { type_oid };
+    Some(FastPath::Binary(match (widen(left), name, widen(right)) {
+        (INT8, "+", INT8) => |a, b, to| integer_value(a.as_i64()?.checked_add(b.as_i64()?)?, to),
+        (INT8, "-", INT8) => |a, b, to| integer_value(a.as_i64()?.checked_sub(b.as_i64()?)?, to),
+        (INT8, "*", INT8) => |a, b, to| integer_value(a.as_i64()?.checked_mul(b.as_i64()?)?, to),
+        (INT8, "/", INT8) => |a, b, to| integer_value(a.as_i64()?.checked_div(b.as_i64()?)?, to),
+        (INT8, "%", INT8) => |a, b, to| integer_value(a.as_i64()?.checked_rem(b.as_i64()?)?, to),
+        (FLOAT8, "+", FLOAT8) => |a, b, _| normal_float(as_float(a)? + as_float(b)?),
+        (FLOAT8, "-", FLOAT8) => |a, b, _| normal_float(as_float(a)? - as_float(b)?),
+        (FLOAT8, "*", FLOAT8) => |a, b, _| normal_float(as_float(a)? * as_float(b)?),
+        (FLOAT8, "/", FLOAT8) => |a, b, _| normal_float(as_float(a)? / as_float(b)?),
+        (NUMERIC, "+", NUMERIC) => |a, b, _| Some(Decimal::of(a)?.checked_add(Decimal::of(b)?)?.into()),
+        (NUMERIC, "-", NUMERIC) => |a, b, _| Some(Decimal::of(a)?.checked_sub(Decimal::of(b)?)?.into()),
+        (NUMERIC, "*", NUMERIC) => |a, b, _| Some(Decimal::of(a)?.checked_mul(Decimal::of(b)?)?.into()),
+        (TEXT, "||", TEXT) => |a, b, _| concatenate(a.as_str()?, b.as_str()?),
+        (TEXT | NAME, "~~", TEXT) => |a, b, _| Some(Value::Bool(like(a.as_str()?, b.as_str()?)?)),
+        (TEXT | NAME, "!~~", TEXT) => |a, b, _| Some(Value::Bool(!like(a.as_str()?, b.as_str()?)?)),
+        (TEXT, "~~*", TEXT) => |a, b, _| Some(Value::Bool(ilike(a, b)?)),
+        (TEXT, "!~~*", TEXT) => |a, b, _| Some(Value::Bool(!ilike(a, b)?)),
+        (TEXT, "~", TEXT) => |a, b, _| Some(Value::Bool(regex_match::is_match(a.as_str()?, b.as_str()?, false)?)),
+        (TEXT, "!~", TEXT) => |a, b, _| Some(Value::Bool(!regex_match::is_match(a.as_str()?, b.as_str()?, false)?)),
+        (TEXT, "~*", TEXT) => |a, b, _| Some(Value::Bool(regex_match::is_match(a.as_str()?, b.as_str()?, true)?)),
+        (TEXT, "!~*", TEXT) => |a, b, _| Some(Value::Bool(!regex_match::is_match(a.as_str()?, b.as_str()?, true)?)),
+        (oid::JSONB, "->", TEXT) => |a, b, _| jsonb::object_field(a.as_str()?, b.as_str()?),
+        (oid::JSONB, "->>", TEXT) => |a, b, _| jsonb::object_field_text(a.as_str()?, b.as_str()?),
+        (oid::JSONB, "@>", oid::JSONB) => |a, b, _| jsonb::contains(a.as_str()?, b.as_str()?).map(Value::Bool),
+        _ => return None,
+    }))
+}
+
+fn for_function(function: &ProcRow) -> Option<FastPath> {
+    for_array_bound(function).or_else(|| for_unary_function(function))
+}
+
+/// The functions that return a bound of an array. Their kernels would get a copy of the array, which makes a loop like
+/// `WHILE n <= array_length(a, 1)` quadratic.
+fn for_array_bound(function: &ProcRow) -> Option<FastPath> {
+    fn bound(array: &Value, number: &Value, bound_of: fn(&ArrayDim) -> i32) -> Option<Value> {
+        let Value::Array(array) = array else { return None };
+        array.dims.get(usize::try_from(number.as_i64()? - 1).ok()?).map(|dimension| Value::Int4(bound_of(dimension)))
+    }
+    Some(FastPath::Binary(match function.name {
+        "array_length" => |a, b, _| bound(a, b, |dimension| dimension.len),
+        "array_lower" => |a, b, _| bound(a, b, |dimension| dimension.lower),
+        "array_upper" => |a, b, _| bound(a, b, |dimension| dimension.lower + (dimension.len - 1)),
+        _ => return None,
+    }))
+}
+
+fn for_unary_function(function: &ProcRow) -> Option<FastPath> {
+    Some(FastPath::Unary(match (function.name, function.argtypes) {
+        ("int2" | "int4" | "int8", [INT2 | INT4 | INT8]) => |a, to| integer_value(a.as_i64()?, to),
+        ("numeric", [INT2 | INT4 | INT8]) => |a, _| Some(Decimal::of(a)?.into()),
+        ("float8", [INT2 | INT4 | INT8 | NUMERIC]) => |a, _| Decimal::of(a)?.to_f64().map(Value::Float8),
+        // FlareDB reuses the function `int4in` for casts from text to any numeric type, so the result type decides the
+        // width.
+        ("int4in", _) => |a, to| integer_value(a.as_str()?.parse().ok()?, to),
+        ("lower", [TEXT]) => |a, _| Some(Value::Text(as_ascii(a)?.to_ascii_lowercase())),
+        ("upper", [TEXT]) => |a, _| Some(Value::Text(as_ascii(a)?.to_ascii_uppercase())),
+        _ => return None,
+    }))
+}
+
+/// Returns true if [`compare`] implements the default order of this type.
+pub fn is_comparable(type_oid: u32) -> bool {
+    use rupg_types::oid::{BOOL, BYTEA, CHAR, DATE, OID, TIME, TIMESTAMP, TIMESTAMPTZ, UUID};
+    matches!(type_oid, INT2 | INT4 | INT8 | FLOAT4 | FLOAT8 | NUMERIC | TEXT | NAME | BOOL | CHAR | OID | BYTEA | UUID)
+        || matches!(type_oid, DATE | TIME | TIMESTAMP | TIMESTAMPTZ)
+}
+
+/// Compares two values whose types pass [`is_comparable`]. Returns `None` if either is NULL, or for a date compared
+/// with a timestamp.
+#[inline]
+pub fn compare(left: &Value, right: &Value) -> Option<Ordering> {
+    Some(match (left, right) {
+        (Value::Int2(_) | Value::Int4(_) | Value::Int8(_), _) => left.as_i64()?.cmp(&right.as_i64()?),
+        (Value::Text(a), Value::Text(b)) => a.cmp(b),
+        (Value::Numeric(a), Value::Numeric(b)) => compare_numerics(a, b),
+        (Value::TimestampTz(a), Value::TimestampTz(b))
+        | (Value::Timestamp(a), Value::Timestamp(b))
+        | (Value::Time(a), Value::Time(b)) => a.cmp(b),
+        (Value::Date(a), Value::Date(b)) => a.cmp(b),
+        (Value::Oid(a), Value::Oid(b)) => a.cmp(b),
+        (Value::Bool(a), Value::Bool(b)) => a.cmp(b),
+        (Value::Char(a), Value::Char(b)) => a.cmp(b),
+        (Value::Uuid(a), Value::Uuid(b)) => a.cmp(b),
+        (Value::Bytea(a), Value::Bytea(b)) => a.cmp(b),
+        _ => {
+            let (a, b) = (as_float(left)?, as_float(right)?);
+            a.partial_cmp(&b).unwrap_or_else(|| a.is_nan().cmp(&b.is_nan()))
+        }
+    })
+}
+
+fn compare_numerics(left: &Numeric, right: &Numeric) -> Ordering {
+    fn magnitude(number: &Numeric) -> (bool, i16, &[i16]) {
+        (!number.digits().is_empty(), number.weight(), number.digits())
+    }
+    match [left.sign(), right.sign()] == [rupg_types::NumericSign::Positive; 2] {
+        true => magnitude(left).cmp(&magnitude(right)),
+        false => left.compare(right),
+    }
+}
+
+#[inline]
+pub(crate) fn as_float(value: &Value) -> Option<f64> {
+    match value {
+        Value::Float8(number) => Some(*number),
+        Value::Float4(number) => Some(f64::from(*number)),
+        _ => None,
+    }
+}
+
+/// Builds an integer of the type `type_oid`. Returns `None` if the number does not fit.
+#[inline]
+pub fn integer_value(number: i64, type_oid: u32) -> Option<Value> {
+    match type_oid {
+        INT8 => Some(Value::Int8(number)),
+        INT4 => number.try_into().ok().map(Value::Int4),
+        INT2 => number.try_into().ok().map(Value::Int2),
+        _ => None,
+    }
+}
+
+/// Returns the result of a float operation, or `None` if it is zero, subnormal, infinite or NaN. The rupg library's
+/// general implementation then takes over, and reports any underflow or overflow.
+fn normal_float(number: f64) -> Option<Value> {
+    number.is_normal().then_some(Value::Float8(number))
+}
+
+fn as_ascii(value: &Value) -> Option<&str> {
+    value.as_str().filter(|text| text.is_ascii())
+}
+
+fn concatenate(left: &str, right: &str) -> Option<Value> {
+    (left.len() + right.len() < super::LARGE_VALUE_BYTES).then(|| Value::Text([left, right].concat()))
+}
+
+fn ilike(text: &Value, pattern: &Value) -> Option<bool> {
+    like(&as_ascii(text)?.to_ascii_lowercase(), &as_ascii(pattern)?.to_ascii_lowercase())
+}
+
+/// LIKE, for patterns whose only special character is `%`.
+fn like(text: &str, pattern: &str) -> Option<bool> {
+    if pattern.bytes().any(|byte| matches!(byte, b'_' | b'\\')) {
+        return None;
+    }
+    let mut parts = pattern.split('%');
+    let (Some(prefix), Some(suffix)) = (parts.next(), parts.next_back()) else { return Some(text == pattern) };
+    let middle = text.strip_prefix(prefix).and_then(|rest| rest.strip_suffix(suffix));
+    Some(middle.and_then(|middle| parts.try_fold(middle, |rest, part| Some(rest.split_once(part)?.1))).is_some())
+}

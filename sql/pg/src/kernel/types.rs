@@ -1,0 +1,236 @@
+//! The user-defined types that kernels know on a thread.
+//!
+//! rupg keeps them in a thread-local list, which it searches linearly, and it never frees a type that it has seen. So a
+//! type is registered only when a statement computes with it, and a long list is started anew between statements.
+//! Kernels check no constraints of domains, and take an extension's base type for a domain over `text`.
+
+use std::{
+    cell::{Cell, RefCell},
+    collections::{BTreeMap, BTreeSet},
+    marker::PhantomData,
+    sync::Arc,
+};
+
+use rupg_pgcatalog::builtin::{
+    self, NewDomainRows, SessionDomain, SessionEnum, SessionRange, SessionRowType, SessionType,
+};
+use rupg_types::{Value, oid};
+
+use super::FIRST_OTHER_TYPE;
+use crate::{
+    catalog::{self, Relation, Type, TypeKind},
+    node::{Query, visit_all},
+};
+
+/// The number of types at which the list is started anew between statements.
+const IDLE_LIMIT: usize = 48;
+/// The number of types at which the list is started anew within a statement, such as a procedure that makes tables.
+const RUNNING_LIMIT: usize = 1024;
+
+#[derive(Default)]
+struct Registry {
+    /// The generation of the catalog under which the types in `checked` were found to be current.
+    generation: u64,
+    checked: BTreeSet<u32>,
+    /// The registered types, each after those that it is made of.
+    entries: Vec<(u32, SessionType)>,
+    /// The fields of the registered composite types, by the oid of their relation.
+    relations: BTreeMap<u32, Arc<Relation>>,
+    /// A number that changes whenever `relations` does.
+    version: u64,
+    is_changed: bool,
+}
+
+thread_local! {
+    static REGISTRY: RefCell<Registry> = RefCell::default();
+    static RUNNING_STATEMENTS: Cell<usize> = const { Cell::new(0) };
+}
+
+/// Marks a running statement, whose types stay registered for as long as this value lives.
+pub(crate) struct RetainTypesGuard(PhantomData<*const ()>);
+
+impl RetainTypesGuard {
+    pub(crate) fn new() -> Self {
+        if RUNNING_STATEMENTS.replace(RUNNING_STATEMENTS.get() + 1) == 0 {
+            REGISTRY.with_borrow_mut(|registry| {
+                registry.forget_unchecked();
+                registry.trim(IDLE_LIMIT);
+            });
+        }
+        RetainTypesGuard(PhantomData)
+    }
+}
+
+impl Drop for RetainTypesGuard {
+    fn drop(&mut self) {
+        RUNNING_STATEMENTS.set(RUNNING_STATEMENTS.get() - 1);
+    }
+}
+
+impl Registry {
+    fn trim(&mut self, limit: usize) {
+        if self.entries.len() > limit {
+            *self = Registry { version: self.version + 1, ..Registry::default() };
+        }
+    }
+
+    /// Removes the types that were not used since the catalog last changed, such as those of dropped temporary tables.
+    /// Whenever the list changes, rupg searches all types that it has ever seen for each entry.
+    fn forget_unchecked(&mut self) {
+        if self.entries.extract_if(.., |(type_oid, _)| !self.checked.contains(type_oid)).count() > 0 {
+            let is_of = |entry: &SessionType, oid: u32| matches!(entry, SessionType::Row(row) if row.relation == oid);
+            self.relations.retain(|oid, _| self.entries.iter().any(|(_, entry)| is_of(entry, *oid)));
+            self.version += 1;
+        }
+    }
+
+    fn put(&mut self, type_oid: u32, entry: SessionType) {
+        match self.entries.iter_mut().find(|(other, _)| *other == type_oid) {
+            Some((_, present)) if *present == entry => return,
+            Some((_, present)) => *present = entry,
+            None => self.entries.push((type_oid, entry)),
+        }
+        self.is_changed = true;
+    }
+
+    fn put_fields(&mut self, relation: Arc<Relation>) {
+        let previous = self.relations.insert(relation.oid, Arc::clone(&relation));
+        self.version += u64::from(previous.is_none_or(|previous| !Arc::ptr_eq(&previous, &relation)));
+    }
+}
+
+/// Makes a type of the [current catalog](catalog::current), and all that it is made of, known to this thread's kernels.
+/// Does nothing for a built-in or unknown type.
+#[inline]
+pub fn register_type(type_oid: u32) {
+    if type_oid >= FIRST_OTHER_TYPE {
+        register_user_type(type_oid);
+    }
+}
+
+fn register_user_type(type_oid: u32) {
+    let generation = catalog::current().generation();
+    let is_known = REGISTRY.with_borrow_mut(|registry| {
+        if std::mem::replace(&mut registry.generation, generation) != generation {
+            registry.checked.clear();
+        }
+        let is_known = registry.checked.contains(&type_oid);
+        if !is_known {
+            registry.trim(RUNNING_LIMIT);
+        }
+        is_known
+    });
+    if is_known {
+        return;
+    }
+    add_with_parts(type_oid);
+    REGISTRY.with_borrow_mut(|registry| {
+        if std::mem::take(&mut registry.is_changed) {
+            builtin::use_session_types(registry.entries.iter().map(|(_, entry)| entry.clone()).collect());
+        }
+    });
+}
+
+/// Adds a type after its parts. The registry is not borrowed during look-ups, which may analyse a view.
+fn add_with_parts(type_oid: u32) {
+    let Some(row) = Some(type_oid).filter(|oid| *oid >= FIRST_OTHER_TYPE).and_then(catalog::type_of) else { return };
+    if !REGISTRY.with_borrow_mut(|registry| registry.checked.insert(type_oid)) {
+        return;
+    }
+    match &row.kind {
+        TypeKind::Base => add_with_parts(row.element),
+        TypeKind::Domain(domain) => add_with_parts(domain.base),
+        TypeKind::Range(range) => add_with_parts(range.subtype),
+        TypeKind::Multirange(range) => add_with_parts(*range),
+        TypeKind::Composite(relation) if let Some(relation) = catalog::relation(*relation) => {
+            relation.columns.iter().for_each(|field| add_with_parts(field.ty));
+            REGISTRY.with_borrow_mut(|registry| registry.put_fields(relation));
+        }
+        _ => {}
+    }
+    if let Some(entry) = entry_of(&row) {
+        REGISTRY.with_borrow_mut(|registry| registry.put(type_oid, entry));
+    }
+}
+
+/// Describes a type to the kernels. Returns `None` for an array or a multirange, which come with their element or range.
+fn entry_of(row: &Type) -> Option<SessionType> {
+    let (oid, name, namespace, array) = (row.oid, row.name.clone(), row.namespace, row.array);
+    let array_name = format!("_{name}");
+    let domain = |base, typmod| {
+        let (name, array_name, collation) = (name.clone(), array_name.clone(), row.collation);
+        let rows = NewDomainRows { oid, name, array, array_name, namespace, base, typmod, collation };
+        SessionType::Domain(SessionDomain { rows, not_null: false, checks: Vec::new() })
+    };
+    Some(match &row.kind {
+        TypeKind::Base if !row.is_array() => domain(oid::TEXT, -1),
+        TypeKind::Domain(properties) => domain(properties.base, properties.typmod),
+        TypeKind::Composite(relation) => {
+            SessionType::Row(SessionRowType { oid, name, array, array_name, namespace, relation: *relation })
+        }
+        TypeKind::Enum(labels) => {
+            let labels = labels.iter().map(|label| (label.oid, label.label.clone())).collect();
+            SessionType::Enum(SessionEnum { oid, name, array, array_name, namespace, labels, uncommitted: Vec::new() })
+        }
+        TypeKind::Range(range) => {
+            let multirange = catalog::type_of(range.multirange)?;
+            SessionType::Range(SessionRange {
+                oid,
+                name,
+                array,
+                array_name,
+                namespace,
+                subtype: range.subtype,
+                collation: range.collation,
+                align: row.layout.align,
+                multirange: multirange.oid,
+                multirange_name: multirange.name.clone(),
+                multirange_namespace: multirange.namespace,
+                multirange_array: multirange.array,
+                multirange_array_name: format!("_{}", multirange.name),
+                constructors: [0; 5],
+                cast: 0,
+            })
+        }
+        _ => return None,
+    })
+}
+
+/// Like [`register_type`] for the type of a value, and for the types of the fields of the anonymous rows in it.
+pub fn register_value(type_oid: u32, value: &Value) {
+    register_type(type_oid);
+    match value {
+        Value::Record(row) if type_oid < FIRST_OTHER_TYPE => {
+            row.types.iter().zip(&row.values).for_each(|(field_type, field)| register_value(*field_type, field));
+        }
+        Value::Array(array) if type_oid == oid::RECORD_ARRAY => {
+            array.values.iter().flatten().for_each(|item| register_value(oid::RECORD, item));
+        }
+        _ => {}
+    }
+}
+
+/// Returns the user-defined types of a query's expressions and of the columns of its relations.
+pub fn user_types(query: &Query) -> Arc<[u32]> {
+    let is_user_type = |type_oid: &u32| *type_oid >= FIRST_OTHER_TYPE;
+    let (mut types, mut of_exprs) = (Vec::new(), BTreeSet::new());
+    let mut add_columns = |query: &Query| {
+        let columns = query.relations.iter().flat_map(|relation| &relation.columns);
+        types.extend(columns.map(|column| column.ty).filter(is_user_type));
+    };
+    visit_all(query, &mut add_columns, &mut |expr| of_exprs.extend(Some(expr.ty).filter(is_user_type)));
+    types.extend(of_exprs);
+    types.sort_unstable();
+    types.dedup();
+    types.into_iter().collect()
+}
+
+/// Returns a number that changes whenever [`registered_relations`] does.
+pub(super) fn relations_version() -> u64 {
+    REGISTRY.with_borrow(|registry| registry.version)
+}
+
+/// Returns the relations that have the fields of the registered composite types.
+pub(super) fn registered_relations() -> Vec<Arc<Relation>> {
+    REGISTRY.with_borrow(|registry| registry.relations.values().cloned().collect())
+}

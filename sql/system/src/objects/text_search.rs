@@ -1,0 +1,44 @@
+//! The system tables about text search configurations, dictionaries and templates.
+
+use catalog::{CatalogSnapshot, error::SqlResult, name::PG_CATALOG, oids::OWNER, system_table::SystemTable};
+use pg::catalog::{CatalogRow, TextSearchConfiguration, TextSearchDictionary, TextSearchTemplate, builtin};
+
+use super::user_objects;
+use crate::row::row;
+
+/// Builds a table from the built-in and the user-defined objects of one kind.
+fn table<R: CatalogRow>(
+    snapshot: &CatalogSnapshot,
+    name: &str,
+    convert: impl Fn(&R) -> pg::Rows,
+) -> SqlResult<SystemTable> {
+    let (mut table, own) = (SystemTable::of(PG_CATALOG, name), user_objects::rows::<R>(snapshot)?);
+    table.extend(builtin::text_search().all::<R>().chain(&own).flat_map(|row| convert(row)).collect());
+    Ok(table)
+}
+
+pub fn configurations(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+    table(snapshot, "pg_ts_config", |own: &TextSearchConfiguration| {
+        vec![row![own.oid, &own.name, own.namespace, OWNER, own.parser]]
+    })
+}
+
+pub fn mappings(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+    table(snapshot, "pg_ts_config_map", |own: &TextSearchConfiguration| {
+        let entries =
+            own.mappings.iter().flat_map(|(token, list)| (1i32..).zip(list).map(move |entry| (*token, entry)));
+        entries.map(|(token, (number, dictionary))| row![own.oid, token, number, *dictionary]).collect()
+    })
+}
+
+pub fn dictionaries(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+    table(snapshot, "pg_ts_dict", |own: &TextSearchDictionary| {
+        vec![row![own.oid, &own.name, own.namespace, OWNER, own.template, own.options.as_ref()]]
+    })
+}
+
+pub fn templates(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
+    table(snapshot, "pg_ts_template", |own: &TextSearchTemplate| {
+        vec![row![own.oid, &own.name, own.namespace, own.init, own.lexize]]
+    })
+}

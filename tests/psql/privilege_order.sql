@@ -1,0 +1,26 @@
+-- Which relation an error names when privileges on several are lacking: views before tables, outer views first.
+CREATE ROLE order_owner;
+CREATE ROLE order_user;
+CREATE TABLE t (a int);
+CREATE VIEW inner_view WITH (security_invoker) AS SELECT a FROM t;
+CREATE VIEW outer_view AS SELECT a FROM inner_view;
+ALTER VIEW outer_view OWNER TO order_owner;
+SET ROLE order_user;
+SELECT * FROM outer_view;
+UPDATE outer_view SET a = a;
+SELECT * FROM t, outer_view;
+RESET ROLE;
+GRANT ALL ON outer_view TO order_user;
+SET ROLE order_user;
+SELECT * FROM outer_view;
+UPDATE outer_view SET a = a;
+MERGE INTO outer_view v USING (VALUES (1)) s (a) ON v.a = s.a WHEN MATCHED THEN DELETE;
+RESET ROLE;
+GRANT ALL ON inner_view TO order_owner;
+SET ROLE order_user;
+SELECT * FROM outer_view;
+UPDATE outer_view SET a = a;
+RESET ROLE;
+DROP VIEW outer_view, inner_view;
+DROP TABLE t;
+DROP ROLE order_owner, order_user;

@@ -1,0 +1,425 @@
+-- Privileges and row security behind functions, views, rules, inheritance and cached plans.
+\set VERBOSITY sqlstate
+\pset format unaligned
+\pset tuples_only on
+CREATE ROLE path_owner; CREATE ROLE path_user; CREATE ROLE path_other;
+GRANT ALL ON SCHEMA public TO PUBLIC;
+CREATE SCHEMA priv AUTHORIZATION path_owner;
+SET ROLE path_owner;
+-- Functions behind other syntax.
+CREATE TABLE secret (id int PRIMARY KEY, s text);
+INSERT INTO secret VALUES (1, 'x');
+CREATE FUNCTION no(int) RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT $1';
+CREATE FUNCTION noeq(int, text) RETURNS bool LANGUAGE sql IMMUTABLE AS 'SELECT true';
+CREATE FUNCTION noset() RETURNS SETOF int LANGUAGE sql STABLE AS 'SELECT 1';
+CREATE TYPE e AS ENUM ('a');
+CREATE FUNCTION toe(int) RETURNS e LANGUAGE sql IMMUTABLE AS $$SELECT 'a'::e$$;
+CREATE PROCEDURE nop(int) LANGUAGE sql AS 'SELECT 1';
+CREATE PROCEDURE yesp(int) LANGUAGE sql AS 'SELECT 1';
+CREATE AGGREGATE noag(int) (sfunc = int4pl, stype = int);
+REVOKE ALL ON ROUTINE no, noeq, noset, toe, nop, noag FROM PUBLIC;
+CREATE OPERATOR === (function = noeq, leftarg = int, rightarg = text);
+CREATE CAST (int AS e) WITH FUNCTION toe AS IMPLICIT;
+CREATE DOMAIN dom AS int CHECK (no(VALUE) > 0);
+CREATE DOMAIN domd AS int DEFAULT no(1);
+CREATE FUNCTION dflt(a int DEFAULT no(1)) RETURNS int LANGUAGE sql AS 'SELECT $1';
+CREATE FUNCTION wrap(int) RETURNS int LANGUAGE sql AS 'SELECT no($1)';
+CREATE FUNCTION wrapd(int) RETURNS int LANGUAGE sql SECURITY DEFINER AS 'SELECT no($1)';
+CREATE FUNCTION rd() RETURNS SETOF secret LANGUAGE sql STABLE AS 'SELECT * FROM secret';
+CREATE FUNCTION rda() RETURNS SETOF secret LANGUAGE sql STABLE BEGIN ATOMIC SELECT * FROM secret; END;
+CREATE FUNCTION rdd() RETURNS SETOF secret LANGUAGE sql STABLE SECURITY DEFINER AS 'SELECT * FROM secret';
+CREATE FUNCTION rds() RETURNS text LANGUAGE sql STABLE RETURN (SELECT s FROM secret);
+CREATE VIEW vf AS SELECT no(1);
+CREATE VIEW vrd AS SELECT * FROM rd();
+CREATE TABLE td (a int DEFAULT no(1), b domd, c e, d int);
+CREATE TABLE tc (a int CHECK (no(a) > 0));
+CREATE TABLE tg (a int, g int GENERATED ALWAYS AS (no(a)) STORED);
+CREATE TABLE tv (a int, g int GENERATED ALWAYS AS (a * 2) VIRTUAL);
+CREATE TABLE tdom (a dom, b int);
+CREATE TABLE ti (a int);
+CREATE INDEX ON ti (no(a));
+CREATE TABLE tp (a int);
+INSERT INTO tp VALUES (1);
+INSERT INTO tv VALUES (1), (2);
+ALTER TABLE tp ENABLE ROW LEVEL SECURITY;
+CREATE POLICY p ON tp USING (no(a) > 0);
+ALTER TABLE tv ENABLE ROW LEVEL SECURITY;
+CREATE POLICY p ON tv USING (g < 3);
+CREATE TABLE ser (id serial, i int GENERATED ALWAYS AS IDENTITY);
+GRANT ALL ON vf, vrd, td, tc, tg, tdom, ti, tp, ser TO PUBLIC;
+GRANT SELECT (g), UPDATE, INSERT ON tv TO PUBLIC;
+CREATE TABLE priv.t AS SELECT 1 a;
+CREATE FUNCTION priv.f() RETURNS int LANGUAGE sql RETURN 1;
+CREATE TYPE priv.ty AS (a int);
+CREATE OPERATOR priv.+ (function = int4pl, leftarg = int, rightarg = int);
+CREATE COLLATION priv.co FROM "C";
+CREATE SEQUENCE priv.sq;
+CREATE VIEW vpriv AS SELECT a OPERATOR(priv.+) priv.f() x, ROW(1)::priv.ty, 'a' COLLATE priv.co y FROM priv.t;
+CREATE FUNCTION fpriv() RETURNS int LANGUAGE sql AS 'SELECT priv.f()';
+CREATE FUNCTION fpriva() RETURNS int LANGUAGE sql RETURN priv.f();
+CREATE TABLE stored (a bigint DEFAULT nextval('priv.sq'), r regclass DEFAULT 'priv.t');
+GRANT ALL ON stored, priv.t, vpriv, priv.sq TO PUBLIC;
+REVOKE USAGE ON TYPE e FROM PUBLIC;
+SET ROLE path_user;
+SELECT no(1);
+SELECT no(1) WHERE false;
+SELECT 1 === 'a';
+SELECT 1 === ANY (ARRAY['a']);
+SELECT 1 === ANY (SELECT 'a'::text);
+SELECT 1::e;
+SELECT ARRAY[1]::e[];
+SELECT 1::dom;
+SELECT '1'::dom;
+SELECT '{1}'::dom[];
+SELECT dflt();
+SELECT dflt(2);
+SELECT wrap(1);
+SELECT wrapd(1);
+SELECT noag(1);
+SELECT noag(1) OVER ();
+SELECT * FROM noset();
+SELECT noset();
+SELECT 1 LIMIT no(1);
+SELECT count(*) OVER (ROWS no(1) PRECEDING);
+SELECT * FROM ti TABLESAMPLE SYSTEM (no(1));
+VALUES (no(1)), (2);
+CALL nop(1);
+CALL yesp(no(1));
+DO $$DECLARE x int := no(1); BEGIN END$$;
+DO $$DECLARE x e; BEGIN x := 1; END$$;
+DO $$DECLARE x dom; BEGIN x := 1; END$$;
+DO $$BEGIN IF (SELECT s FROM secret) = 'x' THEN NULL; END IF; END$$;
+PREPARE arg(int) AS SELECT $1;
+EXECUTE arg(no(1));
+SELECT * FROM rd();
+SELECT * FROM rda();
+SELECT * FROM rdd();
+SELECT rds();
+TABLE vf;
+TABLE vrd;
+INSERT INTO td (b) VALUES (1);
+INSERT INTO td (a) VALUES (1);
+INSERT INTO td (a, b, c) VALUES (1, 1, 1);
+INSERT INTO td (a, b) VALUES (1, 1);
+INSERT INTO td (a, b) VALUES (1, 1) RETURNING no(a);
+UPDATE td SET a = DEFAULT;
+MERGE INTO td USING (SELECT) s ON true WHEN MATCHED AND no(a) = 1 THEN DELETE;
+INSERT INTO tc VALUES (1);
+INSERT INTO tg VALUES (1);
+INSERT INTO tdom VALUES (1);
+INSERT INTO ti VALUES (1);
+TABLE tp;
+INSERT INTO tp VALUES (1);
+SELECT g FROM tv;
+SELECT a FROM tv;
+SELECT tableoid > 0 FROM tv;
+UPDATE tv SET a = 5;
+INSERT INTO tv VALUES (1) RETURNING g;
+INSERT INTO ser DEFAULT VALUES;
+INSERT INTO ser (id) VALUES (1) RETURNING *;
+TABLE priv.t;
+SELECT priv.f();
+SELECT NULL::priv.ty;
+SELECT 1 OPERATOR(priv.+) 1;
+SELECT 'a' COLLATE priv.co;
+SELECT 'priv.t'::regclass;
+SELECT nextval('priv.sq');
+SELECT nextval('priv.sq'::text);
+SELECT to_regclass('priv.t');
+SELECT 'priv.ty'::regtype;
+SELECT 'priv.f()'::regprocedure;
+SELECT 'public.secret'::regclass, to_regclass('public.secret');
+INSERT INTO stored DEFAULT VALUES RETURNING *;
+TABLE vpriv;
+SELECT fpriv();
+SELECT fpriva();
+CREATE TABLE mine (a e);
+CREATE TABLE mine AS SELECT 'a'::e;
+CREATE VIEW minev AS SELECT 'a'::e;
+CREATE TABLE mine2 AS TABLE secret;
+CREATE TABLE mine3 AS TABLE secret WITH NO DATA;
+CREATE MATERIALIZED VIEW mine4 AS TABLE secret;
+CREATE MATERIALIZED VIEW mine5 AS TABLE secret WITH NO DATA;
+REFRESH MATERIALIZED VIEW mine5;
+CREATE VIEW mine6 AS TABLE secret;
+TABLE mine6;
+DELETE FROM mine6;
+EXPLAIN TABLE secret;
+DECLARE c CURSOR WITH HOLD FOR TABLE secret;
+SELECT query_to_xml('TABLE secret', true, true, '');
+SELECT table_to_xml('secret', true, true, '');
+SELECT * FROM ts_stat('SELECT s::tsvector FROM secret');
+SELECT count(*) FROM pg_authid;
+SELECT count(*) FROM pg_shadow;
+SELECT count(*) FROM pg_statistic;
+CREATE VIEW mine7 AS SELECT rolname FROM pg_authid;
+SELECT count(*) FROM mine7;
+-- Rules.
+SET ROLE path_owner;
+CREATE TABLE log (id int, s text);
+CREATE TABLE r (id int PRIMARY KEY, s text);
+INSERT INTO r VALUES (1, 'one'), (2, 'hidden'), (3, 'three');
+ALTER TABLE r ENABLE ROW LEVEL SECURITY;
+CREATE POLICY p ON r USING (id <> 2);
+CREATE RULE u AS ON UPDATE TO r DO ALSO INSERT INTO log VALUES (old.id, old.s);
+CREATE RULE d AS ON DELETE TO r DO INSTEAD UPDATE log SET s = 'gone' WHERE id = old.id RETURNING log.*;
+CREATE VIEW rv AS TABLE secret;
+CREATE RULE i AS ON INSERT TO rv DO INSTEAD INSERT INTO log VALUES (new.*) RETURNING id, (SELECT s FROM secret);
+CREATE RULE u AS ON UPDATE TO rv DO INSTEAD INSERT INTO log SELECT 7, 'seven';
+CREATE RULE d AS ON DELETE TO rv DO INSTEAD NOTHING;
+CREATE TABLE nt (a int);
+CREATE RULE i AS ON INSERT TO nt DO INSTEAD NOTIFY nobody;
+CREATE RULE d AS ON DELETE TO nt DO INSTEAD SELECT s FROM secret;
+CREATE RULE u AS ON UPDATE TO nt DO INSTEAD SELECT 1 UNION SELECT id FROM secret;
+CREATE VIEW rvi WITH (security_invoker) AS TABLE secret;
+CREATE RULE i AS ON INSERT TO rvi DO INSTEAD INSERT INTO log VALUES (new.*);
+CREATE RULE d AS ON DELETE TO rvi DO INSTEAD INSERT INTO log VALUES (old.*);
+CREATE VIEW trv AS TABLE secret;
+CREATE FUNCTION trf() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN coalesce(new, old); END';
+CREATE TRIGGER t INSTEAD OF INSERT OR UPDATE OR DELETE ON trv FOR EACH ROW EXECUTE FUNCTION trf();
+GRANT ALL ON r, rvi TO path_user;
+GRANT INSERT ON rv TO path_user;
+GRANT UPDATE (s) ON trv TO path_user;
+SET ROLE path_user;
+UPDATE r SET s = 'new';
+DELETE FROM r WHERE id < 3 RETURNING *;
+INSERT INTO rv VALUES (5, 'five');
+INSERT INTO rv VALUES (5, 'five') RETURNING s;
+INSERT INTO rv VALUES (5, 'five') RETURNING (SELECT s FROM secret);
+INSERT INTO rv SELECT * FROM secret;
+INSERT INTO rv VALUES (6, (SELECT s FROM secret));
+WITH w AS (TABLE secret) INSERT INTO rv TABLE w;
+UPDATE rv SET s = 'a';
+DELETE FROM rv;
+INSERT INTO nt VALUES (1);
+DELETE FROM nt;
+UPDATE nt SET a = 1;
+INSERT INTO rvi VALUES (8, 'eight');
+DELETE FROM rvi;
+UPDATE trv SET s = 'a';
+UPDATE trv SET s = 'a' RETURNING old.s;
+UPDATE trv SET id = 1;
+DELETE FROM trv;
+MERGE INTO trv USING (SELECT) x ON true WHEN MATCHED THEN UPDATE SET s = 'a';
+CREATE TABLE own (id int, s text);
+CREATE RULE i AS ON INSERT TO own DO INSTEAD SELECT * FROM secret;
+CREATE RULE d AS ON DELETE TO own DO INSTEAD DELETE FROM secret;
+CREATE RULE u AS ON UPDATE TO own WHERE EXISTS (TABLE secret) DO INSTEAD NOTHING;
+INSERT INTO own VALUES (1);
+DELETE FROM own;
+UPDATE own SET id = 1;
+SET ROLE path_owner;
+SELECT * FROM log ORDER BY 1, 2;
+-- Inheritance, FORCE and row_security.
+CREATE TABLE par (id int, s text);
+CREATE TABLE kid (x int) INHERITS (par);
+INSERT INTO kid VALUES (1, 'a', 1), (2, 'b', 2);
+ALTER TABLE par ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY;
+CREATE POLICY p ON par USING (id = 1);
+CREATE VIEW vpar AS TABLE par;
+GRANT ALL ON par, vpar TO path_user;
+TABLE par;
+TABLE kid;
+SET ROLE path_user;
+TABLE vpar;
+TABLE kid;
+UPDATE par SET s = 'c' RETURNING *;
+UPDATE par SET id = 3;
+DELETE FROM vpar WHERE id = 2 RETURNING *;
+SELECT * FROM par TABLESAMPLE BERNOULLI (100);
+COPY par TO STDOUT;
+SET row_security = off;
+TABLE par;
+TABLE vpar;
+RESET row_security;
+-- A locking clause passes over the set operations of a view.
+SET ROLE path_owner;
+CREATE VIEW both_ids AS SELECT id FROM secret UNION ALL SELECT id FROM secret;
+CREATE VIEW joined AS SELECT id FROM secret JOIN (SELECT 1 AS id UNION SELECT id FROM secret) x USING (id);
+GRANT SELECT, UPDATE ON both_ids TO path_user;
+GRANT SELECT ON joined TO path_user;
+TABLE joined FOR UPDATE;
+SET ROLE path_user;
+TABLE both_ids FOR UPDATE;
+TABLE joined FOR UPDATE;
+-- Columns.
+SET ROLE path_owner;
+CREATE TABLE w (id int PRIMARY KEY, k int UNIQUE, sec text, a int[], j jsonb);
+INSERT INTO w VALUES (1, 1, 'sec', '{1}', '{}');
+GRANT INSERT (id, k), UPDATE (k, a, j), SELECT (k) ON w TO path_user;
+SET ROLE path_user;
+UPDATE w SET a[1] = 2, a[2] = 3;
+UPDATE w SET a = a[1:1];
+UPDATE w SET a = a;
+UPDATE w SET j['a'] = j['b'];
+UPDATE w SET j['a'] = '1';
+UPDATE w SET k = 2 WHERE id = 1;
+UPDATE w SET k = 1 WHERE k = 1 RETURNING id;
+UPDATE w SET k = 1 WHERE k = 1 RETURNING WITH (OLD AS o) o.sec;
+UPDATE w AS old SET k = 1 RETURNING old.sec;
+UPDATE w SET (k, sec) = (1, 'a');
+UPDATE w SET sec = DEFAULT;
+INSERT INTO w VALUES (5, 5, DEFAULT);
+INSERT INTO w VALUES (5, 5);
+INSERT INTO w VALUES (1, 9) ON CONFLICT (id) DO NOTHING;
+INSERT INTO w VALUES (1, 9) ON CONFLICT ON CONSTRAINT w_pkey DO NOTHING;
+INSERT INTO w VALUES (9, 1) ON CONFLICT (k) DO UPDATE SET k = length(excluded.sec);
+INSERT INTO w VALUES (9, 1) ON CONFLICT (k) DO UPDATE SET k = length(w.sec);
+INSERT INTO w VALUES (9, 1) ON CONFLICT (k) DO UPDATE SET sec = 'a';
+SELECT k FROM w ORDER BY sec;
+SELECT k FROM w WHERE id = 1;
+SELECT sec FROM w WHERE k = 1;
+SELECT k FROM w WHERE k = 1 FOR UPDATE;
+SELECT count(w) FROM w;
+SELECT w.to_json FROM w;
+SELECT xmin FROM w;
+SELECT k FROM (TABLE w) x;
+SELECT z FROM w x(y, z) ORDER BY 1;
+SELECT y FROM w x(y, z);
+SELECT j.k FROM (w CROSS JOIN (SELECT) x) j ORDER BY 1;
+SELECT j.sec FROM (w CROSS JOIN (SELECT) x) j;
+SELECT u FROM w JOIN (SELECT 1 k) x USING (k) AS u;
+SELECT 1 FROM w FULL JOIN (SELECT 1 id) x USING (id);
+SELECT (SELECT (SELECT max(w.sec))) FROM w;
+SELECT grouping(sec) FROM w GROUP BY ROLLUP (sec);
+SELECT 1 FROM w WINDOW x AS (ORDER BY sec);
+-- A field of a whole row needs all columns.
+SELECT (w).k FROM w;
+SELECT k(w) FROM w;
+SELECT (SELECT (w.*).k) FROM w;
+SELECT (z).k FROM (w CROSS JOIN (SELECT) x) z;
+SELECT (u).k FROM w JOIN (SELECT 1 k) x USING (k) AS u;
+UPDATE w SET k = 1 WHERE k = 1 RETURNING (old).k;
+-- COPY checks columns and privileges before the kind of a relation.
+SET ROLE path_owner;
+CREATE TABLE parted (a int, b int) PARTITION BY LIST (a);
+CREATE TABLE parted_rest PARTITION OF parted DEFAULT;
+INSERT INTO parted VALUES (1, 1);
+CREATE MATERIALIZED VIEW unfilled AS SELECT 1 a WITH NO DATA;
+GRANT SELECT (a) ON parted TO path_user;
+SET ROLE path_user;
+COPY parted TO STDOUT;
+COPY parted (a) TO STDOUT;
+COPY rv TO STDOUT;
+COPY rv (missing) TO STDOUT;
+COPY joined TO STDOUT;
+COPY ser_id_seq TO STDOUT;
+COPY unfilled TO STDOUT;
+SET ROLE path_owner;
+ALTER TABLE parted ENABLE ROW LEVEL SECURITY;
+CREATE POLICY p ON parted USING (true);
+COPY parted TO STDOUT;
+SET ROLE path_user;
+COPY parted TO STDOUT;
+COPY parted (a) TO STDOUT;
+-- The owner of an aggregate needs EXECUTE on its support functions, and the caller does not.
+SET ROLE path_owner;
+CREATE FUNCTION step(int, int) RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN $1 + $2; END';
+REVOKE ALL ON FUNCTION step FROM PUBLIC;
+CREATE AGGREGATE total(int) (sfunc = step, stype = int, initcond = 0, finalfunc = no);
+SET ROLE path_user;
+SELECT total(n) FROM generate_series(1, 3) n;
+SELECT total(2) OVER ();
+SELECT step(1, 2);
+RESET ROLE;
+ALTER FUNCTION step OWNER TO path_other;
+SELECT total(1);
+SET ROLE path_user;
+SELECT total(n) FROM generate_series(1, 3) n;
+-- Names in a schema without USAGE.
+SELECT '{priv.t}'::regclass[];
+SELECT '{int4,priv.ty}'::regtype[];
+SELECT '{public.secret}'::regclass[];
+SELECT 'priv.ty'::text::regtype;
+SELECT '{priv.t}'::text::regclass[];
+SELECT '{priv.t}'::text[]::regclass[];
+SELECT priv.missing();
+SELECT NULL::priv.missing;
+SELECT public.missing();
+-- Cached plans.
+SET ROLE path_owner;
+CREATE TABLE k (id int PRIMARY KEY, who text);
+INSERT INTO k VALUES (1, 'path_user'), (2, 'path_other');
+CREATE TABLE k2 (id int PRIMARY KEY, who text);
+INSERT INTO k2 TABLE k;
+CREATE VIEW kv AS TABLE k;
+CREATE VIEW kw AS TABLE k2;
+CREATE FUNCTION one() RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT 1';
+CREATE FUNCTION kp() RETURNS text LANGUAGE plpgsql AS 'BEGIN RETURN (SELECT array_agg(id ORDER BY id) FROM k); END';
+CREATE FUNCTION kq() RETURNS bigint LANGUAGE sql AS 'SELECT count(*) FROM k';
+CREATE FUNCTION ke() RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN one(); END';
+GRANT ALL ON k, kv, kw TO path_user, path_other;
+SET plan_cache_mode = force_generic_plan;
+PREPARE p1 AS SELECT id FROM k ORDER BY 1;
+PREPARE p2(int) AS SELECT id FROM k WHERE id = $1;
+PREPARE p3 AS SELECT id FROM kv ORDER BY 1;
+PREPARE p5 AS UPDATE kw SET who = who WHERE id = 2 RETURNING id;
+PREPARE p6 AS SELECT one() + id FROM kw WHERE id = 1;
+\set probe 'EXECUTE p1; EXECUTE p2(2); EXECUTE p3; EXECUTE p5; EXECUTE p6; SELECT kp(); SELECT kq(); SELECT ke();'
+\set probe :probe 'SELECT who FROM k WHERE id = 2; UPDATE k SET who = who WHERE id = 2 RETURNING id;'
+:probe
+SET ROLE path_user; :probe
+RESET ROLE; ALTER TABLE k ENABLE ROW LEVEL SECURITY; SET ROLE path_user; :probe
+RESET ROLE; CREATE POLICY p ON k USING (who = current_user); SET ROLE path_user; :probe
+SET ROLE path_other; :probe
+RESET ROLE; ALTER POLICY p ON k USING (id = one()); SET ROLE path_other; :probe
+RESET ROLE; CREATE OR REPLACE FUNCTION one() RETURNS int LANGUAGE sql IMMUTABLE AS 'SELECT 2'; SET ROLE path_other; :probe
+RESET ROLE; ALTER POLICY p ON k TO path_user; SET ROLE path_other; :probe
+RESET ROLE; GRANT path_user TO path_other; SET ROLE path_other; :probe
+RESET ROLE; REVOKE path_user FROM path_other; SET ROLE path_other; :probe
+RESET ROLE; ALTER ROLE path_other BYPASSRLS; SET ROLE path_other; :probe
+RESET ROLE; ALTER ROLE path_other NOBYPASSRLS; SET ROLE path_other; :probe
+RESET ROLE; ALTER TABLE k FORCE ROW LEVEL SECURITY; SET ROLE path_other; :probe
+RESET ROLE; ALTER VIEW kv OWNER TO path_user; ALTER VIEW kw OWNER TO path_user; SET ROLE path_other; :probe
+RESET ROLE; GRANT ALL ON k2 TO path_user; SET ROLE path_other; :probe
+RESET ROLE; ALTER VIEW kw SET (security_invoker); ALTER VIEW kv SET (security_invoker); SET ROLE path_other; :probe
+SET ROLE path_user; :probe
+SET row_security = off; :probe
+RESET row_security; :probe
+RESET ROLE; REVOKE ALL ON FUNCTION one FROM PUBLIC; SET ROLE path_user; :probe
+RESET ROLE; GRANT ALL ON FUNCTION one TO PUBLIC; SET ROLE path_user; :probe
+RESET ROLE; REVOKE ALL ON k, k2 FROM path_user; SET ROLE path_user; :probe
+BEGIN; RESET ROLE; GRANT ALL ON k, k2 TO path_user; SET ROLE path_user; :probe ROLLBACK; :probe
+RESET plan_cache_mode;
+-- Temporary objects do not capture the names of stored SQL.
+CREATE TEMP TABLE secret (id int, s text);
+CREATE TEMP TABLE log (id int, s text);
+INSERT INTO secret VALUES (9, 'temp');
+SELECT * FROM rda();
+SELECT rds();
+INSERT INTO rv VALUES (10, 'ten');
+TABLE log;
+DISCARD TEMP;
+-- Forms that must work in every clause.
+RESET ROLE;
+CREATE TABLE t (id int PRIMARY KEY, a int, b int, j jsonb, f smallint);
+INSERT INTO t VALUES (1, 1, 2, '{"k": 1}', 1), (2, 3, 5, '{}', 0);
+CREATE FUNCTION tobool(smallint) RETURNS bool LANGUAGE sql IMMUTABLE RETURN $1 <> 0;
+CREATE CAST (smallint AS bool) WITH FUNCTION tobool AS IMPLICIT;
+CREATE VIEW v6 AS SELECT id, a, b FROM t WHERE (a, b) IN ((1, 2), (3, 4)) WITH CHECK OPTION;
+TABLE v6;
+UPDATE v6 SET a = 3;
+UPDATE v6 SET a = 3, b = 4 RETURNING (old.a, old.b) NOT IN ((1, 2), (NULL, 4));
+CREATE VIEW v7 AS SELECT id, j, j['k'] AS k FROM t WHERE f;
+TABLE v7;
+UPDATE v7 SET j['x']['y'] = '1' RETURNING k, old.j['x'], new.j['x'];
+INSERT INTO t VALUES (1) ON CONFLICT (id) DO UPDATE SET j['a'] = '1', j['b'] = excluded.j['b'] RETURNING j;
+MERGE INTO t USING t s ON s.id = t.id AND s.f WHEN MATCHED AND t.f THEN UPDATE SET j['m'] = s.j['k'] RETURNING t.j;
+SELECT count(*) FILTER (WHERE f) FROM t;
+SELECT id, f IS TRUE, NOT f, CASE WHEN f THEN 1 END FROM t ORDER BY 1;
+SELECT f FROM t GROUP BY f HAVING f;
+INSERT INTO t VALUES (1, 0) ON CONFLICT (id) DO UPDATE SET f = 0 WHERE t.f RETURNING f;
+CREATE INDEX ON t ((j['k'])) WHERE f;
+ALTER TABLE t ADD CHECK (f OR (a, b) IN ((3, 4), (3, 5)));
+CREATE POLICY p ON t USING (f OR j['k'] = '1' AND (a, b) IN ((3, 4)));
+ALTER TABLE t ENABLE ROW LEVEL SECURITY;
+GRANT ALL ON t TO path_user;
+CREATE RULE r AS ON DELETE TO t WHERE old.f OR (old.a, old.b) IN ((3, 4), (0, 0)) DO INSTEAD SELECT old.j['k'];
+SET ROLE path_user;
+SELECT id FROM t;
+DELETE FROM t;
+RESET ROLE;
+SET client_min_messages = warning;
+REVOKE CREATE ON SCHEMA public FROM PUBLIC;
+DROP OWNED BY path_owner, path_user, path_other CASCADE;
+DROP ROLE path_owner, path_user, path_other;
