@@ -114,11 +114,14 @@ fn main() {
         }),
         step!("error codes", |c| {
             let twice = update(author::table).set(author::name.eq("Ada")).execute(c);
-            assert_eq!(refusal(twice), (DatabaseErrorKind::UniqueViolation, "author_name_key".into()));
+            assert_eq!(constraint_violation(twice), (DatabaseErrorKind::UniqueViolation, "author_name_key".into()));
             let orphan = update(book::table).set(book::author_id.eq(99)).execute(c);
-            assert_eq!(refusal(orphan), (DatabaseErrorKind::ForeignKeyViolation, "book_author_id_fkey".into()));
+            assert_eq!(
+                constraint_violation(orphan),
+                (DatabaseErrorKind::ForeignKeyViolation, "book_author_id_fkey".into())
+            );
             let written = c.build_transaction().read_only().deferrable().run(|c| delete(book::table).execute(c));
-            assert_eq!(refusal(written).0, DatabaseErrorKind::ReadOnlyTransaction);
+            assert_eq!(constraint_violation(written).0, DatabaseErrorKind::ReadOnlyTransaction);
         }),
         step!("alter a filled table", |c| {
             c.run_pending_migrations(MIGRATIONS)?;

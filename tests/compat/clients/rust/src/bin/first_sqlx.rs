@@ -94,9 +94,9 @@ fn main() {
             assert_eq!(c.fetch_all("SELECT * FROM book").await?.len(), 3);
         }),
         step!("error codes", |c| {
-            assert_eq!(code(&mut c, "UPDATE author SET name = 'Ada'").await, "23505");
-            assert_eq!(code(&mut c, "UPDATE author SET age = 0").await, "23514");
-            assert_eq!(code(&mut c, "UPDATE book SET author_id = 99").await, "23503");
+            assert_eq!(error_sqlstate(&mut c, "UPDATE author SET name = 'Ada'").await, "23505");
+            assert_eq!(error_sqlstate(&mut c, "UPDATE author SET age = 0").await, "23514");
+            assert_eq!(error_sqlstate(&mut c, "UPDATE book SET author_id = 99").await, "23503");
         }),
         step!("listen", |c| {
             let mut listener = PgListener::connect(&url()).await?;
@@ -117,7 +117,7 @@ fn main() {
         }),
         step!("revert migrations", |c| {
             migrator(2).undo(&mut c, 0).await?;
-            assert_eq!(code(&mut c, "SELECT * FROM book").await, "42P01");
+            assert_eq!(error_sqlstate(&mut c, "SELECT * FROM book").await, "42P01");
         }),
     ]);
 }
