@@ -201,14 +201,16 @@ pub trait StoreScan: Send + Sync + 'static {
     /// Builds a new columnar result from rows of `chunks`, which must be results of the same pushed-down scan. Each
     /// entry of `slices` selects a chunk by its index, and a range of its rows.
     fn splice(&self, chunks: &[ScanChunk], slices: &[(usize, Range<usize>)]) -> Result<ScanChunk, String>;
+    /// Returns the rows of `chunk` in the form in which they are cached: compressed, and without references to other
+    /// results.
+    fn compress(&self, chunk: &ScanChunk) -> Result<ScanChunk, String>;
     /// Returns the minimum and maximum of each column of `chunk`, a scan result built for `spec`. Columns may be left
     /// out.
     fn statistics(&self, chunk: &ScanChunk, spec: &Bytes) -> Result<Vec<proto::wire::Interval>, String>;
     /// Returns the memory used by a columnar scan result, in bytes.
     fn bytes(&self, chunk: &ScanChunk) -> usize;
-    /// Encodes a columnar scan result for the wire. May first run the query operators in `fragment`
-    /// (`ScanRequest.fragment`) on it.
-    fn encode(&self, chunk: &ScanChunk, fragment: &Bytes) -> Result<Bytes, String>;
+    /// Encodes a columnar scan result for the wire.
+    fn encode(&self, chunk: &ScanChunk) -> Result<Bytes, String>;
     /// Decodes a chunk from the wire.
     fn decode(&self, bytes: Bytes) -> Result<ScanChunk, String>;
 }

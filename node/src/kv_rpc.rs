@@ -64,17 +64,12 @@ impl KvRpc {
             Some(Asked::Speculation(request)) => request.reads.iter().flat_map(|reads| &reads.replica).for_each(count),
             _ => {}
         }
-        let fragment = match &request.body {
-            Some(Asked::Scan(scan)) => scan.fragment.clone(),
-            _ => Bytes::new(),
-        };
         let _permit = self.backpressure.admit(&*self.clock, &mut request).await;
         let (Reply { mut response, chunk }, round_trips) =
             critical_path::measure(0, pin!(self.service.call(request))).await;
         response.sequential_round_trips = round_trips as u32;
         if let (Some(chunk), Some(Body::Scan(page))) = (chunk, &mut response.body) {
-            let encoded =
-                self.scan.as_ref().ok_or("no scans here".to_string()).and_then(|s| s.encode(&chunk, &fragment));
+            let encoded = self.scan.as_ref().ok_or("no scans here".to_string()).and_then(|s| s.encode(&chunk));
             match encoded {
                 Ok(bytes) => page.chunk = bytes,
                 Err(e) => {

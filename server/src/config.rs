@@ -49,6 +49,9 @@ pub struct StartOptions {
     /// The HTTP address for the web console, /healthz, /readyz and /metrics [default: 127.0.0.1:8080]
     #[arg(long, value_name = "HOST:PORT")]
     pub http_listen: Option<String>,
+    /// The address for Arrow Flight SQL clients, with the logins and TLS of the SQL port [default: none]
+    #[arg(long, value_name = "HOST:PORT")]
+    pub flight_listen: Option<String>,
     /// The addresses of the nodes that initially form the cluster. Give every node the same list. A node that is not in
     /// the list joins that cluster.
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',')]
@@ -68,9 +71,6 @@ pub struct StartOptions {
     /// The maximum number of sessions; more are refused with SQLSTATE 53300 [default: 1000]
     #[arg(long, value_name = "N")]
     pub max_connections: Option<usize>,
-    /// The number of regions for user tables that a new cluster starts with [default: 3]
-    #[arg(long, value_name = "N")]
-    pub user_regions: Option<u32>,
     /// For testing upgrades: makes the node behave like a build that supports only these cluster versions.
     #[arg(long, value_name = "MIN-MAX", hide = true)]
     pub cluster_versions: Option<String>,
@@ -92,6 +92,9 @@ pub struct StartOptions {
 #[derive(Args, Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct PlacementOptions {
+    /// The number of regions for user tables that a new cluster starts with [default: 3]
+    #[arg(long, value_name = "N")]
+    pub user_regions: Option<u32>,
     /// This node's location, for spreading replicas. The keys are region, zone, rack and host; each is optional.
     #[arg(long, value_name = "KEY=VALUE,…", value_delimiter = ',')]
     pub labels: Option<Vec<String>>,
@@ -137,6 +140,7 @@ pub struct SqlTlsOptions {
 impl PlacementOptions {
     fn or_defaults(self, base: PlacementOptions) -> PlacementOptions {
         PlacementOptions {
+            user_regions: self.user_regions.or(base.user_regions),
             labels: self.labels.or(base.labels),
             down_after: self.down_after.or(base.down_after),
             split_size: self.split_size.or(base.split_size),
@@ -209,6 +213,8 @@ pub struct NodeSettings {
     pub sql_listen: SocketAddr,
     /// The address of the HTTP listener.
     pub http_listen: SocketAddr,
+    /// The address of the listener for Flight SQL clients, if there is one.
+    pub flight_listen: Option<SocketAddr>,
     /// The address at which other nodes reach this one.
     pub advertise: String,
     /// The addresses of the nodes that initially form the cluster.
@@ -246,7 +252,7 @@ pub struct Placement {
 
 impl Placement {
     fn from_options(options: PlacementOptions) -> anyhow::Result<Placement> {
-        let PlacementOptions { labels, down_after, split_size, gc_retention } = options;
+        let PlacementOptions { labels, down_after, split_size, gc_retention, .. } = options;
         let defaults = node::Rules::default();
         let known_labels = &defaults.spread_over;
         let mut by_name = BTreeMap::new();
@@ -291,13 +297,13 @@ impl StartOptions {
             listen: self.listen.or(base.listen),
             sql_listen: self.sql_listen.or(base.sql_listen),
             http_listen: self.http_listen.or(base.http_listen),
+            flight_listen: self.flight_listen.or(base.flight_listen),
             join: self.join.or(base.join),
             advertise: self.advertise.or(base.advertise),
             insecure: self.insecure.or(base.insecure),
             certs_dir: self.certs_dir.or(base.certs_dir),
             memory: self.memory.or(base.memory),
             max_connections: self.max_connections.or(base.max_connections),
-            user_regions: self.user_regions.or(base.user_regions),
             cluster_versions: self.cluster_versions.or(base.cluster_versions),
             placement: self.placement.or_defaults(base.placement),
             checks: self.checks.or_defaults(base.checks),
@@ -313,11 +319,14 @@ impl StartOptions {
         let listen = resolve("--listen", &listen_text)?;
         let sql_listen = resolve("--sql-listen", self.sql_listen.as_deref().unwrap_or("127.0.0.1:5433"))?;
         let http_listen = resolve("--http-listen", self.http_listen.as_deref().unwrap_or("127.0.0.1:8080"))?;
-        for (flag, address, has_tls) in [
+        let flight_listen = self.flight_listen.map(|text| resolve("--flight-listen", &text)).transpose()?;
+        let ports = [
             ("--listen", listen, security.node_tls.is_some()),
             ("--sql-listen", sql_listen, security.sql_tls_required),
             ("--http-listen", http_listen, security.node_tls.is_some()),
-        ] {
+        ];
+        let flight_port = flight_listen.map(|address| ("--flight-listen", address, security.sql_tls_required));
+        for (flag, address, has_tls) in ports.into_iter().chain(flight_port) {
             ensure!(
                 has_tls || security.insecure || address.ip().is_loopback(),
                 "{flag} {address} is reachable from other machines without TLS: name certificates with --certs-dir (see flaredb cert), or say --insecure"
@@ -334,7 +343,7 @@ impl StartOptions {
         let join = self.join.context("--join is missing: the founders' addresses (a lone node names its own)")?;
         join.iter().try_for_each(|address| check_address("--join", address))?;
         let (max_connections, user_regions) =
-            (self.max_connections.unwrap_or(MAX_CONNECTIONS), self.user_regions.unwrap_or(USER_REGIONS));
+            (self.max_connections.unwrap_or(MAX_CONNECTIONS), self.placement.user_regions.unwrap_or(USER_REGIONS));
         ensure!(max_connections > 0, "--max-connections must be 1 or more");
         ensure!((1..=1000).contains(&user_regions), "--user-regions must be between 1 and 1000");
         Ok(NodeSettings {
@@ -342,6 +351,7 @@ impl StartOptions {
             listen,
             sql_listen,
             http_listen,
+            flight_listen,
             advertise,
             join,
             max_connections,
@@ -415,6 +425,7 @@ mod tests {
             ("listen = '0.0.0.0:1'", "--insecure"),
             ("listen = '0.0.0.0:1'\ninsecure = true", "--advertise"),
             ("sql-listen = 'nowhere'", "--sql-listen"),
+            ("flight-listen = '0.0.0.0:1'", "without TLS"),
             ("advertise = ':1'", "--advertise"),
             ("certs-dir = 'c'\ninsecure = true", "exclude"),
             ("certs-dir = 'c'\nsql-tls-required = false\nsql-listen = '0.0.0.0:1'", "without TLS"),

@@ -16,7 +16,7 @@
 //!                                   process: opens, starts and drains all of it
 //! ```
 //!
-//! All I/O is here or in `platform`: sockets ([`pgwire`], [`rpc`], [`http`]), clocks and tasks ([`platform::clock`]),
+//! All I/O is here or in `platform`: sockets ([`pgwire`], [`flight`], [`rpc`], [`http`]), clocks and tasks ([`platform::clock`]),
 //! the data directory ([`storage`]), settings ([`config`]), signals and exit codes ([`cli`]). The crates
 //! below run unchanged in the simulator, which replaces these parts.
 //!
@@ -33,10 +33,12 @@ pub mod cli;
 pub mod config;
 pub mod console;
 pub mod diagnostics;
+pub mod flight;
 pub mod http;
 pub mod logging;
 pub mod memory;
 pub mod metrics;
+pub mod password;
 pub mod pgwire;
 pub mod preauth_limit;
 pub mod process;

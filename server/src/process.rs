@@ -93,6 +93,21 @@ struct Listeners {
     grpc: TcpListener,
     sql: TcpListener,
     http: TcpListener,
+    flight: Option<TcpListener>,
+}
+
+impl Listeners {
+    async fn bind(settings: &NodeSettings) -> anyhow::Result<Self> {
+        Ok(Listeners {
+            grpc: bind("--listen", settings.listen).await?,
+            sql: bind("--sql-listen", settings.sql_listen).await?,
+            http: bind("--http-listen", settings.http_listen).await?,
+            flight: match settings.flight_listen {
+                Some(address) => Some(bind("--flight-listen", address).await?),
+                None => None,
+            },
+        })
+    }
 }
 
 /// Returns how many of a node's sessions are reserved for superusers.
@@ -119,11 +134,7 @@ impl Server {
         });
         let data_dir = Arc::new(DataDir::open(&settings.data_dir, &settings.build)?);
         let engines = query_engines(&settings, &data_dir)?;
-        let ports = Listeners {
-            grpc: bind("--listen", settings.listen).await?,
-            sql: bind("--sql-listen", settings.sql_listen).await?,
-            http: bind("--http-listen", settings.http_listen).await?,
-        };
+        let ports = Listeners::bind(&settings).await?;
         let (tasks, routes) = (Tasks::default(), Arc::<Routes>::default());
         let channels = Arc::new(Channels::with_routes(tls.clone(), routes.clone()));
         let storage = Storage::open(data_dir.clone(), &settings)?;
@@ -171,7 +182,7 @@ impl Server {
     }
 
     fn serve(self: Arc<Self>, ports: Listeners) {
-        let Listeners { grpc, sql, http } = ports;
+        let Listeners { grpc, sql, http, flight } = ports;
         let services = Services {
             node: self.node.clone(),
             sql_listener: self.sql_listener.clone(),
@@ -179,13 +190,17 @@ impl Server {
             tasks: self.tasks.clone(),
             server: Arc::downgrade(&self),
         };
-        let (stopping, tls) = (self.stopping.subscribe(), self.tls.clone());
+        let (stopping, tls, engine) = (self.stopping.subscribe(), self.tls.clone(), self.query_engines.0.clone());
         self.tasks.run("gRPC port", async move {
-            if let Err(error) = server::serve(services, grpc, tls, stopping).await {
+            if let Err(error) = server::serve(services, engine, grpc, tls, stopping).await {
                 tracing::error!(%error, "the gRPC port is closed");
             }
         });
         self.tasks.run("SQL port", self.sql_listener.clone().serve(sql));
+        if let Some(flight) = flight {
+            let serving = crate::flight::serve(self.sql_listener.clone(), flight, self.tasks.clone());
+            self.tasks.run("Flight SQL port", serving);
+        }
         self.tasks.run("statement probe", self.sql_listener.clone().probe());
         console::start_recording(&self);
         self.tasks.run("log of lock waits", self.sql_listener.clone().log_lock_waits());
@@ -199,6 +214,7 @@ impl Server {
         if let Some(service) = self.node.kv_service() {
             service.serve_vectors(Arc::new(hnsw::Hnsw));
         }
+        self.join_query_workers();
         let gateway = Gateway::new(GatewayConfig {
             client: self.node.client(),
             pd: Arc::new(self.node.pd_client()),
@@ -257,6 +273,21 @@ impl Server {
         let _ = self.sql_listener.sql_node.set(sql_node);
         tracing::info!(sql = %self.settings.sql_listen, "SQL is served");
         Ok(())
+    }
+
+    /// Lets the columnar engine send tasks to the other nodes, and run theirs.
+    fn join_query_workers(&self) {
+        let channels = Channels::with_routes(self.tls.clone(), self.routes.clone());
+        let cleanup = self.query_engines.0.join(columnar::Cluster {
+            client: self.node.client(),
+            clock: Arc::new(SystemClock),
+            release: self.settings.build.release.clone(),
+            space: self.query_engines.1.clone(),
+            connect: Box::new(move |address| {
+                channels.open_for_exchanges(address).ok().map(columnar::ExchangeChannel::new)
+            }),
+        });
+        self.tasks.run("clean-up of query tasks", cleanup);
     }
 
     /// Prints how to set the first password, on standard output so that no log filter hides it.

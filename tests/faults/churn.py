@@ -67,6 +67,7 @@ class Bank:
                                 self.errors[f"{error.sqlstate}: {str(error).splitlines()[0]}"] += 1
                             if session.closed:
                                 break
+            self.stop.wait(0.1)
 
     def write(self, seat):
         chance = random.Random(seat)
@@ -134,6 +135,7 @@ class Changers:
         """Picks a change of idle regions. Returns (kind, region ids, ctl arguments), or None."""
         regions, _ = self.cluster.ask(0, "region", "list", "--table", TABLE)
         free = [r for r in regions or [] if r["id"] not in self.busy and r["leader_store"] and not any(" " in p for p in r["peers"])]
+        free = [r for r in free if len(r["peers"]) < len(self.stores)]
         if not free:
             return None
         kind = chance.choice(["move", "move", "transfer", "transfer", "border"])
@@ -166,11 +168,14 @@ class Changers:
         return "merge", {region["id"], after["id"]}, ["merge", after["id"], region["id"]]
 
 
-def churn(cluster, checks, minutes):
-    session = tables.connect(cluster, 0)
+def create_bank(session):
     session.execute(f"CREATE TABLE {TABLE} (id bigint PRIMARY KEY, n bigint) SPLIT INTO 1")
     tables.fill(session, TABLE, ((row, EACH) for row in range(1, ACCOUNTS + 1)))
     tables.cut(session, TABLE, tables.borders(ACCOUNTS, REGIONS))
+
+
+def churn(cluster, checks, minutes):
+    create_bank(tables.connect(cluster, 0))
     stores = {cluster.store(n) for n in range(3)} | {cluster.store(cluster.join())}
     with Bank(cluster) as bank:
         changers = Changers(cluster, stores)

@@ -192,6 +192,26 @@ class FlareDB:
         return [int(status.split(f"{field}:")[1].split()[0]) << 10 for status in statuses]
 
 
+class DurableFlareDB(FlareDB):
+    """A cluster that starts from the data and on the ports of an earlier one, if that has left them in its folder."""
+
+    def __enter__(self):
+        ports = self.folder / "ports.json"
+        if not ports.exists():
+            super().__enter__()
+            ports.write_text(json.dumps([self.grpc, self.sql, self.http]))
+            return self
+        self.grpc, self.sql, self.http = json.loads(ports.read_text())
+        self.founders = self.reached_at()
+        self.processes = [self.start(n) for n in range(self.count)]
+        try:
+            self.ctl("cluster", "wait-ready", "--timeout", str(READY_SECONDS))
+        except BaseException:
+            self.kill(*range(self.count))
+            raise
+        return self
+
+
 class SecuredFlareDB(FlareDB):
     """A cluster with TLS on all ports. Clients need the environment variables in `login`."""
 

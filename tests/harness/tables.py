@@ -58,5 +58,13 @@ def cut(session, name, keys):
     return again
 
 
+def spread_leaders(cluster, session, names):
+    """Has the regions of these tables, in the order of their keys, led by their first, second and third replica in turn."""
+    wanted = session.execute("SELECT region_id FROM flaredb.regions WHERE string_to_array(table_names, ',') && %s::text[]", [list(names)]).fetchall()
+    for at, region in enumerate(region for region in cluster.ctl("region", "list") if (region["id"],) in wanted):
+        stores = sorted(int(peer.split("@s")[1]) for peer in region["peers"] if " " not in peer)
+        cluster.lead(region["id"], stores[at % len(stores)])
+
+
 def regions_of(cluster, table):
     return cluster.ctl("region", "list", "--table", table)

@@ -114,6 +114,7 @@ impl Block {
         // Copy the request's bytes: they may be slices that keep a large buffer alive.
         let (range, spec) = (KeyRange::new(range.start.to_vec(), range.end.to_vec()), Bytes::from(spec.to_vec()));
         let keys = keys.into_compressed(common_prefix_len(&range.start, &range.end));
+        let columns = read.scan.compress(&columns).map_err(MvccError::Pushdown)?;
         let bytes = read.scan.bytes(&columns) + keys.bytes() + spec.len();
         let statistics = read.scan.statistics(&columns, &spec).map_err(MvccError::Pushdown)?;
         Ok(Block { range, ts, spec, bytes, keys, columns, statistics })

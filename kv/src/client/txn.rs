@@ -526,6 +526,18 @@ impl Txn {
         Scan::new(self.read_client().into_owned(), snapshot, options, own_writes, reader, spills).with_speculation(self)
     }
 
+    /// Returns whether another node can scan on behalf of this transaction, with [`Client::begin_at`]. It cannot if the
+    /// transaction reads from the nearest replicas, or speculates.
+    pub fn can_delegate_scans(&self) -> bool {
+        self.inner.read_source == ReadSource::Leader && !self.is_speculating()
+    }
+
+    /// Prepares for another node to scan `range` at [`Txn::read_ts`]: takes the snapshot, and adds `range` to a
+    /// serializable transaction's read set. That node sees none of this transaction's writes.
+    pub async fn delegate_scan(&self, range: &KeyRange) -> Result<(), Error> {
+        self.inner.record_range_read(range, self.read_ts().await?)
+    }
+
     /// Starts a scan of the keys in `range` that were written or deleted between the snapshot of `earlier` and this
     /// transaction's. The scan returns no values, but the stores have to read the whole range.
     ///

@@ -5,10 +5,7 @@ use std::{fmt, fs, os::unix::fs::DirBuilderExt, path::PathBuf};
 use anyhow::{Context, anyhow, bail, ensure};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, future, stream};
-use object_store::{
-    ObjectStore, ObjectStoreExt, aws::AmazonS3Builder, azure::MicrosoftAzureBuilder, gcp::GoogleCloudStorageBuilder,
-    local::LocalFileSystem, path::Path, prefix::PrefixStore,
-};
+use object_store::{ObjectStore, ObjectStoreExt, local::LocalFileSystem, path::Path, prefix::PrefixStore};
 use platform::clock::on_thread;
 use proto::Timestamp;
 use serde::{Serialize, de::DeserializeOwned};
@@ -67,14 +64,8 @@ impl Storage {
             let store = Box::new(LocalFileSystem::new_with_prefix(&directory).map_err(flatten_error)?);
             return Ok(storage(store, Some(directory)));
         }
-        let url = url::Url::parse(place).with_context(|| format!("{place} is no URL"))?;
-        let bucket: Box<dyn ObjectStore> = match url.scheme() {
-            "s3" => Box::new(AmazonS3Builder::from_env().with_url(place).build().map_err(flatten_error)?),
-            "gs" => Box::new(GoogleCloudStorageBuilder::from_env().with_url(place).build().map_err(flatten_error)?),
-            "az" => Box::new(MicrosoftAzureBuilder::from_env().with_url(place).build().map_err(flatten_error)?),
-            other => bail!("{other}:// is not known: name a directory, or use s3://, gs:// or az://"),
-        };
-        let store = Box::new(PrefixStore::new(bucket, Path::from_url_path(url.path())?));
+        let (bucket, prefix) = interchange::open_bucket(place).map_err(|error| anyhow!("{}", error.message))?;
+        let store = Box::new(PrefixStore::new(bucket, prefix));
         Ok(storage(store, None))
     }
 

@@ -68,6 +68,13 @@ impl Channels {
         Ok(self.connect_lazy(address, limit.into_iter().fold(endpoint(address)?, Endpoint::timeout)))
     }
 
+    /// Returns a new connection to `address` for the exchanges of distributed queries. Its window is unlimited, so that
+    /// streams whose readers wait for another stream cannot stall that one. Each stream buffers at most 1 MiB.
+    pub fn open_for_exchanges(&self, address: &str) -> Result<Channel, tonic::transport::Error> {
+        let endpoint = endpoint(address)?.initial_stream_window_size(1 << 20);
+        Ok(self.connect_lazy(address, endpoint.initial_connection_window_size(i32::MAX.unsigned_abs())))
+    }
+
     /// Opens a socket to `address` for the frame protocol between nodes. It breaks when its route changes. Fails if the
     /// node cannot be reached or refuses the caller; the error's kind is `InvalidData` if TLS is the cause.
     pub async fn connect_for_frames(&self, address: &str) -> io::Result<Box<dyn Socket>> {

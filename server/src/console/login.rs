@@ -16,16 +16,13 @@ use catalog::{
 };
 use gateway::{
     Gateway,
-    login::{LoginRequest, RequiredCredential, Verifier},
+    login::{LoginRequest, RequiredCredential},
 };
-use hmac::{Hmac, KeyInit, Mac};
 use kv::{Clock, MonotonicClock};
-use pgwire::api::auth::sasl::scram::gen_salted_password;
-use platform::clock::{SystemClock, on_thread};
+use platform::clock::SystemClock;
 use serde::Deserialize;
 use serde_json::json;
 use session::SqlNode;
-use sha2::{Digest, Sha256};
 use uuid::Uuid;
 use web_console::{logins::Secrets, security::RequestHead};
 
@@ -36,10 +33,6 @@ use super::{
     sql::{self, SessionIdentity},
 };
 use crate::process::Server;
-
-/// The maximum SCRAM iteration count for a console login. A password verifier with a higher count is rejected. The
-/// server does the hashing for these logins, so a huge count would let a user tie up its CPU.
-const ITERATIONS_MAX: usize = 100_000;
 
 /// A browser's login to the web console, as a SQL role in one database.
 pub(super) struct Login {
@@ -201,32 +194,12 @@ async fn check_password(
     password: String,
     required: RequiredCredential,
 ) -> Result<(), ApiError> {
-    let permit = server.console.password_checks.clone().acquire_owned().await.map_err(ApiError::unavailable)?;
-    // Move the semaphore permit into the hashing thread, because that thread keeps running if the client disconnects.
-    let name = user.to_owned();
-    let check = move || match required {
-        RequiredCredential::None | RequiredCredential::Certificate => true,
-        RequiredCredential::Password(verifier) => matches_verifier(&password, &verifier),
-        RequiredCredential::Md5Password(hash) => hash.matches(&password, &name),
-    };
-    let (is_right, _) = on_thread(move || (check(), permit)).await;
+    let is_right = crate::password::matches(&server.console.password_checks, user, password, required).await;
     let wait = server.sql_listener.throttle().lock().attempt(SystemClock.now(), peer.address.ip(), user, is_right);
     let too_many = || ApiError::new(StatusCode::TOO_MANY_REQUESTS, "too many failed logins, try again later");
     SystemClock.sleep(wait.ok_or_else(too_many)?).await;
     let message = format!("password authentication failed for user \"{user}\"");
     if is_right { Ok(()) } else { Err(SqlError::new(SqlState::INVALID_PASSWORD, message).into()) }
-}
-
-/// Derives SCRAM's StoredKey from the password (RFC 5802, section 3), and compares it with the verifier's.
-fn matches_verifier(password: &str, verifier: &Verifier) -> bool {
-    if verifier.iterations > ITERATIONS_MAX {
-        return false;
-    }
-    let salted = gen_salted_password(password, &verifier.salt, verifier.iterations);
-    let Ok(mac) = Hmac::<Sha256>::new_from_slice(&salted) else { return false };
-    let stored_key = Sha256::digest(mac.chain_update("Client Key").finalize().into_bytes());
-    // Hashes are compared, so that the time of the comparison reveals nothing about the key.
-    Sha256::digest(stored_key) == Sha256::digest(&verifier.stored_key)
 }
 
 /// `POST /api/logout`: ends the login and deletes the session cookie.
@@ -247,19 +220,4 @@ pub(super) async fn get_session(viewer: LoggedInUser) -> Reply {
     let SessionIdentity { user, database, .. } = &viewer.identity;
     let version = env!("CARGO_PKG_VERSION");
     json(&json!({ "user": user, "database": database, "admin": viewer.is_admin(), "version": version }))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_password_is_checked_against_postgresqls_verifier() {
-        let pencil = "SCRAM-SHA-256$4096:j1uwClq3o7JskftfXS0AzQ==$wDceMF7ZhrRHVpQ8j6tes4Ev56tSrCdx8RmAxseFWmU=:\
-                      v+bZGalKcASN9X/wU6D6XqenxD3hwQVt5efgQJkqtVI=";
-        let verifier: Verifier = pencil.parse().unwrap();
-        assert!(matches_verifier("pencil", &verifier));
-        assert!(!matches_verifier("pen", &verifier) && !matches_verifier("", &verifier));
-        assert!(!matches_verifier("pencil", &Verifier { iterations: ITERATIONS_MAX + 1, ..verifier }));
-    }
 }

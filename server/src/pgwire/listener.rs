@@ -29,7 +29,7 @@ use session::SqlNode;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::{TcpListener, TcpStream},
-    sync::{Semaphore, watch},
+    sync::{OwnedSemaphorePermit, Semaphore, watch},
     time::{Instant, timeout_at},
 };
 
@@ -248,6 +248,28 @@ impl SqlListener {
         self.gateway().map_or(0, |gateway| gateway.sessions())
     }
 
+    /// Returns a receiver of the shutdown phase.
+    pub fn watch_phase(&self) -> watch::Receiver<Phase> {
+        self.phase.subscribe()
+    }
+
+    /// Takes one of the node's sessions for `user`. Fails with 53300 if none is left, or only those of superusers.
+    pub fn claim_session(&self, gateway: &Gateway, user: &str) -> Result<OwnedSemaphorePermit, SqlError> {
+        let slot = Arc::clone(&self.session_permits).try_acquire_owned();
+        let slot = slot.map_err(|_| too_many_connections(self.config.max_connections))?;
+        if self.session_permits.available_permits() < self.config.reserved_connections && !gateway.is_superuser(user) {
+            let message = "remaining connection slots are reserved for non-replication superuser connections";
+            return Err(SqlError::new(SqlState::TOO_MANY_CONNECTIONS, message));
+        }
+        Ok(slot)
+    }
+
+    /// Runs the future of a session that another port has opened, under admission control. [`Self::drain`] waits for it.
+    pub fn run_session_task(&self, session: impl Future<Output = ()> + Send + 'static) {
+        self.counters.connections.fetch_add(1, Ordering::Relaxed);
+        self.tasks.run("session", async move { SessionThread::new(&ADMISSION).run(session).await });
+    }
+
     fn admit(self: &Arc<Self>, stream: TcpStream, permit: PreauthPermit) {
         self.counters.connections.fetch_add(1, Ordering::Relaxed);
         let sql_listener = self.clone();
@@ -349,14 +371,7 @@ impl SqlListener {
         let identified =
             caller.permit.unless_evicted(async { Ok(timeout_at(caller.deadline, identified).await) }).await?;
         let (hello, sql_node, system_user) = identified.map_err(|_| startup_timeout_error())??;
-        let _slot =
-            self.session_permits.try_acquire().map_err(|_| too_many_connections(self.config.max_connections))?;
-        if self.session_permits.available_permits() < self.config.reserved_connections
-            && !sql_node.gateway().is_superuser(startup::user(&hello)?)
-        {
-            let message = "remaining connection slots are reserved for non-replication superuser connections";
-            return Err(SqlError::new(SqlState::TOO_MANY_CONNECTIONS, message).into());
-        }
+        let _slot = self.claim_session(sql_node.gateway(), startup::user(&hello)?)?;
         let session = startup::welcome(sql_node, hello, system_user, wire, caller.permit.address)?;
         let transport = if caller.tls.is_some() { "TLS" } else { "plain" };
         session.log().connection(&caller.permit.address.to_string(), transport);

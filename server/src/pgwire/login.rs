@@ -113,7 +113,7 @@ pub async fn authenticate<S: AsyncRead + AsyncWrite + Unpin>(
 }
 
 /// Records a login attempt, and waits as long as the failed ones before it require. Fails with 28000 after too many.
-async fn throttle_attempt(
+pub(crate) async fn throttle_attempt(
     throttle: &Mutex<Throttle>,
     address: std::net::IpAddr,
     user: &str,

@@ -24,7 +24,7 @@ pub mod listener;
 pub mod login;
 mod recode;
 mod socket;
-mod startup;
+pub(crate) mod startup;
 pub mod wire;
 
 pub use listener::{ListenerConfig, Phase, SqlListener};

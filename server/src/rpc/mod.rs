@@ -24,6 +24,7 @@ mod incoming;
 mod key_text;
 pub mod links;
 mod public_kv;
+mod query_tasks;
 mod restore_database;
 mod samples;
 pub mod server;

@@ -19,6 +19,7 @@ use web_console::wire::samples_server::SamplesServer;
 
 use super::{
     incoming::{RequireRole, admitted},
+    query_tasks::QueryTasks,
     services::Services,
 };
 
@@ -42,6 +43,7 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 /// Serves the gRPC port until `stopping` turns true, and then lets the calls in progress finish.
 pub async fn serve(
     services: Services,
+    engine: columnar::Engine,
     listener: TcpListener,
     tls: Option<Arc<Tls>>,
     mut stopping: watch::Receiver<bool>,
@@ -68,6 +70,7 @@ pub async fn serve(
     let integrity = IntegrityServer::new(services.clone());
     let samples = SamplesServer::new(services.clone());
     let links = LinksServer::new(services.clone());
+    let query_tasks = QueryTasks { service: engine.worker().into_worker_server(), engine };
     let connections = admitted(listener, tls, services.node.clone(), services.tasks.clone());
     let admin = AdminServer::new(services).max_encoding_message_size(MESSAGE_BYTES_MAX);
     Server::builder()
@@ -82,6 +85,7 @@ pub async fn serve(
         .add_service(InterceptedService::new(founding, RequireRole(CertificateRole::Node)))
         .add_service(InterceptedService::new(links, RequireRole(CertificateRole::Node)))
         .add_service(InterceptedService::new(samples, RequireRole(CertificateRole::Node)))
+        .add_service(InterceptedService::new(query_tasks, RequireRole(CertificateRole::Node)))
         .add_service(InterceptedService::new(admin, RequireRole(CertificateRole::Admin)))
         .add_service(InterceptedService::new(integrity, RequireRole(CertificateRole::Admin)))
         .add_service(InterceptedService::new(backup, RequireRole(CertificateRole::Admin)))

@@ -49,3 +49,24 @@ async fn other_messages_do_not_belong_into_a_copy() {
     assert_eq!(answer[0].sqlstate(), "08P01");
     assert!(port.session().await.rows("SELECT a FROM t").await.is_empty());
 }
+
+#[tokio::test]
+async fn parquet_goes_through_the_client_and_through_a_folder() {
+    let (port, folder) = (Port::open().await, tempfile::tempdir().unwrap());
+    let (mut session, url) = (port.session().await, format!("'file://{}' (FORMAT parquet)", folder.path().display()));
+    session.run("CREATE TABLE t (a int, b interval[]); CREATE TABLE u (b interval[], a float8); CREATE ROLE ann").await;
+    session.run("INSERT INTO t VALUES (1, '{1 mon,NULL}')").await;
+    let answer = session.query("COPY t TO STDOUT (FORMAT parquet)").await;
+    let file: Vec<u8> = answer.iter().filter(|m| m.kind == 'd').flat_map(|m| m.body.clone()).collect();
+    for (data, expected) in [(&file[..], "CZ"), (&file[1..], "EZ")] {
+        session.send(&query("COPY u FROM STDIN (FORMAT parquet)")).await;
+        session.until('G').await;
+        session.send(&[frame(b'd', &data[..9]), frame(b'd', &data[9..]), frame(b'c', b"")].concat()).await;
+        assert_eq!(kinds(&session.until_ready().await), expected);
+    }
+    session.run(&format!("SET flaredb.columnar = force; COPY t TO {url}")).await;
+    session.run(&format!("COPY u FROM {url}")).await;
+    assert_eq!(session.rows("SELECT a, b FROM u").await, session.rows("TABLE t UNION ALL TABLE t").await);
+    session.run("GRANT ALL ON u TO ann; SET ROLE ann").await;
+    assert_eq!(session.query(&format!("COPY u FROM {url}")).await[0].sqlstate(), "42501");
+}

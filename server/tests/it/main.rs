@@ -4,6 +4,7 @@ mod bad_input;
 mod client;
 mod copy;
 mod extended;
+mod flight;
 mod login;
 mod many_sessions;
 mod panics;

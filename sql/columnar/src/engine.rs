@@ -9,14 +9,6 @@ use catalog::{
     error::{SqlError, SqlResult},
     types::ColumnType,
 };
-use datafusion::{
-    execution::{
-        TaskContext,
-        disk_manager::DiskManagerBuilder,
-        runtime_env::{RuntimeEnv, RuntimeEnvBuilder},
-    },
-    prelude::SessionConfig,
-};
 use futures::{FutureExt, future::BoxFuture};
 use parking_lot::Mutex;
 use planner::plan::{ColumnarBlock, ColumnarEngine, ColumnarInput, ColumnarPlan, ColumnarRun};
@@ -24,16 +16,13 @@ use tokio::runtime::Handle;
 
 use crate::{
     binder,
+    distributed::{Admission, Cluster, Workers},
+    export,
     failure::from_datafusion,
-    memory_pool::SharedPool,
     optimizer::{self, OptimizedPlan},
     run::PlanRun,
-    spill_files::SpillFiles,
-    state,
+    step::StepRunner,
 };
-
-/// The maximum memory that a sort reserves for merging its spill files.
-const MERGE_BYTES: usize = 10 << 20;
 
 /// The threads of an [`Engine`]. Memory and temporary files are passed with each run.
 #[derive(Clone, Debug, Default)]
@@ -49,9 +38,7 @@ pub struct Limits {
 /// Runs query blocks through DataFusion.
 #[derive(Clone, Debug)]
 pub struct Engine {
-    /// DataFusion's runtime environment, or the error from creating it. After an error every query falls back to the
-    /// row executor.
-    environment: SqlResult<Arc<RuntimeEnv>>,
+    workers: Arc<Workers>,
     foreground: Handle,
     background: Option<Handle>,
 }
@@ -59,42 +46,49 @@ pub struct Engine {
 impl Engine {
     /// Creates an engine. Panics outside a tokio runtime, unless `foreground` is set.
     pub fn new(Limits { foreground, background }: Limits) -> Self {
-        let environment = RuntimeEnvBuilder::new().build_arc().map_err(from_datafusion);
-        let environment =
-            environment.inspect_err(|error| tracing::warn!(%error, "the columnar engine is not available"));
-        Engine { environment, foreground: foreground.unwrap_or_else(Handle::current), background }
+        Engine { workers: Workers::new(), foreground: foreground.unwrap_or_else(Handle::current), background }
     }
 
-    /// Builds DataFusion's task context for one execution: settings, memory pool, files and transaction. It registers
-    /// no functions, because a physical plan never looks them up by name.
-    fn task_context(&self, input: &ColumnarInput) -> SqlResult<TaskContext> {
-        let (mut options, memory_bytes) = (state::options(), input.space.limit());
-        options.execution.sort_spill_reservation_bytes = MERGE_BYTES.min(memory_bytes / 16);
-        // Sort the buffered rows as one batch, because merging many batches would double the memory needed.
-        options.execution.sort_in_place_threshold_bytes = memory_bytes;
-        let config = SessionConfig::from(options).with_extension(Arc::new(input.reader.clone()));
-        let mut environment = Arc::unwrap_or_clone(self.environment.clone()?);
-        environment.memory_pool = Arc::new(SharedPool::new(input.space.clone()));
-        let disk = DiskManagerBuilder::default().with_temp_file_factory(Arc::new(SpillFiles(input.space.clone())));
-        environment.disk_manager = Arc::new(disk.build().map_err(from_datafusion)?);
-        let (scalar, higher, aggregate, window) = Default::default();
-        Ok(TaskContext::new(None, String::new(), config, scalar, higher, aggregate, window, Arc::new(environment)))
+    /// Lets the engine use the other nodes of `cluster`, and work for them. Until then, all plans run on this node.
+    /// Call it once, and keep the returned future running: it frees the memory of finished tasks.
+    pub fn join(&self, cluster: Cluster) -> BoxFuture<'static, ()> {
+        self.workers.join(cluster).boxed()
+    }
+
+    /// Waits until a call to [`Engine::worker`] with these headers may run. Hold the result until the call's response has
+    /// ended. Fails if the node runs too many queries for 5 s.
+    pub async fn admit(&self, headers: &http::HeaderMap) -> SqlResult<Option<Arc<Admission>>> {
+        self.workers.admit(headers).await.map_err(from_datafusion)
+    }
+
+    /// Returns the worker that runs other nodes' tasks. Only nodes may reach it, because it checks no privileges.
+    pub fn worker(&self) -> datafusion_distributed::Worker {
+        self.workers.worker.clone()
+    }
+
+    /// Returns the runtime on which to serve a request to [`Engine::worker`] that has these headers.
+    pub fn runtime_for(&self, headers: &http::HeaderMap) -> &Handle {
+        self.runtime(headers.contains_key(crate::distributed::YIELDS_HEADER))
+    }
+
+    fn runtime(&self, yields: bool) -> &Handle {
+        self.background.as_ref().filter(|_| yields).unwrap_or(&self.foreground)
     }
 }
 
 impl ColumnarEngine for Engine {
-    fn accept(&self, block: ColumnarBlock) -> Option<Arc<dyn ColumnarPlan>> {
-        let check = || optimizer::check_subqueries(&binder::bind(&block, &[], &Arc::default())?.plan);
-        catch_planning_failure(catch_unwind(AssertUnwindSafe(check)))?;
-        Some(Arc::new(BlockPlan { engine: self.clone(), block, cached_plan: Mutex::default() }))
+    fn accept(&self, block: ColumnarBlock) -> SqlResult<Arc<dyn ColumnarPlan>> {
+        catch_panic(|| optimizer::check_subqueries(&binder::bind(&block, &[], &Arc::default())?.plan))?;
+        Ok(Arc::new(BlockPlan { engine: self.clone(), block, cached_plan: Mutex::default() }))
     }
 }
 
-/// Turns an error or panic of DataFusion's planner into `None`, so that the row executor runs the query. (DataFusion 56
-/// panics on an outer join below NOT EXISTS.) Ignoring the panic is safe, because an unfinished plan shares no state.
-fn catch_planning_failure<T, Panic>(outcome: Result<SqlResult<T>, Panic>) -> Option<T> {
+/// Turns a panic of DataFusion's planner into an error, so that the row executor runs the query. (It panics on an outer
+/// join below NOT EXISTS.) Ignoring the panic is safe, because an unfinished plan shares no state.
+fn catch_panic<T>(plan: impl FnOnce() -> SqlResult<T>) -> SqlResult<T> {
+    let outcome = catch_unwind(AssertUnwindSafe(plan));
     let outcome = outcome.unwrap_or_else(|_| Err(SqlError::internal("DataFusion's planner has panicked")));
-    outcome.inspect_err(|error| tracing::debug!(%error, "the columnar engine declines a block")).ok()
+    outcome.inspect_err(|error| tracing::debug!(%error, "the columnar engine declines a block"))
 }
 
 /// A logical plan and the types of its columns.
@@ -126,24 +120,18 @@ impl BlockPlan {
         Ok(plan)
     }
 
-    async fn new_run(&self, input: ColumnarInput) -> SqlResult<Box<dyn ColumnarRun>> {
+    fn new_run(&self, mut input: ColumnarInput) -> SqlResult<Box<dyn ColumnarRun>> {
         let (logical, column_types) = self.logical_plan(&input)?;
-        let physical = logical.physical().await.map_err(from_datafusion)?;
-        let background = self.engine.background.as_ref().filter(|_| input.yields && logical.scans_much());
-        let threads = background.unwrap_or(&self.engine.foreground).clone();
-        Ok(Box::new(PlanRun::new(
-            logical,
-            physical,
-            column_types,
-            self.engine.task_context(&input)?,
-            threads,
-            &input.space,
-        )))
+        input.yields = input.yields && logical.scans_much();
+        let result_types = if input.export.is_some() { export::result_types() } else { column_types.clone() };
+        let (threads, workers) = (self.engine.runtime(input.yields).clone(), Arc::clone(&self.engine.workers));
+        let runner = StepRunner::new(input, column_types, threads, workers).map_err(from_datafusion)?;
+        Ok(Box::new(PlanRun::new(logical, runner, result_types)))
     }
 }
 
 impl ColumnarPlan for BlockPlan {
     fn open(&self, input: ColumnarInput) -> BoxFuture<'_, Option<Box<dyn ColumnarRun>>> {
-        AssertUnwindSafe(self.new_run(input)).catch_unwind().map(catch_planning_failure).boxed()
+        async { catch_panic(|| self.new_run(input)).ok() }.boxed()
     }
 }

@@ -12,7 +12,6 @@ use arrow::{
 use catalog::TableDescriptor;
 use datafusion::{
     common::{Column, DFSchema},
-    datasource::source_as_provider,
     logical_expr::{
         Expr, Join, JoinType, LogicalPlan, Operator, TableScan, expr_rewriter::unnormalize_col,
         utils::split_conjunction,
@@ -28,6 +27,7 @@ use table::{
 use crate::{
     scan::{self, RegionTable},
     state,
+    subplan::{Subplan, SubplanSource},
 };
 
 /// The default selectivity of a condition without statistics. PostgreSQL uses the same for an inequality.
@@ -41,9 +41,26 @@ const MANY_ROWS: f64 = 100_000.0;
 
 /// Whether a node is a scan that reads many rows, by the table's statistics.
 pub fn scans_much(node: &LogicalPlan) -> bool {
-    let LogicalPlan::TableScan(scan) = node else { return false };
-    let bounds = scan::key_filters(scan);
-    scan.fetch.is_none() && Estimate::of_scan(scan, &bounds).is_some_and(|estimate| estimate.rows >= MANY_ROWS)
+    matches!(node, LogicalPlan::TableScan(scan) if scan.fetch.is_none() && rows_read(scan) >= MANY_ROWS)
+}
+
+/// Returns the number of rows within a scan's key bounds; 0 if it reads no table.
+pub fn rows_read(scan: &TableScan) -> f64 {
+    let rows =
+        |table: &RegionTable| table.statistics().map_or(UNKNOWN_ROWS, |statistics| statistics.summary.rows as f64);
+    RegionTable::of(scan).map_or(0.0, |table| rows(table) * selectivity(table, &scan::key_filters(scan)))
+}
+
+/// Returns the share of a table's rows that satisfy all `conditions`, in (0, 1].
+fn selectivity(table: &RegionTable, conditions: &[&Expr]) -> f64 {
+    match table.statistics() {
+        _ if conditions.is_empty() => 1.0,
+        None => UNKNOWN_SHARE,
+        Some(statistics) => {
+            let key = conditions.iter().copied().cloned().map(unnormalize_col).collect();
+            *table.selectivities.lock().entry(key).or_insert_with(|| share(table.descriptor(), statistics, conditions))
+        }
+    }
 }
 
 /// The size of a plan's result.
@@ -62,7 +79,7 @@ struct SourceColumnStatistics {
 }
 
 /// Returns the selectivity of all `conditions` together on a table, in (0, 1].
-pub fn share(table: &TableDescriptor, statistics: &TableStatistics, conditions: &[&Expr]) -> f64 {
+fn share(table: &TableDescriptor, statistics: &TableStatistics, conditions: &[&Expr]) -> f64 {
     let is_read = |at: &usize| {
         conditions
             .iter()
@@ -125,9 +142,20 @@ impl Estimate {
     /// Estimates the result of `plan`; `None` if it has a scan of an unknown kind.
     pub fn of(plan: &LogicalPlan) -> Option<Estimate> {
         Some(match plan {
-            LogicalPlan::TableScan(scan) => Estimate::of_scan(scan, &[])?,
+            LogicalPlan::TableScan(scan) => Estimate::of_scan(scan, &Vec::from_iter(&scan.filters))?,
+            _ if let Some(subplan) = Subplan::of(plan) => {
+                let (source, rows) = match &subplan.source {
+                    SubplanSource::Shared(source) => (&**source, None),
+                    SubplanSource::Result(result) => (&result.step.logical, Some(result.row_count)),
+                };
+                let columns = Vec::from_iter(source.schema().columns().into_iter().map(Expr::Column));
+                Estimate::of(source)?.with_rows(|estimate| rows.unwrap_or(estimate)).project_statistics(plan, &columns)
+            }
             LogicalPlan::Filter(filter) => match &*filter.input {
-                LogicalPlan::TableScan(scan) => Estimate::of_scan(scan, &split_conjunction(&filter.predicate))?,
+                LogicalPlan::TableScan(scan) => {
+                    let conditions = scan.filters.iter().chain(split_conjunction(&filter.predicate));
+                    Estimate::of_scan(scan, &Vec::from_iter(conditions))?
+                }
                 input => Estimate::of(input)?.with_rows(|rows| rows * UNKNOWN_SHARE),
             },
             LogicalPlan::Projection(projection) => {
@@ -159,35 +187,33 @@ impl Estimate {
         })
     }
 
-    /// Estimates the rows of a scan that satisfy `conditions`.
+    /// Estimates the rows of a scan that satisfy `conditions` and its join filters.
     pub fn of_scan(scan: &TableScan, conditions: &[&Expr]) -> Option<Estimate> {
-        let provider = source_as_provider(&scan.source).ok()?;
-        let Some(source) = provider.downcast_ref::<RegionTable>() else {
+        let Some(source) = RegionTable::of(scan) else {
             return Some(Estimate { rows: UNKNOWN_ROWS, ..Estimate::default() });
         };
         let (table, statistics) = (source.descriptor(), source.statistics());
         let table_rows = statistics.map_or(UNKNOWN_ROWS, |statistics| statistics.summary.rows.max(1) as f64);
-        let origin = |column: Column| {
-            let at = table.columns.iter().position(|candidate| candidate.name == column.name)?;
-            let distinct = match statistics.and_then(|statistics| statistics.summary.columns.get(&table.columns[at].id))
-            {
+        let distinct =
+            |at: usize| match statistics.and_then(|statistics| statistics.summary.columns.get(&table.columns[at].id)) {
                 Some(summary) => summary.distinct.max(1.0),
                 None if table.key == [at] => table_rows,
                 None => UNKNOWN_DISTINCT.min(table_rows),
             };
-            Some((column, SourceColumnStatistics { distinct, table_rows }))
+        let filtered_distinct = |at: usize| {
+            let filters = source.join_filters.iter().filter(|(column, _)| *column == at);
+            filters.fold(distinct(at), |fewest, (_, filter)| fewest.min(filter.key_count.max(1) as f64))
         };
-        let all = Estimate {
-            rows: table_rows,
-            source_statistics: scan.projected_schema.columns().into_iter().filter_map(origin).collect(),
+        let origin = |column: Column| {
+            let at = table.columns.iter().position(|candidate| candidate.name == column.name)?;
+            Some((column, SourceColumnStatistics { distinct: filtered_distinct(at), table_rows }))
         };
-        Some(if conditions.is_empty() {
-            all
-        } else {
-            all.with_rows(|rows| {
-                rows * statistics.map_or(UNKNOWN_SHARE, |statistics| share(table, statistics, conditions))
-            })
-        })
+        // Join filters on several columns usually come from one foreign key, so only the strongest counts.
+        let key_share =
+            source.join_filters.iter().map(|(at, _)| filtered_distinct(*at) / distinct(*at)).fold(1.0, f64::min);
+        let source_statistics = scan.projected_schema.columns().into_iter().filter_map(origin).collect();
+        let all = Estimate { rows: table_rows, source_statistics };
+        Some(all.with_rows(|rows| rows * key_share * selectivity(source, conditions)))
     }
 
     fn of_join(join: &Join) -> Option<Estimate> {
@@ -226,6 +252,11 @@ impl Estimate {
         self.rows = self.join_rows(&right, on);
         self.source_statistics.extend(right.source_statistics);
         self
+    }
+
+    /// Returns the estimated number of distinct values of `expr`.
+    pub fn distinct(&self, expr: &Expr) -> f64 {
+        self.column_statistics(expr).distinct.min(self.rows)
     }
 
     /// Returns the statistics of the column that `expr` reads. An expression without statistics counts as unique.

@@ -1,19 +1,24 @@
 //! The columnar engine: large read-only query blocks over Arrow batches. The only crate that links DataFusion.
 //!
 //! ```text
-//!   ColumnarBlock ── binder ──► logical plan ── optimizer ──► physical plan ── run ──► batches
-//!                PostgreSQL's meaning          DataFusion's         │
-//!                                                                  scan ──► column blocks and fragments on the stores
+//!   ColumnarBlock ── binder ──► logical plan ── optimizer ──► adaptive: early steps, then the rest ──► run ──► batches
+//!                PostgreSQL's meaning          DataFusion's        │
+//!                                                                 step ── distributed ──► tasks on all nodes
+//!                                                                  │
+//!                                                                 scan ──► column blocks on the stores
 //! ```
 //!
 //! The planner offers query blocks to the [`Engine`], and always keeps a row-at-a-time plan as a fallback. So the
 //! engine only has to cover common analytical queries. It declines any query that it does not support. If it hits one
 //! of its own limits, it gives up before returning its first row.
 
+mod adaptive;
 mod binder;
+mod distributed;
 mod engine;
 mod estimate;
 mod explain;
+mod export;
 mod failure;
 mod kernel;
 mod memory_pool;
@@ -23,6 +28,9 @@ mod run;
 mod scan;
 mod spill_files;
 mod state;
+mod step;
+mod subplan;
 
+pub use distributed::{Admission, Cluster, ExchangeChannel};
 pub use engine::{Engine, Limits};
 pub use scan::store::RowScan;

@@ -1,12 +1,38 @@
 //! A DataFusion memory pool that takes its memory from the node-wide pool, which the row executor uses too.
 
-use std::fmt;
+use std::{fmt, sync::Arc};
 
 use datafusion::{
     common::{DataFusionError, Result},
-    execution::memory_pool::{FairSpillPool, MemoryConsumer, MemoryLimit, MemoryPool, MemoryReservation},
+    execution::{
+        TaskContext,
+        disk_manager::DiskManagerBuilder,
+        memory_pool::{FairSpillPool, MemoryConsumer, MemoryLimit, MemoryPool, MemoryReservation},
+        runtime_env::RuntimeEnv,
+    },
+    prelude::SessionConfig,
 };
 use table::spill::SpillSpace;
+
+use crate::{spill_files::SpillFiles, state};
+
+/// The maximum memory that a sort reserves for merging its spill files.
+const MERGE_BYTES: usize = 10 << 20;
+
+/// Builds DataFusion's task context for one query on this node: its settings, memory pool and temporary files. It
+/// registers no functions, because a physical plan never looks them up by name.
+pub fn task_context(space: &SpillSpace) -> Result<TaskContext> {
+    static ENVIRONMENT: std::sync::LazyLock<RuntimeEnv> = std::sync::LazyLock::new(RuntimeEnv::default);
+    let (mut options, mut environment) = (state::options(), ENVIRONMENT.clone());
+    options.execution.sort_spill_reservation_bytes = MERGE_BYTES.min(space.limit() / 16);
+    // Sort the buffered rows as one batch, because merging many batches would double the memory needed.
+    options.execution.sort_in_place_threshold_bytes = space.limit();
+    environment.memory_pool = Arc::new(SharedPool::new(space.clone()));
+    let disk = DiskManagerBuilder::default().with_temp_file_factory(Arc::new(SpillFiles(space.clone())));
+    environment.disk_manager = Arc::new(disk.build()?);
+    let ((scalar, higher, aggregate, window), config) = (Default::default(), SessionConfig::from(options));
+    Ok(TaskContext::new(None, String::new(), config, scalar, higher, aggregate, window, Arc::new(environment)))
+}
 
 /// The DataFusion memory pool of one query execution. Its reservations also count against the node-wide `space`.
 #[derive(Debug)]
@@ -73,8 +99,6 @@ impl MemoryPool for SharedPool {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
 
     #[test]

@@ -1,111 +1,96 @@
-//! One execution of a DataFusion physical plan.
+//! One execution of a query block.
 //!
 //! The query can fall back to the row executor only while no row has been returned. So a plan that may hit a limit of
 //! the columnar engine first runs to completion, into a buffer (the spool) that can overflow to disk. That also frees
 //! its hash tables before a slow client reads. Other plans stream their result.
+//!
+//! If a distributed plan fails before that, it runs again on the gateway alone, at the same snapshot. That outlasts the
+//! failure of a worker, and raises an error of the query itself with its SQLSTATE, which does not cross the network.
 
 use std::{collections::VecDeque, panic::AssertUnwindSafe, sync::Arc};
 
 use arrow::array::RecordBatch;
 use catalog::{
-    error::{SqlError, SqlResult},
+    error::{SqlError, SqlResult, SqlState},
     types::ColumnType,
 };
-use datafusion::{
-    execution::{SendableRecordBatchStream, TaskContext},
-    physical_plan::{
-        ExecutionPlan, ExecutionPlanProperties,
-        coalesce_partitions::CoalescePartitionsExec,
-        stream::{RecordBatchReceiverStream, RecordBatchStreamAdapter},
-    },
-};
-use futures::{FutureExt, StreamExt, TryStreamExt, future::BoxFuture};
+use datafusion::{common::Result, execution::SendableRecordBatchStream};
+use futures::{FutureExt, TryStreamExt, future::BoxFuture};
 use planner::plan::{ColumnarOperator, ColumnarRun};
 use table::spill::{RecordCursor, RecordStore, Reservation, SpillSpace};
-use tokio::runtime::Handle;
 
 use crate::{
+    adaptive::EarlySteps,
     explain,
-    failure::{from_datafusion, is_of_engine},
+    failure::{external, from_datafusion, is_of_engine},
     optimizer::OptimizedPlan,
     scan::store::{from_ipc, to_ipc},
-    state::TARGET_PARTITIONS,
+    step::{Purpose, StepRunner, batch_bytes},
+    subplan::Step,
 };
 
 /// The maximum size of a result that is buffered on disk, in bytes. A query with a larger result falls back to the row
 /// executor, which streams it.
 const MAX_SPOOL_BYTES: u64 = 1 << 30;
-/// The number of batches that one of several partitions computes before its turn has come. Their memory is not counted.
-const READ_AHEAD_BATCHES: usize = 4;
 
 /// The approximate size of the slices in which a batch is buffered on disk, in bytes. The session's thread holds a few
 /// copies of one slice, also while the process is short of memory.
 const SLICE_BYTES: usize = 1 << 20;
 
-/// One execution of a DataFusion physical plan, with its task context, its threads and the buffer for its result.
+/// One execution of a query block, with the buffer for its result.
 pub struct PlanRun {
     logical: Arc<OptimizedPlan>,
-    physical: Arc<dyn ExecutionPlan>,
+    runner: StepRunner,
     column_types: Vec<ColumnType>,
-    task: Arc<TaskContext>,
-    runtime: Handle,
+    /// The steps of the scalar subqueries, and then the last step. Empty until the block has been planned.
+    steps: Vec<Step>,
     has_started: bool,
+    /// The error after which the engine left the block to the row executor.
+    failure: Option<SqlError>,
     spool: Spool,
     /// The result batches that are still to be computed. The consumer first gets the batches buffered in `spool`.
     stream: Option<SendableRecordBatchStream>,
 }
 
 impl PlanRun {
-    /// Prepares one execution of the DataFusion plan `physical`. It will run on `threads`, a few batches ahead of
-    /// the consumer.
-    pub fn new(
-        logical: Arc<OptimizedPlan>,
-        physical: Arc<dyn ExecutionPlan>,
-        column_types: Vec<ColumnType>,
-        task: TaskContext,
-        threads: Handle,
-        space: &SpillSpace,
-    ) -> Self {
-        let (task, spool) = (Arc::new(task), Spool::new(space));
-        PlanRun { logical, physical, column_types, task, runtime: threads, has_started: false, spool, stream: None }
+    /// Prepares one execution of `logical`, whose result has the columns `column_types`.
+    pub fn new(logical: Arc<OptimizedPlan>, runner: StepRunner, column_types: Vec<ColumnType>) -> Self {
+        let (spool, steps) = (Spool::new(runner.space()), Vec::new());
+        PlanRun { logical, runner, column_types, steps, has_started: false, failure: None, spool, stream: None }
     }
 
-    /// Starts the plan. The partitions of a plain scan are consecutive key ranges, so they are returned one after the
-    /// other, which gives the executor's order. Those of other plans are returned as their batches arrive.
-    fn spawn(&self) -> SendableRecordBatchStream {
-        let (mut plan, task, threads) = (Arc::clone(&self.physical), Arc::clone(&self.task), self.runtime.clone());
-        if plan.output_partitioning().partition_count() > 1 && !self.logical.is_plain_scan() {
-            plan = Arc::new(CoalescePartitionsExec::new(plan));
+    async fn plan_and_fill_spool(&mut self) -> Result<()> {
+        let mut early_steps = EarlySteps::new(&self.runner, !self.has_started);
+        let rest = early_steps.reduce(self.logical.plan.clone()).await?;
+        let last_step = self.runner.plan(&rest, Purpose::Result).await?;
+        self.steps = early_steps.subqueries.into_iter().map(|(.., step)| step).chain([last_step.clone()]).collect();
+        if !self.has_started {
+            return Ok(());
         }
-        let (schema, count) = (plan.schema(), plan.output_partitioning().partition_count());
-        let start = move |partition| {
-            let mut builder = RecordBatchReceiverStream::builder(plan.schema(), count.min(READ_AHEAD_BATCHES));
-            let (sender, plan, task) = (builder.tx(), Arc::clone(&plan), Arc::clone(&task));
-            let forward = async move {
-                let mut batches = plan.execute(partition, task)?;
-                while let Some(batch) = batches.try_next().await?
-                    && sender.send(Ok(batch)).await.is_ok()
-                {}
-                Ok(())
-            };
-            builder.spawn_on(forward, &threads);
-            std::future::ready(builder.build())
-        };
-        let batches = futures::stream::iter(0..count).map(start).buffered(TARGET_PARTITIONS).flatten();
-        Box::pin(RecordBatchStreamAdapter::new(schema, batches))
-    }
-
-    async fn fill_spool(&mut self) -> SqlResult<()> {
-        let (mut stream, streams) = (self.spawn(), self.logical.is_infallible());
-        self.has_started = true;
-        while let Some(batch) = stream.try_next().await.map_err(from_datafusion)? {
-            self.spool.push(batch)?;
+        let (mut stream, streams) =
+            (self.runner.start(&last_step, Purpose::Result).await?, self.logical.is_infallible());
+        while let Some(batch) = stream.try_next().await? {
+            self.spool.push(batch).map_err(external)?;
             if streams {
                 self.stream = Some(stream);
-                break;
+                return Ok(());
             }
         }
+        self.finish().await;
         Ok(())
+    }
+
+    /// Plans the block, and runs it if `has_started` is set. A panic is an internal error.
+    async fn attempt(&mut self) -> SqlResult<()> {
+        let outcome = AssertUnwindSafe(self.plan_and_fill_spool()).catch_unwind().await;
+        outcome.map_err(|_| SqlError::internal("DataFusion has panicked"))?.map_err(from_datafusion)
+    }
+
+    async fn finish(&mut self) {
+        self.stream = None;
+        if let Some(step) = self.steps.pop() {
+            self.steps.push(self.runner.finish(step).await);
+        }
     }
 }
 
@@ -116,10 +101,20 @@ impl ColumnarRun for PlanRun {
 
     fn start(&mut self) -> BoxFuture<'_, SqlResult<bool>> {
         Box::pin(async {
-            let outcome = AssertUnwindSafe(self.fill_spool()).catch_unwind().await;
-            match outcome.unwrap_or_else(|_| Err(SqlError::internal("an operator of DataFusion has panicked"))) {
+            self.has_started = true;
+            let mut outcome = self.attempt().await;
+            if let Err(error) = &outcome
+                && error.sqlstate != SqlState::OUT_OF_MEMORY
+                && self.runner.stop_distributing()
+            {
+                tracing::info!(%error, "a distributed query runs again on its gateway");
+                self.spool = Spool::new(self.runner.space());
+                outcome = self.attempt().await;
+            }
+            match outcome {
                 Err(error) if is_of_engine(&error) => {
                     tracing::debug!(%error, "the columnar engine gives a block up");
+                    self.failure = Some(error);
                     Ok(false)
                 }
                 other => other.map(|()| true),
@@ -127,17 +122,33 @@ impl ColumnarRun for PlanRun {
         })
     }
 
+    fn plan_only(&mut self) -> BoxFuture<'_, ()> {
+        Box::pin(async { self.failure = self.attempt().await.err() })
+    }
+
     fn next_batch(&mut self) -> BoxFuture<'_, SqlResult<Option<RecordBatch>>> {
         Box::pin(async {
-            match (self.spool.pop()?, &mut self.stream) {
-                (None, Some(stream)) => stream.try_next().await.map_err(from_datafusion),
-                (batch, _) => Ok(batch),
+            let stream = match (self.spool.pop()?, &mut self.stream) {
+                (None, Some(stream)) => stream,
+                (batch, _) => return Ok(batch),
+            };
+            match stream.try_next().await.map_err(from_datafusion) {
+                Ok(None) => self.finish().await,
+                Err(error) if is_of_engine(&error) && self.runner.stop_distributing() => {
+                    let message = "a node has failed while it ran a part of the query";
+                    return Err(SqlError::new(SqlState("58000"), message).with_detail(error.message.clone()));
+                }
+                other => return other,
             }
+            Ok(None)
         })
     }
 
     fn explain(&self) -> ColumnarOperator {
-        explain::operators(&self.logical.plan, &self.physical, self.has_started)
+        let top = explain::operators(&self.steps, self.has_started);
+        let Some(error) = &self.failure else { return top.unwrap_or_default() };
+        let (name, detail) = ("Row Executor".to_owned(), error.message.clone());
+        ColumnarOperator { name, detail, inputs: Vec::from_iter(top), ..ColumnarOperator::default() }
     }
 }
 
@@ -160,10 +171,7 @@ impl Spool {
         if self.on_disk.spilled_bytes() > MAX_SPOOL_BYTES {
             return Err(SqlError::unsupported("so large a result, over columns,"));
         }
-        // Count only this slice's bytes. Aggregates and sorts return many slices that share the buffers of one large
-        // batch.
-        let sizes = batch.columns().iter().map(|column| column.to_data().get_slice_memory_size());
-        let bytes = size_of::<RecordBatch>() + sizes.sum::<Result<usize, _>>().map_err(from_datafusion)?;
+        let bytes = batch_bytes(&batch).map_err(from_datafusion)?;
         if !self.on_disk.is_empty() || !self.reservation.try_resize(self.bytes + bytes) {
             let rows = batch.num_rows().div_ceil(bytes.div_ceil(SLICE_BYTES)).max(1);
             return (0..batch.num_rows()).step_by(rows).try_for_each(|start| {

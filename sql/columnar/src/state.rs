@@ -19,11 +19,14 @@ use datafusion::{
 /// because a partition mostly waits for the stores.
 pub const TARGET_PARTITIONS: usize = 4;
 /// The number of rows in each Arrow batch that DataFusion's operators pass on.
-const BATCH_ROWS: usize = 4096;
+pub const BATCH_ROWS: usize = 8192;
+
+/// A number of rows that no result reaches, so that a limit from here on has no effect.
+pub const UNREACHABLE_ROWS: usize = 1 << 60;
 
 /// DataFusion's optimizer rules that are disabled because they never apply to FlareDB's plans. Leaving them out saves
 /// planning time.
-const IDLE_RULES: [&str; 10] = [
+const IDLE_RULES: [&str; 11] = [
     // The binder never produces the expressions that these rules rewrite: set comparisons and struct field accesses.
     "rewrite_set_comparison",
     "extract_leaf_expressions",
@@ -37,15 +40,14 @@ const IDLE_RULES: [&str; 10] = [
     "FilterPushdown",
     "aggregate_statistics",
     "PushdownSort",
+    // `join_order` and `join_mode` choose the sides and modes of joins.
+    "join_selection",
 ];
 
-/// The DataFusion session states used for planning.
+/// The parts of DataFusion that are used for planning.
 pub struct PlannerStates {
-    /// The default DataFusion session state. It has no analyzer rules, because FlareDB has already resolved all types.
+    /// The DataFusion session state. It has no analyzer rules, because FlareDB has already resolved all types.
     pub state: SessionState,
-    /// The DataFusion session state for plans whose joins FlareDB has already ordered (`join_order`). In it, each join
-    /// builds one hash table that all partitions share, so its larger input need not be repartitioned.
-    pub ordered: SessionState,
     generate_series: Arc<TableFunction>,
 }
 
@@ -70,17 +72,13 @@ impl PlannerStates {
             .with_aggregate_functions(vec![count_udaf(), sum_udaf()])
             .with_analyzer_rules(Vec::new())
             .with_optimizer_rules(logical)
-            .with_physical_optimizer_rules(physical.clone())
+            .with_physical_optimizer_rules(physical)
             .build();
-        physical.retain(|rule| rule.name() != "join_selection");
-        let mut ordered =
-            SessionStateBuilder::new_from_existing(state.clone()).with_physical_optimizer_rules(physical).build();
-        ordered.config_mut().options_mut().optimizer.repartition_joins = false;
         let series = SessionStateDefaults::default_table_functions()
             .into_iter()
             .find(|function| function.name() == "generate_series")
             .expect("DataFusion has the function");
-        PlannerStates { state, ordered, generate_series: series }
+        PlannerStates { state, generate_series: series }
     }
 }
 
@@ -92,6 +90,8 @@ pub fn options() -> ConfigOptions {
     options.execution.time_zone = Some("+00:00".parse().expect("an offset"));
     // `OptimizedPlan::new` decides whether further passes are worthwhile.
     options.optimizer.max_passes = 1;
+    // All partitions of a join share one hash table, so its larger input need not be repartitioned.
+    options.optimizer.repartition_joins = false;
     // `RegionScan` does not support dynamic filters, which change while the plan runs.
     options.optimizer.enable_dynamic_filter_pushdown = false;
     // Scans are already partitioned by region, and repartitioning the rows of a point lookup costs more than it gains.
@@ -100,11 +100,6 @@ pub fn options() -> ConfigOptions {
     // metadata holds the PostgreSQL types, and may differ between the two plans.
     options.execution.skip_physical_aggregate_schema_check = true;
     options
-}
-
-/// Returns DataFusion's configuration behind an `Arc`, as physical expressions need it.
-pub fn config() -> Arc<ConfigOptions> {
-    Arc::clone(STATES.state.config_options())
 }
 
 /// Returns a table provider for a call of `generate_series` in FROM with these arguments.
@@ -128,6 +123,5 @@ mod tests {
             Vec::from_iter(logical.iter().map(|rule| rule.name()).chain(physical.iter().map(|rule| rule.name())));
         assert!(IDLE_RULES.iter().all(|idle| names.contains(idle)), "{names:?}");
         assert_eq!(names.iter().filter(|name| **name == "ProjectionPushdown").count(), 2);
-        assert_eq!(STATES.ordered.physical_optimizers().len() + 1, STATES.state.physical_optimizers().len());
     }
 }

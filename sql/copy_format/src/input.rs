@@ -106,7 +106,7 @@ impl Input {
             CopyColumn { column: *column, row_position: at, column_type, force_null: null[at], not_null: not_null[at] }
         };
         let source = match layout.kind {
-            Kind::Text => RowReader::Lines(Lines::default()),
+            Kind::Text | Kind::Parquet => RowReader::Lines(Lines::default()),
             Kind::Csv => RowReader::Lines(Lines::csv(layout.quote, layout.escape)),
             Kind::Binary => RowReader::Tuples(Tuples::default()),
         };
@@ -168,9 +168,9 @@ impl Input {
     pub fn line_number(&self) -> u64 {
         self.line_number
     }
-    /// Returns whether the input is in the binary format.
+    /// Returns whether the client sends binary data instead of lines.
     pub fn is_binary(&self) -> bool {
-        self.layout.kind == Kind::Binary
+        matches!(self.layout.kind, Kind::Binary | Kind::Parquet)
     }
     /// Returns the columns whose default comes from a sequence. Parsed rows have 0 in them, which the caller replaces.
     pub fn drawn(&self) -> &[(usize, Scalar)] {

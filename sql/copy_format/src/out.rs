@@ -36,6 +36,12 @@ pub struct CopyMessages {
 }
 
 impl CopyMessages {
+    /// Cuts data that has no rows, such as a Parquet file, into messages.
+    pub fn of_bytes(data: Bytes) -> Self {
+        const MESSAGE_BYTES: usize = 64 << 10;
+        let ends = (1..=data.len().div_ceil(MESSAGE_BYTES)).map(|count| (count * MESSAGE_BYTES).min(data.len()));
+        CopyMessages { ends: ends.collect(), data }
+    }
     /// Returns the payload of each CopyData message.
     pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
         let starts = std::iter::once(0).chain(self.ends.iter().copied());

@@ -20,6 +20,10 @@ pub trait Backend: WriteBackend {
     fn check_interrupts(&self) -> SqlResult<()>;
     /// Returns whether other sessions on this node are active, so that a large scan should run at low priority.
     fn has_busy_neighbours(&self) -> bool;
+    /// Returns the value of the setting `flaredb.distribute`.
+    fn distribution(&self) -> planner::plan::ColumnarMode {
+        planner::plan::ColumnarMode::Off
+    }
     /// Monotonic time, for EXPLAIN ANALYZE.
     fn elapsed(&self) -> Duration;
     /// Returns all rows of the system table that `scan` reads, as of `txn`. Fails with 0A000 for a system table whose

@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
-use catalog::error::SqlResult;
+use arrow::array::RecordBatch;
+use bytes::Bytes;
+use catalog::{error::SqlResult, types::ColumnType};
 use pg::{Runtime, Value};
-use planner::plan::{NodeKind, Plan};
+use planner::plan::{ColumnarRun, NodeKind, Plan};
 use table::{reader::Reader, spill::SpillSpace};
 
 use crate::{
@@ -26,8 +28,19 @@ pub struct Executor {
     pending_start: Option<Demand>,
     /// What runs instead of `root` after [`Executor::make_reversible`].
     reversible_root: Option<Box<ReversibleNode>>,
+    source: ResultSource,
     /// The state that the operators share.
     pub state: ExecutionState,
+}
+
+/// What computes an executor's result.
+enum ResultSource {
+    /// The plan's root node.
+    Root,
+    /// The columnar engine, whose batches the caller takes; see [`Executor::start_batches`].
+    Batches(Box<dyn ColumnarRun>),
+    /// The row plan of the columnar root node, because the engine has given up.
+    RowPlan,
 }
 
 impl Executor {
@@ -48,7 +61,8 @@ impl Executor {
         demand: Demand,
     ) -> Self {
         let state = ExecutionState::new(&plan, parameters, reader, spill, operator::create);
-        Executor { plan, root: Input::default(), pending_start: Some(demand), reversible_root: None, state }
+        let (root, source) = (Input::default(), ResultSource::Root);
+        Executor { plan, root, pending_start: Some(demand), reversible_root: None, source, state }
     }
 
     /// The plan that runs.
@@ -78,7 +92,44 @@ impl Executor {
         if let Some(demand) = self.pending_start.take() {
             self.root.rescan(demand);
         }
-        self.root.next(&self.plan.root, &mut execution)
+        match (&self.source, &*self.plan.root.kind) {
+            (ResultSource::RowPlan, NodeKind::Columnar(scan)) => self.root.next(&scan.row_plan, &mut execution),
+            _ => self.root.next(&self.plan.root, &mut execution),
+        }
+    }
+
+    /// Starts an executor whose caller prefers Arrow batches to rows. That works if the whole plan is one columnar
+    /// block; [`Executor::has_batches`] tells. `export` is [`planner::plan::ColumnarInput::export`].
+    pub fn start_batches(
+        &mut self,
+        export: Option<Bytes>,
+        backend: &dyn Backend,
+        runtime: &Runtime<'_>,
+    ) -> SqlResult<()> {
+        let NodeKind::Columnar(scan) = &*self.plan.root.kind else { return Ok(()) };
+        if scan.columns != self.plan.output {
+            return Ok(());
+        }
+        let mut execution = Execution { plan: &self.plan, backend, runtime, state: &mut self.state };
+        self.source = ResultSource::RowPlan;
+        if let Some(mut run) = operator::columnar::open(scan, &mut execution, export)?
+            && execution.wait(run.start())?
+        {
+            self.source = ResultSource::Batches(run);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the result must be read with [`Executor::next_batch`] instead of [`Executor::next_row`].
+    pub fn has_batches(&self) -> bool {
+        matches!(self.source, ResultSource::Batches(_))
+    }
+
+    /// Returns the next batch of the columnar engine with the types of its columns; `None` at the end.
+    pub fn next_batch(&mut self, backend: &dyn Backend) -> SqlResult<Option<(RecordBatch, Vec<ColumnType>)>> {
+        let ResultSource::Batches(run) = &mut self.source else { return Ok(None) };
+        let batch = backend.wait(run.next_batch())??;
+        Ok(batch.map(|batch| (batch, run.column_types().to_vec())))
     }
 
     /// Lets an executor that has not started run in both directions. It calls volatile functions again for each row
@@ -108,9 +159,10 @@ impl Executor {
         for node in self.plan.nodes() {
             if let NodeKind::Columnar(scan) = &*node.kind
                 && execution.state.instrumentation.get(node.id).is_some_and(|measured| measured.loops == 0)
+                && let Some(mut run) = operator::columnar::open(scan, &mut execution, None)?
             {
-                let operators = operator::columnar::open(scan, &mut execution)?.map(|run| run.explain());
-                execution.record(node, |measured| measured.columnar = operators);
+                execution.backend.wait(run.plan_only())?;
+                execution.record(node, |measured| measured.columnar = Some(run.explain()));
             }
         }
         Ok(())

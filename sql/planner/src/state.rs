@@ -57,6 +57,8 @@ pub(crate) struct PlannerState<'a> {
     /// exponentially often.
     pub derived_paths: Vec<DerivedPath>,
     pub ctes: Vec<CtePlan>,
+    /// The latest refusal of each query block that the columnar engine was offered.
+    pub columnar_refusals: std::cell::RefCell<Vec<crate::plan::ColumnarRefusal>>,
     /// How often each table alias has been used.
     alias_counts: BTreeMap<String, usize>,
 }
@@ -72,6 +74,7 @@ impl<'a> PlannerState<'a> {
             derived,
             derived_paths,
             ctes,
+            columnar_refusals: Default::default(),
             alias_counts: aliases,
         }
     }

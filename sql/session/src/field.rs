@@ -22,6 +22,10 @@ impl Field {
     pub fn computed(name: impl Into<String>, column_type: impl Into<ColumnType>) -> Self {
         Field { name: name.into(), table_oid: 0, column_id: 0, column_type: column_type.into(), format: Format::Text }
     }
+    /// Returns the encoder that converts rows with these columns to Arrow.
+    pub fn encoder(fields: &[Field]) -> interchange::Encoder {
+        interchange::Encoder::new(fields.iter().map(|field| (field.name.as_str(), field.column_type)))
+    }
     /// Returns the type oid and modifier that clients see. For a domain these are the base type's.
     pub fn wire_type(&self) -> (u32, i32) {
         let (oid, type_mod) = (self.column_type.pg_type.oid(), self.column_type.type_mod);

@@ -6,29 +6,34 @@ use pg::{
     copy::{CopyOptionValue, RawCopyOption},
 };
 
-/// COPY … FROM STDIN or TO STDOUT.
+/// COPY between a table and the client or a URL.
 #[derive(Clone, Debug)]
 pub struct CopyStatement {
     /// The table or query, the columns, and the direction.
     pub what: pg::Copy,
     /// The data format and its options, such as the delimiter and the NULL string.
     pub layout: Layout,
+    /// The URL of the data; `None` for STDIN and STDOUT.
+    pub url: Option<String>,
 }
 
 impl CopyStatement {
     /// Returns this statement with the encoding that its data has for this client. The binary format ignores the
-    /// option ENCODING, as in PostgreSQL.
+    /// option ENCODING, as in PostgreSQL. Parquet is always in UTF-8.
     pub fn for_client(&self, client_encoding: Encoding) -> Self {
+        if self.layout.kind == Kind::Parquet {
+            return self.clone();
+        }
         let encoding_option = self.layout.encoding.filter(|_| self.layout.kind != Kind::Binary);
         let layout = Layout { encoding: encoding_option.or(Some(client_encoding)), ..self.layout.clone() };
-        CopyStatement { what: self.what.clone(), layout }
+        CopyStatement { what: self.what.clone(), layout, url: None }
     }
 }
 
 /// The format of COPY data, with all options resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Layout {
-    /// Text, CSV or binary.
+    /// Text, CSV, binary or Parquet.
     pub kind: Kind,
     /// The byte that separates columns.
     pub delimiter: u8,
@@ -85,6 +90,8 @@ pub enum Kind {
     Csv,
     /// The binary output of the types' send functions.
     Binary,
+    /// Apache Parquet. The rest of the layout is that of the text format, to which input rows are converted.
+    Parquet,
 }
 
 /// The HEADER option: the meaning of the first line.
@@ -113,10 +120,15 @@ impl Columns {
     }
 }
 
-/// Parses a COPY statement. Fails with 0A000 for files and programs of the server.
+/// Parses a COPY statement. Fails with 0A000 for files and programs of the server, except URLs of Parquet files.
 pub(crate) fn parse_copy(parsed: &pg::ParsedStatement, sql: &str) -> SqlResult<CopyStatement> {
     let what = pg::Copy::of(parsed, sql).map_err(|error| SqlError::located(error, sql))?;
-    if what.on_server {
+    let url = match parsed.node() {
+        pg::ast::Node::CopyStmt(copy) if !copy.is_program => copy.filename.as_deref().map(str::to_owned),
+        _ => None,
+    };
+    let url = url.filter(|name| name.contains("://"));
+    if what.on_server && url.is_none() {
         return Err(SqlError::unsupported("COPY with a file or program of the server")
             .with_hint("COPY … FROM STDIN and TO STDOUT, and \\copy of psql, use files of the client."));
     }
@@ -125,7 +137,10 @@ pub(crate) fn parse_copy(parsed: &pg::ParsedStatement, sql: &str) -> SqlResult<C
         raw_options.add_option(option, what.from, sql)?;
     }
     let layout = raw_options.into_layout(what.from)?;
-    Ok(CopyStatement { what, layout })
+    if url.is_some() && layout.kind != Kind::Parquet {
+        return Err(SqlError::unsupported("COPY with a URL in this format").with_hint("Add (FORMAT parquet)."));
+    }
+    Ok(CopyStatement { what, layout, url })
 }
 
 /// Adds the position of a COPY option in `sql` to its error.
@@ -209,7 +224,23 @@ impl RawCopyOptions {
         }
     }
 
+    /// Fails with 42601 if the format is Parquet and an option describes lines of text.
+    fn check_parquet(&self) -> SqlResult<()> {
+        let options = [
+            ("DELIMITER", self.delimiter.is_some()),
+            ("NULL", self.null.is_some()),
+            ("DEFAULT", self.default.is_some()),
+            ("HEADER", self.header.is_some()),
+            ("ENCODING", self.encoding.is_some()),
+        ];
+        match options.iter().find(|(_, is_given)| *is_given && self.kind == Some(Kind::Parquet)) {
+            Some((name, _)) => Err(SqlError::syntax(format!("cannot specify {name} in PARQUET mode"))),
+            None => Ok(()),
+        }
+    }
+
     fn into_layout(self, from: bool) -> SqlResult<Layout> {
+        self.check_parquet()?;
         let (kind, tolerance) = (self.kind.unwrap_or(Kind::Text), self.tolerance()?);
         let (binary, csv) = (kind == Kind::Binary, kind == Kind::Csv);
         for (option_value, name) in [(&self.delimiter, "DELIMITER"), (&self.null, "NULL"), (&self.default, "DEFAULT")] {
@@ -374,6 +405,7 @@ fn format_option(option: &RawCopyOption) -> SqlResult<Kind> {
         "text" => Ok(Kind::Text),
         "csv" => Ok(Kind::Csv),
         "binary" => Ok(Kind::Binary),
+        "parquet" => Ok(Kind::Parquet),
         other => Err(invalid_parameter(format!("COPY format \"{other}\" not recognized"))),
     }
 }
@@ -468,5 +500,8 @@ mod tests {
         assert_eq!(parse("COPY t FROM STDIN (format x)").unwrap_err().position, Some(20));
         assert_eq!(refusal("COPY t FROM").0, "42601");
         assert_eq!(refusal("COPY t FROM '/tmp/x'").0, "0A000");
+        assert_eq!(refusal("COPY t FROM 's3://b/x' (FORMAT csv)").0, "0A000");
+        assert_eq!(refusal("COPY t FROM PROGRAM 'curl s3://b/x' (FORMAT parquet)").0, "0A000");
+        assert_eq!(of("format parquet, header"), is("42601", "cannot specify HEADER in PARQUET mode"));
     }
 }

@@ -9,9 +9,11 @@ const USAGE: &str = "usage: ./dev compat diff [--fast] [ARGUMENTS]
   --seed N         begins with this seed; alone: only this round
   --seeds A..B     these rounds
   --position N     only this statement of each round, as a difference names it
-  --workers N      so many FlareDB processes at a time (2)
+  --workers N      so many FlareDB clusters at a time (2)
   --replay FILE    the scripts of a file instead, as differences are printed
   --columnar MODE  auto, force or off: the setting flaredb.columnar, also for programs (auto)
+  --distribute     three nodes, with flaredb.columnar and flaredb.distribute set to force; each leads a part
+                   of the generated tables (not of those of --replay). Not for programs
   --control        PostgreSQL in FlareDB's place: what differs then is the generator's fault
 
   --programs N             so many whole programs instead, one for each seed from --seed on
@@ -69,6 +71,7 @@ async fn main() -> anyhow::Result<ExitCode> {
 /// Generates or replays multi-session test programs, and compares their runs on both servers. Returns whether any
 /// failed.
 async fn run_programs(Arguments { programs, settings, workers, subject, .. }: &Arguments) -> anyhow::Result<bool> {
+    anyhow::ensure!(!matches!(subject, Subject::Distributed), "programs cannot run with --distribute");
     let checks_integrity = !programs.skips_integrity_check;
     if let Some(file) = &programs.replay {
         let differ = program::replay_programs(&std::fs::read_to_string(file)?, checks_integrity).await?;
@@ -106,6 +109,7 @@ fn parse(mut arguments: impl Iterator<Item = String>) -> Result<Arguments, Strin
         let number = |value: String| value.parse::<u64>().map_err(|_| format!("{name}: not a number: {value}"));
         match name.as_str() {
             "--control" => parsed.subject = Subject::Control,
+            "--distribute" => parsed.subject = Subject::Distributed,
             "--columnar" => {
                 let argument = value()?;
                 let mode = ["auto", "force", "off"].into_iter().find(|mode| *mode == argument);

@@ -28,6 +28,7 @@
 
 mod answer;
 mod calls;
+mod distribution;
 mod engine;
 mod expression;
 mod grammar;

@@ -1,17 +1,19 @@
 //! Runs the same statements on both servers and compares the answers.
 
-use std::fmt;
+use std::{fmt, sync::Arc};
 
 use anyhow::Result;
 
 use super::{
     answer::{Answer, Class, compare},
+    distribution,
     engine::Engine,
     schema::Schema,
     script::Line,
     statement::Case,
     wire::Encoder,
 };
+use crate::cluster::Cluster;
 
 /// Settings that make PostgreSQL choose other plans. None of them may change an answer that SQL defines.
 const OTHER_PLANS: [&[(&str, &str)]; 6] = [
@@ -35,6 +37,8 @@ pub struct ServerPair {
     pub cases: u64,
     /// Whether this is a control run, in which a second PostgreSQL replaces FlareDB to find plan-dependent answers.
     pub is_control: bool,
+    /// The cluster under test, if the tables are to be spread over its nodes.
+    pub cluster: Option<Arc<Cluster>>,
 }
 
 /// The answers of both servers to one script.
@@ -52,7 +56,10 @@ pub struct Judgement {
 impl ServerPair {
     /// Creates the schema's tables on both servers, replacing any existing ones.
     pub async fn create(&mut self, schema: &Schema) -> Result<()> {
-        self.execute(&(Schema::drop_script() + &schema.script())).await
+        self.execute(&(Schema::drop_script() + &schema.script())).await?;
+        let Some(cluster) = &self.cluster else { return Ok(()) };
+        let keyed = schema.tables.iter().filter(|table| table.keyed).map(|table| table.name);
+        distribution::spread(cluster, &Vec::from_iter(keyed)).await
     }
 
     /// Runs statements that must succeed on both servers.

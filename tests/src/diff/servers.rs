@@ -1,9 +1,12 @@
-//! Starts the servers: one PostgreSQL, and a single-node FlareDB for each worker.
+//! Starts the servers: one PostgreSQL, and a FlareDB cluster for each worker.
+
+use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
 use futures::future::try_join_all;
 
 use super::{
+    distribution,
     engine::Engine,
     kind::OWN_TYPES,
     pair::ServerPair,
@@ -18,8 +21,10 @@ use crate::{cluster::Cluster, postgres::Postgres};
 /// The server that is compared with PostgreSQL.
 #[derive(Clone, Copy, Debug)]
 pub enum Subject {
-    /// FlareDB, with the setting `flaredb.columnar` set to this value.
+    /// One FlareDB node, with the setting `flaredb.columnar` set to this value.
     FlareDb(&'static str),
+    /// Three FlareDB nodes that each lead a part of the generated tables, with distributed plans forced.
+    Distributed,
     /// A second PostgreSQL with different planner settings, as a control. Any difference then shows a bug in the
     /// generator: a statement whose answer is not deterministic.
     Control,
@@ -35,14 +40,15 @@ const LIMIT: &str = "-c statement_timeout=20s";
 
 struct Servers {
     postgres: Postgres,
-    clusters: Vec<Cluster>,
+    clusters: Vec<Arc<Cluster>>,
 }
 
 impl Servers {
     async fn start(subject: Subject, workers: usize) -> Servers {
-        let launch = |_| Cluster::launch(1);
-        let clusters: Vec<Cluster> = match subject {
-            Subject::FlareDb(_) => (0..workers).map(launch).collect(),
+        let launch = |nodes| Vec::from_iter((0..workers).map(|_| Arc::new(Cluster::launch(nodes))));
+        let clusters = match subject {
+            Subject::FlareDb(_) => launch(1),
+            Subject::Distributed => launch(distribution::NODES),
             Subject::Control => Vec::new(),
         };
         let postgres = Postgres::start_reference();
@@ -63,13 +69,18 @@ impl Servers {
         let worker_connection = || self.clusters[worker].nodes()[0].connection();
         let (second, options) = match subject {
             Subject::FlareDb(columnar) => (worker_connection(), format!("-c flaredb.columnar={columnar}")),
+            Subject::Distributed => (worker_connection(), distribution::OPTIONS.to_owned()),
             Subject::Control => (other, OTHER_PLANS.to_owned()),
         };
+        let cluster = matches!(subject, Subject::Distributed).then(|| Arc::clone(&self.clusters[worker]));
+        if let Some(cluster) = &cluster {
+            distribution::prepare(cluster).await?;
+        }
         let encoder = Encoder::connect(&connection).await?;
         let flaredb = Engine::connect(format!("{second} options='{LIMIT} {options}'")).await?;
         let postgres = Engine::connect(format!("{connection} options='{LIMIT}'")).await?;
-        let mut pair =
-            ServerPair { postgres, flaredb, encoder, cases: 0, is_control: matches!(subject, Subject::Control) };
+        let is_control = matches!(subject, Subject::Control);
+        let mut pair = ServerPair { postgres, flaredb, encoder, cases: 0, is_control, cluster };
         pair.execute(OWN_TYPES).await?;
         Ok(pair)
     }

@@ -137,12 +137,12 @@ async fn a_sorted_load_builds_blocks_that_outlive_a_split() {
     rows(&client, "COMMIT").await;
     let built = wait::until("all blocks are built", Duration::from_secs(60), || async {
         let built = block_bytes().await;
-        // Three of the four blocks take 525 kB.
-        anyhow::ensure!(built > 6e5, "{built}");
+        // Three of the four blocks take less than 300 kB.
+        anyhow::ensure!(built > 3.2e5, "{built}");
         Ok(built)
     })
     .await;
-    assert!(built < 8e5, "{built}");
+    assert!(built < 4e5, "{built}");
     rows(&client, "ALTER TABLE t SPLIT AT VALUES (20000)").await;
     assert_eq!(rows(&client, "SELECT count(*), sum(n) FROM t").await, "63000|189000");
     assert_eq!(block_bytes().await, built, "a new block would have only the column n");
@@ -186,7 +186,7 @@ async fn analyze_builds_blocks_of_the_narrow_columns() {
     assert_eq!(block_bytes().await, 0.0, "the rows did not come in the key's order");
     rows(&client, "ANALYZE t").await;
     let built = block_bytes().await;
-    assert!((1e6..4e6).contains(&built), "{built}");
+    assert!((1e5..1e6).contains(&built), "{built}");
     assert_eq!(rows(&client, "SELECT count(*), sum(n) FROM t").await, "50000|150003.0");
     assert_eq!(block_bytes().await, built);
     // Arrow's decimals cannot hold NaN. A query on the other columns must still work, although the columnar cache

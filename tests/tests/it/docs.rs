@@ -51,7 +51,7 @@ async fn the_tutorial_runs() {
     let cluster = Cluster::start_ready(3).await;
     let mut ports = sql_ports(&cluster);
     ports.push((5533, cluster.nodes()[0].address()));
-    run_blocks("docs/start/tutorial.md", &ports);
+    run_blocks("docs/start/tutorial.md,docs/start/export.md", &ports);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -5,11 +5,11 @@ mod bulk;
 mod cluster;
 mod console;
 mod diff;
+mod distributed;
 mod docs;
 mod drivers;
 mod faults;
 mod formats;
-mod fragments;
 mod gc;
 #[allow(clippy::disallowed_methods, reason = "real processes run on real time")]
 mod large;

@@ -38,9 +38,6 @@ pub struct ScanOptions {
     /// With `pushdown`: the intervals of column values that the caller filters by. The store may omit rows with a value
     /// outside of them.
     pub wanted: Vec<proto::wire::Interval>,
-    /// With `pushdown`: query operators that a remote store may run on its result before sending it. See
-    /// [`StoreScan::encode`](crate::StoreScan::encode).
-    pub fragment: Bytes,
     /// Approximate size of one page of results, in bytes; 0 uses the store's default.
     pub page_bytes: u64,
     /// Whether to fetch a page only when the caller asks for it, without prefetching. Background jobs set it, so that
@@ -203,7 +200,6 @@ impl Scan {
             keys_only: self.options.keys_only,
             pushdown: self.options.pushdown.clone().unwrap_or_default(),
             wanted: self.options.wanted.clone(),
-            fragment: self.options.fragment.clone(),
             own: self.spill_view.own(),
             passed: Vec::new(),
             changed_after: self.changed_after.0,

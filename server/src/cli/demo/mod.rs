@@ -42,6 +42,8 @@ const NODES_MAX: u16 = 9;
 const GRPC_PORTS_AFTER_SQL: u16 = 100;
 /// The offset of the web console's port from the first SQL port. The nodes' own HTTP ports come right after it.
 const CONSOLE_PORT_AFTER_SQL: u16 = 200;
+/// The distance from a node's SQL port to its Flight SQL port.
+const FLIGHT_PORTS_AFTER_SQL: u16 = 300;
 
 /// The least `--memory` that a node accepts, in MiB.
 const NODE_MEMORY_MIB_MIN: usize = 512;
@@ -59,6 +61,9 @@ pub struct DemoOptions {
     /// web console's port is 200 higher.
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:5433")]
     sql_listen: String,
+    /// Serves Arrow Flight SQL too, on ports that are 300 higher than the SQL ports.
+    #[arg(long)]
+    flight: bool,
     /// The memory limit of all nodes together, such as 4GiB; each gets 512MiB at least [default: a quarter of the machine's]
     #[arg(long, value_name = "SIZE")]
     memory: Option<Budget>,
@@ -72,7 +77,7 @@ pub struct DemoOptions {
 pub fn run(options: DemoOptions) -> anyhow::Result<()> {
     logging::start(&options.log)?;
     let first = resolve("--sql-listen", &options.sql_listen)?;
-    let last = first.port().checked_add(CONSOLE_PORT_AFTER_SQL + options.nodes);
+    let last = first.port().checked_add(FLIGHT_PORTS_AFTER_SQL + options.nodes);
     ensure!(first.port() > 0 && last.is_some(), "--sql-listen {first}: a port between 1 and 65000 is needed");
     ensure!(
         first.ip().is_loopback(),
@@ -91,6 +96,7 @@ pub fn run(options: DemoOptions) -> anyhow::Result<()> {
         sql: at(n),
         grpc: at(GRPC_PORTS_AFTER_SQL + n),
         http: at(CONSOLE_PORT_AFTER_SQL + 1 + n),
+        flight: options.flight.then(|| at(FLIGHT_PORTS_AFTER_SQL + n)),
     });
     let memory_mib = (options.memory.unwrap_or_default().bytes() >> 20) / usize::from(options.nodes);
     let nodes = Nodes::new(ports.collect(), data_dir, memory_mib.max(NODE_MEMORY_MIB_MIN), options.log);

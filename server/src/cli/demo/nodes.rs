@@ -28,6 +28,7 @@ pub(super) struct Ports {
     pub sql: SocketAddr,
     pub grpc: SocketAddr,
     pub http: SocketAddr,
+    pub flight: Option<SocketAddr>,
 }
 
 /// The demo's nodes, each a child process. The methods identify a node by its `index`, counted from 0.
@@ -78,7 +79,7 @@ impl Nodes {
         if self.running_since(index).is_some() {
             return Ok(());
         }
-        let Ports { sql, grpc, http } = self.ports[index];
+        let Ports { sql, grpc, http, flight } = self.ports[index];
         let founders = Vec::from_iter(self.ports.iter().map(|ports| ports.grpc.to_string())).join(",");
         let log_format = if matches!(self.log.log_format, LogFormat::Json) { "json" } else { "text" };
         let flags = [
@@ -93,6 +94,7 @@ impl Nodes {
         let mut arguments = Vec::from(["start", "--insecure", "--data-dir"].map(OsString::from));
         arguments.push(self.data_dir.join(format!("node{}", index + 1)).into());
         arguments.extend(flags.map(OsString::from));
+        arguments.extend(flight.map(|address| format!("--flight-listen={address}").into()));
         arguments.extend(self.log.otlp_endpoint.iter().map(|endpoint| format!("--otlp-endpoint={endpoint}").into()));
         let process = ChildProcess::spawn(arguments, &self.log_file(index))?;
         self.processes.lock()[index] = Some((process, SystemClock.now()));

@@ -165,7 +165,11 @@ impl Binder<'_> {
         Ok(match op {
             BoolOp::Not => not(first),
             BoolOp::And => parts.fold(first, Df::and),
-            BoolOp::Or => parts.fold(first, Df::or),
+            BoolOp::Or => match parts.fold(first, Df::or) {
+                // DataFusion turns equalities on one column into a list.
+                any if any.column_refs().len() == 1 => self.guard_list(any, true),
+                any => any,
+            },
         })
     }
 
@@ -253,7 +257,24 @@ impl Binder<'_> {
             list.push(right);
         }
         let Some(side) = side else { return Ok(Some(lit(negated))) };
-        Ok(Some(Df::InList(InList { expr: Box::new(side), list, negated })))
+        // DataFusion takes a list of one subquery for `IN (subquery)`, which differs if that has no row.
+        if matches!(list[..], [Df::ScalarSubquery(_)]) {
+            return Ok(None);
+        }
+        let has_only_values = list.iter().all(|item| matches!(item, Df::Literal(value, _) if !value.is_null()));
+        Ok(Some(self.guard_list(Df::InList(InList { expr: Box::new(side), list, negated }), has_only_values)))
+    }
+
+    /// Returns `test`, an IN list, hidden from DataFusion's simplifier if that could get it wrong. It merges two lists on
+    /// one operand as sets of expressions, which overlooks NULL and items that are no constants. So only the first list
+    /// on some columns stays visible, and only if it `has_only_values` (`findings/datafusion_in_lists.sh`).
+    fn guard_list(&mut self, test: Df, has_only_values: bool) -> Df {
+        let first = self.visible_lists.iter().find(|earlier| earlier.column_refs() == test.column_refs());
+        if !has_only_values || first.is_some_and(|first| *first != test) {
+            return function::call("same", Kernel::Same, vec![boolean_expr(test)], PgType::Bool.plain());
+        }
+        self.visible_lists.extend(first.is_none().then(|| test.clone()));
+        test
     }
 
     /// Binds a function call as a vectorised DataFusion expression; `None` if it must be evaluated row by row instead.
@@ -408,7 +429,6 @@ fn bind_arithmetic(
     let (left, right) = (data_type(a.form), data_type(b.form));
     let computed =
         arithmetic::call(operator, a.expr.clone(), b.expr.clone(), &left, &right).map_err(from_datafusion)?;
-    // Arrow's decimal results have the maximum precision, so cast to the declared type.
     let expr = if form.pg_type == PgType::Numeric || form.pg_type.is_integer() {
         cast(computed, data_type(form))
     } else {

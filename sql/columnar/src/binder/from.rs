@@ -2,12 +2,15 @@
 
 use std::sync::Arc;
 
-use arrow::{array::RecordBatch, datatypes::Schema};
-use catalog::{ColumnDescriptor, Table, error::SqlResult};
+use arrow::{
+    array::RecordBatch,
+    datatypes::{Field, FieldRef, Schema},
+};
+use catalog::{ColumnDescriptor, Table, error::SqlResult, types::ColumnType};
 use datafusion::{
-    common::TableReference,
+    common::{DFSchema, TableReference},
     datasource::{MemTable, TableProvider, provider_as_source},
-    logical_expr::{Expr as Df, JoinType, LogicalPlanBuilder, cast, lit},
+    logical_expr::{Expr as Df, JoinType, LogicalPlan, LogicalPlanBuilder, cast, lit},
 };
 use pg::{
     Value,
@@ -21,10 +24,48 @@ use super::{
     encoding::{BoundExpr, column_type_of, data_type, field},
     from_datafusion, unsupported_error,
 };
-use crate::{scan::RegionTable, state};
+use crate::{
+    scan::RegionTable,
+    state,
+    subplan::{Subplan, SubplanSource},
+};
 
 /// A bound FROM item: its DataFusion plan, and an expression for each of its columns.
 type BoundFromItem = (LogicalPlanBuilder, Vec<BoundExpr>);
+
+/// A WITH query with several references.
+pub(super) struct SharedQuery {
+    name: String,
+    query: Query,
+    /// The plan and the types of its columns, once the first reference is bound.
+    plan: Option<(Arc<LogicalPlan>, Vec<ColumnType>)>,
+}
+
+/// Returns the WITH queries that are worth computing once: they have several references, aggregate, and read no outer
+/// row. Others are computed for each reference, with that reference's conditions.
+pub(super) fn shared_queries(query: &Query) -> Vec<SharedQuery> {
+    let mut references = Vec::<(SharedQuery, usize)>::new();
+    tree::visit_queries(query, &mut |query| {
+        for (cte, query) in
+            query.relations.iter().filter_map(|relation| relation.cte.as_ref().zip(relation.subquery.as_deref()))
+        {
+            match references.iter_mut().find(|(shared, _)| shared.name == cte.name && shared.query == *query) {
+                Some((_, count)) => *count += 1,
+                None => references.push((SharedQuery { name: cte.name.clone(), query: query.clone(), plan: None }, 1)),
+            }
+        }
+    });
+    let is_worthwhile = |query: &Query| {
+        let mut aggregates = false;
+        tree::visit_queries(query, &mut |query| aggregates |= query.grouping.is_grouped);
+        aggregates && query.sort.is_empty() && !tree::reads_outer(query)
+    };
+    references
+        .into_iter()
+        .filter(|(shared, count)| *count > 1 && is_worthwhile(&shared.query))
+        .map(|(shared, _)| shared)
+        .collect()
+}
 
 impl Binder<'_> {
     /// Binds the FROM clause, and returns the join of its items.
@@ -76,7 +117,16 @@ impl Binder<'_> {
     }
 
     fn bind_relation(&mut self, relation: &Relation) -> SqlResult<BoundFromItem> {
+        let is_referenced = |shared: &SharedQuery| {
+            relation.cte.as_ref().is_some_and(|cte| cte.name == shared.name)
+                && relation.subquery.as_deref() == Some(&shared.query)
+        };
         match relation {
+            Relation { subquery: Some(subquery), .. }
+                if let Some(at) = self.shared_queries.iter().position(is_referenced) =>
+            {
+                self.bind_shared(at, subquery)
+            }
             Relation { subquery: Some(subquery), .. } => {
                 let source = self.bind_from_subquery(subquery)?;
 
@@ -98,6 +148,34 @@ impl Binder<'_> {
             }
             _ => Err(unsupported_error("such a relation")),
         }
+    }
+
+    /// Binds a reference to `query`, the shared WITH query number `at`.
+    fn bind_shared(&mut self, at: usize, query: &Query) -> SqlResult<BoundFromItem> {
+        let (plan, forms) = match self.shared_queries[at].plan.clone() {
+            Some(plan) => plan,
+            None => {
+                let source = self.bind_from_subquery(query)?;
+                let (plan, columns) = self.add_projection(source.plan.into(), source.columns)?;
+                let plan = (
+                    Arc::new(plan.build().map_err(from_datafusion)?),
+                    columns.iter().map(|column| column.form).collect(),
+                );
+                self.shared_queries[at].plan.insert(plan).clone()
+            }
+        };
+        let rename = |field: &FieldRef| {
+            Field::clone(field).with_nullable(true).with_name(self.unique_name(base_name(field.name())))
+        };
+        let schema = Schema::new(Vec::from_iter(plan.schema().fields().iter().map(rename)));
+        let columns = schema
+            .fields()
+            .iter()
+            .zip(forms)
+            .map(|(field, form)| BoundExpr { expr: column(field.name()), form })
+            .collect();
+        let schema = Arc::new(DFSchema::try_from(schema).map_err(from_datafusion)?);
+        Ok((Subplan::plan(&schema, SubplanSource::Shared(plan)).into(), columns))
     }
 
     /// Builds a UNION ALL over the scans of a table's partitions, or of a table and its inheritance children.
@@ -132,8 +210,7 @@ impl Binder<'_> {
         let provider = RegionTable::new(Arc::clone(&stored.table), &names, stored.statistics.clone());
         // If DataFusion knows the primary key, it can turn a scalar subquery with equalities on the whole key into a
         // join.
-        let is_in_expression = self.levels.len() > 1 && !self.level().in_from;
-        let plan = scan("t", Arc::new(if is_in_expression { provider.with_key() } else { provider }))?;
+        let plan = scan("t", Arc::new(if self.level().is_correlated_scalar { provider.with_key() } else { provider }))?;
         let scanned = plan.schema().columns();
         let read = |(_, column): (usize, &ColumnDescriptor)| {
             Some(BoundExpr {
@@ -189,7 +266,7 @@ fn scan(name: &'static str, rows: Arc<dyn TableProvider>) -> SqlResult<LogicalPl
 }
 
 /// Stops DataFusion from pushing outer filters into `plan`. It does so by adding a huge LIMIT, because DataFusion never
-/// pushes a filter below a limit.
+/// pushes a filter below a limit. The physical plan does not have that limit.
 fn add_pushdown_barrier(plan: LogicalPlanBuilder) -> SqlResult<LogicalPlanBuilder> {
-    plan.limit(0, Some(1 << 60)).map_err(from_datafusion)
+    plan.limit(0, Some(state::UNREACHABLE_ROWS)).map_err(from_datafusion)
 }

@@ -7,6 +7,7 @@ use std::{
 
 use arrow::{
     array::{Array, ArrayRef, AsArray, BinaryBuilder, Float64Array, Int64Array},
+    compute::SortOptions,
     datatypes::{DataType, Field, FieldRef, Float32Type, Float64Type, Int64Type},
     row::{RowConverter, SortField},
 };
@@ -46,9 +47,9 @@ pub(super) enum Kernel {
     /// Extracts the field with this key from jsonb documents: as jsonb for `->`, or as text for `->>`.
     JsonbField(String),
     /// Packs all arguments into Arrow's row format, whose bytes sort like the rows.
-    Pack(Arc<RowConverter>),
+    Pack(Arc<RowFormat>),
     /// Extracts the column at this position from rows made by `Pack`.
-    Unpack(Arc<RowConverter>, usize),
+    Unpack(Arc<RowFormat>, usize),
     /// Converts numerics to 256-bit decimals for summing; see [`wide_sum::decimals`].
     WideDecimal,
     /// Returns the display scale of each numeric; see [`wide_sum::scales`].
@@ -72,26 +73,38 @@ pub(super) enum Kernel {
     FloatOfKey,
 }
 
+/// The columns of rows in Arrow's row format.
+#[derive(Debug)]
+pub(super) struct RowFormat {
+    pub fields: Vec<(DataType, SortOptions)>,
+    converter: RowConverter,
+}
+
+impl RowFormat {
+    pub fn new(fields: Vec<(DataType, SortOptions)>) -> SqlResult<Arc<Self>> {
+        let sort_fields =
+            fields.iter().map(|(data_type, order)| SortField::new_with_options(data_type.clone(), *order));
+        Ok(Arc::new(RowFormat {
+            converter: RowConverter::new(sort_fields.collect()).map_err(from_datafusion)?,
+            fields,
+        }))
+    }
+}
+
 /// Returns a call of `kernel` whose result has the column type `form`.
 pub(super) fn call(name: &str, kernel: Kernel, arguments: Vec<BoundExpr>, form: ColumnType) -> Df {
-    let volatility = Volatility::Immutable;
-    let signature =
-        if arguments.is_empty() { Signature::nullary(volatility) } else { Signature::any(arguments.len(), volatility) };
     let (exprs, forms) = arguments.into_iter().map(|argument| (argument.expr, argument.form)).unzip();
-    let result_field = match kernel {
-        Kernel::Key | Kernel::NullSafe => Arc::new(Field::new("", DataType::Binary, true)),
-        Kernel::WideDecimal => Arc::new(Field::new("", wide_sum::DECIMAL, true)),
-        _ => field("", form),
-    };
-    ScalarUDF::new_from_impl(PgFunction {
-        name: name.to_owned(),
-        kernel,
-        argument_types: forms,
-        result_type: form,
-        result_field,
-        signature,
-    })
-    .call(exprs)
+    PgFunction::udf(name, kernel, forms, form).call(exprs)
+}
+
+/// Returns the expression that EXPLAIN shows for a subquery that has not run. `null` has the subquery's type.
+pub fn placeholder(null: ScalarValue) -> Df {
+    let form = catalog::types::arrow::column_type_of(&null.data_type()).unwrap_or(PgType::Text.plain());
+    let (name, result_field) = ("InitPlan".to_owned(), Arc::new(Field::new("", null.data_type(), true)));
+    let (argument_types, signature) = (vec![form], Signature::any(1, Volatility::Immutable));
+    let function =
+        PgFunction { name, kernel: Kernel::Same, argument_types, result_type: form, result_field, signature };
+    ScalarUDF::new_from_impl(function).call(vec![Df::Literal(null, None)])
 }
 
 /// Whether an expression may raise an error for some row.
@@ -106,16 +119,31 @@ pub fn may_fail(expr: &Df) -> bool {
 }
 
 #[derive(Debug)]
-struct PgFunction {
-    name: String,
-    kernel: Kernel,
-    argument_types: Vec<ColumnType>,
-    result_type: ColumnType,
+pub(super) struct PgFunction {
+    pub name: String,
+    pub kernel: Kernel,
+    pub argument_types: Vec<ColumnType>,
+    pub result_type: ColumnType,
     result_field: FieldRef,
     signature: Signature,
 }
 
 impl PgFunction {
+    /// Returns the DataFusion function that runs `kernel`.
+    pub fn udf(name: &str, kernel: Kernel, argument_types: Vec<ColumnType>, result_type: ColumnType) -> ScalarUDF {
+        let signature = match argument_types.len() {
+            0 => Signature::nullary(Volatility::Immutable),
+            count => Signature::any(count, Volatility::Immutable),
+        };
+        let result_field = match kernel {
+            Kernel::Key | Kernel::NullSafe => Arc::new(Field::new("", DataType::Binary, true)),
+            Kernel::WideDecimal => Arc::new(Field::new("", wide_sum::DECIMAL, true)),
+            _ => field("", result_type),
+        };
+        let name = name.to_owned();
+        ScalarUDF::new_from_impl(PgFunction { name, kernel, argument_types, result_type, result_field, signature })
+    }
+
     fn identity(&self) -> (&str, (&str, usize), &[ColumnType], ColumnType) {
         let detail = match &self.kernel {
             Kernel::Interpret(interpreter) => (interpreter.text.as_str(), 0),
@@ -191,8 +219,9 @@ impl PgFunction {
                 jsonb::field_texts(arguments[0].as_binary(), key)
             }
             Kernel::JsonbField(key) => Ok(jsonb::fields(arguments[0].as_binary(), key)),
-            Kernel::Pack(converter) => pack(converter, arguments),
-            Kernel::Unpack(converter, at) => {
+            Kernel::Pack(format) => pack(&format.converter, arguments),
+            Kernel::Unpack(format, at) => {
+                let converter = &format.converter;
                 let rows = converter.from_binary(arguments[0].as_binary::<i32>().clone());
                 Ok(converter.convert_rows(&rows).map_err(from_datafusion)?.swap_remove(*at))
             }

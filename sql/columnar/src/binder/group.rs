@@ -36,13 +36,10 @@ use super::{
     },
     unsupported_error,
 };
-use crate::kernel::{Percentile, Summand};
+use crate::kernel::{Percentile, SUMMAND_DIGITS, Summand};
 
 /// The `pg_proc.oid` of `numeric_div`, PostgreSQL's division of numerics.
 const DIVISION: u32 = 1727;
-/// Bigints are summed as decimals with this many digits. DataFusion gives the sum 10 more digits, so it cannot overflow
-/// within 10^9 rows.
-const BIGINT_SUM_DIGITS: u8 = 28;
 /// The decimal precision that holds any count (a bigint).
 const COUNT_DIGITS: u8 = 19;
 
@@ -111,7 +108,7 @@ impl Binder<'_> {
         }
         let level = self.level();
         (level.computed_exprs, level.grouped) = (done, true);
-        // Work around a bug in DataFusion 56: it pushes a condition without columns below an ungrouped aggregate, which
+        // Work around a bug in DataFusion: it pushes a condition without columns below an ungrouped aggregate, which
         // then returns its one row even if the condition is false. A limit above the aggregate prevents that.
         let has_conditions = query.grouping.having.is_some() || (self.levels.len() > 1 && !tree::reads_outer(query));
         let alone = keys.is_empty() && has_conditions;
@@ -287,15 +284,16 @@ fn sum_operand(argument: &BoundExpr) -> Option<(Df, ColumnType)> {
     Some(match argument.form.pg_type {
         PgType::Int2 | PgType::Int4 => (cast(argument.expr.clone(), COUNT), PgType::Int8.plain()),
         PgType::Int8 => {
-            let digits = numeric_type(BIGINT_SUM_DIGITS, 0);
+            let digits = numeric_type(SUMMAND_DIGITS, 0);
             (cast(argument.expr.clone(), data_type(digits)), numeric_type(MAX_PRECISION, 0))
         }
         PgType::Numeric => {
-            let (_, scale) = argument.form.precision_scale()?;
-            (
-                cast(argument.expr.clone(), data_type(numeric_type(BIGINT_SUM_DIGITS.max(scale), scale))),
-                numeric_type(MAX_PRECISION, scale),
-            )
+            let (precision, scale) = argument.form.precision_scale()?;
+            let summand = match precision <= SUMMAND_DIGITS {
+                true => cast(argument.expr.clone(), data_type(numeric_type(SUMMAND_DIGITS, scale))),
+                false => Summand::function().call(vec![argument.expr.clone()]),
+            };
+            (summand, numeric_type(MAX_PRECISION, scale))
         }
         PgType::Float8 => (Summand::function().call(vec![argument.expr.clone()]), PgType::Float8.plain()),
         _ => return None,

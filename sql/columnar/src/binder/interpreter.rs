@@ -36,15 +36,24 @@ const ROWS_AT_ONCE: usize = 2048;
 /// input columns (registers).
 #[derive(Debug)]
 pub(super) struct Interpreter {
-    scalar: Scalar,
+    pub scalar: Scalar,
     /// The expression's debug text, which serves as its identity: different expressions have different texts.
     pub text: String,
-    memo: Option<MemoKey>,
+    pub memo: Option<MemoKey>,
     catalog: Arc<dyn Catalog>,
-    session_snapshot: Arc<SessionSnapshot>,
+    pub session_snapshot: Arc<SessionSnapshot>,
 }
 
 impl Interpreter {
+    pub fn new(
+        tree: Expr,
+        memo: Option<MemoKey>,
+        catalog: Arc<dyn Catalog>,
+        session_snapshot: Arc<SessionSnapshot>,
+    ) -> Self {
+        Interpreter { text: format!("{tree:?}"), scalar: Scalar::new(tree), memo, catalog, session_snapshot }
+    }
+
     /// Evaluates the expression for `rows` rows, and returns a column of type `result`.
     pub fn run(
         &self,
@@ -108,13 +117,7 @@ impl Binder<'_> {
         let is_whole_field = tree.ty == pg::oid::NUMERIC && period_of(&tree).is_some();
         let form = if is_whole_field { numeric_type(FIELD_DIGITS, 0) } else { column_type_of(tree.ty)? };
         let (names, session_snapshot) = (Arc::clone(&self.block.names), Arc::clone(self.session_snapshot));
-        let interpreter = Interpreter {
-            text: format!("{tree:?}"),
-            scalar: Scalar::new(tree),
-            memo,
-            catalog: names,
-            session_snapshot,
-        };
+        let interpreter = Interpreter::new(tree, memo, names, session_snapshot);
         Ok(BoundExpr { expr: function::call(name, Kernel::Interpret(Arc::new(interpreter)), arguments, form), form })
     }
 

@@ -11,6 +11,7 @@
 //! | `expr`, `compare` | expressions; comparisons, order and equality |
 //! | `interpreter` | expressions that `pg::eval` computes |
 //! | `function` | our functions in DataFusion's expressions |
+//! | `wire` | the encoding of those functions for other nodes |
 //! | `subquery` | subqueries in expressions |
 //! | `group`, `window`, `sets` | GROUP BY, windows, set operations, DISTINCT |
 
@@ -24,6 +25,7 @@ mod interpreter;
 mod sets;
 mod subquery;
 mod window;
+pub mod wire;
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -42,7 +44,7 @@ use pg::{
 use planner::plan::ColumnarBlock;
 
 use self::encoding::BoundExpr;
-pub use self::function::may_fail;
+pub use self::function::{may_fail, placeholder};
 use crate::{failure::from_datafusion, ordered::OrderedSubquery};
 
 /// A query block translated to a DataFusion logical plan by [`bind`].
@@ -80,6 +82,8 @@ pub fn bind(
         case_operands: cases,
         subquery_columns: sub,
         reads_settings: false,
+        visible_lists: Vec::new(),
+        shared_queries: from::shared_queries(&query),
     };
     let BoundQuery { plan, columns } = binder.bind_query(&query)?;
     let (plan, columns) = binder.add_projection(plan.into(), columns)?;
@@ -106,6 +110,10 @@ struct Binder<'a> {
     subquery_columns: Vec<BoundExpr>,
     /// Whether an expression bound so far may depend on session settings; see [`BoundBlock::reads_settings`].
     reads_settings: bool,
+    /// The IN lists that DataFusion's simplifier may see.
+    visible_lists: Vec<Df>,
+    /// The WITH queries that are computed once for all their references.
+    shared_queries: Vec<from::SharedQuery>,
 }
 
 /// The scope of one query level: the columns that its expressions can read.
@@ -120,6 +128,8 @@ struct QueryScope {
     grouped: bool,
     /// Whether this query is a subquery in FROM.
     in_from: bool,
+    /// Whether this query is a scalar subquery that reads an outer row.
+    is_correlated_scalar: bool,
 }
 
 /// Returns a column name without the `#n` suffix that [`Binder::unique_name`] adds.
@@ -204,7 +214,7 @@ impl Binder<'_> {
 
     fn bind_clauses(&mut self, query: &Query) -> SqlResult<BoundQuery> {
         if query.limit_clause.with_ties || !query.grouping.sets.is_empty() || query.has_target_srfs() {
-            return Err(unsupported_error("such a clause"));
+            return Err(unsupported_error("WITH TIES, a grouping set or a set-returning function"));
         }
         if pg::collation::merges_texts(query) {
             return Err(unsupported_error("grouping under a nondeterministic collation"));

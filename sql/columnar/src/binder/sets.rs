@@ -2,10 +2,7 @@
 
 use std::sync::Arc;
 
-use arrow::{
-    compute::SortOptions,
-    row::{RowConverter, SortField},
-};
+use arrow::compute::SortOptions;
 use catalog::{
     error::SqlResult,
     types::{ColumnType, PgType},
@@ -123,15 +120,11 @@ impl Binder<'_> {
                 parts.len() - 1
             })
         }));
-        let fields = parts.iter().map(|(expr, options)| {
-            expr.get_type(plan.schema()).map(|found| SortField::new_with_options(found, *options))
-        });
-        let converter = Arc::new(
-            RowConverter::new(fields.collect::<Result<_, _>>().map_err(from_datafusion)?).map_err(from_datafusion)?,
-        );
+        let fields = parts.iter().map(|(expr, options)| expr.get_type(plan.schema()).map(|found| (found, *options)));
+        let format = function::RowFormat::new(fields.collect::<Result<_, _>>().map_err(from_datafusion)?)?;
         let bytes = |expr| BoundExpr { expr, form: PgType::Bytea.plain() };
         let parts = parts.into_iter().map(|(expr, _)| bytes(expr)).collect();
-        let row = function::call("pack", Kernel::Pack(Arc::clone(&converter)), parts, PgType::Bytea.plain());
+        let row = function::call("pack", Kernel::Pack(Arc::clone(&format)), parts, PgType::Bytea.plain());
         let (keys, first) = (
             query.distinct_clause.keys.iter().map(|key| columns[key.target].clone()).collect(),
             self.unique_name("first"),
@@ -149,7 +142,7 @@ impl Binder<'_> {
             _ => BoundExpr {
                 expr: function::call(
                     "unpack",
-                    Kernel::Unpack(Arc::clone(&converter), places[at]),
+                    Kernel::Unpack(Arc::clone(&format), places[at]),
                     vec![bytes(column(&first))],
                     part.form,
                 ),

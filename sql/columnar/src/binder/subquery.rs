@@ -67,6 +67,10 @@ impl Binder<'_> {
             return Ok(None);
         }
         let left = self.bind_scalar(left)?;
+        // The anti join overlooks NULL if the subquery reads the outer row, or if `x` does not.
+        if pg::tree::reads_outer(&link.query) || left.expr.column_refs().is_empty() || left.expr.contains_outer() {
+            return Ok(None);
+        }
         let BoundQuery { plan, columns } = self.bind_query(&link.query)?;
         let before = std::mem::replace(&mut self.subquery_columns, columns);
         let right = self.bind_scalar(right);
@@ -96,7 +100,9 @@ impl Binder<'_> {
         match link.kind {
             SubLinkKind::Exists => Ok(truth(exists(self.bind_query(&link.query)?.plan, false))),
             SubLinkKind::Expr => {
-                let source = self.bind_query(&link.query)?;
+                let is_correlated_scalar = pg::tree::reads_outer(&link.query);
+                let scope = super::QueryScope { is_correlated_scalar, ..Default::default() };
+                let source = self.with_level(scope, |binder| binder.bind_clauses(&link.query))?;
                 let [value] = &source.columns[..] else {
                     return Err(unsupported_error("a subquery of several columns"));
                 };

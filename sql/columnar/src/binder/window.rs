@@ -37,6 +37,12 @@ use super::{
 };
 use crate::kernel::Summand;
 
+/// Returns the PARTITION BY and ORDER BY of a window function's call, which may have an alias.
+fn sort_keys(call: &Df) -> Option<(Vec<Df>, Vec<datafusion::logical_expr::SortExpr>)> {
+    let Df::WindowFunction(call) = call.clone().unalias() else { return None };
+    Some((call.params.partition_by, call.params.order_by))
+}
+
 impl Binder<'_> {
     /// Adds the query's window functions to `plan` as columns. Fails with 0A000 if one has no DataFusion equivalent.
     pub(super) fn bind_windows(&mut self, query: &Query, plan: LogicalPlanBuilder) -> SqlResult<LogicalPlanBuilder> {
@@ -71,8 +77,11 @@ impl Binder<'_> {
         let (exprs, names): (Vec<Df>, Vec<(String, String, ColumnType)>) =
             window_exprs.into_iter().map(|(expr, raw_name, name, form)| (expr, (raw_name, name, form))).unzip();
         // Build one window node per sort order. Within one node, DataFusion uses the first function's order for all.
-        let input = plan.build().map_err(from_datafusion)?;
-        let plan = LogicalPlanBuilder::from(LogicalPlanBuilder::window_plan(input, exprs).map_err(from_datafusion)?);
+        let (mut plan, mut exprs) = (plan, exprs);
+        while let Some(keys) = exprs.first().map(sort_keys) {
+            let same_order = Vec::from_iter(exprs.extract_if(.., |expr| sort_keys(expr) == keys));
+            plan = plan.window(same_order).map_err(from_datafusion)?;
+        }
         // DataFusion's ranking functions return unsigned integers, so cast to PostgreSQL's types.
         let typed =
             names.into_iter().map(|(raw_name, name, form)| cast(column(&raw_name), data_type(form)).alias(name));

@@ -6,12 +6,9 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use datafusion::{datasource::source_as_provider, logical_expr::LogicalPlan, physical_plan::ExecutionPlan};
+use datafusion::{logical_expr::LogicalPlan, physical_plan::ExecutionPlan};
 
-use crate::{
-    estimate::Estimate,
-    scan::{RegionTable, exec::RegionScan, key_filters},
-};
+use crate::{distributed::scan_of, estimate::Estimate, scan::RegionTable, subplan::SubplanScan};
 
 /// The kinds of plan nodes for which EXPLAIN shows row estimates. A physical node's kind is found by searching its name
 /// for these words: `HashJoinExec` is a "Join".
@@ -38,10 +35,7 @@ impl Estimates {
         below.sort_unstable();
         let kind = match plan {
             LogicalPlan::TableScan(scan) => {
-                let provider = source_as_provider(&scan.source).ok();
-                let table = provider.as_ref().and_then(|provider| provider.downcast_ref::<RegionTable>());
-                below.extend(table.map(|table| table.descriptor().id));
-                self.put("Range", &below, Estimate::of_scan(scan, &key_filters(scan)));
+                below.extend(RegionTable::of(scan).map(|table| table.descriptor().id));
                 "Scan"
             }
             LogicalPlan::Filter(_) => "Filter",
@@ -61,17 +55,16 @@ impl Estimates {
             .or_insert(rows);
     }
 
-    /// Returns a node's estimated output rows; for a scan, the estimated rows read.
+    /// Returns a node's estimated output rows.
     pub fn of(&self, node: &Arc<dyn ExecutionPlan>) -> Option<f64> {
-        let is_range = node.downcast_ref::<RegionScan>().is_some_and(|scan| !scan.bounds().is_all());
-        let kind = if is_range { Some("Range") } else { KINDS.into_iter().find(|kind| node.name().contains(kind)) };
+        if let Some(subplan) = node.downcast_ref::<SubplanScan>() {
+            return Estimate::of(&subplan.result.step.logical).map(|estimate| estimate.rows);
+        }
+        let kind = scan_of(node).map(|_| "Scan").or_else(|| KINDS.into_iter().find(|kind| node.name().contains(kind)));
         let rows = match (kind, &node.children()[..]) {
             (Some(kind), _) => (*self.0.get(&(kind, tables_below(node)))?)?,
             (None, all @ [_, _, ..]) if node.name() == "UnionExec" => {
                 all.iter().map(|child| self.of(child)).sum::<Option<f64>>()?
-            }
-            (None, [scan]) if scan.downcast_ref().is_some_and(RegionScan::aggregates) => {
-                (*self.0.get(&("Aggregate", tables_below(node)))?)?
             }
             (None, children) => self.of(children.first()?)?,
         };
@@ -80,7 +73,7 @@ impl Estimates {
 }
 
 fn tables_below(node: &Arc<dyn ExecutionPlan>) -> TableIds {
-    let scanned_table = node.downcast_ref::<RegionScan>().map(|scan| scan.table().id);
+    let scanned_table = scan_of(node).and_then(|scan| Some(scan.origin.as_ref()?.table.id));
     let mut all = Vec::from_iter(node.children().into_iter().flat_map(tables_below).chain(scanned_table));
     all.sort_unstable();
     all

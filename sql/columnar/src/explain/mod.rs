@@ -4,32 +4,74 @@ mod estimates;
 
 use std::{sync::Arc, time::Duration};
 
-use datafusion::{
-    logical_expr::LogicalPlan,
-    physical_plan::{ExecutionPlan, displayable},
-};
+use datafusion::physical_plan::{ExecutionPlan, displayable, metrics::MetricsSet};
+use datafusion_distributed::NetworkBoundaryExt;
 use planner::plan::ColumnarOperator;
 
 use self::estimates::Estimates;
-use crate::scan::exec::RegionScan;
+use crate::{
+    distributed::scan_of,
+    scan::exec::ROWS_READ,
+    subplan::{Step, SubplanScan},
+};
 
-/// Returns the operator tree of `physical`, the plan built from `logical`. With `has_run` it includes run-time metrics.
-pub fn operators(logical: &LogicalPlan, physical: &Arc<dyn ExecutionPlan>, has_run: bool) -> ColumnarOperator {
-    describe_operator(physical, &Estimates::new(logical), has_run)
+/// Returns the operator tree of the last of `steps`, with the others as its init plans. With `has_run` it includes
+/// run-time metrics.
+pub fn operators(steps: &[Step], has_run: bool) -> Option<ColumnarOperator> {
+    let (last, subqueries) = steps.split_last()?;
+    let init_plan = |step| {
+        let inputs = vec![describe_step(step, has_run)];
+        ColumnarOperator { name: "InitPlan".to_owned(), inputs, ..ColumnarOperator::default() }
+    };
+    let mut top = describe_step(last, has_run);
+    top.inputs.extend(subqueries.iter().map(init_plan));
+    Some(top)
 }
 
-fn describe_operator(node: &Arc<dyn ExecutionPlan>, estimates: &Estimates, has_run: bool) -> ColumnarOperator {
-    let text = displayable(node.as_ref()).one_line().to_string();
+fn describe_step(step: &Step, has_run: bool) -> ColumnarOperator {
+    describe_operator(&step.physical, step, &Estimates::new(&step.logical), has_run)
+}
+
+fn sum(metrics: &MetricsSet, name: &str) -> Option<usize> {
+    let values = metrics.iter().filter(|metric| metric.value().name() == name);
+    values.map(|metric| metric.value().as_usize()).reduce(|sum, value| sum + value)
+}
+
+fn describe_operator(
+    node: &Arc<dyn ExecutionPlan>,
+    step: &Step,
+    estimates: &Estimates,
+    has_run: bool,
+) -> ColumnarOperator {
+    if let [input] = node.children()[..]
+        && node.is::<datafusion::physical_plan::coop::CooperativeExec>()
+    {
+        return describe_operator(input, step, estimates, has_run);
+    }
+    let scan = scan_of(node);
+    let text = displayable(scan.map_or(node.as_ref(), |scan| scan)).one_line().to_string();
     let (name, detail) = text.trim().split_once(": ").unwrap_or((text.trim(), ""));
     let metrics = node.metrics().filter(|_| has_run).unwrap_or_default();
-    ColumnarOperator {
+    let mut operator = ColumnarOperator {
         name: name.to_owned(),
         detail: detail.to_owned(),
         estimated_rows: estimates.of(node).map(|rows| rows.round() as u64),
         rows: metrics.output_rows(),
+        rows_read: sum(&metrics, ROWS_READ),
         time: metrics.elapsed_compute().map(|nanos| Duration::from_nanos(nanos as u64)),
-        bytes: metrics.sum(|metric| metric.value().name() == "output_bytes").map(|sum| sum.as_usize()),
-        trips: node.downcast_ref::<RegionScan>().filter(|_| has_run).map(|scan| scan.trips().clone()),
-        inputs: node.children().into_iter().map(|input| describe_operator(input, estimates, has_run)).collect(),
+        bytes: sum(&metrics, "output_bytes"),
+        trips: scan.filter(|_| has_run).map(|scan| scan.round_trips.clone()),
+        inputs: node.children().into_iter().map(|input| describe_operator(input, step, estimates, has_run)).collect(),
+        ..ColumnarOperator::default()
+    };
+    if let Some(stage) = node.as_network_boundary().map(|boundary| boundary.input_stage()) {
+        (operator.name, operator.detail) = (node.name().to_owned(), format!("Stage {}", stage.num()));
+        operator.nodes = step.nodes.iter().take(stage.task_count()).cloned().collect();
+        operator.bytes_sent = has_run.then(|| sum(&metrics, "bytes_transferred").unwrap_or(0));
     }
+    if let Some(SubplanScan { result, .. }) = node.downcast_ref() {
+        operator.rows = has_run.then_some(result.row_count as usize);
+        operator.inputs.push(describe_step(&result.step, has_run));
+    }
+    operator
 }

@@ -81,8 +81,14 @@ impl ScalarUDFImpl for Arithmetic {
     }
     fn return_type(&self, arguments: &[DataType]) -> Result<DataType> {
         Ok(match (&arguments[0], &arguments[1]) {
-            (DataType::Decimal128(_, a), DataType::Decimal128(_, b)) => {
-                DataType::Decimal128(DECIMAL128_MAX_PRECISION, result_scale(self.op, *a, *b))
+            (DataType::Decimal128(p, s), DataType::Decimal128(q, t)) => {
+                let scale = result_scale(self.op, *s, *t);
+                let digits = match self.op {
+                    Operator::Plus | Operator::Minus => (*p as i8 - s).max(*q as i8 - t) + scale + 1,
+                    Operator::Multiply => (p + q) as i8,
+                    _ => i8::MAX,
+                };
+                DataType::Decimal128(digits.unsigned_abs().min(DECIMAL128_MAX_PRECISION), scale)
             }
             (same, _) => same.clone(),
         })
@@ -132,7 +138,10 @@ impl Arithmetic {
 
     fn compute(&self, left: &dyn ArrowDatum, right: &dyn ArrowDatum, result_type: &DataType) -> Result<ArrayRef> {
         match result_type {
-            DataType::Decimal128(_, scale) => apply_to_decimals(self.op, left, right, *scale),
+            DataType::Decimal128(_, scale) => {
+                let result = apply_to_decimals(self.op, left, right, *scale)?;
+                Ok(Arc::new(result.as_primitive::<Decimal128Type>().clone().with_data_type(result_type.clone())))
+            }
             DataType::Float32 | DataType::Float64 => apply_to_floats(self.op, left, right),
             integer => apply_arrow_kernel(self.op, left, right).map_err(|error| external(to_sql_error(error, integer))),
         }

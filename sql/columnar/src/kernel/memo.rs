@@ -18,7 +18,7 @@ use crate::failure::from_datafusion;
 const DAY_SECONDS: i64 = 86_400;
 
 /// The part of an argument that determines a function's result, and so serves as the memoization key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum MemoKey {
     /// The function depends on its whole argument, such as an enum label. The key is the argument's stored bytes.
     Bytes,

@@ -10,4 +10,4 @@ pub mod wide_sum;
 
 pub use arithmetic::Arithmetic;
 pub use percentile::Percentile;
-pub use summand::Summand;
+pub use summand::{SUMMAND_DIGITS, Summand};

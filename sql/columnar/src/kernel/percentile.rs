@@ -40,6 +40,11 @@ impl Percentile {
         }))
     }
 
+    /// Returns the arguments of [`Percentile::function`], with the fraction as its bits.
+    pub fn parameters(&self) -> (u64, bool, bool) {
+        (self.fraction, self.interpolates, self.descending)
+    }
+
     fn select(&self, keys: &mut [i64]) -> Option<i64> {
         let (fraction, last) = (f64::from_bits(self.fraction), keys.len().checked_sub(1)?);
         let mut nth = |at: usize| *keys.select_nth_unstable(if self.descending { last - at } else { at }).1;

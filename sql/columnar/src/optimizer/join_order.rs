@@ -62,8 +62,8 @@ fn merge_projections(plan: LogicalPlan) -> Result<LogicalPlan> {
     Ok(plan)
 }
 
-/// Swaps the inputs of an outer, semi or anti join if the right one is smaller. DataFusion hashes the left input.
-fn put_smaller_input_left(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+/// Swaps the inputs of a join if the right one is smaller. DataFusion hashes the left input.
+pub fn put_smaller_input_left(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     let LogicalPlan::Join(join) = &plan else { return Ok(Transformed::no(plan)) };
     let Some((left, right)) = Estimate::of(&join.left).zip(Estimate::of(&join.right)) else {
         return Ok(Transformed::no(plan));

@@ -1,66 +1,132 @@
 //! Turns the binder's logical plan into a physical plan. It applies DataFusion's optimizer rules, orders the joins, and
-//! makes AND and OR short-circuit. Then it pushes filters, top-N sorts and partial aggregates down to the stores.
+//! makes AND and OR short-circuit. Join filters and the modes of joins are chosen while the query runs (`adaptive`).
 
-mod join_order;
+pub mod join_filters;
+pub mod join_mode;
+pub mod join_order;
 mod short_circuit;
 mod subqueries;
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use datafusion::{
-    common::{Result, tree_node::TreeNode},
+    common::{
+        Result,
+        tree_node::{Transformed, TreeNode, TreeNodeRecursion},
+    },
+    execution::{SessionState, SessionStateBuilder},
     logical_expr::{Expr, JoinType, LogicalPlan},
-    physical_plan::ExecutionPlan,
+    physical_plan::{
+        ExecutionPlan,
+        coop::CooperativeExec,
+        joins::{CrossJoinExec, HashJoinExec, NestedLoopJoinExec},
+    },
     physical_planner::{DefaultPhysicalPlanner, PhysicalPlanner},
 };
 
 pub use self::subqueries::check_subqueries;
-use crate::{binder::may_fail, estimate, ordered::OrderedPlanner, scan::fragment, state::STATES};
+use crate::{
+    binder::may_fail,
+    estimate,
+    ordered::OrderedPlanner,
+    state::{STATES, UNREACHABLE_ROWS},
+    subplan::{Subplan, SubplanPlanner, SubplanSource},
+};
 
 /// The maximum number of passes of the logical optimizer: DataFusion's default.
 const PASSES: usize = 3;
+
+/// Returns a session state for [`physical_plan`], to which the caller must add the statement's `Reader`.
+pub fn physical_state() -> SessionState {
+    static STATE: LazyLock<SessionState> = LazyLock::new(|| {
+        let mut rules = STATES.state.physical_optimizers().to_vec();
+        rules.insert(0, Arc::new(join_mode::PartitionedJoins));
+        SessionStateBuilder::new_from_existing(STATES.state.clone()).with_physical_optimizer_rules(rules).build()
+    });
+    STATE.clone()
+}
+
+/// Builds the physical plan for one run of an optimised plan, whose subplans and scalar subqueries have run.
+pub async fn physical_plan(plan: &LogicalPlan, state: &SessionState) -> Result<Arc<dyn ExecutionPlan>> {
+    let planner =
+        DefaultPhysicalPlanner::with_extension_planners(vec![Arc::new(OrderedPlanner), Arc::new(SubplanPlanner)]);
+    let plan = short_circuit::rewrite(plan)?.unwrap_or_else(|| plan.clone()).transform_up(without_barrier)?.data;
+    let physical = planner.create_physical_plan(&plan, state).await?;
+    // A cancel takes effect only when a task yields, which DataFusion does after so many batches of a scan. A join can
+    // return millions of batches for each of them.
+    let yield_after_join = |node: Arc<dyn ExecutionPlan>| {
+        Ok(match node.is::<HashJoinExec>() || node.is::<NestedLoopJoinExec>() || node.is::<CrossJoinExec>() {
+            true => Transformed::yes(Arc::new(CooperativeExec::new(node)) as _),
+            false => Transformed::no(node),
+        })
+    };
+    Ok(physical.transform_up(yield_after_join)?.data)
+}
+
+/// Removes the limit of a security barrier, which would gather all rows on the gateway. No physical rule moves a filter.
+fn without_barrier(mut node: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
+    let is_unreachable = node.fetch()?.is_some_and(|rows| rows >= UNREACHABLE_ROWS);
+    let skips_rows = node.skip()?.is_some_and(|rows| rows > 0);
+    match &mut node {
+        _ if !is_unreachable => return Ok(Transformed::no(node)),
+        LogicalPlan::Limit(limit) if !skips_rows => node = LogicalPlan::clone(&limit.input),
+        LogicalPlan::Limit(limit) => limit.fetch = None,
+        LogicalPlan::Sort(sort) => sort.fetch = None,
+        LogicalPlan::TableScan(scan) => scan.fetch = None,
+        _ => {}
+    }
+    Ok(Transformed::yes(node))
+}
+
+/// Returns whether the plan only filters and projects the rows of one table, or of its partitions.
+pub fn is_plain_scan(plan: &LogicalPlan) -> bool {
+    use datafusion::logical_expr::LogicalPlan::{Filter, Projection, TableScan, Union};
+    let mixes_rows = |node: &LogicalPlan| Ok(!matches!(node, Filter(_) | Projection(_) | TableScan(_) | Union(_)));
+    !plan.exists(mixes_rows).unwrap_or(true)
+}
+
+/// Optimises `plan` and the WITH queries that it shares. `shared` has those that are done, before and after.
+fn optimize(plan: LogicalPlan, shared: &mut Vec<[Arc<LogicalPlan>; 2]>) -> Result<LogicalPlan> {
+    let optimize_shared = |node: LogicalPlan| {
+        let Some(Subplan { schema, source: SubplanSource::Shared(before) }) = Subplan::of(&node) else {
+            return Ok(Transformed::no(node));
+        };
+        let after = match shared.iter().find(|[candidate, _]| Arc::ptr_eq(candidate, before)) {
+            Some([_, after]) => Arc::clone(after),
+            None => Arc::new(optimize(LogicalPlan::clone(before), shared)?),
+        };
+        shared.push([Arc::clone(before), Arc::clone(&after)]);
+        Ok(Transformed::yes(Subplan::plan(schema, SubplanSource::Shared(after))))
+    };
+    let mut plan = plan.transform_up_with_subqueries(optimize_shared)?.data;
+    for _ in 0..PASSES {
+        plan = STATES.state.optimizer().optimize(plan, &STATES.state, |_, _| {})?;
+        if !plan.exists(|node| Ok(may_improve(node)))? {
+            break;
+        }
+    }
+    Ok(join_order::order(plan)?.data)
+}
 
 /// A logical plan that any number of runs can use.
 #[derive(Debug)]
 pub struct OptimizedPlan {
     /// The root node of the plan.
     pub plan: LogicalPlan,
-    /// Whether the joins have been reordered by estimated size (`join_order`), with the smaller input of each on the
-    /// left.
-    has_join_order: bool,
 }
 
 impl OptimizedPlan {
     /// Optimises a logical plan that the binder has built, and orders its joins.
-    pub fn new(mut plan: LogicalPlan) -> Result<Self> {
-        for _ in 0..PASSES {
-            plan = STATES.state.optimizer().optimize(plan, &STATES.state, |_, _| {})?;
-            if !plan.exists(|node| Ok(may_improve(node)))? {
-                break;
-            }
-        }
-        let ordered = join_order::order(plan)?;
-        Ok(OptimizedPlan { plan: ordered.data, has_join_order: ordered.transformed })
-    }
-
-    /// Builds the physical plan for one run.
-    pub async fn physical(&self) -> Result<Arc<dyn ExecutionPlan>> {
-        let state = if self.has_join_order { &STATES.ordered } else { &STATES.state };
-        let planner = DefaultPhysicalPlanner::with_extension_planners(vec![Arc::new(OrderedPlanner)]);
-        let guarded = short_circuit::rewrite(&self.plan)?;
-        fragment::push_down(planner.create_physical_plan(guarded.as_ref().unwrap_or(&self.plan), state).await?)
+    pub fn new(plan: LogicalPlan) -> Result<Self> {
+        Ok(OptimizedPlan { plan: optimize(plan, &mut Vec::new())? })
     }
 
     /// Returns whether any scan of the plan is estimated to read many rows.
     pub fn scans_much(&self) -> bool {
-        self.plan.exists(|node| Ok(estimate::scans_much(node))).unwrap_or(false)
-    }
-
-    /// Returns whether the plan only filters and projects the rows of one table, or of its partitions.
-    pub fn is_plain_scan(&self) -> bool {
-        use datafusion::logical_expr::LogicalPlan::{Filter, Projection, TableScan, Union};
-        let mixes_rows = |node: &LogicalPlan| Ok(!matches!(node, Filter(_) | Projection(_) | TableScan(_) | Union(_)));
-        !self.plan.exists(mixes_rows).unwrap_or(true)
+        let stop = |found| Ok(if found { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue });
+        let search =
+            self.plan.apply_with_subqueries(|node| stop(estimate::scans_much(node) || Subplan::of(node).is_some()));
+        matches!(search, Ok(TreeNodeRecursion::Stop))
     }
 
     /// Returns whether this plan can never need the fallback to the row executor, whatever the data. That requires that
@@ -71,10 +137,16 @@ impl OptimizedPlan {
             use datafusion::logical_expr::LogicalPlan::{Filter, Limit, Projection, TableScan, Union};
             Ok(!matches!(node, Filter(_) | Limit(_) | Projection(_) | TableScan(_) | Union(_))
                 || node.schema().fields().iter().any(|field| field.data_type().is_decimal())
+                || matches!(node, TableScan(scan) if filters_by_decimal(scan))
                 || node.expressions().iter().any(|expr| may_fail(expr) || expr.exists(is_subquery).unwrap_or(true)))
         };
         !self.plan.exists(is_fallible).unwrap_or(true)
     }
+}
+
+fn filters_by_decimal(scan: &datafusion::logical_expr::TableScan) -> bool {
+    let (schema, mut columns) = (scan.source.schema(), scan.filters.iter().flat_map(Expr::column_refs));
+    columns.any(|column| schema.field_with_name(&column.name).is_ok_and(|field| field.data_type().is_decimal()))
 }
 
 /// Returns whether another pass of DataFusion's optimizer may improve this node. It cannot improve a plain inner

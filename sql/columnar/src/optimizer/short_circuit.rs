@@ -50,8 +50,7 @@ fn needs_guard(expr: &Expr) -> bool {
 
 fn rewrite_node(node: LogicalPlan) -> Result<LogicalPlan> {
     let node = match node {
-        // Leave a scan's filters unchanged: they only select key ranges, and are not evaluated on rows.
-        LogicalPlan::TableScan(_) => return Ok(node),
+        // A scan evaluates each of its conditions only on the rows that passed the earlier ones.
         LogicalPlan::Filter(filter) => {
             let above =
                 |input, step| Filter::try_new(rewrite_expr(step)?.data, Arc::new(input)).map(LogicalPlan::Filter);

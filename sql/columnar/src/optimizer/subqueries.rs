@@ -13,12 +13,18 @@ use datafusion::{
     optimizer::decorrelate::PullUpCorrelatedExpr,
 };
 
-use crate::failure::{external, from_datafusion};
+use crate::{
+    failure::{external, from_datafusion},
+    subplan::{Subplan, SubplanSource},
+};
 
 /// Fails with 0A000 if `plan` has a subquery that DataFusion cannot turn into a join, and that would have to run once
 /// per row.
 pub fn check_subqueries(plan: &LogicalPlan) -> SqlResult<()> {
     let checked = plan.apply_with_subqueries(|node| {
+        if let Some(Subplan { source: SubplanSource::Shared(shared), .. }) = Subplan::of(node) {
+            check_subqueries(shared).map_err(external)?;
+        }
         node.apply_expressions(|expr| match expr.exists(|expr| Ok(!is_supported(node, expr)?))? {
             true => Err(external(SqlError::unsupported("a subquery that is no join, over columns,"))),
             false => Ok(TreeNodeRecursion::Continue),
@@ -49,7 +55,7 @@ fn is_supported(node: &LogicalPlan, expr: &Expr) -> Result<bool> {
         && names_differ(pull_up.correlated_subquery_cols_map.values().flatten().chain(&output)))
 }
 
-/// Returns whether a subquery has a correlated filter above an aggregate. DataFusion 56 gets that wrong: if the filter
+/// Returns whether a subquery has a correlated filter above an aggregate. DataFusion gets that wrong: if the filter
 /// rejects the aggregate's row, a `count` yields 0 instead of NULL. An EXISTS or IN subquery with GROUP BY is not
 /// affected, and gives `false`.
 fn filters_aggregate_by_outer(plan: &LogicalPlan, is_scalar: bool) -> Result<bool> {
@@ -63,7 +69,7 @@ fn filters_aggregate_by_outer(plan: &LogicalPlan, is_scalar: bool) -> Result<boo
     })
 }
 
-/// Returns whether all columns have different unqualified names. DataFusion 56 confuses same-named columns of a
+/// Returns whether all columns have different unqualified names. DataFusion confuses same-named columns of a
 /// subquery's tables: it rewrites `a.x = b.x + c.x` as `a.x = subquery.x + subquery.x`.
 fn names_differ<'a>(columns: impl Iterator<Item = &'a Column>) -> bool {
     let mut replacements: BTreeMap<&str, &Column> = BTreeMap::new();

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! [`analyse`] finds the bounds at planning time, as expressions without columns. [`CompiledBounds::spans`] evaluates
-//! them when the plan runs. The conditions are checked again on the rows, so a condition that is not recognised here
+//! them. The conditions are checked again on the rows, so a condition that is not recognised here
 //! only makes the scan slower, never wrong.
 
 use std::{collections::BTreeSet, fmt, sync::Arc};
@@ -81,7 +81,7 @@ impl<E> KeyBounds<E> {
 }
 
 /// Returns whether `filter` compares `column` with a column-free expression.
-pub fn bounds_column(filter: &Expr, column: &str) -> bool {
+fn bounds_column(filter: &Expr, column: &str) -> bool {
     allowed_values(filter, column).is_some() || inequality_bound(filter, column).is_some()
 }
 
@@ -121,7 +121,7 @@ pub fn analyse(filters: &[Expr], table: &TableDescriptor, form: &KeyForm) -> Key
 }
 
 /// Returns the values that `filter` allows for `column`, if it is `column = value`, `column IN (…)` or an OR of these.
-pub(super) fn allowed_values(filter: &Expr, column: &str) -> Option<Vec<Expr>> {
+fn allowed_values(filter: &Expr, column: &str) -> Option<Vec<Expr>> {
     match filter {
         Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) => {
             if is_key_column(left, column) && is_constant(right) {
@@ -145,7 +145,7 @@ pub(super) fn allowed_values(filter: &Expr, column: &str) -> Option<Vec<Expr>> {
 }
 
 /// If `filter` is an inequality such as `column < value`, returns its bound, with `true` for a lower bound.
-pub(super) fn inequality_bound(filter: &Expr, column: &str) -> Option<(bool, Bound<Expr>)> {
+fn inequality_bound(filter: &Expr, column: &str) -> Option<(bool, Bound<Expr>)> {
     let Expr::BinaryExpr(BinaryExpr { left, op, right }) = filter else { return None };
     let (op, value) = if is_key_column(left, column) && is_constant(right) {
         (*op, right)
@@ -214,11 +214,6 @@ impl CompiledBounds {
         let (form, schema) = (Arc::new(KeyForm::primary(table)), DFSchema::empty());
         let bounds = analyse(filters, table, &form).map(|value| state.create_physical_expr(value.clone(), &schema))?;
         Ok(CompiledBounds { is_point_lookup: bounds.fixed.len() == form.columns().len(), bounds, form })
-    }
-
-    /// Returns whether every key column is fixed, so that the scan consists of point lookups.
-    pub fn is_points(&self) -> bool {
-        self.is_point_lookup
     }
 
     /// The bounds, for EXPLAIN.
@@ -301,7 +296,7 @@ pub fn evaluate(expr: &Arc<dyn PhysicalExpr>) -> SqlResult<Datum> {
 }
 
 /// Computes an expression without columns, as an array of one value.
-pub(super) fn evaluate_constant(expr: &Arc<dyn PhysicalExpr>) -> SqlResult<ArrayRef> {
+fn evaluate_constant(expr: &Arc<dyn PhysicalExpr>) -> SqlResult<ArrayRef> {
     let options = RecordBatchOptions::new().with_row_count(Some(1));
     let row = RecordBatch::try_new_with_options(Arc::new(Schema::empty()), Vec::new(), &options)
         .map_err(|error| SqlError::internal(error.to_string()))?;

@@ -1,46 +1,56 @@
 //! Lets DataFusion read FlareDB tables, by scanning their regions in parallel.
 //!
 //! ```text
-//!   WHERE k = $1 AND v > 3      bounds    which conditions fix or bound the key's columns   (when planned)
-//!        │                      points or key ranges, cut into parts of like size           (when it runs)
-//!   RegionScan ── partition 0 ── kv::Scan ── region 2 ┐
-//!              └─ partition 1 ── kv::Scan ── region 3 ┤ store-side half: decode, project    (store)
-//!                                                     └ Arrow batches, one page ahead
+//!   WHERE k = $1 AND v > 3      bounds     which conditions fix or bound the key's columns
+//!        │                      points, or key ranges cut into parts of like size
+//!   RegionScan ── partition 0 ── kv::Scan ── region 2 ┐ store: decodes rows, and caches them as compressed blocks
+//!        │     └─ partition 1 ── kv::Scan ── region 3 ┘
+//!        └─ predicate           tests conditions and join filters on each page, and decodes the rows that pass
 //! ```
 //!
 //! [`RegionTable`] represents the table at planning time, and [`exec::RegionScan`] is the leaf of the physical plan.
-//! [`store::RowScan`] runs on the stores, and decodes rows to Arrow. A key range in which the transaction has
-//! uncommitted writes is decoded here instead, so that the scan sees those writes.
+//! [`store::RowScan`] runs on the stores. A key range in which the transaction has uncommitted writes is decoded by the
+//! scan instead, so that it sees those writes.
 //!
 //! Only conditions on the primary key become key [`bounds`]. If another index is cheaper, the planner uses the row
-//! executor. Conditions also become min/max [`intervals`], by which a store skips cached column blocks. DataFusion
-//! tests all conditions again above the scan.
-//!
-//! A remote store also runs the scan's [`fragment`]: a pushed-down filter, top-N sort or partial aggregate.
+//! executor.
 
 pub mod bounds;
 pub mod exec;
-pub mod fragment;
-pub mod intervals;
+pub mod join_filter;
+mod page;
+pub mod predicate;
 pub mod store;
 
-use std::sync::Arc;
+use std::{collections::HashMap, sync::Arc};
 
 use arrow::datatypes::SchemaRef;
 use async_trait::async_trait;
-use catalog::Table;
+use catalog::{Table, error::SqlError, oids, types::PgType};
 use datafusion::{
     catalog::{Session, TableProvider},
-    common::{Constraint, Constraints, Result},
-    datasource::source_as_provider,
-    logical_expr::{Expr, TableProviderFilterPushDown, TableScan, TableType},
+    common::{Constraint, Constraints, DFSchema, Result, tree_node::TreeNode},
+    datasource::DefaultTableSource,
+    logical_expr::{Expr, TableProviderFilterPushDown, TableScan, TableType, expr_rewriter::unnormalize_col},
     physical_plan::ExecutionPlan,
 };
+use parking_lot::Mutex;
+use proto::KeyRange;
+use table::{
+    read::{bounds::Spans, rows::schema_of, scan_spec::ScanSpec},
+    reader::Reader,
+    statistics::TableStatistics,
+};
 
-use table::{read::rows::schema_of, statistics::TableStatistics};
+use self::{
+    exec::{KeyPart, RegionScan, ScanOrigin, ScanShape},
+    join_filter::JoinFilter,
+    predicate::{Condition, Predicate},
+};
+use crate::failure::external;
 
 /// A FlareDB table, as a DataFusion table provider.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct RegionTable {
     table: Table,
     /// A copy of `table` whose columns are renamed to their unique names in the DataFusion plan.
@@ -48,6 +58,10 @@ pub struct RegionTable {
     schema: SchemaRef,
     constraints: Constraints,
     statistics: Option<Arc<TableStatistics>>,
+    /// The join filters that the scan applies, each with the position of its column in the table.
+    pub join_filters: Vec<(usize, Arc<JoinFilter>)>,
+    /// A cache of the estimated share of rows that satisfy some conditions.
+    pub selectivities: Arc<Mutex<HashMap<Vec<Expr>, f64>>>,
 }
 
 impl RegionTable {
@@ -59,7 +73,12 @@ impl RegionTable {
             Arc::make_mut(&mut renamed_table).columns[at].name.clone_from(name);
         }
         let schema = Arc::new(schema_of(&renamed_table, &Vec::from_iter(0..table.columns.len())));
-        RegionTable { table, renamed_table, schema, constraints: Constraints::default(), statistics }
+        let (constraints, join_filters, selectivities) = Default::default();
+        RegionTable { table, renamed_table, schema, constraints, statistics, join_filters, selectivities }
+    }
+    /// Returns the table that `scan` reads; `None` if it reads VALUES or a function.
+    pub fn of(scan: &TableScan) -> Option<&RegionTable> {
+        scan.source.downcast_ref::<DefaultTableSource>()?.table_provider.downcast_ref()
     }
     /// Declares the primary key to DataFusion. Use with care: DataFusion wrongly assumes that the key stays unique
     /// after a join, and drops sort and group keys (`findings/datafusion_group_order.sh`).
@@ -81,8 +100,7 @@ impl RegionTable {
 
 /// Returns the scan's filters that compare a primary key column with a constant, and so may narrow the key range.
 pub fn key_filters(scan: &TableScan) -> Vec<&Expr> {
-    let provider = source_as_provider(&scan.source).ok();
-    let table = provider.as_ref().and_then(|provider| provider.downcast_ref::<RegionTable>());
+    let table = RegionTable::of(scan);
     scan.filters
         .iter()
         .filter(|filter| table.is_none_or(|table| bounds::mentions_key(filter, &table.renamed_table)))
@@ -104,29 +122,103 @@ impl TableProvider for RegionTable {
     }
 
     fn supports_filters_pushdown(&self, filters: &[&Expr]) -> Result<Vec<TableProviderFilterPushDown>> {
-        let useful = |filter: &&Expr| {
-            if bounds::mentions_key(filter, &self.renamed_table) || intervals::takes(filter, &self.renamed_table) {
-                TableProviderFilterPushDown::Inexact
-            } else {
-                TableProviderFilterPushDown::Unsupported
-            }
+        // The optimizer can turn a subquery into a join only while its conditions are in a filter.
+        let is_of_subquery =
+            |expr: &Expr| Ok(matches!(expr, Expr::OuterReferenceColumn(..) | Expr::Exists(_) | Expr::InSubquery(_)));
+        let support = |filter: &&Expr| match filter.exists(is_of_subquery)? {
+            true => Ok(TableProviderFilterPushDown::Unsupported),
+            false => Ok(TableProviderFilterPushDown::Exact),
         };
-        Ok(filters.iter().map(useful).collect())
+        filters.iter().map(support).collect()
     }
 
     async fn scan(
         &self,
         state: &dyn Session,
-        projection: Option<&[usize]>,
+        projection: Option<&Vec<usize>>,
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let columns = projection.map_or_else(|| (0..self.table.columns.len()).collect(), <[usize]>::to_vec);
-        let bounds = bounds::CompiledBounds::new(filters, &self.renamed_table, state)?;
-        let hints = exec::Hints {
-            conditions: intervals::Conditions::new(filters, &self.renamed_table, state)?,
-            statistics: self.statistics.clone(),
+        let reader = state.config().get_extension::<Reader>();
+        let reader = reader.ok_or_else(|| external(SqlError::internal("a scan is planned without a transaction")))?;
+        let filters = Vec::from_iter(filters.iter().cloned().map(unnormalize_col));
+        let (table, bounds) = (&self.table, bounds::CompiledBounds::new(&filters, &self.renamed_table, state)?);
+        let mut shape = self.shape(state, projection, &filters)?;
+        shape.limit = limit.filter(|_| shape.predicate.is_empty());
+        shape.counted_table = bounds.is_all().then(|| oids::of(table.id));
+        let (txn, mut parts, mut points) = (reader.txn(table.storage_id).clone(), Vec::new(), None);
+        match bounds.spans()? {
+            Spans::Points(keys) => points = Some(keys),
+            Spans::Ranges(ranges) => {
+                // The statistics cut the table into equal parts. With a LIMIT, the first range usually has enough rows.
+                let statistics = self.statistics.as_ref().filter(|_| shape.limit.is_none());
+                let borders = statistics.map_or(&[][..], |statistics| &statistics.borders);
+                for range in ranges {
+                    let regions = txn.client().regions(&range).await.map_err(|error| external(error.into()))?;
+                    parts.extend(regions.into_iter().flat_map(|route| route.part.cut_at(borders)));
+                }
+            }
+        }
+        let parts = parts.into_iter().zip(0..).map(|(range, number): (KeyRange, _)| KeyPart::new(range, number));
+        let partitions = if points.is_some() { 1 } else { state.config().target_partitions() };
+        let origin =
+            ScanOrigin { table: Arc::clone(table), bounds, points, rows_read: self.rows_read(&filters), reader };
+        Ok(Arc::new(RegionScan::new(shape, txn, parts.collect(), partitions, Some(origin))?))
+    }
+}
+
+impl RegionTable {
+    /// Returns the number of rows within the key bounds of `filters`, as far as `estimate` has found it.
+    fn rows_read(&self, filters: &[Expr]) -> f64 {
+        let key =
+            Vec::from_iter(filters.iter().filter(|filter| bounds::mentions_key(filter, &self.renamed_table)).cloned());
+        let share = self.selectivities.lock().get(&key).copied().unwrap_or(1.0);
+        self.statistics.as_ref().map_or(0.0, |statistics| statistics.summary.rows as f64 * share)
+    }
+
+    /// Describes a scan that returns the columns at the positions `projection`, of the rows that pass `filters`.
+    fn shape(&self, state: &dyn Session, projection: Option<&Vec<usize>>, filters: &[Expr]) -> Result<ScanShape> {
+        let mut columns = projection.cloned().unwrap_or_else(|| (0..self.table.columns.len()).collect());
+        let (width, order) = (columns.len(), self.key_order(&columns));
+        let mut place = |at: usize| {
+            columns.iter().position(|column| *column == at).unwrap_or_else(|| {
+                columns.push(at);
+                columns.len() - 1
+            })
         };
-        Ok(Arc::new(exec::RegionScan::new(self, columns, bounds, hints, limit)))
+        let mut inputs = Vec::new();
+        for filter in filters {
+            let positions = filter.column_refs().into_iter().map(|column| self.schema.index_of(&column.name));
+            let mut positions = positions.collect::<Result<Vec<_>, _>>()?;
+            positions.sort_unstable();
+            inputs.push(Vec::from_iter(positions.into_iter().map(&mut place)));
+        }
+        let join_filters = self.join_filters.iter().map(|(at, filter)| (place(*at), Arc::clone(filter))).collect();
+        let schema = Arc::new(self.schema.project(&columns)?);
+        let conditions = filters.iter().zip(inputs).map(|(filter, columns)| {
+            Condition::new(&schema, columns, |schema| {
+                state.create_physical_expr(filter.clone(), &DFSchema::try_from(Arc::clone(schema))?)
+            })
+        });
+        let predicate = Predicate::new(conditions.collect::<Result<_>>()?, join_filters);
+        let spec = ScanSpec::encode(&self.table, &columns);
+        Ok(ScanShape { spec, schema, width, predicate, order, limit: None, counted_table: None })
+    }
+
+    /// Returns the places in `columns` of the leading key columns, by which a scan's rows are sorted. There are none if
+    /// the table is hash-sharded.
+    ///
+    /// The order ends before the first key column that Arrow sorts differently from storage: a float (because of −0), a
+    /// type stored in PostgreSQL's binary format, collated text, or `character` without a length.
+    fn key_order(&self, columns: &[usize]) -> Vec<usize> {
+        let place = |at: &usize| {
+            let (column, column_type) = (&self.table.columns[*at], self.table.columns[*at].column_type);
+            let is_apart = matches!(column_type.pg_type, PgType::Float4 | PgType::Float8)
+                || column_type.is_opaque()
+                || column.collator.is_some()
+                || column_type == PgType::Bpchar.plain();
+            columns.iter().position(|column| column == at).filter(|_| !is_apart && self.table.hash_shards == 0)
+        };
+        self.table.key.iter().map_while(place).collect()
     }
 }

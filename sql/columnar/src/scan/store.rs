@@ -1,21 +1,16 @@
 //! The part of a columnar scan that runs on a store. It implements the [`StoreScan`] trait of `kv`.
 //!
-//! The store decodes each page of scanned rows into one Arrow batch, with the columns that the request's [`ScanSpec`]
-//! names. If the query runs on the same node, it gets the batch directly. Otherwise the store applies the pushed-down
-//! operators ([`Fragment`]) and sends an Arrow IPC stream.
+//! The store decodes each page of scanned rows into columns, those that the request's [`ScanSpec`] names. If the scan
+//! runs on the same node, it gets the [`Page`] directly. Otherwise the store sends an Arrow IPC stream.
 //!
-//! The store caches the batches as column blocks (`kv::blocks`). A block has every column that any scan has requested.
+//! The store caches the pages as compressed column blocks (`kv::blocks`). A block has every column that any scan has
+//! requested.
 
-use std::{
-    num::NonZeroUsize,
-    ops::Range,
-    panic::{AssertUnwindSafe, catch_unwind},
-    sync::Arc,
-};
+use std::{any::Any, num::NonZeroUsize, ops::Range, sync::Arc};
 
 use arrow::{
-    array::RecordBatch,
-    compute::concat_batches,
+    array::{ArrayRef, RecordBatch, RecordBatchOptions},
+    datatypes::{Field, Schema},
     error::ArrowError,
     ipc::{reader::StreamReader, writer::StreamWriter},
 };
@@ -29,27 +24,30 @@ use proto::wire::Interval;
 use table::{
     codec::row::StoredValue,
     read::{
+        full_scan::ColumnPage,
         rows::{RowBuilder, RowShape},
         scan_spec::ScanSpec,
     },
 };
 
-use super::{fragment::Fragment, intervals};
+use super::{
+    page::{Columns, Page, Patch},
+    predicate::interval,
+};
 
 /// The number of decoded scan specs that a store caches: one per table and column set in concurrent use.
 const CACHED_SPECS: NonZeroUsize = NonZeroUsize::new(256).expect("not zero");
 
 type DecodedSpec = (Arc<ScanSpec>, Arc<RowShape>);
 
-/// Decodes rows of tables into Arrow batches.
+/// Decodes rows of tables into columns.
 pub struct RowScan {
     specs: Mutex<LruCache<Bytes, DecodedSpec>>,
-    fragments: Mutex<LruCache<Bytes, Arc<Fragment>>>,
 }
 
 impl Default for RowScan {
     fn default() -> Self {
-        RowScan { specs: Mutex::new(LruCache::new(CACHED_SPECS)), fragments: Mutex::new(LruCache::new(CACHED_SPECS)) }
+        RowScan { specs: Mutex::new(LruCache::new(CACHED_SPECS)) }
     }
 }
 
@@ -63,33 +61,22 @@ impl RowScan {
         self.specs.lock().put(spec.clone(), decoded.clone());
         Ok(decoded)
     }
-
-    fn compile_fragment(&self, fragment: &Bytes, page: &RecordBatch) -> Option<Arc<Fragment>> {
-        if let Some(cached) =
-            self.fragments.lock().get(fragment).filter(|candidate| candidate.schema == *page.schema_ref())
-        {
-            return Some(Arc::clone(cached));
-        }
-        // Copy the bytes, or the cache would pin the larger request buffer that they are a slice of.
-        let compiled = Arc::new(Fragment::decode(Bytes::copy_from_slice(fragment), page.schema())?);
-        self.fragments.lock().put(compiled.encoded.clone(), Arc::clone(&compiled));
-        Some(compiled)
-    }
-
-    /// Runs the pushed-down operators `fragment` on a batch of scanned rows. Returns `None` if the batch should be sent
-    /// unchanged: there are no valid operators, they failed, or they did not reduce the row count.
-    fn run_fragment(&self, page: &RecordBatch, fragment: &Bytes) -> Option<RecordBatch> {
-        if fragment.is_empty() {
-            return None;
-        }
-        // Catch panics: DataFusion's kernels assume well-typed expressions, but the fragment comes from the network.
-        let result = catch_unwind(AssertUnwindSafe(|| self.compile_fragment(fragment, page)?.run(page).ok()));
-        result.ok()?.filter(|result| result.num_rows() < page.num_rows())
-    }
 }
 
-fn batch_of(chunk: &ScanChunk) -> Result<&RecordBatch, &'static str> {
-    chunk.downcast_ref().ok_or("a scan's chunk is no Arrow batch")
+/// Returns the page that a chunk of [`RowScan`] is.
+pub(super) fn page_of(chunk: &ScanChunk) -> Result<&Page, &'static str> {
+    let page = chunk.downcast_ref::<Box<dyn ColumnPage>>().map(|page| &**page as &dyn Any);
+    page.and_then(|page| page.downcast_ref()).ok_or("a scan's chunk is no page of columns")
+}
+
+fn chunk_of(page: Page) -> ScanChunk {
+    Arc::new(Box::new(page) as Box<dyn ColumnPage>)
+}
+
+impl ColumnPage for Page {
+    fn to_arrays(&self) -> Result<(usize, Vec<ArrayRef>), String> {
+        self.decode().map_err(|error| error.to_string())
+    }
 }
 
 impl StoreScan for RowScan {
@@ -115,36 +102,44 @@ impl StoreScan for RowScan {
         let place = |at: &u32| {
             held_spec.wanted.iter().position(|candidate| candidate == at).ok_or("a column block lacks a column")
         };
-        let places = wanted_spec.wanted.iter().map(place).collect::<Result<Vec<_>, _>>()?;
-        Ok(Arc::new(batch_of(chunk)?.project(&places).map_err(|error| error.to_string())?))
+        let block = &page_of(chunk)?.block;
+        let columns = wanted_spec.wanted.iter().map(|at| Ok(Arc::clone(&block.columns[place(at)?])));
+        let columns = columns.collect::<Result<_, &str>>()?;
+        Ok(chunk_of(Page { block: Columns { rows: block.rows, columns }, patch: None }))
     }
 
     fn splice(&self, chunks: &[ScanChunk], slices: &[(usize, Range<usize>)]) -> Result<ScanChunk, String> {
-        let batches = chunks.iter().map(batch_of).collect::<Result<Vec<_>, _>>()?;
-        let mut parts = Vec::from_iter(slices.iter().map(|(at, rows)| batches[*at].slice(rows.start, rows.len())));
-        // Add an empty slice to force a copy. Arrow would return a single slice as is, sharing the original buffers,
-        // and memory accounting would then charge for the whole original batch.
-        parts.push(batches[0].slice(0, 0));
-        Ok(Arc::new(concat_batches(batches[0].schema_ref(), &parts).map_err(|error| error.to_string())?))
+        let [block, newer_rows] = chunks else {
+            return Err("a page is spliced from a block and its newer rows".into());
+        };
+        let patch = Patch { newer_rows: page_of(newer_rows)?.block.clone(), slices: slices.to_vec() };
+        Ok(chunk_of(Page { block: page_of(block)?.block.clone(), patch: Some(patch) }))
+    }
+
+    fn compress(&self, chunk: &ScanChunk) -> Result<ScanChunk, String> {
+        Ok(chunk_of(page_of(chunk)?.compress().map_err(|error| error.to_string())?))
     }
 
     fn statistics(&self, chunk: &ScanChunk, spec: &Bytes) -> Result<Vec<Interval>, String> {
-        let (spec, batch) = (self.decode_spec(spec)?.0, batch_of(chunk)?);
-        let columns = spec.wanted_ids().zip(batch.columns());
-        Ok(columns.filter_map(|(id, values)| intervals::of_column(id, values)).collect())
+        let spec = self.decode_spec(spec)?.0;
+        let columns = spec.wanted_ids().zip(&page_of(chunk)?.block.columns);
+        Ok(columns.filter_map(|(id, column)| Some(interval(id, column.min_max()?))).collect())
     }
 
     fn bytes(&self, chunk: &ScanChunk) -> usize {
-        batch_of(chunk).map_or(0, RecordBatch::get_array_memory_size)
+        page_of(chunk).map_or(0, |page| page.block.columns.iter().map(|column| column.bytes()).sum())
     }
 
-    fn encode(&self, chunk: &ScanChunk, fragment: &Bytes) -> Result<Bytes, String> {
-        let page = batch_of(chunk)?;
-        to_ipc(self.run_fragment(page, fragment).as_ref().unwrap_or(page)).map_err(|error| error.to_string())
+    fn encode(&self, chunk: &ScanChunk) -> Result<Bytes, String> {
+        let (rows, arrays) = page_of(chunk)?.to_arrays()?;
+        let fields = Vec::from_iter(arrays.iter().map(|array| Field::new("", array.data_type().clone(), true)));
+        let options = RecordBatchOptions::new().with_row_count(Some(rows));
+        let batch = RecordBatch::try_new_with_options(Arc::new(Schema::new(fields)), arrays, &options);
+        batch.and_then(|batch| to_ipc(&batch)).map_err(|error| error.to_string())
     }
 
     fn decode(&self, bytes: Bytes) -> Result<ScanChunk, String> {
-        Ok(Arc::new(from_ipc(&bytes).map_err(|error| error.to_string())?))
+        Ok(chunk_of(Page::from(from_ipc(&bytes).map_err(|error| error.to_string())?)))
     }
 }
 
@@ -170,7 +165,7 @@ impl ScanSink for BatchSink {
         self.builder.push(key, StoredValue::Lent(value)).map_err(|error| error.to_string())
     }
     fn finish(self: Box<Self>) -> Result<ScanChunk, String> {
-        Ok(Arc::new(self.builder.finish().map_err(|error| error.to_string())?))
+        Ok(chunk_of(Page::from(self.builder.finish().map_err(|error| error.to_string())?)))
     }
 }
 
@@ -201,11 +196,11 @@ mod tests {
             sink.push(&codec.key(&row).unwrap(), &codec.value(&row).unwrap()).unwrap();
         }
         let chunk = sink.finish().unwrap();
-        let sent = scan.decode(scan.encode(&chunk, &Bytes::new()).unwrap()).unwrap();
-        let batch = chunk.downcast_ref::<RecordBatch>().unwrap();
-        assert_eq!(sent.downcast_ref::<RecordBatch>().unwrap(), batch);
-        assert_eq!((batch.num_rows(), batch.num_columns()), (2, 1));
-        assert!(batch.column(0).is_null(1));
+        let sent = scan.decode(scan.encode(&scan.compress(&chunk).unwrap()).unwrap()).unwrap();
+        let (rows, columns) = page_of(&chunk).unwrap().decode().unwrap();
+        assert_eq!(page_of(&sent).unwrap().decode().unwrap().1, columns);
+        assert_eq!((rows, columns.len()), (2, 1));
+        assert!(columns[0].is_null(1));
     }
 
     #[test]

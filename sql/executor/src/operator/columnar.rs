@@ -30,7 +30,11 @@ pub(crate) struct ColumnarState {
 /// Starts the query on the columnar engine. Returns `None` if the row-at-a-time fallback plan must run instead.
 ///
 /// An error in evaluating an argument also gives `None`, because the fallback plan may never evaluate that expression.
-pub(crate) fn open(scan: &ColumnarScan, execution: &mut Execution) -> SqlResult<Option<Box<dyn ColumnarRun>>> {
+pub(crate) fn open(
+    scan: &ColumnarScan,
+    execution: &mut Execution,
+    export: Option<bytes::Bytes>,
+) -> SqlResult<Option<Box<dyn ColumnarRun>>> {
     if execution.state.reader.needs_corrections() {
         return Ok(None);
     }
@@ -41,7 +45,10 @@ pub(crate) fn open(scan: &ColumnarScan, execution: &mut Execution) -> SqlResult<
     // A transaction that has written rows keeps its normal priority, because others may be waiting for its locks.
     let yields = reader.main().write_count() == 0 && execution.backend.has_busy_neighbours();
     let session_snapshot = Arc::new(pg::SessionSnapshot::clone(execution.runtime.session_snapshot));
-    execution.backend.wait(scan.plan.open(ColumnarInput { arguments, reader, session_snapshot, space, yields }))
+    let (distribution, is_explained) = (execution.backend.distribution(), !execution.state.instrumentation.is_empty());
+    let input =
+        ColumnarInput { arguments, reader, session_snapshot, space, yields, distribution, is_explained, export };
+    execution.backend.wait(scan.plan.open(input))
 }
 
 impl Operator for ColumnarState {
@@ -50,7 +57,7 @@ impl Operator for ColumnarState {
     fn rescan(&mut self, node: NodeRef<ColumnarScan>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
         (self.run, self.remaining_batch, self.chunk_rows) = (None, None, 0);
         if !self.has_given_up
-            && let Some(mut run) = open(&node, execution)?
+            && let Some(mut run) = open(&node, execution, None)?
         {
             let has_started = execution.wait(run.start())?;
             execution.record(node.header, |measured| measured.columnar = Some(run.explain()));

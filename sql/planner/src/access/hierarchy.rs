@@ -22,7 +22,9 @@ use pg::{
 use table::statistics::{LEAST_ROWS, object::objects_of};
 
 use super::{
-    AccessCatalog, Condition, Path, PathRequest, TableRelation, empty_path,
+    AccessCatalog, Condition, Path, PathRequest, TableRelation,
+    ctid_bounds::simplify_ctid_bounds,
+    empty_path,
     index::register,
     scan::{StoredTable, extended_estimate},
 };
@@ -112,7 +114,12 @@ impl TablePlanner {
     }
 
     pub fn plan(&mut self, catalog: &mut dyn AccessCatalog, request: PathRequest) -> SqlResult<Path> {
-        self.shared_properties.plan(catalog, &mut self.root, request)
+        let SharedScanProperties { relation, .. } = &self.shared_properties;
+        let Some(conditions) = simplify_ctid_bounds(relation, request.conditions) else {
+            let columns = relation.columns.iter().map(|(id, _)| *id).filter(|id| request.needed.contains(id));
+            return Ok(empty_path(columns, request.goal));
+        };
+        self.shared_properties.plan(catalog, &mut self.root, PathRequest { conditions: &conditions, ..request })
     }
 }
 

@@ -12,6 +12,7 @@
 
 mod bounds;
 mod condition;
+mod ctid_bounds;
 mod hierarchy;
 mod index;
 mod key_set;

@@ -21,31 +21,48 @@ use crate::{
 /// planning time grows faster than linearly with their number.
 const MAX_RELATIONS: usize = 101;
 
-/// Prepares `query` for the columnar engine. Returns it with the expressions for its parameters, or `None` if it must
-/// run in the row executor. `scans` are the table scans of the query's row-at-a-time plan.
-pub(super) fn prepare(state: &PlannerState, mut query: Query, scans: &[&Scan]) -> Option<(ColumnarBlock, Vec<Scalar>)> {
+/// Prepares `query` for the columnar engine. Returns it with the expressions for its parameters, or the reason why it
+/// must run in the row executor. `scans` are the table scans of the query's row-at-a-time plan.
+pub(super) fn prepare(
+    state: &PlannerState,
+    mut query: Query,
+    scans: &[&Scan],
+) -> Result<(ColumnarBlock, Vec<Scalar>), &'static str> {
     state.request.runtime.activate();
     // The WITH list is not needed: each reference to a WITH query holds its own copy of that query.
     tree::visit_queries_mut(&mut query, &mut |query| query.ctes.clear());
-    let (mut tables, mut is_closed) = (BTreeMap::new(), !tree::reads_outer(&query));
+    let (mut tables, mut refusal) =
+        (BTreeMap::new(), tree::reads_outer(&query).then_some("the block reads an outer query"));
     tree::visit_queries(&query, &mut |query| {
-        is_closed &= query.relations.len() <= MAX_RELATIONS;
-        is_closed &= !(0..query.relations.len()).any(|at| state.reads_virtual_column(query, at));
-        is_closed &= query.row_marks.is_empty() && !query.exprs().into_iter().any(tree::is_volatile);
-        is_closed =
-            is_closed && query.relations.iter().all(|relation| add_relation(state, relation, scans, &mut tables));
+        refusal = refusal.or_else(|| {
+            Some(if query.relations.len() > MAX_RELATIONS {
+                "the block has too many relations"
+            } else if (0..query.relations.len()).any(|at| state.reads_virtual_column(query, at)) {
+                "the block reads a virtual column"
+            } else if !query.row_marks.is_empty() {
+                "the block locks rows"
+            } else if query.exprs().into_iter().any(tree::is_volatile) {
+                "the block calls a volatile function"
+            } else if !query.relations.iter().all(|relation| add_relation(state, relation, scans, &mut tables)) {
+                "the block reads a system table, or a WITH query that depends on the order of rows"
+            } else {
+                return None;
+            })
+        });
     });
-    if !is_closed || !super::row_order::preserves_row_order(&query) {
-        return None;
+    refusal.map_or(Ok(()), Err)?;
+    if !super::row_order::preserves_row_order(&query) {
+        return Err("the result depends on the order of rows");
     }
     // Ignore a constant folding error. The row-at-a-time plan was built without one, so the failing expression is never
     // used.
-    pg::fold::query(&mut query, state.request.parameters, state.request.runtime).ok()?;
+    pg::fold::query(&mut query, state.request.parameters, state.request.runtime)
+        .map_err(|_| "a constant expression fails")?;
     let mut arguments = Vec::new();
     query
         .each_expr_mut(0, &mut |expr, _| expr.each_mut(0, &mut |part, _| parameterize_invariant(part, &mut arguments)));
     let names = Arc::clone(state.request.statement.catalog());
-    Some((ColumnarBlock { query, tables, names }, arguments.into_iter().map(Scalar::new).collect()))
+    Ok((ColumnarBlock { query, tables, names }, arguments.into_iter().map(Scalar::new).collect()))
 }
 
 /// Adds the tables that a FROM item reads to `tables`. Returns `false` if the columnar engine cannot read the item.

@@ -7,7 +7,7 @@
 mod block;
 mod row_order;
 
-use std::collections::BTreeSet;
+use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 
 use pg::{
     collation::Collator,
@@ -19,7 +19,10 @@ use crate::{
     cost,
     expression::{as_equality, as_subplan},
     logical::SubLink,
-    plan::{Access, ColumnId, ColumnarMode, ColumnarScan, Estimate, Node, NodeKind, Scan, ScanColumn},
+    plan::{
+        Access, ColumnId, ColumnarEngine, ColumnarMode, ColumnarPlan, ColumnarRefusal, ColumnarScan, Estimate, Node,
+        NodeKind, Scalar, Scan, ScanColumn,
+    },
     state::PlannerState,
 };
 
@@ -55,6 +58,8 @@ pub(crate) struct BlockRequirements<'a> {
     /// Whether the query block adds only a projection to its FROM and WHERE. The columnar engine is then not
     /// worthwhile, because it would have to convert the values to and from Arrow.
     pub only_projects: bool,
+    /// Whether the block is the statement's own query, and has only a select list, FROM and WHERE.
+    pub is_plain_result: bool,
 }
 
 /// Returns a columnar node to replace `row_plan`, if it is cheaper or `flaredb.columnar` is `force`. `query` supplies
@@ -69,29 +74,54 @@ pub(crate) fn choose_engine(
     let rows = row_plan.estimate;
     let share = offer.wanted_rows.map_or(1.0, |wanted_rows| (wanted_rows / rows.rows).min(1.0));
     let (row_cost, is_forced) = (rows.startup + share * (rows.total - rows.startup), mode == ColumnarMode::Force);
-    if !is_forced && (row_cost < STARTUP + SCAN_STARTUP || offer.only_projects) {
+    // A result that stays in batches is never converted to rows, so its size does not count.
+    let stays_in_batches = mode == ColumnarMode::AutoForBatches && offer.is_plain_result;
+    if !is_forced && (row_cost < STARTUP + SCAN_STARTUP || (offer.only_projects && !stays_in_batches)) {
         return None;
     }
     let (scans, init_cost) = scans_below(state, row_plan);
     let input_rows: f64 = scans.iter().map(|scan| input_rows(state, scan)).sum();
     let width = state.estimator.width(offer.columns.iter().copied());
     let startup = STARTUP + scans.iter().map(|scan| scan_cost(state, scan)).sum::<f64>();
-    let total = startup + rows.rows * (offer.columns.len() as f64 * OUTPUT_VALUE + width * OUTPUT_BYTE);
+    let converted_rows = if stays_in_batches { 0.0 } else { rows.rows };
+    let total = startup + converted_rows * (offer.columns.len() as f64 * OUTPUT_VALUE + width * OUTPUT_BYTE);
     let estimate = Estimate { rows: rows.rows, width, startup, total };
-    let suits = input_rows >= MIN_ROWS
-        && rows.rows * width <= MAX_OUTPUT_BYTES
-        && !scans.iter().any(|scan| joins_by_range(scan));
     let own_cost = if offer.loses_order { cost::sort(estimate, offer.wanted_rows).total } else { total };
-    if !is_forced && (!suits || own_cost > (row_cost + init_cost) * row_plan_risk_factor(state, &scans)) {
-        return None;
-    }
-    let accepted = query()
-        .and_then(|query| block::prepare(state, query, &scans))
-        .and_then(|(block, arguments)| Some((engine.accept(block)?, arguments)));
-    state.request.runtime.activate();
-    let (plan, arguments) = accepted?;
+    let accepted = match () {
+        () if is_forced => offer_block(state, engine, query(), &scans),
+        () if input_rows < MIN_ROWS => return None,
+        () if converted_rows * width > MAX_OUTPUT_BYTES => Err("the result is too large to buffer".into()),
+        () if scans.iter().any(|scan| joins_by_range(scan)) => Err("a join uses a range of an index".into()),
+        () if own_cost > (row_cost + init_cost) * row_plan_risk_factor(state, &scans) => {
+            Err("its estimated cost is lower".into())
+        }
+        () => offer_block(state, engine, query(), &scans),
+    };
+    // This decision replaces the earlier ones about the block, and if it is accepted also those about its parts.
+    let aliases = BTreeSet::from_iter(scans.iter().map(|scan| scan.alias.clone()));
+    let mut refusals = state.columnar_refusals.borrow_mut();
+    refusals
+        .retain(|earlier| !(earlier.aliases == aliases || (accepted.is_ok() && earlier.aliases.is_subset(&aliases))));
+    let (plan, arguments) = accepted.map_err(|reason| refusals.push(ColumnarRefusal { aliases, reason })).ok()?;
     let leaf = ColumnarScan { plan, arguments, columns: offer.columns.to_vec(), row_plan: row_plan.clone() };
     Some(Node::new(NodeKind::Columnar(leaf), estimate))
+}
+
+/// The engine's plan for a block, with the expressions for its parameters.
+type AcceptedBlock = (Arc<dyn ColumnarPlan>, Vec<Scalar>);
+
+/// Returns the engine's plan for `query`, or the reason why there is none.
+fn offer_block(
+    state: &PlannerState,
+    engine: &Arc<dyn ColumnarEngine>,
+    query: Option<Query>,
+    scans: &[&Scan],
+) -> Result<AcceptedBlock, Cow<'static, str>> {
+    let (block, arguments) =
+        block::prepare(state, query.ok_or("the block cannot be separated from its query")?, scans)?;
+    let plan = engine.accept(block);
+    state.request.runtime.activate();
+    Ok((plan.map_err(|error| error.message.clone())?, arguments))
 }
 
 /// Returns the factor by which the row-at-a-time plan's cost is inflated before it is compared with the columnar cost.

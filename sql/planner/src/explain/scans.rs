@@ -166,6 +166,10 @@ impl TreeBuilder<'_> {
         let estimated_rows = operator.estimated_rows.filter(|_| self.input.options.costs);
         explain_node.properties.extend(estimated_rows.map(|rows| ("Plan Rows", Property::Number(rows as f64, 0))));
         explain_node.properties.extend(operator.bytes.map(|bytes| ("Actual Bytes", bytes.into())));
+        explain_node.properties.extend(operator.rows_read.map(|rows| ("Rows Read", rows.into())));
+        let nodes = Some(&operator.nodes).filter(|nodes| !nodes.is_empty());
+        explain_node.properties.extend(nodes.map(|nodes| ("Nodes", Property::List(nodes.clone()))));
+        explain_node.properties.extend(operator.bytes_sent.map(|bytes| ("Bytes Sent", bytes.into())));
         operator.trips.iter().for_each(|trips| explain_node.add_round_trips(trips));
         explain_node.children.extend(operator.inputs.iter().map(|input| ("Outer", self.columnar_operator(input))));
         explain_node

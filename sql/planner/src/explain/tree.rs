@@ -46,6 +46,9 @@ impl PlanExplainer<'_> {
         let writer = ExprWriter::new(self.plan, deparser, self.options.verbose);
         let mut builder = TreeBuilder { input: self, writer, shown_subplans: BTreeSet::new() };
         let mut top = builder.node(&self.plan.root, &self.plan.output);
+        let refusals = self.plan.columnar_refusals.iter().filter(|_| self.options.verbose);
+        let refusals = Vec::from_iter(refusals.map(|refusal| format!("Row Executor: {refusal}")));
+        top.properties.extend((!refusals.is_empty()).then_some(("Row Executor", Property::Lines(refusals))));
         for (at, cte) in self.plan.ctes.iter().enumerate() {
             let subplan_name = Some(format!("CTE {}", cte.name));
             top.children.insert(at, ("InitPlan", ExplainNode { subplan_name, ..builder.node(&cte.root, &cte.output) }));

@@ -1,6 +1,12 @@
 //! The plan node that hands a read-only query block to the columnar engine, and the traits that the engine implements.
 
-use std::{collections::BTreeMap, fmt::Debug, sync::Arc, time::Duration};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+    fmt::{self, Debug},
+    sync::Arc,
+    time::Duration,
+};
 
 use arrow::array::RecordBatch;
 use catalog::{Table, error::SqlResult, types::ColumnType};
@@ -14,15 +20,17 @@ use table::{reader::Reader, spill::SpillSpace, statistics::TableStatistics};
 
 use super::Node;
 
-/// The values of the setting `flaredb.columnar`.
+/// The values of the settings `flaredb.columnar` and `flaredb.distribute`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum ColumnarMode {
-    /// The planner chooses between the row executor and the columnar engine by cost.
+    /// The choice depends on the estimated cost.
     #[default]
     Auto,
-    /// Every query block that the columnar engine supports runs on it, regardless of cost.
+    /// Like `Auto`, for a caller that takes the result as Arrow batches. No value of the setting selects it.
+    AutoForBatches,
+    /// The columnar engine, or all nodes, run every query block that they can, regardless of cost.
     Force,
-    /// The columnar engine is never used.
+    /// The columnar engine, or other nodes, are never used.
     Off,
 }
 
@@ -49,6 +57,21 @@ pub struct ColumnarScan {
     pub row_plan: Node,
 }
 
+/// The reason why the row executor runs a query block, for EXPLAIN.
+#[derive(Clone, Debug)]
+pub struct ColumnarRefusal {
+    /// The aliases of the tables that the block scans.
+    pub aliases: BTreeSet<String>,
+    /// The feature that the columnar engine lacks, or the estimate that speaks against it.
+    pub reason: Cow<'static, str>,
+}
+
+impl fmt::Display for ColumnarRefusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ({})", self.reason, Vec::from_iter(self.aliases.iter().map(String::as_str)).join(", "))
+    }
+}
+
 /// A query without writes, row locks, outer references and volatile functions.
 #[derive(Clone, Debug)]
 pub struct ColumnarBlock {
@@ -73,9 +96,9 @@ pub struct ColumnarTable {
 
 /// An engine that runs query blocks over Arrow batches.
 pub trait ColumnarEngine: Debug + Send + Sync {
-    /// Returns a plan for the block; `None` if the engine lacks an operator, type or function with PostgreSQL's
-    /// semantics.
-    fn accept(&self, block: ColumnarBlock) -> Option<Arc<dyn ColumnarPlan>>;
+    /// Returns a plan for the block. Fails with the reason if the engine lacks an operator, type or function with
+    /// PostgreSQL's semantics.
+    fn accept(&self, block: ColumnarBlock) -> SqlResult<Arc<dyn ColumnarPlan>>;
 }
 
 /// The engine's plan of one block. Any number of sessions may run it at a time.
@@ -97,6 +120,13 @@ pub struct ColumnarInput {
     pub space: SpillSpace,
     /// Whether a large scan should run at low priority, because other sessions are busy.
     pub yields: bool,
+    /// The serialised `interchange::ExportSpec` of a COPY to a bucket. The run then writes its rows as Parquet files,
+    /// and returns one row for each file.
+    pub export: Option<bytes::Bytes>,
+    /// When the plan runs on several nodes: the setting `flaredb.distribute`.
+    pub distribution: ColumnarMode,
+    /// Whether EXPLAIN will show the run, so that other nodes must report their metrics.
+    pub is_explained: bool,
 }
 
 /// One run of a [`ColumnarPlan`]. Dropping it ends the run.
@@ -111,6 +141,9 @@ pub trait ColumnarRun: Send {
     /// Returns the next batch of result rows; `None` at the end. Call it only after `start` has returned `true`.
     fn next_batch(&mut self) -> BoxFuture<'_, SqlResult<Option<RecordBatch>>>;
 
+    /// Plans the query like `start`, but reads no rows. Call it instead of `start`, for EXPLAIN without ANALYZE.
+    fn plan_only(&mut self) -> BoxFuture<'_, ()>;
+
     /// Returns the operator tree for EXPLAIN. After `start` it includes run-time metrics.
     fn explain(&self) -> ColumnarOperator;
 }
@@ -124,8 +157,14 @@ pub struct ColumnarOperator {
     pub detail: String,
     /// The expected number of rows.
     pub estimated_rows: Option<u64>,
-    /// The number of rows that the operator returned; for a scan, the number it read.
+    /// The number of rows that the operator returned.
     pub rows: Option<usize>,
+    /// The number of rows that a scan has read.
+    pub rows_read: Option<usize>,
+    /// For an exchange between nodes: the addresses of the nodes that run the stage below it.
+    pub nodes: Vec<String>,
+    /// For an exchange between nodes: the bytes that it has moved over the network.
+    pub bytes_sent: Option<usize>,
     /// The operator's compute time, excluding its inputs.
     pub time: Option<Duration>,
     /// The total size of the batches that the operator returned, in bytes.

@@ -42,6 +42,8 @@ pub struct Plan {
     pub nextval_batch_node: Option<usize>,
     /// The key range of each index that a scan reads; twice if the scan is likely to need several requests.
     pub read_ranges: std::sync::Arc<[proto::KeyRange]>,
+    /// Why query blocks over large tables are not run by the columnar engine.
+    pub columnar_refusals: Vec<ColumnarRefusal>,
 }
 
 /// The type and name of one register (a value slot of the executor).

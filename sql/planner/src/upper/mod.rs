@@ -70,6 +70,7 @@ fn plan_block(
         loses_order: !demand.can_hash
             && common_prefix_length(&stream.order, &demand.order) > common_prefix_length(&order, &demand.order),
         only_projects: conditions.is_empty() && (block.is_plain() || has_small_windows(block, &stream.node)),
+        is_plain_result: origin.query.is_none() && block.is_plain(),
     };
     let query = || origin.result_query(state.request.statement.query(), &block.output, &conditions);
     let leaf = columnar::choose_engine(state, &stream.node, offer, query);
@@ -156,6 +157,7 @@ fn plan_from(
         wanted_rows: wanted_rows.filter(|_| !is_ordered || path.presorted > 0),
         loses_order: path.presorted > 0 && !can_hash,
         only_projects: false,
+        is_plain_result: false,
     };
     let statement = state.request.statement.query();
     if let Some(origin) = block.origin.as_ref().filter(|_| block.row_marks.is_empty())

@@ -242,6 +242,10 @@ impl Session {
     pub fn gateway(&self) -> &Arc<Gateway> {
         &self.gateway
     }
+    /// Returns the memory pool and the temporary files of the session's statements.
+    pub fn spill_space(&self) -> table::spill::SpillSpace {
+        self.transaction.cumulative.spill.clone()
+    }
     /// Returns whether a transaction is open and has not failed, be it a block or an implicit one.
     pub fn has_open_transaction(&self) -> bool {
         matches!(self.transaction.state, TransactionState::Open(_))

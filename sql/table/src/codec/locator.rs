@@ -5,11 +5,17 @@
 //!   the same, 2^29 ≤ k < 2^37               number = 2^45 + (k ‖ 8 bits of the hash)  exact
 //!   the same, any other k                   number = 2^46 + nearly 46 bits of the hash
 //!   any other key                           number = nearly 47 bits of the hash
-//!   ctid = (number / 32,767, number % 32,767 + 1)
+//!   ctid = (2^28 + number / 32,767, number % 32,767 + 1)
 //! ```
 //!
 //! The hash is SHA-256 of the row's key and stored value, so a locator identifies one version of a row. Two rows with
 //! hashed keys may share a locator, so a statement that writes by `ctid` must check for that.
+//!
+//! Clients such as DuckDB cut a table into ranges of blocks by its size, and leave the last range open. A locator says
+//! nothing about a row's position, so each range that can hold a row costs a scan of the whole table. Therefore all
+//! locators lie beyond the size of a table: the last range has all rows, and the others are known to be empty.
+
+use std::cmp::Ordering;
 
 use bytes::Bytes;
 use catalog::{
@@ -32,6 +38,10 @@ const VERSION_BITS: [u32; 2] = [16, 8];
 /// uses offset 0, and clients use it as the boundary of `ctid` range scans. They end at 32,767, because clients such as
 /// DuckDB read them as signed numbers.
 const OFFSETS: u64 = i16::MAX as u64;
+/// The lowest block number of a `ctid`. It is the number of pages in a table of 2 TiB.
+const FIRST_BLOCK: u64 = 1 << 28;
+/// The block number above those of all rows, with which clients end their last range.
+const END_BLOCK: u64 = u32::MAX as u64;
 
 /// A row's locator: the number behind its `ctid`, which identifies one version of the row.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,14 +73,14 @@ impl Locator {
             return Ok(Locator(form * FORM_SIZE + (number << bits) + hash % (1 << bits)));
         }
         let first = embedded_key_limit(table);
-        Ok(Locator(first + hash % (u64::from(u32::MAX) * OFFSETS - first)))
+        Ok(Locator(first + hash % ((END_BLOCK - FIRST_BLOCK) * OFFSETS - first)))
     }
 
     /// Decodes the binary form of a `tid`. Returns `None` for a value that no row can have.
     pub fn decode(tid: &[u8]) -> Option<Self> {
         let (block, offset) = (u32::from_be_bytes(*tid.first_chunk()?), u16::from_be_bytes(*tid.last_chunk()?));
-        let within = u64::from(offset.checked_sub(1)?);
-        (within < OFFSETS).then(|| Locator(u64::from(block) * OFFSETS + within))
+        let (block, within) = (u64::from(block).checked_sub(FIRST_BLOCK)?, u64::from(offset.checked_sub(1)?));
+        (within < OFFSETS).then(|| Locator(block * OFFSETS + within))
     }
 
     /// Whether this `ctid` embeds the row's key, so that no other row of `table` can have the same `ctid`.
@@ -97,7 +107,16 @@ impl Locator {
 
     /// Returns this `ctid` as a value of type `tid`, with the block number and the offset packed into one integer.
     pub fn value(self) -> Value {
-        Value::Int8(((self.0 / OFFSETS) << 16 | (self.0 % OFFSETS + 1)).cast_signed())
+        Value::Int8(((FIRST_BLOCK + self.0 / OFFSETS) << 16 | (self.0 % OFFSETS + 1)).cast_signed())
+    }
+}
+
+/// Returns how the `ctid` of every stored row compares with the value `tid`, or `None` if that depends on the row.
+pub fn compare_all(tid: &Value) -> Option<Ordering> {
+    match tid {
+        Value::Int8(packed) if packed.cast_unsigned() <= FIRST_BLOCK << 16 => Some(Ordering::Greater),
+        Value::Int8(packed) if packed.cast_unsigned() >= END_BLOCK << 16 => Some(Ordering::Less),
+        _ => None,
     }
 }
 
@@ -122,6 +141,7 @@ mod tests {
             let of = |codec: &TableCodec, value| Locator::of(&table, codec, &codec.key(&row).unwrap(), &[value]).unwrap();
             let locator = of(&codec, 0);
             prop_assert!((1..9).any(|value| of(&codec, value) != locator));
+            prop_assert_eq!(compare_all(&locator.value()), None);
             let mut tid = pg::io::send(pg::oid::TID, &locator.value()).unwrap();
             prop_assert!(i16::from_be_bytes([tid[4], tid[5]]) > 0);
             prop_assert_eq!(Locator::decode(&tid), Some(locator));

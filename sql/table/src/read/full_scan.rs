@@ -6,9 +6,9 @@
 //!
 //! There is no plan. So privileges, row security and rules play no part, and the descriptor may be an unpublished one.
 
-use std::sync::Arc;
+use std::{any::Any, sync::Arc};
 
-use arrow::array::RecordBatch;
+use arrow::array::ArrayRef;
 use catalog::{
     Table,
     error::{SqlError, SqlResult},
@@ -28,6 +28,13 @@ const FIRST_ROWS: u64 = 2048;
 
 /// A function that gets a row's key, and the row. The columns that were not asked for may be NULL.
 pub type RowVisitor<'a> = dyn FnMut(&[u8], &[Datum]) -> SqlResult<()> + 'a;
+
+/// A page of a pushed-down scan, in the columnar engine's encodings. A [`kv::ScanChunk`] holds it in a `Box`.
+pub trait ColumnPage: Any + Send + Sync {
+    /// Returns the number of rows, and an Arrow array for each column of the scan. Fails with the reason if a column
+    /// cannot be decoded.
+    fn to_arrays(&self) -> Result<(usize, Vec<ArrayRef>), String>;
+}
 
 /// A scan of a whole table in key order, one batch at a time. It is not part of a serializable read set.
 pub struct FullScan {
@@ -115,11 +122,13 @@ impl FullScan {
             visit(key, &row)?;
         }
         let Some(chunk) = &self.batch.chunk else { return Ok(()) };
-        let batch = chunk.downcast_ref::<RecordBatch>().filter(|it| it.num_columns() == self.block_columns.len());
-        let batch = batch.ok_or_else(|| SqlError::internal("a scan's chunk has other columns"))?;
+        let page = chunk.downcast_ref::<Box<dyn ColumnPage>>().map(|page| page.to_arrays());
+        let page = page.transpose().map_err(SqlError::internal)?;
+        let page = page.filter(|(_, arrays)| arrays.len() == self.block_columns.len());
+        let (rows, arrays) = page.ok_or_else(|| SqlError::internal("a scan's chunk has other columns"))?;
         let mut key = Vec::new();
-        for place in 0..batch.num_rows() {
-            for (at, column) in self.block_columns.iter().zip(batch.columns()) {
+        for place in 0..rows {
+            for (at, column) in self.block_columns.iter().zip(&arrays) {
                 row[*at] = datum_at(&**column, place)?;
             }
             if self.needs_keys {

@@ -2,8 +2,8 @@
 //! They read each snapshot twice, from the column blocks and through the row cache, and both reads must be equal. Every
 //! acknowledged load must be complete.
 //!
-//! The workload also tests three variants: reading from followers, scanning only the newest rows (so that the cache
-//! skips blocks by their statistics), and pushing a count and a sum down to remote stores.
+//! The workload also tests two variants: reading from followers, and scanning only the newest rows (so that the cache
+//! skips blocks by their statistics).
 
 use std::{ops::Range, sync::Arc, time::Duration};
 
@@ -45,34 +45,6 @@ pub const LIMITS: kv::CacheLimits = kv::CacheLimits {
 const ONLY_KEYS: Bytes = Bytes::from_static(b"keys");
 /// The scan specification that asks the store for whole rows, as keys and values.
 const WHOLE_ROWS: Bytes = Bytes::from_static(b"rows");
-
-/// The payload of a scan request that pushes an aggregate down to the stores. A remote store then replaces the rows of
-/// each response by one [`PartialAggregate`], unless there is only one row.
-const TOTAL: Bytes = Bytes::from_static(b"total");
-
-/// A partial aggregate of rows. In a scan response it is encoded as a key-value pair with an empty key.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct PartialAggregate {
-    rows: u64,
-    sum: u64,
-}
-
-impl PartialAggregate {
-    /// Sums up a scan result, in which each pair is either a row or a partial total that a store has computed.
-    fn from_pairs(pairs: &[KeyValue]) -> PartialAggregate {
-        pairs.iter().fold(PartialAggregate::default(), |total, pair| {
-            let (rows, sum) = match <[u8; 16]>::try_from(&pair.value[..]).map(u128::from_be_bytes) {
-                Ok(both) if pair.key.is_empty() => ((both >> 64) as u64, both as u64),
-                _ => (1, writer_start_ts(pair) as u64),
-            };
-            PartialAggregate { rows: total.rows + rows, sum: total.sum.wrapping_add(sum) }
-        })
-    }
-
-    fn into_pair(self) -> KeyValue {
-        KeyValue { key: Bytes::new(), value: [self.rows.to_be_bytes(), self.sum.to_be_bytes()].concat().into() }
-    }
-}
 
 /// A minimal stand-in for the stores' columnar scan. It returns plain key-value pairs instead of Arrow batches.
 pub struct PairScan;
@@ -119,6 +91,9 @@ impl StoreScan for PairScan {
             slices.iter().flat_map(|(at, rows)| chunk_pairs(&chunks[*at])[rows.clone()].to_vec()),
         )))
     }
+    fn compress(&self, chunk: &ScanChunk) -> Result<ScanChunk, String> {
+        Ok(Arc::clone(chunk))
+    }
     fn statistics(&self, chunk: &ScanChunk, spec: &Bytes) -> Result<Vec<Interval>, String> {
         let greatest = chunk_pairs(chunk).iter().map(writer_start_ts).max().filter(|_| *spec == WHOLE_ROWS);
         Ok(Vec::from_iter(greatest.map(|greatest| Interval { column: 0, least: 0, greatest })))
@@ -126,11 +101,8 @@ impl StoreScan for PairScan {
     fn bytes(&self, chunk: &ScanChunk) -> usize {
         chunk_pairs(chunk).iter().map(Message::encoded_len).sum()
     }
-    fn encode(&self, chunk: &ScanChunk, fragment: &Bytes) -> Result<Bytes, String> {
-        let pairs = match chunk_pairs(chunk) {
-            rows if *fragment == TOTAL && rows.len() > 1 => vec![PartialAggregate::from_pairs(rows).into_pair()],
-            rows => rows.clone(),
-        };
+    fn encode(&self, chunk: &ScanChunk) -> Result<Bytes, String> {
+        let pairs = chunk_pairs(chunk).clone();
         // Add a length prefix, so that the encoding is never empty, just as a real Arrow stream never is.
         Ok(GetResponse { pairs, ..Default::default() }.encode_length_delimited_to_vec().into())
     }
@@ -224,14 +196,6 @@ async fn compare_scans(client: &kv::Client, environment: &mut SessionEnvironment
         }
         environment.world.count("rows skipped by statistics", of_rows.len().saturating_sub(rows.len()) as u64);
     }
-    let options = ScanOptions { pushdown: Some(spec.clone()), fragment: TOTAL, page_bytes: 200, ..Default::default() };
-    let partial = scan_with(&txn, &numbers, options).await?;
-    if PartialAggregate::from_pairs(&partial) != PartialAggregate::from_pairs(&of_rows) {
-        environment.world.fail(format!("at {} the stores' totals of {numbers:?} differ from the rows", txn.start_ts()));
-    }
-    environment
-        .world
-        .count("pages reduced by fragments", partial.iter().filter(|pair| pair.key.is_empty()).count() as u64);
     let key = key(environment.rng.random_range(numbers));
     let alone = txn.get(&key).await?.map(|value| project_pair(&spec, &key, &value));
     if alone.as_ref() != of_blocks.iter().find(|row| row.key == key) {

@@ -25,9 +25,10 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("table", &["proto", "kv", "pg", "analyzer", "catalog"]),
     ("planner", &["proto", "kv", "pg", "analyzer", "catalog", "table"]),
     ("executor", &["proto", "kv", "plpgsql", "pg", "analyzer", "catalog", "table", "planner"]),
-    ("columnar", &["proto", "kv", "pg", "catalog", "table", "planner"]),
+    ("columnar", &["proto", "kv", "pg", "catalog", "table", "planner", "interchange"]),
     ("syntax", &["proto", "kv", "pg", "analyzer", "catalog", "table", "planner"]),
     ("copy_format", &["pg", "catalog", "table", "syntax"]),
+    ("interchange", &["pg", "catalog", "table"]),
     ("gateway", &["proto", "kv", "pg", "catalog", "table", "planner", "syntax"]),
     ("replication", &["proto", "kv", "pg", "catalog", "table", "gateway"]),
     ("system", &["proto", "kv", "pg", "analyzer", "catalog", "table", "planner", "gateway", "replication"]),
@@ -62,6 +63,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "columnar",
             "syntax",
             "copy_format",
+            "interchange",
             "gateway",
             "replication",
             "system",
@@ -86,7 +88,10 @@ const ARROWS: &[(&str, &[&str])] = &[
     ),
     ("ttl", &["kv", "pg", "catalog", "table", "gateway", "replication", "session"]),
     ("cron", &["kv", "pg", "catalog", "gateway", "session"]),
-    ("backup", &["proto", "kv", "pg", "catalog", "table", "syntax", "gateway", "ddl", "platform", "tools"]),
+    (
+        "backup",
+        &["proto", "kv", "pg", "catalog", "table", "syntax", "interchange", "gateway", "ddl", "platform", "tools"],
+    ),
     ("hnsw", &["proto", "kv", "pg", "table"]),
     ("history", &[]),
     ("platform", &["proto", "raftstore", "kv", "node"]),
@@ -106,6 +111,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "pg",
             "catalog",
             "syntax",
+            "interchange",
             "gateway",
             "replication",
             "system",
@@ -128,7 +134,12 @@ const ARROWS: &[(&str, &[&str])] = &[
 /// External crates that only the listed crates may link, with the reason.
 const WALLS: &[(&str, &[&str], &str)] = &[
     ("datafusion", &["columnar"], "the store, its simulator and everything under them build in seconds without it"),
-    ("arrow", &["catalog", "table", "planner", "executor", "columnar", "session"], "rows are bytes below sql"),
+    (
+        "arrow",
+        &["catalog", "table", "planner", "executor", "columnar", "interchange", "session", "server"],
+        "rows are bytes below sql",
+    ),
+    ("parquet", &["interchange"], "one reader catches its panics"),
     ("pgwire", &["platform", "server"], "only server knows the PostgreSQL wire, and platform its channel binding"),
     (
         "tonic",
@@ -278,7 +289,8 @@ fn module_arrows(name: &str) -> BTreeMap<String, BTreeSet<String>> {
 #[test]
 fn modules_of_the_sql_crates_import_downwards() {
     assert!(module_arrows("executor")["operator"].contains("execution"));
-    let crates = "plpgsql pg analyzer catalog table planner executor columnar gateway replication session".split(' ');
+    let crates = "plpgsql pg analyzer catalog table planner executor columnar interchange gateway replication session"
+        .split(' ');
     let finding = |name| Some(format!("{name}: {}", circle(&module_arrows(name))?.join(" → ")));
     none("circles between modules", crates.filter_map(finding).collect());
 }

@@ -12,6 +12,7 @@
 
 mod copy_insert;
 mod copy_target;
+mod parquet;
 mod skipped_rows;
 pub(super) mod staging;
 
@@ -27,8 +28,9 @@ use catalog::{
     table_locks::Mode,
     types::{Datum, Format, FormatSettings},
 };
-use copy_format::{Input, InputLine, NameParser, RowWriter, columns_of};
+use copy_format::{CopyMessages, Input, InputLine, NameParser, RowWriter, columns_of};
 use futures::future::BoxFuture;
+use interchange::{Encoder, FileWriter};
 use syntax::{
     Command, CopyStatement, check_no_parameters,
     copy::Kind,
@@ -42,7 +44,7 @@ use table::{
     write::{ConflictCheck, Target, WriteOptions},
 };
 
-use self::{copy_insert::CopyInsert, copy_target::view_as_table, skipped_rows::SkippedRows};
+use self::{copy_insert::CopyInsert, copy_target::view_as_table, parquet::ParquetInput, skipped_rows::SkippedRows};
 use super::{
     ActiveWork, Session, Step, TransactionAccess,
     protocol::{
@@ -50,7 +52,7 @@ use super::{
         step::{CopyFormat, RowBatch},
     },
 };
-use crate::plan::PlanKind;
+use crate::{field::Field, plan::PlanKind};
 
 /// The number of rows that COPY processes in one batch.
 const ROWS_AT_ONCE: usize = 1000;
@@ -62,9 +64,16 @@ const LABEL: &str = "COPY FROM STDIN";
 /// The state of a running COPY … TO STDOUT.
 pub struct CopyOut {
     query: Portal,
-    writer: RowWriter,
+    writer: CopyOutWriter,
+    format: CopyFormat,
     stage: CopyOutStage,
     count: u64,
+}
+
+enum CopyOutWriter {
+    Rows(Box<RowWriter>),
+    /// The file's writer is `None` after its end.
+    Parquet(Box<Encoder>, Option<Box<FileWriter>>),
 }
 
 /// The protocol response that a COPY TO sends next.
@@ -96,6 +105,7 @@ pub(super) struct CopyIn {
     checks: EventQueue,
     /// The session's format settings, with the transaction's start time.
     settings: FormatSettings,
+    parquet: Option<ParquetInput>,
 }
 
 enum CopyInSink {
@@ -116,13 +126,24 @@ impl CopyOut {
         self.count
     }
 
-    fn write(&mut self, batch: &RowBatch) -> SqlResult<()> {
-        for row in 0..batch.len() {
-            let datums: Vec<Datum> = (0..batch.width()).map(|at| batch.datum(row, at)).collect::<SqlResult<_>>()?;
-            self.writer.row(&datums)?;
-        }
-        self.count += batch.len() as u64;
-        Ok(())
+    /// Writes a batch, or for `None` the end of the data. Returns the messages that are complete.
+    fn write(&mut self, batch: Option<&RowBatch>) -> SqlResult<Option<CopyMessages>> {
+        self.count += batch.map_or(0, |batch| batch.len() as u64);
+        let bytes = match (&mut self.writer, batch) {
+            (CopyOutWriter::Rows(writer), Some(batch)) => {
+                for row in 0..batch.len() {
+                    writer.row(&(0..batch.width()).map(|at| batch.datum(row, at)).collect::<SqlResult<Vec<_>>>()?)?;
+                }
+                return Ok(writer.take());
+            }
+            (CopyOutWriter::Rows(writer), None) => {
+                writer.finish();
+                return Ok(writer.take());
+            }
+            (CopyOutWriter::Parquet(encoder, Some(file)), Some(batch)) => file.write(&batch.to_arrow(encoder)?)?,
+            (CopyOutWriter::Parquet(_, file), _) => file.take().map_or(Ok(Bytes::new()), |file| file.finish())?,
+        };
+        Ok((!bytes.is_empty()).then(|| CopyMessages::of_bytes(bytes)))
     }
 
     /// Returns the next protocol response of a COPY TO; `None` after the last one.
@@ -132,21 +153,21 @@ impl CopyOut {
                 match self.stage {
                     CopyOutStage::Response => {
                         self.stage = CopyOutStage::Rows;
-                        let (columns, binary) = (self.writer.width() as i16, self.writer.is_binary());
-                        return Ok(Some(Step::CopyOut(CopyFormat { columns, binary })));
+                        return Ok(Some(Step::CopyOut(self.format)));
                     }
                     CopyOutStage::Rows => {
-                        match session.advance_portal(&mut self.query, &mut Some(ROWS_AT_ONCE as u64)).await? {
+                        let mut most = matches!(self.writer, CopyOutWriter::Rows(_)).then_some(ROWS_AT_ONCE as u64);
+                        let data = match session.advance_portal(&mut self.query, &mut most).await? {
                             Some(Step::Rows(batch)) => {
-                                self.write(&batch)?;
                                 session.backend.progresses(batch.len(), 0);
+                                self.write(Some(&batch))?
                             }
                             _ => {
-                                self.writer.finish();
                                 self.stage = CopyOutStage::End;
+                                self.write(None)?
                             }
-                        }
-                        if let Some(data) = self.writer.take() {
+                        };
+                        if let Some(data) = data {
                             session.backend.progresses(0, data.iter().map(|message| message.len()).sum());
                             return Ok(Some(Step::CopyData(data)));
                         }
@@ -180,6 +201,13 @@ impl CopyIn {
             CopyInSink::Bulk(_) | CopyInSink::Buffer | CopyInSink::Insert(_) | CopyInSink::Refusal(_) => ROWS_AT_ONCE,
             CopyInSink::Undecided => staging::MIN_ROWS,
         }
+    }
+
+    /// Parses and stores a chunk in the text, CSV or binary format.
+    async fn feed(&mut self, data: Bytes, session: &mut Session) -> SqlResult<()> {
+        self.unstored_bytes += data.len();
+        self.input.feed(data);
+        self.parse_rows(&mut session.transaction()).await
     }
 
     async fn parse_rows(&mut self, access: &mut TransactionAccess<'_>) -> SqlResult<()> {
@@ -303,6 +331,9 @@ impl CopyIn {
     }
 
     async fn finish(&mut self, session: &mut Session) -> SqlResult<()> {
+        if let Some(file) = self.parquet.as_mut().and_then(|parquet| parquet.received.take()) {
+            self.read_parquet(file, session).await?;
+        }
         self.input.finish();
         self.parse_rows(&mut session.transaction()).await?;
         self.store_rows(&mut session.transaction()).await?;
@@ -332,27 +363,30 @@ impl Session {
         Box::pin(async move {
             let copy = &copy.for_client(self.client_encoding());
             let mut running = RunningStatement::with_tag(CommandTag::Fixed("COPY".to_owned()));
-            running.source = match copy.what.from {
-                true => self.begin_copy_from(copy, single).await?,
-                false => RowSource::CopyOut(Box::new(self.begin_copy_to(copy).await?)),
-            };
+            match (&copy.url, copy.what.from) {
+                (None, true) => running.source = self.begin_copy_from(copy, single).await?,
+                (None, false) => running.source = RowSource::CopyOut(Box::new(self.begin_copy_to(copy).await?)),
+                (Some(url), from) => {
+                    self.catalog.held().await?;
+                    parquet::check_url_privilege(&self.snapshot(), from)?;
+                    let count = if from { self.import(copy, url, single).await } else { self.export(copy, url).await };
+                    running.tag = CommandTag::Fixed(format!("COPY {}", count?));
+                }
+            }
             running.is_autocommit = single;
             Ok(running)
         })
     }
 
-    async fn begin_copy_to(&mut self, copy: &CopyStatement) -> SqlResult<CopyOut> {
+    /// Returns the portal for the rows of a COPY TO, not yet started, and the table that it names.
+    async fn prepare_copy_query(&mut self, copy: &CopyStatement) -> SqlResult<(Portal, Option<Table>)> {
         self.open_transaction(false)?;
         self.catalog.held().await?;
         let (text, table) = match &copy.what.table {
             None => (copy.what.query.clone(), None),
             Some(table) => table_query(&self.snapshot(), table, &copy.what.columns)?,
         };
-        let placed = |error: SqlError| match &copy.what.table {
-            None => error.shifted(copy.what.query_at as u32),
-            // The query was generated, so a position in it would mean nothing to the client.
-            Some(_) => error.without_position(),
-        };
+        let placed = |error| in_query(copy, error);
         check_no_parameters(&text).map_err(placed)?;
         let command = parse_one(&text).map_err(placed)?;
         if matches!(command, Command::Utility(_)) {
@@ -370,16 +404,36 @@ impl Session {
             let message = "COPY query must have a RETURNING clause";
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
-        if copy.layout.kind == Kind::Binary {
-            query.formats = vec![Format::Binary];
+        match copy.layout.kind {
+            Kind::Binary => query.formats = vec![Format::Binary],
+            Kind::Parquet => query.request_batches(),
+            Kind::Text | Kind::Csv => {}
         }
-        let started = self.start_portal(&mut query, false).await.map_err(placed)?;
+        Ok((query, table))
+    }
+
+    async fn begin_copy_to(&mut self, copy: &CopyStatement) -> SqlResult<CopyOut> {
+        let (mut query, table) = self.prepare_copy_query(copy).await?;
+        let started = self.start_portal(&mut query, false).await.map_err(|error| in_query(copy, error))?;
         query.progress = PortalState::Running(Box::new(started));
-        let fields = query.plan.fields.iter().flat_map(|fields| fields.iter());
-        let columns = fields.map(|field| (field.name.clone(), field.column_type));
-        let writer = RowWriter::new(columns, table.as_deref(), &copy.layout, &self.settings.format)?;
+        let fields = query.plan.fields.as_deref().unwrap_or_default();
+        let writer = if copy.layout.kind == Kind::Parquet {
+            let encoder = Field::encoder(fields);
+            let file = FileWriter::new(encoder.schema())?;
+            CopyOutWriter::Parquet(Box::new(encoder), Some(Box::new(file)))
+        } else {
+            let columns = fields.iter().map(|field| (field.name.clone(), field.column_type));
+            CopyOutWriter::Rows(Box::new(RowWriter::new(
+                columns,
+                table.as_deref(),
+                &copy.layout,
+                &self.settings.format,
+            )?))
+        };
+        let binary = matches!(copy.layout.kind, Kind::Binary | Kind::Parquet);
+        let format = CopyFormat { columns: fields.len() as i16, binary };
         self.backend.begins_progress("COPY TO", table.map_or(0, |table| table.id), 0);
-        Ok(CopyOut { query, writer, stage: CopyOutStage::Response, count: 0 })
+        Ok(CopyOut { query, writer, format, stage: CopyOutStage::Response, count: 0 })
     }
 
     async fn begin_copy_from(&mut self, copy: &CopyStatement, single: bool) -> SqlResult<RowSource> {
@@ -423,6 +477,8 @@ impl Session {
             checks = EventQueue::for_bulk_load(space);
             checks.join_parents(space, single);
         }
+        let parquet =
+            (copy.layout.kind == Kind::Parquet).then(|| ParquetInput::new(copy, &table, space)).transpose()?;
         self.copy_in = Some(Box::new(CopyIn {
             target,
             input,
@@ -437,6 +493,7 @@ impl Session {
             is_autocommit: single,
             checks,
             settings,
+            parquet,
         }));
         self.backend.begins_progress("COPY FROM", table.id, 0);
         Ok(RowSource::CopyIn)
@@ -447,10 +504,11 @@ impl Session {
     pub fn copy_data(&mut self, data: Bytes) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             let Some(mut copy) = self.copy_in.take() else { return Err(no_copy_error()) };
-            copy.unstored_bytes += data.len();
             self.backend.progresses(0, data.len());
-            copy.input.feed(data);
-            let fed = copy.parse_rows(&mut self.transaction()).await;
+            let fed = match copy.parquet.as_mut().and_then(|parquet| parquet.received.as_mut()) {
+                Some(file) => self.backend.cancel.check().and_then(|()| file.append(&data)),
+                None => copy.feed(data, self).await,
+            };
             self.end_copy_step(copy, fed)
         })
     }
@@ -547,6 +605,15 @@ async fn resolve_and_lock_target(
         if try_lock_copy_tables(access, &snapshot.reached_by_insert(table.id)).await? {
             return Ok((table, snapshot));
         }
+    }
+}
+
+/// Moves the position of an error in the query of a COPY TO to its place in the whole statement.
+fn in_query(copy: &CopyStatement, error: SqlError) -> SqlError {
+    match &copy.what.table {
+        None => error.shifted(copy.what.query_at as u32),
+        // The query was generated, so a position in it would mean nothing to the client.
+        Some(_) => error.without_position(),
     }
 }
 

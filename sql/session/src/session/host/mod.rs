@@ -142,6 +142,12 @@ impl Backend for SessionHost<'_> {
         self.guard.block_on(Box::pin(rows))?
     }
 
+    fn distribution(&self) -> planner::plan::ColumnarMode {
+        let session = self.session.borrow();
+        let value = session.settings.show(crate::session::settings::DISTRIBUTE);
+        value.ok().and_then(planner::plan::ColumnarMode::parse).unwrap_or_default()
+    }
+
     fn has_busy_neighbours(&self) -> bool {
         let session = self.session.borrow();
         session.gateway.is_busy_beside(&session.backend)

@@ -152,6 +152,11 @@ impl Session {
         self.abort_on_error(described)
     }
 
+    /// Announces that the rows of a portal that has not started will be read with [`crate::RowBatch::to_arrow`].
+    pub fn request_batches(&mut self, name: &str) {
+        self.portals.get_mut(name).into_iter().for_each(Portal::request_batches);
+    }
+
     /// Result formats of a portal, for encoding its rows.
     pub fn portal_formats(&self, name: &str) -> Vec<Format> {
         self.portals.get(name).map(|portal| portal.formats.clone()).unwrap_or_default()

@@ -88,6 +88,7 @@ pub(crate) struct Portal {
     pub plan: Arc<StatementPlan>,
     pub params: Vec<Datum>,
     pub formats: Vec<Format>,
+    pub result_form: ResultForm,
     /// The options of DECLARE or OPEN; `None` if the portal is not a cursor.
     pub cursor: Option<CursorOptions>,
     pub progress: PortalState,
@@ -108,6 +109,18 @@ pub(crate) struct Portal {
     pub started: Option<(kv::Instant, PathMark)>,
     /// The number of savepoints that existed when the portal started. ROLLBACK TO any of them closes the portal.
     pub savepoints: usize,
+}
+
+/// What the consumer of a portal does with its result.
+#[derive(Clone, PartialEq, Eq)]
+pub(crate) enum ResultForm {
+    /// It reads single values.
+    Rows,
+    /// It calls [`RowBatch::to_arrow`], so the columnar engine's batches need not become rows.
+    Batches,
+    /// It exports the result, as this serialised [`interchange::ExportSpec`] says. Any batches that come from the
+    /// columnar engine list the files that the engine has written.
+    Files(bytes::Bytes),
 }
 
 /// What becomes of the rows of a SELECT among the actions of rules.
@@ -152,6 +165,7 @@ impl Portal {
             prepared,
             params,
             formats: Vec::new(),
+            result_form: ResultForm::Rows,
             cursor: None,
             progress: PortalState::New,
 
@@ -163,6 +177,10 @@ impl Portal {
             started: None,
             savepoints: 0,
         }
+    }
+    /// Asks for the result as [`ResultForm::Batches`]. The binary format keeps values independent of settings.
+    pub(crate) fn request_batches(&mut self) {
+        (self.result_form, self.formats) = (ResultForm::Batches, vec![Format::Binary]);
     }
     /// Returns whether the portal still has to read rows of a table with one of these storage ids (key prefixes).
     pub(crate) fn still_reads(&self, storage_ids: &[u32], catalog: &CatalogSnapshot) -> bool {

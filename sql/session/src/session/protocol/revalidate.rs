@@ -17,7 +17,7 @@ use catalog::{
 };
 use syntax::{Command, parse_one};
 
-use super::portal::{Portal, PreparedStatement, no_statement_error};
+use super::portal::{Portal, PreparedStatement, ResultForm, no_statement_error};
 use crate::{
     keyplan::KeyPlan,
     plan::{Analysis, PlanKind, PlanOptions, StatementPlan},
@@ -83,11 +83,12 @@ impl Preparer<'_> {
     /// Replans a portal for the executor if its key plan (direct key accesses) cannot be used. That is the case if:
     ///
     /// - the plan's index is newer than the transaction's snapshot,
-    /// - a lookup by key could miss rows that the snapshot sees, for example after a table rewrite, or
+    /// - a lookup by key could miss rows that the snapshot sees, for example after a table rewrite,
+    /// - it is a read whose consumer takes Arrow batches, which the columnar engine may supply, or
     /// - the portal is started at Bind ([`Portal::starts_at_bind`]).
     fn fit_key_plan_to_snapshot(&mut self, portal: &mut Portal, catalog: &Arc<CatalogSnapshot>) -> SqlResult<()> {
         let PlanKind::Key(plan) = &portal.plan.kind else { return Ok(()) };
-        if portal.starts_at_bind {
+        if portal.starts_at_bind || (portal.result_form != ResultForm::Rows && !plan.writes()) {
             return self.replace_key_plan(portal, catalog);
         }
         let Some(open) = self.access.transaction.as_open_mut().filter(|_| portal.plan.as_of.is_none()) else {

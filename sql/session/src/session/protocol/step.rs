@@ -5,9 +5,11 @@ use std::sync::Arc;
 use bytes::{BufMut, BytesMut};
 use catalog::{
     error::SqlResult,
-    types::{ColumnType, Datum, Format, FormatSettings, PgType, binary, text},
+    types::{ColumnType, Datum, Format, FormatSettings, PgType, binary, text, values},
 };
 use copy_format::CopyMessages;
+use interchange::{Encoder, RecordBatch};
+use table::read::arrow_values::values_of;
 
 use crate::{
     field::Field,
@@ -61,6 +63,8 @@ enum RowData {
     /// The column values of all rows, in row-major order.
     Datums(Vec<Datum>),
     Stored(StoredRows),
+    /// A batch of the columnar engine. The types of the [`RowShape`] say how its columns are represented.
+    Columns(RecordBatch),
 }
 
 /// A batch of result rows.
@@ -79,6 +83,21 @@ impl RowBatch {
     }
     pub(crate) fn from_stored(shape: Arc<RowShape>, rows: StoredRows) -> Self {
         RowBatch { shape, row_count: rows.count(), data: RowData::Stored(rows) }
+    }
+    pub(crate) fn from_columns(batch: RecordBatch, types: Vec<ColumnType>, settings: FormatSettings) -> Self {
+        let shape = Arc::new(RowShape { types, settings });
+        RowBatch { shape, row_count: batch.num_rows(), data: RowData::Columns(batch) }
+    }
+    /// Returns the columnar engine's batch, if the rows are one.
+    pub(crate) fn columns(&self) -> Option<&RecordBatch> {
+        if let RowData::Columns(batch) = &self.data { Some(batch) } else { None }
+    }
+    /// Converts the rows of a portal that has requested batches. Fails with 0A000 for a value that Arrow cannot hold.
+    pub fn to_arrow(&self, encoder: &Encoder) -> SqlResult<RecordBatch> {
+        match &self.data {
+            RowData::Columns(batch) => encoder.encode_columns(batch, &self.shape.types),
+            _ => encoder.encode_rows(self.row_count, |row, column| self.datum(row, column)),
+        }
     }
     /// Returns the number of rows.
     pub fn len(&self) -> usize {
@@ -100,6 +119,7 @@ impl RowBatch {
         let data = match &mut self.data {
             RowData::Datums(datums) => RowData::Datums(datums.split_off(at * self.shape.types.len())),
             RowData::Stored(rows) => RowData::Stored(rows.split_off(at)),
+            RowData::Columns(batch) => RowData::Columns(std::mem::replace(batch, batch.slice(0, at)).slice(at, rest)),
         };
         RowBatch { shape: Arc::clone(&self.shape), row_count: rest, data }
     }
@@ -109,6 +129,7 @@ impl RowBatch {
         let data = match &self.data {
             RowData::Datums(datums) => RowData::Datums(datums[at * width..(at + count) * width].to_vec()),
             RowData::Stored(rows) => RowData::Stored(rows.slice(at..at + count)),
+            RowData::Columns(batch) => RowData::Columns(batch.slice(at, count)),
         };
         RowBatch { shape: Arc::clone(&self.shape), row_count: count, data }
     }
@@ -117,6 +138,7 @@ impl RowBatch {
         match &self.data {
             RowData::Datums(datums) => size_of_val(&**datums) + datums.iter().map(Datum::heap_bytes).sum::<usize>(),
             RowData::Stored(rows) => rows.bytes(),
+            RowData::Columns(batch) => batch.get_array_memory_size(),
         }
     }
     /// Returns the value at this row and column. `row` must be less than [`RowBatch::len`].
@@ -124,6 +146,10 @@ impl RowBatch {
         match &self.data {
             RowData::Datums(datums) => Ok(datums[row * self.shape.types.len() + column].clone()),
             RowData::Stored(rows) => rows.datum(row, column),
+            RowData::Columns(batch) => {
+                let of = self.shape.types[column];
+                values::datum(values_of(&batch.column(column).slice(row, 1), of)?.swap_remove(0), of)
+            }
         }
     }
     /// Appends the body of a DataRow message for `row`, which must be less than [`RowBatch::len`].
@@ -144,6 +170,7 @@ impl RowBatch {
                 RowData::Datums(datums) => {
                     self.encode(&datums[row * width + column], column, format, &mut scratch, out);
                 }
+                RowData::Columns(_) => self.encode(&self.datum(row, column)?, column, format, &mut scratch, out),
                 RowData::Stored(rows) => match &stored[column] {
                     Value::Text(text) if self.put_text(text, column, out) => {}
                     Value::Text(_) => self.encode(&rows.datum(row, column)?, column, format, &mut scratch, out),

@@ -58,6 +58,8 @@ pub(super) struct QueryOptions {
     pub instruments: bool,
     /// Whether the query may run COMMIT: it is a CALL or DO outside of a transaction block.
     pub may_commit: bool,
+    /// Whether the caller takes the columnar engine's batches as they are.
+    pub takes_batches: bool,
 }
 
 /// A query that has started. After an error it must be dropped.
@@ -172,7 +174,11 @@ impl Session {
             None => self.transaction.as_open_mut().and_then(|open| open.fixed_snapshot()),
         };
         let typed = self.settings.parsed;
-        let settings = PlanSettings { columnar: typed.columnar, wanted_rows: options.demand.rows() };
+        let columnar = match typed.columnar {
+            ColumnarMode::Auto if options.takes_batches => ColumnarMode::AutoForBatches,
+            mode => mode,
+        };
+        let settings = PlanSettings { columnar, wanted_rows: options.demand.rows() };
         let mut maker =
             SessionPlanMaker { session: self, query, settings, parameters, read_ts: None, has_dead_rows: false };
         let mode = options.plan_cache_mode.unwrap_or(typed.plan_cache_mode);

@@ -28,7 +28,7 @@ use crate::{
         host::HostScope,
         protocol::{
             output::RowBuffer,
-            portal::{CommandTag, Portal, RowSource, RuleSelectRows, RunningStatement},
+            portal::{CommandTag, Portal, ResultForm, RowSource, RuleSelectRows, RunningStatement},
         },
     },
 };
@@ -241,6 +241,15 @@ impl Portal {
         if self.cursor.is_some() { query.for_cursor() } else { query }
     }
 
+    /// Returns whether the result of `statement` may reach the consumer as batches of the columnar engine. The text of
+    /// some types, such as `regclass`, needs the session.
+    fn takes_batches(&self, statement: &QueryStatement) -> bool {
+        let mut fields = self.plan.fields.iter().flat_map(|fields| fields.iter());
+        self.result_form != ResultForm::Rows
+            && statement.is_streamed()
+            && !fields.any(|field| field.column_type.pg_type.is_shown())
+    }
+
     /// Returns how many rows the planner should expect the client to fetch. The row limit of an Execute message is
     /// ignored, so that the same cached plan serves every limit.
     fn expected_row_demand(&self) -> Demand {
@@ -261,7 +270,8 @@ impl Session {
                 Ok(analysed.check_parameters(&parameters, runtime)?)
             })?;
         }
-        let options = QueryOptions { demand: portal.expected_row_demand(), ..QueryOptions::default() };
+        let (demand, takes_batches) = (portal.expected_row_demand(), portal.takes_batches(statement));
+        let options = QueryOptions { demand, takes_batches, ..QueryOptions::default() };
         Ok(BoundPlan { plan: Some(self.choose_plan(portal.query_to_run(query), &parameters, &options)?), parameters })
     }
 
@@ -305,6 +315,8 @@ impl Session {
             if statement.is_streamed() {
                 if is_paged {
                     running.pin_snapshot(self)?;
+                } else if portal.takes_batches(statement) {
+                    self.start_batches(&mut running, portal)?;
                 }
                 (streamed, portal.is_streaming) = (Some(running), true);
                 break;
@@ -337,6 +349,16 @@ impl Session {
         Ok(result)
     }
 
+    /// Starts a query on the columnar engine, if its plan is one columnar block.
+    fn start_batches(&mut self, running: &mut RunningQuery, portal: &mut Portal) -> SqlResult<()> {
+        // Files that are written in parallel have no order.
+        if !running.query.statement().query().sort.is_empty() {
+            portal.result_form = ResultForm::Batches;
+        }
+        let export = if let ResultForm::Files(spec) = &portal.result_form { Some(spec.clone()) } else { None };
+        running.with_executor(self, |executor, host, runtime| executor.start_batches(export, host, runtime))
+    }
+
     /// Adds up to `most` rows of a query to the batches that are ready for the client.
     pub(crate) fn fetch_batch(
         &mut self,
@@ -345,6 +367,17 @@ impl Session {
         formats: &[Format],
     ) -> SqlResult<()> {
         let RowSource::Query(source) = &mut running.source else { return Ok(()) };
+        if let Some(query) = source.running.as_mut().filter(|query| query.executor.has_batches()) {
+            let batch = query.with_executor(self, |executor, host, _| executor.next_batch(host))?;
+            self.transaction.check_schema_current(&self.catalog)?;
+            let Some((batch, types)) = batch else {
+                query.finish(self)?;
+                (source.running, running.is_drained) = (None, true);
+                return Ok(());
+            };
+            running.ready_batches.push_back(RowBatch::from_columns(batch, types, running.shape.settings.clone()));
+            return Ok(());
+        }
         let (mut buffer, generation) = (RowBuffer::default(), self.settings.generation);
         source.read_rows(self, &mut most.map_or(i64::MAX, |most| most as i64), &mut buffer)?;
         if self.settings.generation != generation {

@@ -189,6 +189,7 @@ const ROWS: &[SettingDefinition] = &[
     define("lc_time", "C", SettingKind::CLocale, false),
     define(READ_FROM, "leader", SettingKind::OneOf(&["leader", "nearest"]), false),
     define(COLUMNAR, "auto", SettingKind::OneOf(&["auto", "force", "off"]), false),
+    define(DISTRIBUTE, "auto", SettingKind::OneOf(&["auto", "force", "off"]), false),
     define("plan_cache_mode", "auto", SettingKind::OneOf(&["auto", "force_generic_plan", "force_custom_plan"]), false),
     define(STATISTICS_TARGET, "100", SettingKind::Integer(1, 10_000), false),
     define(FETCH_CONSISTENCY, "cache", SettingKind::OneOf(&["none", "cache", "snapshot"]), false),
@@ -262,8 +263,9 @@ pub(super) const MAX_PREPARED: &str = "max_prepared_transactions";
 const WITH_OIDS: &str = "default_with_oids";
 /// The setting that chooses between current reads from leaders and stale reads from the nearest replica.
 const READ_FROM: &str = "flaredb.read_from";
-/// The setting that controls which parts of a query run in the columnar engine instead of the row executor.
+/// The settings that control which parts of a query run in the columnar engine, and which of those on several nodes.
 const COLUMNAR: &str = "flaredb.columnar";
+pub(crate) const DISTRIBUTE: &str = "flaredb.distribute";
 /// The settings that analysis and constant folding read, beside the search path and the user.
 const ANALYSIS_SETTINGS: [&str; 8] = [
     "TimeZone",

@@ -1,0 +1,210 @@
+//! A node as a worker: it admits the tasks of other nodes' queries, and gives them memory.
+
+use std::{
+    collections::HashMap,
+    fmt,
+    sync::{Arc, OnceLock, Weak},
+    time::Duration,
+};
+
+use async_trait::async_trait;
+use datafusion::{
+    common::{DataFusionError, Result, exec_datafusion_err, utils::get_available_parallelism},
+    execution::{SessionState, SessionStateBuilder, TaskContext},
+    prelude::SessionConfig,
+};
+use datafusion_distributed::{
+    ChannelResolver, DistributedExt, ExecuteTaskRequest, ProducerHead, TaskKey, Worker, WorkerChannel,
+    WorkerQueryContext, WorkerSessionBuilder, grpc::create_worker_client,
+};
+use http::HeaderMap;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, OnceCell, OwnedSemaphorePermit, Semaphore};
+use url::Url;
+
+use super::{
+    cluster::{Cluster, ClusterView, Node},
+    codec::PlanCodec,
+};
+use crate::memory_pool::task_context;
+
+/// The header with the id that all tasks of a query share.
+pub const QUERY_HEADER: &str = "flaredb-query";
+/// The header with the gateway's release.
+pub const RELEASE_HEADER: &str = "flaredb-release";
+/// The header that is present if the query should run at low priority.
+pub const YIELDS_HEADER: &str = "flaredb-yields";
+
+/// The number of other nodes' queries that a node runs at once, for each of its cores.
+const QUERIES_PER_CORE: usize = 4;
+/// How long a query waits for its turn. Two queries can each hold a node that the other waits for, so the wait must end.
+/// The query's gateway then runs it alone.
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The library drops a finished task only during a later call, at least 300 ms after the last such clean-up. So after a
+/// query, the worker is called at this interval.
+const CLEANUP_INTERVAL: Duration = Duration::from_millis(350);
+/// The number of such calls. The library's cache frees an entry in several steps.
+const CLEANUP_CALLS: usize = 4;
+
+/// A value for each query that has tasks on this node, by the query's id. An entry lasts while its value is held.
+struct ByQuery<T>(Mutex<HashMap<Vec<u8>, Weak<T>>>);
+
+impl<T> ByQuery<T> {
+    fn get_or_insert(&self, id: &[u8], create: impl FnOnce() -> Result<Arc<T>>) -> Result<Arc<T>> {
+        let mut values = self.0.lock();
+        values.retain(|_, value| value.strong_count() > 0);
+        let value = values.get(id).and_then(Weak::upgrade).map_or_else(create, Ok)?;
+        values.insert(id.to_vec(), Arc::downgrade(&value));
+        Ok(value)
+    }
+}
+
+/// A query's permission to run on this node. It must be held until each of the gateway's calls has ended.
+pub struct Admission {
+    permit: OnceCell<Option<OwnedSemaphorePermit>>,
+    query_ends: Arc<Notify>,
+}
+
+impl Drop for Admission {
+    fn drop(&mut self) {
+        self.query_ends.notify_one();
+    }
+}
+
+/// This node's worker, and its view of the other nodes.
+pub struct Workers {
+    /// Runs the tasks that this node gets.
+    pub worker: Worker,
+    view: OnceLock<Arc<ClusterView>>,
+    /// The settings, memory pool and temporary files that each query's tasks share.
+    tasks: ByQuery<TaskContext>,
+    admissions: ByQuery<Admission>,
+    query_ends: Arc<Notify>,
+    permits: Arc<Semaphore>,
+}
+
+impl fmt::Debug for Workers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Workers")
+    }
+}
+
+impl Workers {
+    /// Creates a worker that refuses all tasks until [`Workers::join`].
+    pub fn new() -> Arc<Self> {
+        Arc::new_cyclic(|workers| Workers {
+            worker: Worker::from_session_builder(TaskSessions(workers.clone())),
+            view: OnceLock::new(),
+            tasks: ByQuery(Mutex::default()),
+            admissions: ByQuery(Mutex::default()),
+            query_ends: Arc::default(),
+            permits: Arc::new(Semaphore::new(QUERIES_PER_CORE * get_available_parallelism())),
+        })
+    }
+
+    /// Makes this node a worker of `cluster`. Call it once. The returned future frees the memory of finished tasks, and
+    /// must run from then on.
+    pub fn join(self: &Arc<Self>, cluster: Cluster) -> impl Future<Output = ()> + use<> {
+        let (workers, query_ends, clock) =
+            (Arc::downgrade(self), Arc::clone(&self.query_ends), Arc::clone(&cluster.clock));
+        self.view.get_or_init(|| Arc::new(ClusterView::new(cluster)));
+        async move {
+            loop {
+                query_ends.notified().await;
+                for _ in 0..CLEANUP_CALLS {
+                    let Some(worker) = workers.upgrade().map(|workers| workers.worker.clone()) else { return };
+                    // No such task exists, so the call only waits.
+                    let task_key = TaskKey { query_id: uuid::Uuid::nil(), stage_id: 0, task_number: 0 };
+                    let (target_partition_start, target_partition_end, producer_head) = (0, 0, ProducerHead::None);
+                    let request =
+                        ExecuteTaskRequest { task_key, target_partition_start, target_partition_end, producer_head };
+                    futures::future::select(Box::pin(worker.execute_task(request)), clock.sleep(CLEANUP_INTERVAL))
+                        .await;
+                }
+            }
+        }
+    }
+
+    /// Has the memory of a finished query's tasks freed soon.
+    pub(super) fn note_query_end(&self) {
+        self.query_ends.notify_one();
+    }
+
+    /// Returns the view of the cluster. Fails if the node has not joined one yet.
+    pub(super) fn view(&self) -> Result<&Arc<ClusterView>> {
+        self.view.get().ok_or_else(|| exec_datafusion_err!("the node is starting"))
+    }
+
+    /// Returns the nodes that can run tasks, this one first.
+    pub async fn nodes(&self) -> Arc<[Node]> {
+        match self.view.get() {
+            Some(view) => view.nodes().await,
+            None => Arc::default(),
+        }
+    }
+
+    /// Makes this node's tasks of its own query `id` use the memory of `task`, for as long as that is held.
+    pub(super) fn register(&self, id: &str, task: &Arc<TaskContext>) {
+        drop(self.tasks.get_or_insert(id.as_bytes(), || Ok(Arc::clone(task))));
+    }
+
+    /// Waits for the turn of the query that a call with these headers belongs to. Fails if that takes too long. Returns
+    /// `None` for a call from another worker, whose query is admitted through its gateway's calls.
+    pub async fn admit(&self, headers: &HeaderMap) -> Result<Option<Arc<Admission>>> {
+        let Some(id) = headers.get(QUERY_HEADER) else { return Ok(None) };
+        let create = || Ok(Arc::new(Admission { permit: OnceCell::new(), query_ends: Arc::clone(&self.query_ends) }));
+        let admission = self.admissions.get_or_insert(id.as_bytes(), create)?;
+        let turn = admission.permit.get_or_init(async || Arc::clone(&self.permits).acquire_owned().await.ok());
+        self.view()?
+            .within(ADMISSION_TIMEOUT, turn)
+            .await
+            .ok_or_else(|| exec_datafusion_err!("a node runs too many queries"))?;
+        Ok(Some(admission))
+    }
+}
+
+/// Connects to the workers of a cluster.
+pub struct Channels(pub Arc<ClusterView>);
+
+#[async_trait]
+impl ChannelResolver for Channels {
+    async fn get_worker_client_for_url(&self, url: &Url) -> Result<Box<dyn WorkerChannel>, DataFusionError> {
+        self.0
+            .channel(url)
+            .map(create_worker_client)
+            .ok_or_else(|| exec_datafusion_err!("{url} is no address of a node"))
+    }
+}
+
+/// Creates the session in which a task is decoded and run.
+struct TaskSessions(Weak<Workers>);
+
+#[async_trait]
+impl WorkerSessionBuilder for TaskSessions {
+    async fn build_session_state(&self, mut query: WorkerQueryContext) -> Result<SessionState> {
+        let workers = self.0.upgrade().ok_or_else(|| exec_datafusion_err!("the node has stopped"))?;
+        let (view, header) =
+            (workers.view()?, |name| query.headers.get(name).map_or(&[][..], |value| value.as_bytes()));
+        if header(RELEASE_HEADER) != view.cluster.release.as_bytes() {
+            return Err(exec_datafusion_err!("a node of release {} cannot run the plan", view.cluster.release));
+        }
+        let task =
+            workers.tasks.get_or_insert(header(QUERY_HEADER), || task_context(&view.cluster.space).map(Arc::new))?;
+        // Only the library's configuration is kept. Its builder would register all of DataFusion's functions for each task.
+        let mut config: SessionConfig = query.builder.config().take().unwrap_or_default();
+        let options = task.session_config().options();
+        config.options_mut().execution = options.execution.clone();
+        config.options_mut().optimizer = options.optimizer.clone();
+        config.set_distributed_user_codec(PlanCodec(view.cluster.client.clone()));
+        config.set_distributed_channel_resolver(Channels(Arc::clone(view)));
+        let priority =
+            query.headers.get(YIELDS_HEADER).map(|value| (http::HeaderName::from_static(YIELDS_HEADER), value.clone()));
+        config.set_distributed_passthrough_headers(HeaderMap::from_iter(priority))?;
+        let builder = SessionStateBuilder::new().with_runtime_env(task.runtime_env());
+        // Window functions do not reach a codec, but are looked up by name.
+        let builder = builder.with_window_functions(datafusion::functions_window::all_default_window_functions());
+        let config = config.with_create_default_catalog_and_schema(false).with_extension(task);
+        Ok(builder.with_config(config).with_session_id(String::new()).build())
+    }
+}

@@ -1,0 +1,186 @@
+//! Plans and starts one step of a query: a physical plan that runs on the gateway alone, or on several nodes.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
+
+use arrow::array::RecordBatch;
+use catalog::types::ColumnType;
+use datafusion::{
+    common::{
+        Result,
+        tree_node::{TreeNode, TreeNodeRecursion},
+    },
+    execution::{SendableRecordBatchStream, SessionState, TaskContext},
+    logical_expr::LogicalPlan,
+    physical_plan::{
+        ExecutionPlanProperties,
+        coalesce_partitions::CoalescePartitionsExec,
+        stream::{RecordBatchReceiverStream, RecordBatchStreamAdapter},
+    },
+};
+use futures::{StreamExt, TryStreamExt};
+use planner::plan::{ColumnarInput, ColumnarMode};
+use table::spill::SpillSpace;
+use tokio::runtime::Handle;
+
+use crate::{
+    distributed::{self, Coordinator, Workers},
+    estimate,
+    export::ParquetExport,
+    memory_pool::task_context,
+    optimizer::{self, join_mode},
+    scan::exec::RegionScan,
+    state::TARGET_PARTITIONS,
+    subplan::Step,
+};
+
+/// The number of batches that one of several partitions computes before its turn has come. Their memory is not counted.
+const READ_AHEAD_BATCHES: usize = 4;
+/// A step runs where its rows are if it reads at least this many. Fewer are fetched faster than tasks are started.
+const LEAST_DISTRIBUTED_ROWS: f64 = 20_000.0;
+/// A step that reads at least this many rows also joins and aggregates on nodes that have none of them.
+const LEAST_SPREAD_ROWS: f64 = 1e6;
+
+/// The use of a step's rows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// A later step reads them, in any order.
+    Subplan,
+    /// They are the query block's result.
+    Result,
+}
+
+/// Plans and starts the steps of one run of a query block.
+pub struct StepRunner {
+    input: ColumnarInput,
+    /// The types of the block's columns.
+    column_types: Vec<ColumnType>,
+    threads: Handle,
+    task: Arc<TaskContext>,
+    workers: Arc<Workers>,
+    /// Whether a step has been planned for several nodes.
+    has_distributed: AtomicBool,
+    coordinator: std::sync::OnceLock<Coordinator>,
+}
+
+/// Returns the memory of a batch's rows, in bytes. Aggregates and sorts return many slices that share the buffers of
+/// one large batch, and each counts only its own part.
+pub fn batch_bytes(batch: &RecordBatch) -> Result<usize> {
+    let sizes = batch.columns().iter().map(|column| column.to_data().get_slice_memory_size());
+    Ok(size_of::<RecordBatch>() + sizes.sum::<Result<usize, _>>()?)
+}
+
+impl StepRunner {
+    /// Creates a runner whose steps run on `threads`, a few batches ahead of their consumer.
+    pub fn new(
+        input: ColumnarInput,
+        column_types: Vec<ColumnType>,
+        threads: Handle,
+        workers: Arc<Workers>,
+    ) -> Result<Self> {
+        let (task, (has_distributed, coordinator)) = (Arc::new(task_context(&input.space)?), Default::default());
+        Ok(StepRunner { input, column_types, threads, task, workers, has_distributed, coordinator })
+    }
+
+    /// Returns the memory and the temporary files of the gateway.
+    pub fn space(&self) -> &SpillSpace {
+        &self.input.space
+    }
+
+    /// Returns the number of rows from which an optimisation for large inputs applies: `rows`, or 0 if distribution is
+    /// forced.
+    pub fn threshold(&self, rows: f64) -> f64 {
+        if self.input.distribution == ColumnarMode::Force { 0.0 } else { rows }
+    }
+
+    /// Keeps all later steps on the gateway. Returns whether an earlier one was distributed.
+    pub fn stop_distributing(&mut self) -> bool {
+        self.input.distribution = ColumnarMode::Off;
+        std::mem::take(self.has_distributed.get_mut())
+    }
+
+    fn keeps_order(&self, plan: &LogicalPlan, purpose: Purpose) -> bool {
+        purpose == Purpose::Result && self.input.export.is_none() && optimizer::is_plain_scan(plan)
+    }
+
+    fn state(&self, partitions: usize) -> SessionState {
+        let mut state = optimizer::physical_state();
+        state.config_mut().set_extension(Arc::new(self.input.reader.clone()));
+        state.config_mut().options_mut().execution.target_partitions = partitions;
+        state
+    }
+
+    /// Plans a step. `logical` has no scalar subqueries, and its subplans have run.
+    pub async fn plan(&self, logical: &LogicalPlan, purpose: Purpose) -> Result<Step> {
+        let mut rows_read = 0.0;
+        logical.apply(|node| {
+            rows_read += if let LogicalPlan::TableScan(scan) = node { estimate::rows_read(scan) } else { 0.0 };
+            Ok(TreeNodeRecursion::Continue)
+        })?;
+        let is_large =
+            self.input.distribution != ColumnarMode::Off && rows_read >= self.threshold(LEAST_DISTRIBUTED_ROWS);
+        let nodes = if is_large { self.workers.nodes().await } else { Arc::default() };
+        let mut physical = if nodes.len() > 1 {
+            let marked =
+                join_mode::mark_partitioned(logical.clone(), nodes.len(), self.threshold(LEAST_DISTRIBUTED_ROWS))?;
+            optimizer::physical_plan(&marked, &self.state(distributed::partitions_per_task())).await?
+        } else {
+            optimizer::physical_plan(logical, &self.state(TARGET_PARTITIONS)).await?
+        };
+        if let Some(export) = self.input.export.clone().filter(|_| purpose == Purpose::Result) {
+            physical = Arc::new(ParquetExport::new(physical, export, self.column_types.clone())?);
+        }
+        let mut step = Step { logical: logical.clone(), physical, nodes: Vec::new() };
+        if nodes.len() > 1 {
+            let coordinator = self.coordinator.get_or_init(|| Coordinator::new(&self.workers, &self.input, &self.task));
+            let options = distributed::Options {
+                keeps_order: self.keeps_order(logical, purpose),
+                least_rows: self.threshold(LEAST_DISTRIBUTED_ROWS),
+                uses_all_nodes: rows_read >= self.threshold(LEAST_SPREAD_ROWS),
+            };
+            coordinator.distribute(&mut step, &nodes, options).await?;
+            self.has_distributed.fetch_or(!step.nodes.is_empty(), Ordering::Relaxed);
+        }
+        Ok(step)
+    }
+
+    /// Starts a step. The partitions of a plain scan are consecutive key ranges, so they are returned one after the
+    /// other, which gives the executor's order. Those of other plans are returned as their batches arrive.
+    pub async fn start(&self, step: &Step, purpose: Purpose) -> Result<SendableRecordBatchStream> {
+        let (mut plan, mut task, threads) = (Arc::clone(&step.physical), Arc::clone(&self.task), self.threads.clone());
+        let scans = distributed::scans(&plan)?;
+        scans.iter().for_each(RegionScan::count_start);
+        if let Some(coordinator) = self.coordinator.get().filter(|_| !step.nodes.is_empty()) {
+            task = coordinator.prepare(step, &scans).await?;
+        }
+        if plan.output_partitioning().partition_count() > 1 && !self.keeps_order(&step.logical, purpose) {
+            plan = Arc::new(CoalescePartitionsExec::new(plan));
+        }
+        let (schema, count) = (plan.schema(), plan.output_partitioning().partition_count());
+        let start = move |partition| {
+            let mut builder = RecordBatchReceiverStream::builder(plan.schema(), count.min(READ_AHEAD_BATCHES));
+            let (sender, plan, task) = (builder.tx(), Arc::clone(&plan), Arc::clone(&task));
+            let forward = async move {
+                let mut batches = plan.execute(partition, task)?;
+                while let Some(batch) = batches.try_next().await?
+                    && sender.send(Ok(batch)).await.is_ok()
+                {}
+                Ok(())
+            };
+            builder.spawn_on(forward, &threads);
+            std::future::ready(builder.build())
+        };
+        let batches = futures::stream::iter(0..count).map(start).buffered(TARGET_PARTITIONS).flatten();
+        Ok(Box::pin(RecordBatchStreamAdapter::new(schema, batches)))
+    }
+
+    /// Returns a step that has run to its end, with the metrics of all nodes if EXPLAIN will show them.
+    pub async fn finish(&self, step: Step) -> Step {
+        match self.coordinator.get().filter(|_| self.input.is_explained) {
+            Some(coordinator) => Step { physical: coordinator.with_metrics(step.physical).await, ..step },
+            None => step,
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! The file or folder that a URL names, on top of the crate `object_store`.
+//!
+//! Only plain puts, gets, copies and full listings are used. Some S3-compatible stores ignore conditions on a put, and
+//! list in any order.
+
+use std::{fmt::Display, fs, path::PathBuf, sync::Arc};
+
+use catalog::error::{SqlError, SqlResult, SqlState};
+use futures::TryStreamExt;
+use object_store::{
+    ObjectMeta, ObjectStore, ObjectStoreExt, PutPayload, aws::AmazonS3Builder, azure::MicrosoftAzureBuilder,
+    gcp::GoogleCloudStorageBuilder, local::LocalFileSystem, path::Path,
+};
+use url::Url;
+
+/// The name of the file that lists the parts of a finished export.
+pub(crate) const MANIFEST: &str = "_flaredb_export.json";
+/// The beginning of the name of the file that marks an unfinished export.
+pub(crate) const INCOMPLETE: &str = "INCOMPLETE-";
+
+/// Opens the bucket of a URL `s3://…`, `gs://…` or `az://…`, and returns it with the URL's path. Credentials come from
+/// the cloud provider's usual environment variables. Fails with 22023 for a bad URL, and 58030 for bad credentials.
+pub fn open_bucket(place: &str) -> SqlResult<(Box<dyn ObjectStore>, Path)> {
+    let url = parse_url(place)?;
+    let bucket: Box<dyn ObjectStore> = match url.scheme() {
+        "s3" => Box::new(AmazonS3Builder::from_env().with_url(place).build().map_err(io_error)?),
+        "gs" => Box::new(GoogleCloudStorageBuilder::from_env().with_url(place).build().map_err(io_error)?),
+        "az" => Box::new(MicrosoftAzureBuilder::from_env().with_url(place).build().map_err(io_error)?),
+        other => return Err(bad_url(format!("{other}:// is not known: buckets begin with s3://, gs:// or az://"))),
+    };
+    Ok((bucket, Path::from_url_path(url.path()).map_err(bad_url)?))
+}
+
+fn parse_url(place: &str) -> SqlResult<Url> {
+    Url::parse(place).map_err(|error| bad_url(format!("{place} is no URL: {error}")))
+}
+
+fn bad_url(reason: impl Display) -> SqlError {
+    SqlError::new(SqlState::INVALID_PARAMETER_VALUE, reason.to_string())
+}
+
+pub(crate) fn io_error(error: impl Display) -> SqlError {
+    SqlError::new(SqlState::IO_ERROR, error.to_string())
+}
+
+/// A file or folder in a bucket or on this node.
+#[derive(Clone, Debug)]
+pub(crate) struct Location {
+    pub url: String,
+    pub store: Arc<dyn ObjectStore>,
+    pub path: Path,
+    /// The path on this node, for a URL `file://…`.
+    pub directory: Option<PathBuf>,
+}
+
+impl Location {
+    pub fn open(place: &str) -> SqlResult<Self> {
+        let url = parse_url(place)?;
+        if url.query().is_some() || url.fragment().is_some() || url.password().is_some() {
+            return Err(bad_url("a URL for COPY has no password, query or fragment"));
+        }
+        if url.scheme() != "file" {
+            let (store, path) = open_bucket(place)?;
+            return Ok(Location { url: place.to_owned(), store: store.into(), path, directory: None });
+        }
+        let directory = url.to_file_path().map_err(|()| bad_url("the URL of a file begins with file:///"))?;
+        let (store, path) = (Arc::new(LocalFileSystem::new()), Path::from_url_path(url.path()).map_err(bad_url)?);
+        Ok(Location { url: place.to_owned(), store, path, directory: Some(directory) })
+    }
+
+    /// Returns the path of the file `name` in this folder.
+    pub fn file(&self, name: &str) -> Path {
+        self.path.clone().join(name)
+    }
+
+    /// Returns the files in this folder and below it, sorted by path.
+    pub async fn list(&self) -> SqlResult<Vec<ObjectMeta>> {
+        let mut files: Vec<ObjectMeta> = self.store.list(Some(&self.path)).try_collect().await.map_err(io_error)?;
+        // Some tools mark a folder with an empty object of the same name.
+        files.retain(|file| file.location != self.path);
+        files.sort_by(|a, b| a.location.cmp(&b.location));
+        Ok(files)
+    }
+
+    /// Stores a file durably. It appears whole or not at all.
+    pub async fn put(&self, name: &str, content: PutPayload) -> SqlResult<()> {
+        self.store.put(&self.file(name), content).await.map_err(io_error)?;
+        // `object_store` does not sync local files.
+        let Some(file) = self.directory.as_ref().map(|directory| directory.join(name)) else { return Ok(()) };
+        file.ancestors().take(2).try_for_each(|path| fs::File::open(path)?.sync_all()).map_err(io_error)
+    }
+
+    /// Deletes a file, unless it is gone already.
+    pub async fn delete(&self, path: &Path) -> SqlResult<()> {
+        match self.store.delete(path).await {
+            Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
+            Err(error) => Err(io_error(error)),
+        }
+    }
+}

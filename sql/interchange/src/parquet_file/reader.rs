@@ -1,0 +1,234 @@
+//! Reads a Parquet file that may be damaged.
+//!
+//! The library panics on some malformed input, and recurses as deep as a schema is nested. So its panics become errors,
+//! and a schema is measured before it is parsed.
+
+use std::{
+    fmt::Display,
+    io::Read,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+};
+
+use arrow::{
+    array::RecordBatch,
+    datatypes::{DataType, Field, FieldRef, Schema, TimeUnit},
+};
+use catalog::error::{SqlError, SqlResult, SqlState};
+use parquet::{
+    arrow::{
+        ProjectionMask,
+        arrow_reader::{
+            ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder,
+        },
+    },
+    basic::{ConvertedType, Type},
+    file::{
+        metadata::{FileMetaData, ParquetMetaDataReader},
+        reader::{ChunkReader, Length},
+    },
+    schema::types::SchemaDescriptor,
+};
+
+use super::{
+    CHECKSUM_KEY, CREATOR, checksum_text, last_occurrence,
+    pages::PageSource,
+    received::{FileCursor, ReceivedFile},
+};
+
+/// The maximum size of a footer, in bytes.
+const MAX_FOOTER_BYTES: u64 = 64 << 20;
+/// The maximum number of columns and groups in a schema: enough for the widest table, if all its columns are arrays.
+const MAX_SCHEMA_ELEMENTS: usize = 5000;
+/// The maximum nesting of a column. A list or a map takes two levels.
+const MAX_DEPTH: usize = 32;
+/// The approximate size of a batch, in bytes.
+const BATCH_BYTES: i64 = 4 << 20;
+/// The maximum number of rows in a batch.
+const BATCH_ROWS: i64 = 1024;
+
+/// The batches of one file. Each item fails with 22P04 if the file is damaged.
+pub struct FileReader {
+    batches: ParquetRecordBatchReader,
+    /// For each requested column, its position in the library's batches.
+    order: Vec<usize>,
+    /// The number of rows that the footer promises, and that have not been returned yet.
+    rows_left: i64,
+}
+
+fn damage(reason: impl Display) -> SqlError {
+    SqlError::new(SqlState::BAD_COPY_FILE_FORMAT, "the file is damaged, or is not a Parquet file")
+        .with_detail(reason.to_string())
+}
+
+fn catch_panic<T>(work: impl FnOnce() -> SqlResult<T>) -> SqlResult<T> {
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| Err(damage("Its contents contradict each other.")))
+}
+
+impl FileReader {
+    /// Opens a file to read the columns `names`, in that order. Other columns are an error unless `may_skip_columns`.
+    ///
+    /// Fails with 22P04 for a damaged file or columns that do not match, and with 0A000 for a type that cannot be read
+    /// exactly.
+    pub fn open(file: ReceivedFile, names: &[&str], may_skip_columns: bool) -> SqlResult<Self> {
+        catch_panic(|| {
+            let file = FileCursor::new(file);
+            let metadata = read_metadata(&file)?;
+            let roots = match_columns(metadata.schema(), names, may_skip_columns)?;
+            let metadata = choose_types(&metadata, &roots)?;
+            let groups = metadata.metadata().row_groups();
+            let row_bytes = groups.iter().map(|group| group.total_byte_size() / group.num_rows().max(1)).max();
+            let batch_rows = (BATCH_BYTES / row_bytes.unwrap_or(1).max(1)).clamp(1, BATCH_ROWS);
+            let rows_left = metadata.metadata().file_metadata().num_rows();
+            if groups.iter().try_fold(0_i64, |sum, group| sum.checked_add(group.num_rows())) != Some(rows_left) {
+                return Err(wrong_row_count());
+            }
+            let mask = ProjectionMask::roots(metadata.parquet_schema(), roots.iter().copied());
+            let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(PageSource(file), metadata);
+            let batches = builder.with_projection(mask).with_batch_size(batch_rows as usize).build().map_err(damage)?;
+            let order = roots.iter().map(|root| roots.iter().filter(|other| *other < root).count()).collect();
+            Ok(FileReader { batches, order, rows_left })
+        })
+    }
+}
+
+fn wrong_row_count() -> SqlError {
+    damage("It does not have the number of rows that its footer names.")
+}
+
+impl Iterator for FileReader {
+    type Item = SqlResult<RecordBatch>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let read = || {
+            let batch = self.batches.next().transpose().map_err(damage)?;
+            self.rows_left -= batch.as_ref().map_or(0, |batch| batch.num_rows() as i64);
+            if self.rows_left < 0 || (batch.is_none() && self.rows_left > 0) {
+                return Err(wrong_row_count());
+            }
+            batch.map(|batch| batch.project(&self.order).map_err(damage)).transpose()
+        };
+        catch_panic(read).transpose()
+    }
+}
+
+/// Parses the footer, and verifies the checksum of a file that FlareDB has written.
+fn read_metadata(file: &FileCursor) -> SqlResult<ArrowReaderMetadata> {
+    let no_footer = || damage("It does not end with a Parquet footer.");
+    let end = file.len().checked_sub(8).ok_or_else(no_footer)?;
+    let [a, b, c, d, b'P', b'A', b'R', b'1'] = file.get_bytes(end, 8).map_err(damage)?[..] else {
+        return Err(no_footer());
+    };
+    let length = u64::from(u32::from_le_bytes([a, b, c, d]));
+    let start = end.checked_sub(length).ok_or_else(no_footer)?;
+    if length > MAX_FOOTER_BYTES {
+        return Err(SqlError::unsupported(format!("a Parquet footer of more than {MAX_FOOTER_BYTES} bytes")));
+    }
+    let tail = file.get_bytes(start, length as usize + 8).map_err(damage)?;
+    let options = ArrowReaderOptions::new().with_parquet_schema(read_schema(&tail)?);
+    let metadata = ArrowReaderMetadata::load(file, options).map_err(damage)?;
+    verify_checksum(metadata.metadata().file_metadata(), file, tail.into())?;
+    Ok(metadata)
+}
+
+fn read_schema(footer: &[u8]) -> SqlResult<Arc<SchemaDescriptor>> {
+    // In Thrift's compact protocol, a footer begins with the format's version and then the list of schema elements.
+    let elements = match *footer {
+        [0x15, 0..0x80, 0x19, header @ ..0xf0, ..] => usize::from(header >> 4),
+        [0x15, 0..0x80, 0x19, _, count @ ..0x80, ..] => usize::from(count),
+        [0x15, 0..0x80, 0x19, _, low, high, ..] => usize::from(low & 0x7f) | usize::from(high) << 7,
+        _ => return Err(damage("Its footer does not begin with a schema.")),
+    };
+    if elements > MAX_SCHEMA_ELEMENTS {
+        return Err(SqlError::unsupported(format!("a Parquet schema of more than {MAX_SCHEMA_ELEMENTS} elements")));
+    }
+    let schema = ParquetMetaDataReader::decode_schema(footer).map_err(damage)?;
+    let mut level = Vec::from_iter(schema.root_schema().get_fields());
+    for _ in 0..MAX_DEPTH {
+        level = level.into_iter().filter(|node| node.is_group()).flat_map(|group| group.get_fields()).collect();
+    }
+    if !level.is_empty() {
+        return Err(SqlError::unsupported(format!("a Parquet column of more than {MAX_DEPTH} levels")));
+    }
+    Ok(schema)
+}
+
+/// Compares the checksum in the metadata, if any, with that of the file, whose footer and last bytes are `tail`.
+fn verify_checksum(metadata: &FileMetaData, file: &FileCursor, mut tail: Vec<u8>) -> SqlResult<()> {
+    let entry = metadata.key_value_metadata().into_iter().flatten().find(|entry| entry.key == CHECKSUM_KEY);
+    let is_own = metadata.created_by().is_some_and(|creator| creator.starts_with(CREATOR));
+    let Some(stored) = entry.and_then(|entry| entry.value.as_deref()).filter(|_| is_own) else { return Ok(()) };
+    let (blank, mismatch) = (checksum_text(0), || damage("Its checksum is wrong."));
+    let place = last_occurrence(&mut tail, stored).filter(|place| place.len() == blank.len());
+    place.ok_or_else(mismatch)?.copy_from_slice(blank.as_bytes());
+    let mut body = file.clone().take(file.len() - tail.len() as u64);
+    let (mut checksum, mut buffer) = (crc32fast::Hasher::new(), vec![0; 64 << 10]);
+    while let count @ 1.. = body.read(&mut buffer).map_err(damage)? {
+        checksum.update(&buffer[..count]);
+    }
+    checksum.update(&tail);
+    if checksum_text(checksum.finalize()) == stored { Ok(()) } else { Err(mismatch()) }
+}
+
+/// Returns the position in the file of each column in `names`. Case is ignored if no name matches exactly.
+fn match_columns(schema: &Schema, names: &[&str], may_skip_columns: bool) -> SqlResult<Vec<usize>> {
+    let mismatch = |message: String| {
+        let in_file = Vec::from_iter(schema.fields().iter().map(|field| pg::quoted(field.name())));
+        SqlError::new(SqlState::BAD_COPY_FILE_FORMAT, message)
+            .with_detail(format!("The file's columns are {}.", in_file.join(", ")))
+            .with_hint("Columns are matched by name. List those to copy after the table's name.")
+    };
+    let positions = |is_match: &dyn Fn(&str) -> bool| {
+        Vec::from_iter((0..schema.fields().len()).filter(|at| is_match(schema.field(*at).name())))
+    };
+    let mut roots = Vec::new();
+    for name in names {
+        let mut found = positions(&|own| own == *name);
+        if found.is_empty() {
+            found = positions(&|own| own.eq_ignore_ascii_case(name) && !names.contains(&own));
+        }
+        match found[..] {
+            [at] if !roots.contains(&at) => roots.push(at),
+            [] => return Err(mismatch(format!("the Parquet file has no column \"{name}\""))),
+            _ => return Err(mismatch(format!("column \"{name}\" is ambiguous in the Parquet file"))),
+        }
+    }
+    match (0..schema.fields().len()).find(|at| !may_skip_columns && !roots.contains(at)) {
+        Some(extra) => {
+            Err(mismatch(format!("the Parquet file has the extra column \"{}\"", schema.field(extra).name())))
+        }
+        None => Ok(roots),
+    }
+}
+
+/// Chooses the Arrow types for the columns at `roots`, where the library's choice would change values or need much memory.
+fn choose_types(metadata: &ArrowReaderMetadata, roots: &[usize]) -> SqlResult<ArrowReaderMetadata> {
+    let (schema, mut fields) = (metadata.parquet_schema(), metadata.schema().fields().to_vec());
+    for (leaf, column) in schema.columns().iter().enumerate() {
+        let root = schema.get_column_root_idx(leaf);
+        if !roots.contains(&root) {
+            continue;
+        }
+        let is_nested = fields[root].data_type().is_nested();
+        let refusal =
+            |name: &str| SqlError::unsupported(format!("Parquet's type {name}, in column {},", column.path()));
+        let data_type = match fields[root].data_type() {
+            // The library drops either the months or the rest.
+            _ if column.converted_type() == ConvertedType::INTERVAL => {
+                return Err(refusal("INTERVAL").with_hint("Write the column as text."));
+            }
+            // As nanoseconds, times outside of the years 1677 to 2262 would wrap around.
+            _ if column.physical_type() == Type::INT96 && is_nested => return Err(refusal("INT96")),
+            _ if column.physical_type() == Type::INT96 => {
+                DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into()))
+            }
+            // A view does not copy a long value that a dictionary repeats.
+            DataType::Utf8 | DataType::LargeUtf8 => DataType::Utf8View,
+            DataType::Binary | DataType::LargeBinary => DataType::BinaryView,
+            _ => continue,
+        };
+        fields[root] = FieldRef::new(Field::clone(&fields[root]).with_data_type(data_type));
+    }
+    let options = ArrowReaderOptions::new().with_schema(Arc::new(Schema::new(fields)));
+    ArrowReaderMetadata::try_new(Arc::clone(metadata.metadata()), options).map_err(damage)
+}

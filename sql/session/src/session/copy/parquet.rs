@@ -1,0 +1,132 @@
+//! COPY with FORMAT parquet, between a table and the client or a URL.
+//!
+//! COPY TO takes its query's result as Arrow batches. If the query is one unordered columnar block and the URL names a
+//! bucket, the nodes that compute the rows also write the files. COPY FROM converts each batch to lines of the text
+//! format, so its rows take the same way as those of any other COPY.
+
+use std::{pin::pin, time::Duration};
+
+use catalog::{CatalogSnapshot, access::denied, error::SqlResult};
+use copy_format::columns_of;
+use futures::future::select;
+use interchange::{
+    Export, FileReader, Import, ReceivedFile,
+    decode::{Target, copy_lines},
+};
+use syntax::CopyStatement;
+
+use super::{CopyIn, in_query, no_copy_error};
+use crate::{
+    field::Field,
+    session::{
+        Session, Step,
+        protocol::portal::{PortalState, ResultForm},
+    },
+};
+
+/// How long a failed export tries to delete its files.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The state of a COPY FROM that reads Parquet.
+pub(super) struct ParquetInput {
+    /// The positions of the copied columns in the table.
+    columns: Vec<usize>,
+    /// Whether COPY has a list of columns. The file may then have others too.
+    has_column_list: bool,
+    /// What the client has sent so far; `None` for a URL.
+    pub received: Option<ReceivedFile>,
+}
+
+impl ParquetInput {
+    pub fn new(copy: &CopyStatement, table: &catalog::Table, space: &table::spill::SpillSpace) -> SqlResult<Self> {
+        let received = copy.url.is_none().then(|| ReceivedFile::new(space)).transpose()?;
+        let columns = columns_of(table, &copy.what.columns)?;
+        Ok(ParquetInput { columns, has_column_list: !copy.what.columns.is_empty(), received })
+    }
+}
+
+/// Fails with 42501 unless the current user may read URLs, if `from`, or else write them.
+pub(super) fn check_url_privilege(catalog: &CatalogSnapshot, from: bool) -> SqlResult<()> {
+    let (role, direction) = if from { ("pg_read_server_files", "from") } else { ("pg_write_server_files", "to") };
+    if catalog.roles().named(role).is_some_and(|role| catalog.acts_as(catalog.user(), role.oid)) {
+        return Ok(());
+    }
+    Err(denied(format!("permission denied to COPY {direction} a URL"))
+        .with_detail(format!("Only roles with privileges of the \"{role}\" role may COPY {direction} a URL."))
+        .with_hint("Anyone can COPY to stdout or from stdin. psql's \\copy command also works for anyone."))
+}
+
+impl CopyIn {
+    /// Parses and stores the rows of one file.
+    pub(super) async fn read_parquet(&mut self, file: ReceivedFile, session: &mut Session) -> SqlResult<()> {
+        gateway::thread::enter().await?;
+        let (input, table) = (self.parquet.as_ref().ok_or_else(no_copy_error)?, &self.target.table);
+        let names = Vec::from_iter(input.columns.iter().map(|at| table.columns[*at].name.as_str()));
+        let targets = input.columns.iter().map(|at| Target::of(table.columns[*at].column_type.pg_type.oid()));
+        let (targets, batches) = (Vec::from_iter(targets), FileReader::open(file, &names, input.has_column_list)?);
+        for batch in batches {
+            for lines in copy_lines(&batch?, &targets) {
+                session.guard().check(0)?;
+                self.feed(lines?, session).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_url(&mut self, url: &str, session: &mut Session) -> SqlResult<()> {
+        let (mut import, space) = (session.guard().run(Import::open(url)).await?, session.spill_space());
+        while let Some((path, file)) = session.guard().run(import.next_file(&space)).await? {
+            let place = format!("COPY {}, file \"{path}\"", self.target.table.name);
+            self.read_parquet(file, session).await.map_err(|error| error.with_place(place))?;
+        }
+        self.finish(session).await
+    }
+}
+
+impl Session {
+    /// Runs a COPY FROM a URL, and returns the number of rows.
+    pub(super) async fn import(&mut self, copy: &CopyStatement, url: &str, single: bool) -> SqlResult<u64> {
+        self.begin_copy_from(copy, single).await?;
+        let mut copy_in = self.copy_in.take().ok_or_else(no_copy_error)?;
+        let read = copy_in.read_url(url, self).await;
+        read.map_err(|error| error.with_place(format!("COPY {}", copy_in.target.table.name)))?;
+        if single {
+            self.transaction.check_schema_current(&self.catalog)?;
+        }
+        Ok(copy_in.count)
+    }
+
+    /// Runs a COPY TO a URL, and returns the number of rows.
+    pub(super) async fn export(&mut self, copy: &CopyStatement, url: &str) -> SqlResult<u64> {
+        let (mut query, table) = self.prepare_copy_query(copy).await?;
+        // Locking may plan the query again, and so change its columns.
+        self.lock_and_plan(&mut query, false).await.map_err(|error| in_query(copy, error))?;
+        let fields = query.plan.fields.clone().unwrap_or_default();
+        let encoder = Field::encoder(&fields);
+        let mut export = Export::new(url, encoder.schema())?;
+        let types = fields.iter().map(|field| field.column_type);
+        query.result_form = export.spec(types).map_or(ResultForm::Batches, ResultForm::Files);
+        let written = async {
+            self.guard().run(export.begin()).await?;
+            self.backend.begins_progress("COPY TO", table.map_or(0, |table| table.id), 0);
+            let started = self.start_portal(&mut query, false).await.map_err(|error| in_query(copy, error))?;
+            query.progress = PortalState::Running(Box::new(started));
+            while let Some(Step::Rows(batch)) = self.advance_portal(&mut query, &mut None).await? {
+                match batch.columns().filter(|_| matches!(query.result_form, ResultForm::Files(_))) {
+                    Some(files) => export.adopt(files)?,
+                    None => {
+                        self.guard().run(export.write(&batch.to_arrow(&encoder)?)).await?;
+                        self.backend.progresses(batch.len(), 0);
+                    }
+                }
+            }
+            self.guard().run(export.finish()).await
+        }
+        .await;
+        drop(query);
+        if written.is_err() {
+            select(pin!(export.abort()), self.gateway.config().clock.sleep(CLEANUP_TIMEOUT)).await;
+        }
+        written
+    }
+}

@@ -1,0 +1,1 @@
+"""The suite `./dev compat arrow`; see `__main__.py`."""

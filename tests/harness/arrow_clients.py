@@ -1,0 +1,44 @@
+"""Python's Arrow clients, in pinned versions, and clusters that serve Flight SQL."""
+
+import os
+import subprocess
+import sys
+import venv
+
+from tests.harness.duckdb_process import CACHE
+from tests.harness.servers import FlareDB, SecuredFlareDB, free_ports
+
+PACKAGES = [
+    "adbc-driver-flightsql==1.13.0",
+    "adbc-driver-postgresql==1.13.0",
+    "duckdb==1.5.5",
+    "polars==2.2.0",
+    "psycopg[binary]==3.3.11",
+    "pyarrow==27.0.0",
+]
+
+
+def restart_with_packages():
+    """Runs this program again with a Python that has PACKAGES, unless it is that Python. It is kept in the cache folder."""
+    environment = CACHE / "arrow"
+    if sys.prefix == str(environment):
+        return
+    if not (environment / "bin/pip").exists():
+        venv.create(environment, with_pip=True)
+    subprocess.run([environment / "bin/python", "-m", "pip", "install", "--quiet", *PACKAGES], check=True)
+    os.execv(environment / "bin/python", [environment / "bin/python", *sys.orig_argv[1:]])
+
+
+class FlightCluster(FlareDB):
+    """A cluster whose nodes serve Flight SQL on the ports in `flight`."""
+
+    def __enter__(self):
+        self.flight = free_ports(self.count)
+        return super().__enter__()
+
+    def advertised(self, n):
+        return ["--flight-listen", f"127.0.0.1:{self.flight[n]}"]
+
+
+class SecuredFlightCluster(FlightCluster, SecuredFlareDB):
+    """A cluster with Flight SQL and TLS."""

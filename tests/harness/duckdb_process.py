@@ -1,0 +1,85 @@
+"""DuckDB in a child process: the source of the data and queries of TPC-H and TPC-DS, and a peer in benchmarks.
+
+DuckDB comes from PyPI, and may belong to another Python than this program's. So statements and answers travel through pipes.
+"""
+
+import os
+import pathlib
+import pickle
+import subprocess
+import venv
+
+# The newest release whose extensions are on PyPI.
+VERSION = "1.5.5"
+USER_CACHE = pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache")
+CACHE = pathlib.Path(os.environ.get("FLAREDB_CACHE_DIR") or USER_CACHE / "flaredb").resolve()
+CHILD = """
+import duckdb, importlib, pathlib, pickle, sys, time
+session = duckdb.connect(sys.argv[1])
+session.execute('SET enable_progress_bar = false')
+for name in sys.argv[2:]:
+    package = importlib.import_module(f'duckdb_extension_{name}')
+    session.load_extension(str(next(pathlib.Path(package.__path__[0]).rglob('*.duckdb_extension'))))
+while sys.stdin.buffer.peek(1):
+    statement, began = pickle.load(sys.stdin.buffer), time.monotonic()
+    pickle.dump((session.execute(statement).fetchall(), time.monotonic() - began), sys.stdout.buffer)
+    sys.stdout.flush()
+session.close()
+"""
+
+
+def install(extensions, version=VERSION):
+    """Returns a Python that has DuckDB and these extensions. It is kept in the cache folder."""
+    environment = CACHE / f"duckdb-{version}"
+    if not (environment / "bin/pip").exists():
+        venv.create(environment, with_pip=True)
+    packages = ["duckdb", *(f"duckdb-extension-{name}" for name in extensions)]
+    subprocess.run([environment / "bin/pip", "install", "--quiet", *(f"{name}=={version}" for name in packages)], check=True)
+    return environment / "bin/python"
+
+
+class DuckDB:
+    """A session on the file `database` during a `with` block. `python` has DuckDB and `extensions`; the default is `install`'s."""
+
+    name = "DuckDB"
+
+    def __init__(self, database, extensions=(), python=None):
+        self.command = [python or install(extensions), "-c", CHILD, database, *extensions]
+
+    def __enter__(self):
+        self.process = subprocess.Popen(self.command, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        return self
+
+    def __exit__(self, *_):
+        self.process.communicate()
+
+    def timed(self, statement):
+        """Returns the rows of a statement and its seconds. An error ends the program."""
+        pickle.dump(statement, self.process.stdin)
+        self.process.stdin.flush()
+        try:
+            return pickle.load(self.process.stdout)
+        except EOFError:
+            raise SystemExit(f"DuckDB failed in: {statement}") from None
+
+    def rows(self, statement):
+        return self.timed(statement)[0]
+
+    def export(self, folder):
+        """Writes each table to `folder`/NAME.txt in COPY's text format. Returns the CREATE TABLE of each by its name."""
+        tables = dict(self.rows("SELECT table_name, sql FROM duckdb_tables()"))
+        for name in tables:
+            self.rows(f"COPY {name} TO '{folder / name}.txt' (HEADER false, DELIMITER '\t', QUOTE '', NULLSTR '\\N')")
+        return tables
+
+
+def copy_file(session, folder, name):
+    """Loads a file of `DuckDB.export` into the table `name`."""
+    with open(folder / f"{name}.txt", "rb") as file, session.cursor().copy(f"COPY {name} FROM STDIN") as copy:
+        while data := file.read(1 << 16):
+            copy.write(data)
+
+
+def with_primary_key(definition, key, constraints=""):
+    """Adds a primary key, and `constraints` with a leading comma, to a CREATE TABLE of `DuckDB.export`."""
+    return f"{definition.removesuffix(');')}, PRIMARY KEY ({key}){constraints})"
