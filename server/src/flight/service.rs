@@ -142,6 +142,81 @@ async fn act(session: &mut FlightSession, action: Action) -> SqlResult<Option<Ve
     }
 }
 
+async fn log_in(
+    client: &Arc<Client>,
+    request: Request<Streaming<HandshakeRequest>>,
+) -> Reply<Messages<HandshakeResponse>> {
+    let headers = request.metadata().clone().into_headers();
+    let token = client.log_in(&headers).boxed().await.map_err(|error| {
+        let (from, sqlstate) = (client.permit.address, error.sqlstate.0);
+        tracing::info!(target: gateway::backend::SQL_LOG, %from, sqlstate, reason = error.message, "a Flight SQL login was refused");
+        status::of(error)
+    })?;
+    let header = format!("Bearer {token}").parse().map_err(|error| status::of(internal(error)))?;
+    let mut response = reply_with([HandshakeResponse { protocol_version: 0, payload: token.into() }]);
+    response.metadata_mut().insert("authorization", header);
+    Ok(response)
+}
+
+async fn flight_info(request: Request<FlightDescriptor>) -> Reply<FlightInfo> {
+    let (session, descriptor) = open(request)?;
+    let command = command_of(&descriptor)?;
+    let (schema, result) = match query_of(&command) {
+        Some(statement) => session.call(|session| session.query(statement).boxed()).await,
+        None => {
+            let batch = session.call(|session| session.metadata(command).boxed()).await;
+            batch.and_then(|batch| Ok((batch.schema(), results::of_batch(&batch)?)))
+        }
+    }
+    .map_err(status::of)?;
+    let endpoint = FlightEndpoint::new().with_ticket(Ticket::new(session.issue_ticket(result)));
+    let flight = FlightInfo { schema: schema_bytes(&schema).map_err(status::of)?, ..FlightInfo::new() };
+    Ok(Response::new(flight.with_descriptor(descriptor).with_endpoint(endpoint).with_ordered(true)))
+}
+
+async fn result_schema(request: Request<FlightDescriptor>) -> Reply<SchemaResult> {
+    let (session, descriptor) = open(request)?;
+    let command = command_of(&descriptor)?;
+    let schema = match query_of(&command) {
+        Some(statement) => session.call(|session| session.describe(statement).map_ok(|both| both.0).boxed()).await,
+        None => session.call(|session| session.metadata(command).map_ok(|batch| batch.schema()).boxed()).await,
+    };
+    Ok(Response::new(SchemaResult { schema: schema.and_then(|schema| schema_bytes(&schema)).map_err(status::of)? }))
+}
+
+async fn receive(request: Request<Streaming<FlightData>>) -> Reply<Messages<PutResult>> {
+    let (session, mut messages) = open(request)?;
+    let mut message = messages.message().await?;
+    let descriptor = message.as_ref().and_then(|first| first.flight_descriptor.as_ref());
+    let command =
+        command_of(descriptor.ok_or_else(|| status::of(violation("DoPut has no command, or no batch to carry it")))?)?;
+    let (sender, upload) = Upload::channel();
+    let forward = async {
+        while message.is_some() && sender.send(message.take()).await.is_ok() {
+            message = messages.message().await?;
+        }
+        // tonic reports a cancelled stream as its end. hyper notices the cancel when a call waits, and drops it.
+        tokio::task::yield_now().await;
+        drop(sender.send(None).await);
+        std::future::pending().await
+    };
+    let app_metadata = tokio::select! {
+        done = session.call(|session| put(session, command, upload).boxed()) => done.map_err(status::of),
+        failure = forward => failure,
+    }?;
+    Ok(reply_with([PutResult { app_metadata: app_metadata.into() }]))
+}
+
+async fn run_action(request: Request<Action>) -> Reply<Messages<arrow_flight::Result>> {
+    let (session, action) = open(request)?;
+    if !ACTIONS.contains(&action.r#type.as_str()) {
+        return Err(Status::unimplemented("this action is not supported"));
+    }
+    let body = session.call(|session| act(session, action).boxed()).await.map_err(status::of)?;
+    Ok(reply_with(body.map(arrow_flight::Result::new)))
+}
+
+// The bodies are free functions, because rustc does not cache its proofs of `Send` under the bounds that `async_trait` adds.
 #[tonic::async_trait]
 impl FlightService for FlightSql {
     type HandshakeStream = Messages<HandshakeResponse>;
@@ -153,42 +228,15 @@ impl FlightService for FlightSql {
     type ListActionsStream = Messages<ActionType>;
 
     async fn handshake(&self, request: Request<Streaming<HandshakeRequest>>) -> Reply<Self::HandshakeStream> {
-        let headers = request.metadata().clone().into_headers();
-        let token = self.0.log_in(&headers).await.map_err(|error| {
-            let (from, sqlstate) = (self.0.permit.address, error.sqlstate.0);
-            tracing::info!(target: gateway::backend::SQL_LOG, %from, sqlstate, reason = error.message, "a Flight SQL login was refused");
-            status::of(error)
-        })?;
-        let header = format!("Bearer {token}").parse().map_err(|error| status::of(internal(error)))?;
-        let mut response = reply_with([HandshakeResponse { protocol_version: 0, payload: token.into() }]);
-        response.metadata_mut().insert("authorization", header);
-        Ok(response)
+        log_in(&self.0, request).await
     }
 
     async fn get_flight_info(&self, request: Request<FlightDescriptor>) -> Reply<FlightInfo> {
-        let (session, descriptor) = open(request)?;
-        let command = command_of(&descriptor)?;
-        let (schema, result) = match query_of(&command) {
-            Some(statement) => session.call(|session| session.query(statement).boxed()).await,
-            None => {
-                let batch = session.call(|session| session.metadata(command).boxed()).await;
-                batch.and_then(|batch| Ok((batch.schema(), results::of_batch(&batch)?)))
-            }
-        }
-        .map_err(status::of)?;
-        let endpoint = FlightEndpoint::new().with_ticket(Ticket::new(session.issue_ticket(result)));
-        let flight = FlightInfo { schema: schema_bytes(&schema).map_err(status::of)?, ..FlightInfo::new() };
-        Ok(Response::new(flight.with_descriptor(descriptor).with_endpoint(endpoint).with_ordered(true)))
+        flight_info(request).await
     }
 
     async fn get_schema(&self, request: Request<FlightDescriptor>) -> Reply<SchemaResult> {
-        let (session, descriptor) = open(request)?;
-        let command = command_of(&descriptor)?;
-        let schema = match query_of(&command) {
-            Some(statement) => session.call(|session| session.describe(statement).map_ok(|both| both.0).boxed()).await,
-            None => session.call(|session| session.metadata(command).map_ok(|batch| batch.schema()).boxed()).await,
-        };
-        Ok(Response::new(SchemaResult { schema: schema.and_then(|schema| schema_bytes(&schema)).map_err(status::of)? }))
+        result_schema(request).await
     }
 
     async fn do_get(&self, request: Request<Ticket>) -> Reply<Self::DoGetStream> {
@@ -197,36 +245,11 @@ impl FlightService for FlightSql {
     }
 
     async fn do_put(&self, request: Request<Streaming<FlightData>>) -> Reply<Self::DoPutStream> {
-        let (session, mut messages) = open(request)?;
-        let mut message = messages.message().await?;
-        let descriptor = message.as_ref().and_then(|first| first.flight_descriptor.as_ref());
-        let command = command_of(
-            descriptor.ok_or_else(|| status::of(violation("DoPut has no command, or no batch to carry it")))?,
-        )?;
-        let (sender, upload) = Upload::channel();
-        let forward = async {
-            while message.is_some() && sender.send(message.take()).await.is_ok() {
-                message = messages.message().await?;
-            }
-            // tonic reports a cancelled stream as its end. hyper notices the cancel when a call waits, and drops it.
-            tokio::task::yield_now().await;
-            drop(sender.send(None).await);
-            std::future::pending().await
-        };
-        let app_metadata = tokio::select! {
-            done = session.call(|session| put(session, command, upload).boxed()) => done.map_err(status::of),
-            failure = forward => failure,
-        }?;
-        Ok(reply_with([PutResult { app_metadata: app_metadata.into() }]))
+        receive(request).await
     }
 
     async fn do_action(&self, request: Request<Action>) -> Reply<Self::DoActionStream> {
-        let (session, action) = open(request)?;
-        if !ACTIONS.contains(&action.r#type.as_str()) {
-            return Err(Status::unimplemented("this action is not supported"));
-        }
-        let body = session.call(|session| act(session, action).boxed()).await.map_err(status::of)?;
-        Ok(reply_with(body.map(arrow_flight::Result::new)))
+        run_action(request).await
     }
 
     async fn list_actions(&self, _: Request<Empty>) -> Reply<Self::ListActionsStream> {
