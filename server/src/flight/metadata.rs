@@ -10,8 +10,8 @@ use arrow::{
     datatypes::{DataType, Field, Int32Type, Schema, UInt32Type},
 };
 use arrow_flight::sql::{
-    Command, CommandGetTables, SqlInfo, SqlSupportedTransaction,
-    metadata::{SqlInfoData, SqlInfoDataBuilder},
+    Command, CommandGetTables, Nullable, Searchable, SqlInfo, SqlSupportedTransaction, XdbcDataType,
+    metadata::{SqlInfoData, SqlInfoDataBuilder, XdbcTypeInfo, XdbcTypeInfoDataBuilder},
 };
 use catalog::{
     error::{SqlError, SqlResult},
@@ -95,6 +95,38 @@ fn server_properties() -> SqlResult<SqlInfoData> {
     properties.build().map_err(internal)
 }
 
+/// Describes the types that ODBC and JDBC have a code for: all, or those with the code `only`.
+fn standard_types(only: Option<i32>) -> SqlResult<RecordBatch> {
+    let mut types = XdbcTypeInfoDataBuilder::new();
+    for (name, data_type, quote) in [
+        ("bool", XdbcDataType::XdbcBit, None),
+        ("int2", XdbcDataType::XdbcSmallint, None),
+        ("int4", XdbcDataType::XdbcInteger, None),
+        ("int8", XdbcDataType::XdbcBigint, None),
+        ("float4", XdbcDataType::XdbcReal, None),
+        ("float8", XdbcDataType::XdbcDouble, None),
+        ("numeric", XdbcDataType::XdbcNumeric, None),
+        ("text", XdbcDataType::XdbcVarchar, Some("'")),
+        ("bytea", XdbcDataType::XdbcVarbinary, Some("'")),
+        ("date", XdbcDataType::XdbcDate, Some("'")),
+        ("time", XdbcDataType::XdbcTime, Some("'")),
+        ("timestamp", XdbcDataType::XdbcTimestamp, Some("'")),
+    ] {
+        types.append(XdbcTypeInfo {
+            type_name: name.to_owned(),
+            data_type,
+            sql_data_type: data_type,
+            literal_prefix: quote.map(str::to_owned),
+            literal_suffix: quote.map(str::to_owned),
+            nullable: Nullable::NullabilityNullable,
+            case_sensitive: data_type == XdbcDataType::XdbcVarchar,
+            searchable: Searchable::Full,
+            ..XdbcTypeInfo::default()
+        });
+    }
+    types.build().map_err(internal)?.record_batch(only).map_err(internal)
+}
+
 /// Returns the parameters that name a table.
 fn table<'a>(catalog: &'a Option<String>, schema: &'a Option<String>, name: &'a str) -> [Option<&'a str>; 3] {
     [catalog.as_deref(), schema.as_deref(), Some(name)]
@@ -108,6 +140,7 @@ impl FlightSession {
             Command::CommandGetSqlInfo(request) => {
                 return request.clone().into_builder(&server_properties()?).build().map_err(internal);
             }
+            Command::CommandGetXdbcTypeInfo(request) => return standard_types(request.data_type),
             Command::CommandGetCatalogs(request) => {
                 let mut builder = request.into_builder();
                 builder.append(database);

@@ -6,9 +6,10 @@
 //! ```
 //!
 //! Each login is an ordinary SQL session, under the SQL port's login rules, TLS and limit on sessions. Its token is
-//! valid only on the connection that logged in. So the rules about addresses and certificates hold for every call, and
-//! the locks of a vanished client are released at once. A result has one endpoint, on that same connection.
+//! valid on every connection to this node that the login rules admit for its user. The session ends shortly after the
+//! last connection that has used it, so that a vanished client keeps no locks. A result's endpoints are on this node.
 
+mod endpoints;
 mod ingest;
 mod login;
 mod metadata;
@@ -18,21 +19,29 @@ mod session;
 mod statement;
 mod status;
 
-use std::{convert::Infallible, io, sync::Arc, time::Duration};
+use std::{
+    collections::HashMap,
+    convert::Infallible,
+    io,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use arrow_flight::flight_service_server::FlightServiceServer;
+use futures::{FutureExt, future::BoxFuture};
 use hyper::{body::Incoming, server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use platform::{clock::Tasks, socket::Socket, tls};
 use tokio::{
     net::{TcpListener, TcpStream},
     sync::{Semaphore, watch},
     time::timeout,
 };
-use tonic::codegen::Service;
+use tonic::{body::Body, codegen::Service};
 
 use self::{
-    login::{Client, Sessions},
+    login::{Client, Login, Sessions},
     service::FlightSql,
 };
 use crate::{
@@ -58,12 +67,15 @@ struct Port {
     sql_listener: Arc<SqlListener>,
     tasks: Tasks,
     password_checks: Arc<Semaphore>,
+    /// The logins by token. The connections that use a login own it.
+    logins: Mutex<HashMap<String, Weak<Login>>>,
 }
 
 /// Accepts Flight SQL connections on `listener` until the node starts to drain.
 pub async fn serve(sql_listener: Arc<SqlListener>, listener: TcpListener, tasks: Tasks) {
     let (mut phase, mut preauth) = (sql_listener.watch_phase(), PreauthListener::new(listener, PREAUTH_CONNECTIONS));
-    let port = Arc::new(Port { sql_listener, tasks, password_checks: Arc::new(Semaphore::new(PASSWORD_CHECKS)) });
+    let password_checks = Arc::new(Semaphore::new(PASSWORD_CHECKS));
+    let port = Arc::new(Port { sql_listener, tasks, password_checks, logins: Mutex::default() });
     loop {
         let (stream, permit) = tokio::select! {
             biased;
@@ -91,34 +103,37 @@ async fn serve_connection(port: Arc<Port>, stream: TcpStream, permit: PreauthPer
     let (socket, has_tls, certificate) = timeout(DEADLINE, permit.unless_evicted(opening)).await??;
     let (sessions, watched_sessions) = watch::channel(Sessions::new());
     let client = Arc::new(Client { port, permit, has_tls, certificate, sessions });
-    let grpc = FlightServiceServer::new(FlightSql(Arc::clone(&client))).max_decoding_message_size(MESSAGE_BYTES);
     let caller = Arc::clone(&client);
-    // The token is checked first, so that no message of a stranger is read.
-    let service = service_fn(move |mut request: hyper::Request<Incoming>| {
-        let session = (request.uri().path() != HANDSHAKE).then(|| caller.session(request.headers())).transpose();
-        let call = session.map(|session| {
-            request.extensions_mut().insert(session);
-            grpc.clone().call(request)
-        });
-        async move {
-            match call {
-                Ok(call) => call.await,
-                Err(error) => Ok::<_, Infallible>(status::of(error).into_http()),
-            }
-        }
-    });
+    let service = service_fn(move |request: hyper::Request<Incoming>| serve_call(Arc::clone(&caller), request));
     let connection = http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
         .keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE)
         .max_concurrent_streams(CALLS_PER_CONNECTION)
         .serve_connection(TokioIo::new(socket), service);
-    let served = tokio::select! {
+    tokio::select! {
         served = client.permit.unless_evicted(async { connection.await.map_err(io::Error::other) }) => served,
         () = await_disuse(watched_sessions) => Ok(()),
-    };
-    client.sessions.borrow().values().for_each(|session| session.lose_client());
-    served
+    }
+}
+
+/// Answers one call. Its token is checked first, so that no message of a stranger is read.
+fn serve_call(
+    client: Arc<Client>,
+    mut request: hyper::Request<Incoming>,
+) -> BoxFuture<'static, Result<hyper::Response<Body>, Infallible>> {
+    let (needs_token, token) = (request.uri().path() != HANDSHAKE, login::bearer_token(request.headers()));
+    async move {
+        if needs_token {
+            match client.session(token).await {
+                Ok(session) => drop(request.extensions_mut().insert(session)),
+                Err(error) => return Ok(status::of(error).into_http()),
+            }
+        }
+        let call = FlightServiceServer::new(FlightSql(client)).max_decoding_message_size(MESSAGE_BYTES).call(request);
+        call.await
+    }
+    .boxed()
 }
 
 /// Completes once a connection has been without a session for as long as a login may take.

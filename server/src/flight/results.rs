@@ -38,7 +38,8 @@ pub(super) struct ResultSender {
     pub end: oneshot::Sender<SqlResult<Option<RecordStore>>>,
 }
 
-fn schema_message(schema: &Schema) -> SqlResult<FlightData> {
+/// Returns the first message of a result.
+pub(super) fn schema_message(schema: &Schema) -> SqlResult<FlightData> {
     Ok(SchemaAsIpc::new(schema, &IpcWriteOptions::default()).into())
 }
 

@@ -23,6 +23,7 @@ use prost::Message;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{
+    endpoints,
     login::Client,
     results,
     session::{FlightSession, SessionHandle},
@@ -43,14 +44,14 @@ pub(super) struct FlightSql(pub Arc<Client>);
 
 /// Returns the session that the connection has found for a call's token, and the call's message.
 fn open<T>(request: Request<T>) -> Result<(Arc<SessionHandle>, T), Status> {
-    let session = request.extensions().get::<Option<Arc<SessionHandle>>>().cloned().flatten();
+    let session = request.extensions().get::<Arc<SessionHandle>>().cloned();
     Ok((session.ok_or_else(|| Status::unauthenticated("log in first"))?, request.into_inner()))
 }
 
 fn command_of(descriptor: &FlightDescriptor) -> Result<Command, Status> {
     let message = Any::decode(&*descriptor.cmd).map_err(violation);
     match message.and_then(|message| Command::try_from(message).map_err(violation)).map_err(status::of)? {
-        Command::Unknown(_) | Command::CommandGetXdbcTypeInfo(_) | Command::CommandStatementSubstraitPlan(_) => {
+        Command::Unknown(_) | Command::CommandStatementSubstraitPlan(_) => {
             Err(Status::unimplemented("this command is not supported"))
         }
         command => Ok(command),
@@ -158,10 +159,14 @@ async fn log_in(
     Ok(response)
 }
 
-async fn flight_info(request: Request<FlightDescriptor>) -> Reply<FlightInfo> {
+async fn flight_info(client: &Client, request: Request<FlightDescriptor>) -> Reply<FlightInfo> {
+    let count = endpoints::requested_count(request.metadata()).map_err(status::of)?;
     let (session, descriptor) = open(request)?;
     let command = command_of(&descriptor)?;
-    let (schema, result) = match query_of(&command) {
+    let statement = query_of(&command);
+    // Drivers send their headers with every call, and metadata has a prescribed order.
+    let count = if statement.is_some() { count } else { 1 };
+    let (schema, result) = match statement {
         Some(statement) => session.call(|session| session.query(statement).boxed()).await,
         None => {
             let batch = session.call(|session| session.metadata(command).boxed()).await;
@@ -169,9 +174,11 @@ async fn flight_info(request: Request<FlightDescriptor>) -> Reply<FlightInfo> {
         }
     }
     .map_err(status::of)?;
-    let endpoint = FlightEndpoint::new().with_ticket(Ticket::new(session.issue_ticket(result)));
-    let flight = FlightInfo { schema: schema_bytes(&schema).map_err(status::of)?, ..FlightInfo::new() };
-    Ok(Response::new(flight.with_descriptor(descriptor).with_endpoint(endpoint).with_ordered(true)))
+    let mut flight = FlightInfo { schema: schema_bytes(&schema).map_err(status::of)?, ..FlightInfo::new() };
+    for part in endpoints::split(result, &schema, count, &client.port.tasks) {
+        flight = flight.with_endpoint(FlightEndpoint::new().with_ticket(Ticket::new(session.issue_ticket(part))));
+    }
+    Ok(Response::new(flight.with_descriptor(descriptor).with_ordered(count == 1)))
 }
 
 async fn result_schema(request: Request<FlightDescriptor>) -> Reply<SchemaResult> {
@@ -232,7 +239,7 @@ impl FlightService for FlightSql {
     }
 
     async fn get_flight_info(&self, request: Request<FlightDescriptor>) -> Reply<FlightInfo> {
-        flight_info(request).await
+        flight_info(&self.0, request).await
     }
 
     async fn get_schema(&self, request: Request<FlightDescriptor>) -> Reply<SchemaResult> {
@@ -241,7 +248,7 @@ impl FlightService for FlightSql {
 
     async fn do_get(&self, request: Request<Ticket>) -> Reply<Self::DoGetStream> {
         let (session, Ticket { ticket }) = open(request)?;
-        Ok(Response::new(session.redeem_ticket(&ticket).map_err(status::of)?.map_err(status::of).boxed()))
+        Ok(Response::new(self.0.redeem_ticket(&session, &ticket).map_err(status::of)?.map_err(status::of).boxed()))
     }
 
     async fn do_put(&self, request: Request<Streaming<FlightData>>) -> Reply<Self::DoPutStream> {

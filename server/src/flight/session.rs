@@ -4,7 +4,7 @@
 //! after another, each to its end. A dropped call cancels its job. As on the SQL port, any error fails the transaction.
 
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::{HashMap, VecDeque},
     panic::AssertUnwindSafe,
     sync::{Arc, atomic::Ordering},
     time::Duration,
@@ -25,11 +25,11 @@ use tokio::{
     sync::{mpsc, oneshot, watch},
     time::Instant,
 };
+use uuid::Uuid;
 
 use super::{
     Port,
     results::{self, ResultSender, ResultStream},
-    status::violation,
 };
 use crate::pgwire::Phase;
 
@@ -40,7 +40,7 @@ const IDLE_LIMIT: Duration = Duration::from_secs(30 * 60);
 const RESULT_GRACE: Duration = Duration::from_secs(1);
 /// The interval at which a cancel is repeated, because each new statement clears it.
 const CANCEL_AGAIN_AFTER: Duration = Duration::from_millis(50);
-/// The maximum number of results that have not been fetched. Beyond it, the oldest is dropped.
+/// The maximum number of endpoints that have not been fetched. Beyond it, the oldest is dropped.
 const MAX_TICKETS: usize = 64;
 /// The number of batches that a query computes before GetFlightInfo returns. Most errors therefore arrive with that call.
 const FIRST_BATCHES: usize = 2;
@@ -49,10 +49,14 @@ type Job = Box<dyn FnOnce(&mut FlightSession) -> BoxFuture<'_, ()> + Send>;
 
 /// The callers' side of a session.
 pub(super) struct SessionHandle {
+    /// The name of the role that has logged in, at that time.
+    pub user: String,
+    /// The oid of that role.
+    pub role: u32,
     jobs: mpsc::Sender<Job>,
     canceller: Canceller,
-    /// The number of the last ticket, and the results that have not been fetched.
-    tickets: Mutex<(u64, BTreeMap<u64, ResultStream>)>,
+    /// The endpoints that have not been fetched, with their tickets. The oldest is first.
+    tickets: Mutex<VecDeque<(Uuid, ResultStream)>>,
 }
 
 /// Cancels a session's work when nobody waits for it any more.
@@ -110,11 +114,17 @@ impl Drop for CancelOnDrop {
 
 impl SessionHandle {
     /// Returns a handle for `sql`, and the future that serves it until the session ends.
-    pub fn new(sql: Session, port: &Arc<Port>) -> (Arc<Self>, impl Future<Output = ()> + Send + use<>) {
+    pub fn new(sql: Session, user: String, port: &Arc<Port>) -> (Arc<Self>, impl Future<Output = ()> + Send + use<>) {
         let (jobs, queue) = mpsc::channel(1);
         let (canceller, database) =
             (Canceller { token: sql.cancel_token(), port: Arc::clone(port) }, sql.backend().database.id);
-        let handle = SessionHandle { jobs, canceller: canceller.clone(), tickets: Mutex::default() };
+        let handle = SessionHandle {
+            user,
+            role: sql.backend().role,
+            jobs,
+            canceller: canceller.clone(),
+            tickets: Mutex::default(),
+        };
         let session = FlightSession {
             sql,
             queue: handle.jobs.downgrade(),
@@ -155,25 +165,29 @@ impl SessionHandle {
         answer.await.map_err(|_| end())?
     }
 
-    /// Keeps a result until the client fetches it, and returns its ticket.
+    /// Keeps a result until the client fetches it, and returns its ticket, which nobody can guess.
     pub fn issue_ticket(&self, result: ResultStream) -> Bytes {
-        let (last, results) = &mut *self.tickets.lock();
-        if results.len() >= MAX_TICKETS {
-            results.pop_first();
+        let (ticket, mut tickets) = (Uuid::new_v4(), self.tickets.lock());
+        if tickets.len() >= MAX_TICKETS {
+            tickets.pop_front();
         }
-        *last += 1;
-        results.insert(*last, result);
-        Bytes::copy_from_slice(&last.to_be_bytes())
+        tickets.push_back((ticket, result));
+        Bytes::copy_from_slice(ticket.as_bytes())
     }
 
-    /// Returns the result of a ticket, once. Fails with 08P01.
-    pub fn redeem_ticket(&self, ticket: &[u8]) -> SqlResult<ResultStream> {
-        let result =
-            ticket.try_into().ok().and_then(|number| self.tickets.lock().1.remove(&u64::from_be_bytes(number)));
-        result.ok_or_else(|| violation("the ticket is unknown, has expired or has been used"))
+    /// Removes and returns the result of a ticket, if this session has it.
+    pub fn take_result(&self, ticket: &[u8]) -> Option<ResultStream> {
+        let (ticket, mut tickets) = (Uuid::from_slice(ticket).ok()?, self.tickets.lock());
+        let at = tickets.iter().position(|entry| entry.0 == ticket)?;
+        tickets.remove(at).map(|entry| entry.1)
     }
 
-    /// Ends the session, because its connection has ended.
+    /// Completes once the session takes no more calls.
+    pub async fn await_end(&self) {
+        self.jobs.closed().await;
+    }
+
+    /// Ends the session, because its client is gone.
     pub fn lose_client(&self) {
         self.canceller.token.lose_client();
     }

@@ -42,6 +42,13 @@ pub(super) enum Statement {
 /// The batches that a client sends with DoPut.
 pub(super) struct Upload(FlightRecordBatchStream);
 
+/// Returns whether a message has compressed buffers. The library would allocate whatever size they claim.
+fn is_compressed(message: &FlightData) -> bool {
+    let Ok(header) = arrow::ipc::root_as_message(&message.data_header) else { return false };
+    let batch = header.header_as_record_batch().or_else(|| header.header_as_dictionary_batch()?.data());
+    batch.is_some_and(|batch| batch.compression().is_some())
+}
+
 impl Upload {
     /// Returns the sender of an upload's messages, and the upload. The sender marks the end with `None`. If it is
     /// dropped without that, the upload fails.
@@ -49,6 +56,9 @@ impl Upload {
         let (sender, receiver) = mpsc::channel::<Option<FlightData>>(1);
         let messages = futures::stream::try_unfold(receiver, |mut receiver| async move {
             let message = receiver.recv().await.ok_or_else(|| FlightError::from(Status::cancelled("")))?;
+            if message.as_ref().is_some_and(is_compressed) {
+                return Err(FlightError::ProtocolError("an upload may not be compressed".to_owned()));
+            }
             Ok(message.map(|message| (message, receiver)))
         });
         // A message with only the command has no header.

@@ -90,7 +90,7 @@ fn list_element(array: u32) -> Option<u32> {
 
 fn refusal(value: &str) -> SqlError {
     SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("Arrow and Parquet cannot hold {value}"))
-        .with_hint("Cast the column to text.")
+        .with_hint("Cast the column to text, as in SELECT x::text. That text loads into the original type again.")
 }
 
 fn internal_error(error: ArrowError) -> SqlError {

@@ -175,6 +175,8 @@ pub struct Export {
     parts: Vec<PartFile>,
     /// Whether the folder was found empty after the marker had been written, so that all parts in it are this export's.
     owns_folder: bool,
+    /// Whether the folder is on this node, and did not exist before this export.
+    creates_folder: bool,
 }
 
 impl Export {
@@ -182,7 +184,8 @@ impl Export {
     /// [`FileWriter::new`].
     pub fn new(url: &str, schema: &SchemaRef) -> SqlResult<Self> {
         let writer = PartWriter::new(Location::open(url)?, schema, None)?;
-        Ok(Export { id: Uuid::new_v4().simple().to_string(), writer, parts: Vec::new(), owns_folder: false })
+        let id = Uuid::new_v4().simple().to_string();
+        Ok(Export { id, writer, parts: Vec::new(), owns_folder: false, creates_folder: false })
     }
 
     fn marker(&self) -> String {
@@ -192,6 +195,7 @@ impl Export {
     /// Marks the folder as incomplete. Fails with 58P02 unless it is empty. Of two exports that begin at the same time,
     /// at least one sees the other's marker.
     pub async fn begin(&mut self) -> SqlResult<()> {
+        self.creates_folder = self.writer.location.lacks_directory();
         let (location, marker) = (&self.writer.location, self.marker());
         let check_empty = |files: Vec<ObjectMeta>| {
             let is_leftover = |name: &str| name.starts_with('_') && name.ends_with(TEMPORARY);
@@ -258,12 +262,16 @@ impl Export {
         Ok(self.parts.iter().map(|part| part.rows.unsigned_abs()).sum())
     }
 
-    /// Deletes what a failed export has written. If that fails too, the marker stays.
+    /// Deletes what a failed export has written, and a folder that it has created. If that fails too, the marker stays.
     pub async fn abort(&mut self) -> SqlResult<()> {
         if self.owns_folder {
             self.delete_files(true).await?;
         }
-        self.delete_marker().await
+        self.delete_marker().await?;
+        if self.creates_folder {
+            self.writer.location.remove_empty_directory();
+        }
+        Ok(())
     }
 
     async fn delete_marker(&mut self) -> SqlResult<()> {

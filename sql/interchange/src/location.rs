@@ -90,6 +90,16 @@ impl Location {
         file.ancestors().take(2).try_for_each(|path| fs::File::open(path)?.sync_all()).map_err(io_error)
     }
 
+    /// Returns whether this is a path on this node at which nothing exists.
+    pub fn lacks_directory(&self) -> bool {
+        self.directory.as_ref().is_some_and(|directory| !directory.exists())
+    }
+
+    /// Removes this folder, if it is on this node and empty.
+    pub fn remove_empty_directory(&self) {
+        drop(self.directory.as_ref().map(fs::remove_dir));
+    }
+
     /// Deletes a file, unless it is gone already.
     pub async fn delete(&self, path: &Path) -> SqlResult<()> {
         match self.store.delete(path).await {

@@ -42,7 +42,9 @@ class Logins(Case):
         token = pyarrow.flight.FlightCallOptions(headers=[own.authenticate_basic_token("postgres", os.environ["PGPASSWORD"])])
         query = command("CommandStatementQuery", (1, b"SELECT 1"))
         own.get_flight_info(query, token)
-        for client, headers in [(own, None), (other, token)]:
+        other.get_flight_info(query, token)
+        plain = self.enterContext(pyarrow.flight.connect(f"grpc://localhost:{self.node.flight[0]}"))
+        for client, headers in [(own, None), (plain, token)]:
             with self.fails("28000"):
                 client.get_flight_info(query, headers)
 

@@ -1,5 +1,6 @@
 """Flight SQL through ADBC's driver, and through pyarrow's plain Flight client where the driver hides something."""
 
+import functools
 import threading
 import time
 
@@ -27,15 +28,20 @@ class FlightCase(Case):
         super().setUp()
         self.sql.execute("CREATE TABLE t (id int PRIMARY KEY, v text)")
 
-    def plain_client(self):
+    def new_client(self):
+        """Returns a client with a TCP connection of its own."""
+        options = [("grpc.use_local_subchannel_pool", 1)]
+        return self.enterContext(pyarrow.flight.connect(f"grpc://127.0.0.1:{self.node.flight[0]}", generic_options=options))
+
+    def plain_client(self, *headers, user="postgres"):
         """Returns a client that has logged in, and the options for its calls."""
-        client = self.enterContext(pyarrow.flight.connect(f"grpc://127.0.0.1:{self.node.flight[0]}"))
+        client = self.new_client()
         login = pyarrow.flight.FlightCallOptions(headers=[(b"database", self.database.encode())], timeout=30)
-        return client, pyarrow.flight.FlightCallOptions(headers=[client.authenticate_basic_token("postgres", "x", login)], timeout=30)
+        return client, pyarrow.flight.FlightCallOptions(headers=[client.authenticate_basic_token(user, "x", login), *headers], timeout=30)
 
     def wait_for_sessions(self, condition, count):
         others = f"SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid() AND {condition}"
-        wait_for(f"{count} sessions with {condition}", 10, lambda: self.value(others) == count)
+        wait_for(f"{count} sessions with {condition}", 20, lambda: self.value(others) == count)
 
 
 class Statements(FlightCase):
@@ -131,7 +137,60 @@ class Statements(FlightCase):
             client.get_flight_info(command("CommandStatementQuery", (1, b"DELETE FROM t"), (2, b"no such")), options)
 
 
+class Endpoints(FlightCase):
+    def open(self, query):
+        """Returns a function for each of three endpoints, which opens it on a connection of its own."""
+        client, options = self.plain_client((b"flaredb-endpoints", b"3"))
+        flight = client.get_flight_info(command("CommandStatementQuery", (1, query.encode())), options)
+        self.assertEqual((len(flight.endpoints), flight.ordered), (3, False))
+        return [functools.partial(self.new_client().do_get, endpoint.ticket, options) for endpoint in flight.endpoints]
+
+    def test_each_row_arrives_once(self):
+        readers = [fetch() for fetch in self.open("SELECT generate_series(1, 300000) AS n")]
+        self.assertTrue(sorted(n for reader in readers for n in reader.read_all()["n"].to_pylist()) == list(range(1, 300001)))
+
+    def test_an_error_reaches_every_endpoint(self):
+        for fetch in self.open("SELECT 1 / (100000 - n) FROM generate_series(1, 100000) n"):
+            with self.fails("22012"):
+                fetch().read_all()
+
+    def test_a_dropped_endpoint_fails_the_others(self):
+        first, second, _ = self.open(ENDLESS)
+        reader = first()
+        reader.read_chunk()
+        reader.cancel()
+        self.wait_for_sessions("state = 'active'", 0)
+        with self.fails("57014"):
+            second().read_all()
+
+    def test_a_bad_count_runs_nothing(self):
+        client, options = self.plain_client((b"flaredb-endpoints", b"0"))
+        with self.fails("08P01"):
+            client.get_flight_info(command("CommandStatementQuery", (1, b"INSERT INTO t VALUES (1)")), options)
+        self.assertEqual(self.rows("TABLE t"), [])
+
+    def test_only_the_same_user_reads_a_ticket(self):
+        self.sql.execute("CREATE ROLE stranger LOGIN")
+        (owner, own), (stranger, foreign), (reader, same) = (self.plain_client(user=user) for user in ["postgres", "stranger", "postgres"])
+        ticket = owner.get_flight_info(command("CommandStatementQuery", (1, b"SELECT 1 AS n")), own).endpoints[0].ticket
+        with self.fails("08P01"):
+            stranger.do_get(ticket, foreign).read_all()
+        self.assertEqual(reader.do_get(ticket, same).read_all().to_pydict(), {"n": [1]})
+
+
 class Transactions(FlightCase):
+    def test_a_transaction_goes_on_after_a_reconnect(self):
+        client, options = self.plain_client()
+        for statement in [b"BEGIN", b"INSERT INTO t VALUES (1, 'a')", b"COMMIT"]:
+            self.assertEqual(self.rows("TABLE t"), [])
+            client.get_flight_info(command("CommandStatementQuery", (1, statement)), options)
+            client.close()
+            client = self.new_client()
+        self.assertEqual(self.rows("TABLE t"), [(1, "a")])
+        self.wait_for_sessions("true", 0)
+        with self.fails("28000"):
+            client.get_flight_info(command("CommandStatementQuery", (1, b"SELECT 1")), options)
+
     def test_statements_and_ingests_join_the_transaction(self):
         connection = self.flight(autocommit=False)
         cursor = self.enterContext(connection.cursor())
@@ -256,6 +315,7 @@ class Catalogs(FlightCase):
         self.assertEqual(rows("CommandGetExportedKeys", (3, b"t")), key)
         self.assertEqual(rows("CommandGetCrossReference", (3, b"t"), (6, b"c")), key)
         self.assertEqual(rows("CommandGetImportedKeys", (3, b"t")), [])
+        self.assertIn(("int4", 4), [row[:2] for row in rows("CommandGetXdbcTypeInfo")])
 
     def test_privileges_and_policies(self):
         self.sql.execute("CREATE ROLE reader LOGIN; CREATE ROLE nobody; INSERT INTO t VALUES (1), (2)")

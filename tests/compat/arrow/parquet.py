@@ -47,7 +47,7 @@ class Folders(Case):
         self.sql.execute("SET statement_timeout = 200")
         with self.fails("57014"):
             self.sql.execute(f"COPY (SELECT pg_sleep(30)::text) TO {self.url}")
-        self.assertEqual(list(self.folder.iterdir()), [])
+        self.assertFalse(self.folder.exists())
 
     def test_an_empty_result_keeps_its_schema(self):
         self.sql.execute(f"COPY u TO {self.url}")
@@ -166,6 +166,27 @@ class Loads(Case):
                 except (psycopg.DataError, psycopg.NotSupportedError):
                     pass
         self.assertEqual(self.value("SELECT count(*) FROM t"), 0)
+
+    def test_delta_encodings_dictionaries_and_fixed_lists(self):
+        self.sql.execute("CREATE TABLE t (id int, v text, l text[], d text, f int[])")
+        rows = [(n, f"{n:05}" * (n % 9) if n % 5 else None, ["a" * (n % 40), None], str(n % 3), [n, 1]) for n in range(3000)]
+        types = [pa.int32(), pa.string(), pa.list_(pa.string()), pa.dictionary(pa.int32(), pa.string()), pa.list_(pa.int32(), 2)]
+        table = pa.table([pa.array(column, of) for column, of in zip(zip(*rows), types)], names=["id", "v", "l", "d", "f"])
+        for encoding in ["DELTA_LENGTH_BYTE_ARRAY", "DELTA_BYTE_ARRAY"]:
+            for version, codec in [("1.0", "gzip"), ("2.0", "gzip"), ("2.0", "zstd"), ("2.0", "lz4")]:
+                self.sql.execute("TRUNCATE t")
+                encodings = {"v": encoding, "l.list.element": encoding}
+                self.copy_in("t", parquet_bytes(table, use_dictionary=False, column_encoding=encodings, data_page_version=version, compression=codec))
+                self.assertTrue(self.rows("TABLE t ORDER BY id") == rows, (encoding, version))
+
+    def test_many_zstd_columns_load_and_brotli_is_refused(self):
+        names = [f"c{n}" for n in range(900)]
+        self.sql.execute(f"CREATE TABLE t ({', '.join(f'{name} int' for name in names)})")
+        table = pa.table({name: [1, 2] for name in names})
+        self.copy_in("t", parquet_bytes(table, compression="zstd"))
+        with self.fails("0A000"):
+            self.copy_in("t", parquet_bytes(table, compression="brotli"))
+        self.assertEqual(self.value("SELECT sum(c899) FROM t"), 3)
 
     def test_a_page_header_that_claims_too_much(self):
         self.sql.execute("CREATE TABLE t (x int)")

@@ -3,9 +3,11 @@
 //! That crate verifies the checksums of pages, but writes none. So FlareDB's files have a CRC-32 of the whole file in
 //! their footer's key-value metadata. It is computed with its own digits set to zero. Other programs ignore it.
 
+mod delta;
 mod pages;
 mod reader;
 mod received;
+mod thrift;
 mod writer;
 
 pub use self::{reader::FileReader, received::ReceivedFile, writer::FileWriter};

@@ -1,59 +1,267 @@
-//! Checks the sizes in page headers before the library sees them.
+//! Hands the library a file's pages, after checking them.
 //!
-//! The library allocates and fills as much memory as a header claims. No checksum covers a header, so a few changed
-//! bytes could make it take gigabytes.
+//! The library allocates as much memory as a page claims to need, and a failed allocation ends the process. So a header
+//! is checked before its page is decompressed, and the page is charged to a [`PageBudget`] before it is decoded.
+//!
+//! The library would inflate a gzip page to its end, whatever its header says, and keep two zstd contexts for each column.
+//! So those pages are decompressed here.
 
-use std::io::{self, Read};
-
-use bytes::Bytes;
-use parquet::{
-    errors::ParquetError,
-    file::reader::{ChunkReader, Length},
+use std::{
+    io::{self, Read},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
 };
 
-use super::received::FileCursor;
+use bytes::Bytes;
+use flate2::read::MultiGzDecoder;
+use parquet::{
+    arrow::arrow_reader::RowGroups,
+    basic::{Compression, Encoding, Type},
+    column::page::{Page, PageIterator, PageMetadata, PageReader},
+    errors::ParquetError,
+    file::{
+        metadata::{ParquetMetaData, RowGroupMetaData},
+        properties::ReaderProperties,
+        reader::{ChunkReader, Length},
+        serialized_reader::SerializedPageReader,
+    },
+    schema::types::{ColumnDescPtr, ColumnDescriptor},
+};
 
-/// The maximum size of a page after decompression, in bytes. DuckDB writes pages of up to 100 MiB.
-const MAX_PAGE_BYTES: u64 = 128 << 20;
-/// The maximum number of values in a dictionary. Writers stop at about a million.
-const MAX_DICTIONARY_VALUES: u64 = 8 << 20;
-/// The most bytes that the checked fields of a header take.
-const CHECKED_BYTES: u64 = 40;
+use super::{
+    delta::expansion_bytes,
+    received::FileCursor,
+    thrift::{MAX_PAGE_BYTES, check_page_header},
+};
+
+/// The maximum number of rows in a batch.
+pub(super) const BATCH_ROWS: i64 = 1024;
+/// The maximum memory for the pages of one batch and their decoded values, in bytes.
+const MAX_BATCH_BYTES: u64 = 1 << 30;
+
+/// Counts the memory that the pages of all columns need, in bytes.
+#[derive(Default)]
+pub(super) struct PageBudget {
+    charged: AtomicU64,
+    /// The charge for pages that have been read to their end. The current batch still holds their values.
+    expired: AtomicU64,
+}
+
+impl PageBudget {
+    /// Releases the pages that only earlier batches have needed.
+    pub fn begin_batch(&self) {
+        self.charged.fetch_sub(self.expired.swap(0, Relaxed), Relaxed);
+    }
+
+    fn charge(&self, bytes: u64) -> Result<u64, ParquetError> {
+        if self.charged.load(Relaxed).saturating_add(bytes) > MAX_BATCH_BYTES {
+            let message = format!("the pages of one batch need more than {MAX_BATCH_BYTES} bytes of memory");
+            return Err(ParquetError::General(message));
+        }
+        self.charged.fetch_add(bytes, Relaxed);
+        Ok(bytes)
+    }
+}
+
+/// A file as the library's reader of batches takes it.
+#[derive(Clone)]
+pub(super) struct CheckedFile {
+    pub file: FileCursor,
+    pub metadata: Arc<ParquetMetaData>,
+    pub budget: Arc<PageBudget>,
+}
+
+impl CheckedFile {
+    fn open_chunk(&self, group: usize, column: usize) -> Result<Box<dyn PageReader>, ParquetError> {
+        let group = self.metadata.row_group(group);
+        let (chunk, rows) = (group.column(column), usize::try_from(group.num_rows())?);
+        if chunk.dictionary_page_offset().unwrap_or(chunk.data_page_offset()) < 0 || chunk.compressed_size() < 0 {
+            return Err(ParquetError::General("a column has a negative position or size".to_owned()));
+        }
+        // The fallback to LZ4's frame format ignores the size that a header gives.
+        let properties = Arc::new(ReaderProperties::builder().set_backward_compatible_lz4(false).build());
+        let source = Arc::new(PageSource(self.file.clone()));
+        let own_codec =
+            Some(chunk.compression()).filter(|codec| matches!(codec, Compression::GZIP(_) | Compression::ZSTD(_)));
+        let codec = if own_codec.is_some() { Compression::UNCOMPRESSED } else { chunk.compression() };
+        let chunk = chunk.clone().into_builder().set_compression(codec).build()?;
+        let pages = SerializedPageReader::new_with_properties(source, &chunk, rows, None, properties)?;
+        let (column, budget) = (chunk.column_descr_ptr(), Arc::clone(&self.budget));
+        Ok(Box::new(ChunkPages { pages, own_codec, column, budget, dictionary_bytes: 0, page_bytes: 0 }))
+    }
+}
+
+impl RowGroups for CheckedFile {
+    fn num_rows(&self) -> usize {
+        self.metadata.file_metadata().num_rows() as usize
+    }
+
+    fn column_chunks(&self, column: usize) -> Result<Box<dyn PageIterator>, ParquetError> {
+        Ok(Box::new(ColumnChunks { file: self.clone(), column, groups: 0..self.metadata.num_row_groups() }))
+    }
+
+    fn row_groups(&self) -> Box<dyn Iterator<Item = &RowGroupMetaData> + '_> {
+        Box::new(self.metadata.row_groups().iter())
+    }
+
+    fn metadata(&self) -> &ParquetMetaData {
+        &self.metadata
+    }
+}
+
+/// The chunks of one column, one for each row group.
+struct ColumnChunks {
+    file: CheckedFile,
+    column: usize,
+    groups: std::ops::Range<usize>,
+}
+
+impl Iterator for ColumnChunks {
+    type Item = Result<Box<dyn PageReader>, ParquetError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let group = self.groups.next()?;
+        Some(self.file.open_chunk(group, self.column))
+    }
+}
+
+impl PageIterator for ColumnChunks {}
+
+/// The pages of one chunk, and the charges for its dictionary and its current page.
+struct ChunkPages {
+    pages: SerializedPageReader<PageSource>,
+    /// The codec of the pages, if the library leaves them compressed.
+    own_codec: Option<Compression>,
+    column: ColumnDescPtr,
+    budget: Arc<PageBudget>,
+    dictionary_bytes: u64,
+    page_bytes: u64,
+}
+
+impl PageReader for ChunkPages {
+    fn get_next_page(&mut self) -> Result<Option<Page>, ParquetError> {
+        let Some(mut page) = self.pages.get_next_page()? else { return Ok(None) };
+        if let Some(codec) = self.own_codec {
+            decompress(&mut page, codec, MAX_PAGE_BYTES)?;
+        }
+        let bytes = memory_bytes(&page, &self.column);
+        let bytes = bytes.ok_or_else(|| ParquetError::General("a page is malformed".to_owned()))?;
+        let is_dictionary = matches!(page, Page::DictionaryPage { .. });
+        let charge = if is_dictionary { &mut self.dictionary_bytes } else { &mut self.page_bytes };
+        self.budget.expired.fetch_add(std::mem::replace(charge, self.budget.charge(bytes)?), Relaxed);
+        Ok(Some(page))
+    }
+
+    fn peek_next_page(&mut self) -> Result<Option<PageMetadata>, ParquetError> {
+        self.pages.peek_next_page()
+    }
+
+    fn skip_next_page(&mut self) -> Result<(), ParquetError> {
+        self.pages.skip_next_page()
+    }
+
+    fn at_record_boundary(&mut self) -> Result<bool, ParquetError> {
+        self.pages.at_record_boundary()
+    }
+}
+
+impl Iterator for ChunkPages {
+    type Item = Result<Page, ParquetError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.get_next_page().transpose()
+    }
+}
+
+impl Drop for ChunkPages {
+    fn drop(&mut self) {
+        self.budget.expired.fetch_add(self.dictionary_bytes + self.page_bytes, Relaxed);
+    }
+}
+
+/// Decompresses a page of a gzip or zstd chunk. Fails if it is malformed, or would have more than `max_bytes`.
+fn decompress(page: &mut Page, codec: Compression, max_bytes: u64) -> io::Result<()> {
+    let (buf, level_bytes) = match page {
+        Page::DataPageV2 { is_compressed: false, .. } => return Ok(()),
+        Page::DataPageV2 { buf, rep_levels_byte_len, def_levels_byte_len, .. } => {
+            (buf, *rep_levels_byte_len as usize + *def_levels_byte_len as usize)
+        }
+        Page::DataPage { buf, .. } | Page::DictionaryPage { buf, .. } => (buf, 0),
+    };
+    let (levels, values) = buf.split_at_checked(level_bytes).ok_or_else(|| io::Error::other("a page is malformed"))?;
+    let mut content = levels.to_vec();
+    let decoder: Box<dyn Read> = match codec {
+        // Some writers store nothing for a page of NULLs.
+        _ if values.is_empty() => Box::new(values),
+        Compression::GZIP(_) => Box::new(MultiGzDecoder::new(values)),
+        _ => Box::new(zstd::Decoder::with_buffer(values)?),
+    };
+    if decoder.take(max_bytes + 1).read_to_end(&mut content)? as u64 > max_bytes {
+        return Err(io::Error::other(format!("a page has more than {max_bytes} bytes")));
+    }
+    *buf = content.into();
+    Ok(())
+}
+
+/// Estimates the memory for a page and for those of its values that one batch can hold. Returns `None` if the page is
+/// malformed.
+fn memory_bytes(page: &Page, column: &ColumnDescriptor) -> Option<u64> {
+    let (count, values) = (u64::from(page.num_values()), values_of(page, column)?);
+    // Each value also has two levels of two bytes.
+    let value_bytes: u64 = match column.physical_type() {
+        Type::BOOLEAN | Type::INT32 | Type::FLOAT => 8,
+        Type::INT64 | Type::DOUBLE => 12,
+        Type::INT96 | Type::BYTE_ARRAY => 20,
+        Type::FIXED_LEN_BYTE_ARRAY => 20 + u64::try_from(column.type_length()).ok().filter(|length| *length > 0)?,
+    };
+    let is_held_whole = column.max_rep_level() > 0 || matches!(page, Page::DictionaryPage { .. });
+    let held_values = if is_held_whole { count } else { count.min(BATCH_ROWS.unsigned_abs()) };
+    let bytes = page.buffer().len() as u64 + held_values * value_bytes;
+    if !matches!(page.encoding(), Encoding::DELTA_LENGTH_BYTE_ARRAY | Encoding::DELTA_BYTE_ARRAY) {
+        return Some(bytes);
+    }
+    // All lengths of prefixes and suffixes are decoded at once. A page that is too large already is not measured.
+    let bytes = bytes + count * 8;
+    if bytes > MAX_BATCH_BYTES { Some(bytes) } else { Some(bytes + expansion_bytes(page.encoding(), values, count)?) }
+}
+
+/// Returns the part of a page after its repetition and definition levels; `None` if they do not fit the page.
+fn values_of<'a>(page: &'a Page, column: &ColumnDescriptor) -> Option<&'a [u8]> {
+    let mut rest: &'a [u8] = page.buffer();
+    match page {
+        Page::DictionaryPage { .. } => {}
+        Page::DataPageV2 { rep_levels_byte_len, def_levels_byte_len, .. } => {
+            rest = rest.get(*rep_levels_byte_len as usize + *def_levels_byte_len as usize..)?;
+        }
+        Page::DataPage { num_values, rep_level_encoding, def_level_encoding, .. } => {
+            let levels = [(column.max_rep_level(), *rep_level_encoding), (column.max_def_level(), *def_level_encoding)];
+            for (max_level, encoding) in levels.into_iter().filter(|level| level.0 > 0) {
+                let length = match encoding {
+                    Encoding::RLE => 4 + u32::from_le_bytes(*rest.first_chunk::<4>()?) as usize,
+                    _ => (*num_values as usize * (max_level.ilog2() as usize + 1)).div_ceil(8),
+                };
+                rest = rest.get(length..)?;
+            }
+        }
+    }
+    Some(rest)
+}
 
 /// A file for the library's reader of pages, which streams only their headers.
-pub(super) struct PageSource(pub FileCursor);
+struct PageSource(FileCursor);
 
 /// Reads a page header. It is checked at the first read, because the library also opens readers that it does not use.
-pub(super) struct HeaderReader {
+struct HeaderReader {
     cursor: FileCursor,
     is_checked: bool,
-}
-
-/// Takes the next field of a Thrift struct, if it is a 32-bit integer and its id follows the previous one.
-fn next_integer(bytes: &mut &[u8]) -> Option<u64> {
-    let digits = bytes.strip_prefix(&[0x15])?;
-    let (number, rest) = digits.split_at(digits.iter().take(5).position(|byte| *byte < 0x80)? + 1);
-    *bytes = rest;
-    Some(number.iter().rev().fold(0, |zigzag, byte| zigzag << 7 | u64::from(byte & 0x7f)) >> 1)
-}
-
-/// Returns whether a header begins with its type, sizes and optional checksum, and claims no more than the limits.
-fn is_plausible(mut header: &[u8]) -> bool {
-    const DICTIONARY_PAGE: u64 = 2;
-    let [Some(kind), Some(bytes), Some(_), _] = [(); 4].map(|()| next_integer(&mut header)) else { return false };
-    // The struct for the page's type follows, and begins with the number of values.
-    let values = header.get(1..).and_then(|mut inner| next_integer(&mut inner));
-    bytes <= MAX_PAGE_BYTES && (kind != DICTIONARY_PAGE || values.is_some_and(|count| count <= MAX_DICTIONARY_VALUES))
 }
 
 impl Read for HeaderReader {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         if !std::mem::replace(&mut self.is_checked, true) {
-            let mut header = Vec::new();
-            self.cursor.clone().take(CHECKED_BYTES).read_to_end(&mut header)?;
-            if !is_plausible(&header) {
-                return Err(io::Error::other(format!("a page is malformed, or has more than {MAX_PAGE_BYTES} bytes")));
-            }
+            check_page_header(self.cursor.clone())?;
         }
         self.cursor.read(out)
     }
@@ -82,10 +290,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_header_may_not_claim_gigabytes() {
-        let header = |bytes: &[u8], values: &[u8]| [&[0x15, 4, 0x15], bytes, &[0x15, 20, 0x4c, 0x15], values].concat();
-        let (few, many) = (&[0x80, 0x01][..], &[0x80, 0x80, 0x80, 0x80, 0x04][..]);
-        assert!(is_plausible(&header(few, few)));
-        assert!(!is_plausible(&header(many, few)) && !is_plausible(&header(few, many)) && !is_plausible(&[]));
+    fn a_gzip_page_is_inflated_up_to_a_limit() {
+        let mut packed = Vec::new();
+        flate2::read::GzEncoder::new(&[7_u8; 40][..], flate2::Compression::fast()).read_to_end(&mut packed).unwrap();
+        let mut page =
+            Page::DictionaryPage { buf: packed.into(), num_values: 10, encoding: Encoding::PLAIN, is_sorted: false };
+        let gzip = Compression::GZIP(parquet::basic::GzipLevel::default());
+        assert!(decompress(&mut page, gzip, 39).is_err() && decompress(&mut page, gzip, 40).is_ok());
+        assert_eq!(page.buffer()[..], [7; 40]);
+    }
+
+    #[test]
+    fn a_page_counts_until_the_batch_after_its_end() {
+        let budget = PageBudget::default();
+        budget.expired.fetch_add(budget.charge(MAX_BATCH_BYTES).unwrap(), Relaxed);
+        assert!(budget.charge(1).is_err());
+        budget.begin_batch();
+        assert!(budget.charge(1).is_ok());
     }
 }

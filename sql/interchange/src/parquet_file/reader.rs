@@ -1,7 +1,7 @@
 //! Reads a Parquet file that may be damaged.
 //!
-//! The library panics on some malformed input, and recurses as deep as a schema is nested. So its panics become errors,
-//! and a schema is measured before it is parsed.
+//! The footer and the pages are checked before the library gets them. It still panics on some malformed values, and
+//! those panics become errors.
 
 use std::{
     fmt::Display,
@@ -18,22 +18,21 @@ use catalog::error::{SqlError, SqlResult, SqlState};
 use parquet::{
     arrow::{
         ProjectionMask,
-        arrow_reader::{
-            ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder,
-        },
+        arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader},
+        parquet_to_arrow_field_levels,
     },
-    basic::{ConvertedType, Type},
+    basic::{Compression, ConvertedType, Type},
     file::{
-        metadata::{FileMetaData, ParquetMetaDataReader},
+        metadata::FileMetaData,
         reader::{ChunkReader, Length},
     },
-    schema::types::SchemaDescriptor,
 };
 
 use super::{
     CHECKSUM_KEY, CREATOR, checksum_text, last_occurrence,
-    pages::PageSource,
+    pages::{BATCH_ROWS, CheckedFile, PageBudget},
     received::{FileCursor, ReceivedFile},
+    thrift::check_footer,
 };
 
 /// The maximum size of a footer, in bytes.
@@ -44,12 +43,11 @@ const MAX_SCHEMA_ELEMENTS: usize = 5000;
 const MAX_DEPTH: usize = 32;
 /// The approximate size of a batch, in bytes.
 const BATCH_BYTES: i64 = 4 << 20;
-/// The maximum number of rows in a batch.
-const BATCH_ROWS: i64 = 1024;
 
 /// The batches of one file. Each item fails with 22P04 if the file is damaged.
 pub struct FileReader {
     batches: ParquetRecordBatchReader,
+    budget: Arc<PageBudget>,
     /// For each requested column, its position in the library's batches.
     order: Vec<usize>,
     /// The number of rows that the footer promises, and that have not been returned yet.
@@ -84,10 +82,13 @@ impl FileReader {
                 return Err(wrong_row_count());
             }
             let mask = ProjectionMask::roots(metadata.parquet_schema(), roots.iter().copied());
-            let builder = ParquetRecordBatchReaderBuilder::new_with_metadata(PageSource(file), metadata);
-            let batches = builder.with_projection(mask).with_batch_size(batch_rows as usize).build().map_err(damage)?;
+            let levels =
+                parquet_to_arrow_field_levels(metadata.parquet_schema(), mask, Some(metadata.schema().fields()));
+            let file = CheckedFile { file, metadata: Arc::clone(metadata.metadata()), budget: Arc::default() };
+            let (levels, batch_rows) = (levels.map_err(damage)?, batch_rows as usize);
+            let batches = ParquetRecordBatchReader::try_new_with_row_groups(&levels, &file, batch_rows, None);
             let order = roots.iter().map(|root| roots.iter().filter(|other| *other < root).count()).collect();
-            Ok(FileReader { batches, order, rows_left })
+            Ok(FileReader { batches: batches.map_err(damage)?, budget: file.budget, order, rows_left })
         })
     }
 }
@@ -100,6 +101,7 @@ impl Iterator for FileReader {
     type Item = SqlResult<RecordBatch>;
 
     fn next(&mut self) -> Option<Self::Item> {
+        self.budget.begin_batch();
         let read = || {
             let batch = self.batches.next().transpose().map_err(damage)?;
             self.rows_left -= batch.as_ref().map_or(0, |batch| batch.num_rows() as i64);
@@ -125,32 +127,37 @@ fn read_metadata(file: &FileCursor) -> SqlResult<ArrowReaderMetadata> {
         return Err(SqlError::unsupported(format!("a Parquet footer of more than {MAX_FOOTER_BYTES} bytes")));
     }
     let tail = file.get_bytes(start, length as usize + 8).map_err(damage)?;
-    let options = ArrowReaderOptions::new().with_parquet_schema(read_schema(&tail)?);
-    let metadata = ArrowReaderMetadata::load(file, options).map_err(damage)?;
+    check_schema(&check_footer(&tail[..length as usize]).map_err(damage)?)?;
+    let metadata = ArrowReaderMetadata::load(file, ArrowReaderOptions::new()).map_err(damage)?;
     verify_checksum(metadata.metadata().file_metadata(), file, tail.into())?;
+    let mut chunks = metadata.metadata().row_groups().iter().flat_map(|group| group.columns());
+    if chunks.any(|chunk| matches!(chunk.compression(), Compression::BROTLI(_) | Compression::LZO)) {
+        return Err(SqlError::unsupported("a Parquet file that is compressed with Brotli or LZO"));
+    }
     Ok(metadata)
 }
 
-fn read_schema(footer: &[u8]) -> SqlResult<Arc<SchemaDescriptor>> {
-    // In Thrift's compact protocol, a footer begins with the format's version and then the list of schema elements.
-    let elements = match *footer {
-        [0x15, 0..0x80, 0x19, header @ ..0xf0, ..] => usize::from(header >> 4),
-        [0x15, 0..0x80, 0x19, _, count @ ..0x80, ..] => usize::from(count),
-        [0x15, 0..0x80, 0x19, _, low, high, ..] => usize::from(low & 0x7f) | usize::from(high) << 7,
-        _ => return Err(damage("Its footer does not begin with a schema.")),
-    };
-    if elements > MAX_SCHEMA_ELEMENTS {
+/// Checks the size and depth of a schema, whose elements have these numbers of children in depth-first order. The
+/// library recurses as deep as a schema is nested.
+fn check_schema(child_counts: &[u64]) -> SqlResult<()> {
+    if child_counts.len() > MAX_SCHEMA_ELEMENTS {
         return Err(SqlError::unsupported(format!("a Parquet schema of more than {MAX_SCHEMA_ELEMENTS} elements")));
     }
-    let schema = ParquetMetaDataReader::decode_schema(footer).map_err(damage)?;
-    let mut level = Vec::from_iter(schema.root_schema().get_fields());
-    for _ in 0..MAX_DEPTH {
-        level = level.into_iter().filter(|node| node.is_group()).flat_map(|group| group.get_fields()).collect();
+    // For each group around the next element, the number of its children that have not begun.
+    let mut groups: Vec<u64> = Vec::new();
+    for count in child_counts {
+        if groups.len() > MAX_DEPTH {
+            return Err(SqlError::unsupported(format!("a Parquet column of more than {MAX_DEPTH} levels")));
+        }
+        if let Some(left) = groups.last_mut() {
+            *left -= 1;
+        }
+        groups.push(*count);
+        while groups.last() == Some(&0) {
+            groups.pop();
+        }
     }
-    if !level.is_empty() {
-        return Err(SqlError::unsupported(format!("a Parquet column of more than {MAX_DEPTH} levels")));
-    }
-    Ok(schema)
+    if groups.is_empty() { Ok(()) } else { Err(damage("Its schema lacks columns.")) }
 }
 
 /// Compares the checksum in the metadata, if any, with that of the file, whose footer and last bytes are `tail`.
@@ -201,6 +208,29 @@ fn match_columns(schema: &Schema, names: &[&str], may_skip_columns: bool) -> Sql
     }
 }
 
+/// Returns a field whose type takes no more memory than its pages are charged for.
+fn compact_field(field: &FieldRef) -> FieldRef {
+    FieldRef::new(Field::clone(field).with_data_type(compact_type(field.data_type())))
+}
+
+fn compact_type(data_type: &DataType) -> DataType {
+    match data_type {
+        // A view does not copy a long value that a dictionary repeats.
+        DataType::Utf8 | DataType::LargeUtf8 => DataType::Utf8View,
+        DataType::Binary | DataType::LargeBinary => DataType::BinaryView,
+        DataType::Dictionary(_, values) => compact_type(values),
+        // A list of a fixed size takes that size even if it is NULL.
+        DataType::List(element)
+        | DataType::LargeList(element)
+        | DataType::ListView(element)
+        | DataType::LargeListView(element)
+        | DataType::FixedSizeList(element, _) => DataType::List(compact_field(element)),
+        DataType::Struct(fields) => DataType::Struct(fields.iter().map(compact_field).collect()),
+        DataType::Map(entries, is_sorted) => DataType::Map(compact_field(entries), *is_sorted),
+        other => other.clone(),
+    }
+}
+
 /// Chooses the Arrow types for the columns at `roots`, where the library's choice would change values or need much memory.
 fn choose_types(metadata: &ArrowReaderMetadata, roots: &[usize]) -> SqlResult<ArrowReaderMetadata> {
     let (schema, mut fields) = (metadata.parquet_schema(), metadata.schema().fields().to_vec());
@@ -222,10 +252,7 @@ fn choose_types(metadata: &ArrowReaderMetadata, roots: &[usize]) -> SqlResult<Ar
             _ if column.physical_type() == Type::INT96 => {
                 DataType::Timestamp(TimeUnit::Microsecond, Some("UTC".into()))
             }
-            // A view does not copy a long value that a dictionary repeats.
-            DataType::Utf8 | DataType::LargeUtf8 => DataType::Utf8View,
-            DataType::Binary | DataType::LargeBinary => DataType::BinaryView,
-            _ => continue,
+            other => compact_type(other),
         };
         fields[root] = FieldRef::new(Field::clone(&fields[root]).with_data_type(data_type));
     }
