@@ -2,7 +2,7 @@
 
     ./dev bench tpch [--scale 0.1] [--rounds 3] [--queries N ...] [--baseline BINARY] [--python PYTHON] [--load-only]
     ./dev bench tpch --cluster --scale 1 [--keep FOLDER] [--parts rest changes gateway]
-    ./dev bench tpch --cluster --scale 5 --memory 1GiB --rounds 1 --timeout 600
+    ./dev bench tpch --cluster --scale 5 --memory 1GiB --timeout 600
 
 DuckDB's extension `tpch` supplies the data and the queries; pip installs it into the cache folder unless --python has it.
 Prints median seconds. Fails when an answer differs from PostgreSQL's, or a query fails or exceeds --timeout.
@@ -115,15 +115,16 @@ def compare_loads(folder, tables, options):
     checks.end()
 
 
-def load(system, folder, tables):
+def load(system, folder, tables, has_index=True):
     session, began = pgbench.connect(system), time.monotonic()
     for name, key in KEYS.items():
         with session.transaction():
             session.execute(with_primary_key(tables[name], key))
             copy_file(session, folder, name)
-    session.execute(INDEX)
+    if has_index:
+        session.execute(INDEX)
     session.execute("VACUUM ANALYZE")
-    print(f"{system.name}: loaded, indexed and analysed in {time.monotonic() - began:.1f} s", flush=True)
+    print(f"{system.name}: loaded and analysed in {time.monotonic() - began:.1f} s", flush=True)
     return session
 
 
@@ -208,12 +209,16 @@ class ClusterRun:
             self.checks.say(f"       {name}: {figure}")
 
     def at_rest(self):
-        """Compares with DuckDB in alternating rounds, after one run that is not timed. Returns FlareDB's median seconds by query number."""
+        """Compares with DuckDB in alternating rounds. Returns FlareDB's median seconds by query number.
+
+        A first run builds the column blocks, and is not counted. With --memory few of them fit, so it is the only one.
+        """
         print("query    FlareDB     DuckDB  speed  first run")
         ours, theirs = {}, {}
         for number, query in self.queries:
             first = self.seconds(query)
-            rounds = [(math.nan if math.isnan(first) else self.seconds(query), self.peer.timed(query)[1]) for _ in range(self.options.rounds)]
+            again = lambda: first if math.isnan(first) or self.options.memory else self.seconds(query)
+            rounds = [(again(), self.peer.timed(query)[1]) for _ in range(self.options.rounds)]
             ours[number], theirs[number] = map(median, zip(*rounds))
             print(f"{number:>5} {ours[number]:10.3f} {theirs[number]:10.3f} {theirs[number] / ours[number]:6.2f} {first:10.3f}", flush=True)
         print(f"total {sum(ours.values()):10.3f} {sum(theirs.values()):10.3f}")
@@ -304,7 +309,8 @@ def compare_with_duckdb(folder, options):
     flags = ["--memory", f"{options.memory}MiB"] if options.memory else []
     with DurableFlareDB(folder / "flaredb", flags, pinned=False) as cluster:
         if not loaded:
-            load(cluster, folder, tables).close()
+            # The index must not mislead the planner, which matters only where speeds count.
+            load(cluster, folder, tables, has_index=not options.memory).close()
             for name in tables:
                 (folder / f"{name}.txt").unlink()
             record.write_text(json.dumps({"scale": options.scale, "queries": queries}))

@@ -33,6 +33,11 @@ class ProxiedCluster(FlareDB):
             asyncio.run_coroutine_threadsafe(self.serve(n), self.loop).result()
         return list(self.proxies)
 
+    def join(self):
+        self.proxies += free_ports(1)
+        asyncio.run_coroutine_threadsafe(self.serve(len(self.processes)), self.loop).result()
+        return super().join()
+
     def advertised(self, n):
         return ["--advertise", f"127.0.0.1:{self.proxies[n]}"]
 

@@ -1,4 +1,4 @@
-"""Distributed sums and joins over a bank workload, while nodes are killed and paused and regions split, merge and move.
+"""Distributed sums and joins over a bank workload, while nodes are killed and paused, links are cut, and regions split, merge and move.
 
     ./dev faults reports [--seconds 300] [--seed N] [--dir DIR]
 
@@ -21,6 +21,7 @@ import time
 import psycopg
 
 from tests.faults.churn import ACCOUNTS, EACH, TABLE, Bank, Changers, create_bank
+from tests.faults.network import ProxiedCluster
 from tests.harness import systems, tables
 from tests.harness.checks import Checks, in_background, wait_for
 from tests.harness.servers import READY_SECONDS, cpu_seconds
@@ -50,6 +51,8 @@ ENDLESS_SECONDS, STOP_SECONDS, SAMPLE_SECONDS = 4, 2, 2
 # The share of one core above the idle cluster's use, from which processes count as busy.
 BUSY_SHARE = 0.1
 FAULT_SECONDS, CALM_SECONDS = (1, 6), 6
+# Longer than the time after which a connection counts as broken, and than the timeout of a report.
+CUT_SECONDS = 25
 REPORT_SECONDS, SILENCE_SECONDS_MAX = 20, 60
 
 
@@ -149,7 +152,7 @@ class Reporter:
 
 def run_faults(cluster, options):
     """Returns the bank, the reporters and the changes of regions, and how often each fault has struck."""
-    chance, kinds, struck = random.Random(options.seed), itertools.cycle(["kill", "pause"]), collections.Counter()
+    chance, kinds, struck = random.Random(options.seed), itertools.cycle(["kill", "cut", "pause"]), collections.Counter()
 
     def fault():
         kind, node, seconds = next(kinds), chance.randrange(NODES), chance.uniform(*FAULT_SECONDS)
@@ -157,6 +160,10 @@ def run_faults(cluster, options):
             cluster.kill(node)
             time.sleep(seconds)
             cluster.restart(node)
+        elif kind == "cut":
+            cluster.cut((node, (node + 1) % NODES), ((node + 1) % NODES, node))
+            time.sleep(CUT_SECONDS)
+            cluster.heal()
         else:
             cluster.processes[node].send_signal(signal.SIGSTOP)
             time.sleep(seconds)
@@ -177,7 +184,7 @@ def check_faults(cluster, checks, options):
     began = time.monotonic()
     bank, reporters, events = run_faults(cluster, options)
     ended, wrong = time.monotonic(), [text for reporter in reporters for text in reporter.wrong]
-    checks.holds("every kind of fault has struck", all(events[kind] for kind in ["kill", "pause", "split", "merge", "move"]), str(dict(events)))
+    checks.holds("every kind of fault has struck", all(events[kind] for kind in ["kill", "cut", "pause", "split", "merge", "move"]), str(dict(events)))
     checks.holds("money moves, and its sum stays", bank.transfers and not bank.wrong, f"{bank.transfers} transfers {bank.wrong[:3] or ''}")
     checks.holds("no report is wrong", not wrong, "; ".join(wrong[:10]))
     for name in REPORTS:
@@ -208,7 +215,7 @@ def main():
     options, checks = parser.parse_args(), Checks()
     with tempfile.TemporaryDirectory(prefix="flaredb-reports-", dir=options.dir) as name:
         folder = pathlib.Path(name)
-        with systems.logs_on_failure(folder), systems.flaredb(folder / "flaredb", NODES - 1, ["--verify-every", "0"]) as cluster:
+        with systems.logs_on_failure(folder), ProxiedCluster(folder / "flaredb", ["--verify-every", "0"], pinned=False, count=NODES - 1) as cluster:
             # PD would gather the leaders of these small tables on one store.
             cluster.switch("disable", "colocate-leader", "colocate-replica")
             create_tables(cluster)

@@ -6,6 +6,7 @@ DuckDB comes from PyPI, and may belong to another Python than this program's. So
 import os
 import pathlib
 import pickle
+import select
 import subprocess
 import venv
 
@@ -78,6 +79,9 @@ def copy_file(session, folder, name):
     with open(folder / f"{name}.txt", "rb") as file, session.cursor().copy(f"COPY {name} FROM STDIN") as copy:
         while data := file.read(1 << 16):
             copy.write(data)
+            # libpq would buffer whatever the server has not taken yet, and spend its time moving that buffer.
+            while session.pgconn.flush():
+                select.select([], [session.pgconn.socket], [], 1)
 
 
 def with_primary_key(definition, key, constraints=""):

@@ -51,6 +51,16 @@ pub fn rows_read(scan: &TableScan) -> f64 {
     RegionTable::of(scan).map_or(0.0, |table| rows(table) * selectivity(table, &scan::key_filters(scan)))
 }
 
+/// Returns the average size of the rows that a scan returns, in bytes; 0 without statistics.
+pub fn row_bytes(scan: &TableScan) -> u64 {
+    let Some((table, statistics)) = RegionTable::of(scan).and_then(|table| Some((table, table.statistics()?))) else {
+        return 0;
+    };
+    let columns = table.descriptor().columns.iter();
+    let output = columns.filter(|column| scan.projected_schema.has_column_with_unqualified_name(&column.name));
+    output.filter_map(|column| statistics.summary.columns.get(&column.id)).map(|summary| u64::from(summary.width)).sum()
+}
+
 /// Returns the share of a table's rows that satisfy all `conditions`, in (0, 1].
 fn selectivity(table: &RegionTable, conditions: &[&Expr]) -> f64 {
     match table.statistics() {

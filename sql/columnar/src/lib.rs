@@ -20,6 +20,7 @@ mod estimate;
 mod explain;
 mod export;
 mod failure;
+mod grace_join;
 mod kernel;
 mod memory_pool;
 mod optimizer;

@@ -28,16 +28,21 @@ pub fn task_context(space: &SpillSpace) -> Result<TaskContext> {
     // Sort the buffered rows as one batch, because merging many batches would double the memory needed.
     options.execution.sort_in_place_threshold_bytes = space.limit();
     environment.memory_pool = Arc::new(SharedPool::new(space.clone()));
-    let disk = DiskManagerBuilder::default().with_temp_file_factory(Arc::new(SpillFiles(space.clone())));
+    let disk = DiskManagerBuilder::default().with_temp_file_factory(Arc::new(SpillFiles::new(space.clone())));
     environment.disk_manager = Arc::new(disk.build()?);
-    let ((scalar, higher, aggregate, window), config) = (Default::default(), SessionConfig::from(options));
-    Ok(TaskContext::new(None, String::new(), config, scalar, higher, aggregate, window, Arc::new(environment)))
+    Ok(context_of(SessionConfig::from(options), Arc::new(environment)))
+}
+
+/// Returns a task context with these settings and resources, and no functions.
+pub fn context_of(config: SessionConfig, environment: Arc<RuntimeEnv>) -> TaskContext {
+    let (scalar, higher, aggregate, window) = Default::default();
+    TaskContext::new(None, String::new(), config, scalar, higher, aggregate, window, environment)
 }
 
 /// The DataFusion memory pool of one query execution. Its reservations also count against the node-wide `space`.
 #[derive(Debug)]
 pub struct SharedPool {
-    /// Divides the run's memory fairly among its operators.
+    /// Divides the run's memory fairly among its operators, once a third of it is in use.
     fair_pool: FairSpillPool,
     space: SpillSpace,
 }
@@ -80,7 +85,11 @@ impl MemoryPool for SharedPool {
     }
 
     fn try_grow(&self, reservation: &MemoryReservation, bytes: usize) -> Result<()> {
-        self.fair_pool.try_grow(reservation, bytes)?;
+        // Each partition of each operator has an equal share, which is small in a large plan. Most never use theirs.
+        match self.reserved() + bytes <= self.space.limit() / 4 {
+            true => self.fair_pool.grow(reservation, bytes),
+            false => self.fair_pool.try_grow(reservation, bytes)?,
+        }
         if self.space.try_grow(bytes) {
             return Ok(());
         }

@@ -6,6 +6,7 @@
 //!
 //! If a distributed plan fails before that, it runs again on the gateway alone, at the same snapshot. That outlasts the
 //! failure of a worker, and raises an error of the query itself with its SQLSTATE, which does not cross the network.
+//! A plan that runs out of memory runs again with partitioned joins, which spill unless they must keep an order.
 
 use std::{collections::VecDeque, panic::AssertUnwindSafe, sync::Arc};
 
@@ -60,6 +61,7 @@ impl PlanRun {
     }
 
     async fn plan_and_fill_spool(&mut self) -> Result<()> {
+        self.steps.clear();
         let mut early_steps = EarlySteps::new(&self.runner, !self.has_started);
         let rest = early_steps.reduce(self.logical.plan.clone()).await?;
         let last_step = self.runner.plan(&rest, Purpose::Result).await?;
@@ -103,17 +105,28 @@ impl ColumnarRun for PlanRun {
         Box::pin(async {
             self.has_started = true;
             let mut outcome = self.attempt().await;
-            if let Err(error) = &outcome
-                && error.sqlstate != SqlState::OUT_OF_MEMORY
-                && self.runner.stop_distributing()
-            {
-                tracing::info!(%error, "a distributed query runs again on its gateway");
+            while let Err(error) = &outcome {
+                match error.sqlstate == SqlState::OUT_OF_MEMORY {
+                    true if self.runner.stop_broadcasting() => {
+                        tracing::info!(%error, "a query runs again with joins that can spill");
+                    }
+                    false if self.runner.stop_distributing() => {
+                        tracing::info!(%error, "a distributed query runs again on its gateway");
+                    }
+                    _ => break,
+                }
                 self.spool = Spool::new(self.runner.space());
                 outcome = self.attempt().await;
             }
             match outcome {
                 Err(error) if is_of_engine(&error) => {
-                    tracing::debug!(%error, "the columnar engine gives a block up");
+                    // The row executor gives the right answer, so only the log shows a defect of this engine.
+                    match error.sqlstate == SqlState::INTERNAL_ERROR {
+                        true => {
+                            tracing::warn!(%error, "the columnar engine has failed, and leaves a block to the executor")
+                        }
+                        false => tracing::debug!(%error, "the columnar engine gives a block up"),
+                    }
                     self.failure = Some(error);
                     Ok(false)
                 }

@@ -1,12 +1,12 @@
 //! DataFusion's temporary files, as files of the node's [`SpillSpace`].
 //!
 //! DataFusion's own files have no checksums, and it decodes them without validation. These have checksums, and leave
-//! the store its reserve of disk space.
+//! the store its reserve of disk space. Small ones share a file on disk, so that thousands need few descriptors.
 
 use std::{
     io::{self, Write},
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, Weak},
     task::Poll,
 };
 
@@ -22,34 +22,55 @@ use table::spill::{Extent, SpillFile, SpillSpace};
 use crate::failure::external;
 
 /// The most bytes that are written, checked and read at a time. A merge holds this much of each of its files.
-const EXTENT_BYTES: usize = 128 << 10;
+pub const EXTENT_BYTES: usize = 128 << 10;
+/// A file on disk takes no further temporary files from this size on, in bytes. Its space is freed with the last of them.
+const SHARED_BYTES: u64 = 16 << 20;
 
 /// Creates the temporary files of one query execution.
-pub struct SpillFiles(pub SpillSpace);
+pub struct SpillFiles {
+    space: SpillSpace,
+    newest: Mutex<Weak<Mutex<SpillFile>>>,
+}
 
-impl TempFileFactory for SpillFiles {
-    fn create_temp_file(&self, _description: &str) -> Result<Arc<dyn execution::SpillFile>> {
-        let file = self.0.file().map_err(external)?;
-        Ok(Arc::new(SharedFile(Arc::new(Mutex::new((file, Vec::new()))))))
+impl SpillFiles {
+    /// Creates a factory of files in `space`.
+    pub fn new(space: SpillSpace) -> Self {
+        SpillFiles { space, newest: Mutex::default() }
     }
 }
 
-/// A file and its extents in order. It is shared because a repartition reads its file while it is still being written.
-#[derive(Clone)]
-struct SharedFile(Arc<Mutex<(SpillFile, Vec<Extent>)>>);
+impl TempFileFactory for SpillFiles {
+    fn create_temp_file(&self, _description: &str) -> Result<Arc<dyn execution::SpillFile>> {
+        let mut newest = self.newest.lock();
+        let file = match newest.upgrade().filter(|file| file.lock().bytes() < SHARED_BYTES) {
+            Some(file) => file,
+            None => Arc::new(Mutex::new(self.space.file().map_err(external)?)),
+        };
+        *newest = Arc::downgrade(&file);
+        Ok(Arc::new(TemporaryFile { file, extents: Arc::default() }))
+    }
+}
 
-impl execution::SpillFile for SharedFile {
+/// Some extents of a file on disk. Clones share them, because a repartition reads its file while it is being written.
+#[derive(Clone)]
+struct TemporaryFile {
+    file: Arc<Mutex<SpillFile>>,
+    /// The extents in order, each with its size in bytes.
+    extents: Arc<Mutex<Vec<(Extent, usize)>>>,
+}
+
+impl execution::SpillFile for TemporaryFile {
     fn size(&self) -> Option<u64> {
-        Some(self.0.lock().0.bytes())
+        Some(self.extents.lock().iter().map(|(_, bytes)| *bytes as u64).sum())
     }
 
     fn read_stream(&self) -> Result<Pin<Box<dyn Stream<Item = Result<Bytes>> + Send>>> {
-        let (shared, mut position) = (self.clone(), 0);
+        let (TemporaryFile { file, extents }, mut position) = (self.clone(), 0);
         Ok(Box::pin(futures::stream::poll_fn(move |_| {
-            let (file, extents) = &*shared.0.lock();
-            Poll::Ready(extents.get(position).map(|extent| {
+            let next = extents.lock().get(position).copied();
+            Poll::Ready(next.map(|(extent, _)| {
                 let mut content = Vec::new();
-                file.read(*extent, &mut content).map_err(external)?;
+                file.lock().read(extent, &mut content).map_err(external)?;
                 position += 1;
                 Ok(Bytes::from(content))
             }))
@@ -63,7 +84,7 @@ impl execution::SpillFile for SharedFile {
 
 /// Collects small writes into extents. Its I/O errors wrap a `SqlError`.
 struct ExtentWriter {
-    file: SharedFile,
+    file: TemporaryFile,
     buffer: Vec<u8>,
 }
 
@@ -79,8 +100,8 @@ impl Write for ExtentWriter {
 
     fn flush(&mut self) -> io::Result<()> {
         if !self.buffer.is_empty() {
-            let (file, extents) = &mut *self.file.0.lock();
-            extents.push(file.append(&self.buffer).map_err(io::Error::other)?);
+            let extent = self.file.file.lock().append(&self.buffer).map_err(io::Error::other)?;
+            self.file.extents.lock().push((extent, self.buffer.len()));
             self.buffer.clear();
         }
         Ok(())

@@ -6,7 +6,7 @@ use datafusion::{
     catalog::{TableFunction, TableFunctionArgs, TableProvider},
     common::{DFSchema, Result},
     config::{ConfigNonZeroUsize, ConfigOptions},
-    execution::{SessionState, SessionStateBuilder, SessionStateDefaults},
+    execution::{SessionState, SessionStateBuilder, SessionStateDefaults, runtime_env::RuntimeEnv},
     functions_aggregate::{count::count_udaf, sum::sum_udaf},
     logical_expr::Expr,
     optimizer::Optimizer,
@@ -87,6 +87,9 @@ pub fn options() -> ConfigOptions {
     let mut options = ConfigOptions::new();
     options.execution.target_partitions = TARGET_PARTITIONS;
     options.execution.batch_size = ConfigNonZeroUsize::try_new(BATCH_ROWS).expect("not zero");
+    // Each batch that a repartition spills gets a file of its own. Otherwise concurrent writers fill several files in
+    // turns, while the reader waits for the first to end, and DataFusion 55 can deadlock.
+    options.execution.max_spill_file_size_bytes = ConfigNonZeroUsize::try_new(1).expect("not zero");
     options.execution.time_zone = Some("+00:00".parse().expect("an offset"));
     // `OptimizedPlan::new` decides whether further passes are worthwhile.
     options.optimizer.max_passes = 1;
@@ -100,6 +103,18 @@ pub fn options() -> ConfigOptions {
     // metadata holds the PostgreSQL types, and may differ between the two plans.
     options.execution.skip_physical_aggregate_schema_check = true;
     options
+}
+
+/// Returns a builder of a session state that optimises nothing. DataFusion would otherwise create all its default rules,
+/// a catalog and a runtime environment.
+pub fn bare_state(config: SessionConfig, environment: Arc<RuntimeEnv>) -> SessionStateBuilder {
+    SessionStateBuilder::new()
+        .with_config(config.with_create_default_catalog_and_schema(false))
+        .with_runtime_env(environment)
+        .with_session_id(String::new())
+        .with_analyzer_rules(Vec::new())
+        .with_optimizer_rules(Vec::new())
+        .with_physical_optimizer_rules(Vec::new())
 }
 
 /// Returns a table provider for a call of `generate_series` in FROM with these arguments.

@@ -17,6 +17,8 @@ use datafusion::{
     physical_plan::{
         ExecutionPlanProperties,
         coalesce_partitions::CoalescePartitionsExec,
+        empty::EmptyExec,
+        joins::{HashJoinExec, PartitionMode},
         stream::{RecordBatchReceiverStream, RecordBatchStreamAdapter},
     },
 };
@@ -42,6 +44,8 @@ const READ_AHEAD_BATCHES: usize = 4;
 const LEAST_DISTRIBUTED_ROWS: f64 = 20_000.0;
 /// A step that reads at least this many rows also joins and aggregates on nodes that have none of them.
 const LEAST_SPREAD_ROWS: f64 = 1e6;
+/// A hash table that cannot spill is planned to have at most the node's working memory divided by this number.
+const BROADCAST_DIVISOR: usize = 8;
 
 /// The use of a step's rows.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -62,6 +66,10 @@ pub struct StepRunner {
     workers: Arc<Workers>,
     /// Whether a step has been planned for several nodes.
     has_distributed: AtomicBool,
+    /// Whether a step has been planned with a hash join that could be partitioned, but is not.
+    has_broadcast: AtomicBool,
+    /// A join is partitioned, so that it can spill, if its hash table is estimated to have this many bytes.
+    broadcast_bytes: usize,
     coordinator: std::sync::OnceLock<Coordinator>,
 }
 
@@ -80,8 +88,17 @@ impl StepRunner {
         threads: Handle,
         workers: Arc<Workers>,
     ) -> Result<Self> {
-        let (task, (has_distributed, coordinator)) = (Arc::new(task_context(&input.space)?), Default::default());
-        Ok(StepRunner { input, column_types, threads, task, workers, has_distributed, coordinator })
+        Ok(StepRunner {
+            task: Arc::new(task_context(&input.space)?),
+            broadcast_bytes: input.space.limit() / BROADCAST_DIVISOR,
+            input,
+            column_types,
+            threads,
+            workers,
+            has_distributed: AtomicBool::new(false),
+            has_broadcast: AtomicBool::new(false),
+            coordinator: std::sync::OnceLock::new(),
+        })
     }
 
     /// Returns the memory and the temporary files of the gateway.
@@ -99,6 +116,11 @@ impl StepRunner {
     pub fn stop_distributing(&mut self) -> bool {
         self.input.distribution = ColumnarMode::Off;
         std::mem::take(self.has_distributed.get_mut())
+    }
+
+    /// Makes the joins of all later steps partitioned, so that they can spill. Returns whether that changes a plan.
+    pub fn stop_broadcasting(&mut self) -> bool {
+        std::mem::take(&mut self.broadcast_bytes) > 0 && *self.has_broadcast.get_mut()
     }
 
     fn keeps_order(&self, plan: &LogicalPlan, purpose: Purpose) -> bool {
@@ -119,16 +141,20 @@ impl StepRunner {
             rows_read += if let LogicalPlan::TableScan(scan) = node { estimate::rows_read(scan) } else { 0.0 };
             Ok(TreeNodeRecursion::Continue)
         })?;
-        let is_large =
-            self.input.distribution != ColumnarMode::Off && rows_read >= self.threshold(LEAST_DISTRIBUTED_ROWS);
+        let least_rows = self.threshold(LEAST_DISTRIBUTED_ROWS);
+        let is_large = self.input.distribution != ColumnarMode::Off && rows_read >= least_rows;
         let nodes = if is_large { self.workers.nodes().await } else { Arc::default() };
-        let mut physical = if nodes.len() > 1 {
-            let marked =
-                join_mode::mark_partitioned(logical.clone(), nodes.len(), self.threshold(LEAST_DISTRIBUTED_ROWS))?;
-            optimizer::physical_plan(&marked, &self.state(distributed::partitions_per_task())).await?
-        } else {
-            optimizer::physical_plan(logical, &self.state(TARGET_PARTITIONS)).await?
+        let partitions = if nodes.len() > 1 { distributed::partitions_per_task() } else { TARGET_PARTITIONS };
+        let marked = match rows_read >= least_rows || self.broadcast_bytes == 0 {
+            true => join_mode::mark_partitioned(logical.clone(), nodes.len(), least_rows, self.broadcast_bytes)?,
+            false => logical.clone(),
         };
+        let mut physical = optimizer::physical_plan(&marked, &self.state(partitions)).await?;
+        let is_broadcast =
+            |join: &HashJoinExec| *join.partition_mode() == PartitionMode::CollectLeft && !join.null_aware;
+        if physical.exists(|node| Ok(node.downcast_ref().is_some_and(is_broadcast)))? {
+            self.has_broadcast.store(true, Ordering::Relaxed);
+        }
         if let Some(export) = self.input.export.clone().filter(|_| purpose == Purpose::Result) {
             physical = Arc::new(ParquetExport::new(physical, export, self.column_types.clone())?);
         }
@@ -137,7 +163,7 @@ impl StepRunner {
             let coordinator = self.coordinator.get_or_init(|| Coordinator::new(&self.workers, &self.input, &self.task));
             let options = distributed::Options {
                 keeps_order: self.keeps_order(logical, purpose),
-                least_rows: self.threshold(LEAST_DISTRIBUTED_ROWS),
+                least_rows,
                 uses_all_nodes: rows_read >= self.threshold(LEAST_SPREAD_ROWS),
             };
             coordinator.distribute(&mut step, &nodes, options).await?;
@@ -176,11 +202,14 @@ impl StepRunner {
         Ok(Box::pin(RecordBatchStreamAdapter::new(schema, batches)))
     }
 
-    /// Returns a step that has run to its end, with the metrics of all nodes if EXPLAIN will show them.
+    /// Returns a step that has run to its end. If EXPLAIN will show it, it gets the metrics of all nodes. Otherwise it
+    /// loses its operators, which hold the hash tables of broadcast joins.
     pub async fn finish(&self, step: Step) -> Step {
-        match self.coordinator.get().filter(|_| self.input.is_explained) {
-            Some(coordinator) => Step { physical: coordinator.with_metrics(step.physical).await, ..step },
-            None => step,
-        }
+        let physical = match self.coordinator.get() {
+            _ if !self.input.is_explained => Arc::new(EmptyExec::new(step.physical.schema())),
+            Some(coordinator) => coordinator.with_metrics(step.physical).await,
+            None => step.physical,
+        };
+        Step { physical, ..step }
     }
 }

@@ -19,7 +19,7 @@ const SETUP: [&str; 8] = [
 ];
 
 /// Each query, with a word that EXPLAIN must show.
-const QUERIES: [(&str, &str); 27] = [
+const QUERIES: [(&str, &str); 29] = [
     ("SELECT count(*), count(n), sum(n), min(word), max(day), bool_or(ok) FROM t", "Stage"),
     ("SELECT kind, sum(price * (1 - price)), avg(price), avg(kind) FROM t GROUP BY 1 ORDER BY 1", "NetworkShuffle"),
     ("SELECT word, ok, count(*) FROM t WHERE day > '2000-01-20' GROUP BY 1, 2 ORDER BY 1, 2", "NetworkShuffle"),
@@ -46,6 +46,8 @@ const QUERIES: [(&str, &str); 27] = [
     ("SELECT count(*) FROM t WHERE n IN (1, 2, 4, 5) AND n NOT IN (1, NULL)", "Stage"),
     ("SELECT count(*) FROM t WHERE id = ANY (ARRAY[1, 2, 4, kind + 9]) AND id = ANY (ARRAY[7, 8, 9, id])", "Stage"),
     ("SELECT count(*) FROM t WHERE price > (SELECT max(x) FROM p)", "InitPlan"),
+    ("SELECT count(*) FROM t WHERE (SELECT 1 FROM p WHERE x > 9 LIMIT 1) IS NULL", "InitPlan"),
+    ("SELECT count(*) FROM t WHERE (SELECT count(*) FROM p HAVING count(*) < 5) IS NULL", "InitPlan"),
     (
         "WITH s AS (SELECT word, sum(price) AS total FROM t GROUP BY 1) \
          SELECT word FROM s WHERE total = (SELECT max(total) FROM s) ORDER BY 1",
@@ -86,6 +88,11 @@ async fn distributed_plans_give_the_executors_answers() {
         assert_eq!(refusal(gateway, "SELECT id FROM t WHERE 1 / kind > 7").await, "22012");
         rows(gateway, "BEGIN; DELETE FROM t WHERE id = 2; INSERT INTO t (id) VALUES (0), (-1), (9000)").await;
         assert_eq!(rows(gateway, SUM).await, "4002|8010997");
+        // The row executor would hide a failure to read own writes or single keys.
+        for query in [SUM, "SELECT sum(n) FROM t WHERE id IN (1, 9000)"] {
+            let plan = rows(gateway, &format!("EXPLAIN ANALYZE {query}")).await;
+            assert!(plan.contains("RegionScan") && !plan.contains("Row Plan"), "{query}\n{plan}");
+        }
         rows(gateway, "ROLLBACK; SET ROLE reader").await;
         assert_eq!(rows(gateway, SUM).await, "800|1598800");
         rows(gateway, "RESET ROLE").await;
@@ -108,6 +115,28 @@ async fn workers_read_the_transactions_snapshot_and_serializable_notices() {
     rows(one, "INSERT INTO t (id) VALUES (9000); COMMIT").await;
     assert_eq!(rows(other, SUM).await, "4000|8002000");
     assert_eq!(refusal(other, "INSERT INTO t (id) VALUES (-5); COMMIT").await, "40001");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_worker_that_dies_in_mid_stream_leaves_no_partial_answer() {
+    const ROWS: usize = 6000;
+    let (mut cluster, gateways) = start().await;
+    // The rows of each region exceed what the exchanges buffer.
+    let table =
+        "CREATE TABLE wide (id int PRIMARY KEY, body text) SPLIT AT VALUES (1000), (2000), (3000), (4000), (5000)";
+    rows(&gateways[0], table).await;
+    rows(
+        &gateways[0],
+        &format!("INSERT INTO wide SELECT g, repeat(md5(g::text), 300) FROM generate_series(1, {ROWS}) g"),
+    )
+    .await;
+    rows(&gateways[0], "BEGIN ISOLATION LEVEL REPEATABLE READ; DECLARE c CURSOR FOR TABLE wide; FETCH 1 c").await;
+    rows(&gateways[1], "DELETE FROM wide WHERE id % 1000 = 999").await;
+    cluster.kill(2);
+    match gateways[0].execute("MOVE ALL c", &[]).await {
+        Ok(count) => assert_eq!(count as usize, ROWS - 1),
+        Err(error) => assert_eq!(error.code().map(|code| code.code()), Some("58000"), "{error:?}"),
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

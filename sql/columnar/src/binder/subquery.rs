@@ -13,7 +13,14 @@ use datafusion::{
 };
 use pg::tree::{Expr, ExprKind, SubLink, SubLinkKind};
 
-use super::{Binder, BoundQuery, compare, encoding::BoundExpr, from_datafusion, group::group_key, unsupported_error};
+use super::{
+    Binder, BoundQuery, compare,
+    encoding::BoundExpr,
+    from_datafusion,
+    function::{self, Kernel},
+    group::group_key,
+    unsupported_error,
+};
 
 fn subquery(plan: LogicalPlan) -> Subquery {
     let outer_ref_columns = plan.all_out_ref_exprs();
@@ -107,9 +114,14 @@ impl Binder<'_> {
                     return Err(unsupported_error("a subquery of several columns"));
                 };
                 let form = value.form;
+                let mut value = BoundExpr { expr: Df::ScalarSubquery(subquery(source.plan.clone())), form };
+                // DataFusion forgets that a subquery without rows is NULL, if its column is or becomes a constant or a
+                // count (`findings/datafusion_subquery_null.sh`). The result of a function may always be NULL.
+                if !is_correlated_scalar || !source.plan.schema().field(0).is_nullable() {
+                    value.expr = function::call("same", Kernel::Same, vec![value.clone()], form);
+                }
                 // DataFusion may rewrite the subquery as a join and group by the subquery's value. `group_key` protects
                 // that value from a DataFusion bug that drops sort and group keys.
-                let value = BoundExpr { expr: Df::ScalarSubquery(subquery(source.plan.clone())), form };
                 Ok(BoundExpr { expr: group_key(&value, &source.plan.into()), form })
             }
             _ => Err(unsupported_error("this subquery")),

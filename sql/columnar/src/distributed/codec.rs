@@ -26,6 +26,7 @@ use proto::{Timestamp, wire};
 use crate::{
     binder::wire as functions,
     export::ParquetExport,
+    grace_join::GraceJoin,
     scan::{
         exec::{KeyPart, RegionScan, ScanShape, decode_spec},
         join_filter::JoinFilter,
@@ -41,6 +42,8 @@ struct OperatorMessage {
     scan: Option<ScanMessage>,
     #[prost(message, optional, tag = "2")]
     export: Option<ExportMessage>,
+    #[prost(bool, tag = "3")]
+    is_grace_join: bool,
 }
 
 /// A [`RegionScan`], with the fields of its [`ScanShape`].
@@ -210,11 +213,12 @@ impl PhysicalExtensionCodec for PlanCodec {
             type_oids: export.column_types().iter().map(|column| column.pg_type.oid()).collect(),
             type_mods: export.column_types().iter().map(|column| column.type_mod).collect(),
         });
-        if scan.is_none() && export.is_none() && !node.is::<SubplanScan>() {
+        let is_grace_join = node.is::<GraceJoin>();
+        if scan.is_none() && export.is_none() && !is_grace_join && !node.is::<SubplanScan>() {
             return not_impl_err!("the operator {} on other nodes", node.name());
         }
         let scan = scan.filter(|scan| scan.points().is_none()).map(|scan| self.encode_scan(scan)).transpose()?;
-        bytes.extend(OperatorMessage { scan, export }.encode_to_vec());
+        bytes.extend(OperatorMessage { scan, export, is_grace_join }.encode_to_vec());
         Ok(())
     }
 
@@ -232,6 +236,7 @@ impl PhysicalExtensionCodec for PlanCodec {
                 let types = type_oids.into_iter().zip(type_mods).map(column).collect::<Option<_>>();
                 Ok(Arc::new(ParquetExport::new(Arc::clone(input), spec, types.ok_or_else(malformed_error)?)?))
             }
+            (OperatorMessage { is_grace_join: true, .. }, [input]) => Ok(Arc::new(GraceJoin::new(Arc::clone(input)))),
             _ => Err(malformed_error()),
         }
     }

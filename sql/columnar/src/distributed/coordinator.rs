@@ -15,7 +15,7 @@ use datafusion::{
         tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion},
         utils::get_available_parallelism,
     },
-    execution::{SessionStateBuilder, TaskContext, context::QueryPlanner},
+    execution::{TaskContext, context::QueryPlanner},
     logical_expr::LogicalPlan,
     physical_expr::{PhysicalExpr, expressions::Column},
     physical_optimizer::{PhysicalOptimizerRule, sanity_checker::SanityCheckPlan},
@@ -52,7 +52,9 @@ use super::{
 };
 use crate::{
     failure::external,
+    memory_pool::context_of,
     scan::exec::{KeyPart, ROWS_READ, RegionScan, TABLE_LABEL},
+    state::{self, STATES},
     subplan::Step,
 };
 
@@ -180,7 +182,7 @@ impl Coordinator {
         config.set_distributed_route_tasks_handler(move |event: RouteTasksEvent| {
             Some(Ok(RouteTasksEventResponse::new(urls.iter().take(event.task_count).cloned().collect())))
         });
-        Ok(Arc::new(TaskContext::default().with_session_config(config).with_runtime(self.task.runtime_env())))
+        Ok(Arc::new(context_of(config, self.task.runtime_env())))
     }
 
     /// Returns a plan that has run, with the metrics of its tasks as far as they arrive.
@@ -270,7 +272,7 @@ fn for_workers(view: &ClusterView, plan: &Plan) -> Result<Plan> {
     let unordered = Arc::clone(plan).transform_up(without_order)?;
     if unordered.transformed {
         // An aggregate can do without the order. This fails if another operator needs it.
-        SanityCheckPlan::new().optimize(Arc::clone(&unordered.data), &crate::state::options())?;
+        SanityCheckPlan::new().optimize(Arc::clone(&unordered.data), &state::options())?;
     }
     PlanCodec(view.cluster.client.clone()).encode_plan(Arc::clone(&unordered.data))?;
     Ok(unordered.data)
@@ -365,7 +367,7 @@ async fn into_stages(mut plan: Plan, nodes: &Arc<[Node]>) -> Result<Plan> {
         Some(leaf.map(|leaf| ScaleUpLeafNodeEventResponse::new(Arc::new(leaf))))
     });
     let planner = Arc::new(FinishedPlan(with_single_streams(plan)?));
-    let builder = SessionStateBuilder::new().with_config(config.with_create_default_catalog_and_schema(false));
+    let builder = state::bare_state(config, Arc::clone(STATES.state.runtime_env()));
     let state = builder.with_query_planner(planner).with_distributed_planner().build();
     state.query_planner().create_physical_plan(&LogicalPlan::default(), &state).await
 }

@@ -10,7 +10,7 @@ use std::{
 use async_trait::async_trait;
 use datafusion::{
     common::{DataFusionError, Result, exec_datafusion_err, utils::get_available_parallelism},
-    execution::{SessionState, SessionStateBuilder, TaskContext},
+    execution::{SessionState, TaskContext},
     prelude::SessionConfig,
 };
 use datafusion_distributed::{
@@ -26,7 +26,7 @@ use super::{
     cluster::{Cluster, ClusterView, Node},
     codec::PlanCodec,
 };
-use crate::memory_pool::task_context;
+use crate::{memory_pool::task_context, state::bare_state};
 
 /// The header with the id that all tasks of a query share.
 pub const QUERY_HEADER: &str = "flaredb-query";
@@ -201,10 +201,9 @@ impl WorkerSessionBuilder for TaskSessions {
         let priority =
             query.headers.get(YIELDS_HEADER).map(|value| (http::HeaderName::from_static(YIELDS_HEADER), value.clone()));
         config.set_distributed_passthrough_headers(HeaderMap::from_iter(priority))?;
-        let builder = SessionStateBuilder::new().with_runtime_env(task.runtime_env());
+        let environment = task.runtime_env();
+        let builder = bare_state(config.with_extension(task), environment);
         // Window functions do not reach a codec, but are looked up by name.
-        let builder = builder.with_window_functions(datafusion::functions_window::all_default_window_functions());
-        let config = config.with_create_default_catalog_and_schema(false).with_extension(task);
-        Ok(builder.with_config(config).with_session_id(String::new()).build())
+        Ok(builder.with_window_functions(datafusion::functions_window::all_default_window_functions()).build())
     }
 }

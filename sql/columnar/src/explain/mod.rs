@@ -4,13 +4,14 @@ mod estimates;
 
 use std::{sync::Arc, time::Duration};
 
-use datafusion::physical_plan::{ExecutionPlan, displayable, metrics::MetricsSet};
+use datafusion::physical_plan::{ExecutionPlan, coop::CooperativeExec, displayable, metrics::MetricsSet};
 use datafusion_distributed::NetworkBoundaryExt;
 use planner::plan::ColumnarOperator;
 
 use self::estimates::Estimates;
 use crate::{
     distributed::scan_of,
+    grace_join::GraceJoin,
     scan::exec::ROWS_READ,
     subplan::{Step, SubplanScan},
 };
@@ -43,18 +44,21 @@ fn describe_operator(
     estimates: &Estimates,
     has_run: bool,
 ) -> ColumnarOperator {
+    let metrics = node.metrics().filter(|_| has_run).unwrap_or_default();
+    let spilled = metrics.spilled_bytes().filter(|bytes| *bytes > 0);
+    let spilled = spilled.map_or(String::new(), |bytes| format!("; spilled: {} kB", bytes.div_ceil(1024)));
     if let [input] = node.children()[..]
-        && node.is::<datafusion::physical_plan::coop::CooperativeExec>()
+        && (node.is::<CooperativeExec>() || node.is::<GraceJoin>())
     {
-        return describe_operator(input, step, estimates, has_run);
+        let operator = describe_operator(input, step, estimates, has_run);
+        return ColumnarOperator { detail: operator.detail + &spilled, ..operator };
     }
     let scan = scan_of(node);
     let text = displayable(scan.map_or(node.as_ref(), |scan| scan)).one_line().to_string();
     let (name, detail) = text.trim().split_once(": ").unwrap_or((text.trim(), ""));
-    let metrics = node.metrics().filter(|_| has_run).unwrap_or_default();
     let mut operator = ColumnarOperator {
         name: name.to_owned(),
-        detail: detail.to_owned(),
+        detail: detail.to_owned() + &spilled,
         estimated_rows: estimates.of(node).map(|rows| rows.round() as u64),
         rows: metrics.output_rows(),
         rows_read: sum(&metrics, ROWS_READ),

@@ -11,7 +11,7 @@ use std::sync::{Arc, LazyLock};
 
 use datafusion::{
     common::{
-        Result,
+        Result, not_impl_err,
         tree_node::{Transformed, TreeNode, TreeNodeRecursion},
     },
     execution::{SessionState, SessionStateBuilder},
@@ -28,6 +28,7 @@ pub use self::subqueries::check_subqueries;
 use crate::{
     binder::may_fail,
     estimate,
+    grace_join::GraceJoin,
     ordered::OrderedPlanner,
     state::{STATES, UNREACHABLE_ROWS},
     subplan::{Subplan, SubplanPlanner, SubplanSource},
@@ -35,6 +36,9 @@ use crate::{
 
 /// The maximum number of passes of the logical optimizer: DataFusion's default.
 const PASSES: usize = 3;
+/// The widest rows that are joined, in bytes. A join copies a row for each match, thousands at a time, and no memory pool
+/// counts those copies.
+const MOST_JOINED_ROW_BYTES: u64 = 2048;
 
 /// Returns a session state for [`physical_plan`], to which the caller must add the statement's `Reader`.
 pub fn physical_state() -> SessionState {
@@ -56,6 +60,7 @@ pub async fn physical_plan(plan: &LogicalPlan, state: &SessionState) -> Result<A
     // return millions of batches for each of them.
     let yield_after_join = |node: Arc<dyn ExecutionPlan>| {
         Ok(match node.is::<HashJoinExec>() || node.is::<NestedLoopJoinExec>() || node.is::<CrossJoinExec>() {
+            true if GraceJoin::supports(&node) => Transformed::yes(Arc::new(GraceJoin::new(node)) as _),
             true => Transformed::yes(Arc::new(CooperativeExec::new(node)) as _),
             false => Transformed::no(node),
         })
@@ -105,6 +110,13 @@ fn optimize(plan: LogicalPlan, shared: &mut Vec<[Arc<LogicalPlan>; 2]>) -> Resul
             break;
         }
     }
+    let is_wide = |node: &LogicalPlan| {
+        Ok(matches!(node, LogicalPlan::TableScan(scan) if estimate::row_bytes(scan) > MOST_JOINED_ROW_BYTES))
+    };
+    plan.apply_with_subqueries(|node| match matches!(node, LogicalPlan::Join(_)) && node.exists(is_wide)? {
+        true => not_impl_err!("a join of very wide rows, over columns,"),
+        false => Ok(TreeNodeRecursion::Continue),
+    })?;
     Ok(join_order::order(plan)?.data)
 }
 
@@ -116,7 +128,8 @@ pub struct OptimizedPlan {
 }
 
 impl OptimizedPlan {
-    /// Optimises a logical plan that the binder has built, and orders its joins.
+    /// Optimises a logical plan that the binder has built, and orders its joins. Fails with 0A000 if it joins very wide
+    /// rows.
     pub fn new(plan: LogicalPlan) -> Result<Self> {
         Ok(OptimizedPlan { plan: optimize(plan, &mut Vec::new())? })
     }

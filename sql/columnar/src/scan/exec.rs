@@ -36,7 +36,7 @@ use super::{
     bounds::{CompiledBounds, fmt_bounds},
     page::Page,
     predicate::Predicate,
-    store::page_of,
+    store::{chunk_of, page_of},
 };
 use crate::{failure::external, state::BATCH_ROWS};
 
@@ -299,7 +299,7 @@ impl PartitionReader {
             builder.push(key, StoredValue::Shared(value)).map_err(external)?;
         }
         let row_count = builder.len();
-        Ok((Arc::new(Page::from(builder.finish().map_err(external)?)), row_count, number))
+        Ok((chunk_of(Page::from(builder.finish().map_err(external)?)), row_count, number))
     }
 
     fn read_points(self: Arc<Self>, keys: &[Bytes]) -> impl Stream<Item = Result<NumberedPage>> + Send + use<> {

@@ -69,7 +69,8 @@ pub(super) fn page_of(chunk: &ScanChunk) -> Result<&Page, &'static str> {
     page.and_then(|page| page.downcast_ref()).ok_or("a scan's chunk is no page of columns")
 }
 
-fn chunk_of(page: Page) -> ScanChunk {
+/// Returns `page` as a chunk, from which [`page_of`] gets it back.
+pub(super) fn chunk_of(page: Page) -> ScanChunk {
     Arc::new(Box::new(page) as Box<dyn ColumnPage>)
 }
 

@@ -108,3 +108,33 @@ async fn the_columnar_engine_checks_its_files() {
     let mut session = open(SpillSpace::with_damage(4 * MEMORY_BYTES, DAMAGES[0])).await;
     assert_eq!(rows(&mut session, SORT).await.unwrap_err().sqlstate, SqlState::DATA_CORRUPTED);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_columnar_engine_spills_joins() {
+    const JOINS: [&str; 7] = [
+        "SELECT count(*), sum(a.id - b.id), max(a.t), min(b.t) FROM a JOIN a b USING (k)",
+        "SELECT count(*), count(a.t), count(b.t) FROM a FULL JOIN a b ON a.k = b.k + 9000 AND a.id < b.id",
+        "SELECT count(*), count(b.t), max(a.t) FROM a LEFT JOIN a b ON a.t = b.t AND a.k = b.k AND b.id > 5000",
+        "SELECT count(*), max(t) FROM a WHERE EXISTS (SELECT FROM a b WHERE a.k = b.k AND b.id > a.id)",
+        "SELECT count(*), max(t) FROM a WHERE NOT EXISTS (SELECT FROM a b WHERE a.k = b.k AND b.id > a.id)",
+        // No row has a partner.
+        "SELECT count(*), max(a.t), max(b.t) FROM a LEFT JOIN a b ON a.id = -b.id",
+        // The table has no statistics, so the first attempt runs out of memory.
+        "SELECT count(*), max(a.t), min(b.t) FROM fresh a JOIN fresh b USING (k)",
+    ];
+    let (local, spill) = (local(), SpillSpace::new(8 * MEMORY_BYTES, None));
+    let mut session = connect(&start(Gateway::new(GatewayConfig { spill, ..config(&local) })).await);
+    let table = "CREATE TABLE a AS SELECT g AS id, nullif(g % 20000, 7) AS k, lpad((g % 20000)::text, 150) AS t \
+                 FROM generate_series(1, 40000) g; ANALYZE a; CREATE TABLE fresh AS TABLE a";
+    rows(&mut session, table).await.unwrap();
+    for join in JOINS {
+        let wanted = rows(&mut session, &format!("SET flaredb.columnar = off; {join}")).await.unwrap();
+        assert_eq!(rows(&mut session, &format!("SET flaredb.columnar = force; {join}")).await.unwrap(), wanted);
+        let plan = rows(&mut session, &format!("EXPLAIN ANALYZE {join}")).await.unwrap().concat();
+        assert!(plan.iter().any(|line| line.contains("HashJoin") && line.contains("spilled")), "{plan:#?}");
+    }
+    let wide = "CREATE TABLE doc AS SELECT g AS k, repeat(md5(g::text), 100) AS body FROM generate_series(1, 9) g; ANALYZE doc; \
+                EXPLAIN ANALYZE SELECT count(*) FROM a JOIN doc USING (k) WHERE body > t";
+    let plan = rows(&mut session, wide).await.unwrap().concat().join("\n");
+    assert!(!plan.contains("HashJoinExec"), "a batch of such rows would exceed the memory: {plan}");
+}

@@ -1,0 +1,233 @@
+//! Lets DataFusion's partitioned hash joins spill, as a Grace hash join (Kitsuregawa et al., "Application of Hash to
+//! Data Base Machine and Its Architecture", 1983).
+//!
+//! If the left rows of a partition do not fit into memory, both inputs are divided into files by the hash of their key.
+//! Each pair of files is then joined in the same way. DataFusion's own operator joins what fits.
+
+use std::{fmt, sync::Arc};
+
+use arrow::{array::RecordBatch, compute::concat_batches, datatypes::SchemaRef};
+use datafusion::{
+    common::{Result, internal_err, resources_err, tree_node::TreeNodeRecursion},
+    execution::{
+        SendableRecordBatchStream, SpillFile, TaskContext,
+        memory_pool::{MemoryConsumer, MemoryLimit, MemoryReservation, UnboundedMemoryPool},
+        runtime_env::RuntimeEnv,
+    },
+    physical_expr::PhysicalExpr,
+    physical_plan::{
+        DisplayAs, DisplayFormatType, ExecutionPlan, ExecutionPlanProperties, PlanProperties, SpillManager,
+        coop::cooperative,
+        joins::{HashJoinExec, PartitionMode},
+        metrics::{ExecutionPlanMetricsSet, MetricsSet, SpillMetrics, Time},
+        repartition::BatchPartitioner,
+        stream::RecordBatchStreamAdapter,
+        streaming::{PartitionStream, StreamingTableExec},
+    },
+};
+use futures::{
+    StreamExt, TryStreamExt,
+    stream::{self, BoxStream, Fuse},
+};
+use parking_lot::Mutex;
+
+use crate::{memory_pool::context_of, spill_files::EXTENT_BYTES, state::BATCH_ROWS, step::batch_bytes};
+
+/// The memory of one row in DataFusion's hash table, in bytes.
+pub const HASH_ENTRY_BYTES: usize = 40;
+/// The number of files that rows are divided into, at each level. The hash is that of the repartition below the join,
+/// so these are primes, which seldom divide the number of partitions. Rows that still do not fit share few keys.
+const FANOUTS: [usize; 3] = [17, 19, 23];
+/// A partition may always use the query's memory divided by this number, so that it makes progress beside other operators.
+const GUARANTEE_DIVISOR: usize = 32;
+/// The upper limit of that guarantee, in bytes.
+const MOST_GUARANTEED_BYTES: usize = 4 << 20;
+
+type Batches = BoxStream<'static, Result<RecordBatch>>;
+
+/// Runs its input, a hash join, so that it spills. It also yields after so many batches, as `CooperativeExec` does.
+#[derive(Debug)]
+pub struct GraceJoin {
+    input: Arc<dyn ExecutionPlan>,
+    metrics: ExecutionPlanMetricsSet,
+}
+
+impl GraceJoin {
+    /// Creates the operator. It runs only if [`GraceJoin::supports`] holds for `input`.
+    pub fn new(input: Arc<dyn ExecutionPlan>) -> Self {
+        GraceJoin { input, metrics: ExecutionPlanMetricsSet::new() }
+    }
+
+    /// Returns whether `node` is a hash join whose result is the sum of the joins of any division of its keys.
+    pub fn supports(node: &Arc<dyn ExecutionPlan>) -> bool {
+        let is_divisible =
+            |join: &HashJoinExec| *join.partition_mode() == PartitionMode::Partitioned && !join.null_aware;
+        node.downcast_ref().is_some_and(is_divisible) && node.fetch().is_none() && node.output_ordering().is_none()
+    }
+}
+
+impl DisplayAs for GraceJoin {
+    fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
+impl ExecutionPlan for GraceJoin {
+    fn name(&self) -> &str {
+        "GraceJoin"
+    }
+
+    fn properties(&self) -> &Arc<PlanProperties> {
+        self.input.properties()
+    }
+
+    fn children(&self) -> Vec<&Arc<dyn ExecutionPlan>> {
+        vec![&self.input]
+    }
+
+    fn apply_expressions(
+        &self,
+        _: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
+    ) -> Result<TreeNodeRecursion> {
+        Ok(TreeNodeRecursion::Continue)
+    }
+
+    fn with_new_children(self: Arc<Self>, children: Vec<Arc<dyn ExecutionPlan>>) -> Result<Arc<dyn ExecutionPlan>> {
+        let [input] = &children[..] else { return internal_err!("GraceJoin has one input") };
+        Ok(Arc::new(GraceJoin::new(Arc::clone(input))))
+    }
+
+    fn metrics(&self) -> Option<MetricsSet> {
+        Some(self.metrics.clone_inner())
+    }
+
+    fn execute(&self, partition: usize, task: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
+        let Some(join) = self.input.downcast_ref::<HashJoinExec>() else {
+            return internal_err!("GraceJoin needs a hash join");
+        };
+        let left = join.left().execute(partition, Arc::clone(&task))?;
+        let right = join.right().execute(partition, Arc::clone(&task))?;
+        let (join, metrics) = (join.builder().build()?, SpillMetrics::new(&self.metrics, partition));
+        let batches = Arc::new(PartitionJoin { join, task, metrics }).run(left.boxed(), right.boxed(), 0);
+        Ok(Box::pin(cooperative(RecordBatchStreamAdapter::new(self.schema(), batches))))
+    }
+}
+
+/// Joins one partition of a [`GraceJoin`].
+struct PartitionJoin {
+    join: HashJoinExec,
+    task: Arc<TaskContext>,
+    metrics: SpillMetrics,
+}
+
+impl PartitionJoin {
+    /// Joins rows that have been divided `level` times.
+    fn run(self: Arc<Self>, mut left: Batches, right: Batches, level: usize) -> Batches {
+        let start = async move {
+            let (memory, mut batches) =
+                (MemoryConsumer::new("GraceJoin").register(self.task.memory_pool()), Vec::new());
+            while let Some(batch) = left.try_next().await? {
+                let fits = self.reserve(&memory, batch_bytes(&batch)? + batch.num_rows() * HASH_ENTRY_BYTES);
+                batches.push(Ok(batch));
+                if !fits {
+                    let left = stream::iter(batches).chain(left.inspect(move |_| _ = memory.free()));
+                    return self.run_divided(left.boxed(), right, level).await;
+                }
+            }
+            // The join runs without a limit, because `memory` stands for its hash table.
+            let memory_pool = Arc::new(UnboundedMemoryPool::default());
+            let runtime = Arc::new(RuntimeEnv { memory_pool, ..RuntimeEnv::clone(&self.task.runtime_env()) });
+            let task = Arc::new(context_of(self.task.session_config().clone(), runtime));
+            let inputs = vec![
+                plan_of(stream::iter(batches).boxed(), self.join.left().schema())?,
+                plan_of(right, self.join.right().schema())?,
+            ];
+            let join = self.join.builder().with_new_children(inputs)?.build()?;
+            Ok(join.execute(0, task)?.inspect(move |_| _ = &memory).boxed())
+        };
+        stream::once(start).try_flatten().boxed()
+    }
+
+    /// Adds `bytes` to `memory` if they fit. Hash tables leave a third of the query's memory to the other operators.
+    fn reserve(&self, memory: &MemoryReservation, bytes: usize) -> bool {
+        let pool = self.task.memory_pool();
+        let limit = if let MemoryLimit::Finite(limit) = pool.memory_limit() { limit } else { usize::MAX };
+        if memory.size() + bytes <= MOST_GUARANTEED_BYTES.min(limit / GUARANTEE_DIVISOR) {
+            memory.grow(bytes);
+            return true;
+        }
+        pool.reserved() + bytes <= limit / 3 * 2 && memory.try_grow(bytes).is_ok()
+    }
+
+    async fn run_divided(self: Arc<Self>, left: Batches, right: Batches, level: usize) -> Result<Batches> {
+        let Some(&fanout) = FANOUTS.get(level) else {
+            return resources_err!("the rows of one join key do not fit into memory");
+        };
+        let (left_keys, right_keys) = self.join.on().iter().cloned().unzip();
+        let left = self.divide(left, self.join.left().schema(), left_keys, fanout).await?;
+        let right = self.divide(right, self.join.right().schema(), right_keys, fanout).await?;
+        let join_pair = move |(left, right)| Arc::clone(&self).run(left, right, level + 1);
+        Ok(stream::iter(left.into_iter().zip(right)).flat_map(join_pair).boxed())
+    }
+
+    /// Writes `input` to `fanout` files by the hash of `keys`, and returns a reader of each.
+    async fn divide(
+        &self,
+        mut input: Batches,
+        schema: SchemaRef,
+        keys: Vec<Arc<dyn PhysicalExpr>>,
+        fanout: usize,
+    ) -> Result<Vec<Batches>> {
+        let spill = SpillManager::new(self.task.runtime_env(), self.metrics.clone(), schema);
+        let mut files = (0..fanout).map(|_| spill.create_in_progress_file("a join")).collect::<Result<Vec<_>>>()?;
+        let write_buffers = MemoryConsumer::new("GraceJoin").register(self.task.memory_pool());
+        write_buffers.grow(fanout * EXTENT_BYTES);
+        let mut partitioner = BatchPartitioner::new_hash_partitioner(keys, fanout, Time::new())?;
+        while let Some(batch) = input.try_next().await? {
+            partitioner.partition(batch, |number, part| files[number].append_batch(&part).map(drop))?;
+            tokio::task::consume_budget().await;
+        }
+        files.iter_mut().map(|file| read(&spill, file.finish()?)).collect()
+    }
+}
+
+/// Reads a file, and joins its small batches into ones of the usual size.
+fn read(spill: &SpillManager, file: Option<Arc<dyn SpillFile>>) -> Result<Batches> {
+    let Some(file) = file else { return Ok(stream::empty().boxed()) };
+    let next_batch = async |mut input: Fuse<SendableRecordBatchStream>| {
+        let (mut parts, mut rows) = (Vec::new(), 0);
+        while rows < BATCH_ROWS / 2
+            && let Some(part) = input.try_next().await?
+        {
+            rows += part.num_rows();
+            parts.push(part);
+        }
+        Ok(parts.first().map(|part| concat_batches(part.schema_ref(), &parts)).transpose()?.map(|batch| (batch, input)))
+    };
+    Ok(stream::try_unfold(spill.read_spill_as_stream_unbuffered(file, None)?.fuse(), next_batch).boxed())
+}
+
+/// Returns a plan with one partition, which returns `batches`. It can run once.
+fn plan_of(batches: Batches, schema: SchemaRef) -> Result<Arc<dyn ExecutionPlan>> {
+    let source = Arc::new(StreamSource(Arc::clone(&schema), Mutex::new(batches)));
+    Ok(Arc::new(StreamingTableExec::try_new(schema, vec![source], None, [], false, None)?))
+}
+
+struct StreamSource(SchemaRef, Mutex<Batches>);
+
+impl fmt::Debug for StreamSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("StreamSource")
+    }
+}
+
+impl PartitionStream for StreamSource {
+    fn schema(&self) -> &SchemaRef {
+        &self.0
+    }
+
+    fn execute(&self, _task: Arc<TaskContext>) -> SendableRecordBatchStream {
+        let batches = std::mem::replace(&mut *self.1.lock(), stream::empty().boxed());
+        Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.0), batches))
+    }
+}
