@@ -222,7 +222,7 @@ def main():
             with connect(cluster, 0) as session:
                 for report in REPORTS:
                     checks.holds(f"{report}: its plan has stages", is_distributed(session, report))
-            for cause in ["cancel", "timeout"]:
+            for cause in ["cancel", "timeout"] * 2:
                 check_stop(cluster, checks, cause)
             # Replicas can move only if there is a fourth store.
             cluster.store(cluster.join())

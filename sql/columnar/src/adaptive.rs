@@ -33,10 +33,11 @@ use crate::{
     binder,
     estimate::Estimate,
     failure::external,
+    memory_pool::batch_bytes,
     optimizer::{join_filters, join_order},
     scan::join_filter::JoinFilter,
     state,
-    step::{Purpose, StepRunner, batch_bytes},
+    step::{Purpose, StepRunner},
     subplan::{Step, Subplan, SubplanResult, SubplanSource},
 };
 

@@ -2,6 +2,7 @@
 
 use std::{fmt, sync::Arc};
 
+use arrow::array::RecordBatch;
 use datafusion::{
     common::{DataFusionError, Result},
     execution::{
@@ -18,6 +19,13 @@ use crate::{spill_files::SpillFiles, state};
 
 /// The maximum memory that a sort reserves for merging its spill files.
 const MERGE_BYTES: usize = 10 << 20;
+
+/// Returns the memory of a batch's rows, in bytes. Aggregates and sorts return many slices that share the buffers of
+/// one large batch, and each counts only its own part.
+pub fn batch_bytes(batch: &RecordBatch) -> Result<usize> {
+    let sizes = batch.columns().iter().map(|column| column.to_data().get_slice_memory_size());
+    Ok(size_of::<RecordBatch>() + sizes.sum::<Result<usize, _>>()?)
+}
 
 /// Builds DataFusion's task context for one query on this node: its settings, memory pool and temporary files. It
 /// registers no functions, because a physical plan never looks them up by name.

@@ -24,9 +24,10 @@ use crate::{
     adaptive::EarlySteps,
     explain,
     failure::{external, from_datafusion, is_of_engine},
+    memory_pool::batch_bytes,
     optimizer::OptimizedPlan,
     scan::store::{from_ipc, to_ipc},
-    step::{Purpose, StepRunner, batch_bytes},
+    step::{Purpose, StepRunner},
     subplan::Step,
 };
 

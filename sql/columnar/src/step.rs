@@ -5,7 +5,6 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use arrow::array::RecordBatch;
 use catalog::types::ColumnType;
 use datafusion::{
     common::{
@@ -71,13 +70,6 @@ pub struct StepRunner {
     /// A join is partitioned, so that it can spill, if its hash table is estimated to have this many bytes.
     broadcast_bytes: usize,
     coordinator: std::sync::OnceLock<Coordinator>,
-}
-
-/// Returns the memory of a batch's rows, in bytes. Aggregates and sorts return many slices that share the buffers of
-/// one large batch, and each counts only its own part.
-pub fn batch_bytes(batch: &RecordBatch) -> Result<usize> {
-    let sizes = batch.columns().iter().map(|column| column.to_data().get_slice_memory_size());
-    Ok(size_of::<RecordBatch>() + sizes.sum::<Result<usize, _>>()?)
 }
 
 impl StepRunner {

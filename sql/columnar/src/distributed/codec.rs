@@ -26,7 +26,7 @@ use proto::{Timestamp, wire};
 use crate::{
     binder::wire as functions,
     export::ParquetExport,
-    grace_join::GraceJoin,
+    join_runner::JoinRunner,
     scan::{
         exec::{KeyPart, RegionScan, ScanShape, decode_spec},
         join_filter::JoinFilter,
@@ -42,8 +42,9 @@ struct OperatorMessage {
     scan: Option<ScanMessage>,
     #[prost(message, optional, tag = "2")]
     export: Option<ExportMessage>,
-    #[prost(bool, tag = "3")]
-    is_grace_join: bool,
+    /// Set for a [`JoinRunner`].
+    #[prost(bool, optional, tag = "3")]
+    join_can_spill: Option<bool>,
 }
 
 /// A [`RegionScan`], with the fields of its [`ScanShape`].
@@ -213,12 +214,12 @@ impl PhysicalExtensionCodec for PlanCodec {
             type_oids: export.column_types().iter().map(|column| column.pg_type.oid()).collect(),
             type_mods: export.column_types().iter().map(|column| column.type_mod).collect(),
         });
-        let is_grace_join = node.is::<GraceJoin>();
-        if scan.is_none() && export.is_none() && !is_grace_join && !node.is::<SubplanScan>() {
+        let join_can_spill = node.downcast_ref::<JoinRunner>().map(|runner| runner.can_spill);
+        if scan.is_none() && export.is_none() && join_can_spill.is_none() && !node.is::<SubplanScan>() {
             return not_impl_err!("the operator {} on other nodes", node.name());
         }
         let scan = scan.filter(|scan| scan.points().is_none()).map(|scan| self.encode_scan(scan)).transpose()?;
-        bytes.extend(OperatorMessage { scan, export, is_grace_join }.encode_to_vec());
+        bytes.extend(OperatorMessage { scan, export, join_can_spill }.encode_to_vec());
         Ok(())
     }
 
@@ -236,7 +237,9 @@ impl PhysicalExtensionCodec for PlanCodec {
                 let types = type_oids.into_iter().zip(type_mods).map(column).collect::<Option<_>>();
                 Ok(Arc::new(ParquetExport::new(Arc::clone(input), spec, types.ok_or_else(malformed_error)?)?))
             }
-            (OperatorMessage { is_grace_join: true, .. }, [input]) => Ok(Arc::new(GraceJoin::new(Arc::clone(input)))),
+            (OperatorMessage { join_can_spill: Some(can_spill), .. }, [input]) => {
+                Ok(Arc::new(JoinRunner::new(Arc::clone(input), can_spill)))
+            }
             _ => Err(malformed_error()),
         }
     }

@@ -48,7 +48,7 @@ use url::Url;
 use super::{
     cluster::{ClusterView, Node},
     codec::PlanCodec,
-    worker::{Channels, QUERY_HEADER, RELEASE_HEADER, Workers, YIELDS_HEADER},
+    worker::{Admission, Channels, QUERY_HEADER, RELEASE_HEADER, Workers, YIELDS_HEADER},
 };
 use crate::{
     failure::external,
@@ -104,14 +104,15 @@ pub struct Coordinator {
     reader: Reader,
     id: String,
     yields: bool,
+    _admission: Option<Arc<Admission>>,
 }
 
 impl Coordinator {
     /// Creates the coordinator of a query that uses the memory of `task` on the gateway.
     pub fn new(workers: &Arc<Workers>, input: &ColumnarInput, task: &Arc<TaskContext>) -> Self {
         let (id, reader, yields) = (uuid::Uuid::new_v4().to_string(), input.reader.clone(), input.yields);
-        workers.register(&id, task);
-        Coordinator { workers: Arc::clone(workers), task: Arc::clone(task), reader, id, yields }
+        let _admission = workers.register(&id, task);
+        Coordinator { workers: Arc::clone(workers), task: Arc::clone(task), reader, id, yields, _admission }
     }
 
     /// Makes `step` a plan for some of `nodes`, of which the first is the gateway. Leaves it unchanged if the other nodes
@@ -205,12 +206,6 @@ impl Coordinator {
             false => Ok(Transformed::no(node)),
         };
         Arc::clone(&plan).transform_up(replace).data().unwrap_or(plan)
-    }
-}
-
-impl Drop for Coordinator {
-    fn drop(&mut self) {
-        self.workers.note_query_end();
     }
 }
 

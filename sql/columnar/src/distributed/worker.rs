@@ -26,7 +26,7 @@ use super::{
     cluster::{Cluster, ClusterView, Node},
     codec::PlanCodec,
 };
-use crate::{memory_pool::task_context, state::bare_state};
+use crate::{memory_pool::task_context, query_lease::QueryLease, state::bare_state};
 
 /// The header with the id that all tasks of a query share.
 pub const QUERY_HEADER: &str = "flaredb-query";
@@ -126,9 +126,9 @@ impl Workers {
         }
     }
 
-    /// Has the memory of a finished query's tasks freed soon.
-    pub(super) fn note_query_end(&self) {
-        self.query_ends.notify_one();
+    fn admission(&self, id: &[u8]) -> Result<Arc<Admission>> {
+        let create = || Ok(Arc::new(Admission { permit: OnceCell::new(), query_ends: Arc::clone(&self.query_ends) }));
+        self.admissions.get_or_insert(id, create)
     }
 
     /// Returns the view of the cluster. Fails if the node has not joined one yet.
@@ -144,17 +144,18 @@ impl Workers {
         }
     }
 
-    /// Makes this node's tasks of its own query `id` use the memory of `task`, for as long as that is held.
-    pub(super) fn register(&self, id: &str, task: &Arc<TaskContext>) {
+    /// Makes this node's tasks of its own query `id` use the memory of `task`, for as long as that is held. They
+    /// end when the result is dropped.
+    pub(super) fn register(&self, id: &str, task: &Arc<TaskContext>) -> Option<Arc<Admission>> {
         drop(self.tasks.get_or_insert(id.as_bytes(), || Ok(Arc::clone(task))));
+        self.admission(id.as_bytes()).ok()
     }
 
     /// Waits for the turn of the query that a call with these headers belongs to. Fails if that takes too long. Returns
     /// `None` for a call from another worker, whose query is admitted through its gateway's calls.
     pub async fn admit(&self, headers: &HeaderMap) -> Result<Option<Arc<Admission>>> {
         let Some(id) = headers.get(QUERY_HEADER) else { return Ok(None) };
-        let create = || Ok(Arc::new(Admission { permit: OnceCell::new(), query_ends: Arc::clone(&self.query_ends) }));
-        let admission = self.admissions.get_or_insert(id.as_bytes(), create)?;
+        let admission = self.admission(id.as_bytes())?;
         let turn = admission.permit.get_or_init(async || Arc::clone(&self.permits).acquire_owned().await.ok());
         self.view()?
             .within(ADMISSION_TIMEOUT, turn)
@@ -191,6 +192,8 @@ impl WorkerSessionBuilder for TaskSessions {
         }
         let task =
             workers.tasks.get_or_insert(header(QUERY_HEADER), || task_context(&view.cluster.space).map(Arc::new))?;
+        let admission: Weak<Admission> = Arc::downgrade(&workers.admission(header(QUERY_HEADER))?);
+        let lease = Arc::new(QueryLease(admission));
         // Only the library's configuration is kept. Its builder would register all of DataFusion's functions for each task.
         let mut config: SessionConfig = query.builder.config().take().unwrap_or_default();
         let options = task.session_config().options();
@@ -202,7 +205,7 @@ impl WorkerSessionBuilder for TaskSessions {
             query.headers.get(YIELDS_HEADER).map(|value| (http::HeaderName::from_static(YIELDS_HEADER), value.clone()));
         config.set_distributed_passthrough_headers(HeaderMap::from_iter(priority))?;
         let environment = task.runtime_env();
-        let builder = bare_state(config.with_extension(task), environment);
+        let builder = bare_state(config.with_extension(task).with_extension(lease), environment);
         // Window functions do not reach a codec, but are looked up by name.
         Ok(builder.with_window_functions(datafusion::functions_window::all_default_window_functions()).build())
     }

@@ -11,7 +11,7 @@ use planner::plan::ColumnarOperator;
 use self::estimates::Estimates;
 use crate::{
     distributed::scan_of,
-    grace_join::GraceJoin,
+    join_runner::JoinRunner,
     scan::exec::ROWS_READ,
     subplan::{Step, SubplanScan},
 };
@@ -48,7 +48,7 @@ fn describe_operator(
     let spilled = metrics.spilled_bytes().filter(|bytes| *bytes > 0);
     let spilled = spilled.map_or(String::new(), |bytes| format!("; spilled: {} kB", bytes.div_ceil(1024)));
     if let [input] = node.children()[..]
-        && (node.is::<CooperativeExec>() || node.is::<GraceJoin>())
+        && (node.is::<CooperativeExec>() || node.is::<JoinRunner>())
     {
         let operator = describe_operator(input, step, estimates, has_run);
         return ColumnarOperator { detail: operator.detail + &spilled, ..operator };

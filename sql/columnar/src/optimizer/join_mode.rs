@@ -22,7 +22,7 @@ use datafusion::{
     },
 };
 
-use crate::{estimate::Estimate, grace_join::HASH_ENTRY_BYTES};
+use crate::{estimate::Estimate, join_runner::HASH_ENTRY_BYTES};
 
 /// The cost of sending a row to a node and adding it to its hash table, in units of partitioning and sending a row.
 const BROADCAST_ROW_COST: f64 = 1.5;

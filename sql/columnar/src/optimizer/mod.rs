@@ -18,7 +18,6 @@ use datafusion::{
     logical_expr::{Expr, JoinType, LogicalPlan},
     physical_plan::{
         ExecutionPlan,
-        coop::CooperativeExec,
         joins::{CrossJoinExec, HashJoinExec, NestedLoopJoinExec},
     },
     physical_planner::{DefaultPhysicalPlanner, PhysicalPlanner},
@@ -28,7 +27,7 @@ pub use self::subqueries::check_subqueries;
 use crate::{
     binder::may_fail,
     estimate,
-    grace_join::GraceJoin,
+    join_runner::JoinRunner,
     ordered::OrderedPlanner,
     state::{STATES, UNREACHABLE_ROWS},
     subplan::{Subplan, SubplanPlanner, SubplanSource},
@@ -56,16 +55,14 @@ pub async fn physical_plan(plan: &LogicalPlan, state: &SessionState) -> Result<A
         DefaultPhysicalPlanner::with_extension_planners(vec![Arc::new(OrderedPlanner), Arc::new(SubplanPlanner)]);
     let plan = short_circuit::rewrite(plan)?.unwrap_or_else(|| plan.clone()).transform_up(without_barrier)?.data;
     let physical = planner.create_physical_plan(&plan, state).await?;
-    // A cancel takes effect only when a task yields, which DataFusion does after so many batches of a scan. A join can
-    // return millions of batches for each of them.
-    let yield_after_join = |node: Arc<dyn ExecutionPlan>| {
+    let add_runner = |node: Arc<dyn ExecutionPlan>| {
+        let can_spill = JoinRunner::is_divisible(&node);
         Ok(match node.is::<HashJoinExec>() || node.is::<NestedLoopJoinExec>() || node.is::<CrossJoinExec>() {
-            true if GraceJoin::supports(&node) => Transformed::yes(Arc::new(GraceJoin::new(node)) as _),
-            true => Transformed::yes(Arc::new(CooperativeExec::new(node)) as _),
+            true => Transformed::yes(Arc::new(JoinRunner::new(node, can_spill)) as _),
             false => Transformed::no(node),
         })
     };
-    Ok(physical.transform_up(yield_after_join)?.data)
+    Ok(physical.transform_up(add_runner)?.data)
 }
 
 /// Removes the limit of a security barrier, which would gather all rows on the gateway. No physical rule moves a filter.

@@ -38,7 +38,7 @@ use super::{
     predicate::Predicate,
     store::{chunk_of, page_of},
 };
-use crate::{failure::external, state::BATCH_ROWS};
+use crate::{failure::external, query_lease::QueryLease, state::BATCH_ROWS};
 
 /// The number of keys fetched per request. Each request yields one batch.
 const POINTS_PER_BATCH: usize = 256;
@@ -233,7 +233,7 @@ impl ExecutionPlan for RegionScan {
         Some(self.metrics.clone_inner())
     }
 
-    fn execute(&self, partition: usize, _task: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
+    fn execute(&self, partition: usize, task: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let (metric, table) = (|| MetricBuilder::new(&self.metrics), self.shape.counted_table);
         let labelled = table.iter().fold(metric(), |metric, oid| metric.with_new_label(TABLE_LABEL, oid.to_string()));
         let (rows_read, rows) = (labelled.counter(ROWS_READ, partition), metric().output_rows(partition));
@@ -248,7 +248,9 @@ impl ExecutionPlan for RegionScan {
                     .boxed()
             }
         };
+        let check = QueryLease::checker(&task);
         let batches = pages.map(move |page| {
+            check()?;
             let (chunk, row_count, number) = page?;
             rows_read.add(row_count);
             counter.iter_mut().for_each(|counter| counter.rows += row_count as u64);

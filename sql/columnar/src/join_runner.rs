@@ -1,5 +1,5 @@
-//! Lets DataFusion's partitioned hash joins spill, as a Grace hash join (Kitsuregawa et al., "Application of Hash to
-//! Data Base Machine and Its Architecture", 1983).
+//! Runs DataFusion's joins so that they can be cancelled. Partitioned hash joins also spill, as a Grace hash join
+//! (Kitsuregawa et al., "Application of Hash to Data Base Machine and Its Architecture", 1983).
 //!
 //! If the left rows of a partition do not fit into memory, both inputs are divided into files by the hash of their key.
 //! Each pair of files is then joined in the same way. DataFusion's own operator joins what fits.
@@ -31,7 +31,12 @@ use futures::{
 };
 use parking_lot::Mutex;
 
-use crate::{memory_pool::context_of, spill_files::EXTENT_BYTES, state::BATCH_ROWS, step::batch_bytes};
+use crate::{
+    memory_pool::{batch_bytes, context_of},
+    query_lease::QueryLease,
+    spill_files::EXTENT_BYTES,
+    state::BATCH_ROWS,
+};
 
 /// The memory of one row in DataFusion's hash table, in bytes.
 pub const HASH_ENTRY_BYTES: usize = 40;
@@ -45,36 +50,39 @@ const MOST_GUARANTEED_BYTES: usize = 4 << 20;
 
 type Batches = BoxStream<'static, Result<RecordBatch>>;
 
-/// Runs its input, a hash join, so that it spills. It also yields after so many batches, as `CooperativeExec` does.
+/// Runs its input, a join. A join can return millions of batches for each one of a scan, so this operator yields and
+/// checks for the end of its query, as a scan does.
 #[derive(Debug)]
-pub struct GraceJoin {
+pub struct JoinRunner {
     input: Arc<dyn ExecutionPlan>,
+    /// Whether the join is a hash join that is divided into files if it does not fit into memory.
+    pub can_spill: bool,
     metrics: ExecutionPlanMetricsSet,
 }
 
-impl GraceJoin {
-    /// Creates the operator. It runs only if [`GraceJoin::supports`] holds for `input`.
-    pub fn new(input: Arc<dyn ExecutionPlan>) -> Self {
-        GraceJoin { input, metrics: ExecutionPlanMetricsSet::new() }
+impl JoinRunner {
+    /// Creates the operator. `can_spill` requires [`JoinRunner::is_divisible`].
+    pub fn new(input: Arc<dyn ExecutionPlan>, can_spill: bool) -> Self {
+        JoinRunner { input, can_spill, metrics: ExecutionPlanMetricsSet::new() }
     }
 
     /// Returns whether `node` is a hash join whose result is the sum of the joins of any division of its keys.
-    pub fn supports(node: &Arc<dyn ExecutionPlan>) -> bool {
-        let is_divisible =
+    pub fn is_divisible(node: &Arc<dyn ExecutionPlan>) -> bool {
+        let is_partitioned =
             |join: &HashJoinExec| *join.partition_mode() == PartitionMode::Partitioned && !join.null_aware;
-        node.downcast_ref().is_some_and(is_divisible) && node.fetch().is_none() && node.output_ordering().is_none()
+        node.downcast_ref().is_some_and(is_partitioned) && node.fetch().is_none() && node.output_ordering().is_none()
     }
 }
 
-impl DisplayAs for GraceJoin {
+impl DisplayAs for JoinRunner {
     fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter) -> fmt::Result {
         f.write_str(self.name())
     }
 }
 
-impl ExecutionPlan for GraceJoin {
+impl ExecutionPlan for JoinRunner {
     fn name(&self) -> &str {
-        "GraceJoin"
+        "JoinRunner"
     }
 
     fn properties(&self) -> &Arc<PlanProperties> {
@@ -93,8 +101,8 @@ impl ExecutionPlan for GraceJoin {
     }
 
     fn with_new_children(self: Arc<Self>, children: Vec<Arc<dyn ExecutionPlan>>) -> Result<Arc<dyn ExecutionPlan>> {
-        let [input] = &children[..] else { return internal_err!("GraceJoin has one input") };
-        Ok(Arc::new(GraceJoin::new(Arc::clone(input))))
+        let [input] = &children[..] else { return internal_err!("JoinRunner has one input") };
+        Ok(Arc::new(JoinRunner::new(Arc::clone(input), self.can_spill)))
     }
 
     fn metrics(&self) -> Option<MetricsSet> {
@@ -102,18 +110,22 @@ impl ExecutionPlan for GraceJoin {
     }
 
     fn execute(&self, partition: usize, task: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
-        let Some(join) = self.input.downcast_ref::<HashJoinExec>() else {
-            return internal_err!("GraceJoin needs a hash join");
+        let check = QueryLease::checker(&task);
+        let batches = match self.input.downcast_ref::<HashJoinExec>().filter(|_| self.can_spill) {
+            None => self.input.execute(partition, task)?.boxed(),
+            Some(join) => {
+                let left = join.left().execute(partition, Arc::clone(&task))?;
+                let right = join.right().execute(partition, Arc::clone(&task))?;
+                let (join, metrics) = (join.builder().build()?, SpillMetrics::new(&self.metrics, partition));
+                Arc::new(PartitionJoin { join, task, metrics }).run(left.boxed(), right.boxed(), 0)
+            }
         };
-        let left = join.left().execute(partition, Arc::clone(&task))?;
-        let right = join.right().execute(partition, Arc::clone(&task))?;
-        let (join, metrics) = (join.builder().build()?, SpillMetrics::new(&self.metrics, partition));
-        let batches = Arc::new(PartitionJoin { join, task, metrics }).run(left.boxed(), right.boxed(), 0);
+        let batches = batches.map(move |batch| check().and(batch));
         Ok(Box::pin(cooperative(RecordBatchStreamAdapter::new(self.schema(), batches))))
     }
 }
 
-/// Joins one partition of a [`GraceJoin`].
+/// Joins one partition of a [`JoinRunner`].
 struct PartitionJoin {
     join: HashJoinExec,
     task: Arc<TaskContext>,
@@ -125,7 +137,7 @@ impl PartitionJoin {
     fn run(self: Arc<Self>, mut left: Batches, right: Batches, level: usize) -> Batches {
         let start = async move {
             let (memory, mut batches) =
-                (MemoryConsumer::new("GraceJoin").register(self.task.memory_pool()), Vec::new());
+                (MemoryConsumer::new("JoinRunner").register(self.task.memory_pool()), Vec::new());
             while let Some(batch) = left.try_next().await? {
                 let fits = self.reserve(&memory, batch_bytes(&batch)? + batch.num_rows() * HASH_ENTRY_BYTES);
                 batches.push(Ok(batch));
@@ -180,7 +192,7 @@ impl PartitionJoin {
     ) -> Result<Vec<Batches>> {
         let spill = SpillManager::new(self.task.runtime_env(), self.metrics.clone(), schema);
         let mut files = (0..fanout).map(|_| spill.create_in_progress_file("a join")).collect::<Result<Vec<_>>>()?;
-        let write_buffers = MemoryConsumer::new("GraceJoin").register(self.task.memory_pool());
+        let write_buffers = MemoryConsumer::new("JoinRunner").register(self.task.memory_pool());
         write_buffers.grow(fanout * EXTENT_BYTES);
         let mut partitioner = BatchPartitioner::new_hash_partitioner(keys, fanout, Time::new())?;
         while let Some(batch) = input.try_next().await? {
