@@ -5,7 +5,7 @@
 
 use std::io::{self, Read};
 
-use Shape::{Any, Binary, Bool, Byte, ChildCount, Double, Int, List, Name, PageSize, Struct};
+use ThriftType::{Any, Binary, Bool, Byte, ChildCount, Double, Int, List, Name, PageSize, Struct};
 
 /// The maximum size of a page, in bytes. DuckDB writes pages of up to 100 MiB.
 pub(super) const MAX_PAGE_BYTES: u64 = 128 << 20;
@@ -20,7 +20,7 @@ const MAX_NESTING: usize = 16;
 
 /// The type of a value in the format's `parquet.thrift`.
 #[derive(Clone, Copy)]
-enum Shape {
+enum ThriftType {
     /// A value that the library skips.
     Any,
     Bool,
@@ -28,9 +28,9 @@ enum Shape {
     Int,
     Double,
     Binary,
-    List(&'static Shape),
+    List(&'static ThriftType),
     /// The fields with the ids 1, 2 and so on.
-    Struct(&'static [Shape]),
+    Struct(&'static [ThriftType]),
     /// The name of a schema element.
     Name,
     /// The number of children of a schema element.
@@ -39,28 +39,29 @@ enum Shape {
     PageSize,
 }
 
-const EMPTY: Shape = Struct(&[]);
-const TIME: Shape = Struct(&[Bool, Struct(&[EMPTY; 3])]);
+const EMPTY: ThriftType = Struct(&[]);
+const TIME: ThriftType = Struct(&[Bool, Struct(&[EMPTY; 3])]);
 #[rustfmt::skip]
-const LOGICAL_TYPE: Shape = Struct(&[
+const LOGICAL_TYPE: ThriftType = Struct(&[
     EMPTY, EMPTY, EMPTY, EMPTY, Struct(&[Int, Int]), EMPTY, TIME, TIME, Any, Struct(&[Byte, Bool]),
     EMPTY, EMPTY, EMPTY, EMPTY, EMPTY, Struct(&[Byte]), Struct(&[Binary]), Struct(&[Binary, Int]),
 ]);
-const SCHEMA_ELEMENT: Shape = Struct(&[Int, Int, Int, Name, ChildCount, Int, Int, Int, Int, LOGICAL_TYPE]);
-const KEY_VALUES: Shape = List(&Struct(&[Binary, Binary]));
-const STATISTICS: Shape = Struct(&[Binary, Binary, Int, Int, Binary, Binary, Bool, Bool, Int]);
-const INTS: Shape = List(&Int);
+const SCHEMA_ELEMENT: ThriftType = Struct(&[Int, Int, Int, Name, ChildCount, Int, Int, Int, Int, LOGICAL_TYPE]);
+const KEY_VALUES: ThriftType = List(&Struct(&[Binary, Binary]));
+const STATISTICS: ThriftType = Struct(&[Binary, Binary, Int, Int, Binary, Binary, Bool, Bool, Int]);
+const INTS: ThriftType = List(&Int);
 #[rustfmt::skip]
-const COLUMN_METADATA: Shape = Struct(&[
+const COLUMN_METADATA: ThriftType = Struct(&[
     Int, INTS, List(&Binary), Int, Int, Int, Int, KEY_VALUES, Int, Int, Int, STATISTICS,
     List(&Struct(&[Int; 3])), Int, Int, Struct(&[Int, INTS, INTS]), Struct(&[Struct(&[Double; 8]), INTS]),
 ]);
-const COLUMN_CHUNK: Shape = Struct(&[Binary, Int, COLUMN_METADATA, Int, Int, Int, Int]);
-const ROW_GROUP: Shape = Struct(&[List(&COLUMN_CHUNK), Int, Int, List(&Struct(&[Int, Bool, Bool])), Int, Int, Int]);
-const FOOTER: Shape =
+const COLUMN_CHUNK: ThriftType = Struct(&[Binary, Int, COLUMN_METADATA, Int, Int, Int, Int]);
+const ROW_GROUP: ThriftType =
+    Struct(&[List(&COLUMN_CHUNK), Int, Int, List(&Struct(&[Int, Bool, Bool])), Int, Int, Int]);
+const FOOTER: ThriftType =
     Struct(&[Int, List(&SCHEMA_ELEMENT), Int, List(&ROW_GROUP), KEY_VALUES, Binary, List(&Struct(&[EMPTY]))]);
-const DATA_PAGE_V2: Shape = Struct(&[Int, Int, Int, Int, Int, Int, Bool]);
-const PAGE_HEADER: Shape =
+const DATA_PAGE_V2: ThriftType = Struct(&[Int, Int, Int, Int, Int, Int, Bool]);
+const PAGE_HEADER: ThriftType =
     Struct(&[Int, PageSize, PageSize, Int, Struct(&[Int; 4]), EMPTY, Struct(&[Int, Int, Bool]), DATA_PAGE_V2]);
 
 /// The protocol's code for the type of a struct.
@@ -68,14 +69,14 @@ const STRUCT_CODE: u8 = 12;
 
 /// Checks a footer. Returns the number of children of each element of its schema, in depth-first order.
 pub(super) fn check_footer(footer: &[u8]) -> io::Result<Vec<u64>> {
-    let mut checker = Checker { input: footer, elements: 0, child_counts: Vec::new() };
-    checker.value(STRUCT_CODE, FOOTER, 0)?;
-    Ok(checker.child_counts)
+    let mut validator = ThriftValidator { input: footer, elements: 0, child_counts: Vec::new() };
+    validator.value(STRUCT_CODE, FOOTER, 0)?;
+    Ok(validator.child_counts)
 }
 
 /// Checks the page header at the beginning of `input`.
 pub(super) fn check_page_header(input: impl Read) -> io::Result<()> {
-    Checker { input, elements: 0, child_counts: Vec::new() }.value(STRUCT_CODE, PAGE_HEADER, 0)
+    ThriftValidator { input, elements: 0, child_counts: Vec::new() }.value(STRUCT_CODE, PAGE_HEADER, 0)
 }
 
 fn read_byte(input: &mut impl Read) -> io::Result<u8> {
@@ -110,17 +111,17 @@ fn malformed() -> io::Error {
     io::Error::other("a footer or a page header is malformed")
 }
 
-struct Checker<R> {
+struct ThriftValidator<R> {
     input: R,
     /// The number of elements in the lists so far.
     elements: u64,
     child_counts: Vec<u64>,
 }
 
-impl<R: Read> Checker<R> {
+impl<R: Read> ThriftValidator<R> {
     /// Reads a value whose type has the protocol's `code`.
-    fn value(&mut self, code: u8, shape: Shape, depth: usize) -> io::Result<()> {
-        match (code, shape) {
+    fn value(&mut self, code: u8, expected: ThriftType, depth: usize) -> io::Result<()> {
+        match (code, expected) {
             _ if depth > MAX_NESTING => return Err(malformed()),
             (1 | 2, Bool | Any) => {}
             (3, Byte | Any) => self.skip(1)?,
@@ -154,7 +155,7 @@ impl<R: Read> Checker<R> {
         if skipped == length { Ok(()) } else { Err(malformed()) }
     }
 
-    fn list(&mut self, element: Shape, depth: usize) -> io::Result<()> {
+    fn list(&mut self, element: ThriftType, depth: usize) -> io::Result<()> {
         let header = read_byte(&mut self.input)?;
         let length = if header >> 4 == 15 { read_varint(&mut self.input)? } else { u64::from(header >> 4) };
         self.elements += at_most(length, MAX_LIST_LENGTH, "a list in the metadata", "elements")?;
@@ -167,7 +168,7 @@ impl<R: Read> Checker<R> {
     }
 
     /// Reads the fields of a struct. Their ids must ascend, so that no field replaces an earlier one.
-    fn fields(&mut self, shapes: &[Shape], depth: usize) -> io::Result<()> {
+    fn fields(&mut self, types: &[ThriftType], depth: usize) -> io::Result<()> {
         let mut last_id = 0_i64;
         loop {
             let header = read_byte(&mut self.input)?;
@@ -179,7 +180,7 @@ impl<R: Read> Checker<R> {
             if id <= last_id || id > i64::from(i16::MAX) {
                 return Err(malformed());
             }
-            self.value(header & 0x0f, shapes.get(id as usize - 1).copied().unwrap_or(Any), depth)?;
+            self.value(header & 0x0f, types.get(id as usize - 1).copied().unwrap_or(Any), depth)?;
             last_id = id;
         }
     }
