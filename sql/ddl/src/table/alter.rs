@@ -22,7 +22,7 @@ use catalog::{
     name::{RelationName, quoted},
     role::protection::Protection,
     store,
-    types::{ColumnType, Datum, PgType},
+    types::{ColumnType, Datum, PgType, values},
 };
 use gateway::Gateway;
 use pg::ObjectKind;
@@ -448,9 +448,9 @@ impl AlterScope<'_> {
             && !needs_reevaluation(table, &new, at)
             && column.missing.is_none()
             && is_storage_compatible(from, to);
+        let keeps_values = using.is_none() && super::rewrite_reason::is_binary_compatible(from, to, true);
         if let Some(stored) = new.columns[at].missing.take()
-            && using.is_none()
-            && super::rewrite_reason::is_binary_compatible(from, to, true)
+            && keeps_values
         {
             let mut row = vec![Datum::Null; table.columns.len()];
             row[at] = value_of(&stored, from)?;
@@ -458,6 +458,11 @@ impl AlterScope<'_> {
         }
         let source = match using.is_none() && is_binary_coercible(from, to) {
             true => Source::Column(at),
+            // PostgreSQL does not rewrite the table for this change, so an older snapshot must not find it empty.
+            false if keeps_values && from.pg_type == PgType::Numeric && to.is_opaque() => {
+                let encode = move |old: &Datum| values::datum(values::value(old, from)?, PgType::Numeric.plain());
+                Source::Mapped(at, Arc::new(encode))
+            }
             false => Source::Computed(Arc::new(converted)),
         };
         self.conversions.add(table, at, source, !keeps_rows);
@@ -651,7 +656,7 @@ fn is_storage_compatible(from: ColumnType, to: ColumnType) -> bool {
     }
     match (from.precision_scale(), to.precision_scale()) {
         (Some((now, scale)), Some((then, other))) => scale == other && now <= then,
-        (Some(_), None) => from.pg_type == to.pg_type && to.type_mod == catalog::types::NO_TYPE_MOD,
+        // A numeric without a precision has another encoding.
         _ => false,
     }
 }
