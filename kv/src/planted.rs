@@ -89,6 +89,8 @@ pub enum Planted {
     /// Injected store bug: a scan that skips a column block by its min/max statistics also skips the newer versions of
     /// its keys.
     SkipNewerRows,
+    /// Injected store bug: a scan of a column block uses rows of the delta layer that were committed above its timestamp.
+    DeltaFromTheFuture,
     /// Injected store bug: the row cache answers a read with a version above the read's timestamp.
     CachedFromTheFuture,
     /// Injected store bug: a leader that is asked to fetch a commit's timestamp from PD uses `start_ts` instead.

@@ -1,30 +1,22 @@
-//! A column block: the cached rows of a key range in columnar form. It is built from an engine snapshot. Keys that were
-//! written later are read from the engine, and merged into the results.
+//! A column block: the cached rows of a key range in columnar form, built from an engine snapshot.
 
 use std::ops::Range;
 
 use bytes::Bytes;
-use proto::{
-    KeyRange, Timestamp,
-    wire::{Interval, LockRecord},
-};
-use raftstore::engine::Snapshot;
+use proto::{KeyRange, Timestamp, wire::Interval};
 
-use super::{BlockLimits, keys::PrefixCompressedKeys};
+use super::{BlockLimits, BlockRead, DeltaLayer, MAX_BLOCK_BYTES, delta::Slice, keys::PrefixCompressedKeys};
 use crate::{
     ScanChunk, StoreScan,
-    mvcc::{BypassedLocks, MvccError, Reader},
+    mvcc::{MvccError, Reader},
     sorted_run::common_prefix_len,
 };
-
-/// A block ends after this many bytes of stored rows, so that its columns fit into a message.
-const ROW_BYTES: usize = 4 << 20;
 
 /// The rows of a key range at one timestamp, in columnar form. Immutable.
 pub struct Block {
     /// The key range that the block covers completely.
     pub range: KeyRange,
-    /// The timestamp at which the block's rows were read. Only scans at this timestamp or later may use the block.
+    /// No row of the block was committed above this timestamp. Only scans at it or later may use the block.
     pub ts: Timestamp,
     /// The encoded description of the pushed-down scan that the columns were built for.
     pub spec: Bytes,
@@ -35,50 +27,9 @@ pub struct Block {
     statistics: Vec<Interval>,
 }
 
-/// The context of a read from column blocks.
-pub struct BlockRead<'a> {
-    /// The engine snapshot from which rows and locks are read.
-    pub snapshot: &'a dyn Snapshot,
-    /// The SQL layer's implementation of pushed-down scans, which builds the columns.
-    pub scan: &'a dyn StoreScan,
-    /// The timestamp at which the scan reads.
-    pub ts: Timestamp,
-}
-
-/// The current values of the keys that have changed since a column block was built, in key order. A scan uses them
-/// instead of the block's rows. `None` means that the key has no row.
-pub struct DeltaLayer(Vec<(Bytes, Option<Bytes>)>);
-
-/// A piece of a scan's result page: either consecutive rows of the block, or one newer row from the `DeltaLayer`.
-enum BlockSlice<'a> {
-    Kept(Range<usize>),
-    Newer(&'a [u8], &'a [u8]),
-}
-
-impl DeltaLayer {
-    /// Reads `keys` from the row store, or returns the first lock that blocks the read. Returns `None` if the values
-    /// are too large for one page of scan results.
-    pub fn read(
-        read: &BlockRead<'_>,
-        keys: &[Bytes],
-        seen: &BypassedLocks,
-    ) -> Result<Result<Option<DeltaLayer>, LockRecord>, MvccError> {
-        let reader = Reader::for_keys(read.snapshot, keys);
-        let (mut rows, mut bytes) = (Vec::with_capacity(keys.len()), 0);
-        for key in keys {
-            let value = match reader.read(key, read.ts, seen)? {
-                Ok(value) => value,
-                Err(lock) => return Ok(Err(lock)),
-            };
-            bytes += value.as_ref().map_or(0, Bytes::len);
-            if bytes > ROW_BYTES {
-                return Ok(Ok(None));
-            }
-            rows.push((key.clone(), value));
-        }
-        Ok(Ok(Some(DeltaLayer(rows))))
-    }
-}
+/// The sources of a [`Slice`].
+const BLOCK: usize = 0;
+const DELTA: usize = 1;
 
 impl Block {
     /// Builds a column block from the first rows of `range`. Also returns the keys for which the block may be outdated,
@@ -96,7 +47,7 @@ impl Block {
                 sink.push(key, value).map_err(MvccError::Pushdown)?;
                 keys.push(key);
                 bytes += key.len() + value.len();
-                Ok(keys.len() < limits.rows && bytes < ROW_BYTES)
+                Ok(keys.len() < limits.rows && bytes < MAX_BLOCK_BYTES)
             })?;
         let Some(walked) = walked else { return Ok(None) };
         let columns = sink.finish().map_err(MvccError::Pushdown)?;
@@ -124,26 +75,30 @@ impl Block {
     /// large as new rows are merged into it.
     pub(super) fn is_worth_keeping(&self, limits: BlockLimits) -> bool {
         let rows = self.keys.len();
-        (limits.least_rows()..=2 * limits.rows).contains(&rows) && self.bytes <= 4 * ROW_BYTES
+        (limits.least_rows()..=2 * limits.rows).contains(&rows) && self.bytes <= 4 * MAX_BLOCK_BYTES
     }
 
-    /// Returns the rows in the key range `part` in columnar form, and their number. `spec` selects the columns. `layer`
-    /// supplies the current values of the keys that were written after the block was built.
+    /// Returns the rows in the key range `part` in columnar form, and their number. `spec` selects the columns. The
+    /// rows of `delta` replace the block's.
     ///
     /// If the block's min/max statistics show that none of its rows matches the filter `intervals`, only the rows of
-    /// `layer` are returned.
+    /// `delta` are returned.
     pub fn page(
         &self,
         read: &BlockRead<'_>,
         part: &KeyRange,
         (spec, intervals): (&Bytes, &[Interval]),
-        layer: &DeltaLayer,
+        delta: &DeltaLayer,
     ) -> Result<(ScanChunk, u64), MvccError> {
-        let mut pieces = self.page_slices(part, layer);
+        let mut slices = match *part == self.range {
+            true => delta.slices.get_or_init(|| self.slices(part, delta)).clone(),
+            false => self.slices(part, delta),
+        };
         if self.rules_out(intervals) {
-            pieces.retain(|piece| matches!(piece, BlockSlice::Newer(..)));
+            slices.retain(|(source, _)| *source == DELTA);
         }
-        self.assemble(read.scan, spec, &pieces).map_err(MvccError::Pushdown)
+        let chunk = self.assemble(read.scan, spec, delta, &slices).map_err(MvccError::Pushdown)?;
+        Ok((chunk, slices.iter().map(|(_, rows)| rows.len() as u64).sum()))
     }
 
     /// Returns whether the block's min/max statistics show that no row can match the column ranges `intervals`.
@@ -156,66 +111,64 @@ impl Block {
         })
     }
 
-    /// Builds a new block from this one and `layer`, which has the current values of all keys written since. Also
-    /// returns the keys for which even the new block may be outdated, because they have a lock or a newer version.
-    pub fn fold(&self, read: &BlockRead<'_>, layer: &DeltaLayer) -> Result<(Block, Vec<Bytes>), MvccError> {
-        let reader = Reader::new(read.snapshot);
-        let mut changed = Vec::new();
-        for (key, _) in &layer.0 {
-            // A locked key stays marked as outdated. So if `layer` has an uncommitted write of the reading transaction,
-            // no other transaction reads that value from the new block.
-            if reader.lock(key)?.is_some() || reader.newest(key)?.is_some_and(|newest| newest.commit_ts > read.ts) {
-                changed.push(key.clone());
+    /// Builds a new block from this one and `delta`, which must cover the block's whole range. Also returns the keys
+    /// for which even the new block may be outdated. They include the uncommitted writes of the reading transaction, so
+    /// no other transaction reads those from the new block.
+    pub fn merge(&self, read: &BlockRead<'_>, delta: &DeltaLayer) -> Result<(Block, Vec<Bytes>), MvccError> {
+        let (slices, mut keys) = (self.slices(&self.range, delta), PrefixCompressedKeys::new(self.keys.prefix_len()));
+        let mut delta_keys = delta.rows.iter().filter(|(_, row)| row.value.is_some());
+        for (source, rows) in &slices {
+            match *source {
+                BLOCK => rows.clone().for_each(|at| keys.push_suffix(self.keys.suffix(at))),
+                _ => delta_keys.by_ref().take(rows.len()).for_each(|(key, _)| keys.push(key)),
             }
         }
-        let (pieces, mut keys) =
-            (self.page_slices(&self.range, layer), PrefixCompressedKeys::new(self.keys.prefix_len()));
-        for piece in &pieces {
-            match piece {
-                BlockSlice::Kept(rows) => rows.clone().for_each(|at| keys.push_suffix(self.keys.suffix(at))),
-                BlockSlice::Newer(key, _) => keys.push(key),
-            }
-        }
-        let (columns, _) = self.assemble(read.scan, &self.spec, &pieces).map_err(MvccError::Pushdown)?;
-        Ok((Block::new(read, self.range.clone(), read.ts, self.spec.clone(), keys, columns)?, changed))
+        let columns = self.assemble(read.scan, &self.spec, delta, &slices).map_err(MvccError::Pushdown)?;
+        let block =
+            Block::new(read, self.range.clone(), self.ts.max(delta.newest_ts), self.spec.clone(), keys, columns)?;
+        Ok((block, delta.unsettled_keys.clone()))
     }
 
-    fn page_slices<'a>(&self, part: &KeyRange, layer: &'a DeltaLayer) -> Vec<BlockSlice<'a>> {
-        let end = if part.end == self.range.end { self.keys.len() } else { self.keys.find(&part.end).start };
-        let (mut pieces, mut next) = (Vec::new(), self.keys.find(&part.start).start);
-        for (key, value) in &layer.0 {
-            let replaced = self.keys.find(key);
-            pieces.push(BlockSlice::Kept(next..replaced.start));
-            pieces.extend(value.as_ref().map(|value| BlockSlice::Newer(key, value)));
-            next = replaced.end;
+    /// Returns the rows of `part` in key order. No slice is empty.
+    fn slices(&self, part: &KeyRange, delta: &DeltaLayer) -> Vec<Slice> {
+        let mut slices = Vec::<Slice>::new();
+        let mut push = |source, rows: Range<usize>| match slices.last_mut() {
+            _ if rows.is_empty() => {}
+            Some((last_source, last)) if *last_source == source && last.end == rows.start => last.end = rows.end,
+            _ => slices.push((source, rows)),
+        };
+        let (mut next_block_row, mut next_delta_row) = (self.keys.find(&part.start).start, 0);
+        for (key, row) in &delta.rows {
+            let newer = next_delta_row..next_delta_row + usize::from(row.value.is_some());
+            next_delta_row = newer.end;
+            if part.contains(key) {
+                let replaced = self.keys.find_from(next_block_row, key);
+                push(BLOCK, next_block_row..replaced.start);
+                push(DELTA, newer);
+                next_block_row = replaced.end;
+            }
         }
-        pieces.push(BlockSlice::Kept(next..end));
-        pieces
+        let end = if part.end == self.range.end { self.keys.len() } else { self.keys.find(&part.end).start };
+        push(BLOCK, next_block_row..end);
+        slices
     }
 
     fn assemble(
         &self,
         scan: &dyn StoreScan,
         spec: &Bytes,
-        pieces: &[BlockSlice<'_>],
-    ) -> Result<(ScanChunk, u64), String> {
-        let projected = scan.project(&self.columns, &self.spec, spec)?;
-        if matches!(pieces, [BlockSlice::Kept(rows)] if rows.len() == self.keys.len()) {
-            return Ok((projected, self.keys.len() as u64));
+        delta: &DeltaLayer,
+        slices: &[Slice],
+    ) -> Result<ScanChunk, String> {
+        let block_rows = scan.project(&self.columns, &self.spec, spec)?;
+        if slices == [(BLOCK, 0..self.keys.len())] {
+            return Ok(block_rows);
         }
-        let (mut sink, mut newer, mut slices) = (scan.start(spec)?, 0, Vec::with_capacity(pieces.len()));
-        for piece in pieces {
-            slices.push(match piece {
-                BlockSlice::Kept(rows) => (0, rows.clone()),
-                BlockSlice::Newer(key, value) => {
-                    sink.push(key, value)?;
-                    newer += 1;
-                    (1, newer - 1..newer)
-                }
-            });
-        }
-        let rows = slices.iter().map(|(_, rows)| rows.len() as u64).sum();
-        Ok((scan.splice(&[projected, sink.finish()?], &slices)?, rows))
+        let delta_rows = match &delta.columns {
+            Some(columns) => scan.project(columns, &self.spec, spec)?,
+            None => scan.start(spec)?.finish()?,
+        };
+        scan.splice(&[block_rows, delta_rows], slices)
     }
 }
 

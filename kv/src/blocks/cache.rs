@@ -14,7 +14,7 @@ use raftstore::{
     engine::{WriteOp, run::Run},
 };
 
-use super::{Block, BlockLimits};
+use super::{Block, BlockLimits, DeltaLayer};
 use crate::{codec, mvcc::lock};
 
 /// A block that was read within this time is not evicted. Otherwise a table larger than the cache would evict its own
@@ -25,10 +25,20 @@ const IN_USE_FOR: Duration = Duration::from_secs(300);
 /// Memory overhead of marking one key of a cached block as outdated, in bytes, in addition to the key itself.
 const KEY_OVERHEAD_BYTES: usize = 64;
 
+/// A block with the changes since it was built.
+pub struct BlockView {
+    /// The block.
+    pub block: Arc<Block>,
+    /// The changes that a scan has already read.
+    pub delta: Arc<DeltaLayer>,
+    /// The keys for which both may be outdated, so that a scan must read them from the engine.
+    pub outdated_keys: Vec<Bytes>,
+}
+
 /// The result of a cache lookup at the start of a range.
 pub enum BlockLookup {
-    /// A cached block, and the keys of the requested range that were written since that block was built.
-    Block(Arc<Block>, Vec<Bytes>),
+    /// A cached block contains the start of the requested range.
+    Block(BlockView),
     /// No cached block contains the start of the requested range. This part of the range, up to the next block, is
     /// uncached.
     Gap(KeyRange),
@@ -36,6 +46,7 @@ pub enum BlockLookup {
 
 struct Entry {
     block: Arc<Block>,
+    delta: Arc<DeltaLayer>,
     outdated_keys: BTreeSet<Bytes>,
     bytes: usize,
     last_used: Instant,
@@ -122,8 +133,9 @@ impl BlockCache {
     pub fn find(&mut self, range: &KeyRange, now: Instant) -> BlockLookup {
         if let Some(entry) = self.entry_containing(&range.start) {
             entry.last_used = now;
-            let changed = entry.outdated_keys.iter().filter(|key| range.contains(key));
-            return BlockLookup::Block(Arc::clone(&entry.block), changed.cloned().collect());
+            let outdated_keys = entry.outdated_keys.iter().filter(|key| range.contains(key)).cloned().collect();
+            let (block, delta) = (Arc::clone(&entry.block), Arc::clone(&entry.delta));
+            return BlockLookup::Block(BlockView { block, delta, outdated_keys });
         }
         let next = self.entries.range(range.start.clone()..).next().map(|(start, _)| start);
         BlockLookup::Gap(KeyRange::new(
@@ -133,18 +145,17 @@ impl BlockCache {
     }
 
     /// Adds a newly built block to the cache if there is memory for it, and removes the blocks that it overlaps. Two
-    /// sets of keys are marked as outdated in the block: `changed`, and those written during the build, as recorded
+    /// sets of keys are marked as outdated in the block: `outdated_keys`, and those written during the build, as recorded
     /// under the id `watch`.
-    pub fn offer(&mut self, watch: u64, block: &Arc<Block>, changed: &[Bytes], now: Instant) {
-        let Some((_, since)) = self.watches.remove(&watch).filter(|(range, _)| range.covers(&block.range)) else {
-            return;
-        };
+    pub fn offer(&mut self, watch: u64, block: &Arc<Block>, outdated_keys: &[Bytes], now: Instant) {
+        let Some(since) = self.take_watched_keys(watch, block) else { return };
         self.remove_in(&block.range);
         if !block.is_worth_keeping(self.limits) || !self.make_room(block.bytes, now) {
             return;
         }
         let entry = Entry {
             block: Arc::clone(block),
+            delta: Arc::default(),
             outdated_keys: BTreeSet::new(),
             bytes: block.bytes,
             last_used: now,
@@ -152,7 +163,29 @@ impl BlockCache {
         };
         self.bytes += entry.bytes;
         self.entries.insert(block.range.start.clone(), entry);
-        changed.iter().chain(&since).for_each(|key| self.mark_outdated(key));
+        outdated_keys.iter().chain(&since).for_each(|key| self.mark_outdated(key));
+    }
+
+    /// Replaces the delta layer of `block`, if that block is still cached and there is memory for it. `delta` must
+    /// cover the block's whole range, and come from a snapshot that was taken after the start of `watch`.
+    pub fn offer_delta(&mut self, watch: u64, block: &Arc<Block>, delta: &Arc<DeltaLayer>, now: Instant) {
+        let Some(since) = self.take_watched_keys(watch, block) else { return };
+        let Some(entry) = self.entries.get(&block.range.start).filter(|entry| Arc::ptr_eq(&entry.block, block)) else {
+            return;
+        };
+        let bytes = block.bytes + delta.bytes;
+        if self.make_room(bytes.saturating_sub(entry.bytes), now)
+            && let Some(entry) = self.entries.get_mut(&block.range.start)
+        {
+            self.bytes = self.bytes - entry.bytes + bytes;
+            (entry.delta, entry.outdated_keys, entry.bytes) = (Arc::clone(delta), BTreeSet::new(), bytes);
+            delta.unsettled_keys.iter().chain(&since).for_each(|key| self.mark_outdated(key));
+        }
+    }
+
+    /// Ends `watch` and returns the keys that it has recorded. Returns `None` if it may have missed a key of `block`.
+    fn take_watched_keys(&mut self, watch: u64, block: &Block) -> Option<Vec<Bytes>> {
+        self.watches.remove(&watch).filter(|(range, _)| range.covers(&block.range)).map(|(_, keys)| keys)
     }
 
     /// Returns whether writes to the keys between `first` and `last` may affect a cached block, or one being built.
@@ -234,7 +267,7 @@ impl BlockCache {
     pub fn blocks_to_warm(&mut self, range: &KeyRange, now: Instant) -> Vec<Arc<Block>> {
         let blocks = self.blocks_in(range);
         let entries = blocks.iter().filter_map(|block| self.entries.get(&block.range.start));
-        let is_unchanged = entries.clone().all(|entry| entry.outdated_keys.is_empty());
+        let is_unchanged = entries.clone().all(|entry| entry.outdated_keys.is_empty() && entry.delta.rows.is_empty());
         entries
             .filter(|entry| is_unchanged || entry.last_scan.is_some_and(|at| now.since(at) < IN_USE_FOR))
             .map(|entry| Arc::clone(&entry.block))

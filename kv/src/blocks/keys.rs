@@ -63,9 +63,14 @@ impl PrefixCompressedKeys {
 
     /// Returns the row of `key` as a range of length one, or an empty range at its insertion point if it is absent.
     pub(super) fn find(&self, key: &[u8]) -> Range<usize> {
-        let (mut low, mut high) = (0, self.count);
+        self.find_from(0, key)
+    }
+
+    /// Like [`Self::find`], for a key that sorts after all rows below `first_row`. It is fastest for that row itself.
+    pub(super) fn find_from(&self, first_row: usize, key: &[u8]) -> Range<usize> {
+        let (mut low, mut high) = (first_row, self.count);
         while low < high {
-            let middle = low.midpoint(high);
+            let middle = if low == first_row { low } else { low.midpoint(high) };
             match self.suffix(middle).cmp(&key[self.prefix_len..]) {
                 Ordering::Less => low = middle + 1,
                 Ordering::Equal => return middle..middle + 1,

@@ -2,15 +2,17 @@
 //! without I/O.
 //!
 //! ```text
-//!   block     keys  a b c d e     columns (opaque to kv)     the rows of a key range at the block's timestamp
-//!   changed         . b . . . f                              keys with a lock or a newer version
-//!   a read          a B c d e F                              B and F come from the row store, with the usual rules for locks
+//!   block      a b c d e      the rows of a key range at the block's timestamp, as columns (opaque to kv)
+//!   delta      . B . . . F    rows that were written since, and that an earlier scan has read
+//!   outdated   . . . d . .    keys with a lock, or written since the delta layer was read
+//!   a scan     a B c D e F    D comes from the row store, with the usual rules for locks, and joins the delta layer
 //! ```
 //!
 //! The first scan of a range builds its blocks. To warm the cache, such a scan is sent after a bulk load, after
-//! ANALYZE, and to a region's next leader. A scan that finds many changed keys rebuilds the block.
+//! ANALYZE, and to a region's next leader. A scan that finds a large delta layer merges it into the block.
 //!
-//! Invariant: for a key that is not marked as changed, the block has the same value as every later snapshot.
+//! Invariant: for a key that is not outdated, the delta layer or else the block has the newest version. A scan below
+//! that version's timestamp reads the row store.
 //!
 //! - The engine reports every write of this store, so a block outlives splits, merges and changes of the leader.
 //! - A write marks its keys before it counts as applied, and so before its latches and in-memory locks are released. No
@@ -19,7 +21,7 @@
 //! - Garbage collection marks nothing, because it changes nothing that a permitted read can see.
 //!
 //! A block records the minimum and maximum of each column. If these rule out a match, a scan skips the block's rows,
-//! but still reads the changed keys.
+//! but still returns the changed ones.
 //!
 //! A follower keeps blocks for the follower reads that it answers. Reverse scans and scans with a limit use the row
 //! store alone.
@@ -28,10 +30,30 @@
 
 mod block;
 mod cache;
+mod delta;
 mod keys;
 
-pub use block::{Block, BlockRead, DeltaLayer};
-pub use cache::{BlockCache, BlockLookup};
+use proto::Timestamp;
+use raftstore::engine::Snapshot;
+
+pub use block::Block;
+pub use cache::{BlockCache, BlockLookup, BlockView};
+pub use delta::{DeltaLayer, DeltaRead};
+
+use crate::StoreScan;
+
+/// A block ends after this many bytes of stored rows, so that its columns fit into a message.
+const MAX_BLOCK_BYTES: usize = 4 << 20;
+
+/// The context of a read from column blocks.
+pub struct BlockRead<'a> {
+    /// The engine snapshot from which rows and locks are read.
+    pub snapshot: &'a dyn Snapshot,
+    /// The SQL layer's implementation of pushed-down scans, which builds the columns.
+    pub scan: &'a dyn StoreScan,
+    /// The timestamp at which the scan reads.
+    pub ts: Timestamp,
+}
 
 /// The size limits of a store's cache of column blocks.
 #[derive(Clone, Copy, Debug)]
@@ -47,10 +69,10 @@ impl BlockLimits {
     fn least_rows(self) -> usize {
         self.rows / 64
     }
-    /// Returns the number of outdated keys above which a scan rebuilds a cached block. Each scan must read such keys
-    /// from the engine, so at this number a rebuild pays off after about two scans.
-    pub(crate) fn rebuild_threshold(self) -> usize {
-        (self.rows / 512).max(1)
+    /// Returns the number of rows above which a delta layer is merged into its block. A merge encodes the whole block
+    /// again, while each row of the layer slows every scan a little.
+    fn max_delta_rows(self) -> usize {
+        (self.rows / 128).max(2)
     }
     /// Returns the number of outdated keys above which a block is dropped from the cache. Reading that many keys one by
     /// one is slower than scanning the block's whole range.

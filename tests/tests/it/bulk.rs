@@ -120,6 +120,8 @@ async fn scans_of_column_blocks_see_every_change() {
             assert_eq!(rows(&client, totals).await, expected, "after {change}");
         }
         assert_eq!(rows(&earlier, totals).await, "21000|63000|21000", "the old snapshot after {change}");
+        let part = "SELECT count(*), sum(n) FROM t WHERE id BETWEEN 7001 AND 14000";
+        assert_eq!(rows(&client, part).await, "7000|21000", "a part of a block without {change}");
     }
     rows(&earlier, "COMMIT").await;
     rows(&client, "ALTER TABLE t DROP n, ADD n int DEFAULT 2").await;

@@ -12,7 +12,7 @@ use raftstore::RegionSnapshot;
 
 use crate::{
     Reply,
-    blocks::{Block, BlockCache, BlockLookup, BlockRead, DeltaLayer},
+    blocks::{Block, BlockCache, BlockLookup, BlockRead, BlockView, DeltaRead},
     mvcc::{MvccError, scan::PageEnd},
     planted::Planted,
     service::{
@@ -109,57 +109,78 @@ impl RequestContext<'_> {
     ) -> Result<Option<Reply>, MvccError> {
         let Some(scan) = &self.inner.pushdown_scan else { return Ok(None) };
         let read = BlockRead { snapshot: &*snapshot.engine, scan: &**scan, ts: Timestamp(request.read_ts) };
-        let now = self.inner.clock.now();
-        let offer = |(block, changed): (Block, Vec<Bytes>)| {
-            let block = Arc::new(block);
-            watch.cache.lock().offer(watch.id, &block, &changed, now);
-            self.inner.caches.rebalance();
-            (block, changed)
-        };
-        let limits = watch.cache.lock().limits();
-        let found = watch.cache.lock().find(range, now);
-        let usable = match found {
-            BlockLookup::Gap(gap) => Block::build(&read, &gap, request.pushdown.clone(), limits)?.map(offer),
-            BlockLookup::Block(block, _) if block.ts > read.ts => None,
-            BlockLookup::Block(block, changed) => {
-                match scan.widen(&block.spec, &request.pushdown).map_err(MvccError::Pushdown)? {
-                    Some(wider) => {
-                        // The cached block lacks something that this scan needs, so rebuild it. The region may have
-                        // been split since the block was built, so clip the block to the region.
-                        let local_range =
-                            block.range.intersect(&snapshot.region.range).unwrap_or_else(|| range.clone());
-                        Block::build(&read, &local_range, wider, limits)?.map(offer)
-                    }
-                    None if self.inner.planted_bug.has(Planted::StaleBlock) => Some((block, Vec::new())),
-                    None if self.inner.planted_bug.has(Planted::SkipNewerRows) && block.rules_out(&request.wanted) => {
-                        Some((block, Vec::new()))
-                    }
-                    None => Some((block, changed)),
-                }
-            }
-        };
-        let Some((block, mut changed)) = usable else { return Ok(None) };
+        let usable = self.find_or_build_block(watch, &read, &snapshot.region.range, range, request)?;
+        let Some(BlockView { block, delta: cached_delta, mut outdated_keys }) = usable else { return Ok(None) };
         // A rebuilt block can be shorter than the old one, and so may not reach the requested range.
         let Some(part) = block.range.intersect(range) else { return Ok(None) };
-        changed.retain(|key| part.contains(key));
-        let layer = match DeltaLayer::read(&read, &changed, &bypassed_locks(request.own, request.passed.clone()))? {
-            Ok(Some(layer)) => layer,
-            Ok(None) => {
+        outdated_keys.retain(|key| part.contains(key));
+        let bypassed_locks = bypassed_locks(request.own, request.passed.clone());
+        let refreshed = match self.inner.planted_bug.has(Planted::DeltaFromTheFuture) && outdated_keys.is_empty() {
+            true => DeltaRead::Layer(Arc::clone(&cached_delta)),
+            false => cached_delta.refresh(&read, (&part, &block.spec), outdated_keys, &bypassed_locks)?,
+        };
+        let delta = match refreshed {
+            DeltaRead::Layer(delta) => delta,
+            DeltaRead::Locked(lock) => return Ok(Some(page_reply(PageEnd::Locked(lock), 0, Vec::new()))),
+            DeltaRead::TooLarge => {
                 watch.cache.lock().remove_in(&part);
                 return Ok(None);
             }
-            Err(lock) => return Ok(Some(page_reply(PageEnd::Locked(lock), 0, Vec::new()))),
         };
         // A request that only warms the cache gets no rows, so none are assembled.
-        let page = (!request.keys_only).then(|| block.page(&read, &part, (&request.pushdown, &request.wanted), &layer));
+        let page = (!request.keys_only).then(|| block.page(&read, &part, (&request.pushdown, &request.wanted), &delta));
         let (chunk, rows) = page.transpose()?.unzip();
-        if part == block.range && changed.len() > limits.rebuild_threshold() {
-            offer(block.fold(&read, &layer)?);
+        let (now, limits) = (self.inner.clock.now(), watch.cache.lock().limits());
+        // A scan of part of the block, or at an old timestamp, knows less than the cache.
+        if part == block.range && !cached_delta.is_newer_than(read.ts) {
+            if delta.needs_merge(limits) {
+                self.offer_block(watch, block.merge(&read, &delta)?);
+            } else if !Arc::ptr_eq(&delta, &cached_delta) {
+                watch.cache.lock().offer_delta(watch.id, &block, &delta, now);
+                self.inner.caches.rebalance();
+            }
         }
         if !request.keys_only {
             watch.cache.lock().note_scan(&part.start, now);
         }
         let end = if part.end == range.end { PageEnd::Done } else { PageEnd::More(part.end) };
         Ok(Some(Reply { chunk, ..page_reply(end, rows.unwrap_or(0), Vec::new()) }))
+    }
+
+    /// Returns the block at the start of `range` with the columns that `request` needs. Returns `None` if the cached
+    /// block is too new for the read, or if the range has too many locks and newer versions for a block.
+    fn find_or_build_block(
+        &self,
+        watch: &WriteWatch<'_>,
+        read: &BlockRead<'_>,
+        region_range: &KeyRange,
+        range: &KeyRange,
+        request: &ScanRequest,
+    ) -> Result<Option<BlockView>, MvccError> {
+        let (planted_bug, limits) = (&self.inner.planted_bug, watch.cache.lock().limits());
+        let build = |range, spec| Ok(Block::build(read, &range, spec, limits)?.map(|new| self.offer_block(watch, new)));
+        let found = watch.cache.lock().find(range, self.inner.clock.now());
+        let view = match found {
+            BlockLookup::Gap(gap) => return build(gap, request.pushdown.clone()),
+            BlockLookup::Block(view) if view.block.ts > read.ts => return Ok(None),
+            BlockLookup::Block(view) => view,
+        };
+        match read.scan.widen(&view.block.spec, &request.pushdown).map_err(MvccError::Pushdown)? {
+            // The region may have been split since the block was built, so the wider block is clipped to the region.
+            Some(wider) => build(view.block.range.intersect(region_range).unwrap_or_else(|| range.clone()), wider),
+            None if planted_bug.has(Planted::StaleBlock) => Ok(Some(BlockView { outdated_keys: Vec::new(), ..view })),
+            None if planted_bug.has(Planted::SkipNewerRows) && view.block.rules_out(&request.wanted) => {
+                Ok(Some(BlockView { delta: Arc::default(), outdated_keys: Vec::new(), ..view }))
+            }
+            None => Ok(Some(view)),
+        }
+    }
+
+    /// Offers a new block, with the keys for which it may be outdated, to the cache.
+    fn offer_block(&self, watch: &WriteWatch<'_>, (block, outdated_keys): (Block, Vec<Bytes>)) -> BlockView {
+        let block = Arc::new(block);
+        watch.cache.lock().offer(watch.id, &block, &outdated_keys, self.inner.clock.now());
+        self.inner.caches.rebalance();
+        BlockView { block, delta: Arc::default(), outdated_keys }
     }
 }

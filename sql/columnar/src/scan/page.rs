@@ -120,6 +120,20 @@ impl Selection {
         });
     }
 
+    /// Returns the selected rows whose index lies in one of `ranges`, which ascend.
+    fn within(&self, ranges: impl Iterator<Item = Range<usize>>) -> Selection {
+        let parts = Vec::from_iter(ranges.map(|range| self.count_below(range.start)..self.count_below(range.end)));
+        if let [only] = &parts[..] {
+            return self.slice(only.clone());
+        }
+        let mut list = Vec::with_capacity(self.len());
+        parts.into_iter().for_each(|part| match self {
+            Selection::Range(rows) => list.extend((rows.start + part.start) as u32..(rows.start + part.end) as u32),
+            Selection::List(rows) => list.extend_from_slice(&rows[part]),
+        });
+        Selection::List(list)
+    }
+
     fn map<T: Copy, U>(&self, values: &[T], convert: impl Fn(T) -> U) -> Vec<U> {
         match self {
             Selection::Range(rows) => values[rows.clone()].iter().map(|value| convert(*value)).collect(),
@@ -303,7 +317,7 @@ impl Columns {
 
 /// The changes to a block since it was built.
 pub struct Patch {
-    /// The current values of the rows that have been written.
+    /// The current values of the rows that have been written. Only those that `slices` names belong to the page.
     pub newer_rows: Columns,
     /// The page's rows in key order. Each entry names the block (0) or `newer_rows` (1), and a range of its rows.
     pub slices: Vec<(usize, Range<usize>)>,
@@ -333,30 +347,35 @@ impl Page {
         let Some(Patch { newer_rows, slices }) = &self.patch else {
             return Ok((self.block.clone(), filter(&self.block, Selection::Range(0..self.block.rows))?));
         };
-        let unchanged = Vec::from_iter(slices.iter().filter(|(source, rows)| *source == 0 && !rows.is_empty()));
-        let unchanged = match unchanged[..] {
-            [(_, rows)] => Selection::Range(rows.clone()),
-            _ => {
-                let mut list = Vec::with_capacity(self.block.rows);
-                unchanged.iter().for_each(|(_, rows)| list.extend(rows.start as u32..rows.end as u32));
-                Selection::List(list)
-            }
+        let parts_of = |source| slices.iter().filter(move |slice| slice.0 == source).map(|slice| slice.1.clone());
+        // A range is filtered much faster than a list. But a condition may fail for a row between the slices.
+        let select = |source, columns| {
+            let span = parts_of(source).reduce(|first, last| first.start..last.end).unwrap_or_default();
+            filter(columns, Selection::Range(span.clone()))
+                .or_else(|_| filter(columns, Selection::Range(span).within(parts_of(source))))
         };
-        let rows = [filter(&self.block, unchanged)?, filter(newer_rows, Selection::Range(0..newer_rows.rows))?];
-        if rows[1].len() == 0 {
+        let rows = [select(0, &self.block)?, select(1, newer_rows)?];
+        // The slices, as positions among the selected rows of their source.
+        let mut parts = Vec::<(usize, Range<usize>)>::new();
+        for (source, part) in slices {
+            let part = rows[*source].count_below(part.start)..rows[*source].count_below(part.end);
+            match parts.last_mut() {
+                _ if part.is_empty() => {}
+                Some((last_source, last)) if last_source == source && last.end == part.start => last.end = part.end,
+                _ => parts.push((*source, part)),
+            }
+        }
+        if parts.iter().all(|(source, _)| *source == 0) {
             let [rows, _] = rows;
-            return Ok((self.block.clone(), rows));
+            return Ok((self.block.clone(), rows.within(parts_of(0))));
         }
         let sources = [self.block.decode(width, &rows[0])?, newer_rows.decode(width, &rows[1])?];
-        let parts = Vec::from_iter(slices.iter().map(|(source, part)| {
-            let start = rows[*source].count_below(part.start);
-            (&sources[*source], start, rows[*source].count_below(part.end) - start)
-        }));
         let merge = |at: usize| {
-            let arrays = Vec::from_iter(parts.iter().map(|(source, start, length)| source[at].slice(*start, *length)));
+            let arrays =
+                Vec::from_iter(parts.iter().map(|(source, part)| sources[*source][at].slice(part.start, part.len())));
             concat(&Vec::from_iter(arrays.iter().map(AsRef::as_ref)))
         };
-        let count = rows[0].len() + rows[1].len();
+        let count = parts.iter().map(|(_, part)| part.len()).sum();
         Ok((Columns::plain(count, (0..width).map(merge).collect::<Result<Vec<_>, _>>()?), Selection::Range(0..count)))
     }
 
@@ -402,6 +421,28 @@ mod tests {
         })
     }
 
+    #[test]
+    fn a_replaced_row_neither_passes_nor_fails_a_filter() {
+        let [block, newer_rows] = [&[2, 4, 6, 7, 8][..], &[3, 10]]
+            .map(|all| Page::from(batch(&Vec::from_iter(all.iter().copied().map(Some)))).block);
+        let slices = vec![(0, 0..1), (1, 0..1), (0, 2..4), (1, 1..2), (0, 4..5)];
+        let page = Page { block, patch: Some(Patch { newer_rows, slices }) };
+        for (failing, greatest, expected) in
+            [(0, 9, &[2, 6, 8][..]), (4, 9, &[2, 6, 8]), (0, 10, &[2, 6, 10, 8]), (4, 10, &[2, 6, 10, 8])]
+        {
+            let even_up_to_greatest = |columns: &Columns, mut rows: Selection| {
+                let numbers = columns.decode(1, &rows)?.remove(0).as_primitive::<Int64Type>().values().to_vec();
+                if numbers.contains(&failing) {
+                    return datafusion::common::exec_err!("the condition fails");
+                }
+                rows.keep((0..numbers.len()).filter(|at| numbers[*at] % 2 == 0 && numbers[*at] <= greatest));
+                Ok(rows)
+            };
+            let (columns, rows) = page.select(1, even_up_to_greatest).unwrap();
+            assert_eq!(columns.decode(1, &rows).unwrap()[0].as_primitive::<Int64Type>().values()[..], *expected);
+        }
+    }
+
     proptest! {
         #[test]
         fn a_patched_block_has_the_rows_of_its_slices(old in numbers(), new in numbers(), cut: prop::sample::Index) {
@@ -410,6 +451,16 @@ mod tests {
             let page = Page { block, patch: Some(Patch { newer_rows: Page::from(batch(&new)).block, slices }) };
             let expected = batch(&[&old[..at], &new[..1], &old[at + 1..], &new[1..]].concat());
             prop_assert_eq!(page.decode().unwrap().1, expected.columns());
+        }
+
+        #[test]
+        fn newer_rows_outside_the_slices_are_not_in_the_page(old in numbers(), new in numbers()) {
+            let (block, newer_rows) = (Page::from(batch(&old)).block, Page::from(batch(&new)).block);
+            let cases = [(vec![], vec![]), (vec![(0, 0..1)], vec![old[0]]), (vec![(1, 1..2), (0, 1..2)], vec![new[1], old[1]])];
+            for (slices, expected) in cases {
+                let page = Page { block: block.clone(), patch: Some(Patch { newer_rows: newer_rows.clone(), slices }) };
+                prop_assert_eq!(page.decode().unwrap(), (expected.len(), batch(&expected).columns().to_vec()));
+            }
         }
 
         #[test]

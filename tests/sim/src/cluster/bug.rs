@@ -145,6 +145,8 @@ pub const BUGS: &[Bug] = &[
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::SkipNewerRows),
     #[cfg(feature = "planted-bugs")]
+    Bug::Kv(kv::planted::Planted::DeltaFromTheFuture),
+    #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::CachedFromTheFuture),
     #[cfg(feature = "planted-bugs")]
     Bug::Kv(kv::planted::Planted::ReadBelowReadIndex),

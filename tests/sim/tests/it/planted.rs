@@ -142,6 +142,11 @@ fn statistics_that_skip_newer_versions_are_found() {
 }
 
 #[test]
+fn a_delta_layer_from_the_future_is_found() {
+    must_be_found(Kind::ColumnBlocks, 4, Bug::Kv(Kv::DeltaFromTheFuture));
+}
+
+#[test]
 fn a_cached_row_from_the_future_is_found() {
     must_be_found(Kind::ColumnBlocks, 2, Bug::Kv(Kv::CachedFromTheFuture));
 }
