@@ -33,6 +33,7 @@ use parking_lot::Mutex;
 
 use crate::{
     memory_pool::{batch_bytes, context_of},
+    probe_slicer::slices,
     query_lease::QueryLease,
     spill_files::EXTENT_BYTES,
     state::BATCH_ROWS,
@@ -178,7 +179,7 @@ impl PartitionJoin {
         let (left_keys, right_keys) = self.join.on().iter().cloned().unzip();
         let left = self.divide(left, self.join.left().schema(), left_keys, fanout).await?;
         let right = self.divide(right, self.join.right().schema(), right_keys, fanout).await?;
-        let join_pair = move |(left, right)| Arc::clone(&self).run(left, right, level + 1);
+        let join_pair = move |(left, right)| Arc::clone(&self).run(left, slices(right, &self.task), level + 1);
         Ok(stream::iter(left.into_iter().zip(right)).flat_map(join_pair).boxed())
     }
 

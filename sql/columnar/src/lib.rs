@@ -25,6 +25,7 @@ mod kernel;
 mod memory_pool;
 mod optimizer;
 mod ordered;
+mod probe_slicer;
 mod query_lease;
 mod run;
 mod scan;

@@ -145,8 +145,15 @@ async fn a_query_outlasts_a_dead_worker_and_a_timeout_ends_it() {
     rows(&gateways[0], "SET statement_timeout = 500").await;
     let endless = "SELECT count(*) FROM t a JOIN t b USING (ok) JOIN t c USING (ok) WHERE a.id + b.id < c.id";
     assert_eq!(refusal(&gateways[0], endless).await, "57014");
-    rows(&gateways[0], "RESET statement_timeout").await;
+    // These joins reject all pairs, and would keep all threads of the columnar engine for many minutes.
+    for kind in ["INNER", "LEFT", "RIGHT"] {
+        let many = "SELECT a.id * p.k AS x FROM t a, p WHERE k < 50";
+        let rejecting = format!("SELECT count(x), count(id) FROM ({many}) l {kind} JOIN t ON md5((x + id)::text) = ''");
+        assert_eq!(refusal(&gateways[0], &rejecting).await, "57014");
+    }
+    rows(&gateways[0], "SET statement_timeout = '30s'").await;
     assert_eq!(rows(&gateways[0], SUM).await, "4000|8002000");
+    rows(&gateways[0], "RESET statement_timeout").await;
     cluster.kill(2);
     let answer = tokio::time::timeout(Duration::from_secs(60), rows(&gateways[0], SUM)).await;
     assert_eq!(answer.as_deref(), Ok("4000|8002000"));

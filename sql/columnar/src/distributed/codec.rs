@@ -27,6 +27,7 @@ use crate::{
     binder::wire as functions,
     export::ParquetExport,
     join_runner::JoinRunner,
+    probe_slicer::ProbeSlicer,
     scan::{
         exec::{KeyPart, RegionScan, ScanShape, decode_spec},
         join_filter::JoinFilter,
@@ -45,6 +46,8 @@ struct OperatorMessage {
     /// Set for a [`JoinRunner`].
     #[prost(bool, optional, tag = "3")]
     join_can_spill: Option<bool>,
+    #[prost(bool, tag = "4")]
+    is_probe_slicer: bool,
 }
 
 /// A [`RegionScan`], with the fields of its [`ScanShape`].
@@ -215,11 +218,17 @@ impl PhysicalExtensionCodec for PlanCodec {
             type_mods: export.column_types().iter().map(|column| column.type_mod).collect(),
         });
         let join_can_spill = node.downcast_ref::<JoinRunner>().map(|runner| runner.can_spill);
-        if scan.is_none() && export.is_none() && join_can_spill.is_none() && !node.is::<SubplanScan>() {
+        let is_probe_slicer = node.is::<ProbeSlicer>();
+        if scan.is_none()
+            && export.is_none()
+            && join_can_spill.is_none()
+            && !is_probe_slicer
+            && !node.is::<SubplanScan>()
+        {
             return not_impl_err!("the operator {} on other nodes", node.name());
         }
         let scan = scan.filter(|scan| scan.points().is_none()).map(|scan| self.encode_scan(scan)).transpose()?;
-        bytes.extend(OperatorMessage { scan, export, join_can_spill }.encode_to_vec());
+        bytes.extend(OperatorMessage { scan, export, join_can_spill, is_probe_slicer }.encode_to_vec());
         Ok(())
     }
 
@@ -240,6 +249,7 @@ impl PhysicalExtensionCodec for PlanCodec {
             (OperatorMessage { join_can_spill: Some(can_spill), .. }, [input]) => {
                 Ok(Arc::new(JoinRunner::new(Arc::clone(input), can_spill)))
             }
+            (OperatorMessage { is_probe_slicer: true, .. }, [input]) => Ok(Arc::new(ProbeSlicer(Arc::clone(input)))),
             _ => Err(malformed_error()),
         }
     }

@@ -29,6 +29,7 @@ use crate::{
     estimate,
     join_runner::JoinRunner,
     ordered::OrderedPlanner,
+    probe_slicer::with_probe_slicers,
     state::{STATES, UNREACHABLE_ROWS},
     subplan::{Subplan, SubplanPlanner, SubplanSource},
 };
@@ -56,11 +57,12 @@ pub async fn physical_plan(plan: &LogicalPlan, state: &SessionState) -> Result<A
     let plan = short_circuit::rewrite(plan)?.unwrap_or_else(|| plan.clone()).transform_up(without_barrier)?.data;
     let physical = planner.create_physical_plan(&plan, state).await?;
     let add_runner = |node: Arc<dyn ExecutionPlan>| {
-        let can_spill = JoinRunner::is_divisible(&node);
-        Ok(match node.is::<HashJoinExec>() || node.is::<NestedLoopJoinExec>() || node.is::<CrossJoinExec>() {
-            true => Transformed::yes(Arc::new(JoinRunner::new(node, can_spill)) as _),
-            false => Transformed::no(node),
-        })
+        if !(node.is::<HashJoinExec>() || node.is::<NestedLoopJoinExec>() || node.is::<CrossJoinExec>()) {
+            return Ok(Transformed::no(node));
+        }
+        let join = with_probe_slicers(node)?;
+        let can_spill = JoinRunner::is_divisible(&join);
+        Ok(Transformed::yes(Arc::new(JoinRunner::new(join, can_spill)) as _))
     };
     Ok(physical.transform_up(add_runner)?.data)
 }
@@ -107,14 +109,20 @@ fn optimize(plan: LogicalPlan, shared: &mut Vec<[Arc<LogicalPlan>; 2]>) -> Resul
             break;
         }
     }
-    let is_wide = |node: &LogicalPlan| {
-        Ok(matches!(node, LogicalPlan::TableScan(scan) if estimate::row_bytes(scan) > MOST_JOINED_ROW_BYTES))
-    };
-    plan.apply_with_subqueries(|node| match matches!(node, LogicalPlan::Join(_)) && node.exists(is_wide)? {
+    plan.apply_with_subqueries(|node| match matches!(node, LogicalPlan::Join(_)) && has_wide_scan(node)? {
         true => not_impl_err!("a join of very wide rows, over columns,"),
         false => Ok(TreeNodeRecursion::Continue),
     })?;
     Ok(join_order::order(plan)?.data)
+}
+
+/// Returns whether `plan`, or a WITH query that it reads, scans rows that are too wide for a join.
+fn has_wide_scan(plan: &LogicalPlan) -> Result<bool> {
+    plan.exists(|node| match (node, Subplan::of(node)) {
+        (LogicalPlan::TableScan(scan), _) => Ok(estimate::row_bytes(scan) > MOST_JOINED_ROW_BYTES),
+        (_, Some(Subplan { source: SubplanSource::Shared(shared), .. })) => has_wide_scan(shared),
+        _ => Ok(false),
+    })
 }
 
 /// A logical plan that any number of runs can use.

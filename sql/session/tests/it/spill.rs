@@ -137,4 +137,7 @@ async fn the_columnar_engine_spills_joins() {
                 EXPLAIN ANALYZE SELECT count(*) FROM a JOIN doc USING (k) WHERE body > t";
     let plan = rows(&mut session, wide).await.unwrap().concat().join("\n");
     assert!(!plan.contains("HashJoinExec"), "a batch of such rows would exceed the memory: {plan}");
+    let shared =
+        "EXPLAIN ANALYZE WITH w AS (TABLE doc) SELECT count(*) FROM w a JOIN w b USING (k) WHERE a.body >= b.body";
+    assert!(!rows(&mut session, shared).await.unwrap().concat().join("\n").contains("HashJoinExec"));
 }

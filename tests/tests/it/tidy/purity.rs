@@ -134,7 +134,7 @@ const IMPURE: &[&str] = &[
 const DRIVER_CALLS: &[(&str, &[&str], &str)] = &[
     (
         "Instant::now",
-        &["server/", "kv/src/local/", "tests/src/", "tests/tests/", "bench/"],
+        &["server/", "kv/src/local/", "tests/src/", "tests/tests/", "bench/", "sql/columnar/src/probe_slicer.rs"],
         "take the time from kv::Clock or the event",
     ),
     ("SystemTime::now", &["server/", "tests/tests/", "bench/"], "take the time from kv::Clock"),
