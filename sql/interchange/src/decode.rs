@@ -25,6 +25,8 @@ use pg::{oid, types};
 
 use crate::encode::EXTENSION_KEY;
 
+/// The metadata key that marks a field whose times are in UTC. Arrow's own times have no zone.
+pub(crate) const UTC_TIME_KEY: &str = "adjusted_to_utc";
 /// The approximate size of the chunks that [`copy_lines`] returns, in bytes.
 const CHUNK_BYTES: usize = 256 << 10;
 /// The maximum size of the text of one nested value, in bytes. A few bytes of Arrow can stand for billions of NULLs.
@@ -35,8 +37,8 @@ const DAYS: std::ops::RangeInclusive<i32> = -2_440_588..=2_145_042_905;
 /// What the type of a column or parameter means for the text of its values.
 #[derive(Clone, Copy, Debug)]
 pub struct Target {
-    /// Whether the type, or its element type, is `bytea`. For other types, binary values are taken as text.
-    is_bytea: bool,
+    /// The oid of the type, or of its element type, without domains.
+    scalar_oid: u32,
     is_array: bool,
 }
 
@@ -45,22 +47,63 @@ impl Target {
     pub fn of(type_oid: u32) -> Self {
         let element = types::element_type(type_oid);
         let scalar = if element == 0 { type_oid } else { element };
-        Target { is_bytea: types::base_type(scalar) == oid::BYTEA, is_array: element != 0 }
+        Target { scalar_oid: types::base_type(scalar), is_array: element != 0 }
     }
+
+    /// Returns the notation for the values of `field`, or for the elements of its lists.
+    fn notation(self, field: &Field) -> Notation {
+        match self.scalar_oid {
+            oid::BYTEA => Notation::Bytea,
+            oid::UUID => Notation::Uuid,
+            oid::FLOAT8 => Notation::Float8,
+            oid::TIMETZ if field.metadata().contains_key(UTC_TIME_KEY) => Notation::UtcTime,
+            _ if has_extension(field, "arrow.uuid") => Notation::Uuid,
+            _ => Notation::Plain,
+        }
+    }
+}
+
+/// Selects among the texts of an Arrow value that has several.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Notation {
+    /// Binary values are taken as text.
+    Plain,
+    /// Binary values are written in hex.
+    Bytea,
+    /// Binary values with the fixed size 16 are UUIDs.
+    Uuid,
+    /// Narrower floats get all the digits of their value.
+    Float8,
+    /// Times get the offset +00.
+    UtcTime,
+}
+
+/// Returns the field of a list's elements; `None` if `data_type` is no list type.
+fn element_field(data_type: &DataType) -> Option<&Field> {
+    match data_type {
+        DataType::List(element) | DataType::LargeList(element) | DataType::FixedSizeList(element, _) => Some(element),
+        _ => None,
+    }
+}
+
+/// Returns whether a field, or the element of its lists, has the extension type `name`.
+fn has_extension(field: &Field, name: &str) -> bool {
+    let innermost = std::iter::successors(Some(field), |field| element_field(field.data_type())).last();
+    innermost.and_then(|field| field.metadata().get(EXTENSION_KEY)).is_some_and(|extension| extension == name)
 }
 
 /// Returns the rows of a batch in COPY's text format, in chunks of whole lines. `targets` has one entry for each column.
 /// A chunk fails with 0A000 for an unknown Arrow type, and with class 22 for a value that no SQL type has.
 pub fn copy_lines<'a>(batch: &'a RecordBatch, targets: &'a [Target]) -> impl Iterator<Item = SqlResult<Bytes>> + 'a {
-    let (mut rows, mut formatter) = (0..batch.num_rows(), Formatter::default());
+    let (mut rows, mut formatter) = (0..batch.num_rows(), Formatter::new(batch, targets));
     std::iter::from_fn(move || {
         let mut lines = Vec::new();
         while lines.len() < CHUNK_BYTES
             && let Some(row) = rows.next()
         {
-            for (at, target) in targets.iter().enumerate() {
+            for at in 0..targets.len() {
                 lines.extend((at > 0).then_some(b'\t'));
-                match formatter.cell(batch, row, at, *target) {
+                match formatter.cell(batch, row, at) {
                     Ok(Some(text)) => escape_field(text, &mut lines),
                     Ok(None) => lines.extend_from_slice(b"\\N"),
                     Err(error) => return Some(Err(error)),
@@ -87,11 +130,9 @@ fn escape_field(text: &str, out: &mut Vec<u8>) {
 /// Returns a row's values as parameters in text format. `targets` has one entry for each column. Fails like
 /// [`copy_lines`].
 pub fn parameters(batch: &RecordBatch, row: usize, targets: &[Target]) -> SqlResult<Vec<Option<Bytes>>> {
-    let mut formatter = Formatter::default();
-    let parameter = |(at, target): (usize, &Target)| {
-        Ok(formatter.cell(batch, row, at, *target)?.map(|text| Bytes::copy_from_slice(text.as_bytes())))
-    };
-    targets.iter().enumerate().map(parameter).collect()
+    let mut formatter = Formatter::new(batch, targets);
+    let parameter = |at| Ok(formatter.cell(batch, row, at)?.map(|text| Bytes::copy_from_slice(text.as_bytes())));
+    (0..targets.len()).map(parameter).collect()
 }
 
 /// Returns the SQL type for a new column that holds all values of `field`. Fails with 0A000 if there is none.
@@ -111,9 +152,7 @@ pub fn column_definition(field: &Field) -> SqlResult<String> {
         | Arrow::Decimal128(precision, scale)
         | Arrow::Decimal256(precision, scale) => return Ok(format!("numeric({precision}, {scale})")),
         Arrow::Null | Arrow::Utf8 | Arrow::LargeUtf8 | Arrow::Utf8View => "text",
-        Arrow::FixedSizeBinary(16) if field.metadata().get(EXTENSION_KEY).is_some_and(|name| name == "arrow.uuid") => {
-            "uuid"
-        }
+        Arrow::FixedSizeBinary(16) if has_extension(field, "arrow.uuid") => "uuid",
         Arrow::Binary | Arrow::LargeBinary | Arrow::BinaryView | Arrow::FixedSizeBinary(_) => "bytea",
         Arrow::Date32 | Arrow::Date64 => "date",
         Arrow::Time32(_) | Arrow::Time64(_) => "time",
@@ -154,19 +193,27 @@ fn resolve(array: &dyn Array, row: usize) -> Option<(&dyn Array, usize)> {
 }
 
 /// Builds the text of one value at a time.
-#[derive(Default)]
 struct Formatter {
     out: String,
     settings: FormatSettings,
+    /// For each column, the notation of its values, and whether its target is an array.
+    columns: Vec<(Notation, bool)>,
 }
 
 impl Formatter {
-    fn cell(&mut self, batch: &RecordBatch, row: usize, column: usize, target: Target) -> SqlResult<Option<&str>> {
+    fn new(batch: &RecordBatch, targets: &[Target]) -> Self {
+        let columns = targets.iter().zip(batch.schema_ref().fields());
+        let columns = columns.map(|(target, field)| (target.notation(field), target.is_array)).collect();
+        Formatter { out: String::new(), settings: FormatSettings::default(), columns }
+    }
+
+    fn cell(&mut self, batch: &RecordBatch, row: usize, column: usize) -> SqlResult<Option<&str>> {
         let Some((array, row)) = resolve(batch.column(column), row) else { return Ok(None) };
         self.out.clear();
-        let written = match list_at(array, row).filter(|_| target.is_array) {
-            Some(elements) => self.array(&elements, target),
-            None => self.value(array, row, target.is_bytea && !target.is_array),
+        let (notation, is_array) = self.columns[column];
+        let written = match list_at(array, row).filter(|_| is_array) {
+            Some(elements) => self.array(&elements, notation),
+            None => self.value(array, row, if is_array { Notation::Plain } else { notation }),
         };
         let name = batch.schema_ref().field(column).name();
         written.map(|()| Some(&*self.out)).map_err(|error| error.with_place(format!("column \"{name}\"")))
@@ -197,18 +244,18 @@ impl Formatter {
     }
 
     /// Returns the text of a value instead of writing it.
-    fn text_of(&mut self, array: &dyn Array, row: usize, is_bytea: bool) -> SqlResult<String> {
+    fn text_of(&mut self, array: &dyn Array, row: usize, notation: Notation) -> SqlResult<String> {
         let start = self.out.len();
-        self.value(array, row, is_bytea).map(|()| self.out.split_off(start))
+        self.value(array, row, notation).map(|()| self.out.split_off(start))
     }
 
-    fn array(&mut self, elements: &dyn Array, target: Target) -> SqlResult<()> {
+    fn array(&mut self, elements: &dyn Array, notation: Notation) -> SqlResult<()> {
         self.sequence(['{', '}'], elements.len(), |this, at| {
             match resolve(elements, at) {
                 None => this.put("NULL"),
-                Some((array, row)) if let Some(inner) = list_at(array, row) => this.array(&inner, target)?,
+                Some((array, row)) if let Some(inner) = list_at(array, row) => this.array(&inner, notation)?,
                 Some((array, row)) => {
-                    let text = this.text_of(array, row, target.is_bytea)?;
+                    let text = this.text_of(array, row, notation)?;
                     this.put(format_args!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"")));
                 }
             }
@@ -216,47 +263,50 @@ impl Formatter {
         })
     }
 
+    /// Writes a list, a struct or a map as JSON.
     fn json(&mut self, array: &dyn Array, row: usize) -> SqlResult<()> {
+        if let Some((elements, field)) = list_at(array, row).zip(element_field(array.data_type())) {
+            return self.sequence(['[', ']'], elements.len(), |this, at| this.json_member(field, &elements, at));
+        }
+        if let DataType::Struct(fields) = array.data_type() {
+            return self.sequence(['{', '}'], fields.len(), |this, at| {
+                this.put(format_args!("{}:", serde_json::Value::from(fields[at].name().as_str())));
+                this.json_member(&fields[at], array.as_struct().column(at), row)
+            });
+        }
+        let entries = array.as_map().value(row);
+        self.sequence(['{', '}'], entries.len(), |this, at| {
+            let key = resolve(entries.column(0), at);
+            let key = key.map(|(keys, at)| this.text_of(keys, at, json_notation(&entries.fields()[0])));
+            this.put(format_args!("{}:", serde_json::Value::from(key.transpose()?.unwrap_or_default())));
+            this.json_member(&entries.fields()[1], entries.column(1), at)
+        })
+    }
+
+    fn json_member(&mut self, field: &Field, array: &dyn Array, row: usize) -> SqlResult<()> {
         let Some((array, row)) = resolve(array, row) else {
             self.put("null");
             return Ok(());
         };
-        if let Some(elements) = list_at(array, row) {
-            return self.sequence(['[', ']'], elements.len(), |this, at| this.json(&elements, at));
+        let (data_type, text) = (array.data_type(), self.text_of(array, row, json_notation(field))?);
+        let is_number = data_type.is_numeric() && text.ends_with(|last: char| last.is_ascii_digit());
+        let is_document = || has_extension(field, "arrow.json") && text.parse::<serde_json::Value>().is_ok();
+        match is_number || data_type == &DataType::Boolean || data_type.is_nested() || is_document() {
+            true => self.put(text),
+            false => self.put(serde_json::Value::from(text)),
         }
-        match array.data_type() {
-            DataType::Struct(fields) => self.sequence(['{', '}'], fields.len(), |this, at| {
-                this.put(format_args!("{}:", serde_json::Value::from(fields[at].name().as_str())));
-                this.json(array.as_struct().column(at), row)
-            }),
-            DataType::Map(..) => {
-                let entries = array.as_map().value(row);
-                self.sequence(['{', '}'], entries.len(), |this, at| {
-                    let key = resolve(entries.column(0), at).map(|(keys, at)| this.text_of(keys, at, true));
-                    this.put(format_args!("{}:", serde_json::Value::from(key.transpose()?.unwrap_or_default())));
-                    this.json(entries.column(1), at)
-                })
-            }
-            data_type => {
-                let text = self.text_of(array, row, true)?;
-                let is_number = data_type.is_numeric() && text.ends_with(|last: char| last.is_ascii_digit());
-                match is_number || data_type == &DataType::Boolean {
-                    true => self.put(text),
-                    false => self.put(serde_json::Value::from(text)),
-                }
-                Ok(())
-            }
-        }
+        Ok(())
     }
 
     /// Writes a value that is neither NULL nor in a dictionary.
-    fn value(&mut self, array: &dyn Array, row: usize, is_bytea: bool) -> SqlResult<()> {
+    fn value(&mut self, array: &dyn Array, row: usize, notation: Notation) -> SqlResult<()> {
+        let is_bytea = notation == Notation::Bytea;
         downcast_integer_array!(
             array => self.put(array.value(row)),
             DataType::Boolean => self.put(array.as_boolean().value(row)),
-            DataType::Float16 => self.float(array.as_primitive::<Float16Type>().value(row).to_f32()),
-            DataType::Float32 => self.float(array.as_primitive::<Float32Type>().value(row)),
-            DataType::Float64 => self.float(array.as_primitive::<Float64Type>().value(row)),
+            DataType::Float16 => self.float(array.as_primitive::<Float16Type>().value(row).to_f32(), notation),
+            DataType::Float32 => self.float(array.as_primitive::<Float32Type>().value(row), notation),
+            DataType::Float64 => self.float(array.as_primitive::<Float64Type>().value(row), notation),
             DataType::Decimal32(_, scale) => self.decimal(array.as_primitive::<Decimal32Type>().value(row), *scale),
             DataType::Decimal64(_, scale) => self.decimal(array.as_primitive::<Decimal64Type>().value(row), *scale),
             DataType::Decimal128(_, scale) => self.decimal(array.as_primitive::<Decimal128Type>().value(row), *scale),
@@ -270,22 +320,28 @@ impl Formatter {
             DataType::FixedSizeBinary(_) => {
                 let bytes = array.as_fixed_size_binary().value(row);
                 match uuid::Uuid::from_slice(bytes) {
-                    Ok(uuid) if !is_bytea => self.put(uuid),
+                    Ok(uuid) if notation == Notation::Uuid => self.put(uuid),
                     _ => self.binary(bytes, is_bytea)?,
                 }
             }
             DataType::List(_) | DataType::LargeList(_) | DataType::FixedSizeList(..) => self.json(array, row)?,
             DataType::Struct(_) | DataType::Map(..) => self.json(array, row)?,
+            DataType::Time32(_) | DataType::Time64(_) if notation == Notation::UtcTime => {
+                self.temporal(array, row)?;
+                self.put("+00");
+            }
             _ => self.temporal(array, row)?,
         );
         Ok(())
     }
 
-    /// Writes the shortest text that reads back as `number`. A large number gets an exponent, so that an integer column
-    /// refuses its rounded digits.
-    fn float<T: Copy + Display + LowerExp + Into<f64>>(&mut self, number: T) {
-        match number.into().abs() {
-            size if size == 0.0 || (1e-5..1e15).contains(&size) => self.put(number),
+    /// Writes the shortest text that reads back as `number`. A whole number in the range of `bigint` gets its exact digits.
+    fn float<T: Copy + Display + LowerExp + Into<f64>>(&mut self, number: T, notation: Notation) {
+        let wide: f64 = number.into();
+        match wide.abs() {
+            size if size.fract() == 0.0 && size <= i64::MAX as f64 => self.put(format_args!("{wide:.0}")),
+            _ if notation == Notation::Float8 => self.put(format_args!("{wide:e}")),
+            size if (1e-5..1e15).contains(&size) => self.put(number),
             _ => self.put(format_args!("{number:e}")),
         }
     }
@@ -392,6 +448,11 @@ impl Formatter {
     fn interval(&mut self, months: i32, days: i32, micros: i128) {
         self.put(format_args!("{months:+} months {days:+} days {micros:+} microseconds"));
     }
+}
+
+/// Returns the notation for a member of a JSON document.
+fn json_notation(field: &Field) -> Notation {
+    if has_extension(field, "arrow.uuid") { Notation::Uuid } else { Notation::Bytea }
 }
 
 fn out_of_range(type_name: &str) -> SqlError {

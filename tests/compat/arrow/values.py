@@ -235,7 +235,12 @@ class ForeignValues(Case):
         (pa.array([1]), "float8", "1"),
         (pa.array([2.0]), "int", "2"),
         (pa.array([1.5]), "int", "22P02"),
-        (pa.array([2.0**62]), "bigint", "22P02"),
+        (pa.array([2.0**62]), "bigint", "4611686018427387904"),
+        (pa.array([2.0**63]), "bigint", "22003"),
+        (pa.array([2.0**31], pa.float32()), "bigint", "2147483648"),
+        (pa.array([0.1], pa.float32()), "float8", "0.10000000149011612"),
+        (pa.array([b"0123456789abcdef"], pa.binary(16)), "text", "0123456789abcdef"),
+        (pa.array([bytes(16)], pa.uuid()), "text", "00000000-0000-0000-0000-000000000000"),
         (pa.array([2**31]), "int", "22003"),
         (pa.array([2**64 - 1], pa.uint64()), "numeric", "18446744073709551615"),
         (pa.array([-128], pa.int8()), "smallint", "-128"),
@@ -282,6 +287,13 @@ class ForeignValues(Case):
             (pa.array([decimal.Decimal("1200")], pa.decimal128(2, -2)), "int", "1200"),
         ]
         self.check(lambda name, table: cursor.adbc_ingest(name, table, mode="append"), self.CASES + only_in_arrow)
+
+    def test_zones_and_member_types_of_duckdb(self):
+        self.sql.execute("CREATE TABLE t (at timetz, doc jsonb); SET TimeZone = 'Asia/Tokyo'")
+        path, key = self.new_folder(), "00000000-0000-0000-0000-000000000001"
+        duckdb.sql(f"""COPY (SELECT timetz '10:00:00+00' AS "at", {{'a': '[1]'::json, 'u': ['{key}'::uuid]}} AS doc) TO '{path}' (FORMAT parquet)""")
+        self.copy_in("t", path.read_bytes())
+        self.assertEqual(self.rows("SELECT at::text, doc FROM t"), [("10:00:00+00", {"a": [1], "u": [key]})])
 
     def test_int96_does_not_wrap_around(self):
         self.sql.execute("CREATE TABLE t (x timestamp)")

@@ -30,11 +30,7 @@ use parquet::{
     schema::types::{ColumnDescPtr, ColumnDescriptor},
 };
 
-use super::{
-    delta::expansion_bytes,
-    received::FileCursor,
-    thrift::{MAX_PAGE_BYTES, check_page_header},
-};
+use super::{delta::expansion_bytes, received::FileCursor, thrift::check_page_header};
 
 /// The maximum number of rows in a batch.
 pub(super) const BATCH_ROWS: i64 = 1024;
@@ -82,14 +78,24 @@ impl CheckedFile {
         }
         // The fallback to LZ4's frame format ignores the size that a header gives.
         let properties = Arc::new(ReaderProperties::builder().set_backward_compatible_lz4(false).build());
-        let source = Arc::new(PageSource(self.file.clone()));
+        let uncompressed_size = Arc::<AtomicU64>::default();
+        let source =
+            Arc::new(PageSource { file: self.file.clone(), uncompressed_size: Arc::clone(&uncompressed_size) });
         let own_codec =
             Some(chunk.compression()).filter(|codec| matches!(codec, Compression::GZIP(_) | Compression::ZSTD(_)));
         let codec = if own_codec.is_some() { Compression::UNCOMPRESSED } else { chunk.compression() };
         let chunk = chunk.clone().into_builder().set_compression(codec).build()?;
         let pages = SerializedPageReader::new_with_properties(source, &chunk, rows, None, properties)?;
         let (column, budget) = (chunk.column_descr_ptr(), Arc::clone(&self.budget));
-        Ok(Box::new(ChunkPages { pages, own_codec, column, budget, dictionary_bytes: 0, page_bytes: 0 }))
+        Ok(Box::new(ChunkPages {
+            pages,
+            own_codec,
+            uncompressed_size,
+            column,
+            budget,
+            dictionary_bytes: 0,
+            page_bytes: 0,
+        }))
     }
 }
 
@@ -134,6 +140,7 @@ struct ChunkPages {
     pages: SerializedPageReader<PageSource>,
     /// The codec of the pages, if the library leaves them compressed.
     own_codec: Option<Compression>,
+    uncompressed_size: Arc<AtomicU64>,
     column: ColumnDescPtr,
     budget: Arc<PageBudget>,
     dictionary_bytes: u64,
@@ -144,7 +151,7 @@ impl PageReader for ChunkPages {
     fn get_next_page(&mut self) -> Result<Option<Page>, ParquetError> {
         let Some(mut page) = self.pages.get_next_page()? else { return Ok(None) };
         if let Some(codec) = self.own_codec {
-            decompress(&mut page, codec, MAX_PAGE_BYTES)?;
+            decompress(&mut page, codec, self.uncompressed_size.load(Relaxed))?;
         }
         let bytes = memory_bytes(&page, &self.column);
         let bytes = bytes.ok_or_else(|| ParquetError::General("a page is malformed".to_owned()))?;
@@ -181,8 +188,9 @@ impl Drop for ChunkPages {
     }
 }
 
-/// Decompresses a page of a gzip or zstd chunk. Fails if it is malformed, or would have more than `max_bytes`.
-fn decompress(page: &mut Page, codec: Compression, max_bytes: u64) -> io::Result<()> {
+/// Decompresses a page of a gzip or zstd chunk. Fails if it is malformed, or does not have `size` bytes, with its
+/// levels.
+fn decompress(page: &mut Page, codec: Compression, size: u64) -> io::Result<()> {
     let (buf, level_bytes) = match page {
         Page::DataPageV2 { is_compressed: false, .. } => return Ok(()),
         Page::DataPageV2 { buf, rep_levels_byte_len, def_levels_byte_len, .. } => {
@@ -198,8 +206,9 @@ fn decompress(page: &mut Page, codec: Compression, max_bytes: u64) -> io::Result
         Compression::GZIP(_) => Box::new(MultiGzDecoder::new(values)),
         _ => Box::new(zstd::Decoder::with_buffer(values)?),
     };
-    if decoder.take(max_bytes + 1).read_to_end(&mut content)? as u64 > max_bytes {
-        return Err(io::Error::other(format!("a page has more than {max_bytes} bytes")));
+    decoder.take(size + 1).read_to_end(&mut content)?;
+    if content.len() as u64 != size {
+        return Err(io::Error::other(format!("a page does not have the {size} bytes that its header gives")));
     }
     *buf = content.into();
     Ok(())
@@ -250,18 +259,23 @@ fn values_of<'a>(page: &'a Page, column: &ColumnDescriptor) -> Option<&'a [u8]> 
 }
 
 /// A file for the library's reader of pages, which streams only their headers.
-struct PageSource(FileCursor);
+struct PageSource {
+    file: FileCursor,
+    /// The uncompressed size in the header that was read last, in bytes.
+    uncompressed_size: Arc<AtomicU64>,
+}
 
 /// Reads a page header. It is checked at the first read, because the library also opens readers that it does not use.
 struct HeaderReader {
     cursor: FileCursor,
-    is_checked: bool,
+    /// Receives the page's uncompressed size. `None` once the header has been checked.
+    uncompressed_size: Option<Arc<AtomicU64>>,
 }
 
 impl Read for HeaderReader {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        if !std::mem::replace(&mut self.is_checked, true) {
-            check_page_header(self.cursor.clone())?;
+        if let Some(size) = self.uncompressed_size.take() {
+            size.store(check_page_header(self.cursor.clone())?, Relaxed);
         }
         self.cursor.read(out)
     }
@@ -269,7 +283,7 @@ impl Read for HeaderReader {
 
 impl Length for PageSource {
     fn len(&self) -> u64 {
-        self.0.len()
+        self.file.len()
     }
 }
 
@@ -277,11 +291,14 @@ impl ChunkReader for PageSource {
     type T = HeaderReader;
 
     fn get_read(&self, start: u64) -> Result<HeaderReader, ParquetError> {
-        Ok(HeaderReader { cursor: self.0.get_read(start)?, is_checked: false })
+        Ok(HeaderReader {
+            cursor: self.file.get_read(start)?,
+            uncompressed_size: Some(Arc::clone(&self.uncompressed_size)),
+        })
     }
 
     fn get_bytes(&self, start: u64, length: usize) -> Result<Bytes, ParquetError> {
-        self.0.get_bytes(start, length)
+        self.file.get_bytes(start, length)
     }
 }
 
@@ -290,13 +307,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_gzip_page_is_inflated_up_to_a_limit() {
+    fn a_gzip_page_is_inflated_only_to_the_size_in_its_header() {
         let mut packed = Vec::new();
         flate2::read::GzEncoder::new(&[7_u8; 40][..], flate2::Compression::fast()).read_to_end(&mut packed).unwrap();
         let mut page =
             Page::DictionaryPage { buf: packed.into(), num_values: 10, encoding: Encoding::PLAIN, is_sorted: false };
         let gzip = Compression::GZIP(parquet::basic::GzipLevel::default());
-        assert!(decompress(&mut page, gzip, 39).is_err() && decompress(&mut page, gzip, 40).is_ok());
+        assert_eq!([39, 41, 40].map(|size| decompress(&mut page, gzip, size).is_ok()), [false, false, true]);
         assert_eq!(page.buffer()[..], [7; 40]);
     }
 

@@ -21,7 +21,7 @@ use parquet::{
         arrow_reader::{ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader},
         parquet_to_arrow_field_levels,
     },
-    basic::{Compression, ConvertedType, Type},
+    basic::{Compression, ConvertedType, LogicalType, Type},
     file::{
         metadata::FileMetaData,
         reader::{ChunkReader, Length},
@@ -34,6 +34,7 @@ use super::{
     received::{FileCursor, ReceivedFile},
     thrift::check_footer,
 };
+use crate::decode::UTC_TIME_KEY;
 
 /// The maximum size of a footer, in bytes.
 const MAX_FOOTER_BYTES: u64 = 64 << 20;
@@ -254,7 +255,11 @@ fn choose_types(metadata: &ArrowReaderMetadata, roots: &[usize]) -> SqlResult<Ar
             }
             other => compact_type(other),
         };
-        fields[root] = FieldRef::new(Field::clone(&fields[root]).with_data_type(data_type));
+        let mut field = Field::clone(&fields[root]).with_data_type(data_type);
+        if matches!(column.logical_type_ref(), Some(LogicalType::Time(time)) if time.is_adjusted_to_u_t_c) {
+            field.metadata_mut().insert(UTC_TIME_KEY.to_owned(), String::new());
+        }
+        fields[root] = FieldRef::new(field);
     }
     let options = ArrowReaderOptions::new().with_schema(Arc::new(Schema::new(fields)));
     ArrowReaderMetadata::try_new(Arc::clone(metadata.metadata()), options).map_err(damage)

@@ -8,7 +8,7 @@ use std::io::{self, Read};
 use ThriftType::{Any, Binary, Bool, Byte, ChildCount, Double, Int, List, Name, PageSize, Struct};
 
 /// The maximum size of a page, in bytes. DuckDB writes pages of up to 100 MiB.
-pub(super) const MAX_PAGE_BYTES: u64 = 128 << 20;
+const MAX_PAGE_BYTES: u64 = 128 << 20;
 /// The maximum length of a list. The library reads no more row groups.
 const MAX_LIST_LENGTH: u64 = 1 << 15;
 /// The maximum number of elements in all lists. A column chunk has about seven, and takes 400 bytes of memory.
@@ -69,14 +69,16 @@ const STRUCT_CODE: u8 = 12;
 
 /// Checks a footer. Returns the number of children of each element of its schema, in depth-first order.
 pub(super) fn check_footer(footer: &[u8]) -> io::Result<Vec<u64>> {
-    let mut validator = ThriftValidator { input: footer, elements: 0, child_counts: Vec::new() };
+    let mut validator = ThriftValidator { input: footer, elements: 0, child_counts: Vec::new(), page_size: None };
     validator.value(STRUCT_CODE, FOOTER, 0)?;
     Ok(validator.child_counts)
 }
 
-/// Checks the page header at the beginning of `input`.
-pub(super) fn check_page_header(input: impl Read) -> io::Result<()> {
-    ThriftValidator { input, elements: 0, child_counts: Vec::new() }.value(STRUCT_CODE, PAGE_HEADER, 0)
+/// Checks the page header at the beginning of `input`. Returns the page's uncompressed size, in bytes.
+pub(super) fn check_page_header(input: impl Read) -> io::Result<u64> {
+    let mut validator = ThriftValidator { input, elements: 0, child_counts: Vec::new(), page_size: None };
+    validator.value(STRUCT_CODE, PAGE_HEADER, 0)?;
+    validator.page_size.ok_or_else(malformed)
 }
 
 fn read_byte(input: &mut impl Read) -> io::Result<u8> {
@@ -116,6 +118,8 @@ struct ThriftValidator<R> {
     /// The number of elements in the lists so far.
     elements: u64,
     child_counts: Vec<u64>,
+    /// The first size in a page header, which is that of the uncompressed page.
+    page_size: Option<u64>,
 }
 
 impl<R: Read> ThriftValidator<R> {
@@ -126,7 +130,10 @@ impl<R: Read> ThriftValidator<R> {
             (1 | 2, Bool | Any) => {}
             (3, Byte | Any) => self.skip(1)?,
             (4..=6, Int | Any) => _ = read_varint(&mut self.input)?,
-            (5, PageSize) => _ = at_most(read_zigzag(&mut self.input)? as u64, MAX_PAGE_BYTES, "a page", "bytes")?,
+            (5, PageSize) => {
+                let size = at_most(read_zigzag(&mut self.input)? as u64, MAX_PAGE_BYTES, "a page", "bytes")?;
+                self.page_size.get_or_insert(size);
+            }
             (5, ChildCount) => {
                 let count = at_most(read_zigzag(&mut self.input)? as u64, MAX_LIST_LENGTH, "a group", "columns")?;
                 *self.child_counts.last_mut().ok_or_else(malformed)? = count;
