@@ -4,7 +4,7 @@ use arrow::datatypes::Schema;
 use arrow_flight::sql::{CommandStatementIngest, TableExistsOption, TableNotExistOption};
 use catalog::{
     error::{SqlError, SqlResult, SqlState},
-    types::Datum,
+    types::{Datum, text::MAX_NAME_BYTES},
 };
 use futures::FutureExt;
 use interchange::decode::{Target, column_definition, copy_lines};
@@ -16,38 +16,56 @@ use super::{session::FlightSession, statement::Upload, status::violation};
 const COLUMN_TYPES: &str = "SELECT attname, atttypid FROM pg_catalog.pg_attribute \
                             WHERE attrelid = pg_catalog.to_regclass($1) AND attnum > 0";
 
-/// Returns the quoted name of an ingest's table.
-fn table_name(command: &CommandStatementIngest, database: &str) -> SqlResult<String> {
-    if command.catalog.as_ref().is_some_and(|catalog| !catalog.is_empty() && catalog != database) {
-        return Err(SqlError::unsupported("an ingest into another database"));
-    }
-    if let Some(option) = command.options.keys().next() {
-        return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("option \"{option}\" not recognized")));
-    }
-    let schema = command.schema.as_deref().filter(|schema| !schema.is_empty());
-    match (schema, command.temporary) {
-        (Some(_), true) => Err(violation("a temporary table has no schema")),
-        (Some(schema), false) => Ok(format!("{}.{}", quoted(schema), quoted(&command.table))),
-        (None, true) => Ok(format!("pg_temp.{}", quoted(&command.table))),
-        (None, false) => Ok(quoted(&command.table)),
-    }
+/// Returns an identifier as the catalog stores it.
+fn truncated(name: &str) -> &str {
+    &name[..name.floor_char_boundary(MAX_NAME_BYTES)]
 }
 
 impl FlightSession {
+    /// Returns the qualified name of an ingest's table. The search path could find another table than it creates.
+    async fn table_name(&mut self, command: &CommandStatementIngest) -> SqlResult<String> {
+        let is_other = |catalog: &String| !catalog.is_empty() && *catalog != self.sql.backend().database.name;
+        if command.catalog.as_ref().is_some_and(is_other) {
+            return Err(SqlError::unsupported("an ingest into another database"));
+        }
+        if let Some(option) = command.options.keys().next() {
+            return Err(SqlError::new(
+                SqlState::INVALID_PARAMETER_VALUE,
+                format!("option \"{option}\" not recognized"),
+            ));
+        }
+        let schema = match (command.schema.as_deref().filter(|schema| !schema.is_empty()), command.temporary) {
+            (Some(_), true) => return Err(violation("a temporary table has no schema")),
+            (Some(schema), false) => schema.to_owned(),
+            (None, true) => "pg_temp".to_owned(),
+            (None, false) => self.current_schema().await?,
+        };
+        Ok(format!("{}.{}", quoted(&schema), quoted(&command.table)))
+    }
+
+    async fn current_schema(&mut self) -> SqlResult<String> {
+        let batches = self.run("SELECT pg_catalog.current_schema()", &[], true).await?;
+        match batches.first().map(|rows| rows.datum(0, 0)).transpose()? {
+            Some(Datum::Text(name)) => Ok(name.as_str().to_owned()),
+            _ => Err(SqlError::new(SqlState::INVALID_SCHEMA_NAME, "no schema has been selected to ingest into")),
+        }
+    }
+
     /// Runs a bulk ingest, and returns the number of rows. Columns are matched by name.
     pub async fn ingest(&mut self, command: CommandStatementIngest, mut upload: Upload) -> SqlResult<i64> {
-        self.check_transaction(command.transaction_id.as_deref())?;
-        let table = table_name(&command, &self.sql.backend().database.name)?;
+        self.enter_transaction(command.transaction_id.as_deref()).await?;
+        let table = self.table_name(&command).await?;
         let mut batch = upload.next(self).await?;
         let schema = upload.schema().filter(|schema| !schema.fields().is_empty()).cloned();
         let schema = schema.ok_or_else(|| violation("an ingest has no columns"))?;
         let is_new = self.define_table(&command, &table, &schema).await?;
         // A query by itself is its own transaction. The COPY after it then is too, which allows a faster load.
         let mut targets = vec![Target::of(pg::oid::TEXT); schema.fields().len()];
+        let column_names = Vec::from_iter(schema.fields().iter().map(|field| truncated(field.name())));
         for columns in self.run(COLUMN_TYPES, &[Some(&table)], !is_new).await? {
             for row in 0..columns.len() {
                 if let (Datum::Text(name), Datum::Oid(oid)) = (columns.datum(row, 0)?, columns.datum(row, 1)?)
-                    && let Some((at, _)) = schema.column_with_name(name.as_str())
+                    && let Some(at) = column_names.iter().position(|candidate| *candidate == name.as_str())
                 {
                     targets[at] = Target::of(oid);
                 }

@@ -339,6 +339,18 @@ impl FlightSession {
         Ok(stream.inspect(move |_| _ = &cancel).boxed())
     }
 
+    /// Makes the running statement's rows a result, and computes all of it into memory and temporary files.
+    pub async fn store_result(&mut self, encoder: Encoder) -> SqlResult<ResultStream> {
+        let ((sender, stream), mut store) =
+            (results::channel(encoder.schema()), RecordStore::new(&self.sql.spill_space()));
+        while let Ok(rows) = self.next_rows().await? {
+            let messages = results::messages(&rows.to_arrow(&encoder)?)?;
+            messages.iter().try_for_each(|message| store.push(&message.encode_to_vec()))?;
+        }
+        drop(sender.end.send(Ok(Some(store))));
+        Ok(stream)
+    }
+
     /// Sends the next batch of the open result, if there is one. With a `store`, puts all remaining batches there.
     async fn continue_result(&mut self, mut store: Option<RecordStore>) {
         let Some(result) = self.result.take() else { return };

@@ -99,19 +99,32 @@ impl FlightSession {
     }
 
     /// Fails with 25P01 if a call names a transaction that is not the session's.
-    pub fn check_transaction(&self, id: Option<&[u8]>) -> SqlResult<()> {
+    fn check_transaction(&self, id: Option<&[u8]>) -> SqlResult<()> {
         match id.is_none_or(|id| id.is_empty() || self.transaction.as_ref().is_some_and(|own| own.as_bytes() == id)) {
             true => Ok(()),
             false => Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, "the transaction has ended or is unknown")),
         }
     }
 
+    /// Like [`Self::check_transaction`]. If the client has ended its transaction with SQL's COMMIT or ROLLBACK, also begins
+    /// another, because its driver still counts on EndTransaction.
+    pub async fn enter_transaction(&mut self, id: Option<&[u8]>) -> SqlResult<()> {
+        self.check_transaction(id)?;
+        if self.transaction.is_some() && self.sql.status() == TransactionStatus::Idle {
+            self.run("BEGIN", &[], true).await?;
+        }
+        Ok(())
+    }
+
     /// Returns the name under which the session knows a statement. Text becomes the unnamed statement.
     async fn resolve(&mut self, statement: Statement) -> SqlResult<String> {
         match statement {
-            Statement::Prepared(handle) => Ok(format!("{NAME_PREFIX}{}", String::from_utf8_lossy(&handle))),
+            Statement::Prepared(handle) => {
+                self.enter_transaction(None).await?;
+                Ok(prepared_name(&handle))
+            }
             Statement::Text(text, transaction) => {
-                self.check_transaction(transaction.as_deref())?;
+                self.enter_transaction(transaction.as_deref()).await?;
                 self.parse("", &text).await.map(|()| String::new())
             }
         }
@@ -156,11 +169,11 @@ impl FlightSession {
     pub async fn prepare(&mut self, text: &str, transaction: Option<&[u8]>) -> SqlResult<Bytes> {
         self.check_transaction(transaction)?;
         let id = self.new_id();
-        self.parse(&format!("{NAME_PREFIX}{id}"), text).await.map(|()| id.into())
+        self.parse(&prepared_name(id.as_bytes()), text).await.map(|()| id.into())
     }
 
     pub async fn close_prepared(&mut self, handle: Bytes) -> SqlResult<()> {
-        let name = self.resolve(Statement::Prepared(handle)).await?;
+        let name = prepared_name(&handle);
         self.sql.close_statement(&name);
         self.parameters.remove(&name);
         Ok(())
@@ -170,9 +183,15 @@ impl FlightSession {
     pub async fn query(&mut self, statement: Statement) -> SqlResult<(SchemaRef, ResultStream)> {
         let name = self.resolve(statement).await?;
         let values = self.parameters.remove(&name).unwrap_or_default();
-        self.start(&name, values, true).await?;
+        // Arrow cannot hold every value. So a write commits only after all its rows have been encoded.
+        let description = self.sql.describe_statement(&name).boxed().await?;
+        let returns_written_rows = description.writes && description.fields.is_some();
+        self.start(&name, values, !returns_written_rows).await?;
         let encoder = self.encoder().await?;
-        Ok((Arc::clone(encoder.schema()), self.open_result(encoder).await?))
+        let schema = Arc::clone(encoder.schema());
+        let result =
+            if returns_written_rows { self.store_result(encoder).await } else { self.open_result(encoder).await };
+        Ok((schema, result?))
     }
 
     async fn parameter_targets(&mut self, name: &str) -> SqlResult<Vec<Target>> {
@@ -255,6 +274,11 @@ impl FlightSession {
         self.transaction = None;
         Ok(())
     }
+}
+
+/// Returns the name under which the session knows the prepared statement with this handle.
+fn prepared_name(handle: &[u8]) -> String {
+    format!("{NAME_PREFIX}{}", String::from_utf8_lossy(handle))
 }
 
 fn row_of(batch: &RecordBatch, row: usize, targets: &[Target]) -> SqlResult<Vec<Option<Bytes>>> {

@@ -57,6 +57,16 @@ class Statements(FlightCase):
         with self.fails("23505"):
             self.cursor().execute("INSERT INTO t VALUES (1, 'a')")
 
+    def test_a_write_whose_result_arrow_cannot_hold_changes_nothing(self):
+        insert = "INSERT INTO t SELECT generate_series(1, 50000) RETURNING CASE WHEN id = {} THEN 'NaN' END::numeric(5, 2)"
+        for failing_row in [1, 50000]:
+            with self.fails("0A000"):
+                self.cursor().execute(insert.format(failing_row))
+        with self.fails("0A000"):
+            self.cursor().execute(f"PREPARE p AS {insert.format(1)}").execute("EXECUTE p")
+        self.assertEqual(self.rows("TABLE t"), [])
+        self.assertEqual(self.cursor().execute(insert.format(0)).fetch_arrow_table().num_rows, 50000)
+
     def test_parameters(self):
         cursor = self.cursor()
         cursor.executemany("INSERT INTO t VALUES ($1, $2)", [(1, "a"), (2, None)])
@@ -217,6 +227,15 @@ class Transactions(FlightCase):
             self.assertRaises(connection.Error, cursor.execute, "INSERT INTO t VALUES ($1)", (9,))
             self.assertEqual(self.rows("TABLE t"), [])
 
+    def test_rollback_works_after_a_commit_in_sql(self):
+        connection = self.flight(autocommit=False)
+        cursor = self.enterContext(connection.cursor())
+        for statement in ["INSERT INTO t VALUES (1)", "COMMIT", "INSERT INTO t VALUES (2)", "ROLLBACK"]:
+            cursor.execute(statement)
+        cursor.adbc_ingest("t", pa.table({"id": [3]}), mode="append")
+        connection.rollback()
+        self.assertEqual(self.rows("SELECT id FROM t"), [(1,)])
+
     def test_rollback_after_an_error(self):
         connection = self.flight(autocommit=False)
         cursor = self.enterContext(connection.cursor())
@@ -269,6 +288,15 @@ class Ingest(FlightCase):
         self.assertEqual(cursor.execute('TABLE "New"').fetch_arrow_table().to_pydict(), table.to_pydict())
         cursor.adbc_ingest("empty", table.to_batches()[0].slice(0, 0), temporary=True)
         self.assertEqual(cursor.execute("TABLE pg_temp.empty").fetchall(), [])
+
+    def test_the_table_is_that_of_the_current_schema(self):
+        self.sql.execute("INSERT INTO t VALUES (1); CREATE SCHEMA first")
+        cursor, table = self.cursor(), pa.table({"x" * 70: [b"\\x41"]})
+        for statement in ["SET search_path = first, public", "CREATE TEMP TABLE t ()"]:
+            cursor.execute(statement)
+        for mode in ["replace", "append"]:
+            cursor.adbc_ingest("t", table, mode=mode)
+        self.assertEqual((self.rows("TABLE public.t"), self.rows("TABLE first.t")), ([(1, None)], [(b"\\x41",)] * 2))
 
     def test_a_source_that_fails_commits_nothing(self):
         def batches():

@@ -120,6 +120,8 @@ pub struct StatementDescription {
     pub param_oids: Vec<u32>,
     /// Columns of the result; `None` for NoData.
     pub fields: Option<Arc<[Field]>>,
+    /// Whether the statement changes or locks rows.
+    pub writes: bool,
 }
 
 /// The work that [`Session::next`] continues.

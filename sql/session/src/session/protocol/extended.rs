@@ -42,9 +42,11 @@ impl Session {
 
     /// Handles Describe of a prepared statement: returns its parameter types and result columns.
     pub async fn describe_statement(&mut self, name: &str) -> SqlResult<StatementDescription> {
-        let described = self.preparer().prepared_statement(name).map(|prepared| StatementDescription {
+        let prepared = self.preparer().prepared_statement(name);
+        let described = prepared.map(|prepared| StatementDescription {
             param_oids: prepared.plan.param_types.iter().map(|pg_type| pg_type.oid()).collect(),
             fields: prepared.plan.fields.clone(),
+            writes: self.statements.executed_by(&prepared).unwrap_or(&prepared).plan.writes,
         });
         self.abort_on_error(described)
     }
