@@ -28,6 +28,7 @@ import random
 import statistics
 import sys
 import tempfile
+import threading
 import time
 
 import psycopg
@@ -209,7 +210,7 @@ class ClusterRun:
             self.checks.say(f"       {name}: {figure}")
 
     def at_rest(self):
-        """Compares with DuckDB in alternating rounds. Returns FlareDB's median seconds by query number.
+        """Compares with DuckDB in alternating rounds. Returns FlareDB's and DuckDB's median seconds by query number.
 
         A first run builds the column blocks, and is not counted. With --memory few of them fit, so it is the only one.
         """
@@ -227,7 +228,7 @@ class ClusterRun:
             self.check(f"the geometric mean of the speeds is at least {MEAN_SPEED_LIMIT}", f"{mean:.2f}", mean >= MEAN_SPEED_LIMIT)
             least = speeds[slowest]
             self.check(f"each speed is at least {SLOWEST_SPEED_LIMIT}", f"{least:.2f} in query {slowest}", least >= SLOWEST_SPEED_LIMIT)
-        return ours
+        return ours, theirs
 
     def speeds(self, when, seconds, reference):
         """Checks that no query has failed. Returns the speeds of those that have a time in both `seconds` and `reference`."""
@@ -235,31 +236,47 @@ class ClusterRun:
         self.checks.holds(f"all answers {when} equal DuckDB's", not failed, f"not those of {failed}" if failed else "")
         return {number: speed for number in seconds if not math.isnan(speed := reference[number] / seconds[number])}
 
-    def under_changes(self, at_rest):
-        """Runs the queries while a client of another node updates the lines of random orders, at an even pace."""
+    def under_changes(self, at_rest, peer_at_rest):
+        """Runs the queries while a client of another node updates the lines of random orders, at an even pace.
+
+        A shared machine's speed drifts between the two phases. So each query is again compared with DuckDB, while the writer pauses.
+        """
         [(rows,)] = self.peer.rows("SELECT count(*) FROM lineitem")
         orders = [key for (key,) in self.peer.rows("SELECT o_orderkey FROM orders USING SAMPLE 200000 ROWS")]
         rate, changed, began = rows * CHANGED_SHARE_A_MINUTE / 60, 0, time.monotonic()
         batch = math.ceil(rate / CHANGES_A_SECOND / LINES_AN_ORDER)
+        writer_turn = threading.Lock()
 
         def change():
             nonlocal changed
-            if changed < rate * (time.monotonic() - began):
-                changed += self.sessions[1].execute(CHANGE, [random.sample(orders, batch)]).rowcount
+            with writer_turn:
+                if changed < rate * (time.monotonic() - began):
+                    changed += self.sessions[1].execute(CHANGE, [random.sample(orders, batch)]).rowcount
+
+        def peer_seconds(query):
+            nonlocal began
+            with writer_turn:
+                pause_start, seconds = time.monotonic(), self.peer.timed(query)[1]
+                began += time.monotonic() - pause_start
+            return seconds
 
         with in_background(change, every=0.005):
             time.sleep(self.options.warm_up)
-            before, first = changed, time.monotonic()
-            rounds = [[self.seconds(query) for _, query in self.queries] for _ in range(self.options.rounds)]
-            share = (changed - before) / rows / (time.monotonic() - first) * 60
-        seconds = {number: median(times) for (number, _), times in zip(self.queries, zip(*rounds))}
-        print("query   changing    at rest  speed")
-        for number, took in seconds.items():
-            print(f"{number:>5} {took:10.3f} {at_rest[number]:10.3f} {at_rest[number] / took:6.2f}")
+            before, first = changed, time.monotonic() - began
+            rounds = [[(self.seconds(query), peer_seconds(query)) for _, query in self.queries] for _ in range(self.options.rounds)]
+            share = (changed - before) / rows / (time.monotonic() - began - first) * 60
+        print("query   changing     DuckDB    at rest  speed")
+        seconds, reference = {}, {}
+        for (number, _), pairs in zip(self.queries, zip(*rounds)):
+            seconds[number], theirs = map(median, zip(*pairs))
+            reference[number] = at_rest[number] * theirs / peer_at_rest[number]
+            print(f"{number:>5} {seconds[number]:10.3f} {theirs:10.3f} {at_rest[number]:10.3f} {reference[number] / seconds[number]:6.2f}")
         self.check("the writer keeps nine tenths of its pace", f"{share:.2%} of lineitem a minute", share >= 0.9 * CHANGED_SHARE_A_MINUTE)
-        if speeds := self.speeds("under changes", seconds, at_rest):
+        if speeds := self.speeds("under changes", seconds, reference):
             mean = statistics.geometric_mean(speeds.values())
-            self.check(f"the speed under changes is at least {CHANGED_SPEED_LIMIT} of that at rest", f"{mean:.2f}", mean >= CHANGED_SPEED_LIMIT)
+            by_clock = statistics.geometric_mean(at_rest[number] / seconds[number] for number in speeds)
+            figure = f"{mean:.2f}; by the clock alone {by_clock:.2f}"
+            self.check(f"the speed under changes is at least {CHANGED_SPEED_LIMIT} of that at rest", figure, mean >= CHANGED_SPEED_LIMIT)
 
     def gateway_share(self):
         """Runs the large join through each node in turn, and checks the largest share that a gateway has of the cluster's CPU time."""
@@ -286,7 +303,7 @@ class ClusterRun:
         if "gateway" in options.parts:
             self.gateway_share()
         if "changes" in options.parts:
-            self.under_changes(at_rest)
+            self.under_changes(*at_rest)
         for node, peak in enumerate(self.cluster.peak_bytes() if options.memory else []):
             self.checks.at_most(f"the peak memory of node {node + 1}", peak / 2**20, PEAK_MEMORY_LIMIT * options.memory, "MiB")
         self.checks.end()
