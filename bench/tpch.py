@@ -240,6 +240,7 @@ class ClusterRun:
         """Runs the queries while a client of another node updates the lines of random orders, at an even pace.
 
         A shared machine's speed drifts between the two phases. So each query is again compared with DuckDB, while the writer pauses.
+        The cluster's background work may slow DuckDB then, so the limit also holds for the times alone.
         """
         [(rows,)] = self.peer.rows("SELECT count(*) FROM lineitem")
         orders = [key for (key,) in self.peer.rows("SELECT o_orderkey FROM orders USING SAMPLE 200000 ROWS")]
@@ -276,7 +277,7 @@ class ClusterRun:
             mean = statistics.geometric_mean(speeds.values())
             by_clock = statistics.geometric_mean(at_rest[number] / seconds[number] for number in speeds)
             figure = f"{mean:.2f}; by the clock alone {by_clock:.2f}"
-            self.check(f"the speed under changes is at least {CHANGED_SPEED_LIMIT} of that at rest", figure, mean >= CHANGED_SPEED_LIMIT)
+            self.check(f"the speed under changes is at least {CHANGED_SPEED_LIMIT} of that at rest", figure, min(mean, by_clock) >= CHANGED_SPEED_LIMIT)
 
     def gateway_share(self):
         """Runs the large join through each node in turn, and checks the largest share that a gateway has of the cluster's CPU time."""

@@ -9,7 +9,7 @@ use std::{fmt, sync::Arc, time::Duration};
 use arrow::array::RecordBatch;
 use datafusion::{
     common::{
-        Result, internal_err,
+        JoinType, Result, internal_err,
         tree_node::{Transformed, TreeNode, TreeNodeRecursion},
     },
     execution::{SendableRecordBatchStream, TaskContext},
@@ -79,11 +79,15 @@ impl ExecutionPlan for ProbeSlicer {
 /// always has rows to return.
 pub fn with_probe_slicers(join: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
     let slice = |input| Ok(Transformed::yes(Arc::new(ProbeSlicer(input)) as _));
+    // The library swaps the inputs of these joins to distribute them.
+    let may_be_swapped = join.downcast_ref::<NestedLoopJoinExec>().is_some_and(|join| {
+        matches!(join.join_type(), JoinType::Left | JoinType::LeftSemi | JoinType::LeftAnti | JoinType::LeftMark)
+    });
     let mut is_left = true;
     let slice_input = |input: Arc<dyn ExecutionPlan>| match std::mem::take(&mut is_left) {
         _ if join.is::<CrossJoinExec>() => Ok(Transformed::no(input)),
-        true if !join.is::<NestedLoopJoinExec>() => Ok(Transformed::no(input)),
-        // To distribute a nested-loop join, the library may swap its inputs. It then removes this operator.
+        true if !may_be_swapped => Ok(Transformed::no(input)),
+        // A swap removes this operator.
         true if input.is::<CoalescePartitionsExec>() => input.map_children(slice),
         _ => slice(input),
     };
