@@ -101,11 +101,12 @@ pub fn slices(
     task: &TaskContext,
 ) -> BoxStream<'static, Result<RecordBatch>> {
     let check = QueryLease::checker(task);
-    let slicer = Slicer { input, rest: None, max_rows: 1, last_slice: None };
-    stream::try_unfold(slicer, Slicer::next).map(move |slice| check().and(slice)).boxed()
+    let slicer = SliceStream { input, rest: None, max_rows: 1, last_slice: None };
+    stream::try_unfold(slicer, SliceStream::next).map(move |slice| check().and(slice)).boxed()
 }
 
-struct Slicer {
+/// The state of the stream that [`slices`] returns.
+struct SliceStream {
     input: BoxStream<'static, Result<RecordBatch>>,
     /// The rows of the current input batch that have not been returned.
     rest: Option<RecordBatch>,
@@ -114,7 +115,7 @@ struct Slicer {
     last_slice: Option<(usize, Instant)>,
 }
 
-impl Slicer {
+impl SliceStream {
     async fn next(mut self) -> Result<Option<(RecordBatch, Self)>> {
         if let Some((rows, returned_at)) = self.last_slice {
             let elapsed = returned_at.elapsed();

@@ -50,22 +50,22 @@ impl Target {
         Target { scalar_oid: types::base_type(scalar), is_array: element != 0 }
     }
 
-    /// Returns the notation for the values of `field`, or for the elements of its lists.
-    fn notation(self, field: &Field) -> Notation {
+    /// Returns the text format for the values of `field`, or for the elements of its lists.
+    fn text_format(self, field: &Field) -> TextFormat {
         match self.scalar_oid {
-            oid::BYTEA => Notation::Bytea,
-            oid::UUID => Notation::Uuid,
-            oid::FLOAT8 => Notation::Float8,
-            oid::TIMETZ if field.metadata().contains_key(UTC_TIME_KEY) => Notation::UtcTime,
-            _ if has_extension(field, "arrow.uuid") => Notation::Uuid,
-            _ => Notation::Plain,
+            oid::BYTEA => TextFormat::Bytea,
+            oid::UUID => TextFormat::Uuid,
+            oid::FLOAT8 => TextFormat::Float8,
+            oid::TIMETZ if field.metadata().contains_key(UTC_TIME_KEY) => TextFormat::UtcTime,
+            _ if has_extension(field, "arrow.uuid") => TextFormat::Uuid,
+            _ => TextFormat::Plain,
         }
     }
 }
 
 /// Selects among the texts of an Arrow value that has several.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Notation {
+enum TextFormat {
     /// Binary values are taken as text.
     Plain,
     /// Binary values are written in hex.
@@ -196,24 +196,24 @@ fn resolve(array: &dyn Array, row: usize) -> Option<(&dyn Array, usize)> {
 struct Formatter {
     out: String,
     settings: FormatSettings,
-    /// For each column, the notation of its values, and whether its target is an array.
-    columns: Vec<(Notation, bool)>,
+    /// For each column, the text format of its values, and whether its target is an array.
+    columns: Vec<(TextFormat, bool)>,
 }
 
 impl Formatter {
     fn new(batch: &RecordBatch, targets: &[Target]) -> Self {
         let columns = targets.iter().zip(batch.schema_ref().fields());
-        let columns = columns.map(|(target, field)| (target.notation(field), target.is_array)).collect();
+        let columns = columns.map(|(target, field)| (target.text_format(field), target.is_array)).collect();
         Formatter { out: String::new(), settings: FormatSettings::default(), columns }
     }
 
     fn cell(&mut self, batch: &RecordBatch, row: usize, column: usize) -> SqlResult<Option<&str>> {
         let Some((array, row)) = resolve(batch.column(column), row) else { return Ok(None) };
         self.out.clear();
-        let (notation, is_array) = self.columns[column];
+        let (text_format, is_array) = self.columns[column];
         let written = match list_at(array, row).filter(|_| is_array) {
-            Some(elements) => self.array(&elements, notation),
-            None => self.value(array, row, if is_array { Notation::Plain } else { notation }),
+            Some(elements) => self.array(&elements, text_format),
+            None => self.value(array, row, if is_array { TextFormat::Plain } else { text_format }),
         };
         let name = batch.schema_ref().field(column).name();
         written.map(|()| Some(&*self.out)).map_err(|error| error.with_place(format!("column \"{name}\"")))
@@ -244,18 +244,18 @@ impl Formatter {
     }
 
     /// Returns the text of a value instead of writing it.
-    fn text_of(&mut self, array: &dyn Array, row: usize, notation: Notation) -> SqlResult<String> {
+    fn text_of(&mut self, array: &dyn Array, row: usize, text_format: TextFormat) -> SqlResult<String> {
         let start = self.out.len();
-        self.value(array, row, notation).map(|()| self.out.split_off(start))
+        self.value(array, row, text_format).map(|()| self.out.split_off(start))
     }
 
-    fn array(&mut self, elements: &dyn Array, notation: Notation) -> SqlResult<()> {
+    fn array(&mut self, elements: &dyn Array, text_format: TextFormat) -> SqlResult<()> {
         self.sequence(['{', '}'], elements.len(), |this, at| {
             match resolve(elements, at) {
                 None => this.put("NULL"),
-                Some((array, row)) if let Some(inner) = list_at(array, row) => this.array(&inner, notation)?,
+                Some((array, row)) if let Some(inner) = list_at(array, row) => this.array(&inner, text_format)?,
                 Some((array, row)) => {
-                    let text = this.text_of(array, row, notation)?;
+                    let text = this.text_of(array, row, text_format)?;
                     this.put(format_args!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\"")));
                 }
             }
@@ -277,7 +277,7 @@ impl Formatter {
         let entries = array.as_map().value(row);
         self.sequence(['{', '}'], entries.len(), |this, at| {
             let key = resolve(entries.column(0), at);
-            let key = key.map(|(keys, at)| this.text_of(keys, at, json_notation(&entries.fields()[0])));
+            let key = key.map(|(keys, at)| this.text_of(keys, at, json_text_format(&entries.fields()[0])));
             this.put(format_args!("{}:", serde_json::Value::from(key.transpose()?.unwrap_or_default())));
             this.json_member(&entries.fields()[1], entries.column(1), at)
         })
@@ -288,7 +288,7 @@ impl Formatter {
             self.put("null");
             return Ok(());
         };
-        let (data_type, text) = (array.data_type(), self.text_of(array, row, json_notation(field))?);
+        let (data_type, text) = (array.data_type(), self.text_of(array, row, json_text_format(field))?);
         let is_number = data_type.is_numeric() && text.ends_with(|last: char| last.is_ascii_digit());
         let is_document = || has_extension(field, "arrow.json") && text.parse::<serde_json::Value>().is_ok();
         match is_number || data_type == &DataType::Boolean || data_type.is_nested() || is_document() {
@@ -299,14 +299,14 @@ impl Formatter {
     }
 
     /// Writes a value that is neither NULL nor in a dictionary.
-    fn value(&mut self, array: &dyn Array, row: usize, notation: Notation) -> SqlResult<()> {
-        let is_bytea = notation == Notation::Bytea;
+    fn value(&mut self, array: &dyn Array, row: usize, text_format: TextFormat) -> SqlResult<()> {
+        let is_bytea = text_format == TextFormat::Bytea;
         downcast_integer_array!(
             array => self.put(array.value(row)),
             DataType::Boolean => self.put(array.as_boolean().value(row)),
-            DataType::Float16 => self.float(array.as_primitive::<Float16Type>().value(row).to_f32(), notation),
-            DataType::Float32 => self.float(array.as_primitive::<Float32Type>().value(row), notation),
-            DataType::Float64 => self.float(array.as_primitive::<Float64Type>().value(row), notation),
+            DataType::Float16 => self.float(array.as_primitive::<Float16Type>().value(row).to_f32(), text_format),
+            DataType::Float32 => self.float(array.as_primitive::<Float32Type>().value(row), text_format),
+            DataType::Float64 => self.float(array.as_primitive::<Float64Type>().value(row), text_format),
             DataType::Decimal32(_, scale) => self.decimal(array.as_primitive::<Decimal32Type>().value(row), *scale),
             DataType::Decimal64(_, scale) => self.decimal(array.as_primitive::<Decimal64Type>().value(row), *scale),
             DataType::Decimal128(_, scale) => self.decimal(array.as_primitive::<Decimal128Type>().value(row), *scale),
@@ -320,13 +320,13 @@ impl Formatter {
             DataType::FixedSizeBinary(_) => {
                 let bytes = array.as_fixed_size_binary().value(row);
                 match uuid::Uuid::from_slice(bytes) {
-                    Ok(uuid) if notation == Notation::Uuid => self.put(uuid),
+                    Ok(uuid) if text_format == TextFormat::Uuid => self.put(uuid),
                     _ => self.binary(bytes, is_bytea)?,
                 }
             }
             DataType::List(_) | DataType::LargeList(_) | DataType::FixedSizeList(..) => self.json(array, row)?,
             DataType::Struct(_) | DataType::Map(..) => self.json(array, row)?,
-            DataType::Time32(_) | DataType::Time64(_) if notation == Notation::UtcTime => {
+            DataType::Time32(_) | DataType::Time64(_) if text_format == TextFormat::UtcTime => {
                 self.temporal(array, row)?;
                 self.put("+00");
             }
@@ -336,11 +336,11 @@ impl Formatter {
     }
 
     /// Writes the shortest text that reads back as `number`. A whole number in the range of `bigint` gets its exact digits.
-    fn float<T: Copy + Display + LowerExp + Into<f64>>(&mut self, number: T, notation: Notation) {
+    fn float<T: Copy + Display + LowerExp + Into<f64>>(&mut self, number: T, text_format: TextFormat) {
         let wide: f64 = number.into();
         match wide.abs() {
             size if size.fract() == 0.0 && size <= i64::MAX as f64 => self.put(format_args!("{wide:.0}")),
-            _ if notation == Notation::Float8 => self.put(format_args!("{wide:e}")),
+            _ if text_format == TextFormat::Float8 => self.put(format_args!("{wide:e}")),
             size if (1e-5..1e15).contains(&size) => self.put(number),
             _ => self.put(format_args!("{number:e}")),
         }
@@ -450,9 +450,9 @@ impl Formatter {
     }
 }
 
-/// Returns the notation for a member of a JSON document.
-fn json_notation(field: &Field) -> Notation {
-    if has_extension(field, "arrow.uuid") { Notation::Uuid } else { Notation::Bytea }
+/// Returns the text format for a member of a JSON document.
+fn json_text_format(field: &Field) -> TextFormat {
+    if has_extension(field, "arrow.uuid") { TextFormat::Uuid } else { TextFormat::Bytea }
 }
 
 fn out_of_range(type_name: &str) -> SqlError {

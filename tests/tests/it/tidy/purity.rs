@@ -134,6 +134,7 @@ const IMPURE: &[&str] = &[
 const DRIVER_CALLS: &[(&str, &[&str], &str)] = &[
     (
         "Instant::now",
+        // The columnar engine never runs in the simulator, and the sizes of its slices change no result.
         &["server/", "kv/src/local/", "tests/src/", "tests/tests/", "bench/", "sql/columnar/src/probe_slicer.rs"],
         "take the time from kv::Clock or the event",
     ),
