@@ -10,8 +10,8 @@ use bytes::Bytes;
 use proto::{
     Epoch, PeerId, PeerRole, RegionId, Timestamp, keyspace,
     wire::{
-        CatalogLeaseRequest, CatalogPublishRequest, HeartbeatRequest, RegisterStoreRequest, Store, StoreStatus,
-        TimestampRequest,
+        CatalogLeaseRequest, CatalogPublishRequest, HeartbeatRequest, MoveLeaderRequest, PlanRequest,
+        RegisterStoreRequest, Store, StoreStatus, TimestampRequest, plan_request,
     },
 };
 
@@ -148,6 +148,24 @@ async fn timestamps_grow_over_a_change_of_pd_whose_clock_is_behind() {
     let refused = timestamp(&first, now(20)).await.expect_err("deposed");
     assert!(refused.error.is_some());
     assert_eq!(first.try_timestamps(now(20), 1), None);
+}
+
+#[tokio::test]
+async fn a_new_pd_waits_for_the_first_heartbeat_of_a_target_store() {
+    let pd = lead(&Arc::new(Region1::default()), 5, now(0)).await;
+    let waits_for_store = async || {
+        let kind = plan_request::Kind::TransferLeader(MoveLeaderRequest { region_id: 1, to_store: 2 });
+        let outcome = pd.plan_admin_request(now(0), &PlanRequest { kind: Some(kind), ..PlanRequest::default() }).await;
+        matches!(outcome, Err(RequestError::Busy(reason)) if reason.contains("store 2"))
+    };
+
+    for store in [1, 3] {
+        pd.heartbeat(now(0), beat(store, now(0))).await.expect("leads");
+    }
+    assert!(waits_for_store().await);
+
+    report_all(&pd, now(0)).await;
+    assert!(!waits_for_store().await);
 }
 
 #[tokio::test]
