@@ -113,15 +113,16 @@ impl ExecutionPlan for JoinRunner {
     fn execute(&self, partition: usize, task: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let check = QueryLease::checker(&task);
         let batches = match self.input.downcast_ref::<HashJoinExec>().filter(|_| self.can_spill) {
-            None => self.input.execute(partition, task)?.boxed(),
+            None => self.input.execute(partition, Arc::clone(&task))?.boxed(),
             Some(join) => {
                 let left = join.left().execute(partition, Arc::clone(&task))?;
                 let right = join.right().execute(partition, Arc::clone(&task))?;
                 let (join, metrics) = (join.builder().build()?, SpillMetrics::new(&self.metrics, partition));
+                let task = Arc::clone(&task);
                 Arc::new(PartitionJoin { join, task, metrics }).run(left.boxed(), right.boxed(), 0)
             }
         };
-        let batches = batches.map(move |batch| check().and(batch));
+        let batches = QueryLease::scope(&task, batches).map(move |batch| check().and(batch));
         Ok(Box::pin(cooperative(RecordBatchStreamAdapter::new(self.schema(), batches))))
     }
 }

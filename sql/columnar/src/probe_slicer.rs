@@ -9,15 +9,14 @@ use std::{fmt, sync::Arc, time::Duration};
 use arrow::array::RecordBatch;
 use datafusion::{
     common::{
-        JoinType, Result, internal_err,
+        Result, internal_err,
         tree_node::{Transformed, TreeNode, TreeNodeRecursion},
     },
     execution::{SendableRecordBatchStream, TaskContext},
     physical_expr::PhysicalExpr,
     physical_plan::{
         DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties,
-        coalesce_partitions::CoalescePartitionsExec,
-        joins::{CrossJoinExec, NestedLoopJoinExec},
+        joins::{HashJoinExec, NestedLoopJoinExec},
         stream::RecordBatchStreamAdapter,
     },
 };
@@ -75,23 +74,24 @@ impl ExecutionPlan for ProbeSlicer {
     }
 }
 
-/// Puts a [`ProbeSlicer`] above each input of `join` that may become its right one. A cross join needs none, because it
-/// always has rows to return.
-pub fn with_probe_slicers(join: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
-    let slice = |input| Ok(Transformed::yes(Arc::new(ProbeSlicer(input)) as _));
-    // The library swaps the inputs of these joins to distribute them.
-    let may_be_swapped = join.downcast_ref::<NestedLoopJoinExec>().is_some_and(|join| {
-        matches!(join.join_type(), JoinType::Left | JoinType::LeftSemi | JoinType::LeftAnti | JoinType::LeftMark)
-    });
-    let mut is_left = true;
-    let slice_input = |input: Arc<dyn ExecutionPlan>| match std::mem::take(&mut is_left) {
-        _ if join.is::<CrossJoinExec>() => Ok(Transformed::no(input)),
-        true if !may_be_swapped => Ok(Transformed::no(input)),
-        // A swap removes this operator.
-        true if input.is::<CoalescePartitionsExec>() => input.map_children(slice),
-        _ => slice(input),
+/// Puts a [`ProbeSlicer`] directly below each join of `plan` that has none, as its right input. A cross join needs none,
+/// because it always has rows to return.
+pub fn with_probe_slicers(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
+    let add_slicer = |node: Arc<dyn ExecutionPlan>| {
+        let is_join = node.is::<HashJoinExec>() || node.is::<NestedLoopJoinExec>();
+        if !is_join {
+            return Ok(Transformed::no(node));
+        }
+
+        let mut is_left = true;
+        node.map_children(|input| {
+            if std::mem::take(&mut is_left) || input.is::<ProbeSlicer>() {
+                return Ok(Transformed::no(input));
+            }
+            Ok(Transformed::yes(Arc::new(ProbeSlicer(input)) as _))
+        })
     };
-    Ok(Arc::clone(&join).map_children(slice_input)?.data)
+    Ok(plan.transform_up(add_slicer)?.data)
 }
 
 /// Returns the rows of `input` in slices, whose size follows the time that the consumer took for the one before. After a

@@ -35,6 +35,7 @@ use crate::{
         memo::MemoKey,
         wide_sum,
     },
+    query_lease::QueryLease,
 };
 
 /// The computation that a `PgFunction` performs.
@@ -183,6 +184,9 @@ impl ScalarUDFImpl for PgFunction {
         Ok(Arc::clone(&self.result_field))
     }
     fn invoke_with_args(&self, arguments: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        // In a join's condition, a function may run for millions of left rows before the join takes its next right row.
+        QueryLease::check_current()?;
+
         let one = arguments.args.iter().all(|argument| matches!(argument, ColumnarValue::Scalar(_)));
         let rows = if one { 1 } else { arguments.number_rows };
         let arrays =

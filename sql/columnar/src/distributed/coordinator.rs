@@ -53,6 +53,7 @@ use super::{
 use crate::{
     failure::external,
     memory_pool::context_of,
+    probe_slicer::with_probe_slicers,
     scan::exec::{KeyPart, ROWS_READ, RegionScan, TABLE_LABEL},
     state::{self, STATES},
     subplan::Step,
@@ -364,7 +365,10 @@ async fn into_stages(mut plan: Plan, nodes: &Arc<[Node]>) -> Result<Plan> {
     let planner = Arc::new(FinishedPlan(with_single_streams(plan)?));
     let builder = state::bare_state(config, Arc::clone(STATES.state.runtime_env()));
     let state = builder.with_query_planner(planner).with_distributed_planner().build();
-    state.query_planner().create_physical_plan(&LogicalPlan::default(), &state).await
+    let stages = state.query_planner().create_physical_plan(&LogicalPlan::default(), &state).await?;
+
+    // The library swaps the inputs of some joins, and puts repartitions below others, which unite the slices again.
+    with_probe_slicers(stages)
 }
 
 /// The gateway's connections to the workers.

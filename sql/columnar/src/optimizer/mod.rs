@@ -60,11 +60,10 @@ pub async fn physical_plan(plan: &LogicalPlan, state: &SessionState) -> Result<A
         if !(node.is::<HashJoinExec>() || node.is::<NestedLoopJoinExec>() || node.is::<CrossJoinExec>()) {
             return Ok(Transformed::no(node));
         }
-        let join = with_probe_slicers(node)?;
-        let can_spill = JoinRunner::is_divisible(&join);
-        Ok(Transformed::yes(Arc::new(JoinRunner::new(join, can_spill)) as _))
+        let can_spill = JoinRunner::is_divisible(&node);
+        Ok(Transformed::yes(Arc::new(JoinRunner::new(node, can_spill)) as _))
     };
-    Ok(physical.transform_up(add_runner)?.data)
+    Ok(with_probe_slicers(physical)?.transform_up(add_runner)?.data)
 }
 
 /// Removes the limit of a security barrier, which would gather all rows on the gateway. No physical rule moves a filter.
