@@ -1,11 +1,14 @@
 //! The simulator's own tests: suites of seeds, planted bugs, and the runtime's guarantees.
 
+mod check;
 #[cfg(feature = "sql")]
 mod fixture;
 #[cfg(feature = "planted-bugs")]
 mod planted;
 #[cfg(feature = "sql")]
 mod prepared;
+#[cfg(feature = "planted-bugs")]
+mod recorded_seeds;
 #[cfg(feature = "sql")]
 mod round_trips;
 #[cfg(feature = "sql")]

@@ -2,6 +2,9 @@
 //!
 //! If a bug is not found, either a kind of fault is missing or a checker overlooks the anomaly.
 //!
+//! Each test first tries the seed that last found its bug. Most changes of the nodes' behaviour change what a seed does,
+//! and the test then searches, which only takes longer. `FLAREDB_RECORD_SEEDS=1` records the seeds that it finds.
+//!
 //! These bugs need a timing that few seeds hit, so they are tested elsewhere:
 //! - `SkipMinCommitTsPush` in `kv`'s test `local::spill`
 //! - `SkipGracePeriod` and `CommitPastLockLease` in `kv`'s test `local::shared_keys`
@@ -19,21 +22,36 @@ use sim::{
     run::{Kind, run},
 };
 
-/// Runs the seeds 1 to `within` of workload `kind` with `bug` injected. Panics unless at least one of these runs fails.
+use crate::recorded_seeds;
+
+/// Panics unless one of the seeds 1 to `within` fails in workload `kind` with `bug` injected.
 fn must_be_found(kind: Kind, within: u64, bug: Bug) {
-    must_be_found_from(1, kind, within, bug);
+    must_be_found_by(kind, within, bug, |_| true);
 }
 
-/// Like [`must_be_found`], with `within` seeds from `first` on.
-fn must_be_found_from(first: u64, kind: Kind, within: u64, bug: Bug) {
-    let settings = Settings { bug };
-    for seed in first..first + within {
-        if let Err(reason) = run(seed, kind, &settings).verdict {
-            println!("{bug:?}: found by seed {seed}: {reason}");
-            return;
-        }
+/// Like [`must_be_found`], but counts only the failures whose reason `is_expected`.
+fn must_be_found_by(kind: Kind, within: u64, bug: Bug, is_expected: fn(&str) -> bool) {
+    let name = format!("{bug:?}");
+    let finds_bug = |seed: u64| {
+        let Err(reason) = run(seed, kind, &Settings { bug }).verdict else { return false };
+        println!("{name}: seed {seed} fails: {reason}");
+        is_expected(&reason)
+    };
+
+    let seeds = 1..=within;
+    let recorded_seed = recorded_seeds::get(&name).expect("recorded_seeds.txt is readable");
+    if recorded_seed.is_some_and(|seed| seeds.contains(&seed) && finds_bug(seed)) {
+        return;
     }
-    panic!("{bug:?} was not found within {within} seeds");
+
+    println!("{name}: no recorded seed finds it, so the test searches; FLAREDB_RECORD_SEEDS=1 records the result");
+    let Some(seed) = seeds.into_iter().find(|seed| Some(*seed) != recorded_seed && finds_bug(*seed)) else {
+        panic!("{name} was not found within {within} seeds");
+    };
+
+    if std::env::var_os("FLAREDB_RECORD_SEEDS").is_some() {
+        recorded_seeds::set(&name, seed).expect("recorded_seeds.txt can be written");
+    }
 }
 
 #[test]
@@ -268,8 +286,8 @@ fn taking_locks_that_decide_nothing_for_a_commit_is_found() {
 
 #[test]
 fn choosing_timestamps_far_above_those_issued_is_found() {
-    // About one seed in a hundred has the timing, so the search begins at one that is known to.
-    must_be_found_from(113, Kind::AppendContended, 300, Bug::Kv(Kv::MaxTsAboveTso));
+    // About one seed in a hundred has the timing.
+    must_be_found(Kind::AppendContended, 300, Bug::Kv(Kv::MaxTsAboveTso));
 }
 
 #[test]
@@ -328,7 +346,7 @@ mod gateways {
     use catalog::planted::Planted as Sql;
     use kv::planted::Planted as Kv;
 
-    use super::{Bug, Kind, must_be_found};
+    use super::{Bug, Kind, must_be_found, must_be_found_by};
 
     #[test]
     fn acknowledging_a_table_lock_in_use_is_found() {
@@ -382,9 +400,9 @@ mod gateways {
 
     #[test]
     fn keeping_an_old_index_entry_is_found_by_the_integrity_check() {
-        let settings = super::Settings { bug: Bug::Sql(Sql::KeepOldEntry) };
-        let mut reasons = (1..=5).filter_map(|seed| super::run(seed, Kind::ForeignKey, &settings).verdict.err());
-        assert!(reasons.any(|reason| reason.contains("check_table found") && reason.contains("dangling_entry")));
+        must_be_found_by(Kind::ForeignKey, 5, Bug::Sql(Sql::KeepOldEntry), |reason| {
+            reason.contains("check_table found") && reason.contains("dangling_entry")
+        });
     }
 
     #[test]
