@@ -8,22 +8,17 @@
       manifest = builtins.fromTOML (builtins.readFile ./Cargo.toml);
       systems = [ "x86_64-linux" "aarch64-linux" ];
       forEach = make: nixpkgs.lib.genAttrs systems (system: make nixpkgs.legacyPackages.${system});
-      # bindgen reads RocksDB's C header through libclang; RocksDB and USearch are compiled from their crates' own sources, by stdenv's C++ compiler.
-      environment = pkgs: {
-        LIBCLANG_PATH = "${pkgs.libclang.lib}/lib";
-        BINDGEN_EXTRA_CLANG_ARGS = "-isystem ${pkgs.libclang.lib}/lib/clang/${pkgs.lib.versions.major pkgs.libclang.version}/include -isystem ${pkgs.glibc.dev}/include";
-      };
     in
     {
       packages = forEach (pkgs: {
-        default = pkgs.rustPlatform.buildRustPackage ({
+        default = pkgs.rustPlatform.buildRustPackage {
           pname = "flaredb";
           inherit (manifest.workspace.package) version;
           src = self;
           cargoLock.lockFile = ./Cargo.lock;
-          cargoBuildFlags = [ "-p" "server" "--bin" "flaredb" ];
-          # jemalloc is built by make.
-          nativeBuildInputs = [ pkgs.gnumake pkgs.installShellFiles ];
+          cargoBuildFlags = [ "-p" "cli" "--bin" "flaredb" ];
+          # RocksDB, USearch and jemalloc are compiled from their crates' sources. bindgen reads RocksDB's header through libclang.
+          nativeBuildInputs = [ pkgs.rustPlatform.bindgenHook pkgs.installShellFiles ];
           # The tests start clusters and real clients: they run by `./dev test` in the dev shell.
           doCheck = false;
           postInstall = ''
@@ -42,25 +37,36 @@
             license = pkgs.lib.licenses.asl20;
             mainProgram = "flaredb";
           };
-        } // environment pkgs);
+        };
       });
 
       devShells = forEach (pkgs: {
-        default = pkgs.mkShell ({
+        default = pkgs.mkShell {
           # jemalloc's configure script fails when _FORTIFY_SOURCE meets the -O0 of a debug build.
           hardeningDisable = [ "fortify" ];
+          buildInputs = [ pkgs.zstd ];
+          # The shell's standard environment has c++, ar and make.
           packages = with pkgs; [
             cargo
             rustc
             clippy
             rustfmt
             cargo-nextest
-            gnumake
+            # This hook sets LIBCLANG_PATH.
+            rustPlatform.bindgenHook
+            pkg-config
             curl
-            postgresql
-            (python3.withPackages (python: [ python.psycopg ]))
+            git
+            # The tests compare psql's exact output, so this is the version that CI has.
+            postgresql_15
+            chromium
+            chromedriver
+            (python3.withPackages (python: [ python.psycopg python.selenium ]))
+            shellcheck
+            ruff
+            actionlint
           ];
-        } // environment pkgs);
+        };
       });
     };
 }

@@ -122,7 +122,7 @@ def measure_application(cluster, workload, options, report):
 
 def tpcc_latencies(cluster, node, seconds):
     """The median milliseconds of each transaction and statement of one terminal."""
-    flags = ["--sessions", 1, "--seconds", seconds, "--seed", TPCC_SEED, "--timeout", 600, "--output", "json"]
+    flags = ["--sessions", 1, "--duration", f"{seconds}s", "--seed", TPCC_SEED, "--timeout", 600, "--output", "json"]
     result = json.loads(tpcc.run_verb(cluster, "run", *flags, ports=[cluster.sql[node]]))
     return {row["name"]: row["p50_ms"] for row in result["transactions"] + result["statements"]}
 

@@ -27,7 +27,7 @@ def node_cpu_seconds(system):
 def measure(system, sessions, seconds, seed, flags):
     """The report of a run, with the CPU seconds of each node as `cpu`."""
     before = node_cpu_seconds(system)
-    result = json.loads(run_verb(system, "run", "--sessions", sessions, "--seconds", seconds, "--seed", seed, "--output", "json", *flags))
+    result = json.loads(run_verb(system, "run", "--sessions", sessions, "--duration", f"{seconds}s", "--seed", seed, "--output", "json", *flags))
     return {**result, "cpu": [now - then for now, then in zip(node_cpu_seconds(system), before)]}
 
 
@@ -102,7 +102,7 @@ def wait_for_rest(cluster):
 def settle_under_load(cluster, sessions):
     """Runs the load until PD has placed replicas and leaders for it. The seconds that took; None if PD does not come to rest."""
     began = time.monotonic()
-    command = workload_command(cluster, "tpcc", "run", "--sessions", sessions, "--seconds", REST_DEADLINE_SECONDS + AFFINITY_SECONDS)
+    command = workload_command(cluster, "tpcc", "run", "--sessions", sessions, "--duration", f"{REST_DEADLINE_SECONDS + AFFINITY_SECONDS}s")
     with subprocess.Popen(command, stdout=subprocess.DEVNULL) as running:
         try:
             time.sleep(AFFINITY_SECONDS)

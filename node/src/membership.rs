@@ -23,9 +23,11 @@ use crate::{
     identity::Identity,
 };
 
-/// The pause between two rounds of probing the other nodes. Cluster bootstrap takes a few rounds once all founders are
-/// up.
-const ROUND: Duration = Duration::from_millis(200);
+/// The first pause between two rounds of probing the other nodes. It is short, because cluster bootstrap takes a few
+/// rounds once all founders are up. It doubles up to [`MAX_PAUSE`].
+const FIRST_PAUSE: Duration = Duration::from_millis(10);
+/// The longest pause between two rounds of probing the other nodes.
+const MAX_PAUSE: Duration = Duration::from_millis(200);
 /// The timeout of a call to another node during cluster bootstrap.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
 /// While cluster bootstrap is waiting, it repeats its log message once in this many rounds of probing the other nodes
@@ -190,10 +192,14 @@ impl Membership {
             return Ok(FoundingOutcome::As(store));
         }
         let (mut last_message, mut rounds) = (String::new(), 0);
+        let mut pause = FIRST_PAUSE;
         loop {
             let answers = self.probe_all(rpc, clock, Vec::new()).await;
             let reason = match self.decide(&answers)? {
-                NextAction::Again => continue,
+                NextAction::Again => {
+                    pause = FIRST_PAUSE;
+                    continue;
+                }
                 NextAction::Done(founded) => return Ok(founded),
                 NextAction::Wait(reason) => reason,
                 NextAction::Hand(to, record, reason) => {
@@ -206,7 +212,9 @@ impl Membership {
                 tracing::info!(address = self.address, reason, "founding waits");
                 last_message = reason;
             }
-            clock.sleep(ROUND).await;
+
+            clock.sleep(pause).await;
+            pause = (pause * 2).min(MAX_PAUSE);
         }
     }
 

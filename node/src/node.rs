@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use futures::future::BoxFuture;
 use kv::{Clock, Spawn, StoreScan};
 use parking_lot::Mutex;
 use proto::{
@@ -171,6 +172,8 @@ pub struct Node {
     stopping: Arc<AtomicBool>,
     /// Set to the reason once the node must stop.
     stop_reason: watch::Sender<Option<String>>,
+    /// Set when PD has answered a heartbeat of this process.
+    has_reported: watch::Sender<bool>,
 }
 
 /// The parts of a node that exist once it is in a cluster.
@@ -223,6 +226,7 @@ impl Node {
             refusal_reasons: Mutex::default(),
             stopping: Arc::default(),
             stop_reason: watch::Sender::new(None),
+            has_reported: watch::Sender::new(false),
         }))
     }
 
@@ -426,6 +430,7 @@ impl Node {
             steps,
             stopping: self.stopping.clone(),
             end: self.stop_reason.clone(),
+            has_reported: self.has_reported.clone(),
         });
         if !self.config.verify_every.is_zero() {
             let rounds = PeriodicVerifier {
@@ -485,6 +490,12 @@ impl Node {
         self.running.get().expect("the node was started")
     }
 
+    /// Completes when PD has answered a heartbeat of this process, which has told it the node's current addresses.
+    pub async fn wait_for_first_heartbeat(&self) {
+        // This cannot fail, because the node owns the sender.
+        let _ = self.has_reported.subscribe().wait_for(|has_reported| *has_reported).await;
+    }
+
     /// Completes with the reason when the node must stop: `--join` names another cluster, or its store was removed.
     pub async fn must_end(&self) -> String {
         let mut end = self.stop_reason.subscribe();
@@ -498,14 +509,16 @@ impl Node {
     }
 
     /// Transfers the leadership of all this store's regions to other stores. Waits up to `limit` for that to finish.
-    pub async fn drain(&self, limit: Duration) {
-        if let Some(running) = self.running.get() {
-            // Set `stopping` first. The next heartbeat reports it to PD, which then moves no leaders to this store.
-            self.stopping.store(true, Ordering::Relaxed);
-            let _flush_guard = running.kv_rpc.service.flush_sequences(&proto::KeyRange::default()).await;
-            drain::hand_over(&running.store, &running.kv_rpc.service, &running.client, &*self.drivers.clock, limit)
-                .await;
-        }
+    pub fn drain(&self, limit: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if let Some(running) = self.running.get() {
+                // Set `stopping` first. The next heartbeat reports it to PD, which then moves no leaders to this store.
+                self.stopping.store(true, Ordering::Relaxed);
+                let _flush_guard = running.kv_rpc.service.flush_sequences(&proto::KeyRange::default()).await;
+                drain::hand_over(&running.store, &running.kv_rpc.service, &running.client, &*self.drivers.clock, limit)
+                    .await;
+            }
+        })
     }
 }
 
@@ -649,48 +662,56 @@ impl Node {
     }
 
     /// Answers a PD request, or refuses it if this node is not PD.
-    pub async fn pd(&self, request: PdRequest) -> PdResponse {
-        let refuse = |error| PdResponse { error: Some(error), ..PdResponse::default() };
-        let Some(running) = self.running.get() else {
-            return refuse(RegionError::region_not_found(PD_REGION));
-        };
-        let cluster_id = ClusterId(request.header.as_ref().map_or(0, |h| h.cluster_id));
-        if cluster_id != running.cluster {
-            return refuse(RegionError::cluster_mismatch(running.cluster, cluster_id));
-        }
-        running.role.call(request).await
+    pub fn pd(&self, request: PdRequest) -> BoxFuture<'_, PdResponse> {
+        Box::pin(async move {
+            let refuse = |error| PdResponse { error: Some(error), ..PdResponse::default() };
+            let Some(running) = self.running.get() else {
+                return refuse(RegionError::region_not_found(PD_REGION));
+            };
+            let cluster_id = ClusterId(request.header.as_ref().map_or(0, |h| h.cluster_id));
+            if cluster_id != running.cluster {
+                return refuse(RegionError::cluster_mismatch(running.cluster, cluster_id));
+            }
+            running.role.call(request).await
+        })
     }
 
     /// Handles a store's heartbeat, or refuses it if this node is not PD.
-    pub async fn heartbeat(&self, request: HeartbeatRequest) -> HeartbeatResponse {
-        match self.running.get() {
-            Some(running) => running.role.heartbeat(request).await,
-            None => HeartbeatResponse { refusal: "this node is not in a cluster yet".into(), ..Default::default() },
-        }
+    pub fn heartbeat(&self, request: HeartbeatRequest) -> BoxFuture<'_, HeartbeatResponse> {
+        Box::pin(async move {
+            match self.running.get() {
+                Some(running) => running.role.heartbeat(request).await,
+                None => HeartbeatResponse { refusal: "this node is not in a cluster yet".into(), ..Default::default() },
+            }
+        })
     }
 
     /// Serves another node's kv request to one of this store's regions.
-    pub async fn kv(&self, request: KvRequest) -> KvResponse {
-        match self.running.get() {
-            Some(running) => running.kv_rpc.answer(request).await,
-            None => {
-                let region = proto::RegionId(request.header.as_ref().map_or(0, |h| h.region_id));
-                KvResponse { region_error: Some(RegionError::region_not_found(region)), ..KvResponse::default() }
+    pub fn kv(&self, request: KvRequest) -> BoxFuture<'_, KvResponse> {
+        Box::pin(async move {
+            match self.running.get() {
+                Some(running) => running.kv_rpc.answer(request).await,
+                None => {
+                    let region = proto::RegionId(request.header.as_ref().map_or(0, |h| h.region_id));
+                    KvResponse { region_error: Some(RegionError::region_not_found(region)), ..KvResponse::default() }
+                }
             }
-        }
+        })
     }
 
     /// Handles a request of a replica consistency check. The request either proposes the log entry at which all
     /// replicas hash their data, or asks for this replica's hash at such an entry.
-    pub async fn verify(&self, request: VerifyRequest) -> VerifyResponse {
-        let refuse = |refusal: String| VerifyResponse { refusal, hash: None };
-        match self.running.get() {
-            Some(running) if request.cluster_id == running.cluster.0 => answer(&running.store, &request).await,
-            Some(running) => {
-                refuse(RegionError::cluster_mismatch(running.cluster, ClusterId(request.cluster_id)).to_string())
+    pub fn verify(&self, request: VerifyRequest) -> BoxFuture<'_, VerifyResponse> {
+        Box::pin(async move {
+            let refuse = |refusal: String| VerifyResponse { refusal, hash: None };
+            match self.running.get() {
+                Some(running) if request.cluster_id == running.cluster.0 => answer(&running.store, &request).await,
+                Some(running) => {
+                    refuse(RegionError::cluster_mismatch(running.cluster, ClusterId(request.cluster_id)).to_string())
+                }
+                None => refuse("this node is not in a cluster yet".into()),
             }
-            None => refuse("this node is not in a cluster yet".into()),
-        }
+        })
     }
 
     /// Delivers a batch of Raft messages to the store. Fails with the reason if it is not for this store; the stream

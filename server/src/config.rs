@@ -1,9 +1,14 @@
 //! A node's configuration. Flags of `flaredb start` override the TOML file, which overrides the defaults.
+//!
+//! Without `--join`, a node is a *single node* for development and tests: it founds a cluster of its own, and asks for
+//! no password. A server whose `--join` was forgotten must not do either. So a single node is refused with a config
+//! file, with an address that other machines reach, and with the data directory of a larger cluster.
 
 use std::{
     collections::BTreeMap,
     fs,
-    net::{IpAddr, SocketAddr, ToSocketAddrs},
+    net::{SocketAddr, ToSocketAddrs},
+    ops::RangeInclusive,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -12,7 +17,8 @@ use anyhow::{Context, bail, ensure};
 use clap::Args;
 use platform::{DEFAULT_LISTEN, tls::TlsFiles};
 use proto::wire::Build;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
+use tools::units::{DAY, DURATION_MAX, SECOND, parse_duration, parse_size};
 
 use crate::memory::Budget;
 
@@ -20,27 +26,37 @@ use crate::memory::Budget;
 /// some buffers, not a process.
 pub const MAX_CONNECTIONS: usize = 1000;
 
-/// The default number of regions for user tables in a new cluster: one per node in the usual cluster of three.
-pub const USER_REGIONS: u32 = 3;
+/// The default number of regions for user tables in a new cluster. Further ones are cut at ids that may never
+/// belong to a table, so PD's splits by size and load place the borders better.
+pub const USER_REGIONS: u32 = 1;
 
-/// The default pause of the background replica consistency check between one region and the next, in seconds. At this
-/// pace a thousand regions are checked in under a day.
-pub const VERIFY_EVERY_S: u64 = 60;
+/// The default data directory of a single node, relative to the working directory.
+const SINGLE_NODE_DATA_DIR: &str = "flaredb-data";
 
-/// The default rate of the scrubber, in MiB a second. At this pace a terabyte takes a day and a half.
-const SCRUB_MIB_PER_S: u32 = 8;
+/// The advice in an error about a missing `--join`.
+const JOIN_ADVICE: &str = "name the founders' gRPC addresses, or this node's own for a cluster of one";
 
-/// The maximum `--gc-retention`, in seconds. It is limited because reads must skip every retained version of a hot row.
-pub const GC_RETENTION_MAX_S: u64 = 30 * 24 * 60 * 60;
+/// The default pause of the background replica consistency check between one region and the next. At this pace a
+/// thousand regions are checked in under a day.
+const VERIFY_EVERY: Duration = Duration::from_secs(60);
+
+/// The default rate of the scrubber, in bytes a second. At this pace a terabyte takes a day and a half.
+const SCRUB_RATE: u64 = 8 << 20;
+
+/// The maximum `--gc-retention`. It is limited because reads must skip every retained version of a hot row.
+const GC_RETENTION_MAX: Duration = DAY.saturating_mul(30);
+
+/// The minimum `--down-after`: long enough for a restart, an election and a few lost heartbeats.
+const DOWN_AFTER_MIN: Duration = Duration::from_secs(10);
 
 /// Flags of `start`; the same names are the keys of `--config`. A flag wins over the file.
 #[derive(Args, Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub struct StartOptions {
-    /// The node's data directory, one per node. It is created if missing.
+    /// The node's data directory, one per node. It is created if missing [default without --join: flaredb-data]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
-    /// The gRPC address for other nodes and tools [default: 127.0.0.1:26257]
+    /// The gRPC address for other nodes and tools. In all four addresses, port 0 chooses a free port [default: 127.0.0.1:26257]
     #[arg(long, value_name = "HOST:PORT")]
     pub listen: Option<String>,
     /// The address for PostgreSQL clients [default: 127.0.0.1:5433]
@@ -53,7 +69,7 @@ pub struct StartOptions {
     #[arg(long, value_name = "HOST:PORT")]
     pub flight_listen: Option<String>,
     /// The addresses of the nodes that initially form the cluster. Give every node the same list. A node that is not in
-    /// the list joins that cluster.
+    /// the list joins that cluster [default: a single node on loopback, which asks for no password until a role has one]
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',')]
     pub join: Option<Vec<String>>,
     /// The address at which other nodes reach this one, if it differs from --listen.
@@ -92,34 +108,39 @@ pub struct StartOptions {
 #[derive(Args, Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct PlacementOptions {
-    /// The number of regions for user tables that a new cluster starts with [default: 3]
+    /// The number of regions for user tables that a new cluster starts with, cut at the first object ids [default: 1]
     #[arg(long, value_name = "N")]
     pub user_regions: Option<u32>,
     /// This node's location, for spreading replicas. The keys are region, zone, rack and host; each is optional.
     #[arg(long, value_name = "KEY=VALUE,…", value_delimiter = ',')]
     pub labels: Option<Vec<String>>,
-    /// Seconds of silence after which a node's replicas are recreated elsewhere; the same on every node [default: 1800]
-    #[arg(long, value_name = "SECONDS")]
-    pub down_after: Option<u64>,
-    /// MiB above which a region is split; the same on every node [default: 96]
-    #[arg(long, value_name = "MIB")]
-    pub split_size: Option<u64>,
-    /// Seconds for which old versions of rows stay readable; the same on every node [default: 600]
-    #[arg(long, value_name = "SECONDS")]
-    pub gc_retention: Option<u64>,
+    /// The silence after which a node's replicas are recreated elsewhere; the same on every node [default: 30min]
+    #[arg(long, value_name = "DURATION")]
+    #[serde(default, deserialize_with = "text_or_number")]
+    pub down_after: Option<String>,
+    /// The size above which a region is split; the same on every node [default: 96MiB]
+    #[arg(long, value_name = "SIZE")]
+    #[serde(default, deserialize_with = "text_or_number")]
+    pub split_size: Option<String>,
+    /// How long old versions of rows stay readable; the same on every node [default: 10min]
+    #[arg(long, value_name = "DURATION")]
+    #[serde(default, deserialize_with = "text_or_number")]
+    pub gc_retention: Option<String>,
 }
 
 /// Flags about background checks of the data.
 #[derive(Args, Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub struct CheckOptions {
-    /// Seconds between background consistency checks, each of which compares the replicas of one region. Applies while
-    /// this node is PD; 0 disables the checks [default: 60]
-    #[arg(long, value_name = "SECONDS")]
-    pub verify_every: Option<u64>,
-    /// MiB a second at which the store's files are read and compared with their checksums; 0 disables that [default: 8]
-    #[arg(long, value_name = "MIB")]
-    pub scrub_rate: Option<u32>,
+    /// The pause between background consistency checks, each of which compares the replicas of one region. Applies while
+    /// this node is PD; 0 disables the checks [default: 1min]
+    #[arg(long, value_name = "DURATION")]
+    #[serde(default, deserialize_with = "text_or_number")]
+    pub verify_every: Option<String>,
+    /// How much of the store's files is compared with their checksums in a second; 0 disables that [default: 8MiB]
+    #[arg(long, value_name = "SIZE")]
+    #[serde(default, deserialize_with = "text_or_number")]
+    pub scrub_rate: Option<String>,
 }
 
 /// Flags about TLS for PostgreSQL clients.
@@ -135,6 +156,30 @@ pub struct SqlTlsOptions {
     /// Refuses PostgreSQL clients that do not use TLS [default: true with --certs-dir]
     #[arg(long, num_args = 0..=1, default_missing_value = "true")]
     pub sql_tls_required: Option<bool>,
+}
+
+/// Reads a size or a duration from the config file as text, so that the flag's parser can check it.
+fn text_or_number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    Ok(Some(match toml::Value::deserialize(deserializer)? {
+        toml::Value::String(text) => text,
+        other => other.to_string(),
+    }))
+}
+
+/// Parses the value of `flag`, if it is set. The default unit is the second.
+fn duration_flag(
+    flag: &str,
+    text: Option<String>,
+    range: RangeInclusive<Duration>,
+) -> anyhow::Result<Option<Duration>> {
+    let Some(text) = text else { return Ok(None) };
+    parse_duration(&text, Some("s"), range).map(Some).with_context(|| format!("{flag} {text:?}"))
+}
+
+/// Parses the value of `flag` into bytes, if it is set. The default unit is MiB.
+fn size_flag(flag: &str, text: Option<String>, range: RangeInclusive<u64>) -> anyhow::Result<Option<u64>> {
+    let Some(text) = text else { return Ok(None) };
+    parse_size(&text, Some("MiB"), range).map(Some).with_context(|| format!("{flag} {text:?}"))
 }
 
 impl PlacementOptions {
@@ -215,9 +260,9 @@ pub struct NodeSettings {
     pub http_listen: SocketAddr,
     /// The address of the listener for Flight SQL clients, if there is one.
     pub flight_listen: Option<SocketAddr>,
-    /// The address at which other nodes reach this one.
+    /// The address at which other nodes reach this one. Port 0 stands for the port of the gRPC listener.
     pub advertise: String,
-    /// The addresses of the nodes that initially form the cluster.
+    /// The addresses of the nodes that initially form the cluster. Empty for a single node.
     pub join: Vec<String>,
     /// The maximum number of SQL sessions.
     pub max_connections: usize,
@@ -237,17 +282,55 @@ pub struct NodeSettings {
     pub build: Build,
 }
 
+impl NodeSettings {
+    /// Returns whether the node was started without `--join`. All its ports are on loopback then.
+    pub fn is_single_node(&self) -> bool {
+        self.join.is_empty()
+    }
+
+    /// Returns whether SQL clients need no password until a role has one.
+    pub fn trusts_until_password(&self) -> bool {
+        // Without certificates, each user of the machine can set a password through the gRPC port anyway.
+        self.security.insecure || (self.is_single_node() && self.security.node_tls.is_none())
+    }
+
+    /// Fails if other machines can reach a port that is unprotected, or any port of a single node.
+    fn check_exposure(&self) -> anyhow::Result<()> {
+        let security = &self.security;
+        let ports = [
+            ("--listen", Some(self.listen), security.node_tls.is_some()),
+            ("--sql-listen", Some(self.sql_listen), security.sql_tls_required),
+            ("--http-listen", Some(self.http_listen), security.node_tls.is_some()),
+            ("--flight-listen", self.flight_listen, security.sql_tls_required),
+        ];
+
+        for (flag, address, has_tls) in ports {
+            let Some(address) = address.filter(|address| !address.ip().is_loopback()) else { continue };
+            ensure!(
+                has_tls || security.insecure,
+                "{flag} {address} is reachable from other machines without TLS: name certificates with --certs-dir (see flaredb cert), or say --insecure"
+            );
+            ensure!(
+                !self.is_single_node(),
+                "{flag} {address} is reachable from other machines, so --join is needed: {JOIN_ADVICE}"
+            );
+        }
+
+        Ok(())
+    }
+}
+
 /// A node's placement settings: its own location, and the rules that it applies while it is PD.
 #[derive(Clone, Debug)]
 pub struct Placement {
     /// This node's location labels.
     pub labels: BTreeMap<String, String>,
-    /// The number of seconds without a heartbeat after which a store counts as down.
-    pub down_after: u64,
-    /// The size above which a region is split, in MiB.
-    pub split_size: u64,
-    /// How long old versions stay readable, in seconds.
-    pub gc_retention: u64,
+    /// The time without a heartbeat after which a store counts as down.
+    pub down_after: Duration,
+    /// The size above which a region is split.
+    pub split_bytes: u64,
+    /// How long old versions stay readable.
+    pub gc_retention: Duration,
 }
 
 impl Placement {
@@ -266,32 +349,42 @@ impl Placement {
             ensure!(!value.is_empty(), "--labels {text:?} has no value");
             by_name.insert(key.to_string(), value.to_string());
         }
-        let down_after = down_after.unwrap_or(defaults.down_after_ms / 1_000);
-        // `--down-after` must be long enough for a restart, an election and a few lost heartbeats.
-        ensure!(down_after >= 10, "--down-after must be 10 seconds or more");
-        let split_size = split_size.unwrap_or(defaults.split_bytes >> 20);
-        ensure!((1..=16_384).contains(&split_size), "--split-size must be between 1 and 16384 MiB");
-        let gc_retention = gc_retention.unwrap_or(defaults.gc.retention_ms / 1_000);
-        ensure!((1..=GC_RETENTION_MAX_S).contains(&gc_retention), "--gc-retention must be between 1 s and 30 days");
-        Ok(Placement { labels: by_name, down_after, split_size, gc_retention })
+
+        let down_after = duration_flag("--down-after", down_after, DOWN_AFTER_MIN..=DURATION_MAX)?;
+        let split_bytes = size_flag("--split-size", split_size, 1 << 20..=16 << 30)?;
+        let gc_retention = duration_flag("--gc-retention", gc_retention, SECOND..=GC_RETENTION_MAX)?;
+
+        Ok(Placement {
+            labels: by_name,
+            down_after: down_after.unwrap_or(Duration::from_millis(defaults.down_after_ms)),
+            split_bytes: split_bytes.unwrap_or(defaults.split_bytes),
+            gc_retention: gc_retention.unwrap_or(Duration::from_millis(defaults.gc.retention_ms)),
+        })
     }
 
     /// Returns the scheduling and GC rules that this node applies while it is PD.
     pub fn rules(&self) -> node::Rules {
-        let split_bytes = self.split_size << 20;
-        let down_after_ms = self.down_after * 1_000;
+        let split_bytes = self.split_bytes;
+        let down_after_ms = self.down_after.as_millis() as u64;
         let merge_bytes = split_bytes / node::MERGE_PART;
-        let gc = node::GcRules::with_retention(self.gc_retention * 1_000);
+        let gc = node::GcRules::with_retention(self.gc_retention.as_millis() as u64);
         node::Rules { down_after_ms, split_bytes, merge_bytes, gc, ..node::Rules::default() }
     }
 }
 
 impl StartOptions {
-    /// Reads the `--config` file, and overrides its values with the flags that are set.
+    /// Reads the `--config` file, and overrides its values with the flags that are set. Fails if neither the file
+    /// nor a flag has `join`.
     pub fn over_file(self, file: Option<&Path>) -> anyhow::Result<StartOptions> {
         let Some(path) = file else { return Ok(self) };
         let text = fs::read_to_string(path).with_context(|| format!("config file {}", path.display()))?;
         let base: StartOptions = toml::from_str(&text).with_context(|| format!("config file {}", path.display()))?;
+        ensure!(
+            self.join.is_some() || base.join.is_some(),
+            "config file {} has no join, and --join is missing: {JOIN_ADVICE}",
+            path.display()
+        );
+
         Ok(StartOptions {
             data_dir: self.data_dir.or(base.data_dir),
             listen: self.listen.or(base.listen),
@@ -313,56 +406,53 @@ impl StartOptions {
 
     /// Fills in the defaults and validates the settings.
     pub fn settle(self) -> anyhow::Result<NodeSettings> {
-        let security = Security::from_options(self.insecure.unwrap_or(false), self.certs_dir, self.sql_tls)?;
-        let data_dir = self.data_dir.context("--data-dir is missing: where should the data be kept?")?;
+        match &self.join {
+            Some(join) => {
+                ensure!(!join.is_empty(), "--join is empty: {JOIN_ADVICE}");
+                join.iter().try_for_each(|address| check_address("--join", address, 1))?;
+                ensure!(self.data_dir.is_some(), "--data-dir is missing: where should the data be kept?");
+            }
+            None => ensure!(self.advertise.is_none(), "with --advertise, --join is needed: {JOIN_ADVICE}"),
+        }
+
         let listen_text = self.listen.unwrap_or_else(|| DEFAULT_LISTEN.into());
         let listen = resolve("--listen", &listen_text)?;
-        let sql_listen = resolve("--sql-listen", self.sql_listen.as_deref().unwrap_or("127.0.0.1:5433"))?;
-        let http_listen = resolve("--http-listen", self.http_listen.as_deref().unwrap_or("127.0.0.1:8080"))?;
-        let flight_listen = self.flight_listen.map(|text| resolve("--flight-listen", &text)).transpose()?;
-        let ports = [
-            ("--listen", listen, security.node_tls.is_some()),
-            ("--sql-listen", sql_listen, security.sql_tls_required),
-            ("--http-listen", http_listen, security.node_tls.is_some()),
-        ];
-        let flight_port = flight_listen.map(|address| ("--flight-listen", address, security.sql_tls_required));
-        for (flag, address, has_tls) in ports.into_iter().chain(flight_port) {
-            ensure!(
-                has_tls || security.insecure || address.ip().is_loopback(),
-                "{flag} {address} is reachable from other machines without TLS: name certificates with --certs-dir (see flaredb cert), or say --insecure"
-            );
-        }
-        let advertise = match self.advertise {
-            Some(address) => address,
-            None if listen.ip() == IpAddr::from([0, 0, 0, 0]) || listen.ip() == IpAddr::from([0u16; 8]) => {
-                bail!("--listen {listen} is every address of this machine: --advertise must say which one others use")
-            }
-            None => listen_text,
-        };
-        check_address("--advertise", &advertise)?;
-        let join = self.join.context("--join is missing: the founders' addresses (a lone node names its own)")?;
-        join.iter().try_for_each(|address| check_address("--join", address))?;
+        let lacks_advertise = self.advertise.is_none() && listen.ip().is_unspecified();
+        let advertise = self.advertise.unwrap_or(listen_text);
+        check_address("--advertise", &advertise, 0)?;
+
         let (max_connections, user_regions) =
             (self.max_connections.unwrap_or(MAX_CONNECTIONS), self.placement.user_regions.unwrap_or(USER_REGIONS));
         ensure!(max_connections > 0, "--max-connections must be 1 or more");
         ensure!((1..=1000).contains(&user_regions), "--user-regions must be between 1 and 1000");
-        Ok(NodeSettings {
-            data_dir,
+
+        let verify_every = duration_flag("--verify-every", self.checks.verify_every, Duration::ZERO..=DURATION_MAX)?;
+        let scrub_rate = size_flag("--scrub-rate", self.checks.scrub_rate, 0..=1 << 40)?;
+
+        let settings = NodeSettings {
+            data_dir: self.data_dir.unwrap_or_else(|| SINGLE_NODE_DATA_DIR.into()),
             listen,
-            sql_listen,
-            http_listen,
-            flight_listen,
+            sql_listen: resolve("--sql-listen", self.sql_listen.as_deref().unwrap_or("127.0.0.1:5433"))?,
+            http_listen: resolve("--http-listen", self.http_listen.as_deref().unwrap_or("127.0.0.1:8080"))?,
+            flight_listen: self.flight_listen.map(|text| resolve("--flight-listen", &text)).transpose()?,
             advertise,
-            join,
+            join: self.join.unwrap_or_default(),
             max_connections,
             user_regions,
             placement: Placement::from_options(self.placement)?,
-            security,
+            security: Security::from_options(self.insecure.unwrap_or(false), self.certs_dir, self.sql_tls)?,
             memory: self.memory.unwrap_or_default(),
-            verify_every: Duration::from_secs(self.checks.verify_every.unwrap_or(VERIFY_EVERY_S)),
-            scrub_rate: u64::from(self.checks.scrub_rate.unwrap_or(SCRUB_MIB_PER_S)) << 20,
+            verify_every: verify_every.unwrap_or(VERIFY_EVERY),
+            scrub_rate: scrub_rate.unwrap_or(SCRUB_RATE),
             build: build_info(self.cluster_versions.as_deref())?,
-        })
+        };
+
+        settings.check_exposure()?;
+        ensure!(
+            !lacks_advertise,
+            "--listen {listen} is every address of this machine: --advertise must say which one others use"
+        );
+        Ok(settings)
     }
 }
 
@@ -385,9 +475,9 @@ pub fn resolve(flag: &str, text: &str) -> anyhow::Result<SocketAddr> {
     addresses.next().with_context(|| format!("{flag} {text:?} has no address"))
 }
 
-fn check_address(flag: &str, text: &str) -> anyhow::Result<()> {
+fn check_address(flag: &str, text: &str, lowest_port: u16) -> anyhow::Result<()> {
     let port = text.rsplit_once(':').filter(|(host, _)| !host.is_empty()).and_then(|(_, p)| p.parse::<u16>().ok());
-    ensure!(port.is_some_and(|p| p > 0), "{flag} {text:?} is not HOST:PORT");
+    ensure!(port.is_some_and(|p| p >= lowest_port), "{flag} {text:?} is not HOST:PORT");
     Ok(())
 }
 
@@ -444,6 +534,23 @@ mod tests {
             assert!(settle(toml).unwrap_err().contains(expected_message), "{toml}");
         }
         assert!(settle("listen = '0.0.0.0:1'\ninsecure = true\nadvertise = 'db1:1'").is_ok());
-        assert!(StartOptions::default().settle().unwrap_err().to_string().contains("--data-dir"));
+        assert!(options("join = ['h:1']").unwrap().settle().unwrap_err().to_string().contains("--data-dir"));
+    }
+
+    #[test]
+    fn sizes_and_durations_take_units_or_their_default_unit() {
+        for toml in [
+            "down-after = '1.5h'\ngc-retention = '1min 30s'\nverify-every = '500ms'\nsplit-size = '1.5GB'\nscrub-rate = '512KiB'",
+            "down-after = 5400\ngc-retention = '90'\nverify-every = 0.5\nsplit-size = 1536\nscrub-rate = 0.5",
+        ] {
+            let settings = settle(toml).unwrap();
+            assert_eq!(settings.verify_every, Duration::from_millis(500));
+            assert_eq!(settings.scrub_rate, 512 << 10);
+
+            let rules = settings.placement.rules();
+            assert_eq!(rules.down_after_ms, 5_400_000);
+            assert_eq!(rules.gc.retention_ms, 90_000);
+            assert_eq!(rules.split_bytes, 1536 << 20);
+        }
     }
 }

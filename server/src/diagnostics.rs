@@ -95,9 +95,9 @@ fn node_json(server: &Server) -> Value {
         "labels": settings.placement.labels,
         "memory_bytes": settings.memory.bytes(),
         "max_connections": settings.max_connections,
-        "down_after_s": settings.placement.down_after,
-        "split_size_mib": settings.placement.split_size,
-        "gc_retention_s": settings.placement.gc_retention,
+        "down_after_s": settings.placement.down_after.as_secs_f64(),
+        "split_size_bytes": settings.placement.split_bytes,
+        "gc_retention_s": settings.placement.gc_retention.as_secs_f64(),
         "tls": settings.security.node_tls.is_some(),
         "insecure": settings.security.insecure,
     })

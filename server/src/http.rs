@@ -1,4 +1,4 @@
-//! The HTTP port: probes (`/healthz`, `/readyz`), numbers for Prometheus (`/metrics`), and the web console ([`crate::console`]).
+//! The HTTP port: probes (`/healthz`, `/readyz`), numbers for Prometheus (`/metrics`), and the web console ([`console_api`]).
 //!
 //! The probes answer every client. With `--certs-dir`, `/metrics` needs HTTPS and a certificate: an admin's, a node's, or that of a role with `pg_monitor`.
 
@@ -14,12 +14,14 @@ use axum::{
     response::{IntoResponse, Response},
     routing::get,
 };
+use console_api::Peer;
 use hyper_util::{
     rt::{TokioIo, TokioTimer},
     service::TowerToHyperService,
 };
 use platform::{
     clock::Tasks,
+    preauth_limit::{self, PreauthListener, PreauthPermit},
     socket::Socket,
     tls::{
         certificate::CertificateRole,
@@ -31,14 +33,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::{
-    console::{self, Peer},
-    metrics,
-    preauth_limit::{
-        PreauthListener, PreauthPermit, {self},
-    },
-    process::Server,
-};
+use crate::{metrics, process::Server};
 
 /// The maximum number of open HTTP connections. At the limit, a new connection evicts an existing one, even one whose
 /// user has logged in.
@@ -53,8 +48,8 @@ pub async fn serve(server: Arc<Server>, listener: TcpListener) {
         .route_layer(middleware::from_fn_with_state(server.clone(), authorize))
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(get_readiness))
-        .merge(console::router(&server))
-        .with_state(server.clone());
+        .with_state(server.clone())
+        .merge(console_api::router(server.console.clone()));
     accept(listener, router, server.tls.clone(), &server.tasks).await;
 }
 

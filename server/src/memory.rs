@@ -26,6 +26,7 @@ use std::{
 
 use node::Node;
 use parking_lot::Mutex;
+use platform::memory::resident_bytes;
 use raftstore::engine::rocks::RocksOptions;
 use rustix::process::{Resource, getrlimit};
 use serde::Deserialize;
@@ -63,31 +64,19 @@ pub struct Budget {
 }
 
 impl FromStr for Budget {
-    type Err = String;
+    type Err = anyhow::Error;
 
-    /// Parses a number with MiB, GiB or TiB. MB, GB, M and G mean the same, as in PostgreSQL.
-    fn from_str(text: &str) -> Result<Budget, String> {
-        let number = text.trim_end_matches(char::is_alphabetic);
-        let shift = match text[number.len()..].to_ascii_lowercase().as_str() {
-            "m" | "mb" | "mib" => 20,
-            "g" | "gb" | "gib" => 30,
-            "t" | "tb" | "tib" => 40,
-            _ => return Err("memory needs a unit, as in 900MiB or 4GiB".into()),
-        };
-        let bytes =
-            (number.trim().parse::<f64>().map_err(|error| error.to_string())? * (1u64 << shift) as f64) as usize;
-        if (LEAST_BYTES..=1 << 46).contains(&bytes) {
-            Ok(Budget { bytes, nodes: 1 })
-        } else {
-            Err("memory must be between 512MiB and 64TiB".into())
-        }
+    /// Parses a size with a unit, between 512 MiB and 64 TiB.
+    fn from_str(text: &str) -> anyhow::Result<Budget> {
+        let bytes = tools::units::parse_size(text, None, LEAST_BYTES as u64..=64 << 40)?;
+        Ok(Budget { bytes: bytes.try_into()?, nodes: 1 })
     }
 }
 
 impl TryFrom<String> for Budget {
-    type Error = String;
+    type Error = anyhow::Error;
 
-    fn try_from(text: String) -> Result<Budget, String> {
+    fn try_from(text: String) -> anyhow::Result<Budget> {
         text.parse()
     }
 }
@@ -178,14 +167,6 @@ struct ProcessMemory {
 
 static PROCESS: ProcessMemory = ProcessMemory { limit: AtomicUsize::new(usize::MAX), nodes: Mutex::new(Vec::new()) };
 
-/// Returns the resident memory of the process in bytes, not counting mapped files such as the binary. Returns 0 if
-/// `/proc` is not available.
-pub fn resident_bytes() -> usize {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.trim_end_matches("kB").trim().parse().ok());
-    kib.unwrap_or(0usize) << 10
-}
-
 impl ProcessMemory {
     /// Returns `count` eighths of the limit, in bytes.
     fn eighths_of_limit(&self, count: usize) -> usize {
@@ -270,7 +251,7 @@ mod tests {
 
     #[test]
     fn sizes_need_a_unit_and_a_sane_value() {
-        assert_eq!("1.5GiB".parse::<Budget>().map(Budget::bytes), Ok(1536 << 20));
+        assert_eq!("1.5GiB".parse::<Budget>().unwrap().bytes(), 1536 << 20);
         for wrong in ["4096", "1MiB", "-1G", "GiB", "1e30G"] {
             assert!(wrong.parse::<Budget>().is_err(), "{wrong}");
         }

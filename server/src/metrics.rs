@@ -5,11 +5,12 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use console_api::replication_status;
 use prometheus::{Counter, GaugeVec, IntCounterVec, IntGaugeVec, Opts, Registry, TextEncoder, core::Collector};
 use proto::wire::StoreState;
 use web_console::replication::{ReplicationStatus, SLOT_STATES, SUBSCRIPTION_STATES};
 
-use crate::{memory, process::Server, replication_status, storage::Storage};
+use crate::{process::Server, storage::Storage};
 
 /// Renders the metrics of a node. PD's node adds those of the cluster's replication and backups, if it can read them.
 pub async fn scrape(server: &Server) -> String {
@@ -72,7 +73,7 @@ fn add_process_metrics(scrape: &ScrapeRegistry, server: &Server) {
     scrape.gauge(
         "memory_resident_bytes",
         "Resident memory of the process, without files.",
-        memory::resident_bytes() as u64,
+        platform::memory::resident_bytes() as u64,
     );
     scrape.gauge(
         "column_block_bytes",

@@ -11,39 +11,41 @@
 //! SQL clients should get an error that says that the node is starting.
 
 use std::{
-    io::Write,
     net::SocketAddr,
     sync::{Arc, OnceLock},
     time::Duration,
 };
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use columnar::{Limits, RowScan};
+use console_api::Console;
 use gateway::{Gateway, config::GatewayConfig};
 use kv::Clock;
-use node::{DiskProbe, DiskSpace, Drivers, Node, NodeConfig, StoreThreads, links::LinkMonitor};
+use node::{
+    DiskProbe, DiskSpace, Drivers, Node, NodeConfig, StartError, StoreThreads, identity::Identity, links::LinkMonitor,
+};
 use parking_lot::Mutex;
 use platform::{
     background,
     channels::Channels,
     clock::{SystemClock, Tasks, cpu_probe},
     data_dir::DataDir,
+    preauth_limit,
     relay::Routes,
     tls::Tls,
 };
 use proto::{StoreId, wire::ClusterStatusResponse};
 use raftstore::StoreConfig;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use session::SqlNode;
+use sql_port::{ListenerConfig, Phase, SqlListener};
 use table::spill::SpillSpace;
 use tokio::{net::TcpListener, sync::watch};
 use uuid::Uuid;
 
 use crate::{
     config::NodeSettings,
-    console::{self, Console},
     http,
-    pgwire::{ListenerConfig, Phase, SqlListener},
-    preauth_limit,
     rpc::{client::GrpcRpc, links::GrpcLinks, server, services::Services, streams::RaftStreams},
     storage::{self, Storage},
 };
@@ -80,7 +82,7 @@ pub struct Server {
     stopping: watch::Sender<bool>,
     /// The node's certificate.
     pub tls: Option<Arc<Tls>>,
-    /// The node's settings.
+    /// The node's settings, with the real ports in the place of port 0.
     pub settings: NodeSettings,
     /// The columnar query engine, and the `SpillSpace` that gives queries their working memory and temporary files.
     /// Both are stored here until the node's SQL layer starts.
@@ -97,16 +99,25 @@ struct Listeners {
 }
 
 impl Listeners {
-    async fn bind(settings: &NodeSettings) -> anyhow::Result<Self> {
-        Ok(Listeners {
-            grpc: bind("--listen", settings.listen).await?,
-            sql: bind("--sql-listen", settings.sql_listen).await?,
-            http: bind("--http-listen", settings.http_listen).await?,
-            flight: match settings.flight_listen {
+    /// Opens the ports, and replaces each port 0 in `settings` by the port that the system has chosen.
+    async fn bind(settings: &mut NodeSettings) -> anyhow::Result<Self> {
+        let listeners = Listeners {
+            grpc: bind("--listen", &mut settings.listen).await?,
+            sql: bind("--sql-listen", &mut settings.sql_listen).await?,
+            http: bind("--http-listen", &mut settings.http_listen).await?,
+            flight: match &mut settings.flight_listen {
                 Some(address) => Some(bind("--flight-listen", address).await?),
                 None => None,
             },
-        })
+        };
+
+        if let Some((host, port)) = settings.advertise.rsplit_once(':')
+            && port.parse() == Ok(0_u16)
+        {
+            settings.advertise = format!("{host}:{}", settings.listen.port());
+        }
+
+        Ok(listeners)
     }
 }
 
@@ -117,27 +128,19 @@ fn reserved_connections(settings: &NodeSettings) -> usize {
 
 impl Server {
     /// Opens the data directory and the ports, without joining a cluster yet. Must be called on a tokio runtime.
-    pub async fn open(settings: NodeSettings) -> anyhow::Result<Arc<Server>> {
+    pub async fn open(mut settings: NodeSettings) -> anyhow::Result<Arc<Server>> {
         let tls = node_tls(&settings)?;
-        let sql_tls = if settings.security.sql_tls == settings.security.node_tls {
-            tls.clone()
-        } else {
-            settings.security.sql_tls.clone().map(Tls::open).transpose().context("TLS for --sql-listen")?
-        };
-        let sql_listener = SqlListener::new(ListenerConfig {
-            max_connections: settings.max_connections,
-            reserved_connections: reserved_connections(&settings),
-            startup_deadline: preauth_limit::DEADLINE,
-            tls: sql_tls,
-            tls_required: settings.security.sql_tls_required,
-            message_bytes: settings.memory.messages(),
-        });
+        let sql_listener = sql_listener(&settings, tls.as_ref())?;
         let data_dir = Arc::new(DataDir::open(&settings.data_dir, &settings.build)?);
         let engines = query_engines(&settings, &data_dir)?;
-        let ports = Listeners::bind(&settings).await?;
+        let ports = Listeners::bind(&mut settings).await?;
         let (tasks, routes) = (Tasks::default(), Arc::<Routes>::default());
         let channels = Arc::new(Channels::with_routes(tls.clone(), routes.clone()));
         let storage = Storage::open(data_dir.clone(), &settings)?;
+        if settings.is_single_node() {
+            check_has_no_peers(&storage)?;
+        }
+
         let version = node_version(&settings, &data_dir)?;
         let streams = Arc::new(RaftStreams::new(channels.clone(), tasks.clone(), version.clone()));
         let (engine, log) = (storage.engine.clone(), storage.log.clone());
@@ -163,10 +166,20 @@ impl Server {
         let node = Node::open(node_config(&settings), drivers)?;
         settings.memory.enforce(&node);
         kv::Spawn::spawn(&tasks, Box::pin(crate::memory::watch()));
+
+        let console_host = console_api::Host {
+            node: node.clone(),
+            sql_listener: sql_listener.clone(),
+            tasks: tasks.clone(),
+            advertise: settings.advertise.clone(),
+            has_tls: tls.is_some(),
+            data_dir: settings.data_dir.clone(),
+            memory_limit_bytes: settings.memory.bytes(),
+        };
         let server = Arc::new(Server {
             node,
             sql_listener,
-            console: Arc::new(Console::new(channels)),
+            console: Arc::new(Console::new(console_host, channels)),
             tls,
             streams,
             tasks,
@@ -198,11 +211,11 @@ impl Server {
         });
         self.tasks.run("SQL port", self.sql_listener.clone().serve(sql));
         if let Some(flight) = flight {
-            let serving = crate::flight::serve(self.sql_listener.clone(), flight, self.tasks.clone());
+            let serving = flight::serve(self.sql_listener.clone(), flight, self.tasks.clone());
             self.tasks.run("Flight SQL port", serving);
         }
         self.tasks.run("statement probe", self.sql_listener.clone().probe());
-        console::start_recording(&self);
+        console_api::start_recording(&self.console);
         self.tasks.run("log of lock waits", self.sql_listener.clone().log_lock_waits());
         self.tasks.run("HTTP port", http::serve(self.clone(), http));
     }
@@ -245,14 +258,11 @@ impl Server {
             has_tls: settings.security.sql_tls.is_some(),
             max_connections: settings.max_connections,
             reserved_connections: reserved_connections(settings),
-            trusts_until_password: settings.security.insecure,
+            trusts_until_password: settings.trusts_until_password(),
         });
         let (address, tls, routes) = (settings.advertise.clone(), self.tls.clone(), self.routes.clone());
         let backups = backup::Scheduler { gateway: Arc::downgrade(&gateway), address, tls, routes };
         backups.start(self.stopping.subscribe()).context("starting the thread for scheduled backups")?;
-        if !settings.security.insecure && gateway.awaits_first_password() {
-            self.print_password_setup();
-        }
         self.node.serve_gateway(gateway.clone());
         kv::Spawn::spawn_bulk(&self.tasks, Box::pin(sql_node.evict_after_changes()));
         let listener = Arc::clone(&self.sql_listener);
@@ -269,9 +279,14 @@ impl Server {
                 }
             });
         }
+
+        // Until then `flaredb.stores` would show this node with the addresses of its previous start, or with none.
+        self.node.wait_for_first_heartbeat().await;
+
         // This cannot fail: `start` runs only once, and nothing else sets the SQL port's `sql_node`.
         let _ = self.sql_listener.sql_node.set(sql_node);
-        tracing::info!(sql = %self.settings.sql_listen, "SQL is served");
+        let flight = settings.flight_listen.map(tracing::field::display);
+        tracing::info!(sql = %settings.sql_listen, http = %settings.http_listen, flight, "SQL is served");
         Ok(())
     }
 
@@ -288,18 +303,6 @@ impl Server {
             }),
         });
         self.tasks.run("clean-up of query tasks", cleanup);
-    }
-
-    /// Prints how to set the first password, on standard output so that no log filter hides it.
-    fn print_password_setup(&self) {
-        let dir = self.settings.security.node_tls.as_ref().and_then(|files| files.certificate.parent());
-        let certs = dir.map(|dir| format!(" --certs-dir {}", dir.display())).unwrap_or_default();
-        let command = format!("flaredb ctl --endpoint {}{certs} login set-password postgres", self.settings.advertise);
-        // Ignore errors, because standard output may be closed.
-        let _ = writeln!(
-            std::io::stdout(),
-            "No SQL client can log in yet. Set the first password with:\n\n    {command}\n"
-        );
     }
 
     /// Whether the node serves SQL clients, or why not.
@@ -347,6 +350,57 @@ impl Server {
     }
 }
 
+/// Builds the main runtime for sockets and sessions, with one thread per core.
+pub fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
+    // Raise the limit on open files. The usual soft limit of 1,024 is too low for the client sockets plus RocksDB's
+    // files.
+    let files = getrlimit(Resource::Nofile);
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }) {
+        tracing::warn!(%error, limit = files.current, "the limit of open files could not be raised");
+    }
+    tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .thread_stack_size(syntax::parse::THREAD_STACK_BYTES)
+        .on_thread_start(raftstore::driver::become_worker)
+        .build()
+}
+
+/// Creates the state of the SQL port. It shares the node's certificate, unless it has one of its own.
+fn sql_listener(settings: &NodeSettings, node_tls: Option<&Arc<Tls>>) -> anyhow::Result<Arc<SqlListener>> {
+    let tls = if settings.security.sql_tls == settings.security.node_tls {
+        node_tls.cloned()
+    } else {
+        settings.security.sql_tls.clone().map(Tls::open).transpose().context("TLS for --sql-listen")?
+    };
+
+    Ok(SqlListener::new(ListenerConfig {
+        max_connections: settings.max_connections,
+        reserved_connections: reserved_connections(settings),
+        startup_deadline: preauth_limit::DEADLINE,
+        tls,
+        tls_required: settings.security.sql_tls_required,
+        message_bytes: settings.memory.messages(),
+    }))
+}
+
+/// Fails if the data directory knows another store. As a single node it would let clients into that cluster without a
+/// password.
+fn check_has_no_peers(storage: &Storage) -> anyhow::Result<()> {
+    let start_error = |error: raftstore::engine::EngineError| StartError::Boot(error.into());
+    let Some(identity) = Identity::look(storage.engine.clone()).map_err(start_error)? else { return Ok(()) };
+    let Some(record) = &identity.record else { return Ok(()) };
+
+    let stores = identity.addresses().map_err(start_error)?;
+    let last_known = if stores.is_empty() { &record.founders } else { &stores };
+    ensure!(
+        record.founders.iter().chain(&stores).all(|store| store.uuid == identity.uuid),
+        "data directory {} belongs to a cluster of several nodes, so --join is needed: they were last known at {}",
+        storage.data_dir.path().display(),
+        Vec::from_iter(last_known.iter().map(|store| store.address.as_str())).join(",")
+    );
+    Ok(())
+}
+
 /// Loads the node's certificate, if it has one, and checks that the other nodes will accept it.
 fn node_tls(settings: &NodeSettings) -> anyhow::Result<Option<Arc<Tls>>> {
     let tls = settings.security.node_tls.clone().map(Tls::open).transpose().context("--certs-dir")?;
@@ -382,8 +436,11 @@ fn node_version(settings: &NodeSettings, data_dir: &Arc<DataDir>) -> anyhow::Res
     Ok(node::NodeVersion::new(settings.build.clone(), data_dir.version()?, Arc::new(sync)))
 }
 
-async fn bind(flag: &str, address: SocketAddr) -> anyhow::Result<TcpListener> {
-    TcpListener::bind(address).await.with_context(|| format!("{flag} {address} cannot be opened"))
+/// Listens on `address`, and sets it to the listener's real address.
+async fn bind(flag: &str, address: &mut SocketAddr) -> anyhow::Result<TcpListener> {
+    let listener = TcpListener::bind(*address).await.with_context(|| format!("{flag} {address} cannot be opened"))?;
+    *address = listener.local_addr()?;
+    Ok(listener)
 }
 
 fn node_config(settings: &NodeSettings) -> NodeConfig {
@@ -393,7 +450,7 @@ fn node_config(settings: &NodeSettings) -> NodeConfig {
         sql_address: settings.sql_listen.to_string(),
         http_address: settings.http_listen.to_string(),
         labels: settings.placement.labels.clone(),
-        join: settings.join.clone(),
+        join: if settings.is_single_node() { vec![settings.advertise.clone()] } else { settings.join.clone() },
         user_regions: settings.user_regions,
         fresh_uuid: Uuid::new_v4().into_bytes(),
         // The id is never 0, because every UUID has its version bits set.

@@ -17,7 +17,7 @@ import tempfile
 import time
 
 from tests.harness.checks import Checks, wait_for
-from tests.harness.servers import POSTGRES_15, FlareDB, Postgres
+from tests.harness.servers import FlareDB, Postgres, system_bin
 
 SHOP = pathlib.Path(__file__).resolve().parents[2] / "bench/workloads/shop"
 PATIENCE_SECONDS = 900
@@ -99,7 +99,7 @@ class Migration:
     def started(self, *flags):
         """Runs the command in the background, and kills it at the end of the block."""
         source = f"postgresql://postgres@127.0.0.1:{self.postgres.sql_port()}/{self.database}"
-        command = [self.cluster.binary, "migrate", "--from", source, "--to", f"127.0.0.1:{self.cluster.sql_port()}", "--quiet-seconds", "2"]
+        command = [self.cluster.binary, "migrate", "--from", source, "--to", f"127.0.0.1:{self.cluster.sql_port()}", "--quiet-period", "2s"]
         command += ["--pg-dump", f"{self.postgres.bin}/pg_dump", *flags]
         with open(self.log, "w") as log, subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log) as process:
             try:
@@ -268,7 +268,7 @@ def main():
     parser.add_argument("--rate", type=int, default=200, help="transactions a second at the source")
     parser.add_argument("--nodes", type=int, default=3)
     parser.add_argument("--seed", type=int, default=1, help="for the times of the kills")
-    parser.add_argument("--postgres-bin", default=POSTGRES_15, help="the folder of the source's programs (%(default)s)")
+    parser.add_argument("--postgres-bin", help="the folder of the source's programs (the system's PostgreSQL)")
     options, checks = parser.parse_args(), Checks()
     if unknown := set(options.parts) - set(parts):
         parser.error(f"there is no part {unknown.pop()}")
@@ -276,7 +276,7 @@ def main():
         folder = pathlib.Path(name)
         folder.chmod(0o755)
         postgres = Postgres(folder / "postgres", standbys=0)
-        postgres.bin = options.postgres_bin
+        postgres.bin = options.postgres_bin or system_bin()
         with postgres, FlareDB(folder / "flaredb", pinned=False, count=options.nodes) as cluster:
             postgres.sql("ALTER SYSTEM SET wal_level = logical")
             postgres.crash()

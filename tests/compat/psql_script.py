@@ -139,7 +139,7 @@ def answers(script, port, folder, database="postgres"):
         "PG_ABS_BUILDDIR": str(folder),
         "PG_LIBDIR": "/nonexistent",
         "PG_DLSUFFIX": ".so",
-        "PGOPTIONS": f"-c statement_timeout={STATEMENT_SECONDS}s {os.environ.get('PGOPTIONS', '')}",
+        "PGOPTIONS": f"-c statement_timeout={STATEMENT_SECONDS}s -c flaredb.list_schema=off {os.environ.get('PGOPTIONS', '')}",
     }
     text = "".join(script.out).encode(errors="surrogateescape")
     try:

@@ -1,8 +1,8 @@
 """A subscription in FlareDB follows PostgreSQL or another FlareDB through each feature of logical replication.
 
-    ./dev compat subscription [--publisher postgresql-15|postgresql-18|flaredb] [--subscriber flaredb|postgresql-15] [--only CASE]
+    ./dev compat subscription [--publisher postgresql|postgresql-18|flaredb] [--subscriber flaredb|postgresql] [--only CASE]
 
-The cases run at once, each in a database of its own. `--subscriber postgresql-15` shows that they are fair, and leaves out those in which
+The cases run at once, each in a database of its own. `--subscriber postgresql` shows that they are fair, and leaves out those in which
 PostgreSQL loses data silently.
 """
 
@@ -19,7 +19,7 @@ import traceback
 import psycopg
 
 from tests.harness.checks import Checks, wait_for
-from tests.harness.servers import POSTGRES_15, FlareDB, Postgres, reference_bin
+from tests.harness.servers import FlareDB, Postgres, reference_bin, system_bin
 
 PATIENCE_SECONDS = 90
 CASES = []
@@ -28,11 +28,11 @@ LONG = "(SELECT string_agg(md5(i::text), '') FROM generate_series(1, 400) i)"
 
 
 class LogicalPostgres(Postgres):
-    """PostgreSQL that can publish and subscribe. `version` is postgresql-15 or postgresql-18."""
+    """PostgreSQL that can publish and subscribe. `version` is postgresql, for the system's, or postgresql-18."""
 
     def __init__(self, folder, version):
         super().__init__(folder, standbys=0)
-        self.bin = POSTGRES_15 if version == "postgresql-15" else reference_bin()
+        self.bin = system_bin() if version == "postgresql" else reference_bin()
 
     def __enter__(self):
         super().__enter__()
@@ -357,8 +357,8 @@ def run(function, publisher, subscriber):
 
 def main():
     parser = argparse.ArgumentParser(prog="./dev compat subscription", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--publisher", choices=("postgresql-15", "postgresql-18", "flaredb"), default="postgresql-15")
-    parser.add_argument("--subscriber", choices=("flaredb", "postgresql-15"), default="flaredb")
+    parser.add_argument("--publisher", choices=("postgresql", "postgresql-18", "flaredb"), default="postgresql")
+    parser.add_argument("--subscriber", choices=("flaredb", "postgresql"), default="flaredb")
     parser.add_argument("--only", action="append", choices=[function.__name__ for function in CASES], help="may be repeated")
     options, checks = parser.parse_args(), Checks()
     cases = [function for function in CASES if options.subscriber == "flaredb" or not hasattr(function, "needs_flaredb")]

@@ -86,7 +86,7 @@ def main():
 
 def start(cluster, folder, name, options):
     dsns = ",".join(f"127.0.0.1:{port}" for port in cluster.sql)
-    command = [cluster.binary, "workload", "run", name, "--dsn", dsns, "--sessions", SESSIONS, "--seconds", options.seconds]
+    command = [cluster.binary, "workload", "run", name, "--dsn", dsns, "--sessions", SESSIONS, "--duration", f"{options.seconds}s"]
     command += ["--seed", options.seed, "--rate", options.rate, "--history", folder / f"{name}.history"]
     if options.isolation:
         command += ["--isolation", options.isolation]

@@ -79,7 +79,7 @@ def main():
         folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-cut-off-", dir=options.dir)))
         folder.chmod(0o755)
         cluster = stack.enter_context(ProxiedCluster(folder / "flaredb", pinned=False))
-        server = stack.enter_context(LogicalPostgres(folder / "postgres", "postgresql-15"))
+        server = stack.enter_context(LogicalPostgres(folder / "postgres", "postgresql"))
         server.sql("ALTER SYSTEM RESET wal_retrieve_retry_interval")
         server.sql("SELECT pg_reload_conf()")
         postgres = stack.enter_context(connect(server.sql_port()))

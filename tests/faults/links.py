@@ -71,7 +71,7 @@ def try_fault(cluster, fault, options, checks):
     history.write_text("")
     checks.say(f"{name}; node {cluster.pd_leader() + 1} is PD")
     command = [cluster.binary, "workload", "run", "bank", "--prepared", "--dsn", dsn, "--sessions", sessions, "--history", history]
-    command += ["--seconds", options.calm + options.seconds + 2 * MARGIN_SECONDS]
+    command += ["--duration", f"{options.calm + options.seconds + 2 * MARGIN_SECONDS}s"]
     with open(folder / "bank.out", "w") as output:
         run = subprocess.Popen([str(word) for word in command], stdout=output, stderr=output)
     throughput = Throughput([history], sessions, options.nodes)

@@ -218,7 +218,7 @@ def start_workloads(stack, cluster, seconds, options):
     runs = {}
     for name, words in commands.items():
         with open(options.folder / f"{name}.out", "w") as output:
-            command = tpcc.workload_command(cluster, *words, "--seconds", seconds, "--seed", options.seed)
+            command = tpcc.workload_command(cluster, *words, "--duration", f"{seconds}s", "--seed", options.seed)
             runs[name] = subprocess.Popen(command, stdout=output, stderr=output)
         stack.callback(runs[name].kill)
     return runs

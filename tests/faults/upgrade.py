@@ -196,7 +196,7 @@ def finish_upgrade(cluster, checks):
 def start_bank(stack, cluster, folder, seconds):
     dsn = ["--dsn", ",".join(f"127.0.0.1:{port}" for port in cluster.sql)]
     subprocess.run([cluster.new, "workload", "init", "bank", *dsn], check=True, stdout=subprocess.DEVNULL)
-    options = ["--prepared", "--sessions", 2 * NODES, "--rate", BANK_RATE, "--seconds", seconds, "--history", folder / "bank.history"]
+    options = ["--prepared", "--sessions", 2 * NODES, "--rate", BANK_RATE, "--duration", f"{seconds}s", "--history", folder / "bank.history"]
     with open(folder / "bank.out", "w") as output:
         bank = subprocess.Popen([cluster.new, "workload", "run", "bank", *dsn, *map(str, options)], stdout=output, stderr=output)
     stack.callback(bank.kill)

@@ -11,7 +11,20 @@ import time
 
 READY_SECONDS = 60
 TICKS = os.sysconf("SC_CLK_TCK")
-POSTGRES_15 = pathlib.Path("/usr/lib/postgresql/15/bin")
+
+
+def system_bin():
+    """The folder of the system's PostgreSQL, of whatever version."""
+    if server := shutil.which("postgres"):
+        return pathlib.Path(server).resolve().parent
+
+    # Debian keeps the server out of PATH.
+    if shutil.which("pg_config"):
+        folder = pathlib.Path(subprocess.check_output(["pg_config", "--bindir"], text=True).strip())
+        if (folder / "postgres").exists():
+            return folder
+
+    raise SystemExit("PostgreSQL's server is missing: install it, with postgres or pg_config in PATH")
 
 
 def reference_bin():
@@ -61,7 +74,7 @@ class FlareDB:
 
     def __init__(self, folder, flags=(), pinned=True, name="FlareDB", binary=None, count=3):
         self.folder, self.flags, self.pinned, self.name, self.count = folder, list(flags), pinned, name, count
-        self.binary = str(pathlib.Path(binary or os.environ.get("FLAREDB_BIN") or "target/fast/flaredb").resolve())
+        self.binary = str(pathlib.Path(binary or os.environ.get("FLAREDB_BIN") or "target/release/flaredb").resolve())
         self.processes = []
 
     def __enter__(self):
@@ -70,7 +83,7 @@ class FlareDB:
         self.grpc, self.sql, self.http = (ports[kind :: 3] for kind in range(3))
         self.founders = self.reached_at()
         self.processes = [self.start(n) for n in range(self.count)]
-        self.ctl("cluster", "wait-ready", "--timeout", str(READY_SECONDS))
+        self.wait_for_all_nodes()
         if self.pinned:
             # The clients' node leads all regions, like PostgreSQL's single primary.
             leader = self.store(0)
@@ -140,6 +153,8 @@ class FlareDB:
         command = [self.binary, "start", "--data-dir", str(self.folder / f"node{n + 1}"), "--join", join]
         command += ["--listen", f"127.0.0.1:{self.grpc[n]}", "--sql-listen", f"127.0.0.1:{self.sql[n]}"]
         command += ["--http-listen", f"127.0.0.1:{self.http[n]}", "--log", "warn", *self.security(), *self.advertised(n), *self.flags]
+        if user_regions := os.environ.get("FLAREDB_USER_REGIONS"):
+            command += ["--user-regions", user_regions]
         with open(self.folder / f"node{n + 1}.log", "a") as log:
             return subprocess.Popen(command, stdout=log, stderr=log, env={**os.environ, **self.environment(n)})
 
@@ -157,6 +172,12 @@ class FlareDB:
     def pd_leader(self):
         address = self.ctl("pd", "leader")["address"]
         return self.grpc.index(int(address.rsplit(":", 1)[1]))
+
+    def wait_for_all_nodes(self):
+        for n in range(self.count):
+            output, reason = self.ask(n, "cluster", "wait-ready", "--timeout", str(READY_SECONDS))
+            if output is None:
+                raise SystemExit(f"FlareDB: node {n + 1}: {reason}")
 
     def ctl(self, *verb):
         reasons = []
@@ -205,7 +226,7 @@ class DurableFlareDB(FlareDB):
         self.founders = self.reached_at()
         self.processes = [self.start(n) for n in range(self.count)]
         try:
-            self.ctl("cluster", "wait-ready", "--timeout", str(READY_SECONDS))
+            self.wait_for_all_nodes()
         except BaseException:
             self.kill(*range(self.count))
             raise
@@ -236,7 +257,7 @@ class Postgres:
     """A primary and its standbys."""
 
     name = "PostgreSQL"
-    bin = None  # The folder of the server's programs. The default is FLAREDB_POSTGRES_BIN, or else that of the newest system package.
+    bin = None  # The folder of the server's programs. The default is FLAREDB_POSTGRES_BIN, or else the system's.
 
     def __init__(self, folder, standbys=2, connections=100):
         self.folder, self.standbys, self.connections = folder, range(1, standbys + 1), connections
@@ -246,10 +267,7 @@ class Postgres:
         self.folder.mkdir()
         if os.getuid() == 0:
             shutil.chown(self.folder, "postgres", "postgres")
-        self.bin = self.bin or os.environ.get("FLAREDB_POSTGRES_BIN")
-        self.bin = self.bin or max(glob.glob("/usr/lib/postgresql/*/bin"), default=None, key=lambda p: int(p.split("/")[-2]))
-        if self.bin is None:
-            raise SystemExit("PostgreSQL's server is missing: apt-get install postgresql")
+        self.bin = self.bin or os.environ.get("FLAREDB_POSTGRES_BIN") or system_bin()
         self.ports = free_ports(1 + len(self.standbys))
         primary = self.folder / "primary"
         self.do("initdb", "-D", primary, "-A", "trust", "-U", "postgres", "--no-sync")
@@ -321,7 +339,10 @@ class Postgres:
 
 
 class PostGIS(Postgres):
-    """Debian's PostgreSQL 15, for which Debian packages PostGIS."""
+    """The system's PostgreSQL, with the system's package of PostGIS."""
 
     name = "PostGIS"
-    bin = POSTGRES_15
+
+    def __enter__(self):
+        self.bin = system_bin()
+        return super().__enter__()

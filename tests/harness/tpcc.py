@@ -12,7 +12,7 @@ ITEMS, CUSTOMERS = 100_000, 3_000
 
 def workload_command(system, *words, ports=None):
     """`flaredb workload` through `ports`, or all nodes of a system. FLAREDB_WORKLOAD_BIN names another build than the servers' for it."""
-    binary = os.environ.get("FLAREDB_WORKLOAD_BIN") or os.environ.get("FLAREDB_BIN") or "target/fast/flaredb"
+    binary = os.environ.get("FLAREDB_WORKLOAD_BIN") or os.environ.get("FLAREDB_BIN") or "target/release/flaredb"
     ports = ports or gateway_ports(system, len(system.sql) if isinstance(system, FlareDB) else 1)
     return [binary, "workload", *map(str, words), "--dsn", ",".join(f"127.0.0.1:{port}" for port in ports)]
 

@@ -151,6 +151,7 @@ SELECT count(*) FROM pg_proc WHERE proname = 'once';
 
 SET client_min_messages = warning;
 DROP SCHEMA s, o, public CASCADE;
+SET flaredb.list_schema = off;
 SELECT count(*) FROM pg_class WHERE relnamespace NOT IN ('pg_catalog'::regnamespace, 'information_schema'::regnamespace, 99);
 \c postgres
 DROP DATABASE dependencies;

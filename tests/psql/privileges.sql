@@ -184,7 +184,7 @@ alter table vault.silver owner to clerk;
 alter type mood owner to clerk;
 \dp vault.silver
 \ddp
-\dn+
+set flaredb.list_schema = off; \dn+
 select proacl, proowner::regrole from pg_proc where proname = 'one';
 select relname, relowner::regrole from pg_class where relnamespace = 'clerk'::regnamespace order by 1;
 alter role clerk set search_path = vault, "$user";

@@ -4,7 +4,10 @@ use std::{
     fs::{self, File},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
-    sync::OnceLock,
+    sync::{
+        OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
     time::Duration,
 };
 
@@ -188,6 +191,8 @@ pub struct Cluster {
     /// The zone label of each node, by index. Nodes beyond the end of this list have no zone.
     zones: Vec<String>,
     simulates_power_failure: bool,
+    /// Whether `wait_ready` has been called before.
+    was_awaited: AtomicBool,
     certs: Option<String>,
 }
 
@@ -207,6 +212,7 @@ impl Cluster {
             extra_args,
             zones: vec![],
             simulates_power_failure: power,
+            was_awaited: AtomicBool::new(false),
             certs: None,
         })
     }
@@ -221,6 +227,7 @@ impl Cluster {
             extra_args: vec![],
             zones,
             simulates_power_failure: false,
+            was_awaited: AtomicBool::new(false),
             certs: None,
         })
     }
@@ -243,6 +250,7 @@ impl Cluster {
             extra_args: vec![],
             zones: vec![],
             simulates_power_failure: false,
+            was_awaited: AtomicBool::new(false),
             certs: Some(certs),
         });
         cluster.nodes.iter().for_each(|node| drop(node.ctl(&["cluster", "wait-ready"]).expect("the cluster serves")));
@@ -335,6 +343,8 @@ impl Cluster {
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("log file"))
             .stderr(log);
+        // The tests' tables are too small to split, and their transactions should still span regions and stores.
+        command.args(["--user-regions", "3"]);
         if let Some(power) = &node.power_failure {
             power.wire(&mut command);
         }
@@ -399,8 +409,14 @@ impl Cluster {
     }
 
     /// Waits until a running node reports that PD and every region have leaders, and until that node answers a SQL
-    /// query.
+    /// query. The first call waits for the other running nodes too; later ones may be paused or damaged on purpose.
     pub async fn wait_ready(&self) {
+        if !self.was_awaited.swap(true, Ordering::Relaxed) {
+            for node in self.nodes.iter().filter(|node| node.process.is_some()).skip(1) {
+                wait::until("node is ready", READY_LIMIT, || async { node.ctl(&["cluster", "wait-ready"]) }).await;
+            }
+        }
+
         wait::until("cluster is ready", READY_LIMIT, || async {
             let node = self.nodes.iter().find(|n| n.process.is_some()).context("no node runs")?;
             node.ctl(&["cluster", "wait-ready"])?;

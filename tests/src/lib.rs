@@ -25,3 +25,11 @@ pub mod postgres;
 pub mod power;
 pub mod source;
 pub mod wait;
+
+use std::{env, process::Command};
+
+/// Returns a command for the Python that has psycopg and selenium: `FLAREDB_PYTHON`, which `./dev` sets, or else the
+/// `python3` in PATH.
+pub fn python() -> Command {
+    Command::new(env::var_os("FLAREDB_PYTHON").unwrap_or_else(|| "python3".into()))
+}

@@ -1,7 +1,7 @@
 //! Runs a real PostgreSQL on a loopback port.
 //!
 //! The *reference* is PostgreSQL 18, the oracle for what statements should return. `./dev compat` installs it. Tests
-//! that need just any PostgreSQL take the system's, so that `./dev test` needs only Debian's packages.
+//! that need just any PostgreSQL take the system's, so that `./dev test` needs only the system's packages.
 
 use std::{
     fs,
@@ -158,14 +158,21 @@ pub fn reference_bin() -> PathBuf {
     std::env::var_os(REFERENCE_BIN).expect("FLAREDB_POSTGRES_BIN is set, as `./dev compat` does it").into()
 }
 
-/// The folder of the system's PostgreSQL: Debian 12's, or the one of the `pg_config` in PATH.
+/// Returns the folder of the system's PostgreSQL: that of the `postgres` in PATH, or else the one that `pg_config`
+/// names. Debian keeps the server out of PATH, and Nix's package has no `pg_config`.
 fn system_bin() -> PathBuf {
-    let debian = PathBuf::from("/usr/lib/postgresql/15/bin");
-    if fs::exists(debian.join("postgres")).is_ok_and(|exists| exists) {
-        return debian;
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    for folder in std::env::split_paths(&path) {
+        if let Ok(mut server) = fs::canonicalize(folder.join("postgres"))
+            && server.is_file()
+        {
+            server.pop();
+            return server;
+        }
     }
+
     let config = Command::new("pg_config").arg("--bindir").output();
     let found = config.ok().filter(|output| output.status.success());
-    let output = found.expect("PostgreSQL's server is installed (apt-get install postgresql)");
+    let output = found.expect("PostgreSQL's server is installed, with postgres or pg_config in PATH");
     String::from_utf8_lossy(&output.stdout).trim().into()
 }

@@ -4,6 +4,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use proto::{
     KeyRange, Timestamp, keyspace,
     wire::{FindLocksRequest, LockRecord, UnsafeDeleteRangeRequest, kv_request::Body, kv_response},
@@ -55,14 +56,21 @@ impl Client {
     /// whose key or primary key is to be deleted, and resolves them. Waits if their transaction is still running.
     ///
     /// From this call on, no transaction that writes in `dropped` may begin its commit.
-    pub async fn finish_transactions(&self, dropped: &[KeyRange], range: &KeyRange, job: &Job) {
-        let sought = FindLocksRequest { primaries: Some(range.into()), ..Default::default() };
-        // A lock matters if its primary is to be deleted, because the primary records the outcome. It also matters if
-        // only its own key is: the outcome of an async commit is determined from all its keys.
-        let is_dropped = |key: &[u8]| dropped.iter().any(|keys| keys.contains(key));
-        let needs_dropped = |lock: &LockRecord| is_dropped(&lock.primary) || is_dropped(&lock.key);
-        let mut scan = LockScan::new(range.clone(), sought, needs_dropped);
-        while self.resolve_page_with_retry(&mut scan, job).await {}
+    pub fn finish_transactions<'a>(
+        &'a self,
+        dropped: &'a [KeyRange],
+        range: &'a KeyRange,
+        job: &'a Job,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let sought = FindLocksRequest { primaries: Some(range.into()), ..Default::default() };
+            // A lock matters if its primary is to be deleted, because the primary records the outcome. It also matters if
+            // only its own key is: the outcome of an async commit is determined from all its keys.
+            let is_dropped = |key: &[u8]| dropped.iter().any(|keys| keys.contains(key));
+            let needs_dropped = |lock: &LockRecord| is_dropped(&lock.primary) || is_dropped(&lock.key);
+            let mut scan = LockScan::new(range.clone(), sought, needs_dropped);
+            while self.resolve_page_with_retry(&mut scan, job).await {}
+        })
     }
 
     /// Waits until no lock of a transaction that started before `safe_point` is left in the cluster. Resolves the locks
@@ -152,16 +160,19 @@ impl Client {
     ///
     /// Only for ranges that are no longer read or written, such as a dropped or truncated table. Call it after
     /// [`Client::finish_transactions`], and at least [`super::COMMIT_MEMORY`] after the last commit in the range.
-    pub async fn delete_range_unsafe(&self, range: &KeyRange, job: &Job) {
-        let mut rest = range.clone();
-        let body = |part: KeyRange| Body::UnsafeDeleteRange(UnsafeDeleteRangeRequest { range: Some((&part).into()) });
-        loop {
-            let delete = async { self.call_clipped(&rest, false, ReadSource::Leader, self.deadline(), body).await };
-            match job.batch(delete).await {
-                Ok((part, _)) if hibernated_regions::is_beyond(&part.end, range) => return,
-                Ok((part, _)) => rest.start = part.end,
-                Err(error) => job.retry_after(error).await,
+    pub fn delete_range_unsafe<'a>(&'a self, range: &'a KeyRange, job: &'a Job) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let mut rest = range.clone();
+            let body =
+                |part: KeyRange| Body::UnsafeDeleteRange(UnsafeDeleteRangeRequest { range: Some((&part).into()) });
+            loop {
+                let delete = async { self.call_clipped(&rest, false, ReadSource::Leader, self.deadline(), body).await };
+                match job.batch(delete).await {
+                    Ok((part, _)) if hibernated_regions::is_beyond(&part.end, range) => return,
+                    Ok((part, _)) => rest.start = part.end,
+                    Err(error) => job.retry_after(error).await,
+                }
             }
-        }
+        })
     }
 }

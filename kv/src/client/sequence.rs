@@ -1,5 +1,6 @@
 //! Requests to the leader of a sequence's key. See [`crate::sequence`].
 
+use futures::future::BoxFuture;
 use proto::{
     KeyRange,
     version::Feature,
@@ -21,40 +22,44 @@ impl Client {
 
     /// Sends a request to the leader of a sequence. Returns `None` if the sequence's key was deleted, or the cluster
     /// version lacks the request. The caller then uses a transaction.
-    pub async fn call_sequence(&self, request: SequenceRequest) -> Result<Option<SequenceState>, Error> {
-        if !self.leaders_serve_sequences() {
-            return Ok(None);
-        }
-        let (deadline, mut backoff) = (self.deadline(), Backoff::ROUTING);
-        loop {
-            let (_, reply) = self.call(&request.key, deadline, || Body::Sequence(request.clone())).await?;
-            let Some(kv_response::Body::Sequence(response)) = reply.response.body else {
-                return Err(wrong_answer("sequence"));
-            };
-            match response.error.map(KeyErrorClass::from) {
-                None => return Ok(response.state),
-                // A read waits for the lock's transaction, or resolves the lock.
-                Some(KeyErrorClass::Locked(_)) => drop(Box::pin(self.read_latest(&request.key)).await?),
-                Some(KeyErrorClass::Error(
-                    Error::Conflict { .. } | Error::RowLocked { .. } | Error::SnapshotTooOld { .. },
-                )) => {}
-                Some(refusal) => return Err(unexpected_key_error(refusal)),
+    pub fn call_sequence(&self, request: SequenceRequest) -> BoxFuture<'_, Result<Option<SequenceState>, Error>> {
+        Box::pin(async move {
+            if !self.leaders_serve_sequences() {
+                return Ok(None);
             }
-            self.pause(&mut backoff, Default::default(), deadline, "a transaction writes the sequence").await?;
-        }
+            let (deadline, mut backoff) = (self.deadline(), Backoff::ROUTING);
+            loop {
+                let (_, reply) = self.call(&request.key, deadline, || Body::Sequence(request.clone())).await?;
+                let Some(kv_response::Body::Sequence(response)) = reply.response.body else {
+                    return Err(wrong_answer("sequence"));
+                };
+                match response.error.map(KeyErrorClass::from) {
+                    None => return Ok(response.state),
+                    // A read waits for the lock's transaction, or resolves the lock.
+                    Some(KeyErrorClass::Locked(_)) => drop(Box::pin(self.read_latest(&request.key)).await?),
+                    Some(KeyErrorClass::Error(
+                        Error::Conflict { .. } | Error::RowLocked { .. } | Error::SnapshotTooOld { .. },
+                    )) => {}
+                    Some(refusal) => return Err(unexpected_key_error(refusal)),
+                }
+                self.pause(&mut backoff, Default::default(), deadline, "a transaction writes the sequence").await?;
+            }
+        })
     }
 
     /// Asks the leaders to store the exact state of the sequences in `range`, so that a snapshot shows no gap. A
     /// sequence that is in use has a new reserve at once.
-    pub async fn flush_sequences(&self, mut range: KeyRange) -> Result<(), Error> {
-        let request = |part: KeyRange| Body::FlushSequences(FlushSequencesRequest { range: Some((&part).into()) });
-        while self.leaders_serve_sequences() {
-            let (part, _) = self.call_clipped(&range, false, ReadSource::Leader, self.deadline(), request).await?;
-            if part.end == range.end {
-                break;
+    pub fn flush_sequences(&self, mut range: KeyRange) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let request = |part: KeyRange| Body::FlushSequences(FlushSequencesRequest { range: Some((&part).into()) });
+            while self.leaders_serve_sequences() {
+                let (part, _) = self.call_clipped(&range, false, ReadSource::Leader, self.deadline(), request).await?;
+                if part.end == range.end {
+                    break;
+                }
+                range.start = part.end;
             }
-            range.start = part.end;
-        }
-        Ok(())
+            Ok(())
+        })
     }
 }

@@ -269,6 +269,12 @@ impl FoundingState {
             // stopped before PD gave it a store id.
             return Step::Join(record.clone());
         };
+
+        // A sole founder has nobody to wait for, even if its address has changed since it synced the record.
+        if record.founders.len() == 1 {
+            return Step::Start(store);
+        }
+
         let (mut hold, mut to_hand, mut waiting) = (1, Vec::new(), Vec::new());
         for founder in record.founders.iter().filter(|f| f.address != self.me.address) {
             let answer = answers.iter().find(|(at, _)| *at == founder.address).map(|(_, a)| a);

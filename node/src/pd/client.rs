@@ -13,7 +13,7 @@ use std::{
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use futures::future::{Either, select};
+use futures::future::{BoxFuture, Either, select};
 use kv::{Clock, PdError, Spawn, critical_path::PathMark, deadlock::Deadlock, row_locks::WaitEdge};
 use parking_lot::{Mutex, RwLock};
 use proto::{
@@ -338,36 +338,38 @@ impl PdClient {
     }
 
     /// Retries a request until PD answers or the deadline passes. All PD requests are safe to repeat.
-    async fn call(&self, body: Body, deadline: Instant) -> Result<Out, PdError> {
-        let clock = &self.inner.drivers.clock;
-        let waits = match &body {
-            Body::CatalogLease(r) => Duration::from_millis(r.wait_ms.min(MAX_WAIT_MS)),
-            Body::CatalogPublish(r) => Duration::from_millis(r.wait_ms.min(MAX_WAIT_MS)),
-            _ => Duration::ZERO,
-        };
-        let mut pause = FIRST_PAUSE;
-        loop {
-            let limit = (ATTEMPT + waits).min(deadline.since(clock.now()));
-            let header = RequestHeader {
-                cluster_id: self.inner.cluster.0,
-                protocol_version: PROTOCOL_VERSION,
-                deadline_ms: limit.as_millis() as u64,
-                caller_store: self.inner.local.read().as_ref().map_or(0, |(store, _)| store.0),
-                ..RequestHeader::default()
+    fn call(&self, body: Body, deadline: Instant) -> BoxFuture<'_, Result<Out, PdError>> {
+        Box::pin(async move {
+            let clock = &self.inner.drivers.clock;
+            let waits = match &body {
+                Body::CatalogLease(r) => Duration::from_millis(r.wait_ms.min(MAX_WAIT_MS)),
+                Body::CatalogPublish(r) => Duration::from_millis(r.wait_ms.min(MAX_WAIT_MS)),
+                _ => Duration::ZERO,
             };
-            let request = PdRequest { header: Some(header), body: Some(body.clone()) };
-            let reason = match self.call_once(request, limit).await {
-                Ok(PdResponse { refusal, .. }) if !refusal.is_empty() => return Err(PdError::Refused(refusal)),
-                Ok(PdResponse { body: Some(out), .. }) => return Ok(out),
-                Ok(_) => "PD's answer has no body this version knows".into(),
-                Err(reason) => reason,
-            };
-            if deadline.since(clock.now()) <= pause {
-                return Err(PdError::Unavailable(reason));
+            let mut pause = FIRST_PAUSE;
+            loop {
+                let limit = (ATTEMPT + waits).min(deadline.since(clock.now()));
+                let header = RequestHeader {
+                    cluster_id: self.inner.cluster.0,
+                    protocol_version: PROTOCOL_VERSION,
+                    deadline_ms: limit.as_millis() as u64,
+                    caller_store: self.inner.local.read().as_ref().map_or(0, |(store, _)| store.0),
+                    ..RequestHeader::default()
+                };
+                let request = PdRequest { header: Some(header), body: Some(body.clone()) };
+                let reason = match self.call_once(request, limit).await {
+                    Ok(PdResponse { refusal, .. }) if !refusal.is_empty() => return Err(PdError::Refused(refusal)),
+                    Ok(PdResponse { body: Some(out), .. }) => return Ok(out),
+                    Ok(_) => "PD's answer has no body this version knows".into(),
+                    Err(reason) => reason,
+                };
+                if deadline.since(clock.now()) <= pause {
+                    return Err(PdError::Unavailable(reason));
+                }
+                clock.sleep(pause).await;
+                pause = (pause * 2).min(MAX_PAUSE);
             }
-            clock.sleep(pause).await;
-            pause = (pause * 2).min(MAX_PAUSE);
-        }
+        })
     }
 
     fn deadline(&self) -> Instant {

@@ -46,6 +46,9 @@ const BEAT: Duration = Duration::from_secs(1);
 /// The longest interval between heartbeats that list all regions that the store leads. They repair any gaps in PD's
 /// view.
 const FULL: Duration = Duration::from_secs(30);
+/// The pause after the first failed heartbeat of a process, which doubles up to [`RETRY`]. It is short, because the PD
+/// of a single node or of a new cluster is elected within milliseconds.
+const FIRST_RETRY: Duration = Duration::from_millis(5);
 /// The pause before retrying a heartbeat to PD that failed.
 const RETRY: Duration = Duration::from_millis(100);
 /// How long PD may hold a store's long poll for scheduling steps (splits, leader transfers and so on) before it
@@ -262,6 +265,8 @@ pub struct Heartbeat {
     /// Set to an error message when PD's response means that this node must stop, for example because its store was
     /// removed.
     pub end: watch::Sender<Option<String>>,
+    /// Set when PD has answered a heartbeat of this process.
+    pub has_reported: watch::Sender<bool>,
 }
 
 impl Heartbeat {
@@ -271,6 +276,7 @@ impl Heartbeat {
         let (mut reporter, mut trouble, mut cpu) = (HeartbeatReporter::default(), String::new(), CpuMeter::default());
         let (mut summary, mut fitness, mut measured_at, mut soon) =
             (ReplicaSummary::default(), self.health_state(), None, 0);
+        let mut retry_pause = FIRST_RETRY;
         loop {
             summary = ReplicaSummary::refresh(&self.store, summary);
             let now = self.clock.now();
@@ -294,7 +300,8 @@ impl Heartbeat {
                 };
                 self.log_error_change(&mut trouble, refusal_text);
                 let Ok(answer) = answer else {
-                    self.clock.sleep(RETRY).await;
+                    self.clock.sleep(retry_pause).await;
+                    retry_pause = (retry_pause * 2).min(RETRY);
                     continue;
                 };
                 if let Some(grant) = &answer.safe_point {
@@ -310,6 +317,7 @@ impl Heartbeat {
                 }
                 let again = reporter.on_accepted(now, answer.pd_term, &due);
                 self.handle_response(answer, due.full).await;
+                self.has_reported.send_replace(true);
                 if again {
                     continue;
                 }
@@ -338,7 +346,8 @@ impl Heartbeat {
             match self.pd.heartbeat(request).await {
                 Ok(answer) if answer.refusal.is_empty() => self.steps.begin(answer.steps),
                 // Retry silently: the heartbeat loop in `run` already logs why PD is unreachable or refuses this store.
-                _ => self.clock.sleep(BEAT).await,
+                Ok(_) => self.clock.sleep(BEAT).await,
+                Err(_) => self.clock.sleep(RETRY).await,
             }
         }
     }

@@ -22,7 +22,7 @@ use std::{
 
 use anyhow::{Context, ensure};
 use catalog::error::{SqlError, SqlState};
-use futures::FutureExt;
+use futures::{FutureExt, future::BoxFuture};
 use gateway::Gateway;
 use kv::Clock;
 use platform::{
@@ -76,14 +76,16 @@ fn open_location(schedule: &BackupSchedule, create: bool) -> anyhow::Result<Stor
 
 /// Checks that this node can write to the location of a new schedule, and reserves it for the cluster `cluster`. Fails
 /// if it holds files of another cluster or another key.
-pub async fn prepare_location(schedule: &BackupSchedule, cluster: u64) -> anyhow::Result<()> {
-    // The location is stored in the cluster and shown in the console.
-    let has_secrets = |url: url::Url| url.password().is_some() || url.query().is_some();
-    ensure!(
-        !url::Url::parse(&schedule.location).is_ok_and(has_secrets),
-        "the URL of a schedule may have no password and no query: give the nodes their credentials in the environment"
-    );
-    open_location(schedule, true)?.reserve_for(cluster).await
+pub fn prepare_location(schedule: &BackupSchedule, cluster: u64) -> BoxFuture<'_, anyhow::Result<()>> {
+    Box::pin(async move {
+        // The location is stored in the cluster and shown in the console.
+        let has_secrets = |url: url::Url| url.password().is_some() || url.query().is_some();
+        ensure!(
+            !url::Url::parse(&schedule.location).is_ok_and(has_secrets),
+            "the URL of a schedule may have no password and no query: give the nodes their credentials in the environment"
+        );
+        open_location(schedule, true)?.reserve_for(cluster).await
+    })
 }
 
 impl Scheduler {

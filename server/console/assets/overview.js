@@ -5,6 +5,7 @@ import { chartCards } from "./charts.js";
 import { card, fill, format, h } from "./dom.js";
 import { RegionMap } from "./region_map.js";
 import { eventList } from "./regions.js";
+import { pollSizes, totalSize } from "./sizes.js";
 import { isLost } from "./stores.js";
 
 const ATTENTION_POLL_MS = 5000;
@@ -26,7 +27,7 @@ function findingList(findings) {
 }
 
 export function overviewPage(signal) {
-  const titles = ["Stores up", "Regions", "Data", "Statements per second", "Latency p50", "Latency p99"];
+  const titles = ["Stores up", "Regions", "Size of databases", "Statements per second", "Latency p50", "Latency p99"];
   const figures = titles.map(() => h(".figure", "–"));
   const [stores, regions, data, throughput, median, tail] = figures;
   const [attention, events] = [h(".findings", { id: "attention" }), h(".scroll.short", { id: "events" })];
@@ -46,13 +47,14 @@ export function overviewPage(signal) {
     fill(stores, `${up} of ${snapshot.stores.length}`);
     stores.classList.toggle("bad", up < snapshot.stores.length);
     fill(regions, format.count(snapshot.regions.length));
-    fill(data, format.bytes(snapshot.regions.reduce((total, region) => total + region.bytes, 0)));
     fill(events, eventList(EVENTS));
     showFindings();
     const current = snapshot.stores.map((store) => store.state).join();
     if (storeStates && storeStates !== current) refreshFindings();
     storeStates = current;
   });
+  // A failure needs no message here, because the findings say when SQL does not answer.
+  pollSizes(signal, "", async (answer) => fill(data, await answer.then(totalSize, () => "–")));
   const { cards } = chartCards(
     signal,
     ["throughput", "latency"],

@@ -77,7 +77,7 @@ function facts(region, { tables, start, end, violations }) {
     Tables: names.join(", ") || region.label,
     From: start || "the first key",
     To: end || "the last key",
-    Size: format.bytes(region.bytes),
+    "Size, about": format.bytes(region.bytes),
     Load: `${format.count(region.reads)} reads/s, ${format.count(region.writes)} writes/s`,
     Placement: violations.join("; ") || "as the policy demands",
   };
@@ -94,7 +94,7 @@ function busiest(regions) {
       ["Region", (region) => regionLink(region.id)],
       ["Tables", (region) => region.label, "wrap"],
       ["Leader", (region) => (region.leader ? storeName(region.leader) : "none")],
-      ["Size", (region) => format.bytes(region.bytes), "number"],
+      ["Size, about", (region) => format.bytes(region.bytes), "number"],
       ["Reads/s", (region) => format.count(region.reads), "number"],
       ["Writes/s", (region) => format.count(region.writes), "number"],
     ],

@@ -2,12 +2,11 @@
 
 import { call, poll, state } from "./api.js";
 import { badge, bar, card, choice, fill, format, h, table } from "./dom.js";
+import { ROWS_MAX, pollSizes, totalSize } from "./sizes.js";
 
 const POLL_MS = 3000;
-/** Sizes are polled rarely, because the stores read small tables to measure them. */
-const SIZES_POLL_MS = 60000;
-/** The most rows that the node sends of a list: `ROWS_MAX` in queries.rs. */
-const ROWS_MAX = 500;
+/** A rate needs two samples of its counter, so the second follows the first sooner. */
+const SECOND_POLL_MS = 500;
 const COUNTERS = ["transactions", "scans", "full_scans", "writes"];
 const ORDERS = { Size: "bytes", Scans: "scans", Writes: "writes", Name: "name" };
 
@@ -72,6 +71,8 @@ export function tablesPage(signal, argument) {
   const query = argument ? `?database=${argument}` : "";
   let [lists, sizes, order] = [null, new Map(), ORDERS.Size];
   let previous = { rows: new Map(), at: 0 };
+  let samples = 0;
+  const total = h("span.muted", { id: "total-size" });
   const [databaseList, relationList, title] = [h("", { id: "databases" }), h("", { id: "tables" }), h("span")];
   const search = h("input", { type: "search", placeholder: "Table or index", ariaLabel: "Search", oninput: show });
   function show() {
@@ -83,27 +84,26 @@ export function tablesPage(signal, argument) {
   }
   poll(
     signal,
-    () => POLL_MS,
+    () => (samples === 1 ? SECOND_POLL_MS : POLL_MS),
     async () => {
       const answer = await call(`tables${query}`);
       const at = performance.now();
       const rates = (row) => withRates(row, previous.rows.get(row.oid), (at - previous.at) / 1000);
       lists = [answer.databases, answer.tables, answer.indexes].map((rows) => rows.map(rates));
       previous = { rows: byOid(answer), at };
+      samples += 1;
       show();
     },
   );
-  poll(
-    signal,
-    () => SIZES_POLL_MS,
-    async () => {
-      sizes = byOid(await call(`sizes${query}`));
-      show();
-    },
-  );
+  pollSizes(signal, query, async (answer) => {
+    const measurement = await answer;
+    sizes = byOid(measurement);
+    fill(total, `${totalSize(measurement)} in all`);
+    show();
+  });
   const orders = choice(ORDERS, order, (chosen) => {
     order = chosen;
     show();
   });
-  return [card("Databases", null, databaseList), card(["Tables and indexes", title], [search, orders], relationList)];
+  return [card("Databases", total, databaseList), card(["Tables and indexes", title], [search, orders], relationList)];
 }

@@ -29,6 +29,7 @@ const FILES: &[(&str, &str)] = files![
     "regions.js",
     "replication.js",
     "sessions.js",
+    "sizes.js",
     "statements.js",
     "stores.js",
     "tables.js",

@@ -135,7 +135,7 @@ impl TableNames {
         inside.map(|(_, name)| name.as_str())
     }
 
-    /// Returns the name to show for a region with this key range: that of its table, or else "PD", "system" or "other".
+    /// Returns the name to show for a region with this key range: that of its tables, or else what it is for.
     ///
     /// A region's load and size cannot be divided among its tables. So the label of a region with several begins with
     /// their number, and cannot be mistaken for the first one's name even where it is cut short.
@@ -145,7 +145,8 @@ impl TableNames {
         let tables = match names.len() {
             0 if range.start.is_empty() => return "PD".to_owned(),
             0 if has_system => return "system".to_owned(),
-            0 => return "other".to_owned(),
+            0 if range.start >= keyspace::keyspace_range(keyspace::SQL_KEYSPACE).end => return "KV service".to_owned(),
+            0 => return "no table".to_owned(),
             1 => names[0].to_owned(),
             count if count <= LABEL_TABLES_MAX => format!("{count} tables: {}", names.join(", ")),
             count => format!("{count} tables: {}, …", names[..LABEL_TABLES_MAX].join(", ")),
@@ -265,7 +266,8 @@ mod tests {
         let range = |from, to| KeyRange { start: prefix(from), end: prefix(to) };
         assert_eq!(Vec::from_iter(tables.within(&range(100, 200))), ["a", "b"]);
         let labels = [range(0, 101), range(101, 102), range(102, 105), range(102, 106)].map(|r| tables.label(&r));
-        assert_eq!(labels, ["system", "a", "other", "b"]);
+        assert_eq!(labels, ["system", "a", "no table", "b"]);
+        assert_eq!(tables.label(&keyspace::keyspace_range(keyspace::NAMESPACES_KEYSPACE)), "KV service");
         assert_eq!([range(101, 106), range(0, 102)].map(|r| tables.label(&r)), ["2 tables: a, b", "system and a"]);
         let many = TableNames::new((101..110_u32).map(|id| (id, format!("t{id}"))));
         assert_eq!(many.label(&range(100, 200)), "9 tables: t101, t102, t103, t104, …");

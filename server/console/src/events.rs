@@ -16,7 +16,8 @@ const EVENTS_MAX: usize = 200;
 /// Something that happened to a region or a store.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Event {
-    /// When the event began, in milliseconds since 1970.
+    /// When the event happened, in milliseconds since 1970. A region change has the time of its start while it runs,
+    /// and then that of its end: it may have waited long, for example for a stopped store.
     pub at_ms: u64,
     /// The kind of event: `store`, `election` or `pd`. For a region change that PD scheduled, it is instead the name of
     /// the scheduling rule that caused the change.
@@ -116,7 +117,7 @@ impl EventLog {
         // Clear its state.
         self.events.iter_mut().filter(|event| event.state == "running").for_each(|event| event.state.clear());
         self.events.extend(operators.iter().map(|operator| Event {
-            at_ms: snapshot.at_ms.saturating_sub(operator.age_ms),
+            at_ms: snapshot.at_ms.saturating_sub(operator.age_ms.saturating_sub(operator.ran_ms)),
             kind: operator.rule.clone(),
             region: operator.region_id,
             text: operator.steps.join("; "),
@@ -157,6 +158,18 @@ mod tests {
         log.record(&Snapshot { pd_term: 2, ..test_snapshot(3, &[2]) }, &[]);
         let logged = Vec::from_iter(log.events().iter().map(|event| (event.reason.as_str(), event.state.as_str())));
         assert_eq!(logged, [("balance", "done")]);
+    }
+
+    #[test]
+    fn a_finished_operator_has_the_time_of_its_end() {
+        let mut log = EventLog::default();
+        let running = OperatorStatus { id: 7, region_id: 1, age_ms: 1_000, ..OperatorStatus::default() };
+        log.record(&test_snapshot(11_000, &[1]), std::slice::from_ref(&running));
+        assert_eq!(log.events()[0].at_ms, 10_000);
+
+        let done = OperatorStatus { state: OperatorState::Done.into(), age_ms: 9_000, ran_ms: 8_000, ..running };
+        log.record(&test_snapshot(19_000, &[2]), &[done]);
+        assert_eq!(log.events()[0].at_ms, 18_000);
     }
 
     #[test]

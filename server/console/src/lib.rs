@@ -1,13 +1,13 @@
 //! The web console without its I/O: the pages, the security rules, and the data that the pages show.
 //!
 //! ```text
-//!   browser ── security, logins ──► server::console ──► assets     HTML, CSS and JavaScript, compiled in
+//!   browser ── security, logins ──► console_api ──────► assets     HTML, CSS and JavaScript, compiled in
 //!                                        │
 //!     PD's stores and regions ─► cluster ┼─► events, heat_map, attention
 //!     samples of all nodes ────► history ┴─► chart                 SVG, drawn by `plotters`
 //! ```
 //!
-//! This crate reads no clock, opens no socket and runs no SQL. `server::console` does that, and passes the results in.
+//! This crate reads no clock, opens no socket and runs no SQL. `console_api` does that, and passes the results in.
 //! All history is kept in memory, and has a fixed maximum size.
 
 pub mod assets;

@@ -6,6 +6,8 @@
 //!                                    tcp, tls            a connection's state; certificates and their roles
 //!                                    stubs, channels     generated gRPC code, and connections to nodes
 //!                                    socket, relay       a socket to a node: direct, or through a third node
+//!                                    preauth_limit       the limit on connections that have not logged in
+//!                                    memory, telemetry   the resident memory; the export of traces
 //! ```
 //!
 //! This crate does not depend on the SQL crates, so that editing them does not recompile it. It listens on no port; the
@@ -15,9 +17,12 @@ pub mod background;
 pub mod channels;
 pub mod clock;
 pub mod data_dir;
+pub mod memory;
+pub mod preauth_limit;
 pub mod relay;
 pub mod socket;
 pub mod tcp;
+pub mod telemetry;
 pub mod tls;
 
 /// The generated gRPC clients and servers. They use the message types of `proto::wire`.

@@ -137,7 +137,7 @@ impl NodeRpc for GrpcRpc {
         call_with_timeout(address, limit, self.heartbeats.call(address, request, open)).await
     }
     async fn kv(&self, address: &str, mut request: KvRequest) -> Result<KvResponse, CallError> {
-        crate::telemetry::inject(&mut request);
+        platform::telemetry::inject(&mut request);
         let limit = call_timeout(&request.header);
         if is_short(&request) && frames::is_enabled(&self.version) {
             return self.short_calls.call(address, FrameKind::Kv, &request, limit).await;

@@ -12,6 +12,9 @@ use futures::{Stream, StreamExt, stream};
 use node::Node;
 use platform::{
     clock::Tasks,
+    preauth_limit::{
+        PreauthListener, PreauthPermit, {self},
+    },
     relay,
     socket::{FRAMES_MARKER, Socket},
     tls::{
@@ -29,9 +32,6 @@ use tokio::{
 use tonic::{Request, Status, service::Interceptor, transport::server::Connected};
 
 use super::{frames, services::handle_frame};
-use crate::preauth_limit::{
-    PreauthListener, PreauthPermit, {self},
-};
 
 /// The maximum number of gRPC connections for each certificate role (client, admin, node). The limits are separate so
 /// that clients cannot crowd out nodes, which need several connections to each other.

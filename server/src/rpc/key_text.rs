@@ -4,10 +4,9 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use catalog::{CatalogSnapshot, TableDescriptor};
+use console_api::table_names;
 use proto::keyspace::{FIRST_USER_TABLE, PREFIX_LEN, SQL_KEYSPACE, table_range};
 use table::codec::key_text::{index_name, shown_border};
-
-use crate::console::table_names;
 
 /// Returns a text for each key, such as `account (1000)` or `start of account@account_owner_idx`. A key outside of the
 /// SQL keyspace is given in hexadecimal. `catalog` is that of all databases.

@@ -33,6 +33,7 @@ use proto::{
         StoreChangeResponse, VerifyRegionRequest, VerifyRegionResponse, VerifyRequest, VerifyResponse,
     },
 };
+use sql_port::SqlListener;
 use tonic::{Request, Response, Status, Streaming, async_trait};
 use tracing::Instrument;
 
@@ -43,7 +44,6 @@ use super::{
     key_text, snapshots,
     status::too_long_response,
 };
-use crate::pgwire::SqlListener;
 
 /// The maximum number of regions in one response. A caller gets more by continuing from the last one.
 const REGIONS_PAGE: u32 = 1000;
@@ -56,7 +56,7 @@ pub struct Services {
     /// The SQL port's listener. The gRPC services use it to reach the node's SQL layer, once that has started.
     pub sql_listener: Arc<SqlListener>,
     /// The web console, which holds the metric samples for its charts.
-    pub console: Arc<crate::console::Console>,
+    pub console: Arc<console_api::Console>,
     /// The set of tasks on which incoming KV requests run.
     pub tasks: platform::clock::Tasks,
     /// The whole server, for diagnostics.
@@ -67,7 +67,7 @@ pub(super) type RpcResult<T> = Result<Response<T>, Status>;
 
 /// Serves a kv request from another node. If the caller traces the request, this node's work joins the same trace.
 fn serve_kv(node: &Node, request: KvRequest) -> impl Future<Output = KvResponse> {
-    let span = crate::telemetry::serving_span(&request);
+    let span = platform::telemetry::serving_span(&request);
     node.kv(request).instrument(span)
 }
 

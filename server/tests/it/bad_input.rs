@@ -1,6 +1,6 @@
 //! Invalid client input. Each case gets a clear error, and other sessions are not affected.
 
-use server::pgwire::ListenerConfig;
+use sql_port::ListenerConfig;
 use std::time::Duration;
 
 use crate::client::{Port, frame, kinds, parse, patient, query, sync};

@@ -6,7 +6,7 @@ use bytes::{BufMut, BytesMut};
 use columnar::{Engine, Limits, RowScan};
 use gateway::{Gateway, config::GatewayConfig};
 use kv::local::LocalKv;
-use server::pgwire::{ListenerConfig, SqlListener};
+use sql_port::{ListenerConfig, SqlListener};
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::{TcpListener, TcpStream},

@@ -26,7 +26,7 @@ type Client = FlightSqlServiceClient<Channel>;
 async fn connect(port: &Port) -> Client {
     let (listener, tasks) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Tasks::default());
     let url = format!("http://{}", listener.local_addr().unwrap());
-    tasks.run("Flight SQL port", server::flight::serve(port.sql_listener.clone(), listener, tasks.clone()));
+    tasks.run("Flight SQL port", ::flight::serve(port.sql_listener.clone(), listener, tasks.clone()));
     Client::new(Channel::from_shared(url).unwrap().connect().await.unwrap())
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use server::pgwire::ListenerConfig;
+use sql_port::ListenerConfig;
 
 use crate::client::{Client, Port, kinds, patient, query};
 

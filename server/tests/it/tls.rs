@@ -3,7 +3,7 @@
 use std::{fs, path::Path, sync::Arc};
 
 use platform::tls::{Tls, TlsFiles};
-use server::pgwire::ListenerConfig;
+use sql_port::ListenerConfig;
 use tokio::net::TcpStream;
 use tokio_rustls::{
     TlsConnector,

@@ -5,6 +5,7 @@ use std::{
     io::Write,
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use anyhow::{Context, ensure};
@@ -12,8 +13,14 @@ use clap::{Args, Subcommand};
 use platform::tls::{TlsFiles, authority::CertificateAndKey, certificate::CertificateRole};
 use tokio_rustls::rustls::pki_types::ServerName;
 
-const CA_DAYS: u16 = 3650;
-const LEAF_DAYS: u16 = 730;
+use crate::units::{DAY, DURATION_MAX, SECOND, parse_duration};
+
+const CA_VALIDITY: Duration = DAY.saturating_mul(3650);
+const LEAF_VALIDITY: Duration = DAY.saturating_mul(730);
+
+fn parse_validity(text: &str) -> anyhow::Result<Duration> {
+    parse_duration(text, Some("days"), SECOND..=DURATION_MAX)
+}
 
 /// Flags and subcommands of `flaredb cert`.
 #[derive(Args, Debug)]
@@ -24,9 +31,9 @@ pub struct CertOptions {
     /// The directory with ca.crt and ca.key. Nodes do not need ca.key [default: --certs-dir]
     #[arg(long, value_name = "DIR", global = true)]
     ca_dir: Option<PathBuf>,
-    /// Days of validity [default: 3650 for the CA, otherwise 730]
-    #[arg(long, global = true, value_parser = clap::value_parser!(u16).range(1..))]
-    days: Option<u16>,
+    /// How long the certificate is valid [default: 3650days for the CA, otherwise 730days]
+    #[arg(long, alias = "days", value_name = "DURATION", global = true, value_parser = parse_validity)]
+    valid_for: Option<Duration>,
     /// Replaces an existing node or client certificate, to renew it. A running node reloads the files automatically.
     #[arg(long, global = true)]
     overwrite: bool,
@@ -67,7 +74,7 @@ pub fn run(options: CertOptions) -> anyhow::Result<()> {
                 "{} or its key exists already; a CA is never overwritten",
                 ca.certificate.display()
             );
-            return write_pair(&ca, &CertificateAndKey::authority(options.days.unwrap_or(CA_DAYS))?);
+            return write_pair(&ca, &CertificateAndKey::authority(options.valid_for.unwrap_or(CA_VALIDITY))?);
         }
         CertCommand::Node { hosts } => (CertificateRole::Node, "node", &hosts[..], "node".to_owned()),
         CertCommand::Client { name, admin } => (
@@ -95,7 +102,7 @@ pub fn run(options: CertOptions) -> anyhow::Result<()> {
         "{} exists already; --overwrite replaces it",
         files.certificate.display()
     );
-    let issued = authority.issue(role, name, hosts, options.days.unwrap_or(LEAF_DAYS))?;
+    let issued = authority.issue(role, name, hosts, options.valid_for.unwrap_or(LEAF_VALIDITY))?;
     if let Some(roots) = &files.ca {
         if !roots.exists() {
             write(roots, &authority.certificate, 0o644)?;

@@ -5,10 +5,11 @@
 //!   workload  ── PostgreSQL wire ───────► a node      records histories, which `history` checks; runs TPC-C
 //!   migrate   ── postgres_client ───────► both        moves a database from PostgreSQL into a cluster
 //!   cert      ── files                                makes the certificates of a cluster
+//!   units                                             parses the sizes and durations of all flags
 //! ```
 //!
 //! This crate does not depend on `sql`, so an edit there does not compile it again.
-//! It does not read the command line or run a node: `server::cli` does both.
+//! It does not read the command line or run a node: `cli` does both.
 
 pub mod cert;
 pub mod ctl;
@@ -18,4 +19,5 @@ pub mod output;
 pub mod postgres_client;
 pub mod progress;
 pub mod remote;
+pub mod units;
 pub mod workload;

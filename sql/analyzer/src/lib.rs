@@ -32,8 +32,6 @@ mod scope;
 pub mod statement;
 mod syntax;
 pub mod table;
-#[cfg(test)]
-mod tests;
 mod write;
 
 pub use self::analyzer::{Analyzer, ExpressionScope, Parameters, Precedence, Variables};

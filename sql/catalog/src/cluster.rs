@@ -9,6 +9,16 @@ pub type ColumnSpec = (&'static str, PgType);
 /// The schema of FlareDB's own system views.
 pub const FLAREDB: &str = "flaredb";
 
+/// Returns whether `oid` is that of a view in the schema `flaredb`.
+pub fn is_own_view(oid: u32) -> bool {
+    (pg::oids::FLAREDB + 1..=pg::oids::FLAREDB + View::OWN.len() as u32).contains(&oid)
+}
+
+/// Returns whether a relation's schema and name are those of a view in the schema `flaredb`.
+pub fn names_own_view((schema, name): &pg::TableName) -> bool {
+    schema.as_deref() == Some(FLAREDB) && View::named(FLAREDB, name).is_some()
+}
+
 /// A system view about the cluster or its sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum View {

@@ -140,15 +140,24 @@ impl LeasedCatalog {
             expired_leases: Mutex::default(),
             injected_bug: plant,
         };
-        // Take the first lease before loading the catalog. That registers this node with the placement driver (PD), so
+
+        // Ask for a lease before loading the catalog. That registers this node with the placement driver (PD), so
         // that it misses no catalog change. Version 0 tells PD that the node has no catalog yet.
         let acknowledged = catalog.renew(0, Duration::ZERO, None).await?.published_version;
         catalog.load_locks_and_catalog().await?;
+
+        // PD grants a lease only for a loaded version. The renewals of `keep` are long polls, so without this request
+        // the first statement would wait for `RENEW_WAIT`. After a failure, `keep` gets the lease.
+        if let Err(error) = catalog.renew(catalog.current_version(), Duration::ZERO, None).await {
+            tracing::debug!(gateway, %error, "the first catalog lease was not granted");
+        }
+
         tracing::info!(gateway, acknowledged, version = catalog.current().version, "catalog loaded");
         Ok(catalog)
     }
 
     /// The newest catalog of one database.
+    #[inline]
     pub fn of(&self, database: u32) -> Arc<CatalogSnapshot> {
         let current = self.current.load();
         // The database may just have been dropped, while one of its sessions still exists.
@@ -156,10 +165,12 @@ impl LeasedCatalog {
     }
 
     /// Returns this node's newest copy of the cluster-wide catalog, which covers all databases.
+    #[inline]
     pub fn current(&self) -> Arc<CatalogSnapshot> {
         Arc::clone(&self.current.load().cluster)
     }
     /// Returns the newest catalog version, without cloning the `Arc`.
+    #[inline]
     pub fn current_version(&self) -> u64 {
         self.current.load().cluster.version
     }
@@ -219,6 +230,7 @@ impl LeasedCatalog {
         self.refresh().await.map(drop)
     }
     /// Returns true if the lease is valid right now, so that data read before the call may be returned to the client.
+    #[inline]
     pub fn holds(&self) -> bool {
         self.clock.now() < self.lease.load().local_end
     }

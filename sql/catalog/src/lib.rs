@@ -70,6 +70,7 @@ pub use descriptor::{annotation, callable, foreign_key, relationships};
 pub use entity::Entity;
 pub use fence::{FenceOutcome, SchemaFence};
 pub use lease::LeasedCatalog;
+pub use lookup::relation::cluster_views;
 pub use object::{Object, ObjectDescriptor};
 pub use pg::Address;
 pub use role::{Role, Roles};

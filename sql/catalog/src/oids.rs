@@ -191,6 +191,7 @@ pub fn namespace(name: &str) -> SqlResult<u32> {
         PUBLIC_SCHEMA => Ok(PUBLIC_NAMESPACE),
         "information_schema" => Ok(INFORMATION_NAMESPACE),
         "pg_toast" => Ok(TOAST_NAMESPACE),
+        crate::cluster::FLAREDB => Ok(pg::oids::FLAREDB),
         _ => Err(SqlError::new(SqlState::INVALID_SCHEMA_NAME, format!("schema \"{name}\" does not exist"))),
     }
 }
@@ -227,6 +228,7 @@ pub fn namespace_name(oid: u32) -> Option<&'static str> {
         PUBLIC_NAMESPACE => Some(PUBLIC_SCHEMA),
         INFORMATION_NAMESPACE => Some("information_schema"),
         TOAST_NAMESPACE => Some("pg_toast"),
+        pg::oids::FLAREDB => Some(crate::cluster::FLAREDB),
         _ => None,
     }
 }

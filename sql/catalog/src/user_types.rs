@@ -64,6 +64,7 @@ pub fn add_uncommitted_label(label: u32) {
 }
 
 /// Discards the current session's uncommitted types, so that it sees the committed ones again.
+#[inline]
 pub fn end_transaction() {
     _ = SESSION.try_with(|session| {
         session.new_labels.write().clear();

@@ -72,7 +72,7 @@ fn connect(tables: &CronTables, settings: &CronSettings, claim: &Claim) -> SqlRe
 async fn execute(session: &mut LocalSession, command: &str) -> SqlResult<String> {
     session.simple(command).boxed().await?;
     let (mut message, mut rows) = (String::new(), None);
-    while let Some(step) = session.next().boxed().await? {
+    while let Some(step) = session.next().await? {
         session.take_notices();
         match step {
             Step::Fields(_) => rows = Some(0),

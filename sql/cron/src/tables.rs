@@ -174,9 +174,9 @@ async fn execute(session: &mut Session, sql: &str, parameters: Vec<Parameter>) -
         parameters.into_iter().map(|(type_oid, value)| (type_oid, Some(Bytes::from(value)))).unzip();
     session.parse("", sql, &types).await?;
     session.bind("", "", &[], values, &[]).await?;
-    session.execute("", 0, true).boxed().await?;
+    session.execute("", 0, true).await?;
     let mut rows = Vec::new();
-    while let Some(step) = session.next().boxed().await? {
+    while let Some(step) = session.next().await? {
         if let Step::Rows(batch) = step {
             for row in 0..batch.len() {
                 rows.push((0..batch.width()).map(|column| batch.datum(row, column)).collect::<SqlResult<Vec<_>>>()?);

@@ -42,7 +42,7 @@ pub struct Request {
     pub cascade: bool,
     /// Whether the statement is DROP INDEX CONCURRENTLY.
     pub concurrently: bool,
-    /// A "skipping" notice for each name that IF EXISTS did not find.
+    /// A "skipping" notice for each name that IF EXISTS did not find, or that belongs to the schema `flaredb`.
     pub skipped: Vec<SqlError>,
 }
 
@@ -74,9 +74,15 @@ impl Request {
             if drop_statement.concurrently {
                 check_concurrent(catalog, names, drop_statement.cascade)?;
             }
-            names
-                .iter()
-                .try_for_each(|name| request.add(resolve_relation(catalog, *class, name), drop_statement.if_exists))?;
+            for name in names {
+                // A script that drops all views that `pg_class` lists must not fail at these.
+                if *class == Class::View && catalog::cluster::names_own_view(name) {
+                    let message = format!("view flaredb.{} is part of the database system, skipping", name.1);
+                    request.skipped.push(SqlError::notice(Severity::Notice, SqlState::SUCCESS, message));
+                    continue;
+                }
+                request.add(resolve_relation(catalog, *class, name), drop_statement.if_exists)?;
+            }
         } else if let Node::DropStmt(drop) = parsed.node() {
             let session_snapshot = pg::SessionSnapshot {
                 schemas: catalog.searched().lookup_order(),

@@ -89,7 +89,7 @@ impl DdlSavepoint {
 }
 
 /// Returns `key` with the table key prefix `from` replaced by `to`; `None` if `key` does not have the prefix `from`.
-fn replace_key_prefix(key: &[u8], (from, to): StorageMove) -> Option<Bytes> {
+pub fn replace_key_prefix(key: &[u8], (from, to): StorageMove) -> Option<Bytes> {
     let (keyspace, storage_id, index, rest) = split_prefix(key)?;
     if (keyspace, storage_id) != (SQL_KEYSPACE, from) {
         return None;
@@ -126,12 +126,13 @@ impl PendingDdl {
 
     /// Returns the storage ids (key prefixes) of the uncommitted tables that were written since the savepoint state
     /// `self`. `later` is the transaction's current state.
-    fn storage_written_since(&self, later: &PendingDdl) -> Vec<u32> {
+    pub fn storage_written_since(&self, later: &PendingDdl) -> Vec<u32> {
         let filled = |id: &u32| self.write_batch_counts.get(id) != later.write_batch_counts.get(id);
         self.unpublished.iter().copied().filter(filled).collect()
     }
 
-    fn move_storage(&mut self, from: u32, to: u32) {
+    /// Gives the table with the storage id `from`, if there is one, the storage id `to`. It copies no rows.
+    pub fn move_storage(&mut self, from: u32, to: u32) {
         let table = self.catalog.tables().find(|table| table.storage_id == from);
         if let Some(mut table) = table.map(|table| (**table).clone()) {
             table.storage_id = to;
@@ -150,63 +151,5 @@ impl PendingDdl {
         let (storage, indexes) = kept_pending.map(|saved| (all(saved), all_indexes(saved))).unwrap_or_default();
         let index = |index: &(u32, u32)| !indexes.contains(index);
         (all(self).difference(&storage).copied().collect(), all_indexes(self).into_iter().filter(index).collect())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use catalog::{CatalogSnapshot, TableDescriptor};
-
-    fn pending(storage_ids: &[u32]) -> PendingDdl {
-        let mut pending = PendingDdl::new(&CatalogSnapshot::new(1, []));
-        for id in storage_ids {
-            let table = TableDescriptor::new(10 * id, format!("t{id}"), Vec::new(), Vec::new());
-            pending.create(Arc::new(TableDescriptor { storage_id: *id, ..table }));
-        }
-        pending
-    }
-
-    #[test]
-    fn only_what_was_written_since_moves() {
-        let mut saved = pending(&[100, 101]);
-        saved.fill(100);
-        let mut now = saved.clone();
-        assert!(saved.storage_written_since(&now).is_empty());
-        now.fill(101);
-        assert_eq!(saved.storage_written_since(&now), [101]);
-        let mut restored = saved.clone();
-        restored.move_storage(101, 102);
-        assert_eq!(
-            (&restored.unpublished[..], &restored.discarded[..], &restored.changes.garbage[..]),
-            (&[100, 102][..], &[101][..], &[][..])
-        );
-        assert_eq!(restored.catalog.by_id(1010).map(|table| table.storage_id), Some(102));
-        assert_eq!(restored.changes.put.len(), 2);
-    }
-
-    #[test]
-    fn what_nobody_goes_back_to_is_garbage() {
-        let saved = pending(&[100]);
-        let mut now = saved.clone();
-        let table = Arc::clone(now.catalog.by_id(1000).expect("it was created"));
-        now.drop(&table);
-        now.create(Arc::new(TableDescriptor { id: 2000, storage_id: 200, name: "u".into(), ..(*table).clone() }));
-        now.unpublished_indexes.push((5, 6));
-        assert_eq!(now.made_since(Some(&saved)), (vec![200], vec![(5, 6)]));
-        assert_eq!(now.made_since(None), (vec![100, 200], vec![(5, 6)]));
-        assert_eq!(saved.made_since(Some(&now)), (Vec::new(), Vec::new()));
-        now.discard_index((5, 6));
-        now.discard_index((5, 7));
-        assert_eq!((&now.discarded_indexes[..], &now.changes.dropped_indexes[..]), (&[(5, 6)][..], &[(5, 7)][..]));
-        assert_eq!(now.made_since(Some(&saved)).1, [(5, 6)]);
-    }
-
-    #[test]
-    fn keys_move_with_their_table() {
-        let key = |storage_id| [&index_prefix(SQL_KEYSPACE, storage_id, 3)[..], b"rest"].concat();
-        assert_eq!(replace_key_prefix(&key(7), (7, 8)).as_deref(), Some(&key(8)[..]));
-        assert_eq!(replace_key_prefix(&key(6), (7, 8)), None);
-        assert_eq!(replace_key_prefix(b"short", (7, 8)), None);
     }
 }

@@ -105,6 +105,7 @@ struct ClientConnection {
     address: String,
     is_replication: bool,
     is_subscription_worker: bool,
+    is_internal: bool,
     system_user: Option<String>,
 }
 
@@ -243,6 +244,7 @@ impl Backends {
                 address: startup.client_address.clone(),
                 is_replication: startup.is_replication,
                 is_subscription_worker: startup.is_subscription_worker,
+                is_internal: startup.is_internal,
                 system_user: startup.system_user.clone(),
             },
             started_us: now_us,
@@ -341,6 +343,11 @@ impl Backend {
     /// Returns how the client has proved its identity, as `METHOD:IDENTITY`; `None` if it was trusted.
     pub fn system_user(&self) -> Option<&str> {
         self.client.system_user.as_deref()
+    }
+
+    /// Returns whether the session runs FlareDB's own statements, and none of a user.
+    pub fn is_internal(&self) -> bool {
+        self.client.is_internal
     }
 
     /// Returns whether the session is neither a replication connection nor the worker of a subscription.

@@ -39,6 +39,8 @@ pub struct Startup {
     pub is_replication: bool,
     /// Whether the session is the worker of a subscription, and has no client.
     pub is_subscription_worker: bool,
+    /// Whether the session runs FlareDB's own statements, such as the console's. `pg_stat_statements` omits them.
+    pub is_internal: bool,
     /// How the client has proved its identity, as `METHOD:IDENTITY`; `None` if it was trusted.
     pub system_user: Option<String>,
 }

@@ -107,6 +107,50 @@ pub struct Gateway {
     injected_bug: PlantedSlot,
 }
 
+// Without explicit impls, rustc walks all types of the catalog's trees again for each `async_trait` method that can reach
+// a `Gateway`, which takes seconds each time.
+#[expect(unsafe_code)]
+const _: () = {
+    fn _check_fields(value: Gateway) -> impl Send + Sync {
+        let Gateway {
+            config,
+            catalog,
+            seen_catalogs,
+            id_allocators,
+            garbage,
+            sequence_pools,
+            statistics,
+            counters,
+            backends,
+            notify_channels,
+            id,
+            started_us,
+            client_access,
+            injected_bug,
+        } = value;
+        (
+            config,
+            catalog,
+            seen_catalogs,
+            id_allocators,
+            garbage,
+            sequence_pools,
+            statistics,
+            counters,
+            backends,
+            notify_channels,
+            id,
+            started_us,
+            client_access,
+            injected_bug,
+        )
+    }
+
+    // SAFETY: `_check_fields` compiles only if it names every field, and each is `Send` and `Sync`.
+    unsafe impl Send for Gateway {}
+    unsafe impl Sync for Gateway {}
+};
+
 impl Gateway {
     /// Creates a gateway. It accepts no sessions until `start` has been called.
     pub fn new(config: GatewayConfig) -> Arc<Self> {

@@ -10,7 +10,7 @@
 //! exactly like a field of CSV.
 //!
 //! Not here: the columnar engine's own Arrow types (`catalog::types::arrow`), statements (`session`) and Flight SQL
-//! (`server::flight`).
+//! (`flight`).
 
 pub mod decode;
 mod encode;

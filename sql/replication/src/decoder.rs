@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use catalog::error::SqlResult;
+use futures::future::BoxFuture;
 use kv::{Client, Clock};
 use proto::Timestamp;
 
@@ -100,32 +101,36 @@ impl Decoder {
     /// After an error or a cancellation, the decoder must be dropped. Fails with 42704 at a change from a time when one
     /// of the publications did not exist, with 72000 if garbage collection has passed the decoder, and with the errors
     /// of row filters and encodings.
-    pub async fn next(&mut self) -> SqlResult<Vec<Output>> {
-        self.is_caught_up = false;
-        let (mut step, reaches_present) = match self.step.take() {
-            Some(step) => step,
-            None => {
-                let delay_ms = if self.lsn_range.end == NO_END { STREAM_DELAY_MS } else { 0 };
-                let present =
-                    last_ts_before_ms(self.source.client.timestamp().await?.physical_ms().saturating_sub(delay_ms));
-                let until = present.min(self.lsn_range.end.last_ts_before()).max(self.cursor.since);
-                let step = DecodingStep::read(&self.source, &self.cursor, until, self.encoder.publications()).await?;
-                let reaches_present = step.until == until;
-                (step, reaches_present)
+    #[expect(clippy::should_implement_trait, reason = "an iterator cannot wait")]
+    pub fn next(&mut self) -> BoxFuture<'_, SqlResult<Vec<Output>>> {
+        Box::pin(async move {
+            self.is_caught_up = false;
+            let (mut step, reaches_present) = match self.step.take() {
+                Some(step) => step,
+                None => {
+                    let delay_ms = if self.lsn_range.end == NO_END { STREAM_DELAY_MS } else { 0 };
+                    let present =
+                        last_ts_before_ms(self.source.client.timestamp().await?.physical_ms().saturating_sub(delay_ms));
+                    let until = present.min(self.lsn_range.end.last_ts_before()).max(self.cursor.since);
+                    let step =
+                        DecodingStep::read(&self.source, &self.cursor, until, self.encoder.publications()).await?;
+                    let reaches_present = step.until == until;
+                    (step, reaches_present)
+                }
+            };
+            for _ in 0..BATCH_WRITES {
+                let until = step.until;
+                match step.writes.read()?.filter(|sorted| sorted.commit.commit_ts <= until) {
+                    Some(sorted) => self.decode(sorted, &mut step)?,
+                    None => return Ok(self.finish(step, reaches_present)),
+                }
+                if self.encoder.pending_bytes() >= BATCH_BYTES {
+                    break;
+                }
             }
-        };
-        for _ in 0..BATCH_WRITES {
-            let until = step.until;
-            match step.writes.read()?.filter(|sorted| sorted.commit.commit_ts <= until) {
-                Some(sorted) => self.decode(sorted, &mut step)?,
-                None => return Ok(self.finish(step, reaches_present)),
-            }
-            if self.encoder.pending_bytes() >= BATCH_BYTES {
-                break;
-            }
-        }
-        self.step = Some((step, reaches_present));
-        Ok(self.encoder.take())
+            self.step = Some((step, reaches_present));
+            Ok(self.encoder.take())
+        })
     }
 
     fn decode(&mut self, sorted: SortedWrite, step: &mut DecodingStep) -> SqlResult<()> {

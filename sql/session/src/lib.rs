@@ -16,7 +16,7 @@
 //! | `plan` | how a statement runs, and the node's cache of plans |
 //! | `keyplan` | compiles and runs simple statements by key |
 //!
-//! A [`Session`] has two kinds of callers. `server::pgwire` passes it the client's messages, and sends the [`Step`]s
+//! A [`Session`] has two kinds of callers. `sql_port` passes it the client's messages, and sends the [`Step`]s
 //! that it returns. A subscription's worker writes rows without SQL, and so takes the steps of a statement itself:
 //!
 //! 1. [`Session::begin_statement`] and [`TransactionAccess::begin_block`], on [`Session::transaction`].
@@ -25,7 +25,7 @@
 //! 3. Its writes, with [`SessionEvaluator`] for expressions and [`Session::with_runtime`] for triggers.
 //! 4. [`Session::run_deferred`], [`TransactionAccess::commit_filling`] and [`Session::commit_at_origin`].
 //!
-//! This crate does not frame messages (`server::pgwire`), route keys to regions or commit (`kv`). A feature that is missing
+//! This crate does not frame messages (`sql_port`), route keys to regions or commit (`kv`). A feature that is missing
 //! answers SQLSTATE 0A000 with its name.
 
 mod field;

@@ -190,6 +190,6 @@ impl Applier {
             return Ok(());
         }
         let sql = format!("TRUNCATE {}{}", names.join(", "), if restarts_identity { " RESTART IDENTITY" } else { "" });
-        gateway::thread::block_on(Box::pin(session.run_utility(&sql)))?.map(drop)
+        gateway::thread::block_on(session.run_utility(&sql))?.map(drop)
     }
 }

@@ -360,7 +360,7 @@ impl<'a> ApplyBatch<'a> {
                 let mut scan = txn.scan(ScanOptions { range: table.rows(), ..ScanOptions::default() });
                 let mut left: usize = candidates.values().map(|(count, _)| count).sum();
                 while left > 0
-                    && let Some(page) = self.guard.block_on(Box::pin(scan.next_page()))??
+                    && let Some(page) = self.guard.block_on(scan.next_page())??
                 {
                     for (key, value) in &page.rows {
                         let identity = destination.identity(&target.codec.decode(key, value)?, &self.settings)?;

@@ -10,6 +10,7 @@
 //! | `relations`, `objects`, `access` | one file for each table whose rows follow from the snapshot |
 //! | `reader` | the tables that also need stored data, such as statistics and large objects |
 //! | `cluster` | the views of the cluster's state: regions, sessions, locks, jobs and replication |
+//! | `own_schema` | the rows about the schema `flaredb`, which only some readers see |
 //! | `functions`, `object_address` | the functions that read the catalog |
 //!
 //! To add a table, write a file with a function `rows` and list it in `TABLES`.
@@ -21,6 +22,7 @@ pub mod cluster;
 pub mod functions;
 pub mod object_address;
 pub mod objects;
+mod own_schema;
 pub mod reader;
 pub mod relations;
 mod row;

@@ -139,7 +139,7 @@ async fn delete_and_commit(session: &mut Session, keys: Vec<RowKey>) -> SqlResul
     // Triggers get the owner's usual search path. The portal keeps that of its Bind, on which no user's overload can
     // replace a built-in function or operator of the expression.
     session.settings_editor().apply_setting("search_path", None, false)?;
-    session.execute("", 0, true).boxed().await?;
+    session.execute("", 0, true).await?;
     let rows = finish_statement(session).await?;
     session.sync().boxed().await?;
     run_command(session, "COMMIT").await.map(|()| rows)
@@ -153,7 +153,7 @@ async fn run_command(session: &mut Session, sql: &str) -> SqlResult<()> {
 /// Runs the current statement to its end, and returns the row count of its command tag.
 async fn finish_statement(session: &mut Session) -> SqlResult<u32> {
     let mut rows = 0;
-    while let Some(step) = session.next().boxed().await? {
+    while let Some(step) = session.next().await? {
         if let Step::Done(tag) = step {
             rows = tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0);
         }

@@ -1,6 +1,6 @@
 """Real consumers follow a bank workload by logical replication, while nodes and the consumers are killed and regions move.
 
-    ./dev compat replication [--consumers postgresql-15,postgresql-18,debezium,pg_recvlogical,psycopg2] [--changes 200000]
+    ./dev compat replication [--consumers postgresql,postgresql-18,debezium,pg_recvlogical,psycopg2] [--changes 200000]
                              [--rounds 12] [--publisher flaredb|postgresql] [--dir FOLDER]
 
 Each round has one fault: kill -9 of the first, second or third node, or of all consumers. A fourth node receives moved regions.

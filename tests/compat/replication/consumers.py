@@ -16,7 +16,7 @@ import psycopg
 
 from tests.compat.clients.installs import Missing
 from tests.compat.replication import bank, pgoutput
-from tests.harness.servers import POSTGRES_15, Postgres, reference_bin
+from tests.harness.servers import Postgres, reference_bin, system_bin
 
 HERE = pathlib.Path(__file__).parent.resolve()
 PSYCOPG2 = "psycopg2-binary==2.9.13"
@@ -53,7 +53,7 @@ class Subscriber(Postgres):
     def __init__(self, name, folder, installs, ports):
         super().__init__(folder, standbys=0)
         self.name, self.slot, self.publisher = name, name.replace("-", "_"), bank.conninfo(ports)
-        self.bin = POSTGRES_15 if name == "postgresql-15" else reference_bin()
+        self.bin = system_bin() if name == "postgresql" else reference_bin()
 
     def __enter__(self):
         super().__enter__()
@@ -151,7 +151,7 @@ class MessageWriter(Program):
 class PgRecvlogical(MessageWriter):
     def command(self, file):
         options = ["-o", "proto_version=1", "-o", f"publication_names={bank.PUBLICATION}", "--no-loop", "--status-interval=1", "--fsync-interval=1"]
-        return [POSTGRES_15 / "pg_recvlogical", "-d", bank.conninfo(self.ports), "-S", self.slot, "--start", *options, "-f", file]
+        return [system_bin() / "pg_recvlogical", "-d", bank.conninfo(self.ports), "-S", self.slot, "--start", *options, "-f", file]
 
 
 class Psycopg2(MessageWriter):
@@ -207,4 +207,4 @@ class Debezium(Program):
         return replica
 
 
-CONSUMERS = {"postgresql-15": Subscriber, "postgresql-18": Subscriber, "debezium": Debezium, "pg_recvlogical": PgRecvlogical, "psycopg2": Psycopg2}
+CONSUMERS = {"postgresql": Subscriber, "postgresql-18": Subscriber, "debezium": Debezium, "pg_recvlogical": PgRecvlogical, "psycopg2": Psycopg2}

@@ -1,7 +1,7 @@
 //! Fuzzes the decoding of a SQL client's startup packets and protocol messages.
 #![no_main]
 
-#[path = "../../../server/src/pgwire/guard.rs"]
+#[path = "../../../server/sql_port/src/guard.rs"]
 mod guard;
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| {

@@ -2,8 +2,14 @@
 
 use std::{sync::Arc, time::Duration};
 
+use anyhow::Context;
 use futures::future::try_join_all;
-use server::{config::StartOptions, memory::Budget, process::Server};
+use proto::keyspace::{SQL_KEYSPACE, table_prefix};
+use server::{
+    config::{PlacementOptions, StartOptions},
+    memory::Budget,
+    process::Server,
+};
 use tempfile::TempDir;
 use tests::{
     cluster::{READY_LIMIT, connect},
@@ -13,6 +19,10 @@ use tests::{
 use tokio::runtime::Runtime;
 use tokio_postgres::Client;
 
+/// The database that a new server has.
+pub const DEFAULT_DATABASE: &str = "postgres";
+/// A script's first tables lie in this many regions, so that its transactions span regions.
+const USER_REGIONS: u32 = 3;
 /// How long the end of a test waits for tasks that are still running.
 const SHUTDOWN_LIMIT: Duration = Duration::from_secs(1);
 
@@ -52,8 +62,20 @@ impl Instance {
         }
     }
 
+    pub fn database(&self, name: &'static str) -> Database<'_> {
+        Database { instance: self, name }
+    }
+}
+
+/// One database of a running server.
+pub struct Database<'a> {
+    instance: &'a Instance,
+    name: &'static str,
+}
+
+impl Database<'_> {
     pub fn engine(&self) -> Engine {
-        match self {
+        match self.instance {
             Instance::FlareDb(_) => Engine::FlareDb,
             Instance::PostgreSql(_) => Engine::PostgreSql,
         }
@@ -62,19 +84,26 @@ impl Instance {
     /// Returns the connection string of the script's `session`th session. Sessions are spread round-robin over the
     /// nodes.
     pub fn connection(&self, session: usize) -> String {
-        match self {
+        let name = self.name;
+        match self.instance {
             Instance::FlareDb(cluster) => {
                 let port = cluster.servers[session % cluster.servers.len()].settings.sql_listen.port();
                 // The option makes the node check that each statement analyses to the same tree after deparsing.
-                format!("host=127.0.0.1 port={port} user=postgres dbname=postgres options=-cdebug.check_deparser=on")
+                format!("host=127.0.0.1 port={port} user=postgres dbname={name} options=-cdebug.check_deparser=on")
             }
-            Instance::PostgreSql(server) => server.connection("postgres"),
+            Instance::PostgreSql(server) => server.connection(name),
         }
     }
 
     pub async fn connect(&self, session: usize) -> Client {
         connect(&self.connection(session)).await.expect("a connection")
     }
+}
+
+/// Runs clients on a runtime of their own. All their connections are closed when this returns.
+pub fn block_on<T>(clients: impl Future<Output = T>) -> T {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime for clients");
+    runtime.block_on(clients)
 }
 
 /// A FlareDB cluster whose nodes run inside the test process, with real sockets and files.
@@ -89,7 +118,7 @@ impl EmbeddedCluster {
     fn start(nodes: usize) -> anyhow::Result<EmbeddedCluster> {
         let dir = tempfile::Builder::new().prefix("flaredb-script-").tempdir()?;
         let ports: Vec<[Port; 3]> = (0..nodes).map(|_| std::array::from_fn(|_| Port::reserve())).collect();
-        let runtime = server::cli::runtime()?;
+        let runtime = server::process::runtime()?;
         let mut servers = Vec::new();
         for [grpc, sql, http] in &ports {
             let options = StartOptions {
@@ -100,6 +129,7 @@ impl EmbeddedCluster {
                 join: Some(ports.iter().map(|[grpc, ..]| grpc.address()).collect()),
                 insecure: Some(true),
                 memory: Some(Budget::default().shared_by(nodes)),
+                placement: PlacementOptions { user_regions: Some(USER_REGIONS), ..Default::default() },
                 ..Default::default()
             };
             servers.push(runtime.block_on(Server::open(options.settle()?))?);
@@ -107,6 +137,19 @@ impl EmbeddedCluster {
         let starts = try_join_all(servers.iter().map(|server| server.start()));
         runtime.block_on(async { tokio::time::timeout(READY_LIMIT, starts).await })??;
         Ok(EmbeddedCluster { servers, runtime: Some(runtime), _ports: ports, _dir: dir })
+    }
+
+    /// Splits regions at the next object ids, as those of a new cluster are split at its first ids.
+    pub fn split_at_next_ids(&self) -> anyhow::Result<()> {
+        let runtime = self.runtime.as_ref().context("the cluster has stopped")?;
+        let gateway = self.servers[0].sql_listener.gateway().context("the node serves no SQL")?;
+
+        runtime.block_on(async {
+            let next_id = gateway.new_ids(1).await? + 1;
+            let keys = (1..USER_REGIONS).map(|offset| table_prefix(SQL_KEYSPACE, next_id + offset));
+            gateway::split::split_at(gateway.config().clone(), keys.collect()).await?;
+            Ok(())
+        })
     }
 }
 

@@ -1,8 +1,13 @@
-//! Runs the scripts of `tests/slt`, `tests/psql`, `tests/schedules` and `tests/races`: one test per file.
+//! Runs the scripts of `tests/slt`, `tests/psql`, `tests/schedules` and `tests/races`.
 //!
 //! They run on FlareDB, or with `FLAREDB_SCRIPT_ENGINE=postgresql` on PostgreSQL (`./dev compat scripts`).
-//! A test is named `ENGINE::SUITE::FILE`, such as `flaredb::slt::pg_keys`, and starts with an empty server of its own.
 //! PostgreSQL is the reference: with `UPDATE_GOLDENFILES=1` its tests write their answers into the files.
+//!
+//! Each test has a process and a server of its own. To start those costs more than a short script, so on FlareDB a test
+//! runs a *batch* of scripts, and has a name such as `flaredb::slt::2_of_4`. A filter that does not select a batch
+//! selects among its scripts, whose names are `ENGINE::SUITE::FILE`, such as `flaredb::slt::pg_keys`.
+//!
+//! A script starts in a new database, unless `tests/scripts/own_cluster.txt` lists it: see [`shared_server`].
 //! A script that is listed in `tests/known_failures.txt` must fail on FlareDB, so that the list cannot go stale.
 //! A script that runs a program of `$FLAREDB_POSTGRES_BIN`, such as pg_dump, is ignored unless that variable is set.
 
@@ -10,110 +15,141 @@ mod engine;
 mod psql;
 mod races;
 mod schedules;
+mod script;
+mod shared_server;
 mod slt;
 
 use std::{
-    path::{Path, PathBuf},
+    panic::{AssertUnwindSafe, catch_unwind},
     process::Command,
 };
 
 use libtest_mimic::{Arguments, Failed, Trial};
-use tests::{known_failures, postgres::REFERENCE_BIN, source};
+use tests::postgres::REFERENCE_BIN;
 
-use crate::engine::{Engine, Instance};
+use crate::{
+    engine::{DEFAULT_DATABASE, Engine, Instance},
+    script::{Script, Suite},
+    shared_server::SharedServer,
+};
 
 /// The server measures its memory through this allocator.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
-/// The maximum number of differences printed per file.
-const DIFFERENCES_SHOWN_MAX: usize = 40;
-
-#[derive(Clone, Copy)]
-enum Suite {
-    Slt,
-    Psql,
-    Schedules,
-    Races,
-}
-
-/// Each suite with its folder under `tests` and the extension of its scripts.
-const SUITES: [(Suite, &str, &str); 4] = [
-    (Suite::Slt, "slt", "slt"),
-    (Suite::Psql, "psql", "sql"),
-    (Suite::Schedules, "schedules", "txt"),
-    (Suite::Races, "races", "txt"),
-];
+/// The maximum number of scripts in a batch. Larger batches would save little more, and leave cores idle.
+const BATCH_SCRIPTS_MAX: usize = 16;
 
 fn main() {
     let arguments = Arguments::from_args();
-    let mut listed: Vec<String> = known_failures::all().into_iter().flat_map(|failure| failure.scripts).collect();
     let engine = match std::env::var("FLAREDB_SCRIPT_ENGINE").as_deref() {
         Ok("postgresql") => Engine::PostgreSql,
         Ok("flaredb") | Err(_) => Engine::FlareDb,
         Ok(other) => panic!("FLAREDB_SCRIPT_ENGINE is flaredb or postgresql, not {other}"),
     };
+
+    libtest_mimic::run(&arguments, trials(&arguments, engine)).exit();
+}
+
+/// Returns the tests. Each script is in exactly one of them.
+fn trials(arguments: &Arguments, engine: Engine) -> Vec<Trial> {
+    // `--skip` may name any script of a batch. A matrix of races takes as long as a batch by itself.
+    let uses_batches = engine == Engine::FlareDb && arguments.skip.is_empty();
+    let (batch_scripts, mut single_scripts): (Vec<_>, Vec<_>) = Script::all().into_iter().partition(|script| {
+        uses_batches && !script.needs_own_cluster && !script.needs_reference && script.suite != Suite::Races
+    });
+
     let mut trials = Vec::new();
-    for (suite, folder, extension) in SUITES {
-        for file in script_files(folder, extension) {
-            let script = format!("{folder}::{}", file.file_stem().unwrap_or_default().display());
-            let is_listed = listed.contains(&script);
-            listed.retain(|name| *name != script);
-            let name = format!("{}::{script}", engine.name());
-            let is_ignored = std::env::var_os(REFERENCE_BIN).is_none()
-                && std::fs::read_to_string(&file).is_ok_and(|text| text.contains(REFERENCE_BIN));
-            let trial = Trial::test(name.clone(), move || match arguments.exact {
-                true => check_differences(&run(engine, suite, &file), is_listed && engine == Engine::FlareDb),
-                false => run_in_own_process(&name),
-            });
-            trials.push(trial.with_ignored_flag(is_ignored));
+    for suite_scripts in batch_scripts.chunk_by(|left, right| left.suite == right.suite) {
+        let batches = suite_scripts.chunks(BATCH_SCRIPTS_MAX);
+        let count = batches.len();
+        for (number, batch) in (1..).zip(batches) {
+            let name = format!("{}::{}::{number}_of_{count}", engine.name(), batch[0].suite.folder());
+            let scripts = batch.to_vec();
+            let trial = process_trial(arguments, name, move || run_batch(engine, &scripts));
+            if arguments.is_filtered_out(&trial) {
+                single_scripts.extend_from_slice(batch);
+            } else {
+                trials.push(trial);
+            }
         }
     }
-    assert!(listed.is_empty(), "tests/known_failures.txt names scripts that do not exist: {listed:?}");
-    libtest_mimic::run(&arguments, trials).exit();
-}
 
-fn script_files(folder: &str, extension: &str) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(source::root().join("tests").join(folder)).expect("the suite's folder is readable");
-    let mut files: Vec<PathBuf> = entries.map(|entry| entry.expect("an entry").path()).collect();
-    files.retain(|path| path.extension().is_some_and(|found| found == extension));
-    files.sort();
-    assert!(!files.is_empty(), "there are scripts in tests/{folder}");
-    files
-}
-
-/// Runs one script on a fresh server, and returns the answers that differ from those in the file.
-fn run(engine: Engine, suite: Suite, file: &Path) -> Vec<String> {
-    // With three nodes, regions are reached over gRPC, and concurrent sessions connect to different nodes.
-    let instance = Instance::start(engine, if matches!(suite, Suite::Psql) { 1 } else { 3 });
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime for clients");
-    match suite {
-        Suite::Slt => runtime.block_on(slt::run(&instance, file)),
-        Suite::Psql => psql::run(&instance, file),
-        Suite::Schedules => runtime.block_on(schedules::run(&instance, file)),
-        Suite::Races => runtime.block_on(races::run(&instance, file)),
+    for script in single_scripts {
+        let is_ignored = script.needs_reference && std::env::var_os(REFERENCE_BIN).is_none();
+        let trial = process_trial(arguments, script.test_name(engine), move || run_single(engine, &script));
+        trials.push(trial.with_ignored_flag(is_ignored));
     }
+    trials
 }
 
-fn check_differences(differences: &[String], is_known_failure: bool) -> Result<(), Failed> {
-    let text = differences[..differences.len().min(DIFFERENCES_SHOWN_MAX)].join("\n\n");
-    match (differences.len(), is_known_failure) {
-        (0, false) => Ok(()),
-        (0, true) => Err("the script passes: take it out of tests/known_failures.txt".into()),
-        (count, false) => Err(format!("{count} answers differ:\n\n{text}").into()),
-        (_, true) => {
-            println!("known failure:\n\n{text}");
-            Ok(())
+/// Returns a test that runs in a process of its own. With `--exact`, which nextest passes, that is this process.
+fn process_trial(
+    arguments: &Arguments,
+    name: String,
+    run: impl FnOnce() -> Result<(), Failed> + Send + 'static,
+) -> Trial {
+    if arguments.exact {
+        return Trial::test(name, run);
+    }
+    Trial::test(name.clone(), move || run_in_child_process(&name))
+}
+
+fn run_single(engine: Engine, script: &Script) -> Result<(), Failed> {
+    let instance = Instance::start(engine, script.suite.nodes());
+    if script.needs_own_cluster {
+        return script.run(&instance.database(DEFAULT_DATABASE));
+    }
+
+    let server = SharedServer::new(instance);
+    if engine == Engine::PostgreSql {
+        return script.run(&server.create_database());
+    }
+    run_and_reset(&server, script)
+}
+
+/// Runs all `scripts`, which are of one suite, and fails with the names of those that have failed.
+fn run_batch(engine: Engine, scripts: &[Script]) -> Result<(), Failed> {
+    let mut server = Some(SharedServer::new(Instance::start(engine, scripts[0].suite.nodes())));
+    let mut failures = Vec::new();
+
+    for script in scripts {
+        // The output names the script even if that hangs or ends the process.
+        let name = script.test_name(engine);
+        println!("running {name}");
+
+        let outcome = match &server {
+            Some(server) => catch_unwind(AssertUnwindSafe(|| run_and_reset(server, script)))
+                .unwrap_or_else(|_| Err("it has panicked".into())),
+            None => run_in_child_process(&name),
+        };
+        if let Err(failure) = outcome {
+            println!("{name} has failed: {}\n", failure.message().unwrap_or_default());
+            failures.push(name);
+            // The failure may have left anything behind, so each further script gets a new server.
+            server = None;
         }
     }
+
+    if failures.is_empty() {
+        return Ok(());
+    }
+    Err(format!("these scripts have failed; ./dev test --scripts NAME runs one:\n  {}", failures.join("\n  ")).into())
 }
 
-/// Runs a test in a child process. Each test cluster needs its own process, because the memory limit and the spill
-/// folder are process-wide. Under nextest this is unnecessary, as it already runs each test in its own process.
-fn run_in_own_process(name: &str) -> Result<(), Failed> {
+fn run_and_reset(server: &SharedServer, script: &Script) -> Result<(), Failed> {
+    script.run(&server.create_database())?;
+
+    let advice = "undo that at the script's end, or list the script in tests/scripts/own_cluster.txt";
+    server.reset().map_err(|error| format!("the script leaves something behind; {advice}\n{error:#}").into())
+}
+
+/// Runs the test `name`. A process can have only one cluster, because the memory limit and the spill folder are
+/// process-wide.
+fn run_in_child_process(name: &str) -> Result<(), Failed> {
     let output = Command::new(std::env::current_exe()?).args(["--exact", "--quiet", name]).output()?;
-    match output.status.success() {
-        true => Ok(()),
-        false => Err(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into()),
+    if output.status.success() {
+        return Ok(());
     }
+    Err(String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into())
 }

@@ -4,12 +4,12 @@ use std::{fs, path::Path, process::Command};
 
 use similar::TextDiff;
 
-use crate::engine::Instance;
+use crate::engine::Database;
 
 /// Runs `script`, and returns the hunks in which psql's output differs: `-` is expected, `+` was printed.
-pub fn run(instance: &Instance, script: &Path) -> Vec<String> {
-    let (printed, golden) = (run_psql(script, &instance.connection(0)), script.with_extension("out"));
-    if instance.engine().updates_files() {
+pub fn run(database: &Database<'_>, script: &Path) -> Vec<String> {
+    let (printed, golden) = (run_psql(script, &database.connection(0)), script.with_extension("out"));
+    if database.engine().updates_files() {
         fs::write(&golden, &printed).expect("the file can be written");
     }
     let expected = fs::read_to_string(&golden).expect("the script has its .out file");

@@ -28,7 +28,7 @@ use tests::{
 };
 use tokio_postgres::{Client, SimpleQueryMessage};
 
-use crate::engine::{Engine, Instance};
+use crate::engine::{Database, Engine};
 
 const LEVELS: [&str; 3] = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"];
 /// A race that takes longer counts as hung.
@@ -53,15 +53,15 @@ struct Sessions {
 }
 
 /// Runs the races of `file`, and returns the outcomes that differ.
-pub async fn run(instance: &Instance, file: &Path) -> Vec<String> {
-    let (engine, golden) = (instance.engine(), file.with_extension("out"));
+pub async fn run(database: &Database<'_>, file: &Path) -> Vec<String> {
+    let (engine, golden) = (database.engine(), file.with_extension("out"));
     let text = std::fs::read_to_string(file).expect("the file is readable");
     let recorded = std::fs::read_to_string(&golden).unwrap_or_default();
     let flaredb_lines =
         text.lines().filter_map(|line| line.strip_prefix("flaredb ")).filter(|_| engine == Engine::FlareDb);
     let expected = BTreeMap::from_iter(recorded.lines().chain(flaredb_lines).filter_map(|line| line.split_once(": ")));
     let runs_all = engine.updates_files() || std::env::var_os("FLAREDB_ALL_RACES").is_some();
-    let sessions = Sessions::connect(instance).await;
+    let sessions = Sessions::connect(database).await;
     let (mut written, mut differences, mut count) = (String::new(), Vec::new(), 0);
     let paragraphs = parse_paragraphs(&text);
     for (_, sql) in &paragraphs[0]["setup"] {
@@ -143,11 +143,11 @@ fn parse_outcome(line: &str, first: usize, second: usize) -> Option<&str> {
 }
 
 impl Sessions {
-    async fn connect(instance: &Instance) -> Self {
-        let (monitor, writers) = (instance.connect(0).await, [instance.connect(1).await, instance.connect(2).await]);
+    async fn connect(database: &Database<'_>) -> Self {
+        let (monitor, writers) = (database.connect(0).await, [database.connect(1).await, database.connect(2).await]);
         monitor.batch_execute("CREATE TABLE unrelated (id int PRIMARY KEY)").await.expect("a table");
         let second_pid = writers[1].query_one("SELECT pg_backend_pid()", &[]).await.expect("a process id").get(0);
-        let dialect = if instance.engine() == Engine::FlareDb { Dialect::FlareDb } else { Dialect::Postgres };
+        let dialect = if database.engine() == Engine::FlareDb { Dialect::FlareDb } else { Dialect::Postgres };
         Sessions { monitor, writers, second_pid, dialect }
     }
 

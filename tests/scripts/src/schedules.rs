@@ -33,7 +33,7 @@ use tests::{
 use tokio::task::JoinHandle;
 use tokio_postgres::{Client, SimpleQueryMessage};
 
-use crate::engine::{Engine, Instance};
+use crate::engine::{Database, Engine};
 
 /// A statement that has neither finished nor begun to wait for a lock after this time counts as hung.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -42,10 +42,10 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const SURE: usize = 4;
 
 /// Runs the steps of `file`, and returns the answers that differ.
-pub async fn run(instance: &Instance, file: &Path) -> Vec<String> {
-    let (engine, update) = (instance.engine().name(), instance.engine().updates_files());
+pub async fn run(database: &Database<'_>, file: &Path) -> Vec<String> {
+    let (engine, update) = (database.engine().name(), database.engine().updates_files());
     let text = std::fs::read_to_string(file).expect("the file is readable");
-    let mut stage = ScheduleRunner { monitor: instance.connect(0).await, instance, sessions: BTreeMap::new() };
+    let mut stage = ScheduleRunner { monitor: database.connect(0).await, database, sessions: BTreeMap::new() };
     let (mut written, mut differences) = (String::new(), Vec::new());
     for block in parse_blocks(&text) {
         let Some(step) = &block.step else {
@@ -128,7 +128,7 @@ fn is_name(name: &str) -> bool {
 
 struct ScheduleRunner<'a> {
     monitor: Client,
-    instance: &'a Instance,
+    database: &'a Database<'a>,
     sessions: BTreeMap<String, Session>,
 }
 
@@ -154,7 +154,7 @@ impl ScheduleRunner<'_> {
     async fn start_step<'s>(&mut self, step: &'s str) -> &'s str {
         let (name, sql) = step.split_once("> ").expect("a step is NAME> SQL");
         if !self.sessions.contains_key(name) {
-            let client = Arc::new(self.instance.connect(self.sessions.len()).await);
+            let client = Arc::new(self.database.connect(self.sessions.len()).await);
             let pid = client.query_one("SELECT pg_backend_pid()", &[]).await.expect("a process id").get(0);
             self.sessions.insert(name.to_owned(), Session { client, pid, running_statement: None });
         }
@@ -192,7 +192,7 @@ impl ScheduleRunner<'_> {
 
     /// Returns the process ids of the sessions that are waiting for a lock.
     async fn blocked_pids(&self) -> BTreeSet<i32> {
-        let dialect = match self.instance.engine() {
+        let dialect = match self.database.engine() {
             Engine::FlareDb => Dialect::FlareDb,
             Engine::PostgreSql => Dialect::Postgres,
         };

@@ -8,15 +8,15 @@ use sqllogictest::{
 };
 use tokio_postgres::{Client, SimpleQueryMessage};
 
-use crate::engine::Instance;
+use crate::engine::Database;
 
 /// Runs all records of `file`, continuing after failures, and returns the answers that differ.
-pub async fn run(instance: &Instance, file: &Path) -> Vec<String> {
-    let engine = instance.engine().name();
-    let mut runner = Runner::new(|| async { Ok(Server { client: instance.connect(0).await, engine }) });
+pub async fn run(database: &Database<'_>, file: &Path) -> Vec<String> {
+    let engine = database.engine().name();
+    let mut runner = Runner::new(|| async { Ok(Server { client: database.connect(0).await, engine }) });
     runner.add_label(engine);
     let mut differences = Vec::new();
-    if instance.engine().updates_files() {
+    if database.engine().updates_files() {
         let updated =
             runner.update_test_file(file, " ", default_validator, default_normalizer, default_column_validator);
         updated.await.expect("the file can be written");

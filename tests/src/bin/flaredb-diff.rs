@@ -4,7 +4,7 @@ use std::{io::Write, ops::Range, process::ExitCode};
 
 use tests::diff::{Settings, Subject, compare_random, compare_scripts, program};
 
-const USAGE: &str = "usage: ./dev compat diff [--fast] [ARGUMENTS]
+const USAGE: &str = "usage: ./dev compat diff [--release] [ARGUMENTS]
   --statements N   so many statements, over new seeds until then (10000)
   --seed N         begins with this seed; alone: only this round
   --seeds A..B     these rounds

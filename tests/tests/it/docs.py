@@ -4,7 +4,8 @@
     docs.py run FILES [PORT=ACTUAL ...]  runs the marked blocks of comma-separated files with the binary in FLAREDB_BIN
 
 The line `<!-- tested -->` marks a fenced block. All marked blocks of FILES run in one shell, in an empty folder. An `sql` block goes to
-psql on port 5433. The lines of a block after `<!-- output -->` must be the last lines that the tested block before it prints.
+psql on port 5433, and a `python` block to Python.
+The lines of a block after `<!-- output -->` must be the last lines that the tested block before it prints.
 """
 
 import contextlib
@@ -21,6 +22,7 @@ ROOT = pathlib.Path(__file__).resolve().parents[3]
 DEADLINE_SECONDS = 180
 MARKED_BLOCK = re.compile(r"^<!-- (tested|output) -->\n```(\w*)\n(.*?)^```$", re.M | re.S)
 PSQL = "psql -X -Atq -v ON_ERROR_STOP=1 -h 127.0.0.1 -p 5433 -U postgres"
+INTERPRETERS = {"sql": PSQL, "python": shlex.quote(sys.executable)}
 
 
 def prose(path):
@@ -57,7 +59,7 @@ def script_of(name, ports):
         if mark == "output":
             script += f'test "$(tail -n {len(body.splitlines())} printed)" = {shlex.quote(body.strip())}\n'
         else:
-            commands = f"{PSQL} <<'SQL'\n{body}SQL\n" if language == "sql" else body
+            commands = f"{INTERPRETERS[language]} <<'BLOCK'\n{body}BLOCK\n" if language in INTERPRETERS else body
             script += f"{{\n{commands}}} >printed\ncat printed\n"
     return re.sub(r"\b\d{4,5}\b", lambda number: ports.get(number[0], number[0]), script)
 

@@ -10,7 +10,7 @@ use tests::{
 };
 
 fn script() -> Command {
-    let mut command = Command::new("/usr/bin/python3");
+    let mut command = tests::python();
     command.arg(source::root().join("tests/tests/it/docs.py"));
     command
 }
@@ -44,6 +44,11 @@ fn the_readme_starts_a_cluster() {
     let reserved = written.map(|_| Port::reserve());
     let ports: Vec<_> = written.into_iter().zip(reserved.iter().map(Port::address)).collect();
     run_blocks("README.md", &ports);
+}
+
+#[test]
+fn a_test_suite_starts_its_own_node() {
+    run_blocks("docs/develop/testing.md", &[]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

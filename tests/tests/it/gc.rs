@@ -41,7 +41,7 @@ async fn collected(nodes: &[Node]) -> Result<u64> {
 
 #[tokio::test]
 async fn old_versions_stay_for_their_readers_and_go() {
-    let cluster = Cluster::launch_with(3, &["--gc-retention", "1"], false);
+    let cluster = Cluster::launch_with(3, &["--gc-retention", "1s"], false);
     cluster.wait_ready().await;
     let nodes = cluster.nodes();
     let client = nodes[0].connect().await.expect("a session");

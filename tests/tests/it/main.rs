@@ -3,6 +3,7 @@
 mod backups;
 mod bulk;
 mod cluster;
+mod command_line;
 mod console;
 mod diff;
 mod distributed;

@@ -49,7 +49,7 @@ async fn the_last_connections_are_for_superusers_and_a_full_node_is_not_ready() 
 
 #[tokio::test]
 async fn background_work_of_another_node_shows_in_the_view_of_jobs() {
-    let cluster = Cluster::launch_with(3, &["--gc-retention", "1"], false);
+    let cluster = Cluster::launch_with(3, &["--gc-retention", "1s"], false);
     cluster.wait_ready().await;
     let (writer, observer) = (cluster.nodes()[0].connect().await.unwrap(), cluster.nodes()[1].connect().await.unwrap());
     rows(&writer, "CREATE TABLE gone (id int); DROP TABLE gone; CREATE TABLE t (id int PRIMARY KEY, v int)").await;
@@ -57,7 +57,7 @@ async fn background_work_of_another_node_shows_in_the_view_of_jobs() {
     let jobs =
         "SELECT string_agg(DISTINCT concat_ws(' ', kind, table_name, CASE kind WHEN 'statistics' THEN done END), ', ')
         FROM flaredb.jobs WHERE state = 'succeeded' AND finished >= started AND batches > 0";
-    let missing = std::cell::RefCell::new(vec!["dropped data", "old locks", "old versions", "statistics t 12001"]);
+    let missing = std::cell::RefCell::new(vec!["space reclamation", "old locks", "old versions", "statistics t 12001"]);
     wait::until("each kind of job has run", READY_LIMIT * 2, || async {
         rows(&writer, "SELECT count(*) FROM t WHERE v = 7").await;
         let seen = rows(&observer, jobs).await;

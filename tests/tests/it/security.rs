@@ -2,7 +2,7 @@
 
 use std::{process::Command, sync::Arc};
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use platform::{
     channels::Channels,
     relay::Routes,
@@ -10,7 +10,10 @@ use platform::{
     tls::{Tls, TlsFiles},
 };
 use proto::wire;
-use tests::cluster::{Cluster, binary, output, rows};
+use tests::{
+    cluster::{Cluster, READY_LIMIT, binary, output, rows},
+    wait,
+};
 use tokio::net::TcpStream;
 use tokio_rustls::rustls::{
     self,
@@ -44,11 +47,16 @@ fn refused<T: std::fmt::Debug>(result: Result<T>, reason: &str) {
     assert!(message.contains(reason), "{reason}: {message}");
 }
 
-#[test]
-fn a_new_cluster_admits_no_client_before_the_first_password() {
+#[tokio::test]
+async fn a_new_cluster_admits_no_client_before_the_first_password() {
     let cluster = Cluster::start_secured(1);
     let node = &cluster.nodes()[0];
-    assert!(node.log().contains("login set-password postgres"), "the first start says how");
+    wait::until("the first start says how", READY_LIMIT, || async {
+        ensure!(node.log().contains("login set-password postgres"));
+        Ok(())
+    })
+    .await;
+
     refused(psql(&cluster, "user=postgres", "SELECT 1"), "no role has a password yet");
     refused(node.set_password("nobody", "pencil"), "does not exist");
     node.set_password("postgres", "pencil").unwrap();

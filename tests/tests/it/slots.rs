@@ -30,7 +30,7 @@ fn safe_point(node: &Node) -> anyhow::Result<u64> {
 
 #[tokio::test]
 async fn a_slot_keeps_old_versions_through_a_restart_until_it_advances() {
-    let mut cluster = Cluster::launch_with(1, &["--gc-retention", "1"], false);
+    let mut cluster = Cluster::launch_with(1, &["--gc-retention", "1s"], false);
     cluster.wait_ready().await;
     let client = cluster.nodes()[0].connect().await.unwrap();
     rows(&client, "CREATE TABLE t (k int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 1)").await;

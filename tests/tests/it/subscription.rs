@@ -1,11 +1,9 @@
 //! `./dev compat subscription`, with the publishers that need no download.
 
-use std::process::Command;
-
 use tests::{cluster, source};
 
 fn follow(publisher: &str) {
-    let mut command = Command::new("/usr/bin/python3");
+    let mut command = tests::python();
     command.args(["-B", "-m", "tests.compat.subscription", "--publisher", publisher]);
     command.current_dir(source::root()).env("FLAREDB_BIN", cluster::binary());
     cluster::output(&mut command).unwrap_or_else(|error| panic!("{error}"));
@@ -13,7 +11,7 @@ fn follow(publisher: &str) {
 
 #[test]
 fn subscriptions_follow_postgresql() {
-    follow("postgresql-15");
+    follow("postgresql");
 }
 
 #[test]

@@ -52,7 +52,7 @@ const LOSE_ORDERS: &str = "
 
 fn tpcc(verb: &str, dsns: &str) -> Command {
     let mut command = Command::new(binary());
-    command.args(["workload", "tpcc", verb, "--dsn", dsns, "--timeout", "60"]).stdin(Stdio::null());
+    command.args(["workload", "tpcc", verb, "--dsn", dsns, "--timeout", "60s"]).stdin(Stdio::null());
     command
 }
 
@@ -93,7 +93,7 @@ async fn terminals_go_on_and_the_tables_stay_consistent_though_a_node_dies() {
     output(tpcc("init", &dsns).args(SMALL).args(["--warehouses", "3", "--split"])).expect("init");
     let client = cluster.nodes()[0].connect().await.expect("a session");
     // Each terminal has a node and a warehouse of its own.
-    let run = tpcc("run", &dsns).args(["--sessions", "3", "--seconds", "600"]).spawn();
+    let run = tpcc("run", &dsns).args(["--sessions", "3", "--duration", "600s"]).spawn();
     let mut run = BackgroundRun(run.expect("the run starts"));
     all_terminals_progress("all terminals work", &client).await;
     cluster.kill(1);
@@ -115,8 +115,8 @@ fn postgresql_runs_all_transactions_at_each_level() {
         let flags = [
             "--sessions",
             "4",
-            "--seconds",
-            "2",
+            "--duration",
+            "2s",
             "--output",
             "json",
             "--isolation",
@@ -155,7 +155,7 @@ async fn the_check_finds_a_violation_of_each_condition() {
 async fn a_run_fails_without_tables_and_when_orders_are_lost() {
     let server = Postgres::start();
     let (dsn, client) = (server.address(), server.connect().await.expect("a session"));
-    let failure = || output(tpcc("run", &dsn).args(["--seconds", "2"])).expect_err("the run fails").to_string();
+    let failure = || output(tpcc("run", &dsn).args(["--duration", "2s"])).expect_err("the run fails").to_string();
     let without_tables = failure();
     assert!(without_tables.contains("tpcc init"), "{without_tables}");
     output(tpcc("init", &dsn).args(SMALL)).expect("init");

@@ -31,7 +31,7 @@ impl Run {
     fn start(name: &'static str, dsns: &str, isolation: &[&str], folder: &Path) -> Run {
         let history = folder.join(format!("{name}.history"));
         let process = Command::new(binary())
-            .args(["workload", "run", name, "--dsn", dsns, "--sessions", "6", "--seconds", "6"])
+            .args(["workload", "run", name, "--dsn", dsns, "--sessions", "6", "--duration", "6s"])
             .args(isolation)
             .arg("--history")
             .arg(&history)

@@ -215,13 +215,19 @@ impl Txn {
 
     /// Locks rows until the transaction ends, and returns their newest values in the order of `keys`, regardless of the
     /// snapshot. Rows that do not exist are locked only if `lock.absent` is set.
-    pub async fn lock_rows(&self, keys: &[Bytes], lock: &RowLock) -> Result<Vec<LockedRow>, Error> {
-        let (snapshot, mut rows) = (self.read_ts_taken().filter(|_| !lock.absent), Vec::new());
-        for keys in keys.chunks(KEYS_BETWEEN_SPILLS) {
-            rows.append(&mut self.lock_with_snapshot(keys, lock, snapshot).await?);
-            self.make_room_for_locks().await?;
-        }
-        Ok(rows)
+    pub fn lock_rows<'a>(
+        &'a self,
+        keys: &'a [Bytes],
+        lock: &'a RowLock,
+    ) -> BoxFuture<'a, Result<Vec<LockedRow>, Error>> {
+        Box::pin(async move {
+            let (snapshot, mut rows) = (self.read_ts_taken().filter(|_| !lock.absent), Vec::new());
+            for keys in keys.chunks(KEYS_BETWEEN_SPILLS) {
+                rows.append(&mut self.lock_with_snapshot(keys, lock, snapshot).await?);
+                self.make_room_for_locks().await?;
+            }
+            Ok(rows)
+        })
     }
 
     /// Locks `keys` after they were written. The writes must still be in the buffer, that is, made since the last
@@ -230,32 +236,34 @@ impl Txn {
     /// A returned row has a value only if it is a duplicate: the transaction has inserted a key that already exists.
     ///
     /// The rows `parents` are locked FOR KEY SHARE in the same round trip, unless any row is busy.
-    pub async fn lock_written(
-        &self,
-        keys: &[Bytes],
-        lock: &RowLock,
-        parents: &[Bytes],
-    ) -> Result<Vec<LockedRow>, Error> {
-        if self.is_speculating() {
-            for key in keys {
-                let is_new = self.state()?.buffer.is_inserted(key);
-                self.defer_locks(std::slice::from_ref(key), lock, is_new.then_some(false))?;
+    pub fn lock_written<'a>(
+        &'a self,
+        keys: &'a [Bytes],
+        lock: &'a RowLock,
+        parents: &'a [Bytes],
+    ) -> BoxFuture<'a, Result<Vec<LockedRow>, Error>> {
+        Box::pin(async move {
+            if self.is_speculating() {
+                for key in keys {
+                    let is_new = self.state()?.buffer.is_inserted(key);
+                    self.defer_locks(std::slice::from_ref(key), lock, is_new.then_some(false))?;
+                }
+                return Ok(vec![LockedRow::default(); keys.len()]);
             }
-            return Ok(vec![LockedRow::default(); keys.len()]);
-        }
-        let needs_several_rounds =
-            !parents.is_empty() || (keys.len() > 1 && keys.iter().any(|key| self.client().is_remote(key)));
-        let mut rows =
-            if needs_several_rounds && let Some(rows) = Box::pin(self.try_lock_all(keys, lock, parents)).await? {
-                rows
-            } else {
-                self.lock_any_order(keys, keys.to_vec(), lock, None).await?
-            };
-        let state = self.state()?;
-        for (key, row) in keys.iter().zip(&mut rows) {
-            row.value.take_if(|_| !state.buffer.is_inserted(key));
-        }
-        Ok(rows)
+            let needs_several_rounds =
+                !parents.is_empty() || (keys.len() > 1 && keys.iter().any(|key| self.client().is_remote(key)));
+            let mut rows =
+                if needs_several_rounds && let Some(rows) = Box::pin(self.try_lock_all(keys, lock, parents)).await? {
+                    rows
+                } else {
+                    self.lock_any_order(keys, keys.to_vec(), lock, None).await?
+                };
+            let state = self.state()?;
+            for (key, row) in keys.iter().zip(&mut rows) {
+                row.value.take_if(|_| !state.buffer.is_inserted(key));
+            }
+            Ok(rows)
+        })
     }
 
     /// Locks `keys` and `parents` in one round trip. If one of them is busy, releases them all and returns `None`:
@@ -284,24 +292,26 @@ impl Txn {
     /// Follows a locked `row` whose primary key other transactions have changed, as PostgreSQL follows `t_ctid`. Locks
     /// the row under its current key, and returns that key and the row. The row has no value if it was deleted or is
     /// [`RowStatus::Untraceable`].
-    pub async fn follow_row(
-        &self,
+    pub fn follow_row<'a>(
+        &'a self,
         mut key: Bytes,
         mut row: LockedRow,
-        lock: &RowLock,
-    ) -> Result<(Bytes, LockedRow), Error> {
-        while let RowStatus::Moved { key: new_key, at } = row.fate {
-            row = self
-                .lock_with_snapshot(std::slice::from_ref(&new_key), lock, Some(at))
-                .await?
-                .pop()
-                .unwrap_or_default();
-            key = new_key;
-        }
-        if row.fate != RowStatus::Same {
-            (row.value, row.own_change) = (None, OwnChange::None);
-        }
-        Ok((key, row))
+        lock: &'a RowLock,
+    ) -> BoxFuture<'a, Result<(Bytes, LockedRow), Error>> {
+        Box::pin(async move {
+            while let RowStatus::Moved { key: new_key, at } = row.fate {
+                row = self
+                    .lock_with_snapshot(std::slice::from_ref(&new_key), lock, Some(at))
+                    .await?
+                    .pop()
+                    .unwrap_or_default();
+                key = new_key;
+            }
+            if row.fate != RowStatus::Same {
+                (row.value, row.own_change) = (None, OwnChange::None);
+            }
+            Ok((key, row))
+        })
     }
 
     async fn lock_with_snapshot(

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use proto::{
     RegionId, Term,
     version::Feature,
@@ -34,23 +35,25 @@ impl Txn {
     ///
     /// Returns the results for a prefix of `candidates`, at least for the first `limit`. If too few of them are
     /// locked, the caller goes on with the rest. Fails as [`Txn::lock_rows`] does.
-    pub async fn lock_first_free(
-        &self,
-        candidates: &[Bytes],
+    pub fn lock_first_free<'a>(
+        &'a self,
+        candidates: &'a [Bytes],
         limit: usize,
-        lock: &RowLock,
-    ) -> Result<Vec<LockedRow>, Error> {
-        if (1..candidates.len()).contains(&limit) && self.may_read_lock_candidates() {
-            let route = self.client().locate(&candidates[0], self.client().deadline()).await?;
-            let (count, place) = (self.count_plain_candidates(&route, candidates)?, self.lock_place());
-            if count > limit {
-                match self.send_candidates(&route, &candidates[..count], limit, lock).await? {
-                    Some(rows) => return self.make_room_for_locks().await.map(|()| rows),
-                    None => self.restore_locks(place).await,
+        lock: &'a RowLock,
+    ) -> BoxFuture<'a, Result<Vec<LockedRow>, Error>> {
+        Box::pin(async move {
+            if (1..candidates.len()).contains(&limit) && self.may_read_lock_candidates() {
+                let route = self.client().locate(&candidates[0], self.client().deadline()).await?;
+                let (count, place) = (self.count_plain_candidates(&route, candidates)?, self.lock_place());
+                if count > limit {
+                    match self.send_candidates(&route, &candidates[..count], limit, lock).await? {
+                        Some(rows) => return self.make_room_for_locks().await.map(|()| rows),
+                        None => self.restore_locks(place).await,
+                    }
                 }
             }
-        }
-        self.lock_rows(&candidates[..limit.min(candidates.len())], lock).await
+            self.lock_rows(&candidates[..limit.min(candidates.len())], lock).await
+        })
     }
 
     /// Counts the leading candidates that are distinct, lie in the region, and are neither locked nor written by this

@@ -10,7 +10,7 @@ pub(super) mod spans;
 pub(super) mod substitute;
 
 use bytes::Bytes;
-use futures::future::try_join_all;
+use futures::future::{BoxFuture, try_join_all};
 use proto::{
     Timestamp,
     wire::{GetRequest, KeyValue, OwnWrites, kv_request::Body, kv_response},
@@ -53,10 +53,10 @@ impl Client {
             Ok(value) => Ok(value),
             Err(KeyErrorClass::Locked(_)) => {
                 let ts = self.timestamp().await?;
-                Box::pin(self.read_at(
+                self.read_at(
                     key,
                     PointReadOptions { ts, source: ReadSource::Leader, own: None, barrier: None, speculation: None },
-                ))
+                )
                 .await
             }
             Err(refusal) => Err(unexpected_key_error(refusal)),
@@ -64,24 +64,36 @@ impl Client {
     }
 
     /// Returns the value of `key` that is visible at `at`.
-    pub(crate) async fn read_at(&self, key: Bytes, at: PointReadOptions<'_>) -> Result<Option<Bytes>, Error> {
-        let pairs = self.read_region(vec![key], at, self.deadline()).await?;
-        Ok(pairs.into_iter().next().map(|p| p.value))
+    pub(crate) fn read_at<'a>(
+        &'a self,
+        key: Bytes,
+        at: PointReadOptions<'a>,
+    ) -> BoxFuture<'a, Result<Option<Bytes>, Error>> {
+        Box::pin(async move {
+            let pairs = self.read_region(vec![key], at, self.deadline()).await?;
+            Ok(pairs.into_iter().next().map(|p| p.value))
+        })
     }
 
     /// Reads sorted, distinct keys, and returns those that exist, in order.
-    pub(crate) async fn read_many(&self, keys: Vec<Bytes>, at: PointReadOptions<'_>) -> Result<Vec<KeyValue>, Error> {
-        let deadline = self.deadline();
-        let is_in_one_region = |first: &Bytes, last: &Bytes| {
-            self.inner.regions.read().locate(first).is_some_and(|route| route.region.range.contains(last))
-        };
-        if !matches!(&keys[..], [first, .., last] if keys.len() > MAX_KEYS || !is_in_one_region(first, last)) {
-            return self.read_region(keys, at, deadline).await;
-        }
-        let groups = self.group(keys, |k| k, deadline).await?;
-        let parts = groups.iter().flat_map(|(_, keys)| keys.chunks(MAX_KEYS));
-        let parts = try_join_all(parts.map(|keys| self.read_region(keys.to_vec(), at, deadline))).await?;
-        Ok(parts.into_iter().flatten().collect())
+    pub(crate) fn read_many<'a>(
+        &'a self,
+        keys: Vec<Bytes>,
+        at: PointReadOptions<'a>,
+    ) -> BoxFuture<'a, Result<Vec<KeyValue>, Error>> {
+        Box::pin(async move {
+            let deadline = self.deadline();
+            let is_in_one_region = |first: &Bytes, last: &Bytes| {
+                self.inner.regions.read().locate(first).is_some_and(|route| route.region.range.contains(last))
+            };
+            if !matches!(&keys[..], [first, .., last] if keys.len() > MAX_KEYS || !is_in_one_region(first, last)) {
+                return self.read_region(keys, at, deadline).await;
+            }
+            let groups = self.group(keys, |k| k, deadline).await?;
+            let parts = groups.iter().flat_map(|(_, keys)| keys.chunks(MAX_KEYS));
+            let parts = try_join_all(parts.map(|keys| self.read_region(keys.to_vec(), at, deadline))).await?;
+            Ok(parts.into_iter().flatten().collect())
+        })
     }
 
     /// Reads keys that are expected to lie in one region. Uses several requests if the region has been split meanwhile.

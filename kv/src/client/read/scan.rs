@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::{FutureExt, channel::oneshot};
+use futures::{FutureExt, channel::oneshot, future::BoxFuture};
 use proto::{
     KeyRange, Timestamp,
     wire::{KeyValue, NearestSearch, ScanRequest, ScanResponse, kv_request::Body, kv_response},
@@ -140,42 +140,44 @@ impl Scan {
     }
 
     /// Returns the next page of results, or `None` at the end of the scan.
-    pub async fn next_page(&mut self) -> Result<Option<Page>, Error> {
-        if self.options.pushdown.is_some() && !self.own_writes.is_empty() {
-            return Err(Error::Corrupt("a scan over the transaction's own writes can't be pushed down".into()));
-        }
-        if self.remaining_rows == Some(0) {
-            return Ok(None);
-        }
-        let fetched = match self.pending_page.take() {
-            Some(fetching) => match fetching.await {
-                Ok(fetched) => fetched?,
-                Err(oneshot::Canceled) => return Err(Error::Unavailable("this node is stopping".into())),
-            },
-            None => {
-                let Some(rest) = self.remaining_range.take() else { return Ok(None) };
-                let read_ts = self.snapshot.get_or_fetch(&self.client).await?;
-                let request = self.request(rest, read_ts);
-                match &self.speculation {
-                    Some(txn)
-                        if self.options.pushdown.is_none() && !request.keys_only && request.changed_after == 0 =>
-                    {
-                        Box::pin(fetch_speculatively(txn, request)).await?
-                    }
-                    _ => fetch(&self.client, request, self.source).await?,
-                }
+    pub fn next_page(&mut self) -> BoxFuture<'_, Result<Option<Page>, Error>> {
+        Box::pin(async move {
+            if self.options.pushdown.is_some() && !self.own_writes.is_empty() {
+                return Err(Error::Corrupt("a scan over the transaction's own writes can't be pushed down".into()));
             }
-        };
-        if let Some(reader) = &self.serializable_txn {
-            reader.record_range_read(&fetched.scanned_range, self.snapshot.known_ts().unwrap_or_default())?;
-        }
-        let page = self.page(fetched.scanned_range, fetched.response, fetched.chunk);
-        if let Some(left) = &mut self.remaining_rows {
-            *left = left.saturating_sub(page.row_count);
-        }
-        self.remaining_range = fetched.remaining_range;
-        self.prefetch();
-        Ok(Some(page))
+            if self.remaining_rows == Some(0) {
+                return Ok(None);
+            }
+            let fetched = match self.pending_page.take() {
+                Some(fetching) => match fetching.await {
+                    Ok(fetched) => fetched?,
+                    Err(oneshot::Canceled) => return Err(Error::Unavailable("this node is stopping".into())),
+                },
+                None => {
+                    let Some(rest) = self.remaining_range.take() else { return Ok(None) };
+                    let read_ts = self.snapshot.get_or_fetch(&self.client).await?;
+                    let request = self.request(rest, read_ts);
+                    match &self.speculation {
+                        Some(txn)
+                            if self.options.pushdown.is_none() && !request.keys_only && request.changed_after == 0 =>
+                        {
+                            Box::pin(fetch_speculatively(txn, request)).await?
+                        }
+                        _ => fetch(&self.client, request, self.source).await?,
+                    }
+                }
+            };
+            if let Some(reader) = &self.serializable_txn {
+                reader.record_range_read(&fetched.scanned_range, self.snapshot.known_ts().unwrap_or_default())?;
+            }
+            let page = self.page(fetched.scanned_range, fetched.response, fetched.chunk);
+            if let Some(left) = &mut self.remaining_rows {
+                *left = left.saturating_sub(page.row_count);
+            }
+            self.remaining_range = fetched.remaining_range;
+            self.prefetch();
+            Ok(Some(page))
+        })
     }
 
     /// Runs a search for no entries, which starts the builds of missing graphs. Returns whether any is not ready yet.

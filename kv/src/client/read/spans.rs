@@ -179,16 +179,18 @@ fn merge(
 }
 
 impl Client {
-    pub(super) async fn read_spans(
-        &self,
-        spans: &[KeyRange],
+    pub(super) fn read_spans<'a>(
+        &'a self,
+        spans: &'a [KeyRange],
         options: SpanOptions,
-        at: PointReadOptions<'_>,
-    ) -> Result<Vec<SpanPage>, Error> {
-        match spans {
-            [one] if !one.is_empty() => self.read_region_spans(&[one], options, at, PAGE_BYTES).await,
-            _ => Box::pin(self.read_regions(spans, options, at)).await,
-        }
+        at: PointReadOptions<'a>,
+    ) -> BoxFuture<'a, Result<Vec<SpanPage>, Error>> {
+        Box::pin(async move {
+            match spans {
+                [one] if !one.is_empty() => self.read_region_spans(&[one], options, at, PAGE_BYTES).await,
+                _ => Box::pin(self.read_regions(spans, options, at)).await,
+            }
+        })
     }
 
     /// Reads the first rows of each span, with parallel requests to the regions in which the spans begin.

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::atomic::Ordering};
 
 use bytes::Bytes;
-use futures::future::{OptionFuture, join, join_all};
+use futures::future::{BoxFuture, OptionFuture, join, join_all};
 use proto::{
     RegionId, StoreId, Term,
     wire::{
@@ -48,17 +48,19 @@ impl Speculation {
     ///
     /// `is_whole_txn` tells that the statement is all of its transaction. The lower bound of the commit timestamp is
     /// then fetched in the same round trip. It is above every version that the statement has read.
-    pub async fn validate(&self, is_whole_txn: bool) -> bool {
-        let (inner, client) = (&self.txn.inner, self.txn.client());
-        let Some(log) = inner.state.lock().speculation.take().filter(|log| !log.has_failed) else { return false };
-        let floor = OptionFuture::from((is_whole_txn && self.txn.write_count() > 0).then(|| client.timestamp()));
-        let (Some(()), floor) = join(self.lock_and_validate(&log), floor).await else { return false };
-        if let Some(Ok(floor)) = floor {
-            inner.state.lock().start_snapshot = Some(LazyReadTs::at(floor));
-            inner.has_renewed_snapshot.store(false, Ordering::Relaxed);
-        }
-        client.speculation_history().record_outcome(self.statement, true);
-        true
+    pub fn validate(&self, is_whole_txn: bool) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let (inner, client) = (&self.txn.inner, self.txn.client());
+            let Some(log) = inner.state.lock().speculation.take().filter(|log| !log.has_failed) else { return false };
+            let floor = OptionFuture::from((is_whole_txn && self.txn.write_count() > 0).then(|| client.timestamp()));
+            let (Some(()), floor) = join(self.lock_and_validate(&log), floor).await else { return false };
+            if let Some(Ok(floor)) = floor {
+                inner.state.lock().start_snapshot = Some(LazyReadTs::at(floor));
+                inner.has_renewed_snapshot.store(false, Ordering::Relaxed);
+            }
+            client.speculation_history().record_outcome(self.statement, true);
+            true
+        })
     }
 
     async fn lock_and_validate(&self, log: &SpeculationLog) -> Option<()> {

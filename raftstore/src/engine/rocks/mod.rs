@@ -96,6 +96,10 @@ const FILE_CHECKSUMS: &str = "file_checksum_gen_factory=FileChecksumGenCrc32cFac
 /// would wait for a large one of the apply thread that came after it.
 const NO_WRITE_GROUPS: &str = "max_write_batch_group_size_bytes=1";
 
+/// A RocksDB option that turns the preallocation of files off. It would take a memtable's size, about 70 MB, for an
+/// empty write-ahead log. It only makes frequent syncs cheaper, and commits sync the Raft log instead.
+const NO_PREALLOCATION: &str = "allow_fallocate=false";
+
 const CF_NAMES: [(Cf, &str); 3] = [(Cf::Data, "data"), (Cf::Lock, "lock"), (Cf::Meta, "meta")];
 
 /// RocksDB's properties that become metrics: the property, the metric's name and its help text.
@@ -221,7 +225,7 @@ fn start_background_threads() {
 }
 
 fn database_options(options: RocksOptions) -> Options {
-    let settings = [FILE_CHECKSUMS, NO_WRITE_GROUPS].join(";");
+    let settings = [FILE_CHECKSUMS, NO_WRITE_GROUPS, NO_PREALLOCATION].join(";");
     let mut db = Options::default().get_options_from_string(settings.as_str()).expect("RocksDB has the options");
     // A writer that waits must sleep. If it yields on a busy machine, it loses its core for a whole time slice.
     db.set_enable_write_thread_adaptive_yield(false);

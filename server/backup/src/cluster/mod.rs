@@ -24,6 +24,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     garbage, store,
 };
+use futures::future::BoxFuture;
 use gateway::{Gateway, backup_hold as hold, thread::yield_now};
 use kv::{ScanOptions, SortedRun, SortedRunBuilder, Txn};
 use proto::{
@@ -106,48 +107,52 @@ fn subtract_ranges(range: KeyRange, mut holes: Vec<KeyRange>) -> Vec<KeyRange> {
 
 /// Begins a backup: takes a snapshot, and postpones the deletion of dropped tables until the backup ends. Temporary
 /// objects and dropped data are left out. Fails with 55000 during a restore.
-pub async fn begin_backup(gateway: &Gateway) -> SqlResult<BackupPlan> {
-    let hold = hold::take(gateway.client()).await?;
-    store::sequence::flush_all(gateway.client()).await?;
-    let txn = gateway.client().begin().await?;
-    pin_snapshot(gateway, txn.start_ts());
-    store::next_id(&txn).await?;
-    let catalog = store::load(&txn).await?;
-    let temporary = catalog.tables().filter(|table| live_keys::is_temporary(&table.schema));
-    let mut holes = Vec::from_iter(temporary.map(|table| store::rows_of(table.storage_id)));
-    let noted = garbage::notes(&txn).await?.into_iter().map(|note| note.garbage);
-    holes.extend(noted.filter(|garbage| !garbage.is_published(&catalog)).map(garbage::Garbage::keys));
-    let records = catalog_rows(&txn).await?;
-    let records = permanent_catalog(records.iter().map(|(key, value)| (&key[..], &value[..])))?;
-    let [statistics, tables, namespaces] = data_ranges();
-    // Release 0.1.0 refuses to restore statistics.
-    let has_statistics = gateway.config().pd.cluster_version().await?.allows(Feature::LogicalReplication);
-    let statistics = Vec::from_iter(has_statistics.then_some(statistics));
-    let ranges = [statistics, subtract_ranges(tables, holes), vec![namespaces]].concat();
-    Ok(BackupPlan {
-        hold,
-        ts: txn.start_ts(),
-        next_id: gateway.config().pd.alloc_ids(1).await?,
-        catalog: records,
-        ranges,
+pub fn begin_backup(gateway: &Gateway) -> BoxFuture<'_, SqlResult<BackupPlan>> {
+    Box::pin(async move {
+        let hold = hold::take(gateway.client()).await?;
+        store::sequence::flush_all(gateway.client()).await?;
+        let txn = gateway.client().begin().await?;
+        pin_snapshot(gateway, txn.start_ts());
+        store::next_id(&txn).await?;
+        let catalog = store::load(&txn).await?;
+        let temporary = catalog.tables().filter(|table| live_keys::is_temporary(&table.schema));
+        let mut holes = Vec::from_iter(temporary.map(|table| store::rows_of(table.storage_id)));
+        let noted = garbage::notes(&txn).await?.into_iter().map(|note| note.garbage);
+        holes.extend(noted.filter(|garbage| !garbage.is_published(&catalog)).map(garbage::Garbage::keys));
+        let records = catalog_rows(&txn).await?;
+        let records = permanent_catalog(records.iter().map(|(key, value)| (&key[..], &value[..])))?;
+        let [statistics, tables, namespaces] = data_ranges();
+        // Release 0.1.0 refuses to restore statistics.
+        let has_statistics = gateway.config().pd.cluster_version().await?.allows(Feature::LogicalReplication);
+        let statistics = Vec::from_iter(has_statistics.then_some(statistics));
+        let ranges = [statistics, subtract_ranges(tables, holes), vec![namespaces]].concat();
+        Ok(BackupPlan {
+            hold,
+            ts: txn.start_ts(),
+            next_id: gateway.config().pd.alloc_ids(1).await?,
+            catalog: records,
+            ranges,
+        })
     })
 }
 
 /// Keeps a running backup's data from being deleted for another `hold::TERM`. Fails with 55000 if the backup was
 /// not renewed in time and has lost that protection, or has begun before an unsafe recovery.
-pub async fn renew_backup(gateway: &Gateway, hold: u64, ts: Timestamp) -> SqlResult<()> {
-    if ts < gateway.client().timeline_start().await? {
-        let message = "the backup was interrupted by an unsafe recovery, and its snapshot is gone";
-        return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
-    }
-    hold::renew(gateway.client(), hold).await?;
-    pin_snapshot(gateway, ts);
-    Ok(())
+pub fn renew_backup(gateway: &Gateway, hold: u64, ts: Timestamp) -> BoxFuture<'_, SqlResult<()>> {
+    Box::pin(async move {
+        if ts < gateway.client().timeline_start().await? {
+            let message = "the backup was interrupted by an unsafe recovery, and its snapshot is gone";
+            return Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        }
+        hold::renew(gateway.client(), hold).await?;
+        pin_snapshot(gateway, ts);
+        Ok(())
+    })
 }
 
 /// Ends a backup. Removes the record `hold`, which postponed the deletion of dropped tables during the backup.
-pub async fn end_backup(gateway: &Gateway, hold: u64) -> SqlResult<()> {
-    hold::release(gateway.client(), hold).await
+pub fn end_backup(gateway: &Gateway, hold: u64) -> BoxFuture<'_, SqlResult<()>> {
+    Box::pin(async move { hold::release(gateway.client(), hold).await })
 }
 
 /// Keeps a snapshot at `ts` open for `hold::TERM`, which holds garbage collection back.
@@ -161,20 +166,26 @@ fn pin_snapshot(gateway: &Gateway, ts: Timestamp) {
 
 /// Returns the first run (sorted batch of rows) of `range` at `ts`, and the start key of the next run. The same
 /// rows always give the same runs. Fails with 72000 if the snapshot is too old.
-pub async fn export(gateway: &Gateway, ts: Timestamp, range: KeyRange) -> SqlResult<(SortedRun, Option<Bytes>)> {
-    let txn = gateway.client().begin_at(ts);
-    let mut scan = txn.scan(ScanOptions { range, page_bytes: PAGE_BYTES, ..Default::default() });
-    let mut rows = SortedRunBuilder::default();
-    while let Some(page) = scan.next_page().await? {
-        for (key, value) in page.rows {
-            if rows.bytes() >= RUN_BYTES {
-                return Ok((rows.sort()?, Some(key)));
+pub fn export(
+    gateway: &Gateway,
+    ts: Timestamp,
+    range: KeyRange,
+) -> BoxFuture<'_, SqlResult<(SortedRun, Option<Bytes>)>> {
+    Box::pin(async move {
+        let txn = gateway.client().begin_at(ts);
+        let mut scan = txn.scan(ScanOptions { range, page_bytes: PAGE_BYTES, ..Default::default() });
+        let mut rows = SortedRunBuilder::default();
+        while let Some(page) = scan.next_page().await? {
+            for (key, value) in page.rows {
+                if rows.bytes() >= RUN_BYTES {
+                    return Ok((rows.sort()?, Some(key)));
+                }
+                rows.push(&key, &value);
             }
-            rows.push(&key, &value);
+            yield_now().await;
         }
-        yield_now().await;
-    }
-    Ok((rows.sort()?, None))
+        Ok((rows.sort()?, None))
+    })
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ use catalog::{
     store::{self, CATALOG_VERSION, NEXT_ID, RESTORED, RESTORING, counter, set_counter},
     subscription,
 };
+use futures::future::BoxFuture;
 use gateway::{Gateway, split};
 use kv::{CommitOptions, CommitTsFloor, SortedRun, Txn};
 use proto::{
@@ -82,94 +83,100 @@ fn restored_record(key: &[u8], value: &[u8]) -> SqlResult<Bytes> {
 
 /// Begins or resumes the restore of a backup. Returns `false` if that restore has already finished. Fails with
 /// 55000 if the cluster is not new.
-pub async fn begin_restore(gateway: &Gateway, backup: Timestamp, next_id: u64) -> SqlResult<bool> {
-    let txn = gateway.client().begin().await?;
-    match read_stage(&txn, backup).await? {
-        RestoreStage::Finished => {
-            gateway.publish(store::version(&txn).await?.into()).await?;
-            // The earlier command may have been interrupted while it rebuilt indexes.
-            return ddl::upgrade::repair_restored(gateway, None).await.map(|()| false);
+pub fn begin_restore(gateway: &Gateway, backup: Timestamp, next_id: u64) -> BoxFuture<'_, SqlResult<bool>> {
+    Box::pin(async move {
+        let txn = gateway.client().begin().await?;
+        match read_stage(&txn, backup).await? {
+            RestoreStage::Finished => {
+                gateway.publish(store::version(&txn).await?.into()).await?;
+                // The earlier command may have been interrupted while it rebuilt indexes.
+                return ddl::upgrade::repair_restored(gateway, None).await.map(|()| false);
+            }
+            RestoreStage::Loading => {}
+            RestoreStage::NotBegun if !is_cluster_empty(&txn).await? => {
+                return Err(wrong_state_error(
+                    "the cluster has or had tables, roles or other objects: restore into a new cluster",
+                ));
+            }
+            // The change log would miss the rows that the restore loads.
+            RestoreStage::NotBegun if schedule::read_state(&txn).await?.is_some() => {
+                return Err(wrong_state_error(
+                    "the cluster has a backup schedule: remove it, and set it again after the restore",
+                ));
+            }
+            RestoreStage::NotBegun => {
+                set_counter(&txn, RESTORED, backup.0)?;
+                set_counter(&txn, NEXT_ID, RESTORING)?;
+                store::commit(&txn).await?;
+                tracing::info!(backup = backup.0, "a restore begins");
+            }
         }
-        RestoreStage::Loading => {}
-        RestoreStage::NotBegun if !is_cluster_empty(&txn).await? => {
-            return Err(wrong_state_error(
-                "the cluster has or had tables, roles or other objects: restore into a new cluster",
-            ));
+        let mut count = 1;
+        while count > 0 {
+            let reached = gateway.config().pd.alloc_ids(count as u32).await? + count;
+            count = next_id.saturating_sub(reached).min(IDS_AT_ONCE);
         }
-        // The change log would miss the rows that the restore loads.
-        RestoreStage::NotBegun if schedule::read_state(&txn).await?.is_some() => {
-            return Err(wrong_state_error(
-                "the cluster has a backup schedule: remove it, and set it again after the restore",
-            ));
-        }
-        RestoreStage::NotBegun => {
-            set_counter(&txn, RESTORED, backup.0)?;
-            set_counter(&txn, NEXT_ID, RESTORING)?;
-            store::commit(&txn).await?;
-            tracing::info!(backup = backup.0, "a restore begins");
-        }
-    }
-    let mut count = 1;
-    while count > 0 {
-        let reached = gateway.config().pd.alloc_ids(count as u32).await? + count;
-        count = next_id.saturating_sub(reached).min(IDS_AT_ONCE);
-    }
-    Ok(true)
+        Ok(true)
+    })
 }
 
 /// Splits regions at `borders`, so that the rows of a restore arrive in regions of the usual size.
-pub async fn split_for_restore(gateway: &Gateway, borders: Vec<Bytes>) -> SqlResult<()> {
-    split::split_at(gateway.config().clone(), borders).await
+pub fn split_for_restore(gateway: &Gateway, borders: Vec<Bytes>) -> BoxFuture<'_, SqlResult<()>> {
+    Box::pin(async move { split::split_at(gateway.config().clone(), borders).await })
 }
 
 /// Loads one sorted batch of a backup's rows. Fails with 55000 unless that backup is being restored.
-pub async fn restore_run(gateway: &Gateway, backup: Timestamp, run: SortedRun) -> SqlResult<()> {
-    let (Some(first), Some(last)) = (run.first_key(), run.last_key()) else { return Ok(()) };
-    if !data_ranges().iter().any(|range| range.contains(first) && range.contains(last)) {
-        return Err(misplaced_keys_error());
-    }
-    // Write the rows at the timestamp at which the restore was seen to be still running. Then, even if the write is
-    // delayed, it is older than anything written after the restore and cannot overwrite that.
-    let txn = gateway.client().begin().await?;
-    if read_stage(&txn, backup).await? != RestoreStage::Loading {
-        return Err(wrong_state_error("no restore of this backup is under way"));
-    }
-    Ok(gateway.client().load(txn.start_ts(), run, false).await?)
+pub fn restore_run(gateway: &Gateway, backup: Timestamp, run: SortedRun) -> BoxFuture<'_, SqlResult<()>> {
+    Box::pin(async move {
+        let (Some(first), Some(last)) = (run.first_key(), run.last_key()) else { return Ok(()) };
+        if !data_ranges().iter().any(|range| range.contains(first) && range.contains(last)) {
+            return Err(misplaced_keys_error());
+        }
+        // Write the rows at the timestamp at which the restore was seen to be still running. Then, even if the write is
+        // delayed, it is older than anything written after the restore and cannot overwrite that.
+        let txn = gateway.client().begin().await?;
+        if read_stage(&txn, backup).await? != RestoreStage::Loading {
+            return Err(wrong_state_error("no restore of this backup is under way"));
+        }
+        Ok(gateway.client().load(txn.start_ts(), run, false).await?)
+    })
 }
 
 /// Finishes a restore: replaces the catalog, including roles and login rules, and publishes it to all gateways.
 /// `cluster_version` is that of the backup.
-pub async fn finish_restore(
-    gateway: &Gateway,
+pub fn finish_restore<'a>(
+    gateway: &'a Gateway,
     backup: Timestamp,
     cluster_version: u32,
-    catalog: &SortedRun,
-) -> SqlResult<()> {
-    let txn = gateway.client().begin().await?;
-    let mut version = store::version(&txn).await?;
-    match read_stage(&txn, backup).await? {
-        RestoreStage::NotBegun => return Err(wrong_state_error("no restore of this backup is under way")),
-        RestoreStage::Finished => {
-            gateway.publish(version.into()).await?;
-            return ddl::upgrade::convert_restored(gateway, cluster_version, None).await;
+    catalog: &'a SortedRun,
+) -> BoxFuture<'a, SqlResult<()>> {
+    Box::pin(async move {
+        let txn = gateway.client().begin().await?;
+        let mut version = store::version(&txn).await?;
+        match read_stage(&txn, backup).await? {
+            RestoreStage::NotBegun => return Err(wrong_state_error("no restore of this backup is under way")),
+            RestoreStage::Finished => {
+                gateway.publish(version.into()).await?;
+                return ddl::upgrade::convert_restored(gateway, cluster_version, None).await;
+            }
+            RestoreStage::Loading => {}
         }
-        RestoreStage::Loading => {}
-    }
-    catalog_rows(&txn).await?.into_iter().try_for_each(|(key, _)| txn.delete(key))?;
-    let ranges = Vec::from_iter(catalog_ranges());
-    for (key, value) in catalog.rows() {
-        if !ranges.iter().any(|range| range.contains(key)) {
-            return Err(misplaced_keys_error());
+        catalog_rows(&txn).await?.into_iter().try_for_each(|(key, _)| txn.delete(key))?;
+        let ranges = Vec::from_iter(catalog_ranges());
+        for (key, value) in catalog.rows() {
+            if !ranges.iter().any(|range| range.contains(key)) {
+                return Err(misplaced_keys_error());
+            }
+            txn.put(key.to_vec(), restored_record(key, value)?)?;
+            txn.make_room().await?;
         }
-        txn.put(key.to_vec(), restored_record(key, value)?)?;
-        txn.make_room().await?;
-    }
-    // A catalog that this build cannot read must not be committed.
-    version = version.max(store::load(&txn).await?.version) + 1;
-    set_counter(&txn, CATALOG_VERSION, version)?;
-    set_counter(&txn, RESTORED, backup.0)?;
-    txn.commit(CommitOptions { floor: CommitTsFloor::Pd, max_commit_ts: None }).await?;
-    gateway.publish(version.into()).await?;
-    ddl::upgrade::convert_restored(gateway, cluster_version, None).await?;
-    ddl::upgrade::upgrade_definitions(gateway).await
+        // A catalog that this build cannot read must not be committed.
+        version = version.max(store::load(&txn).await?.version) + 1;
+        set_counter(&txn, CATALOG_VERSION, version)?;
+        set_counter(&txn, RESTORED, backup.0)?;
+        txn.commit(CommitOptions { floor: CommitTsFloor::Pd, max_commit_ts: None }).await?;
+        gateway.publish(version.into()).await?;
+        ddl::upgrade::convert_restored(gateway, cluster_version, None).await?;
+        ddl::upgrade::upgrade_definitions(gateway).await
+    })
 }

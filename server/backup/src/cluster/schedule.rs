@@ -19,6 +19,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     store::{self, BACKUP_SCHEDULE},
 };
+use futures::future::BoxFuture;
 use gateway::Gateway;
 use kv::{CommitOptions, CommitTsFloor, Txn};
 use proto::{
@@ -90,8 +91,8 @@ fn check_intervals(schedule: &BackupSchedule) -> Result<(), &'static str> {
 }
 
 /// Returns the backup schedule with its progress, or `None` if there is none.
-pub async fn backup_schedule(gateway: &Gateway) -> SqlResult<Option<BackupScheduleState>> {
-    read_state(&gateway.client().begin().await?).await
+pub fn backup_schedule(gateway: &Gateway) -> BoxFuture<'_, SqlResult<Option<BackupScheduleState>>> {
+    Box::pin(async move { read_state(&gateway.client().begin().await?).await })
 }
 
 /// Returns how far the scheduled backups are, or `None` without a schedule.
@@ -101,36 +102,40 @@ pub async fn backup_status(gateway: &Gateway) -> SqlResult<Option<BackupStatus>>
 
 /// Checks that `schedule` may be set. Fails with 22023 for an interval out of bounds, and with 55000 during a
 /// restore or below cluster version 3.
-pub async fn check_backup_schedule(gateway: &Gateway, schedule: &BackupSchedule) -> SqlResult<()> {
-    check_intervals(schedule).map_err(|reason| SqlError::new(SqlState::INVALID_PARAMETER_VALUE, reason))?;
-    gateway.check_cluster_version(&[Feature::LogicalReplication]).await?;
-    store::check_no_restore(gateway.client()).await
+pub fn check_backup_schedule<'a>(gateway: &'a Gateway, schedule: &'a BackupSchedule) -> BoxFuture<'a, SqlResult<()>> {
+    Box::pin(async move {
+        check_intervals(schedule).map_err(|reason| SqlError::new(SqlState::INVALID_PARAMETER_VALUE, reason))?;
+        gateway.check_cluster_version(&[Feature::LogicalReplication]).await?;
+        store::check_no_restore(gateway.client()).await
+    })
 }
 
 /// Replaces the backup schedule by one that [`check_backup_schedule`] has accepted, or removes it. The
 /// change log goes on without a gap if the location stays the same.
 ///
 /// The commit raises the catalog version. So gateways need not poll for a schedule while there is none.
-pub async fn set_backup_schedule(gateway: &Gateway, schedule: Option<BackupSchedule>) -> SqlResult<()> {
-    let txn = gateway.client().begin().await?;
-    let old = read_state(&txn).await?;
-    let location = |schedule: &Option<BackupSchedule>| schedule.as_ref().map(|schedule| schedule.location.clone());
-    let (continued, ended) = match old {
-        Some(old) if location(&old.schedule) == location(&schedule) => (Some(old), None),
-        other => (None, other),
-    };
-    if schedule.is_some() {
-        let state = continued.unwrap_or(BackupScheduleState { id: txn.start_ts().0, ..Default::default() });
-        txn.put(key(), versioned(&BackupScheduleState { schedule, owner: 0, term: 0, ..state }))?;
-    } else {
-        txn.delete(key())?;
-    }
-    let version = gateway.write_catalog(&txn, &CatalogChanges::default(), None).await?;
-    txn.commit(CommitOptions { floor: CommitTsFloor::Pd, max_commit_ts: None }).await?;
-    if let Some(ended) = ended {
-        gateway.client().remove_service_safe_point(&safe_point_service(ended.id)).await?;
-    }
-    gateway.publish(version).await
+pub fn set_backup_schedule(gateway: &Gateway, schedule: Option<BackupSchedule>) -> BoxFuture<'_, SqlResult<()>> {
+    Box::pin(async move {
+        let txn = gateway.client().begin().await?;
+        let old = read_state(&txn).await?;
+        let location = |schedule: &Option<BackupSchedule>| schedule.as_ref().map(|schedule| schedule.location.clone());
+        let (continued, ended) = match old {
+            Some(old) if location(&old.schedule) == location(&schedule) => (Some(old), None),
+            other => (None, other),
+        };
+        if schedule.is_some() {
+            let state = continued.unwrap_or(BackupScheduleState { id: txn.start_ts().0, ..Default::default() });
+            txn.put(key(), versioned(&BackupScheduleState { schedule, owner: 0, term: 0, ..state }))?;
+        } else {
+            txn.delete(key())?;
+        }
+        let version = gateway.write_catalog(&txn, &CatalogChanges::default(), None).await?;
+        txn.commit(CommitOptions { floor: CommitTsFloor::Pd, max_commit_ts: None }).await?;
+        if let Some(ended) = ended {
+            gateway.client().remove_service_safe_point(&safe_point_service(ended.id)).await?;
+        }
+        gateway.publish(version).await
+    })
 }
 
 /// Makes this gateway carry out the schedule, unless there is none or another live gateway does.

@@ -1,17 +1,20 @@
 //! Creates a cluster's certificate authority and issues certificates from it. All keys are ECDSA P-256.
 
+use std::time::Duration;
+
+use anyhow::Context;
 use kv::Clock;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose,
 };
-use time::{Duration, OffsetDateTime};
+use time::OffsetDateTime;
 
 use super::certificate::CertificateRole;
 use crate::clock::SystemClock;
 
 /// How far a new certificate's validity is backdated, for machines whose clocks are behind.
-const BACKDATED: Duration = Duration::hours(1);
+const BACKDATED: Duration = Duration::from_secs(60 * 60);
 
 /// A certificate and its private key, as PEM.
 pub struct CertificateAndKey {
@@ -21,10 +24,11 @@ pub struct CertificateAndKey {
     pub key: String,
 }
 
-fn params(name: &str, hosts: &[String], days: u16) -> anyhow::Result<CertificateParams> {
+fn params(name: &str, hosts: &[String], validity: Duration) -> anyhow::Result<CertificateParams> {
     let mut params = CertificateParams::new(hosts)?;
     let now = OffsetDateTime::from_unix_timestamp((SystemClock.wall_ms() / 1000) as i64)?;
-    (params.not_before, params.not_after) = (now - BACKDATED, now + Duration::days(days.into()));
+    params.not_before = now - BACKDATED;
+    params.not_after = now.checked_add(validity.try_into()?).context("the validity ends after the year 9999")?;
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::OrganizationName, "FlareDB");
     params.distinguished_name.push(DnType::CommonName, name);
@@ -32,10 +36,10 @@ fn params(name: &str, hosts: &[String], days: u16) -> anyhow::Result<Certificate
 }
 
 impl CertificateAndKey {
-    /// Creates a self-signed CA certificate and its key. The certificate is valid for `days` days.
-    pub fn authority(days: u16) -> anyhow::Result<CertificateAndKey> {
+    /// Creates a self-signed CA certificate and its key. The certificate is valid for `validity` from now.
+    pub fn authority(validity: Duration) -> anyhow::Result<CertificateAndKey> {
         // During a rotation the old and the new CA are in one file, so their names have to differ.
-        let mut params = params(&format!("FlareDB CA {:08x}", uuid::Uuid::new_v4().as_fields().0), &[], days)?;
+        let mut params = params(&format!("FlareDB CA {:08x}", uuid::Uuid::new_v4().as_fields().0), &[], validity)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate()?;
@@ -48,13 +52,13 @@ impl CertificateAndKey {
         role: CertificateRole,
         name: &str,
         hosts: &[String],
-        days: u16,
+        validity: Duration,
     ) -> anyhow::Result<CertificateAndKey> {
         let signer = KeyPair::from_pem(&self.key)?;
         let (_, parsed) = x509_parser::pem::parse_x509_pem(self.certificate.as_bytes())?;
         let fits = parsed.parse_x509()?.public_key().subject_public_key.data == signer.public_key_raw();
         anyhow::ensure!(fits, "the CA's key does not belong to the first certificate of ca.crt");
-        let mut params = params(name, hosts, days)?;
+        let mut params = params(name, hosts, validity)?;
         params.distinguished_name.push(DnType::OrganizationalUnitName, role.to_string());
         (params.is_ca, params.use_authority_key_identifier_extension) = (IsCa::ExplicitNoCa, true);
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];

@@ -10,7 +10,7 @@ use proto::wire::{ClusterStatusRequest, ClusterStatusResponse, ClusterVersion, F
 use raftstore::MonotonicClock;
 use serde_json::json;
 
-use super::{Client, EndpointOptions, LOOK_AGAIN_AFTER, describe_status, leader_value};
+use super::{Client, EndpointOptions, LOOK_AGAIN_AFTER, describe_status, leader_value, parse_timeout};
 use crate::output::{Output, Table};
 
 #[derive(Debug, Subcommand)]
@@ -19,15 +19,15 @@ pub(super) enum ClusterCommand {
     Status,
     /// Waits until every region has a leader and the node at --endpoint serves SQL.
     WaitReady {
-        /// The maximum time to wait, in seconds.
-        #[arg(long, default_value_t = 60)]
-        timeout: u64,
+        /// The maximum time to wait.
+        #[arg(long, value_name = "DURATION", default_value = "1min", value_parser = parse_timeout)]
+        timeout: Duration,
     },
     /// Ends a rolling upgrade: the cluster begins to use the new release's formats. This cannot be undone.
     FinalizeUpgrade {
-        /// The maximum time to wait, in seconds. The upgrade continues after the timeout.
-        #[arg(long, default_value_t = 60)]
-        timeout: u64,
+        /// The maximum time to wait. The upgrade continues after the timeout.
+        #[arg(long, value_name = "DURATION", default_value = "1min", value_parser = parse_timeout)]
+        timeout: Duration,
     },
 }
 
@@ -45,12 +45,8 @@ pub(super) async fn run(
 ) -> anyhow::Result<String> {
     match verb {
         ClusterCommand::Status => Ok(status_table(&fetch_status(client).await?).render_one(output)),
-        ClusterCommand::WaitReady { timeout } => {
-            wait_ready(client, remote, Duration::from_secs(*timeout), output).await
-        }
-        ClusterCommand::FinalizeUpgrade { timeout } => {
-            finalize_upgrade(client, Duration::from_secs(*timeout), output).await
-        }
+        ClusterCommand::WaitReady { timeout } => wait_ready(client, remote, *timeout, output).await,
+        ClusterCommand::FinalizeUpgrade { timeout } => finalize_upgrade(client, *timeout, output).await,
     }
 }
 
@@ -72,7 +68,7 @@ async fn finalize_upgrade(client: &mut Client, timeout: Duration, output: Output
             Err(error) => format!("{error:#}"),
         };
         if SystemClock.now().since(started) >= timeout {
-            bail!("cluster version {target} is not active after {} s: {waits_for}", timeout.as_secs());
+            bail!("cluster version {target} is not active after {} s: {waits_for}", timeout.as_secs_f64());
         }
         progress.set_message(waits_for);
         SystemClock.sleep(LOOK_AGAIN_AFTER).await;
@@ -150,7 +146,7 @@ async fn wait_ready(
             },
         };
         if SystemClock.now().since(started) >= patience {
-            bail!("not ready after {} s: {reason}", patience.as_secs());
+            bail!("not ready after {} s: {reason}", patience.as_secs_f64());
         }
         progress.set_message(reason.clone());
         SystemClock.sleep(LOOK_AGAIN_AFTER).await;

@@ -26,6 +26,7 @@ use tonic::transport::Channel;
 use super::{
     output::Output,
     remote::{EndpointOptions, describe_status},
+    units::{DURATION_MAX, parse_duration},
 };
 
 /// The timeout of one call to a node.
@@ -87,14 +88,12 @@ struct WaitOptions {
     #[arg(long)]
     no_wait: bool,
     /// The maximum time to wait. The change continues after the timeout.
-    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
-    timeout: u64,
+    #[arg(long, value_name = "DURATION", default_value = "5min", value_parser = parse_timeout)]
+    timeout: Duration,
 }
 
-impl WaitOptions {
-    fn wait_timeout(&self) -> Duration {
-        Duration::from_secs(self.timeout)
-    }
+fn parse_timeout(text: &str) -> anyhow::Result<Duration> {
+    parse_duration(text, Some("s"), Duration::ZERO..=DURATION_MAX)
 }
 
 type Client = AdminClient<Channel>;
@@ -170,8 +169,8 @@ async fn wait_for_operator(
             Ok(None) => return Ok(None),
             Err(status) => describe_status(status).to_string(),
         };
-        if SystemClock.now().since(started) >= patience.wait_timeout() {
-            anyhow::bail!("operator {id} still runs after {} s: {trouble}", patience.timeout);
+        if SystemClock.now().since(started) >= patience.timeout {
+            anyhow::bail!("operator {id} still runs after {} s: {trouble}", patience.timeout.as_secs_f64());
         }
         progress.set_message(trouble);
         SystemClock.sleep(pause).await;

@@ -185,7 +185,7 @@ async fn request_and_wait(
         if let Some(done) = wait_for_operators(client, &planned.operator_ids, patience).await? {
             return Ok(done);
         }
-        if once || SystemClock.now().since(started) >= patience.wait_timeout() {
+        if once || SystemClock.now().since(started) >= patience.timeout {
             bail!("PD has changed, and the new one does not know the operator: look at the region");
         }
         // Retry without the expected epoch, because steps of the first attempt may already have changed the region's

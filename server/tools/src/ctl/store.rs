@@ -100,8 +100,8 @@ async fn drain(client: &mut Client, id: u64, patience: WaitOptions) -> anyhow::R
             },
             Err(error) => format!("{error:#}"),
         };
-        if SystemClock.now().since(started) >= patience.wait_timeout() {
-            bail!("store {id} is not empty after {} s: {left}", patience.timeout);
+        if SystemClock.now().since(started) >= patience.timeout {
+            bail!("store {id} is not empty after {} s: {left}", patience.timeout.as_secs_f64());
         }
         progress.set_message(left);
         SystemClock.sleep(LOOK_AGAIN_AFTER).await;

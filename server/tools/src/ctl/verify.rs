@@ -55,7 +55,7 @@ async fn await_verification(
     let mut request = VerifyRegionRequest { region_id, mark: 0, wait_ms: WAIT_MS };
     loop {
         let answer = client.verify_region(request).await.map_err(describe_status)?.into_inner();
-        if answer.ended || SystemClock.now().since(started) >= patience.wait_timeout() {
+        if answer.ended || SystemClock.now().since(started) >= patience.timeout {
             return Ok(answer);
         }
         request.mark = answer.mark;

@@ -46,6 +46,7 @@ use self::{
     state::{Phase, State},
     subscription::Subscription,
 };
+use crate::units::{DAY, SECOND, duration_or_seconds};
 
 /// For how long a run waits for a server to come back after it has lost its connection.
 const RETRY_PATIENCE: Duration = Duration::from_secs(30);
@@ -71,8 +72,9 @@ pub struct MigrateOptions {
     #[arg(long)]
     cut_over: bool,
     /// For how long the source must have had no writes before the cut-over.
-    #[arg(long, value_name = "SECONDS", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=86_400))]
-    quiet_seconds: u64,
+    #[arg(long, alias = "quiet-seconds", value_name = "DURATION", default_value = "3s")]
+    #[arg(value_parser = duration_or_seconds(SECOND..=DAY))]
+    quiet_period: Duration,
     /// Leaves out the statements of the schema that FlareDB refuses, and the rows of tables that it cannot create.
     #[arg(long)]
     skip_refused: bool,
@@ -124,7 +126,7 @@ fn cut_over_policy(options: &MigrateOptions) -> CutOverPolicy {
             is_requested.store(has_line, Ordering::Relaxed);
         });
     }
-    CutOverPolicy { is_requested, is_interactive, quiet: Duration::from_secs(options.quiet_seconds) }
+    CutOverPolicy { is_requested, is_interactive, quiet: options.quiet_period }
 }
 
 /// Takes the migration from wherever it is as far as the options say.

@@ -26,7 +26,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// The concurrency, duration, rate and random seed of a run.
 pub(super) struct LoadOptions {
     pub(super) sessions: u64,
-    pub(super) seconds: u64,
+    pub(super) duration: Duration,
     /// The target rate of the run, in transactions per second; 0 means no limit.
     pub(super) rate: u64,
     pub(super) seed: u64,
@@ -145,7 +145,7 @@ impl Driver {
         pace: &LoadOptions,
         notes: &HistoryRecorder,
     ) -> anyhow::Result<()> {
-        let until = self.elapsed() + Duration::from_secs(pace.seconds);
+        let until = self.elapsed() + pace.duration;
         let sessions =
             (0..pace.sessions).map(|session_number| self.run_session(load, level, pace, session_number, until, notes));
         let numbers = join_all(sessions).await;

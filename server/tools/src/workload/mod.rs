@@ -23,6 +23,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use history::{Guarantee, History, Level, Verdict, Workload};
 
 use self::{driver::Driver, recorder::HistoryRecorder};
+use crate::units::{DAY, duration_or_seconds};
 
 /// Flags and subcommands of `flaredb workload`.
 #[derive(Args, Debug)]
@@ -103,7 +104,7 @@ impl Isolation {
 /// The upper limit of `--sessions`. It equals the number of sessions that a FlareDB node accepts by default.
 const SESSIONS_MAX: u64 = 1_000;
 /// The upper limit of durations: one week. A longer history would be too large to store.
-const SECONDS_MAX: u64 = 7 * 24 * 3_600;
+const RUN_MAX: Duration = DAY.saturating_mul(7);
 
 /// The connection flags of a workload.
 #[derive(Args, Debug)]
@@ -112,9 +113,10 @@ struct ConnectionOptions {
     /// separate them with commas.
     #[arg(long = "dsn", value_name = "DSN", value_delimiter = ',', default_value = "127.0.0.1:5433")]
     dsns: Vec<String>,
-    /// The timeout of one transaction, in seconds. After it the connection is closed.
-    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=SECONDS_MAX))]
-    timeout: u64,
+    /// The timeout of one transaction. After it the connection is closed.
+    #[arg(long, value_name = "DURATION", default_value = "10s")]
+    #[arg(value_parser = duration_or_seconds(Duration::from_millis(1)..=RUN_MAX))]
+    timeout: Duration,
 }
 
 #[derive(Args, Debug)]
@@ -134,9 +136,10 @@ struct RunOptions {
     /// The number of concurrent sessions.
     #[arg(long, default_value_t = 16, value_parser = clap::value_parser!(u64).range(1..=SESSIONS_MAX))]
     sessions: u64,
-    /// The duration of the run, in seconds.
-    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u64).range(..=SECONDS_MAX))]
-    seconds: u64,
+    /// The duration of the run.
+    #[arg(long, alias = "seconds", value_name = "DURATION", default_value = "30s")]
+    #[arg(value_parser = duration_or_seconds(Duration::ZERO..=RUN_MAX))]
+    duration: Duration,
     /// The isolation level. The default is serializable for append, glance and write-skew, and read-committed for the
     /// others.
     #[arg(long)]
@@ -175,7 +178,7 @@ pub fn run(options: WorkloadOptions) -> anyhow::Result<()> {
         WorkloadCommand::Check(options) => check_file(&options),
         WorkloadCommand::Init(options) => runtime()?.block_on(async {
             let load = loads::create_workload(options.name);
-            Driver::new(&options.servers.dsns, Duration::from_secs(options.servers.timeout))?.init(load.as_ref()).await
+            Driver::new(&options.servers.dsns, options.servers.timeout)?.init(load.as_ref()).await
         }),
         WorkloadCommand::Run(options) => runtime()?.block_on(run_workload(&options)),
         WorkloadCommand::Tpcc(verb) => runtime()?.block_on(tpcc::run(verb)),
@@ -189,7 +192,7 @@ fn runtime() -> anyhow::Result<tokio::runtime::Runtime> {
 async fn run_workload(options: &RunOptions) -> anyhow::Result<()> {
     let load = loads::create_workload(options.name);
     let level = options.isolation.unwrap_or_else(|| options.name.default_isolation()).level();
-    let drive = Driver::new(&options.servers.dsns, Duration::from_secs(options.servers.timeout))?;
+    let drive = Driver::new(&options.servers.dsns, options.servers.timeout)?;
     let header = history::Header {
         format: history::FORMAT,
         workload: options.name.workload(),
@@ -202,7 +205,7 @@ async fn run_workload(options: &RunOptions) -> anyhow::Result<()> {
     }
     let pace = driver::LoadOptions {
         sessions: options.sessions,
-        seconds: options.seconds,
+        duration: options.duration,
         rate: options.rate,
         seed: options.seed,
     };

@@ -79,6 +79,14 @@ const CLASSES: &[(Class, ObjectType, &str)] = &[
     (Class::Subscription, ObjectType::OBJECT_SUBSCRIPTION, "ALTER SUBSCRIPTION"),
 ];
 
+const _: () = {
+    let mut position = 0;
+    while position < CLASSES.len() {
+        assert!(CLASSES[position].0 as usize == position, "CLASSES is in the order of Class");
+        position += 1;
+    }
+};
+
 impl Class {
     /// Returns the command tag of ALTER for this kind of object, such as `ALTER VIEW`.
     pub fn alter_tag(self) -> &'static str {
@@ -364,14 +372,4 @@ fn schema_elements(text: &str) -> Result<Vec<String>> {
     }
     elements.sort_by_key(|(rank, _)| *rank);
     Ok(elements.into_iter().map(|(_, element)| element).collect())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn classes_stand_in_their_order() {
-        assert!(CLASSES.iter().enumerate().all(|(at, (class, ..))| *class as usize == at));
-    }
 }

@@ -244,34 +244,3 @@ fn check_connections_allowed(options: &[Option<Node>]) -> Result<()> {
 fn is_named(node: &Node, name: &str) -> bool {
     matches!(node, Node::DefElem(def_elem) if def_elem.defname.as_deref() == Some(name))
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn statements_are_read() {
-        let statement_of = |text: &str| DatabaseStatement::of(&pg::parse(text).unwrap()[0]);
-        let read = |text: &str| statement_of(text).unwrap();
-        let create = "CREATE DATABASE \"My\" WITH OWNER = ann ENCODING 'UTF8' TEMPLATE template0 LC_COLLATE = 'C'";
-        let some_text = |text: &str| Some(text.to_owned());
-        let (template, encoding) = (some_text("template0"), some_text("UTF8"));
-        let locale = LocaleOptions { collate: some_text("C"), ..LocaleOptions::default() };
-        let expected = DatabaseStatement::Create {
-            connection_limit: None,
-            name: "My".into(),
-            owner: some_text("ann"),
-            template,
-            encoding,
-            locale: Box::new(locale),
-            is_template: false,
-        };
-        assert_eq!(read(create), Some(expected));
-        let drop = DatabaseStatement::Drop { name: "d".into(), if_exists: true, force: true };
-        assert_eq!(read("drop database if exists d with (force)"), Some(drop));
-        let rename = DatabaseStatement::Rename { name: "a".into(), to: "b".into() };
-        assert_eq!(read("alter database a rename to b"), Some(rename));
-        assert_eq!(read("drop table d"), None);
-        assert!(statement_of("create database d nonsense 1").is_err());
-    }
-}

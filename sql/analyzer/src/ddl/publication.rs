@@ -252,15 +252,3 @@ fn parse_publish_option(list: &str) -> Result<[bool; 4]> {
     }
     Ok(flags)
 }
-
-#[cfg(test)]
-mod tests {
-    use super::parse_publish_option;
-
-    #[test]
-    fn publish_is_a_list_of_identifiers() {
-        assert_eq!(parse_publish_option(" ").ok(), Some([false; 4]));
-        assert_eq!(parse_publish_option("Update , \"truncate\"").ok(), Some([false, true, false, true]));
-        assert!(["insert,", "insert update", "\"Insert\""].iter().all(|list| parse_publish_option(list).is_err()));
-    }
-}

@@ -55,6 +55,11 @@ pub fn dropped(
                 operator_class::method_named(names(parts).first().unwrap_or(&""))?;
             }
             match definer.find(drop.removeType, name) {
+                // A script that drops all that `pg_namespace` or `pg_proc` lists must not fail at these.
+                Ok(address) if let Some(object) = flaredb_object(address) => {
+                    let message = format!("{object} is part of the database system, skipping");
+                    definer.notice(Error::new(S::SUCCESSFUL_COMPLETION, message).as_notice());
+                }
                 Ok(address) => addresses.push(check_droppable(definer, drop.removeType, name, address)?),
                 Err(error) if drop.missing_ok && MISSING.contains(&error.state()) => {
                     let error = missing_object(definer, drop.removeType, name, error);
@@ -65,6 +70,16 @@ pub fn dropped(
         }
         Ok((addresses, definer.analyzer.take_notices()))
     })
+}
+
+/// Describes the object at `address` if it is the schema `flaredb` or one of its functions.
+fn flaredb_object(address: Address) -> Option<String> {
+    if address.oid == oids::FLAREDB {
+        return Some("schema flaredb".to_owned());
+    }
+
+    let function = pg::catalog::builtin::flaredb_functions().find(|function| function.oid == address.oid)?;
+    Some(format!("function flaredb.{}", function.name))
 }
 
 fn check_droppable(definer: &Definer<'_>, kind: O, name: &Node, address: Address) -> Result<Address> {

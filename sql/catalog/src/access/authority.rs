@@ -104,7 +104,7 @@ impl Authority for CatalogSnapshot {
         let role = self.reader(used.through);
         // Superusers may read any relation. The views of the schema `flaredb` require
         // `pg_read_all_stats`, because they show keys and statements of all databases.
-        let is_own_view = (pg::oids::FLAREDB..pg::oids::FIRST_USER).contains(&used.relation);
+        let is_own_view = crate::cluster::is_own_view(used.relation);
         if self.roles().is_superuser(role) || (is_own_view && self.acts_as(role, READ_ALL_STATS)) {
             return Ok(());
         }

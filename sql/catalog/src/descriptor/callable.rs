@@ -4,11 +4,16 @@
 //! This list is not stored with the table. It is computed from the function and operator definitions in a catalog
 //! snapshot.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::LazyLock};
 
+use parking_lot::Mutex;
 use pg::aliases;
 
-use crate::{Sequence, name::PUBLIC_SCHEMA, object::Object};
+use crate::{Sequence, aging_cache::AgingCache, name::PUBLIC_SCHEMA, object::Object};
+
+/// The number and the length of the texts that `calls_session_builtin` caches: together about 256 KiB.
+const CACHED_TEXTS_MAX: usize = 1024;
+const CACHED_TEXT_BYTES_MAX: usize = 256;
 
 /// The functions, operators and relations referenced by some stored SQL expressions, such as a table's defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -51,7 +56,7 @@ impl ReferencedRoutines {
         let referenced_ids = aliases::ids(text);
         self.objects.iter().any(|object| {
             object.extension.is_none() && !object.kind.is_text_search() && referenced_ids.contains(&object.id)
-        }) || pg::binding::needs_session(text)
+        }) || calls_session_builtin(text)
     }
 
     /// Returns true if a default, check or index key of the table needs a client session to be evaluated, for example
@@ -72,4 +77,25 @@ impl ReferencedRoutines {
         let schemas = named_objects.flat_map(|object| object.path.iter().chain([&object.schema])).cloned();
         schemas.chain([PUBLIC_SCHEMA.to_owned()]).collect()
     }
+}
+
+/// Like [`pg::binding::needs_session`], with a cache. A schema change puts its tables into several snapshots, and each
+/// would parse all their expressions again.
+fn calls_session_builtin(text: &str) -> bool {
+    static ANSWERS: LazyLock<Mutex<AgingCache<String, bool>>> =
+        LazyLock::new(|| Mutex::new(AgingCache::new(CACHED_TEXTS_MAX)));
+
+    // The grammar of PostgreSQL 15 may read the same text differently.
+    if text.len() > CACHED_TEXT_BYTES_MAX || pg::dialect::is_postgres15() {
+        return pg::binding::needs_session(text);
+    }
+
+    let key = text.to_owned();
+    if let Some(answer) = ANSWERS.lock().get(&key) {
+        return *answer;
+    }
+
+    let answer = pg::binding::needs_session(text);
+    ANSWERS.lock().push(key, answer);
+    answer
 }

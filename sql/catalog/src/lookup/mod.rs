@@ -9,7 +9,7 @@
 mod analysis;
 mod description;
 mod load;
-mod relation;
+pub(crate) mod relation;
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 

@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// Returns the views of the schema `flaredb`.
-pub(super) fn cluster_views() -> Arc<Definition> {
+pub fn cluster_views() -> Arc<Definition> {
     static VIEWS: LazyLock<Arc<Definition>> = LazyLock::new(|| {
         let mut definition = Definition::default();
         for (oid, (name, view)) in (FLAREDB + 1..).zip(View::OWN) {

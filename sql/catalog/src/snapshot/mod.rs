@@ -16,8 +16,10 @@ use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 use pg::{ObjectKind, Operation, authority::RoleNames};
 use proto::Timestamp;
 
-use self::directory::{Directory, DirectoryKey};
-use self::slots::DefinitionCache;
+use self::{
+    directory::{Directory, DirectoryKey},
+    slots::DefinitionCache,
+};
 use crate::{
     descriptor::{
         Table, TableDescriptor,
@@ -368,14 +370,20 @@ impl CatalogSnapshot {
     }
     /// Adds or replaces a table.
     pub fn put(&mut self, mut table: Table) {
-        self.remove(table.id);
+        let old = self.remove_descriptor(table.id);
         let callable = ReferencedRoutines::of_table(&table, self);
         if callable != table.family.callable {
             Arc::make_mut(&mut table).family.callable = callable;
         }
         self.by_id.insert(table.id, Arc::clone(&table));
         self.definitions.replace(table.id, self.is_part_of_type(table.id));
-        self.add_to_directory(table.id, DirectoryKey::of_table(&table));
+
+        // Most changes of a table keep its directory keys, and each update of the directory copies tree nodes.
+        let old_keys = BTreeSet::from_iter(old.iter().flat_map(|old| DirectoryKey::of_table(old)));
+        let new_keys = BTreeSet::from_iter(DirectoryKey::of_table(&table));
+        self.directory.remove(table.id, old_keys.difference(&new_keys).copied());
+        self.add_to_directory(table.id, new_keys.difference(&old_keys).copied());
+
         self.tables.insert(Arc::new((table.schema.clone(), table.name.clone())), Arc::clone(&table));
         self.refresh_tables_naming(table.id);
     }
@@ -696,9 +704,14 @@ impl CatalogSnapshot {
     }
     /// Removes a table.
     pub fn remove(&mut self, id: u32) -> Option<Table> {
+        let table = self.remove_descriptor(id)?;
+        self.directory.remove(id, DirectoryKey::of_table(&table));
+        Some(table)
+    }
+    /// Removes a table, and leaves its keys in the directory to the caller.
+    fn remove_descriptor(&mut self, id: u32) -> Option<Table> {
         let table = self.by_id.remove(&id)?;
         self.definitions.remove(id, self.is_part_of_type(id));
-        self.directory.remove(id, DirectoryKey::of_table(&table));
         // Another table may have taken the name in the same transaction.
         if self.table(&table.schema, &table.name).is_some_and(|same_name| same_name.id == id) {
             self.tables.remove(&Arc::new((table.schema.clone(), table.name.clone())));
@@ -898,6 +911,17 @@ mod tests {
             0,
             "dropped tables leave nothing"
         );
+    }
+
+    #[test]
+    fn a_replaced_table_is_found_only_by_its_new_name() {
+        let mut catalog = CatalogSnapshot::default();
+        for name in ["old", "new", "new"] {
+            catalog.put(Arc::new(TableDescriptor::new(1, name.to_owned(), Vec::new(), Vec::new())));
+        }
+
+        assert_eq!(catalog.candidates("old").count(), 0);
+        assert_eq!(Vec::from_iter(catalog.candidates("new")), [1]);
     }
 
     #[test]

@@ -127,6 +127,7 @@ impl Modes {
 
     /// Returns true if some lock mode in this set is at least as strong as `mode`: it conflicts with everything that
     /// `mode` conflicts with.
+    #[inline]
     pub fn cover(self, mode: Mode) -> bool {
         self.iter().any(|held_mode| mode.excludes().0 & !held_mode.excludes().0 == 0)
     }

@@ -9,6 +9,7 @@ use analyzer::ddl::{
 use catalog::{
     CatalogSnapshot,
     access::{Class, Securable, all_privileges, default_acl, denied, roles},
+    cluster::{FLAREDB, names_own_view},
     error::{Severity, SqlError, SqlResult, SqlState},
     large_object::Metadata,
     role::{
@@ -31,6 +32,9 @@ pub fn resolve(
     session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<Vec<Securable>> {
     Ok(vec![match name {
+        ObjectName::Relation(name) if names_own_view(name) => {
+            return Err(SqlError::unsupported("a change of a view in the schema flaredb"));
+        }
         ObjectName::Relation(name) => match catalog.securable_relation(name)? {
             found if class == Class::Table || found.class == class => found,
             found => {
@@ -149,8 +153,10 @@ pub fn run(
 ) -> SqlResult<Vec<SqlError>> {
     let catalog = Arc::clone(&pending.catalog);
     check_grantor(&catalog, change)?;
+
+    let (own_names, names): (Vec<_>, Vec<_>) = names.iter().partition(|name| is_in_own_schema(change.class, name));
     let objects = names
-        .iter()
+        .into_iter()
         .map(|name| resolve(&catalog, change.class, name, session_snapshot))
         .collect::<SqlResult<Vec<_>>>()?;
     let mut granting = GrantExecution::new(&catalog, change, has_maintain)?;
@@ -164,7 +170,23 @@ pub fn run(
         granting.apply_to_object(object, &privileges, &mut protection)?;
         pending.protect(object, protection);
     }
+
+    // This is no error, because a script may walk over all schemas that psql lists.
+    if !own_names.is_empty() {
+        let message = "the privileges on the members of the schema flaredb are fixed, and have not changed";
+        let warning = SqlError::notice(Severity::Warning, SqlState::WARNING, message);
+        granting.warnings.push(warning.with_hint("The members of pg_monitor can read its views."));
+    }
     Ok(granting.warnings)
+}
+
+/// Returns whether `name` means a view of the schema `flaredb`, or all members of that schema.
+fn is_in_own_schema(class: Class, name: &ObjectName) -> bool {
+    match name {
+        ObjectName::Relation(name) => class == Class::Table && names_own_view(name),
+        ObjectName::AllIn(schema) => schema == FLAREDB,
+        ObjectName::Plain(_) | ObjectName::Typed(_) => false,
+    }
 }
 
 /// Fails with 0A000 if GRANTED BY names a role other than the current user.
@@ -369,6 +391,10 @@ pub fn alter_defaults(
     } else if change.class == Class::LargeObject {
         return Err(invalid_grant_error("cannot use IN SCHEMA clause when using GRANT/REVOKE ON LARGE OBJECTS"));
     }
+
+    // Nothing can be created in the schema `flaredb`, and pg_dump fails at the defaults of a schema that it does not see.
+    places.retain(|place| place.oid != pg::oids::FLAREDB);
+
     let objects = default_acl_object_type(change.class);
     for role in if roles.is_empty() { &[RoleName::Current] } else { roles } {
         let role = roles::resolve(&catalog, role)?;

@@ -110,6 +110,10 @@ fn remove_dropped_acls(pending: &mut PendingDdl) {
 fn check_create(catalog: &CatalogSnapshot, object: &Securable, role: u32) -> SqlResult<()> {
     let database = catalog.own_database();
     let place = match &object.schema {
+        // No dump would have an object in this schema.
+        Some(schema) if schema == catalog::cluster::FLAREDB => {
+            return Err(denied(format!("permission denied for schema {schema}")));
+        }
         _ if catalog.is_superuser() || object.class == Class::Database => return Ok(()),
         None => database,
         Some(schema) if schema.starts_with(TEMPORARY) => {

@@ -177,7 +177,12 @@ pub fn template(catalog: &CatalogSnapshot, name: Option<&str>) -> SqlResult<Data
 
 /// Fails with 22023 if a new database would order or compare the texts in its template otherwise than the template.
 fn check_locale(all: &CatalogSnapshot, template: &Database, locale: &DatabaseLocale) -> SqlResult<()> {
-    let (inherited, contents) = (all.database_locale(template.id), all.of_database(template.id));
+    let inherited = all.database_locale(template.id);
+    if *locale == inherited {
+        return Ok(());
+    }
+
+    let contents = all.of_database(template.id);
     let is_empty = contents.tables().next().is_none()
         && contents.of_kind(ObjectKind::Type).all(|object| object.extension.is_some());
     if is_empty || locale.collation()? == inherited.collation()? {

@@ -211,6 +211,10 @@ fn resolve_schemas(catalog: &CatalogSnapshot, members: &MemberList) -> SqlResult
     for name in &members.schemas {
         let none = || SqlError::new(SqlState::INVALID_SCHEMA_NAME, "no schema has been selected for CURRENT_SCHEMA");
         let schema = catalog.securable_schema(name.as_ref().or(catalog.searched().path.first()).ok_or_else(none)?)?;
+        if schema.oid == pg::oids::FLAREDB {
+            let message = format!("cannot add schema \"{}\" to publication", schema.name);
+            return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message));
+        }
         if !found.contains(&schema) {
             found.push(schema);
         }

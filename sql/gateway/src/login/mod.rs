@@ -1,4 +1,4 @@
-//! Decides whether and how a client must authenticate. The exchange itself is in `server::pgwire::login`. Pure logic,
+//! Decides whether and how a client must authenticate. The exchange itself is in `sql_port::login`. Pure logic,
 //! without I/O.
 //!
 //! The first of the [`rules`] that matches the client names the method. `ALTER SYSTEM SET hba` replaces the default rule:

@@ -18,7 +18,7 @@ use catalog::{
 };
 use futures::{
     FutureExt,
-    future::{Either, join, join_all, join3, select},
+    future::{BoxFuture, Either, join, join_all, join3, select},
 };
 use kv::{DetachedRows, Instant, RowLockMode, Txn, deadlock::Deadlock};
 use proto::{
@@ -73,42 +73,45 @@ impl TableLocks {
     ///
     /// `fence` tracks the tables that the session uses. `entering` is a new transaction for updating the table's stored
     /// list of lock holders.
-    pub async fn take(
-        self: &Arc<Self>,
-        (txn, mut entering): (&Txn, Txn),
-        fence: &SchemaFence,
+    pub fn take<'a>(
+        self: &'a Arc<Self>,
+        (txn, mut entering): (&'a Txn, Txn),
+        fence: &'a SchemaFence,
         (table, mode): (u32, Mode),
-        request: &TableLockRequest,
-    ) -> SqlResult<bool> {
-        self.left().await;
-        {
-            let state = self.state.lock();
-            if state.modes(table).cover(mode) {
-                return Ok(true);
-            }
-            if state.held_locks.len() >= MAX_LOCKS {
-                return Err(SqlError::new(SqlState::OUT_OF_MEMORY, "out of shared memory")
-                    .with_hint(format!("A transaction has at most {MAX_LOCKS} strong table locks.")));
-            }
-        }
-        let (until, place) = (request.deadline(&*self.config.clock), txn.lock_place());
-        let mut yields: BTreeMap<Timestamp, usize> = BTreeMap::new();
-        loop {
-            let deadlock = match self.try_acquire(txn, entering, fence, table, mode, (request, until)).await? {
-                AttemptOutcome::Granted => return Ok(true),
-                AttemptOutcome::Unavailable => return Ok(false),
-                AttemptOutcome::Deadlock(deadlock) => deadlock,
-            };
-            let count = yields.entry(deadlock.victim).or_default();
-            *count += 1;
-            if deadlock.soft_wait().is_none() || *count > MAX_YIELDS + usize::from(txn.start_ts() < deadlock.victim) {
-                return Err(kv::Error::Deadlock(deadlock).into());
-            }
+        request: &'a TableLockRequest,
+    ) -> BoxFuture<'a, SqlResult<bool>> {
+        Box::pin(async move {
             self.left().await;
-            txn.restore_locks(place).await;
-            self.config.clock.sleep(YIELD_PAUSE).await;
-            entering = self.config.client.begin().await?;
-        }
+            {
+                let state = self.state.lock();
+                if state.modes(table).cover(mode) {
+                    return Ok(true);
+                }
+                if state.held_locks.len() >= MAX_LOCKS {
+                    return Err(SqlError::new(SqlState::OUT_OF_MEMORY, "out of shared memory")
+                        .with_hint(format!("A transaction has at most {MAX_LOCKS} strong table locks.")));
+                }
+            }
+            let (until, place) = (request.deadline(&*self.config.clock), txn.lock_place());
+            let mut yields: BTreeMap<Timestamp, usize> = BTreeMap::new();
+            loop {
+                let deadlock = match self.try_acquire(txn, entering, fence, table, mode, (request, until)).await? {
+                    AttemptOutcome::Granted => return Ok(true),
+                    AttemptOutcome::Unavailable => return Ok(false),
+                    AttemptOutcome::Deadlock(deadlock) => deadlock,
+                };
+                let count = yields.entry(deadlock.victim).or_default();
+                *count += 1;
+                if deadlock.soft_wait().is_none() || *count > MAX_YIELDS + usize::from(txn.start_ts() < deadlock.victim)
+                {
+                    return Err(kv::Error::Deadlock(deadlock).into());
+                }
+                self.left().await;
+                txn.restore_locks(place).await;
+                self.config.clock.sleep(YIELD_PAUSE).await;
+                entering = self.config.client.begin().await?;
+            }
+        })
     }
 
     /// Makes one attempt to take a table lock: waits in the table's queue, adds the session to the stored list of

@@ -20,6 +20,8 @@ pub struct CallScope {
     pub transition_tables: Vec<TransitionTable>,
     /// The statement runs inside a function or trigger, so a procedure cannot end the transaction.
     pub is_atomic: bool,
+    /// The statement belongs to a function, a procedure or a DO block.
+    pub is_in_routine: bool,
     snapshot: SnapshotChoice,
 }
 
@@ -74,6 +76,7 @@ impl CallScope {
             trigger_depth: 0,
             transition_tables: Vec::new(),
             is_atomic: false,
+            is_in_routine: false,
             snapshot: SnapshotChoice::Statement,
         };
         &TOP
@@ -101,6 +104,7 @@ impl CallScope {
             trigger_depth: self.trigger_depth,
             transition_tables: Vec::new(),
             is_atomic: self.is_atomic || !may_commit,
+            is_in_routine: true,
             snapshot,
         }
     }

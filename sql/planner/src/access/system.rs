@@ -74,10 +74,8 @@ pub(crate) fn plan(scan: &SystemScan, request: PathRequest, estimator: &Estimato
             + read.unwrap_or(all) * request.conditions.iter().fold(SYSTEM_ROW, |sum, condition| sum + condition.cost),
     };
     let (relation, alias, filter) = (scan.relation.clone(), scan.alias.clone(), sort_by_cost(request.conditions));
-    Path {
-        node: Node::new(NodeKind::SystemScan(SystemScan { relation, alias, columns, key, filter }), estimate),
-        presorted: 0,
-    }
+    let scan = SystemScan { relation, is_through_view: scan.is_through_view, alias, columns, key, filter };
+    Path { node: Node::new(NodeKind::SystemScan(scan), estimate), presorted: 0 }
 }
 
 fn lookup_key(scan: &SystemScan, condition: &Expr, predicate: &Predicate) -> Option<SystemKey> {

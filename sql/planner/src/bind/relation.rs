@@ -198,7 +198,9 @@ impl Binder<'_, '_> {
             names.push(name.to_owned());
         }
         let (alias, columns) = (relation.name.clone(), registers.into_iter().zip(names).collect());
-        Ok((JoinTree::System(SystemScan { relation: system, alias, columns, key: None, filter: Vec::new() }), scope))
+        let is_through_view = relation.permissions.check_as.is_some();
+        let scan = SystemScan { relation: system, is_through_view, alias, columns, key: None, filter: Vec::new() };
+        Ok((JoinTree::System(scan), scope))
     }
 
     /// Allocates a register (a value slot of the executor) for each column of a relation.

@@ -3,7 +3,7 @@
 //! Costs ignore where a region's leader is, because leaders move while a plan is cached.
 
 mod estimator;
-mod extended;
+pub mod extended;
 mod generic;
 mod sample;
 mod sample_search;

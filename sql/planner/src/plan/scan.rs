@@ -217,6 +217,8 @@ impl Scan {
 pub struct SystemScan {
     /// The system table or sequence to read.
     pub relation: SystemRelation,
+    /// Whether the statement reads the relation through a view or a rule, with the privileges of their owner.
+    pub is_through_view: bool,
     /// The relation's name in the statement.
     pub alias: String,
     /// The output registers (value slots), each with the name of the column loaded into it. `tableoid` yields the

@@ -537,7 +537,7 @@ where
             // different row has taken the old key, it is unlocked again below.
             unwanted.extend(locked.value.is_some().then(|| asked.clone()));
             let request = locking.request(mode, on_locked);
-            let followed = Box::pin(txn.follow_row(key, locked, &request)).await;
+            let followed = txn.follow_row(key, locked, &request).await;
             (key, locked) = followed.map_err(|error| lock_error(&target.table, error))?;
             if locked.fate == RowStatus::Untraceable {
                 return Err(moved_away());

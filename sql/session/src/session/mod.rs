@@ -156,6 +156,48 @@ pub struct Session {
     names: NameResolution,
 }
 
+// The explicit impl saves compile time, like those of `SqlNode`.
+#[expect(unsafe_code)]
+const _: () = {
+    fn _check_fields(value: &mut Session) -> impl Send {
+        let Session {
+            node,
+            gateway,
+            catalog,
+            backend,
+            settings,
+            transaction,
+            statements,
+            portals,
+            active,
+            finished_statement,
+            copy_in,
+            outbox,
+            deadline,
+            names,
+        } = value;
+        (
+            node,
+            gateway,
+            catalog,
+            backend,
+            settings,
+            transaction,
+            statements,
+            portals,
+            active,
+            finished_statement,
+            copy_in,
+            outbox,
+            deadline,
+            names,
+        )
+    }
+
+    // SAFETY: `_check_fields` compiles only if it names every field, and each is `Send`.
+    unsafe impl Send for Session {}
+};
+
 impl Session {
     /// Creates a session in `database` for the role with the oid `role`, without the checks of a login that
     /// [`SqlNode::connect`] makes. Fails with a fatal error for an invalid setting in `startup`.
@@ -193,13 +235,19 @@ impl Session {
     }
 
     /// Returns the next protocol response for what `execute` or `simple` started; `None` after the last one.
-    pub async fn next(&mut self) -> SqlResult<Option<Step>> {
+    #[expect(clippy::should_implement_trait, reason = "an iterator cannot wait")]
+    pub fn next(&mut self) -> BoxFuture<'_, SqlResult<Option<Step>>> {
+        self.next_unboxed().boxed()
+    }
+
+    /// [`Session::next`] without the allocation, for the SQL port. Each crate that awaits it compiles its whole future.
+    pub async fn next_unboxed(&mut self) -> SqlResult<Option<Step>> {
         match std::mem::replace(&mut self.active, ActiveWork::Nothing) {
             ActiveWork::Nothing => Ok(None),
             ActiveWork::Portal(name, left) => {
                 self.next_portal_step(name, left).await.inspect_err(|_| self.copy_in = None)
             }
-            ActiveWork::Batch(batch) => batch.next_step(self).boxed().await.inspect_err(|_| self.end_implicit()),
+            ActiveWork::Batch(batch) => batch.next_step(self).await.inspect_err(|_| self.end_implicit()),
             ActiveWork::Simple(queue) => self.next_queue_step(queue).boxed().await.inspect_err(|_| {
                 self.copy_in = None;
                 self.end_implicit();

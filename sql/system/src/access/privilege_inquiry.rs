@@ -127,10 +127,15 @@ fn has_privilege(catalog: &CatalogSnapshot, word: &str, arguments: &[Datum]) -> 
     let Some(&(_, class)) = CLASSES.iter().find(|(candidate, _)| *candidate == word) else {
         return Ok(Some(catalog.roles().is_superuser(role)));
     };
-    let found = resolve_object(catalog, class, &rest[0])?;
+    let is_own_view = class == Class::Table && is_own_view(&rest[0]);
+    let found = if is_own_view { None } else { resolve_object(catalog, class, &rest[0])? };
     let valid = if word.ends_with("column") { acl::OF_COLUMNS } else { all_privileges(class) };
     let requested =
         parse_privileges(&rest[rest.len() - 1], |word| acl::named(word).filter(|privilege| privilege & !valid == 0))?;
+    if is_own_view {
+        let may_read = requested.privileges & acl::SELECT != 0 && catalog.acts_as(role, catalog::role::READ_ALL_STATS);
+        return Ok(Some(may_read || catalog.roles().is_superuser(role)));
+    }
     let Some(found) = found else {
         // Nothing can be granted on a TOAST table or on the index of a system table, so only the owner has privileges.
         let table =
@@ -174,6 +179,14 @@ fn has_privilege(catalog: &CatalogSnapshot, word: &str, arguments: &[Datum]) -> 
         }
         _ => Some(has(catalog.held(role, &found))),
     })
+}
+
+/// Returns whether a name or oid argument means a view of the schema `flaredb`, whose privileges are fixed.
+fn is_own_view(argument: &Datum) -> bool {
+    match argument {
+        Datum::Text(name) => catalog::cluster::names_own_view(&oids::relation_name(name.as_str())),
+        oid => catalog::cluster::is_own_view(oid_argument(oid)),
+    }
 }
 
 /// Resolves a name or oid argument to an object.

@@ -36,7 +36,7 @@ pub(super) async fn add_job_rows(
 
 fn add_job_row(rows: &mut SystemTable, job: &JobStatus, table: Option<&Table>, sees_errors: bool) {
     let (kind, unit) = match job.kind() {
-        JobKind::DroppedData => ("dropped data", "ranges"),
+        JobKind::DroppedData => ("space reclamation", "ranges"),
         JobKind::OldVersions => ("old versions", "regions"),
         JobKind::OldLocks => ("old locks", "pages"),
         JobKind::Statistics => ("statistics", "rows"),

@@ -28,7 +28,7 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     Ok(table)
 }
 
-fn function_row(function: &Function) -> Vec<Value> {
+pub(crate) fn function_row(function: &Function) -> Vec<Value> {
     let (options, arguments) = (&function.options, || function.arguments.iter());
     let has_modes = arguments().any(|argument| argument.mode != ArgumentMode::In);
     let has_names = arguments().any(|argument| !argument.name.is_empty());

@@ -63,7 +63,7 @@ fn name_arrays(types: &mut [Arc<Type>]) {
 }
 
 /// Builds a row of `pg_type`. `default` is the text of a domain's default.
-fn type_row(own: &Type, functions: TypeFunctions, default: Option<String>) -> Vec<Value> {
+pub(crate) fn type_row(own: &Type, functions: TypeFunctions, default: Option<String>) -> Vec<Value> {
     let (layout, domain) = (own.layout, own.domain());
     row![
         own.oid,

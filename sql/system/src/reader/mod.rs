@@ -44,9 +44,10 @@ pub fn reads_samples(scan: &SystemScan) -> bool {
 }
 
 /// Returns all rows of the system table, system view or sequence that `scan` reads. Fails with 0A000 for a system table
-/// that FlareDB does not implement.
+/// that FlareDB does not implement. `lists_own_schema` adds the rows about the schema `flaredb` and its members.
 pub async fn of_scan(
     scan: &SystemScan,
+    lists_own_schema: bool,
     snapshot: &Arc<CatalogSnapshot>,
     session_snapshot: &pg::SessionSnapshot,
     sequences: &Sequences,
@@ -88,7 +89,11 @@ pub async fn of_scan(
         }
         _ => {}
     }
-    let table = crate::table(snapshot, schema, name)?;
+    let table = if lists_own_schema {
+        crate::own_schema::table(snapshot, schema, name)?
+    } else {
+        crate::table(snapshot, schema, name)?
+    };
     let table = table.ok_or_else(|| SqlError::unsupported(format!("{schema}.{name}")))?;
     if name == "pg_attribute" && scan.columns.iter().any(|(_, column)| column == "attmissingval") {
         return missing_values::fill_missing_values(table, snapshot, session_snapshot);

@@ -14,4 +14,4 @@ pub(crate) mod pg_rewrite;
 pub(crate) mod pg_sequence;
 pub(crate) mod pg_statistic_ext;
 pub(crate) mod pg_trigger;
-pub(crate) mod system_indexes;
+pub mod system_indexes;

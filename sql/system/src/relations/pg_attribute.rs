@@ -36,23 +36,28 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         push_templates(&mut rows, oids::of(sequence.id), &SYSTEM_COLUMNS);
     }
     for relation in user_objects::relations(snapshot)? {
-        let mut next = 1;
-        for own in &relation.columns {
-            let (number, pg_type) = (own.number as u32, PgType::of_column(own.ty).unwrap_or(PgType::Other(own.ty)));
-            (next..number).for_each(|number| push_dropped(&mut rows, relation.oid, number));
-            let column = ColumnDescriptor::new(number, &own.name, ColumnType { pg_type, type_mod: own.typmod });
-            push_attribute(&mut rows, relation.oid, number, &column);
-            rows.amend(&[
-                ("atttypid", oid(own.ty)),
-                ("attcollation", oid(own.collation)),
-                ("atthasdef", truth(own.default.is_some())),
-            ]);
-            next = number + 1;
-        }
-        (next..=relation.last_attribute as u32).for_each(|number| push_dropped(&mut rows, relation.oid, number));
+        push_columns_of(&mut rows, &relation);
     }
     rows.extend(SYSTEM.clone());
     Ok(rows)
+}
+
+/// Adds the columns of a view or a composite type.
+pub(crate) fn push_columns_of(rows: &mut SystemTable, relation: &pg::catalog::Relation) {
+    let mut next = 1;
+    for own in &relation.columns {
+        let (number, pg_type) = (own.number as u32, PgType::of_column(own.ty).unwrap_or(PgType::Other(own.ty)));
+        (next..number).for_each(|number| push_dropped(rows, relation.oid, number));
+        let column = ColumnDescriptor::new(number, &own.name, ColumnType { pg_type, type_mod: own.typmod });
+        push_attribute(rows, relation.oid, number, &column);
+        rows.amend(&[
+            ("atttypid", oid(own.ty)),
+            ("attcollation", oid(own.collation)),
+            ("atthasdef", truth(own.default.is_some())),
+        ]);
+        next = number + 1;
+    }
+    (next..=relation.last_attribute as u32).for_each(|number| push_dropped(rows, relation.oid, number));
 }
 
 fn push_column(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescriptor, column: &ColumnDescriptor) {

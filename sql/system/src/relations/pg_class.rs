@@ -62,6 +62,20 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     Ok(rows)
 }
 
+/// Adds the row of a view in the schema `flaredb`. Such a view has no query, and so no rule.
+pub(crate) fn push_cluster_view(rows: &mut SystemTable, view: &pg::catalog::Relation) {
+    let row = PgClassRow {
+        oid: view.oid,
+        name: &view.name,
+        namespace: view.namespace,
+        kind: "v",
+        column_count: view.columns.len(),
+        ..PgClassRow::default()
+    };
+    push_relation(rows, &row);
+    rows.amend(&[("reltype", oid(view.row_type))]);
+}
+
 /// Returns `relpersistence` for a relation in `schema` that is, or belongs to, `table`. `None` means permanent.
 fn persistence(schema: &str, table: Option<&TableDescriptor>) -> Option<&'static str> {
     let is_unlogged = table.is_some_and(|table| table.annotation(AnnotationKind::Unlogged, WHOLE).is_some());

@@ -14,10 +14,10 @@ use pg::{
 };
 
 /// An index of a system table.
-pub(crate) struct SystemIndex {
-    pub oid: u32,
-    pub name: &'static str,
-    pub table: &'static SystemRelation,
+pub struct SystemIndex {
+    pub(crate) oid: u32,
+    pub(crate) name: &'static str,
+    pub(crate) table: &'static SystemRelation,
     /// `p` for a primary key, `u` for another unique index, and otherwise `i`.
     kind: &'static str,
     /// The oid of the index's constraint, or 0.
@@ -27,7 +27,7 @@ pub(crate) struct SystemIndex {
 }
 
 /// All indexes of system tables.
-pub(crate) static ALL: LazyLock<Vec<SystemIndex>> =
+pub static ALL: LazyLock<Vec<SystemIndex>> =
     LazyLock::new(|| include_str!("system_indexes.txt").lines().filter_map(parse_line).collect());
 
 fn parse_line(line: &'static str) -> Option<SystemIndex> {
@@ -61,7 +61,7 @@ impl SystemIndex {
 }
 
 /// Returns the index with this oid.
-pub(crate) fn find(oid: u32) -> Option<&'static SystemIndex> {
+pub fn find(oid: u32) -> Option<&'static SystemIndex> {
     ALL.iter().find(|index| index.oid == oid)
 }
 
@@ -123,14 +123,3 @@ pub(crate) static CONSTRAINTS: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
     }
     rows.into_rows()
 });
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_line_is_read() {
-        assert_eq!(ALL.len(), include_str!("system_indexes.txt").lines().filter(|line| !line.starts_with('#')).count());
-        assert_eq!(find(2663).unwrap().column_names(), ["relname", "relnamespace"]);
-    }
-}

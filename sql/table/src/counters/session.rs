@@ -242,6 +242,7 @@ impl SessionCounters {
         self.flush(level, committed);
     }
 
+    #[inline]
     fn flush(&self, mut level: SubtransactionCounts, committed: bool) {
         if !committed {
             level.roll_back(&self.node);

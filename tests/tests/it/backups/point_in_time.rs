@@ -162,7 +162,7 @@ async fn outage(node: &Node, place: &Path, is_long: bool) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_outage_is_caught_up_or_shown_as_a_gap_and_old_backups_expire() {
-    let mut cluster = Cluster::launch_with(1, &["--gc-retention", "1"], false);
+    let mut cluster = Cluster::launch_with(1, &["--gc-retention", "1s"], false);
     cluster.wait_ready().await;
     let (node, place) = (&cluster.nodes()[0], cluster.dir().join("backups"));
     rows(&node.connect().await.unwrap(), "CREATE TABLE t (v int)").await;

@@ -1,6 +1,6 @@
 //! Health probes, client errors and log output while nodes are cut off, die or drain.
 
-use std::{process::Command, time::Duration};
+use std::time::Duration;
 
 use anyhow::ensure;
 use rustix::process::Signal;
@@ -36,7 +36,7 @@ async fn a_node_that_is_cut_off_lives_and_is_not_ready() {
 /// Runs `./dev faults links` on one link. It sets no floor on the throughput, which a busy machine could miss.
 #[test]
 fn every_node_commits_and_names_a_link_that_is_cut() {
-    let mut command = Command::new("/usr/bin/python3");
+    let mut command = tests::python();
     command.args(["-B", "-m", "tests.faults.links", "--links=1-2", "--faults=both-ways"]);
     command.args(["--calm=1", "--seconds=14", "--floor=0"]).current_dir(source::root()).env("FLAREDB_BIN", binary());
     output(&mut command).unwrap_or_else(|error| panic!("{error}"));

@@ -59,7 +59,7 @@ impl StandaloneNode {
 /// Waits only for PD and the regions, since these tests need no SQL.
 async fn founded(cluster: &Cluster) {
     wait::until("the cluster is founded", READY_LIMIT, || async {
-        cluster.nodes()[0].ctl(&["cluster", "wait-ready", "--timeout", "1"]).map(drop)
+        cluster.nodes()[0].ctl(&["cluster", "wait-ready", "--timeout", "1s"]).map(drop)
     })
     .await;
 }

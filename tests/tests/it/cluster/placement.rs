@@ -22,7 +22,7 @@ const CHANGE_LIMIT: Duration = Duration::from_secs(60);
 /// The time limit for moving replicas. Every region needs a Raft snapshot, and four scheduling steps of PD.
 const MOVE_LIMIT: Duration = Duration::from_secs(120);
 /// The shortest allowed `--down-after`.
-const DOWN_AFTER: &[&str] = &["--down-after", "10"];
+const DOWN_AFTER: &[&str] = &["--down-after", "10s"];
 
 fn regions(node: &Node) -> Result<Vec<Value>> {
     node.ctl(&["region", "list"])?.as_array().cloned().context("a list")

@@ -41,7 +41,7 @@ async fn secondary_indexes_are_split() {
 async fn regions_keep_their_size_under_a_large_transaction() {
     const SPLIT_BYTES: i64 = 4 << 20;
     const LIMIT: Duration = Duration::from_secs(90);
-    let cluster = Cluster::launch_with(1, &["--split-size", "4"], false);
+    let cluster = Cluster::launch_with(1, &["--split-size", "4MiB"], false);
     cluster.wait_ready().await;
     let connect = async || cluster.nodes()[0].connect().await.expect("the cluster is ready");
     let (writer, watcher, is_written) = (connect().await, connect().await, Cell::new(false));

@@ -25,6 +25,7 @@ class Console:
 
     def __init__(self, node):
         options = webdriver.ChromeOptions()
+        options.binary_location = shutil.which("chromium") or shutil.which("chromium-browser")
         for flag in ("--headless=new", "--window-size=1440,900", "--no-proxy-server", "--disable-dev-shm-usage", "--disable-gpu"):
             options.add_argument(flag)
         if os.geteuid() == 0:
@@ -170,7 +171,7 @@ def hostile_names(console, nodes, sql):
 
 
 def shared_region(console, _nodes, sql):
-    # In a new cluster, the first table shares the region of the system tables, and the second has one of its own.
+    # In a new test cluster, the first table shares the region of the system tables, and the second has one of its own.
     for name in ("first", "second", "idle"):
         sql.execute(f"CREATE TABLE {name} (id int PRIMARY KEY)")
     sql.execute("CREATE TABLE busy (id int PRIMARY KEY, n int UNIQUE)")
@@ -192,6 +193,30 @@ def shared_region(console, _nodes, sql):
     console.click("Regions")
     console.expect(".columns", "2 tables: idle, busy")
     console.expect(".columns", "system and first")
+
+
+# Drops the page's timers of three seconds or more, so that it stays as it is shortly after opening.
+NO_LONG_TIMERS = """
+const realSetTimeout = setTimeout;
+window.setTimeout = (run, ms) => (ms >= 3000 ? 0 : realSetTimeout(run, ms));
+"""
+
+
+def first_figures(console, _nodes, sql):
+    # The rows are still in the memtable, which the estimate of a region's size mostly misses.
+    sql.execute("CREATE TABLE wide (id int PRIMARY KEY, body text)")
+    sql.execute("INSERT INTO wide SELECT n, repeat('x', 1000) FROM generate_series(1, 1500) n")
+
+    console.log_in()
+    console.expect(".figures", "MiB")
+    size = console.text(".figures .card:nth-child(3) .figure")
+
+    console.driver.execute_script(NO_LONG_TIMERS)
+    console.click("Tables")
+    console.expect("#total-size", size)
+    console.expect("#databases", size)
+    console.expect("#tables", size)
+    console.until("all rates are shown", lambda: "–" not in console.text("#tables"))
 
 
 # Answers the page's requests for the snapshot with 10,000 regions on five stores.

@@ -1,7 +1,5 @@
 //! The console in Chromium. The scenarios are the functions of `browser.py`.
 
-use std::process::Command;
-
 use serde_json::json;
 use tests::{
     cluster::{Cluster, Node, output},
@@ -12,7 +10,7 @@ async fn run_scenario(name: &str, nodes: usize) {
     let cluster = Cluster::start_ready(nodes).await;
     let describe = |node: &Node| json!({ "http": node.http_address(), "grpc": node.address(), "dsn": node.connection(), "pid": node.pid() });
     let nodes = json!(Vec::from_iter(cluster.nodes().iter().map(describe))).to_string();
-    let mut python = Command::new("/usr/bin/python3");
+    let mut python = tests::python();
     python.arg(source::root().join("tests/tests/it/console/browser.py")).args([name, &nodes]);
     // Put Chromium's temporary profile into the cluster's folder, so that it is deleted with that folder.
     output(python.env("TMPDIR", cluster.dir())).unwrap_or_else(|error| panic!("{name}: {error}"));
@@ -46,4 +44,9 @@ async fn tables_that_share_a_region_have_their_own_size_and_load() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_map_stays_usable_with_ten_thousand_regions() {
     run_scenario("large_map", 1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn tables_opens_with_rates_and_with_the_size_of_the_overview() {
+    run_scenario("first_figures", 1).await;
 }

@@ -231,3 +231,17 @@ async fn a_search_of_statements_is_only_text() {
         assert_eq!(reply.body["statements"].as_array().map(Vec::len), Some(count), "{reply:?}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_queries_of_the_console_are_not_counted() {
+    let (_cluster, address, sql) = with_roles().await;
+    rows(&sql, "CREATE EXTENSION pg_stat_statements; SET application_name = 'FlareDB console'").await;
+    rows(&sql, "SELECT pg_stat_statements_reset()").await;
+
+    let watcher = Client::log_in(&address, "watcher", "w").unwrap();
+    for page in ["tables", "sizes", "sessions", "jobs", "attention", "statements"] {
+        assert_eq!(watcher.get(&format!("/api/{page}")).status, 200, "{page}");
+    }
+
+    assert_eq!(rows(&sql, "SELECT query FROM flaredb.statements").await, "SELECT pg_stat_statements_reset()");
+}

@@ -4,7 +4,7 @@ use std::process::{Command, Output};
 
 use tests::cluster::{Cluster, Node};
 
-fn psql(node: &Node, arguments: &[&str]) -> Output {
+pub(super) fn psql(node: &Node, arguments: &[&str]) -> Output {
     let port = node.sql_port().to_string();
     Command::new("psql")
         .args(["-X", "-h", "127.0.0.1", "-p", &port, "-U", "postgres", "-v", "ON_ERROR_STOP=1"])
@@ -14,7 +14,7 @@ fn psql(node: &Node, arguments: &[&str]) -> Output {
         .expect("psql is installed (apt-get install postgresql-client)")
 }
 
-fn stdout_of(output: Output) -> String {
+pub(super) fn stdout_of(output: Output) -> String {
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "psql failed:\n{out}{err}");
     out.into_owned()
@@ -90,13 +90,12 @@ async fn psycopg_3_with_scram_over_tls() {
     let cluster = Cluster::start_secured(3);
     cluster.nodes()[0].set_password("postgres", "pencil").expect("the first password");
     let script = tests::source::root().join("tests/tests/it/drivers/psycopg_3.py");
-    // Debian's psycopg is installed for Debian's python, which may not be the first one in PATH.
-    let output = Command::new("/usr/bin/python3")
+    let output = tests::python()
         .arg(script)
         .envs([("PGPASSWORD", "pencil"), ("PGSSLMODE", "verify-full"), ("PGCHANNELBINDING", "require")])
         .env("PGSSLROOTCERT", format!("{}/ca.crt", cluster.certs()))
         .arg(cluster.nodes()[1].sql_port().to_string())
         .output()
-        .expect("python3 is installed (apt-get install python3-psycopg)");
+        .expect("Python is installed");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }

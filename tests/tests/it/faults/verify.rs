@@ -31,7 +31,7 @@ fn rot(data_dir: &std::path::Path) -> String {
 
 #[tokio::test]
 async fn a_record_that_rots_on_one_disk_is_named() {
-    let mut cluster = Cluster::launch_with(3, &["--verify-every", "1"], false);
+    let mut cluster = Cluster::launch_with(3, &["--verify-every", "1s"], false);
     cluster.wait_ready().await;
     let client = cluster.nodes()[0].connect().await.expect("the cluster is ready");
     let fill = "CREATE TABLE t (id int PRIMARY KEY, body text); INSERT INTO t SELECT g, 'x' FROM generate_series(1, 2000) AS s(g)";
@@ -49,7 +49,7 @@ async fn a_record_that_rots_on_one_disk_is_named() {
     assert!(cluster.terminate(2).success());
     let message = wait::until("the one that is away is named", LIMIT, || async {
         let message =
-            format!("{:#}", cluster.nodes()[0].ctl(&["region", "verify", "2", "--timeout", "1"]).unwrap_err());
+            format!("{:#}", cluster.nodes()[0].ctl(&["region", "verify", "2", "--timeout", "1s"]).unwrap_err());
         ensure!(message.contains("not known to be equal"), "{message}");
         Ok(message)
     })

@@ -98,6 +98,29 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("tools", &["proto", "raftstore", "kv", "pd", "node", "history", "platform"]),
     ("web-console", &["proto"]),
     (
+        "sql_port",
+        &["raftstore", "kv", "pg", "catalog", "replication", "gateway", "system", "session", "platform", "web-console"],
+    ),
+    ("flight", &["kv", "pg", "catalog", "table", "interchange", "gateway", "session", "platform", "sql_port"]),
+    (
+        "console_api",
+        &[
+            "proto",
+            "kv",
+            "node",
+            "catalog",
+            "table",
+            "replication",
+            "gateway",
+            "system",
+            "backup",
+            "session",
+            "platform",
+            "web-console",
+            "sql_port",
+        ],
+    ),
+    (
         "server",
         &[
             "proto",
@@ -111,10 +134,8 @@ const ARROWS: &[(&str, &[&str])] = &[
             "pg",
             "catalog",
             "syntax",
-            "interchange",
             "gateway",
             "replication",
-            "system",
             "ddl",
             "session",
             "subscriber",
@@ -124,9 +145,13 @@ const ARROWS: &[(&str, &[&str])] = &[
             "platform",
             "tools",
             "web-console",
+            "sql_port",
+            "flight",
+            "console_api",
         ],
     ),
-    ("scripts", &["server", "tests"]),
+    ("cli", &["proto", "kv", "catalog", "syntax", "gateway", "backup", "platform", "tools", "console_api", "server"]),
+    ("scripts", &["proto", "gateway", "server", "tests"]),
     ("sim", &["proto", "raftstore", "kv", "pd", "node", "catalog", "table", "gateway", "session", "history"]),
     ("tests", &["proto", "raftstore", "kv", "pd", "node", "history", "platform", "sim"]),
 ];
@@ -136,17 +161,17 @@ const WALLS: &[(&str, &[&str], &str)] = &[
     ("datafusion", &["columnar"], "the store, its simulator and everything under them build in seconds without it"),
     (
         "arrow",
-        &["catalog", "table", "planner", "executor", "columnar", "interchange", "session", "server"],
+        &["catalog", "table", "planner", "executor", "columnar", "interchange", "session", "flight", "server"],
         "rows are bytes below sql",
     ),
     ("parquet", &["interchange"], "one reader catches its panics"),
-    ("pgwire", &["platform", "server"], "only server knows the PostgreSQL wire, and platform its channel binding"),
+    ("pgwire", &["platform", "sql_port"], "only sql_port knows the PostgreSQL wire, and platform its channel binding"),
     (
         "tonic",
-        &["platform", "tools", "backup", "web-console", "server", "tests"],
+        &["platform", "tools", "backup", "web-console", "flight", "server", "tests"],
         "only the crates under server/ have sockets, and tests are clients",
     ),
-    ("axum", &["server"], "only server has sockets"),
+    ("axum", &["console_api", "server", "cli"], "only the HTTP port and the demo's console serve HTTP"),
     ("sqlparser", &["syntax", "ddl", "session"], "it reads key plans and FlareDB's own syntax; pg reads the rest"),
     ("usearch", &["hnsw"], "it is C++, and the other crates build without it"),
     ("geo", &["spatial"], "its shapes lack Z, M and an SRID, so the other crates use those of spatial"),
@@ -156,7 +181,8 @@ const WALLS: &[(&str, &[&str], &str)] = &[
     ("raft", &["raftstore"], "nobody else knows how regions agree"),
 ];
 
-fn metadata() -> Vec<Value> {
+/// Returns the workspace's packages, as `cargo metadata` describes them.
+pub(super) fn metadata() -> Vec<Value> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let out = Command::new(cargo)
         .args(["metadata", "--format-version", "1", "--no-deps", "--offline"])

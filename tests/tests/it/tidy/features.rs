@@ -1,4 +1,4 @@
-//! Checks that libraries are compiled only once, whichever packages are built, and that the profiles list our crates.
+//! Checks that crates are compiled only once, whichever packages are built.
 //!
 //! Cargo unifies features over the packages it is asked to build. So `-p columnar` could give a dependency of
 //! DataFusion other features than `--workspace` does, which would recompile it all (minutes). `sql/columnar/Cargo.toml`
@@ -40,7 +40,7 @@ fn datafusion_is_compiled_once() {
     let below = features(&["-p", "datafusion"]);
     assert!(below.len() > 50, "DataFusion stands on many crates");
     let whole = features(&["--workspace"]);
-    for package in ["columnar", "session", "server"] {
+    for package in ["columnar", "session", "server", "cli"] {
         let mut differ = Vec::new();
         for (name, enabled) in features(&["-p", package]) {
             if below.contains_key(&name) && whole.get(&name) != Some(&enabled) {
@@ -56,28 +56,40 @@ fn datafusion_is_compiled_once() {
     }
 }
 
-/// Returns whether a package, as `cargo tree` prints it, belongs to the workspace. Only those have a path.
-fn is_member(package: &str) -> bool {
-    package.contains(" (/")
+/// Returns the features that `./dev` turns on when it builds the demo.
+fn demo_features() -> String {
+    let script = std::fs::read_to_string(source::root().join("dev")).expect("the script is read");
+    let value = script.lines().find_map(|line| line.strip_prefix("test_features="));
+    value.expect("the script sets test_features").to_owned()
 }
 
 #[test]
-fn the_demo_and_the_tests_share_their_libraries() {
-    let (demo, tests) = (features_with("normal,no-proc-macro", &["--workspace"]), features(&["--workspace"]));
+fn the_demo_and_the_tests_share_one_build() {
+    let demo = features_with("normal,no-proc-macro", &["--workspace", "--features", &demo_features()]);
+    let tests = features(&["--workspace"]);
+
     // Tests use another version of some libraries, or use them alone. Those are not in `demo`.
-    let differ = demo.iter().filter(|(name, enabled)| !is_member(name) && tests.get(*name) != Some(enabled));
+    let differ = demo.iter().filter(|(name, enabled)| tests.get(*name) != Some(enabled));
     let differ: Vec<_> = differ.map(|(name, _)| name).collect();
     assert!(differ.is_empty(), "dev-dependencies turn on features of {differ:?}: turn them on in a dependency too");
 }
 
+/// Cargo compiles a library with other LTO flags if only build scripts use it, and then all its dependents again.
 #[test]
-fn every_member_has_an_optimisation_level() {
-    let manifest = std::fs::read_to_string(source::root().join("Cargo.toml")).expect("the manifest is read");
-    let (_, profile) = manifest.split_once("[profile.dev.package]").expect("the profile lists packages");
-    let profile = profile.split("\n[").next().unwrap_or_default();
-    let packages = features(&["--workspace"]);
-    let members = packages.keys().filter(|name| is_member(name)).filter_map(|name| name.split(' ').next());
-    let is_listed = |name: &&str| profile.lines().any(|line| line.split(['.', ' ']).next() == Some(name));
-    let missing: Vec<_> = members.filter(|name| !is_listed(name)).collect();
-    assert!(missing.is_empty(), "{missing:?} would be optimised like a library: list them in [profile.dev.package]");
+fn the_tests_link_no_library_that_the_demo_has_only_for_build_scripts() {
+    let selection = ["--workspace", "--features", &demo_features()];
+    let demo_libraries = features_with("normal,no-proc-macro", &selection);
+    let test_libraries = features(&["--workspace"]);
+
+    for (name, enabled) in features_with("normal,build", &selection) {
+        let is_shared = test_libraries.get(&name).is_some_and(|in_tests| !in_tests.is_disjoint(&enabled));
+        assert!(!is_shared || demo_libraries.contains_key(&name), "list {name} in sql/columnar/Cargo.toml");
+    }
+}
+
+#[test]
+fn the_release_build_has_no_planted_bugs() {
+    for (name, enabled) in features_with("normal,no-proc-macro", &["--workspace"]) {
+        assert!(!enabled.iter().any(|list| list.contains("planted-bugs")), "{name} would ship with planted bugs");
+    }
 }

@@ -7,6 +7,7 @@ mod documents;
 mod features;
 mod purity;
 mod sizes;
+mod targets;
 mod words;
 
 /// Fails if there are any findings, listing one per line.

@@ -107,8 +107,8 @@ const PURE: &[&str] = &[
     "sql/replication/src/subscription/stream.rs",
     "sql/catalog/src/table_locks/mode.rs",
     "sql/catalog/src/table_locks/record.rs",
-    "server/src/pgwire/guard",
-    "server/src/pgwire/backend.rs",
+    "server/sql_port/src/guard",
+    "server/sql_port/src/backend.rs",
 ];
 
 /// Source text that must not appear in the files listed in `PURE`.

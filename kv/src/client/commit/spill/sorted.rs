@@ -3,7 +3,7 @@
 use std::sync::{Arc, atomic::Ordering};
 
 use bytes::Bytes;
-use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use futures::{FutureExt, StreamExt, TryStreamExt, future::BoxFuture, stream};
 use parking_lot::Mutex;
 use proto::{
     Timestamp,
@@ -86,9 +86,11 @@ impl Txn {
     }
 
     /// Waits until `part` is written, and returns its skipped writes. An error ends the transaction.
-    pub async fn finish_sorted(&self, part: &SortedPart) -> Result<SortedRun, Error> {
-        let _one = self.inner.spill_mutex.lock().await;
-        self.finish_batch().await.map(|()| part.skipped_rows.lock().clone())
+    pub fn finish_sorted<'a>(&'a self, part: &'a SortedPart) -> BoxFuture<'a, Result<SortedRun, Error>> {
+        Box::pin(async move {
+            let _one = self.inner.spill_mutex.lock().await;
+            self.finish_batch().await.map(|()| part.skipped_rows.lock().clone())
+        })
     }
 }
 

@@ -28,11 +28,14 @@ use parking_lot::Mutex;
 
 use self::{population::Population, report::Report, terminal::Terminal};
 use super::{
-    ConnectionOptions, Isolation, SECONDS_MAX, SESSIONS_MAX,
+    ConnectionOptions, Isolation, RUN_MAX, SESSIONS_MAX,
     driver::{Driver, LoadOptions},
     session::Session,
 };
-use crate::output::Output;
+use crate::{
+    output::Output,
+    units::{SECOND, duration_or_seconds},
+};
 
 /// The number of districts per warehouse (clause 1.2.1).
 const DISTRICTS: i32 = 10;
@@ -117,9 +120,10 @@ pub(super) struct RunOptions {
     /// Sends each transaction to a random server, as a pool behind a load balancer does.
     #[arg(long)]
     random_server: bool,
-    /// The duration of the run, in seconds.
-    #[arg(long, default_value_t = 30, value_parser = value_parser!(u64).range(1..=SECONDS_MAX))]
-    seconds: u64,
+    /// The duration of the run.
+    #[arg(long, alias = "seconds", value_name = "DURATION", default_value = "30s")]
+    #[arg(value_parser = duration_or_seconds(SECOND..=RUN_MAX))]
+    duration: Duration,
     /// The isolation level of the transactions.
     #[arg(long, default_value = "read-committed")]
     isolation: Isolation,
@@ -142,7 +146,7 @@ pub(super) struct RunOptions {
 
 /// Runs a `tpcc` subcommand. Fails on a violated consistency condition, a lost order, or a non-retryable SQL error.
 pub(super) async fn run(verb: TpccCommand) -> anyhow::Result<()> {
-    let drive = |servers: &ConnectionOptions| Driver::new(&servers.dsns, Duration::from_secs(servers.timeout));
+    let drive = |servers: &ConnectionOptions| Driver::new(&servers.dsns, servers.timeout);
     match verb {
         TpccCommand::Init(options) => init(&drive(&options.servers)?.connect_any().await?, &options).await,
         TpccCommand::Run(options) => run_terminals(&drive(&options.servers)?, &options).await,
@@ -182,10 +186,10 @@ async fn run_terminals(drive: &Driver, options: &RunOptions) -> anyhow::Result<(
     let size = Scale::read(&drive.connect_any().await?).await?;
     let orders_before = sum_next_order_ids(drive).await?;
     let pace =
-        LoadOptions { sessions: options.sessions, seconds: options.seconds, rate: options.rate, seed: options.seed };
+        LoadOptions { sessions: options.sessions, duration: options.duration, rate: options.rate, seed: options.seed };
     let began = drive.elapsed();
     let report = Mutex::new(Report::new(began));
-    let until = began + Duration::from_secs(options.seconds);
+    let until = began + options.duration;
     let terminals = (0..options.sessions)
         .map(|terminal_number| Terminal::new(drive, &report, options, until, terminal_number).run(size, &pace));
     try_join_all(terminals).await?;

@@ -47,13 +47,13 @@ use table::{
     statistics::{Summary, column, object::Definition},
 };
 
-use self::{records::RecordCursor, renumbering::ObjectIdMap, roles::RoleMapping};
+use self::{renumbering::ObjectIdMap, roles::RoleMapping};
 use crate::{
     PendingDdl,
     table::rewrite::{Rewrite, RowCopier, Source, convert_missing_value},
 };
 
-pub use self::records::{RecordSource, Records};
+pub use self::records::{RecordCursor, RecordSource, Records};
 
 /// Where the original of a copy is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -31,13 +31,14 @@ impl RecordSource for Txn {
 }
 
 /// Hands out the result of [`RecordSource::read`] range by range.
-pub(super) struct RecordCursor<'a> {
+pub struct RecordCursor<'a> {
     pages: BoxStream<'a, SqlResult<Records>>,
     /// The records that were received but not handed out yet.
     page: std::vec::IntoIter<(Bytes, Bytes)>,
 }
 
 impl<'a> RecordCursor<'a> {
+    /// Creates a cursor before the first record of `pages`, which must be in key order.
     pub fn new(pages: BoxStream<'a, SqlResult<Records>>) -> Self {
         RecordCursor { pages: pages.fuse().boxed(), page: Vec::new().into_iter() }
     }
@@ -54,24 +55,5 @@ impl<'a> RecordCursor<'a> {
         }
         let count = self.page.as_slice().partition_point(|(key, _)| *key < range.end);
         Ok((count > 0).then(|| self.page.by_ref().take(count).collect()))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use futures::FutureExt;
-
-    use super::*;
-
-    #[test]
-    fn pages_are_cut_at_the_ends_of_ranges() {
-        let page = |keys: &[&'static str]| Ok(Vec::from_iter(keys.iter().map(|key| (Bytes::from(*key), Bytes::new()))));
-        let mut cursor = RecordCursor::new(stream::iter([page(&["a"]), page(&[]), page(&["b", "m", "n"])]).boxed());
-        let mut count = |start: &'static str, end: &'static str| {
-            let next = cursor.next_in(&KeyRange::new(start, end)).now_or_never().unwrap();
-            next.map(|records| records.map_or(0, |records| records.len())).ok()
-        };
-        assert_eq!([count("a", "c"), count("a", "c"), count("a", "c")], [Some(1), Some(1), Some(0)]);
-        assert_eq!([count("d", "e"), count("m", "n"), count("x", "z")], [Some(0), Some(1), None]);
     }
 }

@@ -80,6 +80,11 @@ fn own_function(oid: u32) -> Option<Arc<Function>> {
     }
 }
 
+/// Returns the functions of the schema `flaredb`.
+pub fn flaredb_functions() -> impl Iterator<Item = Arc<Function>> {
+    own_rows().iter().filter(|row| row.namespace == oids::FLAREDB).filter_map(|row| own_function(row.oid))
+}
+
 /// Returns the built-in overloads of a name.
 pub fn functions_named(namespace: u32, name: &str) -> Vec<Arc<Function>> {
     static BY_NAME: LazyLock<FastMap<(u32, &str), Vec<u32>>> = LazyLock::new(|| {

@@ -21,17 +21,20 @@ static NULL: Value = Value::Null;
 
 /// A comparison with one constant, or with ANY or ALL of a list of constants.
 #[derive(Debug)]
-pub(super) struct Comparison<'a> {
+pub struct Comparison<'a> {
     /// The type whose order the comparison uses; see [`order_class`].
     pub class: u32,
+    /// The operator, with the key on its left.
     pub strategy: Strategy,
+    /// The constants.
     pub values: Vec<&'a Value>,
+    /// Whether one constant must pass (ANY), rather than each (ALL).
     pub any: bool,
 }
 
 impl Comparison<'_> {
     /// Returns whether `subject` passes the comparison with the one constant `value`.
-    pub fn accepts(&self, subject: &Value, value: &Value) -> bool {
+    pub(super) fn accepts(&self, subject: &Value, value: &Value) -> bool {
         !subject.is_null()
             && !value.is_null()
             && compare(self.class, subject, value).is_some_and(|order| self.strategy.accepts(order))
@@ -40,13 +43,16 @@ impl Comparison<'_> {
 
 /// A condition. A key is named by its position among the keys of the table.
 #[derive(Debug)]
-pub(super) enum StatisticsClause<'a> {
+pub enum StatisticsClause<'a> {
+    /// The key passes the comparison.
     Compare(usize, Comparison<'a>),
     /// The key equals one of this many values, which are not known before the statement runs.
     EqualsUnknown(usize, f64),
     /// The key IS NULL, or with `false` IS NOT NULL.
     IsNull(usize, bool),
+    /// All of the clauses hold.
     And(Vec<StatisticsClause<'a>>),
+    /// At least one of the clauses holds.
     Or(Vec<StatisticsClause<'a>>),
     /// Any other condition.
     Other(&'a Expr),
@@ -54,7 +60,7 @@ pub(super) enum StatisticsClause<'a> {
 
 impl<'a> StatisticsClause<'a> {
     /// Converts a condition. `keys` are those of the table, and `reads_row` says whether an expression reads the table.
-    pub fn of(condition: &'a Expr, keys: &[Expr], reads_row: &dyn Fn(&Expr) -> bool) -> Self {
+    pub(super) fn of(condition: &'a Expr, keys: &[Expr], reads_row: &dyn Fn(&Expr) -> bool) -> Self {
         let parts =
             |parts: &'a [Expr]| Vec::from_iter(parts.iter().map(|part| StatisticsClause::of(part, keys, reads_row)));
         match &condition.kind {
@@ -111,7 +117,7 @@ impl<'a> StatisticsClause<'a> {
     }
 
     /// Returns the keys that the clause tests.
-    pub fn keys(&self) -> BTreeSet<usize> {
+    pub(super) fn keys(&self) -> BTreeSet<usize> {
         match self {
             StatisticsClause::Compare(key, _)
             | StatisticsClause::EqualsUnknown(key, _)
@@ -124,7 +130,7 @@ impl<'a> StatisticsClause<'a> {
     }
 
     /// Returns whether the values of its keys alone decide the clause.
-    pub fn is_decidable(&self) -> bool {
+    pub(super) fn is_decidable(&self) -> bool {
         match self {
             StatisticsClause::Compare(..) | StatisticsClause::IsNull(..) => true,
             StatisticsClause::And(parts) | StatisticsClause::Or(parts) => {
@@ -135,7 +141,7 @@ impl<'a> StatisticsClause<'a> {
     }
 
     /// Returns whether a [decidable](Self::is_decidable) clause holds, given the value of each key.
-    pub fn holds<'v>(&self, value_of: &dyn Fn(usize) -> &'v Value) -> bool {
+    pub(super) fn holds<'v>(&self, value_of: &dyn Fn(usize) -> &'v Value) -> bool {
         match self {
             StatisticsClause::Compare(key, test) => {
                 let (subject, mut values) = (value_of(*key), test.values.iter());
@@ -150,7 +156,7 @@ impl<'a> StatisticsClause<'a> {
     }
 
     /// If the clause says that one key equals one of some values, returns that key.
-    pub fn equated_key(&self) -> Option<usize> {
+    pub(super) fn equated_key(&self) -> Option<usize> {
         match self {
             StatisticsClause::Compare(key, Comparison { strategy: Strategy::Equal, any: true, .. })
             | StatisticsClause::EqualsUnknown(key, _) => Some(*key),

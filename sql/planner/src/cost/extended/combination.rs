@@ -15,7 +15,8 @@ use super::{ExtendedEstimate, StatisticsObject, clause::StatisticsClause};
 const EMPTY_RANGE: f64 = 1e-10;
 
 /// Estimates clauses over the keys of one table.
-pub(super) struct MultivariateModel<'a> {
+pub struct MultivariateModel<'a> {
+    /// The table's statistics objects.
     pub table: &'a ExtendedEstimate,
     /// Estimates conditions that test no key.
     pub by_sample: &'a dyn Fn(&[&Expr]) -> f64,

@@ -16,7 +16,11 @@ use std::{collections::BTreeSet, sync::Arc};
 use pg::{operators::is_same, tree::Expr};
 use table::statistics::object::ObjectStatistics;
 
-use self::{clause::StatisticsClause, combination::MultivariateModel, single_key::KeyDistribution};
+pub use self::{
+    clause::{Comparison, StatisticsClause},
+    combination::MultivariateModel,
+    single_key::KeyDistribution,
+};
 
 /// One statistics object of a scanned table.
 #[derive(Debug)]
@@ -40,7 +44,7 @@ impl StatisticsObject {
 
 /// The statistics objects of one scanned table.
 #[derive(Debug, Default)]
-pub(crate) struct ExtendedEstimate {
+pub struct ExtendedEstimate {
     /// The keys of all objects without repeats, as expressions over the scan's registers (value slots).
     keys: Vec<Expr>,
     objects: Vec<StatisticsObject>,
@@ -48,7 +52,7 @@ pub(crate) struct ExtendedEstimate {
 
 /// One column or expression of a table in GROUP BY.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct GroupKey {
+pub struct GroupKey {
     /// Its position among the keys of the table's statistics objects, if it is one.
     pub key: Option<usize>,
     /// Its number of distinct values.
@@ -124,7 +128,7 @@ impl ExtendedEstimate {
 
     /// Returns numbers of distinct values that count as independent: one for each set of `keys` that an object has
     /// counted together, and one for each other key.
-    pub(super) fn group_factors(&self, mut keys: Vec<GroupKey>) -> Vec<f64> {
+    pub fn group_factors(&self, mut keys: Vec<GroupKey>) -> Vec<f64> {
         let is_expression = |key: &&usize| pg::eval::as_column(&self.keys[**key]).is_none();
         let mut factors = Vec::new();
         loop {
@@ -147,75 +151,5 @@ impl ExtendedEstimate {
         }
         factors.extend(keys.iter().map(|key| key.distinct));
         factors
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use pg::{Value, eval::ColumnId, oid, operators::Strategy};
-    use table::statistics::{
-        distribution::RankedValues,
-        multivariate::{MultivariateStatistics, StatisticsKinds},
-    };
-
-    use super::{clause::Comparison, *};
-
-    const ROWS: i32 = 5000;
-
-    /// Returns the estimates for a table whose columns are the row number modulo 100, 50 and 7.
-    fn table(kinds: StatisticsKinds) -> ExtendedEstimate {
-        let divisors = [100, 50, 7];
-        let keys = |divisor: i32| Vec::from_iter((0..ROWS).map(|row| Some((row % divisor).to_be_bytes().to_vec())));
-        let sample = divisors.map(|divisor| RankedValues::new(&keys(divisor)));
-        let statistics = ObjectStatistics {
-            keys: (0..3).map(|at| pg::eval::column(ColumnId(at), oid::INT4, -1)).collect(),
-            values: divisors.iter().map(|divisor| (0..*divisor).map(Value::Int4).collect()).collect(),
-            data: MultivariateStatistics::new(&sample, ROWS as u64, kinds, 1000),
-        };
-        ExtendedEstimate::new(vec![Arc::new(statistics)], &Expr::clone).unwrap()
-    }
-
-    fn rows(kinds: StatisticsKinds, clauses: &[StatisticsClause]) -> f64 {
-        let share = MultivariateModel { table: &table(kinds), by_sample: &|_| 1.0 }.all(&Vec::from_iter(clauses), true);
-        (share * f64::from(ROWS)).round()
-    }
-
-    fn test(key: usize, strategy: Strategy, values: &[Value]) -> StatisticsClause<'_> {
-        StatisticsClause::Compare(
-            key,
-            Comparison { class: oid::INT8, strategy, values: values.iter().collect(), any: true },
-        )
-    }
-
-    const NONE: StatisticsKinds = StatisticsKinds { distinct: false, dependencies: false, common: false };
-
-    #[test]
-    fn a_dependency_makes_an_equality_redundant() {
-        let one = [Value::Int4(1)];
-        let both = [test(0, Strategy::Equal, &one), test(1, Strategy::Equal, &one)];
-        assert_eq!((rows(NONE, &both), rows(StatisticsKinds { dependencies: true, ..NONE }, &both)), (1.0, 50.0));
-        let unknown = [StatisticsClause::EqualsUnknown(0, 1.0), StatisticsClause::EqualsUnknown(1, 1.0)];
-        assert_eq!(rows(StatisticsKinds { dependencies: true, ..NONE }, &unknown), 50.0);
-    }
-
-    #[test]
-    fn common_combinations_answer_ranges_and_alternatives() {
-        let (common, five, six) = (StatisticsKinds { common: true, ..NONE }, [Value::Int4(5)], [Value::Int4(6)]);
-        assert_eq!(rows(common, &[test(0, Strategy::Less, &five), test(1, Strategy::Less, &five)]), 250.0);
-        assert_eq!(rows(common, &[test(0, Strategy::Equal, &five), test(1, Strategy::Equal, &six)]), 0.0);
-        let either = StatisticsClause::Or(vec![test(0, Strategy::Equal, &five), test(1, Strategy::Equal, &five)]);
-        assert_eq!(rows(common, &[either]), 100.0);
-    }
-
-    #[test]
-    fn two_bounds_are_one_range() {
-        let (low, high) = ([Value::Int4(10)], [Value::Int4(20)]);
-        assert_eq!(rows(NONE, &[test(0, Strategy::GreaterOrEqual, &low), test(0, Strategy::Less, &high)]), 500.0);
-    }
-
-    #[test]
-    fn counted_keys_are_one_factor() {
-        let keys = [(Some(0), 100.0), (None, 3.0), (Some(1), 50.0)].map(|(key, distinct)| GroupKey { key, distinct });
-        assert_eq!(table(StatisticsKinds { distinct: true, ..NONE }).group_factors(keys.to_vec()), [100.0, 3.0]);
     }
 }

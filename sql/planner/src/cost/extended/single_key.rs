@@ -11,8 +11,10 @@ const LEAST_BUCKET_SHARE: f64 = 0.01;
 
 /// The distribution of one key, with the values that it names by their positions.
 #[derive(Clone, Copy)]
-pub(super) struct KeyDistribution<'a> {
+pub struct KeyDistribution<'a> {
+    /// The common values and the histogram, as positions in `values`.
     pub distribution: &'a Distribution,
+    /// The values that `distribution` refers to.
     pub values: &'a [Value],
 }
 
@@ -109,32 +111,4 @@ fn interpolate(low: &Value, value: &Value, high: &Value) -> Option<f64> {
     };
     let share = (number(value)? - number(low)?) / (number(high)? - number(low)?);
     share.is_finite().then(|| share.clamp(0.0, 1.0))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn common_values_and_the_histogram_add_up() {
-        let distribution = Distribution {
-            null_share: 0.25,
-            distinct: 101.0,
-            common: vec![3],
-            frequencies: vec![0.25],
-            bounds: vec![0, 1, 2],
-            ..Distribution::default()
-        };
-        let values = [0, 50, 100, 7].map(Value::Int4);
-        let percent = |strategy, value: i32| {
-            let value = Value::Int4(value);
-            let test = Comparison { class: pg::oid::INT8, strategy, values: vec![&value], any: true };
-            (KeyDistribution { distribution: &distribution, values: &values }.selectivity(&test) * 1000.0).round()
-                / 10.0
-        };
-        assert_eq!([percent(Strategy::Equal, 7), percent(Strategy::Equal, 8)], [25.0, 0.5]);
-        assert_eq!([percent(Strategy::NotEqual, 7), percent(Strategy::NotEqual, 8)], [50.0, 74.5]);
-        assert_eq!([percent(Strategy::LessOrEqual, 75), percent(Strategy::Less, 75)], [62.5, 62.0]);
-        assert_eq!(percent(Strategy::Greater, 75), 12.5);
-    }
 }

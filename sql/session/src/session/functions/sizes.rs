@@ -75,6 +75,7 @@ fn relation_ranges(catalog: &CatalogSnapshot, function: &str, arguments: &[Datum
 /// TOAST table, or a primary key index (which is the table itself).
 fn has_no_keys(catalog: &CatalogSnapshot, oid: u32) -> bool {
     pg::relations::all().iter().any(|relation| relation.oid == oid)
+        || catalog::cluster::is_own_view(oid)
         || system::table_of_internal_relation(catalog, oid).is_some()
         || catalog.tables().any(|table| table.primary_key.is_some() && oids::primary_index(table) == oid)
         || catalog.sequences().any(|sequence| oids::of(sequence.id) == oid)

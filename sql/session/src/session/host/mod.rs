@@ -138,7 +138,11 @@ impl Backend for SessionHost<'_> {
                 return self.guard.block_on(Box::pin(subscriptions::rows(name, &databases, txn)))?.map(Arc::new);
             }
         }
-        let rows = system::reader::of_scan(scan, &snapshot, &session_snapshot, &session.backend.sequences, txn);
+
+        let is_direct = !scan.is_through_view && !self.scope.call.is_in_routine;
+        let lists_own_schema = session.settings.lists_own_schema(is_direct);
+        let sequences = &session.backend.sequences;
+        let rows = system::reader::of_scan(scan, lists_own_schema, &snapshot, &session_snapshot, sequences, txn);
         self.guard.block_on(Box::pin(rows))?
     }
 

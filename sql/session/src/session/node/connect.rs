@@ -39,7 +39,13 @@ impl SqlNode {
             ("role", "none"),
         ];
         let parameters = parameters.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec();
-        let startup = Startup { user: POSTGRES.into(), database: database.into(), parameters, ..Startup::default() };
+        let startup = Startup {
+            user: POSTGRES.into(),
+            database: database.into(),
+            parameters,
+            is_internal: true,
+            ..Startup::default()
+        };
         let database = catalog.current().database(database)?;
         Session::new(Arc::clone(self), Arc::clone(catalog), &startup, catalog::role::POSTGRES_OID, database)
     }

@@ -98,7 +98,7 @@ impl LocalSession {
 
     /// Returns the next protocol response; see [`Session::next`].
     pub async fn next(&mut self) -> SqlResult<Option<Step>> {
-        self.call(|session| session.next().boxed()).await
+        self.call(|session| session.next()).await
     }
 
     /// Handles a Sync message; see [`Session::sync`].

@@ -20,6 +20,20 @@ pub struct SqlNode {
     publisher_connector: Option<Arc<dyn Connector>>,
 }
 
+// Without explicit impls, rustc walks all types of the cached plans again for each `async_trait` method that can reach a
+// `SqlNode`, which takes seconds each time.
+#[expect(unsafe_code)]
+const _: () = {
+    fn _check_fields(value: SqlNode) -> impl Send + Sync {
+        let SqlNode { gateway, planner, publisher_connector } = value;
+        (gateway, planner, publisher_connector)
+    }
+
+    // SAFETY: `_check_fields` compiles only if it names every field, and each is `Send` and `Sync`.
+    unsafe impl Send for SqlNode {}
+    unsafe impl Sync for SqlNode {}
+};
+
 impl SqlNode {
     /// Creates the service, which accepts no sessions until [`SqlNode::start`] has succeeded. `publishers` opens the
     /// connections of subscriptions; without it, no subscription can reach its publisher.

@@ -10,6 +10,7 @@
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use catalog::error::SqlResult;
+use futures::future::BoxFuture;
 use syntax::Command;
 
 use super::simple::{Queue, SimpleStatement};
@@ -91,45 +92,47 @@ impl Batch {
     }
 
     /// Returns the next protocol response of the message; `None` after the last one.
-    pub(crate) async fn next_step(mut self: Box<Self>, session: &mut Session) -> SqlResult<Option<Step>> {
-        let checkpoint = session.checkpoint();
-        while matches!(self.stage, BatchStage::Buffering) {
-            let Some(queue) = self.queue.take() else { return Ok(None) };
-            match session.next_queue_step(queue).await {
-                Ok(Some(step)) => {
-                    if let ActiveWork::Simple(queue) = std::mem::replace(&mut session.active, ActiveWork::Nothing) {
-                        self.queue = Some(queue);
+    pub(crate) fn next_step(mut self: Box<Self>, session: &mut Session) -> BoxFuture<'_, SqlResult<Option<Step>>> {
+        Box::pin(async move {
+            let checkpoint = session.checkpoint();
+            while matches!(self.stage, BatchStage::Buffering) {
+                let Some(queue) = self.queue.take() else { return Ok(None) };
+                match session.next_queue_step(queue).await {
+                    Ok(Some(step)) => {
+                        if let ActiveWork::Simple(queue) = std::mem::replace(&mut session.active, ActiveWork::Nothing) {
+                            self.queue = Some(queue);
+                        }
+                        self.buffer(step);
                     }
-                    self.buffer(step);
-                }
-                Ok(None) => self.stage = BatchStage::Ended(Ok(())),
-                Err(error) if session.transaction.may_retry(&error) && self.retries < MAX_RETRIES => {
-                    session.gateway.count_retry();
-                    session.end_implicit();
-                    session.rewind(&checkpoint);
-                    let (clock, pause) = (Arc::clone(&session.gateway.config().clock), self.retry_backoff);
-                    let paused = run_interruptible(session, async {
-                        clock.sleep(pause).await;
-                        Ok(())
-                    });
-                    match paused.await {
-                        Ok(()) => self.restart(),
-                        Err(error) => self.stage = BatchStage::Ended(Err(error)),
+                    Ok(None) => self.stage = BatchStage::Ended(Ok(())),
+                    Err(error) if session.transaction.may_retry(&error) && self.retries < MAX_RETRIES => {
+                        session.gateway.count_retry();
+                        session.end_implicit();
+                        session.rewind(&checkpoint);
+                        let (clock, pause) = (Arc::clone(&session.gateway.config().clock), self.retry_backoff);
+                        let paused = run_interruptible(session, async {
+                            clock.sleep(pause).await;
+                            Ok(())
+                        });
+                        match paused.await {
+                            Ok(()) => self.restart(),
+                            Err(error) => self.stage = BatchStage::Ended(Err(error)),
+                        }
                     }
+                    Err(error) => self.stage = BatchStage::Ended(Err(error)),
                 }
-                Err(error) => self.stage = BatchStage::Ended(Err(error)),
             }
-        }
-        match (self.buffered_steps.pop_front(), &mut self.stage) {
-            (Some(step), _) => {
-                session.active = ActiveWork::Batch(self);
-                Ok(Some(step))
+            match (self.buffered_steps.pop_front(), &mut self.stage) {
+                (Some(step), _) => {
+                    session.active = ActiveWork::Batch(self);
+                    Ok(Some(step))
+                }
+                (None, BatchStage::Ended(end)) => std::mem::replace(end, Ok(())).map(|()| None),
+                (None, _) => match self.queue {
+                    Some(queue) => session.next_queue_step(queue).await,
+                    None => Ok(None),
+                },
             }
-            (None, BatchStage::Ended(end)) => std::mem::replace(end, Ok(())).map(|()| None),
-            (None, _) => match self.queue {
-                Some(queue) => session.next_queue_step(queue).await,
-                None => Ok(None),
-            },
-        }
+        })
     }
 }

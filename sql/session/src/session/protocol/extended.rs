@@ -7,6 +7,7 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     types::{Datum, Format, binary, text},
 };
+use futures::future::BoxFuture;
 
 use super::portal::{CommandTag, Portal, PortalState, RowSource, no_portal_error};
 use crate::{
@@ -170,7 +171,12 @@ impl Session {
     /// `last` is true if the client's next message is Sync, so the caller should read that message first. With `last`,
     /// a statement outside of a transaction commits within this Execute, and can be retried after a conflict. Without
     /// it, the statement joins the implicit transaction that [`Session::sync`] commits.
-    pub async fn execute(&mut self, portal: &str, max_rows: u32, last: bool) -> SqlResult<()> {
+    pub fn execute<'a>(&'a mut self, portal: &'a str, max_rows: u32, last: bool) -> BoxFuture<'a, SqlResult<()>> {
+        Box::pin(self.execute_unboxed(portal, max_rows, last))
+    }
+
+    /// [`Session::execute`] without the allocation; see [`Session::next_unboxed`].
+    pub async fn execute_unboxed(&mut self, portal: &str, max_rows: u32, last: bool) -> SqlResult<()> {
         let taken = self.portals.remove(portal);
         self.begin_statement(taken.as_ref().map_or("", |portal| &portal.prepared.sql))?;
         let Some(mut taken) = taken else {

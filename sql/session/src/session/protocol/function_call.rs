@@ -6,6 +6,7 @@ use catalog::{
     name::quoted,
     types::Format,
 };
+use futures::future::BoxFuture;
 
 use crate::session::{Session, Step};
 
@@ -31,12 +32,14 @@ impl Session {
     ///
     /// Fails with 42883 for an unknown oid, with 0A000 for a user-defined function, and with 08P01 for the wrong number
     /// of arguments.
-    pub async fn function_call(&mut self, call: FunctionCall) -> SqlResult<Bytes> {
-        let result = self.run_function_call(call).await;
-        self.close_portal(NAME);
-        self.close_statement(NAME);
-        let value = result?;
-        self.sync().await.map(|()| value)
+    pub fn function_call(&mut self, call: FunctionCall) -> BoxFuture<'_, SqlResult<Bytes>> {
+        Box::pin(async move {
+            let result = self.run_function_call(call).await;
+            self.close_portal(NAME);
+            self.close_statement(NAME);
+            let value = result?;
+            self.sync().await.map(|()| value)
+        })
     }
 
     async fn run_function_call(&mut self, call: FunctionCall) -> SqlResult<Bytes> {

@@ -1,6 +1,6 @@
 //! The messages of PostgreSQL's protocol as a session handles them: statements, portals and their results.
 //!
-//! `server::pgwire` frames the messages.
+//! `sql_port` frames the messages.
 
 pub(super) mod batch;
 mod extended;

@@ -193,7 +193,7 @@ impl Session {
             PlanKind::Key(key_plan) => vec![self.explain_key_plan(key_plan, portal, options).await?],
             PlanKind::Query(statement) => {
                 if let Some(as_of_time) = plan.as_of.as_ref().filter(|_| options.analyze) {
-                    Box::pin(self.transaction().begin_as_of_statement(as_of_time, &plan)).await?;
+                    self.transaction().begin_as_of_statement(as_of_time, &plan).await?;
                 }
                 let parameters = statement.parameters(&portal.params)?;
                 let each = statement

@@ -13,7 +13,7 @@ use catalog::{
     planted::Planted,
     types::Datum,
 };
-use futures::{FutureExt, future::BoxFuture};
+use futures::future::BoxFuture;
 use gateway::{statement_statistics, thread};
 use kv::critical_path::PathMark;
 use pg::control::ControlStatement;
@@ -23,7 +23,6 @@ use table::{
 };
 
 use super::query_portal::BoundPlan;
-use crate::session::transaction::FirstSnapshot;
 use crate::{
     keyplan::{KeyPlan, execution_state::ExecutionState, run as keyrun},
     plan::{ConstraintChecks, PlanKind, StatementPlan},
@@ -34,7 +33,7 @@ use crate::{
             portal::{CommandTag, Portal, PortalState, RowSource, RunningStatement},
             step::{RowBatch, RowShape},
         },
-        transaction::TransactionState,
+        transaction::{FirstSnapshot, TransactionState},
         utility::{command::SchemaStatement, event_triggers::may_fire_event_triggers},
     },
 };
@@ -89,8 +88,8 @@ impl Session {
         if !portal.plan.ends_transaction() && !matches!(portal.plan.kind, PlanKind::Empty) {
             self.transaction.check_not_failed()?;
         }
-        portal.started = statement_statistics::are_counted(&self.catalog.current())
-            .then(|| (self.gateway.config().clock.now(), PathMark::now()));
+        let is_counted = !self.backend.is_internal() && statement_statistics::are_counted(&self.catalog.current());
+        portal.started = is_counted.then(|| (self.gateway.config().clock.now(), PathMark::now()));
         if matches!(portal.plan.kind, PlanKind::Key(_) | PlanKind::Query(_)) {
             return self.run_rows_statement(portal, last).await;
         }
@@ -181,29 +180,33 @@ impl Session {
 
     /// Runs a utility statement, such as DDL, that a function has issued. Returns the row count in its command tag, or
     /// 0.
-    pub async fn run_utility(&mut self, text: &str) -> SqlResult<u64> {
-        let classified = crate::session::utility::classify(text, &self.backend.database.name)?;
-        let prepared = self.preparer().prepare_classified(text.to_owned(), classified, Vec::new())?;
-        if let count @ 1.. = prepared.plan.param_types.len() {
-            return Err(SqlError::new(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter ${count}")));
-        }
-        if matches!(prepared.plan.kind, PlanKind::Key(_) | PlanKind::Query(_) | PlanKind::Copy(_) | PlanKind::Fetch(_))
-        {
-            let words: Vec<&str> = text.split_whitespace().take(2).collect();
-            return Err(SqlError::unsupported(format!("{} in a function", words.join(" ").to_uppercase())));
-        }
-        let is_repeatable = crate::session::transaction::retry::is_repeatable_command(&prepared.plan.kind);
-        if let PlanKind::Control(statement) = &prepared.plan.kind
-            && matches!(&**statement, ControlStatement::Transaction(_))
-            && !is_repeatable
-        {
-            let command = text.split_whitespace().next().unwrap_or_default().to_uppercase();
-            let message = format!("{command} is not allowed in an SQL function");
-            return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
-        }
-        self.transaction.has_lasting_effect |= !is_repeatable;
-        let running = self.start_command(&mut Portal::new(Arc::new(prepared), Vec::new()), false).await?;
-        Ok(running.tag().and_then(|tag| tag.rsplit(' ').next()?.parse().ok()).unwrap_or(0))
+    pub fn run_utility<'a>(&'a mut self, text: &'a str) -> BoxFuture<'a, SqlResult<u64>> {
+        Box::pin(async move {
+            let classified = crate::session::utility::classify(text, &self.backend.database.name)?;
+            let prepared = self.preparer().prepare_classified(text.to_owned(), classified, Vec::new())?;
+            if let count @ 1.. = prepared.plan.param_types.len() {
+                return Err(SqlError::new(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter ${count}")));
+            }
+            if matches!(
+                prepared.plan.kind,
+                PlanKind::Key(_) | PlanKind::Query(_) | PlanKind::Copy(_) | PlanKind::Fetch(_)
+            ) {
+                let words: Vec<&str> = text.split_whitespace().take(2).collect();
+                return Err(SqlError::unsupported(format!("{} in a function", words.join(" ").to_uppercase())));
+            }
+            let is_repeatable = crate::session::transaction::retry::is_repeatable_command(&prepared.plan.kind);
+            if let PlanKind::Control(statement) = &prepared.plan.kind
+                && matches!(&**statement, ControlStatement::Transaction(_))
+                && !is_repeatable
+            {
+                let command = text.split_whitespace().next().unwrap_or_default().to_uppercase();
+                let message = format!("{command} is not allowed in an SQL function");
+                return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            }
+            self.transaction.has_lasting_effect |= !is_repeatable;
+            let running = self.start_command(&mut Portal::new(Arc::new(prepared), Vec::new()), false).await?;
+            Ok(running.tag().and_then(|tag| tag.rsplit(' ').next()?.parse().ok()).unwrap_or(0))
+        })
     }
 
     /// Runs a query or DML statement. If it is a transaction of its own, it is retried after a conflict.
@@ -258,17 +261,17 @@ impl Session {
         let bound = self.lock_and_plan(portal, single).await?;
         let plan = Arc::clone(&portal.plan);
         if let Some(as_of_time) = &plan.as_of {
-            Box::pin(self.transaction().begin_as_of_statement(as_of_time, &plan)).await?;
+            self.transaction().begin_as_of_statement(as_of_time, &plan).await?;
         }
         if self.settings.parsed.reads_nearest {
-            Box::pin(self.transaction().begin_follower_read(&plan, single)).await?;
+            self.transaction().begin_follower_read(&plan, single).await?;
         }
         let open = self.open_transaction(false)?;
         if open.txn.is_none() && !is_retry && starts_with_row_locks(&plan) {
             open.first_snapshot = FirstSnapshot::InBackground;
         }
         let mut started = match (!is_retry).then(|| self.admit_speculation(portal, &bound, single)).flatten() {
-            Some(hash) => Box::pin(self.speculate(hash, portal, bound, single)).await,
+            Some(hash) => self.speculate(hash, portal, bound, single).await,
             None => self.start_plan(portal, bound, single, is_retry).await,
         };
         if matches!(plan.kind, PlanKind::Query(_)) {
@@ -364,7 +367,7 @@ impl Session {
         if !portal.plan.tables.is_empty()
             && self.transaction.as_open_mut().is_some_and(|open| open.needs_safe_snapshot())
         {
-            self.transaction().take_safe_snapshot().boxed().await?;
+            self.transaction().take_safe_snapshot().await?;
         }
         let mut bound = BoundPlan::default();
         loop {
@@ -397,10 +400,10 @@ impl Session {
                 FenceOutcome::Blocked(table, mode) => (table, mode),
             };
             if !single {
-                Box::pin(self.transaction().snapshot_before_wait()).await?;
+                self.transaction().snapshot_before_wait().await?;
             }
             let lock_request = self.settings.lock_request(&portal.prepared.sql);
-            Box::pin(self.transaction().wait_for_table(table, mode, &lock_request)).await?;
+            self.transaction().wait_for_table(table, mode, &lock_request).await?;
             if single {
                 // Restart the transaction, so that its snapshot is taken after the wait for the table lock.
                 self.rollback();

@@ -3,13 +3,17 @@
 use std::sync::Arc;
 
 use catalog::error::SqlResult;
-use futures::future::join;
+use futures::future::{BoxFuture, join};
 use table::write::recorder::ChangeRecorder;
 
 use super::query_portal::BoundPlan;
-use crate::plan::{ConstraintChecks, PlanKind};
-use crate::session::Session;
-use crate::session::protocol::portal::{Portal, RunningStatement};
+use crate::{
+    plan::{ConstraintChecks, PlanKind},
+    session::{
+        Session,
+        protocol::portal::{Portal, RunningStatement},
+    },
+};
 
 impl Session {
     /// Returns the statement's hash if it should speculate on this run.
@@ -31,55 +35,60 @@ impl Session {
     }
 
     /// Runs a statement to its end. If the speculation fails, starts it again in the ordinary way.
-    pub(super) async fn speculate(
-        &mut self,
+    pub(super) fn speculate<'a>(
+        &'a mut self,
         hash: u64,
-        portal: &mut Portal,
+        portal: &'a mut Portal,
         bound: BoundPlan,
         single: bool,
-    ) -> SqlResult<RunningStatement> {
-        let is_whole_txn = single && self.open_transaction(false)?.txn.is_none();
-        self.transaction().begin_without_snapshot()?;
-        let txn = self.transaction().locking_txn().await?;
-        let Some(speculation) = txn.speculate(hash) else { return self.start_plan(portal, bound, single, false).await };
-        let (checkpoint, deferred) = (self.checkpoint(), self.open_transaction(false)?.deferred.lock().place());
-        let noted_catalog = ChangeRecorder::of(&txn).map(ChangeRecorder::noted_catalog).unwrap_or_default();
-        let (counters, depth) = (Arc::clone(&self.transaction.cumulative.counters), self.transaction.savepoint_count());
-        counters.begin_subtransaction(depth + 1);
-        let draws = self.backend.sequences.speculate();
-        let run_deadline = self.gateway.config().clock.now() + kv::Speculation::MAX_RUN_TIME;
-        let deadline = self.deadline.replace(self.deadline.map_or(run_deadline, |at| at.min(run_deadline)));
-        let result: SqlResult<_> = async {
-            // Like a retry, the statement locks all that it writes: its commit cannot tell which versions it has read.
-            let mut running = self.start_plan(portal, bound.clone(), single, true).await?;
-            while self.fetch_key_rows(&mut running).await? {}
-            if is_whole_txn {
-                self.check_deferred("COMMIT", true).await?;
+    ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
+        Box::pin(async move {
+            let is_whole_txn = single && self.open_transaction(false)?.txn.is_none();
+            self.transaction().begin_without_snapshot()?;
+            let txn = self.transaction().locking_txn().await?;
+            let Some(speculation) = txn.speculate(hash) else {
+                return self.start_plan(portal, bound, single, false).await;
+            };
+            let (checkpoint, deferred) = (self.checkpoint(), self.open_transaction(false)?.deferred.lock().place());
+            let noted_catalog = ChangeRecorder::of(&txn).map(ChangeRecorder::noted_catalog).unwrap_or_default();
+            let (counters, depth) =
+                (Arc::clone(&self.transaction.cumulative.counters), self.transaction.savepoint_count());
+            counters.begin_subtransaction(depth + 1);
+            let draws = self.backend.sequences.speculate();
+            let run_deadline = self.gateway.config().clock.now() + kv::Speculation::MAX_RUN_TIME;
+            let deadline = self.deadline.replace(self.deadline.map_or(run_deadline, |at| at.min(run_deadline)));
+            let result: SqlResult<_> = async {
+                // Like a retry, the statement locks all that it writes: its commit cannot tell which versions it has read.
+                let mut running = self.start_plan(portal, bound.clone(), single, true).await?;
+                while self.fetch_key_rows(&mut running).await? {}
+                if is_whole_txn {
+                    self.check_deferred("COMMIT", true).await?;
+                }
+                Ok(running)
             }
-            Ok(running)
-        }
-        .await;
-        self.deadline = deadline;
-        // Any error may come from a stale row. The ordinary run meets a real one again.
-        if let Some(running) = result.ok().filter(|running| !running.is_reading()) {
-            let validation = join(speculation.validate(is_whole_txn), draws.validate());
-            if self.guard().run(async { Ok(validation.await) }).await? == (true, true) {
-                draws.keep();
-                counters.end_subtransactions(depth, true);
-                return Ok(running);
+            .await;
+            self.deadline = deadline;
+            // Any error may come from a stale row. The ordinary run meets a real one again.
+            if let Some(running) = result.ok().filter(|running| !running.is_reading()) {
+                let validation = join(speculation.validate(is_whole_txn), draws.validate());
+                if self.guard().run(async { Ok(validation.await) }).await? == (true, true) {
+                    draws.keep();
+                    counters.end_subtransactions(depth, true);
+                    return Ok(running);
+                }
             }
-        }
-        speculation.undo().await?;
-        draws.undo();
-        counters.discard_subtransaction();
-        self.discard_notices(&checkpoint);
-        self.transaction.nextval_calls = 0;
-        let open = self.open_transaction(false)?;
-        open.deferred.lock().roll_back_to(&deferred);
-        // An optimistic run checks for conflicts since the start timestamp, so it needs a current one.
-        open.txn.take_if(|_| is_whole_txn).iter().for_each(kv::Txn::rollback);
-        ChangeRecorder::of(&txn).into_iter().for_each(|recorder| recorder.roll_back_to(noted_catalog.clone()));
-        self.backend.cancel.check()?;
-        self.start_plan(portal, bound, single, false).await
+            speculation.undo().await?;
+            draws.undo();
+            counters.discard_subtransaction();
+            self.discard_notices(&checkpoint);
+            self.transaction.nextval_calls = 0;
+            let open = self.open_transaction(false)?;
+            open.deferred.lock().roll_back_to(&deferred);
+            // An optimistic run checks for conflicts since the start timestamp, so it needs a current one.
+            open.txn.take_if(|_| is_whole_txn).iter().for_each(kv::Txn::rollback);
+            ChangeRecorder::of(&txn).into_iter().for_each(|recorder| recorder.roll_back_to(noted_catalog.clone()));
+            self.backend.cancel.check()?;
+            self.start_plan(portal, bound, single, false).await
+        })
     }
 }

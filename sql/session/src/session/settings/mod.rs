@@ -8,6 +8,7 @@ mod editor;
 pub(super) mod identity;
 mod ignored_settings;
 pub(super) mod log_settings;
+mod schema_listing;
 pub(super) mod start_options;
 mod system;
 mod time_zone;
@@ -141,7 +142,7 @@ const ROWS: &[SettingDefinition] = &[
     define("transaction_read_only", "off", BOOL, false),
     define("transaction_deferrable", "off", BOOL, false),
     define("default_transaction_deferrable", "off", BOOL, false),
-    define("synchronous_commit", "on", SettingKind::OneOf(COMMIT_LEVELS), false),
+    define("synchronous_commit", "on", SettingKind::OneOf(values::COMMIT_LEVELS), false),
     define(REPLICATION_ROLE, "origin", SettingKind::OneOf(&["origin", "replica", "local"]), false),
     define("row_security", "on", BOOL, false),
     define("restrict_nonsystem_relation_kind", "", SettingKind::AnyOf(&["view", "foreign-table"]), false),
@@ -190,6 +191,7 @@ const ROWS: &[SettingDefinition] = &[
     define(READ_FROM, "leader", SettingKind::OneOf(&["leader", "nearest"]), false),
     define(COLUMNAR, "auto", SettingKind::OneOf(&["auto", "force", "off"]), false),
     define(DISTRIBUTE, "auto", SettingKind::OneOf(&["auto", "force", "off"]), false),
+    schema_listing::DEFINITION,
     define("plan_cache_mode", "auto", SettingKind::OneOf(&["auto", "force_generic_plan", "force_custom_plan"]), false),
     define(STATISTICS_TARGET, "100", SettingKind::Integer(1, 10_000), false),
     define(FETCH_CONSISTENCY, "cache", SettingKind::OneOf(&["none", "cache", "snapshot"]), false),
@@ -283,8 +285,6 @@ const INTERVAL_STYLES: &[&str] = &["postgres", "postgres_verbose", "sql_standard
 const MESSAGES: &[&str] = &["debug5", "debug4", "debug3", "debug2", "debug1", "log", "notice", "warning", "error"];
 /// A value of `client_min_messages` that PostgreSQL accepts without listing it. It lets notices through, but no logs.
 const INFO: &str = "info";
-/// The values of `synchronous_commit`. Every commit waits for a majority of its replicas, whichever is set.
-const COMMIT_LEVELS: &[&str] = &["local", "remote_write", "remote_apply", "on", "off"];
 const LEVELS: &[&str] = &["read uncommitted", "read committed", "repeatable read", "serializable"];
 
 #[derive(Clone, Debug)]

@@ -9,6 +9,9 @@ use super::descriptions::is_boolean;
 
 pub(crate) use gateway::setting_units::duration;
 
+/// The values of `synchronous_commit`. Every commit waits for a majority of its replicas, whichever is set.
+pub(super) const COMMIT_LEVELS: &[&str] = &["local", "remote_write", "remote_apply", "on", "off"];
+
 /// The settings of PL/pgSQL, without their prefix.
 const PLPGSQL_SETTINGS: [&str; 5] =
     ["check_asserts", "extra_errors", "extra_warnings", "print_strict_params", "variable_conflict"];

@@ -6,7 +6,7 @@ use catalog::{
     error::{SqlError, SqlResult},
     garbage, store, user_types,
 };
-use futures::FutureExt;
+use futures::future::BoxFuture;
 use gateway::sequence::LockOwner;
 use kv::{CommitOptions, CommitTsFloor, Txn};
 use proto::Timestamp;
@@ -16,8 +16,7 @@ use table::{
 };
 
 use super::{OpenTransaction, TransactionState};
-use crate::session::TransactionAccess;
-use crate::session::transaction::FirstSnapshot;
+use crate::session::{TransactionAccess, transaction::FirstSnapshot};
 
 impl TransactionAccess<'_> {
     /// Opens a transaction if none is open. Fails with 25P02 in a failed one.
@@ -28,7 +27,7 @@ impl TransactionAccess<'_> {
     /// Returns the KV transaction at the current statement's snapshot, beginning it if necessary.
     pub async fn txn(&mut self) -> SqlResult<Txn> {
         if self.open(false)?.needs_safe_snapshot() {
-            return self.take_safe_snapshot().boxed().await;
+            return self.take_safe_snapshot().await;
         }
         let has_begun = self.open(false)?.txn.is_some();
         let txn = self.locking_txn().await?;
@@ -49,12 +48,14 @@ impl TransactionAccess<'_> {
 
     /// Takes the transaction's snapshot now, so that it precedes any wait for a table lock, as in PostgreSQL. Returns
     /// its timestamp. Returns `None` under READ COMMITTED, or if the snapshot was already taken.
-    pub(crate) async fn snapshot_before_wait(&mut self) -> SqlResult<Option<Timestamp>> {
-        let open = self.open(false)?;
-        if !open.isolation.keeps_snapshot() || open.fixed_snapshot().is_some() {
-            return Ok(None);
-        }
-        Ok(self.txn().await?.read_ts_taken())
+    pub(crate) fn snapshot_before_wait(&mut self) -> BoxFuture<'_, SqlResult<Option<Timestamp>>> {
+        Box::pin(async move {
+            let open = self.open(false)?;
+            if !open.isolation.keeps_snapshot() || open.fixed_snapshot().is_some() {
+                return Ok(None);
+            }
+            Ok(self.txn().await?.read_ts_taken())
+        })
     }
 
     /// Returns the KV transaction for taking locks, beginning it if necessary. Its snapshot is only fixed by the first

@@ -15,6 +15,7 @@ use catalog::{
     store,
     table_locks::Mode,
 };
+use futures::future::BoxFuture;
 use proto::Timestamp;
 use syntax::{AsOfTime, NEARBY};
 use table::write::Isolation;
@@ -57,35 +58,47 @@ impl Transaction {
 impl TransactionAccess<'_> {
     /// Begins the transaction at a stale snapshot that the nearest replicas can serve, if the statement allows that.
     /// `single` means that the statement is the whole transaction.
-    pub(crate) async fn begin_follower_read(&mut self, plan: &StatementPlan, single: bool) -> SqlResult<()> {
-        if plan.writes || plan.volatile || plan.tables.is_empty() || plan.as_of.is_some() {
-            return Ok(());
-        }
-        let open = self.open(false)?;
-        if !(single || open.read_only) || open.txn.is_some() || open.pending.is_some() {
-            return Ok(());
-        }
-        let client = self.gateway.client().clone();
-        let recent = self.guard().run(async { Ok(client.recent_timestamp(RECENT).await?) }).await?;
-        let behind = recent.physical_ms().saturating_sub(NEARBY.as_millis() as u64);
-        let at = Timestamp::new(behind, recent.logical());
-        if !self.snapshot().same_since(&plan.tables, at) {
-            return Ok(());
-        }
-        let open = self.open(false)?;
-        (open.txn, open.reads_nearest) = (Some(client.begin_near(at)), true);
-        (open.read_only, open.isolation) = (true, Isolation::RepeatableRead);
-        Ok(())
+    pub(crate) fn begin_follower_read<'a>(
+        &'a mut self,
+        plan: &'a StatementPlan,
+        single: bool,
+    ) -> BoxFuture<'a, SqlResult<()>> {
+        Box::pin(async move {
+            if plan.writes || plan.volatile || plan.tables.is_empty() || plan.as_of.is_some() {
+                return Ok(());
+            }
+            let open = self.open(false)?;
+            if !(single || open.read_only) || open.txn.is_some() || open.pending.is_some() {
+                return Ok(());
+            }
+            let client = self.gateway.client().clone();
+            let recent = self.guard().run(async { Ok(client.recent_timestamp(RECENT).await?) }).await?;
+            let behind = recent.physical_ms().saturating_sub(NEARBY.as_millis() as u64);
+            let at = Timestamp::new(behind, recent.logical());
+            if !self.snapshot().same_since(&plan.tables, at) {
+                return Ok(());
+            }
+            let open = self.open(false)?;
+            (open.txn, open.reads_nearest) = (Some(client.begin_near(at)), true);
+            (open.read_only, open.isolation) = (true, Isolation::RepeatableRead);
+            Ok(())
+        })
     }
 
     /// Begins the read-only transaction of a statement with its own AS OF SYSTEM TIME clause. Fails with 0A000 in a
     /// transaction block.
-    pub(crate) async fn begin_as_of_statement(&mut self, as_of_time: &AsOfTime, plan: &StatementPlan) -> SqlResult<()> {
-        if self.transaction.in_block() {
-            let message = "AS OF SYSTEM TIME of a statement in a transaction block";
-            return Err(SqlError::unsupported(message).with_hint("Say it with BEGIN, for the whole transaction."));
-        }
-        self.begin_as_of(as_of_time, Some(&plan.tables)).await
+    pub(crate) fn begin_as_of_statement<'a>(
+        &'a mut self,
+        as_of_time: &'a AsOfTime,
+        plan: &'a StatementPlan,
+    ) -> BoxFuture<'a, SqlResult<()>> {
+        Box::pin(async move {
+            if self.transaction.in_block() {
+                let message = "AS OF SYSTEM TIME of a statement in a transaction block";
+                return Err(SqlError::unsupported(message).with_hint("Say it with BEGIN, for the whole transaction."));
+            }
+            self.begin_as_of(as_of_time, Some(&plan.tables)).await
+        })
     }
 
     /// Begins a read-only transaction at `as_of_time`. `tables` are the tables that it will read, if known. If none of

@@ -7,14 +7,14 @@ use catalog::{
     error::{SqlError, SqlResult, SqlState},
     store,
 };
+use futures::future::BoxFuture;
 use gateway::{Gateway, backend::Backend};
 use kv::Txn;
 use proto::wire::SessionStatus;
 use table::write::Isolation;
 
 use super::OpenTransaction;
-use crate::session::TransactionAccess;
-use crate::session::transaction::FirstSnapshot;
+use crate::session::{TransactionAccess, transaction::FirstSnapshot};
 
 /// The first pause between polls while a DEFERRABLE transaction waits for writers to end. It doubles each time.
 const FIRST_PAUSE: Duration = Duration::from_millis(2);
@@ -61,19 +61,21 @@ pub(crate) async fn read_enum_definitions(txn: &Txn, ids: &BTreeSet<u32>) -> Sql
 impl TransactionAccess<'_> {
     /// Takes a safe snapshot for a DEFERRABLE transaction: retries until no concurrent serializable writer can cause an
     /// anomaly with it. Fails with 57014 if the wait is cancelled.
-    pub(crate) async fn take_safe_snapshot(&mut self) -> SqlResult<Txn> {
-        loop {
-            let txn = self.locking_txn().await?.with_late_snapshot().await?;
-            self.backend.set_read_only();
-            let waited = self.guard().run(wait_for_writers(self.gateway, self.backend, &txn)).await;
-            self.backend.set_safe_snapshot_blockers(Vec::new());
-            waited?;
-            if txn.make_snapshot_safe() {
-                let open = self.open(false)?;
-                open.first_snapshot = FirstSnapshot::AtBegin;
-                return Ok(open.txn.insert(txn).clone());
+    pub(crate) fn take_safe_snapshot(&mut self) -> BoxFuture<'_, SqlResult<Txn>> {
+        Box::pin(async move {
+            loop {
+                let txn = self.locking_txn().await?.with_late_snapshot().await?;
+                self.backend.set_read_only();
+                let waited = self.guard().run(wait_for_writers(self.gateway, self.backend, &txn)).await;
+                self.backend.set_safe_snapshot_blockers(Vec::new());
+                waited?;
+                if txn.make_snapshot_safe() {
+                    let open = self.open(false)?;
+                    open.first_snapshot = FirstSnapshot::AtBegin;
+                    return Ok(open.txn.insert(txn).clone());
+                }
             }
-        }
+        })
     }
 
     /// Returns whether a table that the transaction uses was rewritten, or got new indexes or partitions, after the

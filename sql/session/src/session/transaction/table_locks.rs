@@ -14,6 +14,7 @@ use catalog::{
 };
 use ddl::PendingDdl;
 use executor::plan_cache::CachedQuery;
+use futures::future::BoxFuture;
 use gateway::{
     table_locks::{TableLockRequest, WeakLockRequest, not_available},
     thread,
@@ -278,19 +279,21 @@ impl TransactionAccess<'_> {
 
     /// Waits until no other session's lock on the table conflicts with `mode`, which is a mode of queries or DML. With
     /// NOWAIT, returns `false` on a conflict instead.
-    pub(crate) async fn wait_for_table(
-        &mut self,
+    pub(crate) fn wait_for_table<'a>(
+        &'a mut self,
         table: u32,
         mode: Mode,
-        lock_request: &TableLockRequest,
-    ) -> SqlResult<bool> {
-        let (fence, tables) = (Arc::clone(&self.transaction.fence), Arc::clone(&self.transaction.tables));
-        let txn = self.locking_txn().await?;
-        let request = WeakLockRequest { table, mode, held: fence.held(table) };
-        fence.wants(Some((table, mode)));
-        let waited = self.guard().run(tables.wait(&txn, request, lock_request)).await;
-        fence.wants(None);
-        waited
+        lock_request: &'a TableLockRequest,
+    ) -> BoxFuture<'a, SqlResult<bool>> {
+        Box::pin(async move {
+            let (fence, tables) = (Arc::clone(&self.transaction.fence), Arc::clone(&self.transaction.tables));
+            let txn = self.locking_txn().await?;
+            let request = WeakLockRequest { table, mode, held: fence.held(table) };
+            fence.wants(Some((table, mode)));
+            let waited = self.guard().run(tables.wait(&txn, request, lock_request)).await;
+            fence.wants(None);
+            waited
+        })
     }
 
     /// Tries to take the table locks of a query or DML statement. Returns `false` if it had to wait or if `catalog` is
@@ -305,7 +308,7 @@ impl TransactionAccess<'_> {
             FenceOutcome::Yes => return Ok(true),
             FenceOutcome::Blocked(table, mode) => {
                 let lock_request = self.settings.lock_request(sql);
-                Box::pin(self.wait_for_table(table, mode, &lock_request)).await?;
+                self.wait_for_table(table, mode, &lock_request).await?;
             }
             FenceOutcome::Stale => {}
         }

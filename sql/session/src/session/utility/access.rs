@@ -97,7 +97,7 @@ impl Session {
         let mut result = Ok(0);
         for text in statements {
             if result.is_ok() {
-                result = Box::pin(self.run_utility(text)).await;
+                result = self.run_utility(text).await;
             }
         }
         self.settings.leave_frames(depth);

@@ -53,7 +53,7 @@ impl UtilityStatement for CreatePgCron {
             }
             session.run_schema_change(SchemaStatement::Define(&self.0, TAG), false).await?;
             for definition in definitions {
-                Box::pin(session.run_utility(&definition)).await?;
+                session.run_utility(&definition).await?;
             }
             if single {
                 session.commit().await?;

@@ -124,7 +124,7 @@ impl SessionHost<'_> {
         let mut result = ChangeRows::default();
         'batches: while !decoder.is_caught_up() {
             self.guard.check(0)?;
-            let batch = self.guard.block_on(Box::pin(decoder.next()))?;
+            let batch = self.guard.block_on(decoder.next())?;
             // A slot that has become invalid explains a failed read better than the stores do.
             slot.check_readable()?;
             for output in batch? {

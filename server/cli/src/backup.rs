@@ -1,0 +1,309 @@
+//! `flaredb backup` and `flaredb restore`.
+
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::{Context, ensure};
+use backup::{
+    EncryptionKey, Nodes, RestorePlan, RestorePoint, Storage, Trigger,
+    cluster::BackupStatus,
+    format::{Manifest, rounded_up, time_text},
+};
+use catalog::types::FormatSettings;
+use clap::{Args, Subcommand};
+use kv::Clock;
+use platform::{clock::SystemClock, stubs::admin_client::AdminClient};
+use proto::{
+    Timestamp,
+    wire::{BackupSchedule, BackupScheduleState, ClusterStatusRequest},
+};
+use serde_json::{Value, json};
+use syntax::AsOfTime;
+use tools::{
+    output::{Output, Table},
+    remote::{EndpointOptions, describe_status},
+    units::{DURATION_MAX, parse_duration},
+};
+
+const COLUMNS: [&str; 5] = ["id", "snapshot_at", "files", "keys", "bytes"];
+
+/// Flags and verbs of `flaredb backup`.
+#[derive(Args, Debug)]
+#[command(subcommand_negates_reqs = true)]
+pub struct BackupOptions {
+    /// Where to store the backup: a local DIR, s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH. Unchanged
+    /// files of the previous backup there are reused.
+    #[arg(long, value_name = "PLACE", required = true)]
+    to: Option<String>,
+    /// Runs at full speed, instead of slowing down while SQL clients are busy.
+    #[arg(long)]
+    full_speed: bool,
+    /// The file with the key that encrypts the place: 64 hexadecimal digits. A schedule reads it on every node.
+    #[arg(long, value_name = "FILE", global = true)]
+    key_file: Option<PathBuf>,
+    #[command(flatten)]
+    remote: EndpointOptions,
+    /// The output format.
+    #[arg(long, value_enum, default_value_t, global = true)]
+    output: Output,
+    #[command(subcommand)]
+    verb: Option<BackupCommand>,
+}
+
+#[derive(Debug, Subcommand)]
+enum BackupCommand {
+    /// Reads all files that a restore would need, and checks them. Needs no cluster.
+    Verify(RestoreSourceOptions),
+    /// Lists the backups in a location, oldest first, with the times that each can restore. Needs no cluster.
+    List {
+        /// The backup location, as given to `backup --to`.
+        #[arg(long, value_name = "PLACE")]
+        from: String,
+    },
+    /// Makes the cluster write backups and its change log by itself, so that any moment can be restored.
+    #[command(subcommand)]
+    Schedule(ScheduleCommand),
+}
+
+#[derive(Debug, Subcommand)]
+enum ScheduleCommand {
+    /// Sets the cluster's schedule, or replaces it with all its options.
+    Set(ScheduleOptions),
+    /// Shows the schedule, the restorable times and the last error.
+    Show,
+    /// Stops the scheduled backups and the change log. Their files stay.
+    Remove,
+}
+
+#[derive(Args, Debug)]
+struct ScheduleOptions {
+    /// Where the nodes write: a DIR that all of them share, s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH.
+    #[arg(long, value_name = "PLACE")]
+    to: String,
+    /// The interval between backups.
+    #[arg(long, value_name = "DURATION", default_value = "1day", value_parser = parse_interval)]
+    every: Duration,
+    /// How far back the cluster stays restorable. Older files are deleted.
+    #[arg(long, value_name = "DURATION", default_value = "7days", value_parser = parse_interval)]
+    keep: Duration,
+    /// The interval at which the change log is written. The loss of the whole cluster loses about this much.
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_interval)]
+    log_every: Duration,
+    /// How long the cluster keeps old row versions for the log while the place is unreachable.
+    #[arg(long, value_name = "DURATION", default_value = "1day", value_parser = parse_interval)]
+    catch_up: Duration,
+}
+
+#[derive(Args, Debug)]
+struct RestoreSourceOptions {
+    /// The backup location, as given to `backup --to`.
+    #[arg(long, value_name = "PLACE")]
+    from: String,
+    /// The time, as for AS OF SYSTEM TIME: '2026-01-31 12:00:00+01', '-10min' or a timestamp of the cluster. The default
+    /// zone is UTC [default: that of the backup --id, or else the latest]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = parse_time)]
+    to_time: Option<Timestamp>,
+    /// The id of the backup [default: the last one before the time]
+    #[arg(long)]
+    id: Option<u64>,
+}
+
+/// Flags of `flaredb restore`.
+#[derive(Args, Debug)]
+pub struct RestoreOptions {
+    #[command(flatten)]
+    source: RestoreSourceOptions,
+    /// Restores only this database, into a cluster that is in use.
+    #[arg(long, value_name = "NAME", requires = "new_name")]
+    database: Option<String>,
+    /// The name of the restored database. No database may have it yet.
+    #[arg(long = "as", value_name = "NAME", requires = "database")]
+    new_name: Option<String>,
+    /// The file with the key that encrypts the place.
+    #[arg(long, value_name = "FILE")]
+    key_file: Option<PathBuf>,
+    #[command(flatten)]
+    remote: EndpointOptions,
+    /// The output format.
+    #[arg(long, value_enum, default_value_t)]
+    output: Output,
+}
+
+fn parse_interval(text: &str) -> anyhow::Result<Duration> {
+    parse_duration(text, None, Duration::ZERO..=DURATION_MAX)
+}
+
+fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
+    // An absolute time is compared with the end of the log, not with this machine's clock.
+    let is_relative = text.trim_start().starts_with(['-', '+']);
+    let now = if is_relative { Timestamp::new(SystemClock.wall_ms(), 0) } else { Timestamp::MAX };
+    let resolved = AsOfTime::Text(text.to_owned()).resolve(now, &FormatSettings::default());
+    resolved.map_err(|_| "say when ('2026-01-31 12:00:00+00'), how long ago ('-10min'), or a timestamp of the cluster")
+}
+
+fn open_storage(place: &str, create: bool, key_file: Option<&Path>) -> anyhow::Result<Storage> {
+    Storage::open(place, create, key_file.map(EncryptionKey::read).transpose()?)
+}
+
+impl RestoreSourceOptions {
+    async fn open(&self, key_file: Option<&Path>) -> anyhow::Result<(RestorePlan, Storage)> {
+        let storage = open_storage(&self.from, false, key_file)?;
+        Ok((RestorePlan::choose(&storage, self.id, self.to_time).await?, storage))
+    }
+}
+
+impl ScheduleOptions {
+    fn schedule(&self, key_file: Option<&Path>) -> anyhow::Result<BackupSchedule> {
+        // The nodes have other working directories than this command.
+        let absolute = |path: &Path| {
+            let text = std::path::absolute(path)?.into_os_string().into_string();
+            text.ok().with_context(|| format!("{} is not UTF-8", path.display()))
+        };
+        let ms = |duration: Duration| u64::try_from(duration.as_millis());
+        Ok(BackupSchedule {
+            location: if self.to.contains("://") { self.to.clone() } else { absolute(Path::new(&self.to))? },
+            key_file: key_file.map(absolute).transpose()?.unwrap_or_default(),
+            backup_interval_ms: ms(self.every)?,
+            retention_ms: ms(self.keep)?,
+            log_interval_ms: ms(self.log_every)?,
+            catch_up_ms: ms(self.catch_up)?,
+        })
+    }
+}
+
+async fn discover_nodes(remote: &EndpointOptions) -> anyhow::Result<Nodes> {
+    let channels = remote.channels()?;
+    let channel = channels.to(&remote.endpoint.as_str().into()).context("--endpoint is not HOST:PORT")?;
+    match AdminClient::new(channel).cluster_status(ClusterStatusRequest {}).await {
+        Ok(status) => Nodes::new(&channels, &remote.endpoint, status.get_ref()),
+        Err(status) => Err(remote.explain(describe_status(status)).await),
+    }
+}
+
+fn manifest_row(manifest: &Manifest) -> Vec<Value> {
+    vec![
+        // The id is a string, because many JSON parsers round numbers of this size.
+        json!(manifest.id.to_string()),
+        json!(time_text(Timestamp(manifest.id))),
+        json!(manifest.all_files().count()),
+        json!(manifest.all_files().map(|file| file.rows).fold(0, u64::saturating_add)),
+        json!(manifest.all_files().map(|file| file.bytes).fold(0, u64::saturating_add)),
+    ]
+}
+
+/// Returns the first and the last restorable time of a window, as `--to-time` accepts them.
+fn window_bounds(window: Option<(Timestamp, Timestamp)>) -> [Value; 2] {
+    let window = window.map(|(from, to)| (rounded_up(from), to)).filter(|(from, to)| from <= to);
+    [json!(window.map(|(from, _)| time_text(from))), json!(window.map(|(_, to)| time_text(to)))]
+}
+
+fn render(fields: impl IntoIterator<Item = (&'static str, Value)>, output: Output) -> String {
+    let (columns, values): (Vec<_>, Vec<_>) = fields.into_iter().unzip();
+    let mut table = Table::new(&columns);
+    table.row(values);
+    table.render_one(output)
+}
+
+fn render_restore_outcome(plan: &RestorePlan, outcome: &str, output: Output) -> String {
+    let more = [("time", json!(time_text(plan.ts))), ("outcome", json!(outcome))];
+    render(COLUMNS.into_iter().zip(manifest_row(&plan.manifest)).chain(more), output)
+}
+
+fn render_schedule(state: &BackupScheduleState, output: Output) -> String {
+    let (schedule, status) = (state.schedule.clone().unwrap_or_default(), BackupStatus::of(state));
+    let duration = |ms| json!(humantime::format_duration(Duration::from_millis(ms)).to_string());
+    let [from, to] = window_bounds(status.restorable);
+    let fields = [
+        ("place", json!(schedule.location)),
+        ("key_file", json!(Some(schedule.key_file).filter(|path| !path.is_empty()))),
+        ("every", duration(schedule.backup_interval_ms)),
+        ("keep", duration(schedule.retention_ms)),
+        ("log_every", duration(schedule.log_interval_ms)),
+        ("catch_up", duration(schedule.catch_up_ms)),
+        ("store", json!((state.owner != 0).then_some(state.store))),
+        ("last_backup", json!(status.last_backup.map(time_text))),
+        ("restorable_from", from),
+        ("restorable_to", to),
+        ("last_gap_at", json!((state.gap_since != 0).then(|| time_text(Timestamp(state.gap_since))))),
+        ("error", json!(status.error)),
+    ];
+    render(fields, output)
+}
+
+/// Takes, verifies, lists or schedules backups.
+pub async fn run(options: BackupOptions) -> anyhow::Result<String> {
+    let (key_file, output) = (options.key_file.as_deref(), options.output);
+    match &options.verb {
+        None => {
+            let nodes = discover_nodes(&options.remote).await?;
+            let storage = open_storage(options.to.as_deref().context("--to is missing")?, true, key_file)?;
+            let trigger = Trigger::Command { full_speed: options.full_speed };
+            let (manifest, written) = backup::take(&nodes, &storage, trigger).await?;
+            Ok(render(COLUMNS.into_iter().zip(manifest_row(&manifest)).chain([("new_bytes", json!(written))]), output))
+        }
+        Some(BackupCommand::Verify(source)) => {
+            let (plan, storage) = source.open(key_file).await?;
+            plan.verify(&storage).await?;
+            Ok(render_restore_outcome(&plan, "verified", output))
+        }
+        Some(BackupCommand::List { from }) => {
+            let storage = open_storage(from, false, key_file)?;
+            let mut table = Table::new(&[&COLUMNS[..], &["restorable_from", "restorable_to"]].concat());
+            for (id, until) in storage.windows().await? {
+                let window = window_bounds(until.map(|until| (Timestamp(id), until)));
+                table.row([manifest_row(&storage.manifest(id).await?), window.to_vec()].concat());
+            }
+            Ok(table.render(output))
+        }
+        Some(BackupCommand::Schedule(verb)) => {
+            let nodes = discover_nodes(&options.remote).await?;
+            match verb {
+                ScheduleCommand::Set(new) => nodes.set_schedule(Some(new.schedule(key_file)?)).await?,
+                ScheduleCommand::Show => {}
+                ScheduleCommand::Remove => {
+                    nodes.set_schedule(None).await?;
+                    return Ok(render([("outcome", json!("removed"))], output));
+                }
+            }
+            Ok(render_schedule(&nodes.schedule().await?.context("the cluster has no backup schedule")?, output))
+        }
+    }
+}
+
+/// Restores a cluster or one database. Nothing is changed before all files have been checked.
+pub async fn restore(options: RestoreOptions) -> anyhow::Result<String> {
+    let (plan, storage) = options.source.open(options.key_file.as_deref()).await?;
+    let nodes = discover_nodes(&options.remote).await?;
+    let point = RestorePoint::open(&storage, &plan).await?;
+    let (needed, active) = (point.cluster_version(), nodes.cluster_version().await?);
+    ensure!(
+        needed <= active,
+        "the backup has cluster version {needed}, and the cluster only {active}: upgrade it first"
+    );
+    let outcome = match options.database.zip(options.new_name) {
+        Some((database, new_name)) => {
+            let restored = backup::database::restore_database(&nodes, &point, &database, &new_name).await?;
+            restored.warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+            "restored"
+        }
+        None if backup::restore(&nodes, &point).await? => "restored",
+        None => "restored before, nothing was changed",
+    };
+    Ok(render_restore_outcome(&plan, outcome, options.output))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shown_time_can_be_given_back() {
+        let ts = Timestamp::new(1_798_761_600_123, 0);
+        for text in [time_text(ts), ts.to_string(), "2027-01-01 01:00:00.123+01".to_owned()] {
+            assert_eq!(parse_time(&text), Ok(ts), "{text}");
+        }
+        assert!(parse_time("-10min").is_ok() && parse_time("soon").is_err());
+    }
+}

@@ -1,0 +1,125 @@
+//! The processes of the demo's nodes.
+
+use std::{
+    ffi::OsString,
+    net::SocketAddr,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::ensure;
+use axum::{body::Body, http::Request};
+use kv::{Clock, Instant, MonotonicClock};
+use parking_lot::Mutex;
+use platform::clock::SystemClock;
+
+use super::{
+    child::{ChildProcess, last_line},
+    http_client::send,
+};
+use crate::{
+    banner::Ports,
+    logging::{LogFormat, LogOptions},
+};
+
+/// The pause between two checks whether a new node is ready.
+const READY_PAUSE: Duration = Duration::from_millis(100);
+
+/// The demo's nodes, each a child process. The methods identify a node by its `index`, counted from 0.
+pub(super) struct Nodes {
+    ports: Vec<Ports>,
+    data_dir: PathBuf,
+    memory_mib: usize,
+    log: LogOptions,
+    /// The process of each node that was started, with the time of its start.
+    processes: Mutex<Vec<Option<(ChildProcess, Instant)>>>,
+}
+
+impl Nodes {
+    /// Creates the set of nodes, without starting their processes. `memory_mib` is the memory limit of each node.
+    pub fn new(ports: Vec<Ports>, data_dir: PathBuf, memory_mib: usize, log: LogOptions) -> Nodes {
+        let processes = Mutex::new(ports.iter().map(|_| None).collect());
+        Nodes { ports, data_dir, memory_mib, log, processes }
+    }
+
+    pub fn ports(&self) -> &[Ports] {
+        &self.ports
+    }
+
+    pub fn data_dir(&self) -> &Path {
+        &self.data_dir
+    }
+
+    fn log_file(&self, index: usize) -> PathBuf {
+        self.data_dir.join(format!("node{}.log", index + 1))
+    }
+
+    /// When the node's process was started, if it still runs.
+    pub fn running_since(&self, index: usize) -> Option<Instant> {
+        let mut processes = self.processes.lock();
+        let (process, started) = processes[index].as_mut()?;
+        process.exit_status().is_none().then_some(*started)
+    }
+
+    /// Returns the ports of the node that has been running longest. The console uses that node because it has the
+    /// longest chart history.
+    pub fn oldest(&self) -> Option<Ports> {
+        let running = (0..self.ports.len()).filter_map(|index| Some((self.running_since(index)?, index)));
+        running.min().map(|(_, index)| self.ports[index])
+    }
+
+    /// Starts a node's process. Does nothing if it is already running.
+    pub fn start(&self, index: usize) -> anyhow::Result<()> {
+        if self.running_since(index).is_some() {
+            return Ok(());
+        }
+        let Ports { sql, grpc, http, flight } = self.ports[index];
+        let founders = Vec::from_iter(self.ports.iter().map(|ports| ports.grpc.to_string())).join(",");
+        let log_format = if matches!(self.log.log_format, LogFormat::Json) { "json" } else { "text" };
+        let flags = [
+            format!("--listen={grpc}"),
+            format!("--sql-listen={sql}"),
+            format!("--http-listen={http}"),
+            format!("--join={founders}"),
+            format!("--memory={}MiB", self.memory_mib),
+            format!("--log={}", self.log.log),
+            format!("--log-format={log_format}"),
+        ];
+        let mut arguments = Vec::from(["start", "--insecure", "--data-dir"].map(OsString::from));
+        arguments.push(self.data_dir.join(format!("node{}", index + 1)).into());
+        arguments.extend(flags.map(OsString::from));
+        arguments.extend(flight.map(|address| format!("--flight-listen={address}").into()));
+        arguments.extend(self.log.otlp_endpoint.iter().map(|endpoint| format!("--otlp-endpoint={endpoint}").into()));
+        let process = ChildProcess::spawn(arguments, &self.log_file(index))?;
+        self.processes.lock()[index] = Some((process, SystemClock.now()));
+        Ok(())
+    }
+
+    /// Kills a node's process without warning, as a crash would.
+    pub fn stop(&self, index: usize) {
+        self.processes.lock()[index] = None;
+    }
+
+    /// Starts all nodes and waits until they serve SQL. If a process exits meanwhile, fails with the last line of its
+    /// log.
+    pub async fn start_all(&self) -> anyhow::Result<()> {
+        (0..self.ports.len()).try_for_each(|index| self.start(index))?;
+        for ports in &self.ports {
+            while !is_ready(ports.http).await {
+                for index in 0..self.ports.len() {
+                    let is_running = self.running_since(index).is_some();
+                    ensure!(is_running, "node {} has ended: {}", index + 1, last_line(&self.log_file(index)));
+                }
+                SystemClock.sleep(READY_PAUSE).await;
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn is_ready(http: SocketAddr) -> bool {
+    let Ok(request) = Request::get("/readyz").header("host", http.to_string()).body(Body::empty()) else {
+        return false;
+    };
+    send(http, request).await.is_ok_and(|response| response.status().is_success())
+}

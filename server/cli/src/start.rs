@@ -1,0 +1,131 @@
+//! `flaredb start`: runs one node until it gets SIGTERM or SIGINT.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use futures::FutureExt;
+use rustix::process::{Resource, getrlimit};
+use server::{
+    config::{NodeSettings, StartOptions},
+    process::{Server, runtime},
+    storage::Restart,
+};
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::{
+    banner::{self, Ports},
+    logging::{self, LogOptions},
+};
+
+/// Flags of `flaredb start`.
+#[derive(Args, Debug)]
+pub struct StartCommand {
+    #[command(flatten)]
+    options: StartOptions,
+    /// A TOML file with settings, whose keys are the flags' names. Unknown keys are refused.
+    #[arg(long, value_name = "FILE.toml")]
+    config: Option<PathBuf>,
+    #[command(flatten)]
+    log: LogOptions,
+}
+
+/// Runs the node until it shuts down.
+pub fn run(command: StartCommand) -> anyhow::Result<()> {
+    logging::start(&command.log)?;
+    let settings = command.options.over_file(command.config.as_deref())?.settle()?;
+    let (data_dir, runtime) = (settings.data_dir.clone(), runtime()?);
+    let outcome = runtime.block_on(run_node(settings));
+    match outcome.as_ref().err().and_then(Restart::after) {
+        Some(restart) => restart.execute(&data_dir),
+        None => outcome,
+    }
+}
+
+async fn run_node(settings: NodeSettings) -> anyhow::Result<()> {
+    let mut ending = ShutdownSignals::listen()?;
+    // A SQL connection takes two descriptors. The other nodes need some hundred, and the store's files a quarter of all.
+    let needed = (2 * settings.max_connections as u64 + 500) / 3 * 4;
+    if let Some(limit) = getrlimit(Resource::Nofile).current.filter(|limit| *limit < needed) {
+        tracing::warn!(limit, needed, "the limit of open files is too low for --max-connections");
+    }
+    let server = Server::open(settings).await?;
+    let serve = async {
+        server.start().await?;
+        print_banner(&server);
+        std::future::pending().await
+    };
+    let reason = tokio::select! {
+        failure = serve => return failure,
+        () = ending.asked() => None,
+        reason = server.node.must_end() => Some(reason),
+        (restart, may_drain) = server.storage.restart_needed() => {
+            if may_drain {
+                server.drain().await;
+            }
+            // A node that was told to stop meanwhile must not come back. Its next start finds the damage again.
+            if ending.asked().now_or_never().is_some() {
+                return Ok(());
+            }
+            restart.execute(&server.settings.data_dir)
+        }
+    };
+    // Drain whether a signal or the node itself caused the shutdown, so that SQL clients learn why their sessions end.
+    server.drain().await;
+    reason.map_or(Ok(()), |reason| Err(anyhow::anyhow!(reason)))
+}
+
+/// Prints the node's addresses, and how to log in.
+fn print_banner(server: &Server) {
+    let settings = &server.settings;
+    let mut paragraphs = Vec::new();
+
+    if settings.is_single_node() {
+        paragraphs.push(format!("FlareDB runs as a single node, with its data in {}.", settings.data_dir.display()));
+    }
+
+    if server.sql_listener.gateway().is_some_and(|gateway| gateway.awaits_first_password()) {
+        paragraphs.push(first_password_advice(settings));
+    }
+
+    paragraphs.push(format!("Connect with:\n\n    {}\n", banner::psql_command(settings.sql_listen)));
+
+    let ports = Ports {
+        sql: settings.sql_listen,
+        grpc: settings.listen,
+        http: settings.http_listen,
+        flight: settings.flight_listen,
+    };
+    banner::print(ports, &paragraphs);
+}
+
+/// Says who can log in while no role has a password.
+fn first_password_advice(settings: &NodeSettings) -> String {
+    if settings.trusts_until_password() {
+        return "The node asks for no password until a role has one.".to_owned();
+    }
+
+    let dir = settings.security.node_tls.as_ref().and_then(|files| files.certificate.parent());
+    let certs = dir.map(|dir| format!(" --certs-dir {}", dir.display())).unwrap_or_default();
+    let command = format!("flaredb ctl --endpoint {}{certs} login set-password postgres", settings.advertise);
+    format!("No SQL client can log in yet. Set the first password with:\n\n    {command}")
+}
+
+/// Listens for the shutdown signals, SIGTERM and SIGINT.
+pub struct ShutdownSignals {
+    sigterm: tokio::signal::unix::Signal,
+    interrupt: tokio::signal::unix::Signal,
+}
+
+impl ShutdownSignals {
+    /// Installs the handlers, so that the signals no longer kill the process.
+    pub fn listen() -> std::io::Result<ShutdownSignals> {
+        Ok(ShutdownSignals { sigterm: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
+    }
+    /// Completes when one of the signals arrives.
+    pub async fn asked(&mut self) {
+        tokio::select! {
+            _ = self.sigterm.recv() => {}
+            _ = self.interrupt.recv() => {}
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! The web console's HTTP API, and the background tasks that record its history. The static pages and the security
+//! rules are in the crate `web_console`.
+//!
+//! ```text
+//!   request ── guard ── login ─┬─ views, charts   what PD and the nodes report; needs pg_monitor
+//!                              ├─ queries         SQL views and plans, in a session of the role (sql)
+//!                              └─ actions         cancel by SQL; drain, split and move for superusers
+//!   snapshots, sampler         record the heat map, the events and the charts, also while no console is open
+//! ```
+//!
+//! The crate `server` owns the HTTP port. It passes the node's parts in as a [`Host`], and mounts [`router`].
+
+mod actions;
+pub mod guard;
+mod login;
+mod queries;
+pub mod replication_status;
+pub mod reply;
+mod sampler;
+mod snapshots;
+mod sql;
+mod views;
+
+use std::{net::SocketAddr, path::PathBuf, sync::Arc};
+
+use axum::{
+    Router, middleware,
+    routing::{get, post},
+};
+use node::Node;
+use parking_lot::Mutex;
+use platform::{channels::Channels, clock::Tasks, tls::certificate::Subject};
+use sql_port::SqlListener;
+use tokio::sync::Semaphore;
+use web_console::{history::History, logins::Logins, wire::Sample};
+
+pub use self::snapshots::table_names;
+use self::{guard::Site, login::Login, snapshots::ClusterSnapshotState};
+
+/// The maximum number of SQL sessions that the console opens at once. They do not count towards `--max-connections`.
+const SQL_SESSIONS_MAX: usize = 8;
+/// The maximum number of passwords that are hashed at once, so that console logins cannot occupy all cores.
+const PASSWORD_CHECKS_MAX: usize = 2;
+
+/// The client of an HTTP connection.
+#[derive(Clone, Debug)]
+pub struct Peer {
+    /// The client's address.
+    pub address: SocketAddr,
+    /// Whether the connection uses TLS.
+    pub tls: bool,
+    /// The client's verified certificate.
+    pub subject: Option<Subject>,
+}
+
+/// The parts of a node's process that the console reads and steers.
+pub struct Host {
+    /// The database node.
+    pub node: Arc<Node>,
+    /// The SQL port, whose sessions and login rules the console shares.
+    pub sql_listener: Arc<SqlListener>,
+    /// Spawns the console's background tasks.
+    pub tasks: Tasks,
+    /// The address under which other nodes reach this one, as `HOST:PORT`.
+    pub advertise: String,
+    /// Whether the node has a certificate. The console then requires HTTPS.
+    pub has_tls: bool,
+    /// The node's data directory.
+    pub data_dir: PathBuf,
+    /// The memory limit of the process, in bytes.
+    pub memory_limit_bytes: usize,
+}
+
+/// The console's state on one node.
+pub struct Console {
+    host: Host,
+    logins: Mutex<Logins<Arc<Login>>>,
+    history: Mutex<History>,
+    /// The time up to which the other nodes' metric samples have been fetched, in milliseconds since 1970. The mutex is
+    /// held during a fetch, so that only one runs at a time.
+    collected_ms: tokio::sync::Mutex<u64>,
+    snapshots: tokio::sync::Mutex<ClusterSnapshotState>,
+    channels: Arc<Channels>,
+    sql_sessions: Arc<Semaphore>,
+    password_checks: Arc<Semaphore>,
+}
+
+impl Console {
+    /// Creates the console's state, with no logins and no history yet. `channels` are the connections to other nodes.
+    pub fn new(host: Host, channels: Arc<Channels>) -> Console {
+        Console {
+            host,
+            logins: Mutex::default(),
+            history: Mutex::default(),
+            collected_ms: Default::default(),
+            snapshots: Default::default(),
+            channels,
+            sql_sessions: Arc::new(Semaphore::new(SQL_SESSIONS_MAX)),
+            password_checks: Arc::new(Semaphore::new(PASSWORD_CHECKS_MAX)),
+        }
+    }
+
+    /// The samples of a store that are newer than `after_ms`, in milliseconds since 1970.
+    pub fn samples_after(&self, store: u64, after_ms: u64) -> Vec<Sample> {
+        self.history.lock().after(store, after_ms)
+    }
+}
+
+/// Starts the tasks that record the console's history while the node serves.
+pub fn start_recording(console: &Arc<Console>) {
+    console.host.tasks.run("console sampler", sampler::run_local_sampler(console.clone()));
+    console.host.tasks.run("console collector", sampler::run_remote_collector(console.clone()));
+    console.host.tasks.run("console snapshots", snapshots::run_refresh_loop(console.clone()));
+}
+
+/// The console's pages and API. The router answers every path that no other route of the port takes.
+pub fn router(console: Arc<Console>) -> Router {
+    let site = Site { advertised: console.host.advertise.as_str().into(), requires_tls: console.host.has_tls };
+    Router::new()
+        .route("/api/login", post(login::log_in))
+        .route("/api/logout", post(login::log_out))
+        .route("/api/session", get(login::get_session))
+        .route("/api/cluster", get(views::get_cluster))
+        .route("/api/region", get(views::get_region))
+        .route("/api/heat_map", get(views::get_heat_map))
+        .route("/api/charts", get(views::get_charts))
+        .route("/api/attention", get(views::get_problems))
+        .route("/api/tables", get(queries::get_tables))
+        .route("/api/sizes", get(queries::get_sizes))
+        .route("/api/sessions", get(queries::get_sessions))
+        .route("/api/statements", get(queries::get_statements))
+        .route("/api/jobs", get(queries::get_jobs))
+        .route("/api/replication", get(views::get_replication))
+        .route("/api/plan", post(queries::explain_statement))
+        .route("/api/action", post(actions::run))
+        .fallback(guard::asset)
+        .layer(middleware::from_fn_with_state(site, guard::protect))
+        .with_state(console)
+}

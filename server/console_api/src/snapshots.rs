@@ -1,0 +1,114 @@
+//! Fetches snapshots of the cluster's state from PD for the web console. All browsers connected to one node share these
+//! snapshots, so PD's load does not grow with the number of viewers.
+
+use std::{sync::Arc, time::Duration};
+
+use catalog::{CatalogSnapshot, Table};
+use kv::{Clock, Instant, MonotonicClock, Pd as _};
+use platform::clock::SystemClock;
+use proto::{
+    KeyRange,
+    wire::{OperatorStatus, OperatorsRequest},
+};
+use sql_port::Phase;
+use tokio::{sync::MutexGuard, time::timeout};
+use web_console::{
+    COLUMN_MS,
+    cluster::{Snapshot, TableNames},
+    events::EventLog,
+    heat_map::HeatMap,
+};
+
+use crate::Console;
+
+/// The number of regions in one request to PD.
+const PAGE_REGIONS: u32 = 1_000;
+/// The timeout of one request to PD. After a timeout, the console shows the previous cluster snapshot together with the
+/// error.
+const PD_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The latest snapshot of the cluster's stores and regions, with the event log and heat map built from all snapshots so
+/// far.
+#[derive(Default)]
+pub(super) struct ClusterSnapshotState {
+    pub latest: Arc<Snapshot>,
+    /// Why the last attempt to fetch a snapshot failed.
+    pub error: Option<String>,
+    pub events: EventLog,
+    pub heat_map: HeatMap,
+    last_attempt: Option<Instant>,
+}
+
+/// Locks and returns the cluster snapshot state. First fetches a new snapshot from PD if the latest one is too old.
+pub(super) async fn lock_current(console: &Console) -> MutexGuard<'_, ClusterSnapshotState> {
+    // Refresh 10 % early. Otherwise a page that polls at exactly the refresh interval would get a new snapshot only
+    // every second time.
+    refresh_if_stale(console, |snapshot| snapshot.refresh_ms() * 9 / 10).await
+}
+
+/// Keeps the heat map and the events up to date while no console is open.
+pub(super) async fn run_refresh_loop(console: Arc<Console>) {
+    loop {
+        SystemClock.sleep(Duration::from_millis(COLUMN_MS - SystemClock.wall_ms() % COLUMN_MS)).await;
+        if console.host.sql_listener.phase() != Phase::Serving {
+            return;
+        }
+        drop(refresh_if_stale(&console, |snapshot| snapshot.background_refresh_ms() - COLUMN_MS / 2).await);
+    }
+}
+
+async fn refresh_if_stale(console: &Console, age_max_ms: fn(&Snapshot) -> u64) -> MutexGuard<'_, ClusterSnapshotState> {
+    let mut state = console.snapshots.lock().await;
+    let age_max = Duration::from_millis(age_max_ms(&state.latest));
+    if state.last_attempt.is_some_and(|attempted| SystemClock.now().since(attempted) < age_max) {
+        return state;
+    }
+    match fetch_snapshot(console).await {
+        Ok((snapshot, _)) if snapshot.is_incomplete(&state.latest) => state.error = None,
+        Ok((snapshot, operators)) => {
+            state.events.record(&snapshot, &operators);
+            state.heat_map.record(&snapshot);
+            (state.latest, state.error) = (Arc::new(snapshot), None);
+        }
+        Err(reason) => state.error = Some(reason),
+    }
+    state.last_attempt = Some(SystemClock.now());
+    state
+}
+
+async fn with_timeout<T>(call: impl Future<Output = Result<T, kv::PdError>>) -> Result<T, String> {
+    timeout(PD_TIMEOUT, call).await.map_err(|_| "PD does not answer")?.map_err(|error| error.to_string())
+}
+
+async fn fetch_snapshot(console: &Console) -> Result<(Snapshot, Vec<OperatorStatus>), String> {
+    let gateway = console.host.sql_listener.gateway().ok_or("this node has not found its cluster yet")?;
+    let pd = console.host.node.pd_client();
+    let status = with_timeout(pd.cluster_status()).await?;
+    let (mut regions, mut rest) = (Vec::new(), KeyRange::default());
+    loop {
+        let page = with_timeout(pd.regions(&rest, PAGE_REGIONS)).await?;
+        let end = page.last().and_then(|last| Some(last.region.as_ref()?.range.as_ref()?.end_key.clone()));
+        regions.extend(page);
+        match end {
+            Some(end) if end > rest.start => rest.start = end,
+            _ => break,
+        }
+    }
+    let operators =
+        with_timeout(pd.operators(OperatorsRequest { id: 0, finished: true, region_id: 0 })).await?.operators;
+    let tables = table_names(&gateway.known_catalog());
+    Ok((Snapshot::new(SystemClock.wall_ms(), &status, regions, &tables), operators))
+}
+
+/// The tables of all databases.
+pub fn table_names(catalog: &CatalogSnapshot) -> TableNames {
+    let databases: Vec<_> = catalog.databases().collect();
+    let name = |table: &Table| {
+        let schema_in = |id| catalog::database::own(id, &table.schema);
+        let (database, schema) = databases.iter().find_map(|database| Some((database, schema_in(database.id)?)))?;
+        let is_first = database.id == catalog::database::FIRST;
+        let name = if is_first { table.shown_name() } else { format!("{}.{schema}.{}", database.name, table.name) };
+        Some((table.storage_id, name))
+    };
+    TableNames::new(catalog.tables().filter_map(name))
+}

@@ -1,0 +1,172 @@
+//! Runs the console's SQL in a short session of a role, so that the role's privileges decide what the console shows.
+
+use std::{net::SocketAddr, sync::Arc, time::Duration};
+
+use bytes::{Buf, BytesMut};
+use catalog::{
+    error::{SqlError, SqlResult},
+    user_types,
+};
+use futures::FutureExt;
+use gateway::{config::Startup, thread::SessionThread};
+use session::{Session, SqlNode, Step};
+use tokio::{sync::oneshot, time::timeout};
+
+use super::reply::ApiError;
+use crate::Console;
+
+/// The time limit for a console request to get a SQL session and the result of its query.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// The maximum size of a result, in bytes. The console's queries limit their rows and texts to stay below it.
+const RESULT_BYTES_MAX: usize = 8 << 20;
+
+/// The name of the prepared statement that the console uses for EXPLAIN.
+const PREPARED_NAME: &str = "explained";
+/// The maximum number of parameters whose type `prepare` guesses (as integer) when the server cannot infer it.
+const GUESSED_PARAMETERS_MAX: usize = 16;
+/// `pg_type.oid` of `integer`.
+const INTEGER_OID: u32 = 23;
+
+/// The settings of every session of the console. They override the defaults of the role and of the database.
+const SETTINGS: [(&str, &str); 6] = [
+    ("application_name", "FlareDB console"),
+    ("client_encoding", "UTF8"),
+    ("default_transaction_isolation", "read committed"),
+    ("default_transaction_read_only", "on"),
+    ("role", "none"),
+    ("statement_timeout", "10s"),
+];
+
+/// The role, database and client address with which the console opens a SQL session.
+#[derive(Clone, Debug)]
+pub(super) struct SessionIdentity {
+    pub user: String,
+    pub database: String,
+    pub address: SocketAddr,
+}
+
+/// The work that the console does in a short SQL session.
+pub(super) enum ConsoleTask {
+    /// Only opens the session, to check that the role may connect.
+    Connect,
+    /// Runs one of the console's own single-column queries. The search path is `pg_catalog`, so that a user's function
+    /// cannot shadow a built-in one.
+    Query(String),
+    /// Gets the generic plan of a recorded statement with EXPLAIN. The statement's text is untrusted.
+    Plan {
+        statement: String,
+        /// The search path that the statement originally ran with. With a different one, its names could resolve to
+        /// another user's functions.
+        search_path: String,
+    },
+}
+
+/// Does `work` in a new SQL session for `identity`, and returns the values of the result's only column.
+pub(super) async fn run(
+    console: &Console,
+    sql_node: &Arc<SqlNode>,
+    identity: &SessionIdentity,
+    work: ConsoleTask,
+) -> Result<Vec<String>, ApiError> {
+    let settings = match &work {
+        ConsoleTask::Plan { search_path, .. } => {
+            vec![("plan_cache_mode", "force_generic_plan"), ("search_path", search_path)]
+        }
+        ConsoleTask::Connect | ConsoleTask::Query(_) => vec![("search_path", "pg_catalog")],
+    };
+    let startup = Startup {
+        user: identity.user.clone(),
+        database: identity.database.clone(),
+        parameters: SETTINGS.into_iter().chain(settings).map(|(name, value)| (name.into(), value.into())).collect(),
+        client_address: identity.address.to_string(),
+        is_internal: true,
+        ..Startup::default()
+    };
+    let answer = async {
+        let permit = console.sql_sessions.clone().acquire_owned().await.map_err(ApiError::unavailable)?;
+        let (sql_node, (sender, result)) = (sql_node.clone(), oneshot::channel());
+        // Run the session in its own task, so that it is closed properly even if the browser disconnects.
+        console.host.tasks.run("console SQL", async move {
+            let result = SessionThread::default().run(run_in_session(sql_node, startup, work).boxed()).await;
+            drop((permit, sender.send(result)));
+        });
+        Ok(result.await.map_err(|_| ApiError::unavailable("the SQL session ended without an answer"))??)
+    };
+    timeout(REQUEST_TIMEOUT, answer).await.map_err(|_| ApiError::unavailable("SQL did not answer in time"))?
+}
+
+async fn run_in_session(sql_node: Arc<SqlNode>, startup: Startup, work: ConsoleTask) -> SqlResult<Vec<String>> {
+    let mut session = sql_node.connect(startup)?;
+    let database = session.backend().database.id;
+    let work = async move {
+        let result = match work {
+            ConsoleTask::Connect => Ok(Vec::new()),
+            ConsoleTask::Query(query) => query_values(&mut session, &query).await,
+            ConsoleTask::Plan { statement, .. } => explain(&mut session, &statement).await,
+        };
+        session.close().await;
+        result
+    };
+    user_types::in_session(database, work.boxed()).await
+}
+
+async fn query_values(session: &mut Session, query: &str) -> SqlResult<Vec<String>> {
+    session.simple(query).boxed().await?;
+    read_values(session).await
+}
+
+async fn read_values(session: &mut Session) -> SqlResult<Vec<String>> {
+    let (mut values, mut bytes) = (Vec::new(), 0);
+    while let Some(step) = session.next().await? {
+        let Step::Rows(batch) = step else { continue };
+        for row in 0..batch.len() {
+            let mut encoded = BytesMut::new();
+            batch.encode_row(row, &[], &mut encoded)?;
+            // A DataRow's body begins with the number of columns and the length of the first value.
+            encoded.advance(encoded.len().min(size_of::<i16>() + size_of::<i32>()));
+            bytes += encoded.len();
+            if bytes > RESULT_BYTES_MAX {
+                return Err(SqlError::unavailable("the result is too large for the console"));
+            }
+            values.push(String::from_utf8_lossy(&encoded).into_owned());
+        }
+    }
+    Ok(values)
+}
+
+/// Returns the EXPLAIN output of an untrusted statement, without executing it.
+///
+/// The text cannot smuggle in a second statement, because Parse refuses that. It cannot add ANALYZE, because it comes
+/// after EXPLAIN's option list. The transaction is also read-only, and is rolled back when the session closes.
+async fn explain(session: &mut Session, statement: &str) -> SqlResult<Vec<String>> {
+    prepare(session, &format!("EXPLAIN (ANALYZE false) {statement}")).await?;
+    query_values(session, "BEGIN READ ONLY").await?;
+    let parameters = session.describe_statement(PREPARED_NAME).await?.param_oids.len();
+    session.bind("", PREPARED_NAME, &[], vec![None; parameters], &[]).boxed().await?;
+    session.execute("", 0, false).await?;
+    let mut lines = read_values(session).await?;
+    if parameters == 0 {
+        return Ok(lines);
+    }
+    // All parameters were bound to NULL, so the plan's lines about keys and regions are meaningless. Remove them.
+    lines.retain(|line| !["No keys", "Point: ", "Region "].iter().any(|start| line.trim_start().starts_with(start)));
+    Ok(lines)
+}
+
+/// Prepares a statement recorded in `flaredb.statements`, whose constants were replaced by untyped parameters.
+///
+/// Their types cannot always be inferred, as in `a + CASE … THEN $1 ELSE $2 END`. So after each failure, more of the
+/// trailing parameters are declared as integers. If all attempts fail, returns the first error.
+async fn prepare(session: &mut Session, text: &str) -> SqlResult<()> {
+    let Err(error) = session.parse(PREPARED_NAME, text, &[]).boxed().await else { return Ok(()) };
+    let number = |rest: &str| rest.split(|c: char| !c.is_ascii_digit()).next()?.parse::<u8>().ok();
+    let mut types = vec![0; text.split('$').skip(1).filter_map(number).max().map_or(0, usize::from)];
+    for at in (0..types.len()).rev().take(GUESSED_PARAMETERS_MAX) {
+        types[at] = INTEGER_OID;
+        session.sync().boxed().await?;
+        if session.parse(PREPARED_NAME, text, &types).boxed().await.is_ok() {
+            return Ok(());
+        }
+    }
+    Err(error)
+}

@@ -1,0 +1,148 @@
+//! Limits a port's unauthenticated connections, in a way that a flood of them cannot lock other clients out.
+//!
+//! At the limit, a new connection is not refused. Instead, the IP address with the most unauthenticated connections
+//! loses one. Its oldest connection that has sent nothing is closed first.
+
+use std::{
+    collections::{BTreeMap, HashMap},
+    io,
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
+
+use kv::Clock;
+use parking_lot::Mutex;
+use tokio::net::{TcpListener, TcpStream};
+use tokio_util::sync::CancellationToken;
+
+use crate::clock::SystemClock;
+
+/// The time within which a new connection must authenticate, or be closed.
+pub const DEADLINE: Duration = Duration::from_secs(15);
+
+/// The pause after a failed `accept`, for example when the process is out of file descriptors.
+const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(50);
+
+/// A listener and its unauthenticated connections.
+pub struct PreauthListener {
+    listener: TcpListener,
+    capacity: usize,
+    last_number: u64,
+    connections: Arc<Mutex<PreauthConnections>>,
+}
+
+/// The unauthenticated connections of each IP address, each with a token that closes it. They are sorted in eviction
+/// order: those that have sent nothing come first, and older ones before newer ones.
+type PreauthConnections = HashMap<IpAddr, BTreeMap<(bool, u64), CancellationToken>>;
+
+/// The registration of one unauthenticated connection, which is released on drop.
+#[derive(Debug)]
+pub struct PreauthPermit {
+    /// The client's address.
+    pub address: SocketAddr,
+    id: u64,
+    eviction_token: CancellationToken,
+    connections: Arc<Mutex<PreauthConnections>>,
+}
+
+impl PreauthListener {
+    /// Wraps a listener that may have at most `capacity` unauthenticated connections.
+    pub fn new(listener: TcpListener, capacity: usize) -> PreauthListener {
+        PreauthListener { listener, capacity, last_number: 0, connections: Arc::default() }
+    }
+
+    /// Accepts the next connection, evicting another one if at the limit. Cancel-safe.
+    pub async fn accept(&mut self) -> (TcpStream, PreauthPermit) {
+        loop {
+            match self.listener.accept().await {
+                Ok((stream, from)) => {
+                    return (stream, self.issue_permit(SocketAddr::new(from.ip().to_canonical(), from.port())));
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "a connection could not be accepted");
+                    SystemClock.sleep(ACCEPT_AGAIN_AFTER).await;
+                }
+            }
+        }
+    }
+
+    fn issue_permit(&mut self, address: SocketAddr) -> PreauthPermit {
+        let mut waiting = self.connections.lock();
+        if waiting.values().map(BTreeMap::len).sum::<usize>() >= self.capacity
+            && let Some(busiest) = waiting
+                .values_mut()
+                .max_by_key(|permits| (permits.len(), std::cmp::Reverse(permits.keys().next().copied())))
+            && let Some((_, evicted)) = busiest.pop_first()
+        {
+            evicted.cancel();
+        }
+        self.last_number += 1;
+        let (number, evicted) = (self.last_number, CancellationToken::new());
+        waiting.entry(address.ip()).or_default().insert((false, number), evicted.clone());
+        PreauthPermit { address, id: number, eviction_token: evicted, connections: self.connections.clone() }
+    }
+}
+
+impl PreauthPermit {
+    /// Runs `talk`, the connection's handshake or login. Fails if the connection is evicted first to admit a newer one.
+    pub async fn unless_evicted<T>(&self, talk: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+        self.eviction_token
+            .run_until_cancelled(talk)
+            .await
+            .unwrap_or_else(|| Err(io::Error::other("too many connections wait for their login")))
+    }
+
+    /// Waits for the client's first byte and returns it without consuming it. Also sets `TCP_NODELAY`.
+    pub async fn first_byte(&self, stream: &TcpStream) -> io::Result<u8> {
+        let mut first = [0];
+        if stream.peek(&mut first).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        if let Some(permits) = self.connections.lock().get_mut(&self.address.ip())
+            && let Some(evicted) = permits.remove(&(false, self.id))
+        {
+            permits.insert((true, self.id), evicted);
+        }
+        stream.set_nodelay(true)?;
+        Ok(first[0])
+    }
+
+    /// Unregisters the connection, so that it can no longer be evicted.
+    pub fn leave(&self) {
+        let mut waiting = self.connections.lock();
+        let Some(permits) = waiting.get_mut(&self.address.ip()) else { return };
+        permits.remove(&(false, self.id));
+        permits.remove(&(true, self.id));
+        if permits.is_empty() {
+            waiting.remove(&self.address.ip());
+        }
+    }
+}
+
+impl Drop for PreauthPermit {
+    fn drop(&mut self) {
+        self.leave();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_flood_evicts_only_its_own_connections() {
+        let mut preauth = PreauthListener::new(TcpListener::bind("127.0.0.1:0").await.unwrap(), 3);
+        let mut enter = |host: u8| preauth.issue_permit(([10, 0, 0, host], 1).into());
+        let (other, logged_in) = (enter(1), enter(2));
+        logged_in.leave();
+        let flood = [2; 5].map(enter);
+        assert_eq!(
+            flood.each_ref().map(|permit| permit.eviction_token.is_cancelled()),
+            [true, true, true, false, false]
+        );
+        assert!(!other.eviction_token.is_cancelled() && !logged_in.eviction_token.is_cancelled());
+        drop((other, flood));
+        assert!(preauth.connections.lock().is_empty());
+    }
+}

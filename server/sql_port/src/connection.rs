@@ -1,0 +1,497 @@
+//! A connection's message loop after startup: passes client messages to the session, and sends its results.
+//!
+//! ```text
+//!            ┌────────────── Query ── steps ── error? ───────────────▶ ReadyForQuery ┐
+//!  message ──┤                                                                       ├─▶ message
+//!            ├─ Parse Bind Describe Execute Close Flush ── error? ─▶ skip to Sync    │
+//!            └────────────── Sync ──────────────────────────────────▶ ReadyForQuery ┘
+//! ```
+
+mod replication;
+
+use std::{
+    any::Any,
+    panic::{AssertUnwindSafe, catch_unwind},
+    pin::pin,
+    sync::{Arc, atomic::Ordering},
+};
+
+use catalog::{
+    error::{SqlError, SqlState},
+    types::Format,
+};
+use futures::FutureExt;
+use pgwire::messages::{
+    PgWireFrontendMessage,
+    copy::CopyDone,
+    data::NoData,
+    extendedquery::{Bind, BindComplete, CloseComplete, ParseComplete, PortalSuspended, TARGET_TYPE_BYTE_STATEMENT},
+    response::EmptyQueryResponse,
+};
+use session::{Session, Step, TransactionStatus};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    sync::watch,
+    time::Instant,
+};
+use tracing::{Instrument, Span};
+
+use super::{
+    guard::{BadFrame, Frame, MalformedMessage},
+    keepalive::Keepalive,
+    listener::{Counters, Phase},
+    startup::fatal,
+    wire::{MessageStream, WireError},
+};
+use crate::trace;
+
+/// The message loop of one SQL connection: the client's socket, its session, and the protocol state.
+pub struct Connection<'a, S> {
+    stream: &'a mut MessageStream<S>,
+    session: Session,
+    keepalive: Keepalive,
+    phase: watch::Receiver<Phase>,
+    /// Whether an extended-protocol message has failed, so that messages are skipped until Sync.
+    ignore_till_sync: bool,
+    /// Whether the last message sent was ReadyForQuery.
+    at_rest: bool,
+    counters: &'a Counters,
+}
+
+/// The ways in which handling a message can fail.
+enum MessageError {
+    /// Handling the message raised a SQL error. The session continues unless the error is FATAL.
+    Statement(SqlError),
+    /// The socket failed, or the client sent something that ends the connection.
+    Wire(WireError),
+    /// The client sent Terminate.
+    Terminate,
+    /// The client closed the connection without Terminate.
+    Disconnection,
+}
+
+impl From<SqlError> for MessageError {
+    fn from(error: SqlError) -> Self {
+        MessageError::Statement(error)
+    }
+}
+impl From<WireError> for MessageError {
+    fn from(error: WireError) -> Self {
+        MessageError::Wire(error)
+    }
+}
+impl From<std::io::Error> for MessageError {
+    fn from(error: std::io::Error) -> Self {
+        MessageError::Wire(error.into())
+    }
+}
+impl From<MalformedMessage> for MessageError {
+    fn from(error: MalformedMessage) -> Self {
+        MessageError::Statement(match error {
+            MalformedMessage::Body(_) => SqlError::new(SqlState::PROTOCOL_VIOLATION, error.to_string()),
+            MalformedMessage::NotUtf8(_) => SqlError::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, error.to_string()),
+        })
+    }
+}
+
+impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
+    /// Creates the message loop for a session that has completed startup.
+    pub fn new(
+        wire: &'a mut MessageStream<S>,
+        session: Session,
+        keepalive: Keepalive,
+        phase: watch::Receiver<Phase>,
+        counters: &'a Counters,
+    ) -> Self {
+        Connection { stream: wire, session, keepalive, phase, ignore_till_sync: false, at_rest: false, counters }
+    }
+
+    /// Handles messages until the client leaves, the connection breaks or the node shuts down. If an error ends the
+    /// connection, it is written to the output buffer, and the caller must flush it.
+    pub async fn run(mut self) {
+        self.write_ready_for_query();
+        let end = loop {
+            if let Err(end) = self.handle_message().await {
+                break end;
+            }
+        };
+        let report = match &end {
+            MessageError::Terminate | MessageError::Disconnection => None,
+            MessageError::Statement(error) => Some(error.clone()),
+            MessageError::Wire(error) => fatal(error),
+        };
+        if !matches!(end, MessageError::Terminate) {
+            self.session.count_abnormal_end(report.as_ref());
+        }
+        if let Some(report) = report {
+            self.stream.say().report(&report);
+        }
+        self.session.close().await;
+    }
+
+    /// Handles one message. An error ends the connection.
+    async fn handle_message(&mut self) -> Result<(), MessageError> {
+        // Yield now and then, because a pipelining client never makes this task wait.
+        tokio::task::consume_budget().await;
+        let frame = self.next_message().await?;
+        // Check for pg_terminate_backend here, because a blocking read does not notice it.
+        self.session.cancel_token().check_terminated()?;
+        let (kind, is_extended) = (frame.kind(), frame.is_extended());
+        if kind == b'F' && !self.ignore_till_sync {
+            return Box::pin(self.handle_function_call(frame)).await;
+        }
+        if self.ignore_till_sync && !matches!(kind, b'S' | b'X') {
+            return Ok(());
+        }
+        let done = match self.check_message_type(kind).and_then(|()| self.decode(frame)) {
+            Ok(message) => {
+                let done = AssertUnwindSafe(pin!(self.dispatch(message))).catch_unwind().await;
+                done.unwrap_or_else(|panic| Err(panic_to_error(&mut self.session, &*panic).into()))
+            }
+            Err(malformed) => Err(malformed),
+        };
+        match done {
+            Err(MessageError::Statement(error)) => {
+                self.session.fail_message(is_extended);
+                Box::pin(self.session.await_lock_release()).await;
+                self.handle_statement_error(is_extended, error)?;
+            }
+            Err(end) => return Err(end),
+            Ok(()) => {}
+        }
+        if matches!(kind, b'Q' | b'S') {
+            self.write_ready_for_query();
+        }
+        Ok(self.stream.relieve().await?)
+    }
+
+    /// Fails with 08P01 if this is a replication connection, and takes no messages of this type.
+    fn check_message_type(&self, kind: u8) -> Result<(), MessageError> {
+        if self.session.backend().is_walsender() { Ok(replication::check_message(kind)?) } else { Ok(()) }
+    }
+
+    fn decode(&self, frame: Frame) -> Result<PgWireFrontendMessage, MessageError> {
+        Ok(frame.in_utf8(self.session.client_encoding())?.decode()?)
+    }
+
+    async fn next_message(&mut self) -> Result<Frame, MessageError> {
+        let at_rest = std::mem::take(&mut self.at_rest);
+        let mut finished_statement = self.session.take_finished_statement();
+        if let Some(frame) = self.stream.buffered()? {
+            return Ok(frame);
+        }
+        let outside_transaction = self.session.status() == TransactionStatus::Idle;
+        let cancel = self.session.cancel_token();
+        let over = |phase: &Phase| *phase == Phase::Closing || (*phase == Phase::Draining && outside_transaction);
+        // Check for a shutdown before waiting. If the session has its own thread, the socket read blocks that thread,
+        // so the `select!` below might never notice the shutdown.
+        if gateway::thread::is_dedicated() && over(&self.phase.borrow()) {
+            return Err(MessageError::Statement(SqlError::terminated()));
+        }
+        let backend = Arc::clone(self.session.backend());
+        let limit = self.session.idle_limit().filter(|_| at_rest);
+        let mut idle = limit.unwrap_or_else(|| std::future::pending().boxed());
+        loop {
+            let message = async {
+                // The last statement is freed while the client reads its result.
+                if let Some(_statement) = finished_statement.take() {
+                    self.stream.flush().await?;
+                }
+                self.stream.message().await
+            };
+            tokio::select! {
+                biased;
+                message = message => return message?.ok_or(MessageError::Disconnection),
+                _ = self.phase.wait_for(over) => return Err(MessageError::Statement(SqlError::terminated())),
+                error = cancel.terminated() => return Err(MessageError::Statement(error)),
+                () = backend.told(), if outside_transaction && !self.ignore_till_sync => {}
+                error = &mut idle => return Err(MessageError::Statement(error)),
+            }
+            self.write_notifications();
+            self.stream.flush().await?;
+        }
+    }
+
+    /// Writes the pending LISTEN notifications. Call it only outside a transaction.
+    fn write_notifications(&mut self) {
+        for notification in self.session.backend().take_notifications() {
+            match self.stream.encoding.encode(notification.payload.as_bytes()) {
+                Ok(_) => self.stream.say().notification(notification.pid, &notification.channel, &notification.payload),
+                Err(error) => {
+                    self.stream.say().report(&SqlError::from(error).with_severity(catalog::error::Severity::Warning))
+                }
+            }
+        }
+    }
+
+    fn handle_statement_error(&mut self, is_extended: bool, error: SqlError) -> Result<(), MessageError> {
+        if error.severity == catalog::error::Severity::Fatal {
+            return Err(MessageError::Statement(error));
+        }
+        if error.sqlstate == catalog::error::SqlState::INTERNAL_ERROR {
+            tracing::warn!(reason = %error.message, "a statement failed with XX000");
+        }
+        self.counters.errors.fetch_add(1, Ordering::Relaxed);
+        self.session.count_error(&error);
+        self.write_notices();
+        self.stream.say().report(&error);
+        self.stream.flush_before_read();
+        self.ignore_till_sync = is_extended;
+        Ok(())
+    }
+
+    async fn dispatch(&mut self, message: PgWireFrontendMessage) -> Result<(), MessageError> {
+        match message {
+            PgWireFrontendMessage::Query(query) => {
+                if self.session.backend().is_walsender() && Box::pin(self.replication_command(&query.query)).await? {
+                    return Ok(());
+                }
+                let (began, span) = (Instant::now(), trace::statement_span(&self.session));
+                let done = self.run_simple_query(&query.query).instrument(span.clone()).await;
+                return self.record_statement(None, began, span, done);
+            }
+            PgWireFrontendMessage::Parse(parse) => {
+                self.session.parse(name_or_unnamed(&parse.name), &parse.query, &parse.type_oids).await?;
+                self.stream.say().message(ParseComplete::new());
+            }
+            PgWireFrontendMessage::Bind(bind) => {
+                self.bind(bind).await?;
+                self.stream.say().message(BindComplete::new());
+            }
+            PgWireFrontendMessage::Describe(describe) if describe.target_type == TARGET_TYPE_BYTE_STATEMENT => {
+                self.describe_statement(name_or_unnamed(&describe.name)).await?;
+            }
+            PgWireFrontendMessage::Describe(portal) => {
+                let fields = self.session.describe_portal(name_or_unnamed(&portal.name)).await?;
+                self.write_row_description(fields.as_deref())?;
+            }
+            // A negative limit means none, as in PostgreSQL.
+            PgWireFrontendMessage::Execute(portal) => {
+                return self.execute(name_or_unnamed(&portal.name), u32::try_from(portal.max_rows).unwrap_or(0)).await;
+            }
+            PgWireFrontendMessage::Close(close) => {
+                match close.target_type {
+                    TARGET_TYPE_BYTE_STATEMENT => self.session.close_statement(name_or_unnamed(&close.name)),
+                    _ => self.session.close_portal(name_or_unnamed(&close.name)),
+                }
+                self.stream.say().message(CloseComplete::new());
+            }
+            PgWireFrontendMessage::Flush(_) => self.stream.flush_before_read(),
+            PgWireFrontendMessage::Sync(_) => {
+                self.ignore_till_sync = false;
+                self.session.sync().await?;
+            }
+            // Ignore the remaining data of a COPY that has already failed; the client sees the error when it reads.
+            PgWireFrontendMessage::CopyData(_)
+            | PgWireFrontendMessage::CopyDone(_)
+            | PgWireFrontendMessage::CopyFail(_) => {}
+            PgWireFrontendMessage::Terminate(_) => return Err(MessageError::Terminate),
+            // The only other message type that passes validation is a password, which is not expected here.
+            _ => return Err(WireError::from(BadFrame::UnknownType(b'p')).into()),
+        }
+        Ok(())
+    }
+
+    /// Handles a FunctionCall message, which ends with ReadyForQuery like a Query. An error ends the connection.
+    async fn handle_function_call(&mut self, frame: Frame) -> Result<(), MessageError> {
+        let done = AssertUnwindSafe(pin!(self.run_function_call(frame))).catch_unwind().await;
+        match done.unwrap_or_else(|panic| Err(panic_to_error(&mut self.session, &*panic).into())) {
+            Err(MessageError::Statement(error)) => {
+                self.session.fail_message(false);
+                self.session.await_lock_release().await;
+                self.handle_statement_error(false, error)?;
+            }
+            other => other?,
+        }
+        self.write_ready_for_query();
+        Ok(self.stream.relieve().await?)
+    }
+
+    async fn run_function_call(&mut self, frame: Frame) -> Result<(), MessageError> {
+        self.check_message_type(frame.kind())?;
+        let super::guard::FunctionCall { function, formats: codes, arguments, result_format } =
+            frame.function_call()?;
+        let (formats, result_format) = (parse_formats(&codes)?, Format::from_code(result_format)?);
+        let value =
+            self.session.function_call(session::FunctionCall { function, formats, arguments, result_format }).await?;
+        self.write_notices();
+        self.stream.say().function_result(&value);
+        Ok(())
+    }
+
+    async fn bind(&mut self, bind: Bind) -> Result<(), MessageError> {
+        let param_formats = parse_formats(&bind.parameter_format_codes)?;
+        let result_formats = parse_formats(&bind.result_column_format_codes)?;
+        let (portal, statement) = (name_or_unnamed(&bind.portal_name), name_or_unnamed(&bind.statement_name));
+        self.session.bind(portal, statement, &param_formats, bind.parameters, &result_formats).await?;
+        // If Execute follows this Bind directly, do not take a snapshot yet. The client cannot tell the difference, and
+        // Execute may not need one.
+        if !self.stream.executes_next(portal).await? {
+            self.session.open_portal(portal).boxed().await?;
+            self.write_notices();
+        }
+        Ok(())
+    }
+
+    async fn describe_statement(&mut self, name: &str) -> Result<(), MessageError> {
+        let description = self.session.describe_statement(name).await?;
+        self.stream.say().parameter_description(&description.param_oids);
+        self.write_row_description(description.fields.as_deref())
+    }
+
+    /// Writes RowDescription or NoData. Fails with 22P05 if the client's encoding lacks a character of a name.
+    fn write_row_description(&mut self, fields: Option<&[session::Field]>) -> Result<(), MessageError> {
+        for field in fields.unwrap_or_default().iter().filter(|_| self.stream.encoding.converts()) {
+            self.stream.encoding.encode(field.name.as_bytes()).map_err(SqlError::from)?;
+        }
+        match fields {
+            Some(fields) => self.stream.say().row_description(fields),
+            None => self.stream.say().message(NoData::new()),
+        }
+        Ok(())
+    }
+
+    async fn execute(&mut self, portal: &str, max_rows: u32) -> Result<(), MessageError> {
+        // If Sync is next, the statement is the last of its implicit transaction and may commit by itself.
+        let last = self.stream.peek().await?.ok_or(MessageError::Disconnection)? == b'S';
+        let (began, span) = (Instant::now(), trace::statement_span(&self.session));
+        let done = self.run_portal(portal, max_rows, last).instrument(span.clone()).await;
+        self.record_statement(Some(portal), began, span, done)
+    }
+
+    async fn run_portal(&mut self, portal: &str, max_rows: u32, last: bool) -> Result<(), MessageError> {
+        self.counters.statements.fetch_add(1, Ordering::Relaxed);
+        self.session.execute_unboxed(portal, max_rows, last).await?;
+        let formats = self.session.portal_formats(portal);
+        self.send_results(&formats).await
+    }
+
+    async fn run_simple_query(&mut self, sql: &str) -> Result<(), MessageError> {
+        self.counters.statements.fetch_add(1, Ordering::Relaxed);
+        self.session.simple(sql).await?;
+        self.send_results(&[]).await
+    }
+
+    /// Records a finished Query or Execute message in the metrics, the log and its trace span. `done` is the message's
+    /// result, which is returned unchanged.
+    fn record_statement(
+        &self,
+        portal: Option<&str>,
+        began: Instant,
+        span: Span,
+        done: Result<(), MessageError>,
+    ) -> Result<(), MessageError> {
+        let elapsed = began.elapsed();
+        self.counters.statement_seconds.observe(elapsed.as_secs_f64());
+        let error = if let Err(MessageError::Statement(error)) = &done { Some(error) } else { None };
+        self.session.log().duration(portal, elapsed, error);
+        if error.is_some_and(|error| matches!(error.sqlstate.0, "40001" | "40P01")) {
+            self.counters.conflicts.fetch_add(1, Ordering::Relaxed);
+        }
+        if !span.is_none() {
+            span.record("db.query.text", self.session.log().statement_text());
+            span.record("db.response.status_code", error.map_or("00000", |error| error.sqlstate.0));
+        }
+        done
+    }
+
+    /// Sends the results of the session's current query or portal.
+    async fn send_results(&mut self, mut formats: &[Format]) -> Result<(), MessageError> {
+        while let Some(step) = self.session.next_unboxed().await? {
+            self.keepalive.follow(&self.session);
+            self.write_notices();
+            let encoding = self.stream.encoding;
+            let mut say = self.stream.say();
+            match step {
+                Step::Fields(fields) => {
+                    // In a Query message all columns have one format, which is binary for a BINARY cursor.
+                    let is_binary = fields.first().is_some_and(|field| field.format == Format::Binary);
+                    formats = if is_binary { &[Format::Binary] } else { &[] };
+                    self.write_row_description(Some(&fields[..]))?;
+                }
+                Step::Rows(batch) => {
+                    for row in 0..batch.len() {
+                        // A panic must not leave half a message in the output.
+                        self.stream.say().data_row(|out| {
+                            catch_unwind(AssertUnwindSafe(|| batch.encode_row_in(row, formats, encoding, out)))
+                                .unwrap_or_else(|panic| Err(panic_to_error(&mut self.session, &*panic)))
+                        })?;
+                        self.stream.relieve().await?;
+                    }
+                }
+                Step::Suspended => say.message(PortalSuspended::new()),
+                Step::Done(tag) => say.command_complete(tag),
+                Step::Empty => say.message(EmptyQueryResponse::new()),
+                Step::CopyIn(format) => {
+                    say.copy_response(true, format);
+                    Box::pin(self.copy_in()).await?;
+                }
+                Step::CopyOut(format) => say.copy_response(false, format),
+                Step::CopyData(messages) => {
+                    messages.iter().for_each(|data| say.copy_data(data));
+                    self.stream.relieve().await?;
+                }
+                Step::CopyEnd => say.message(CopyDone::new()),
+            }
+        }
+        Ok(())
+    }
+
+    /// Passes COPY FROM STDIN data to the session until the client ends it.
+    async fn copy_in(&mut self) -> Result<(), MessageError> {
+        self.stream.flush().await?;
+        loop {
+            let frame = self.next_message().await?;
+            let kind = frame.kind();
+            if !b"dcfHSX".contains(&kind) {
+                let message = format!("unexpected message type 0x{kind:02X} during COPY from stdin");
+                return Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, message).fatal().into());
+            }
+            match self.decode(frame)? {
+                PgWireFrontendMessage::CopyData(piece) => self.session.copy_data(piece.data).await?,
+                PgWireFrontendMessage::CopyDone(_) => return Ok(self.session.copy_done().await?),
+                PgWireFrontendMessage::CopyFail(reason) => return Ok(self.session.copy_fail(&reason.message).await?),
+                PgWireFrontendMessage::Terminate(_) => return Err(MessageError::Terminate),
+                // Ignore Flush and Sync. Clients send them before they learn that the statement was a COPY.
+                _ => {}
+            }
+        }
+    }
+
+    fn write_notices(&mut self) {
+        self.stream.encoding = self.session.client_encoding();
+        for notice in self.session.take_notices() {
+            self.stream.say().report(&notice);
+        }
+    }
+
+    /// Writes pending notices, notifications and parameter changes, followed by ReadyForQuery.
+    fn write_ready_for_query(&mut self) {
+        self.keepalive.follow(&self.session);
+        self.write_notices();
+        let status = self.session.rest();
+        if status == TransactionStatus::Idle {
+            self.write_notifications();
+        }
+        let mut say = self.stream.say();
+        self.session.take_parameter_changes().iter().for_each(|(name, value)| say.parameter_status(name, value));
+        say.ready(status);
+        self.stream.flush_before_read();
+        self.at_rest = true;
+    }
+}
+
+/// Logs a panic that occurred during a statement, and converts it into a SQL error for the client.
+fn panic_to_error(session: &mut Session, panic: &(dyn Any + Send)) -> SqlError {
+    tracing::error!(panic = platform::clock::panic_message(panic), "a statement panicked");
+    session.recover_from_panic()
+}
+
+/// Returns a statement's or portal's name, which is empty for the unnamed one.
+fn name_or_unnamed(name: &Option<String>) -> &str {
+    name.as_deref().unwrap_or_default()
+}
+
+fn parse_formats(codes: &[i16]) -> Result<Vec<Format>, SqlError> {
+    codes.iter().map(|code| Format::from_code(*code)).collect()
+}

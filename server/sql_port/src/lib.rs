@@ -1,0 +1,32 @@
+//! The PostgreSQL wire protocol: turns client messages into calls of a [`session::Session`], and its results into
+//! bytes.
+//!
+//! ```text
+//!  listener ─ accepts, limits ─▶ startup ── login, keys ───▶ connection ── one message after another
+//!                                 │                              │
+//!                                 └────────── wire: socket and buffers ──────────┘
+//!                                          guard (no I/O) │   backend (no I/O)
+//!                                            decoders and encoders of pgwire
+//! ```
+//!
+//! The crate `pgwire` encodes and decodes messages. Its decoders accept much input that PostgreSQL refuses, so
+//! [`guard`] validates each message first.
+//!
+//! A replication connection also takes replication commands, and reads and writes at once while it streams changes.
+//!
+//! Executing statements, encoding values (`catalog::types`) and managing roles are left to the SQL crates.
+
+pub mod backend;
+mod connection;
+pub mod guard;
+mod keepalive;
+pub mod listener;
+pub mod login;
+pub mod password;
+mod recode;
+mod socket;
+pub mod startup;
+mod trace;
+pub mod wire;
+
+pub use listener::{ListenerConfig, Phase, SqlListener};

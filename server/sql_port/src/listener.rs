@@ -1,0 +1,394 @@
+//! The SQL port: accepts connections, limits their number, and drains them at shutdown.
+
+use std::{
+    io,
+    os::fd::{AsFd, OwnedFd},
+    panic::AssertUnwindSafe,
+    sync::{
+        Arc, LazyLock, OnceLock,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
+
+use catalog::error::{SqlError, SqlState};
+use futures::FutureExt;
+use gateway::{
+    Gateway,
+    login::throttle::Throttle,
+    thread::{Admission, SessionThread, ThreadControl},
+};
+use parking_lot::Mutex;
+use platform::{
+    clock::{SystemClock, Tasks, panic_message, thread_cpu_time},
+    preauth_limit::{PreauthListener, PreauthPermit},
+    tls::{self, Tls},
+};
+use prometheus::{Histogram, HistogramOpts};
+use raftstore::driver::{become_worker, cease_to_be_worker};
+use session::SqlNode;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::{TcpListener, TcpStream},
+    sync::{OwnedSemaphorePermit, Semaphore, watch},
+    time::{Instant, timeout_at},
+};
+
+use super::{
+    connection::Connection,
+    keepalive::Keepalive,
+    login::{self, Caller},
+    socket::Socket,
+    startup::{self, StartupFailure},
+    wire::{MessageBudget, MessageStream},
+};
+
+/// How many unauthenticated connections are allowed beyond the session limit. They let a client send a CancelRequest,
+/// or receive an error, while all sessions are taken.
+const EXTRA_PREAUTH_CONNECTIONS: usize = 256;
+
+/// The ALPN name of PostgreSQL's protocol.
+const PROTOCOL: &[u8] = b"postgresql";
+
+/// How long shutdown waits for a client to read its final error message.
+const CLOSING_GRACE: Duration = Duration::from_secs(5);
+
+/// The interval between readiness probes, which check that admission control would let a statement start.
+const PROBE_PAUSE: Duration = Duration::from_secs(1);
+/// The node reports itself as not ready if none of its readiness probes has succeeded for this long.
+const PROBE_AGE_MAX: Duration = Duration::from_secs(6);
+
+/// The admission control for CPU time. It is process-wide, because all nodes in one process share its cores.
+static ADMISSION: LazyLock<Admission> = LazyLock::new(|| {
+    let threads = ThreadControl {
+        cpu_time: thread_cpu_time,
+        run_delay: platform::background::thread_run_delay,
+        runs_short: become_worker,
+        runs_long: cease_to_be_worker,
+    };
+    Admission::new(Arc::new(SystemClock), threads)
+});
+
+/// The SQL port's configuration.
+#[derive(Clone, Debug)]
+pub struct ListenerConfig {
+    /// The maximum number of sessions. Further ones get SQLSTATE 53300.
+    pub max_connections: usize,
+    /// How many of `max_connections` are reserved for superusers.
+    pub reserved_connections: usize,
+    /// The time within which a client must authenticate, like PostgreSQL's `authentication_timeout`.
+    pub startup_deadline: Duration,
+    /// The certificate for clients that request TLS.
+    pub tls: Option<Arc<Tls>>,
+    /// Whether SQL connections without TLS are refused.
+    pub tls_required: bool,
+    /// The memory that all sessions together may use for reading large protocol messages, in bytes.
+    pub message_bytes: usize,
+}
+
+/// The shutdown phase of the process, as sessions see it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Phase {
+    /// The port accepts new connections and serves its sessions.
+    Serving,
+    /// Sessions end as soon as they are outside a transaction.
+    Draining,
+    /// All remaining sessions are terminated, even those in a transaction.
+    Closing,
+}
+
+/// The SQL port, with the state that all its connections share.
+pub struct SqlListener {
+    /// The node's SQL layer (the gateway), which creates sessions. It is set once the node has joined its cluster.
+    pub sql_node: OnceLock<Arc<SqlNode>>,
+    config: ListenerConfig,
+    large_message_memory: MessageBudget,
+    session_permits: Arc<Semaphore>,
+    login_throttle: Mutex<Throttle>,
+    phase: watch::Sender<Phase>,
+    tasks: Tasks,
+    counters: Counters,
+    /// When the last readiness probe succeeded. A probe checks that admission control would let a statement start.
+    probed_at: Mutex<Instant>,
+}
+
+/// The SQL port's counters since the process started.
+#[derive(Debug)]
+pub struct Counters {
+    /// The number of connections accepted.
+    pub connections: AtomicU64,
+    /// The number of statements, counted as Query and Execute messages.
+    pub statements: AtomicU64,
+    /// The number of client messages that ended in an error.
+    pub errors: AtomicU64,
+    /// The number of statements that failed with a serialization failure or a deadlock, which the client has to retry.
+    pub conflicts: AtomicU64,
+    /// The number of connections that were refused before their session began.
+    pub refused_connections: AtomicU64,
+    /// The duration of each Query and Execute message, including the time to send its rows.
+    pub statement_seconds: Histogram,
+}
+
+impl Default for Counters {
+    fn default() -> Self {
+        let options = HistogramOpts::new("flaredb_sql_statement_seconds", "Duration of Query and Execute messages.");
+        let histogram = Histogram::with_opts(options.buckets(web_console::history::latency_bounds()));
+        let [connections, statements, errors, conflicts, refused_connections] = Default::default();
+        Counters {
+            connections,
+            statements,
+            errors,
+            conflicts,
+            refused_connections,
+            statement_seconds: histogram.expect("the bounds ascend"),
+        }
+    }
+}
+
+impl SqlListener {
+    /// Creates the port. It accepts nothing before [`SqlListener::serve`], and starts no session before `gateway` is
+    /// set.
+    pub fn new(config: ListenerConfig) -> Arc<Self> {
+        Arc::new(SqlListener {
+            sql_node: OnceLock::new(),
+            large_message_memory: MessageBudget::new(config.message_bytes),
+            session_permits: Arc::new(Semaphore::new(config.max_connections)),
+            login_throttle: Mutex::default(),
+            phase: watch::Sender::new(Phase::Serving),
+            tasks: Tasks::default(),
+            counters: Counters::default(),
+            probed_at: Mutex::new(Instant::now()),
+            config,
+        })
+    }
+
+    /// Accepts SQL connections on `listener` until the node starts to drain.
+    pub async fn serve(self: Arc<Self>, listener: TcpListener) {
+        let mut phase = self.phase.subscribe();
+        let mut preauth = PreauthListener::new(listener, self.config.max_connections + EXTRA_PREAUTH_CONNECTIONS);
+        loop {
+            tokio::select! {
+                biased;
+                _ = phase.wait_for(|p| *p != Phase::Serving) => return,
+                (stream, permit) = preauth.accept() => self.admit(stream, permit),
+            }
+        }
+    }
+
+    /// Checks once a second that admission control would let a statement start, and records the time of each success
+    /// for `/readyz`. Runs until the node starts to drain.
+    pub async fn probe(self: Arc<Self>) {
+        while self.phase() == Phase::Serving {
+            if SessionThread::new(&ADMISSION).probe().await.is_ok() {
+                *self.probed_at.lock() = Instant::now();
+            }
+            kv::Clock::sleep(&SystemClock, PROBE_PAUSE).await;
+        }
+    }
+
+    /// Logs long lock waits of the sessions that have `log_lock_waits`, until draining starts.
+    pub async fn log_lock_waits(self: Arc<Self>) {
+        let mut log = system::cluster::lock_waits::LockWaitLog::default();
+        while self.phase() == Phase::Serving {
+            if let Some(gateway) = self.gateway() {
+                log.poll(gateway).await;
+            }
+            kv::Clock::sleep(&SystemClock, system::cluster::lock_waits::LockWaitLog::INTERVAL).await;
+        }
+    }
+
+    /// Whether a new client could connect and run a statement, or why not. Does not wait.
+    pub fn readiness(&self) -> Result<(), &'static str> {
+        if self.session_permits.available_permits() <= self.config.reserved_connections {
+            return Err("full: this node has as many sessions as --max-connections allows");
+        }
+        match self.probed_at.lock().elapsed() > PROBE_AGE_MAX {
+            true => Err("overloaded: a new statement gets no thread or no CPU"),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns the state that the sessions share, once the node serves SQL.
+    pub fn gateway(&self) -> Option<&Arc<Gateway>> {
+        self.sql_node.get().map(|node| node.gateway())
+    }
+
+    /// The current shutdown phase.
+    pub fn phase(&self) -> Phase {
+        *self.phase.borrow()
+    }
+
+    /// Waits up to `grace` for sessions to end, and then terminates the rest with SQLSTATE 57P01 (admin shutdown).
+    pub async fn drain(&self, grace: Duration) {
+        self.phase.send_replace(Phase::Draining);
+        self.tasks.close();
+        if tokio::time::timeout(grace, self.tasks.wait()).await.is_err() {
+            self.phase.send_replace(Phase::Closing);
+            if let Some(gateway) = self.gateway() {
+                gateway.terminate_all();
+            }
+            let _ = tokio::time::timeout(CLOSING_GRACE, self.tasks.wait()).await;
+        }
+    }
+
+    /// The port's configuration.
+    pub fn config(&self) -> &ListenerConfig {
+        &self.config
+    }
+    /// Returns the SQL port's connection and statement counters, which count from the start of the process.
+    pub fn counters(&self) -> &Counters {
+        &self.counters
+    }
+    /// Returns the rate limiter for failed logins, which the SQL port and the web console share.
+    pub fn throttle(&self) -> &Mutex<Throttle> {
+        &self.login_throttle
+    }
+    /// The number of open sessions.
+    pub fn open_sessions(&self) -> usize {
+        self.gateway().map_or(0, |gateway| gateway.sessions())
+    }
+
+    /// Returns a receiver of the shutdown phase.
+    pub fn watch_phase(&self) -> watch::Receiver<Phase> {
+        self.phase.subscribe()
+    }
+
+    /// Takes one of the node's sessions for `user`. Fails with 53300 if none is left, or only those of superusers.
+    pub fn claim_session(&self, gateway: &Gateway, user: &str) -> Result<OwnedSemaphorePermit, SqlError> {
+        let slot = Arc::clone(&self.session_permits).try_acquire_owned();
+        let slot = slot.map_err(|_| too_many_connections(self.config.max_connections))?;
+        if self.session_permits.available_permits() < self.config.reserved_connections && !gateway.is_superuser(user) {
+            let message = "remaining connection slots are reserved for non-replication superuser connections";
+            return Err(SqlError::new(SqlState::TOO_MANY_CONNECTIONS, message));
+        }
+        Ok(slot)
+    }
+
+    /// Runs the future of a session that another port has opened, under admission control. [`Self::drain`] waits for it.
+    pub fn run_session_task(&self, session: impl Future<Output = ()> + Send + 'static) {
+        self.counters.connections.fetch_add(1, Ordering::Relaxed);
+        self.tasks.run("session", async move { SessionThread::new(&ADMISSION).run(session).await });
+    }
+
+    fn admit(self: &Arc<Self>, stream: TcpStream, permit: PreauthPermit) {
+        self.counters.connections.fetch_add(1, Ordering::Relaxed);
+        let sql_listener = self.clone();
+        self.tasks.run("sql connection", async move {
+            let mut thread = SessionThread::new(&ADMISSION);
+            if let Err(error) = thread.run(async move { sql_listener.serve_connection(stream, permit).await }).await {
+                tracing::debug!(%error, "connection ended");
+            }
+        });
+    }
+
+    /// Serves one connection, with TLS if requested. The futures of its phases are boxed, so that only the current
+    /// phase takes up memory.
+    async fn serve_connection(&self, stream: TcpStream, permit: PreauthPermit) -> io::Result<()> {
+        rustix::net::sockopt::set_socket_keepalive(&stream, true)?;
+        let deadline = Instant::now() + self.config.startup_deadline;
+        // On a timeout, continue anyway, so that the startup code can tell the client why it is disconnected.
+        let first = timeout_at(deadline, permit.unless_evicted(permit.first_byte(&stream))).await.ok().transpose()?;
+        let (socket, mut stream) = (Arc::new(stream.as_fd().try_clone_to_owned()?), Socket::new(stream));
+        let mut caller = Caller { permit, certificate: None, tls: None, deadline };
+        // A client that starts with a TLS handshake uses libpq's `sslnegotiation=direct`.
+        let direct = first == Some(tls::HANDSHAKE) && self.config.tls.is_some();
+        if !direct {
+            let mut wire = MessageStream::new(stream, self.large_message_memory.clone());
+            if !self.serve_client(&mut wire, &caller, &socket).boxed().await {
+                return Ok(());
+            }
+            stream = wire.into_stream();
+        }
+        let Some(tls) = &self.config.tls else { return Ok(()) };
+        let accepted =
+            timeout_at(deadline, caller.permit.unless_evicted(Box::pin(tls.accept(stream, PROTOCOL)))).await??;
+        // Direct TLS requires ALPN. It prevents cross-protocol attacks, in which a TLS connection meant for another
+        // service is redirected to this port.
+        if direct && accepted.stream.get_ref().1.alpn_protocol() != Some(PROTOCOL) {
+            return Err(io::Error::other("the client began with TLS and did not name the protocol (ALPN)"));
+        }
+        (caller.tls, caller.certificate) = (Some(accepted.binding), accepted.subject.map(|subject| subject.name));
+        self.serve_client(
+            &mut MessageStream::new(accepted.stream, self.large_message_memory.clone()),
+            &caller,
+            &socket,
+        )
+        .boxed()
+        .await;
+        Ok(())
+    }
+
+    /// Serves a client and closes the connection, or returns `true` if the client switches to TLS on the same socket.
+    async fn serve_client<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        wire: &mut MessageStream<S>,
+        caller: &Caller,
+        socket: &Arc<OwnedFd>,
+    ) -> bool {
+        match AssertUnwindSafe(self.run_session(wire, caller, socket)).catch_unwind().await {
+            Ok(Ok(()) | Err(StartupFailure::Silent)) => {}
+            Ok(Err(StartupFailure::Tls)) => return true,
+            Ok(Err(StartupFailure::Refused(error))) => {
+                self.counters.refused_connections.fetch_add(1, Ordering::Relaxed);
+                tracing::info!(target: gateway::backend::SQL_LOG, from = %caller.permit.address, sqlstate = error.sqlstate.0, reason = error.message, "a SQL connection was refused");
+                wire.say().report(&error.fatal());
+            }
+            Err(panic) => {
+                tracing::error!(panic = panic_message(&*panic), "a session panicked and was ended");
+                let error = SqlError::internal("internal error: the session was ended, see the server's log");
+                wire.drop_output();
+                wire.say().report(&error.fatal());
+            }
+        }
+        let _ = tokio::time::timeout(
+            self.config.startup_deadline,
+            caller.permit.unless_evicted(async {
+                wire.close().await;
+                Ok(())
+            }),
+        )
+        .await;
+        false
+    }
+
+    async fn run_session<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        wire: &mut MessageStream<S>,
+        caller: &Caller,
+        socket: &Arc<OwnedFd>,
+    ) -> Result<(), StartupFailure> {
+        let identified = Box::pin(async {
+            let hello = startup::hello(self, wire, caller.tls.is_some()).await?;
+            let sql_node = self.sql_node.get().ok_or_else(startup::starting_up)?;
+            let gateway = sql_node.gateway();
+            if matches!(startup::asks_for_replication(&hello), Ok(true)) {
+                // On 57P03, libpq tries the next host of its list.
+                gateway.check_connected()?;
+            }
+            let system_user = login::authenticate(gateway, &self.login_throttle, &hello, wire, caller).await?;
+            Ok::<_, StartupFailure>((hello, sql_node, system_user))
+        });
+        let identified =
+            caller.permit.unless_evicted(async { Ok(timeout_at(caller.deadline, identified).await) }).await?;
+        let (hello, sql_node, system_user) = identified.map_err(|_| startup_timeout_error())??;
+        let _slot = self.claim_session(sql_node.gateway(), startup::user(&hello)?)?;
+        let session = startup::welcome(sql_node, hello, system_user, wire, caller.permit.address)?;
+        let transport = if caller.tls.is_some() { "TLS" } else { "plain" };
+        session.log().connection(&caller.permit.address.to_string(), transport);
+        caller.permit.leave();
+        let database = session.backend().database.id;
+        let keepalive = Keepalive::start(Arc::clone(socket), &session, &self.tasks);
+        let serving = Connection::new(wire, session, keepalive, self.phase.subscribe(), &self.counters).run();
+        catalog::user_types::in_session(database, serving).await;
+        Ok(())
+    }
+}
+
+fn startup_timeout_error() -> SqlError {
+    SqlError::new(SqlState::PROTOCOL_VIOLATION, "canceling connection due to startup timeout")
+}
+fn too_many_connections(limit: usize) -> SqlError {
+    SqlError::new(SqlState::TOO_MANY_CONNECTIONS, "sorry, too many clients already")
+        .with_detail(format!("This node accepts {limit} sessions."))
+        .with_hint("Close some, connect to another node, or raise --max-connections.")
+}

@@ -1,0 +1,158 @@
+//! Authenticates a client, between its startup message and its session.
+//!
+//! ```text
+//!  user ── Gateway::proof ─┬─ RequiredCredential::None ──────────────────────────────────────▶ welcome
+//!                          ├─ RequiredCredential::Password ── SCRAM-SHA-256, -PLUS over TLS ─▶ welcome, or 28P01
+//!                          └─ RequiredCredential::Md5Password ── MD5 challenge ──────────────▶ welcome, or 28P01
+//! ```
+//!
+//! The server stores a [`Verifier`], never the password, and the SCRAM exchange reveals neither. Over TLS, channel
+//! binding keeps a man in the middle from relaying the exchange. The crate `pgwire` implements SCRAM.
+//!
+//! `gateway::login` decides which client has to authenticate, and how.
+
+use catalog::error::{SqlError, SqlState};
+use gateway::{
+    Gateway,
+    login::{LoginRequest, RequiredCredential, Verifier, throttle::Throttle},
+};
+use kv::{Clock, MonotonicClock};
+use parking_lot::Mutex;
+use pgwire::{
+    api::auth::sasl::{
+        SCRAM_SHA_256_METHOD, SCRAM_SHA_256_PLUS_METHOD,
+        scram::{ScramSecret, ScramServerAuth},
+    },
+    error::PgWireError,
+    messages::{
+        PgWireFrontendMessage,
+        startup::{Authentication, MESSAGE_TYPE_BYTE_PASSWORD_MESSAGE_FAMILY, PasswordMessageFamily, Startup},
+    },
+};
+use platform::{clock::SystemClock, preauth_limit::PreauthPermit};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    time::Instant,
+};
+
+use super::{
+    startup::{self, StartupFailure},
+    wire::MessageStream,
+};
+
+/// The facts about a client's connection that authentication needs.
+#[derive(Debug)]
+pub struct Caller {
+    /// The connection's slot in the limit on unauthenticated connections. It also holds the client's address.
+    pub permit: PreauthPermit,
+    /// The common name of the client's verified certificate.
+    pub certificate: Option<String>,
+    /// The SCRAM channel binding to the server's certificate; `None` without TLS.
+    pub tls: Option<ScramServerAuth>,
+    /// The time by which startup and authentication must be complete.
+    pub deadline: Instant,
+}
+
+fn scram_secret(verifier: Verifier) -> ScramSecret {
+    let Verifier { iterations, salt, stored_key, server_key } = verifier;
+    ScramSecret::Verifier { salt, iterations, stored_key, server_key }
+}
+
+/// Authenticates the client, and returns its SYSTEM_USER. Fails with FATAL 28000 or 28P01 if it is rejected, and 08P01
+/// on a protocol violation.
+pub async fn authenticate<S: AsyncRead + AsyncWrite + Unpin>(
+    gateway: &Gateway,
+    throttle: &Mutex<Throttle>,
+    hello: &Startup,
+    wire: &mut MessageStream<S>,
+    caller: &Caller,
+) -> Result<Option<String>, StartupFailure> {
+    let (user, database, address) = (startup::user(hello)?, startup::database(hello)?, caller.permit.address.ip());
+    let applicant =
+        LoginRequest { user, database, address, tls: caller.tls.is_some(), certificate: caller.certificate.as_deref() };
+    let verifier = match gateway.proof(&applicant).await? {
+        RequiredCredential::None => return Ok(None),
+        RequiredCredential::Certificate => return Ok(Some(format!("cert:CN={user}"))),
+        RequiredCredential::Password(verifier) => verifier,
+        RequiredCredential::Md5Password(hash) => {
+            let salt = uuid::Uuid::new_v4().as_bytes()[..4].to_vec();
+            wire.say().message(Authentication::MD5Password(salt.clone()));
+            let answer = read_auth_response(wire)
+                .await?
+                .into_password()
+                .map_err(|_| protocol_violation("malformed password message"))?;
+            let is_right = hash.accepts(&salt, &answer.password);
+            throttle_attempt(throttle, address, user, is_right).await?;
+            return if is_right { Ok(Some(format!("md5:{user}"))) } else { Err(wrong_password(user)) };
+        }
+    };
+    let scram = caller.tls.clone().unwrap_or_default();
+    let plus = scram.supports_channel_binding().then_some(SCRAM_SHA_256_PLUS_METHOD);
+    let methods: Vec<String> = plus.into_iter().chain([SCRAM_SHA_256_METHOD]).map(str::to_owned).collect();
+
+    wire.say().message(Authentication::SASL(methods.clone()));
+    let first = read_auth_response(wire).await?.into_sasl_initial_response().map_err(malformed_message_error)?;
+    if !methods.contains(&first.auth_method) {
+        return Err(protocol_violation("client selected an invalid SASL authentication mechanism"));
+    }
+    let data = first.data.unwrap_or_default();
+    let (challenge, pending) =
+        scram.on_client_first_message_with_secret(&data, scram_secret(verifier)).map_err(malformed_message_error)?;
+
+    wire.say().message(Authentication::SASLContinue(challenge.into()));
+    let last = read_auth_response(wire).await?.into_sasl_response().map_err(malformed_message_error)?;
+    let verdict = pending.on_client_final_message(&last.data);
+    throttle_attempt(throttle, address, user, verdict.is_ok()).await?;
+    let signature = verdict.map_err(|error| match error {
+        PgWireError::InvalidPassword(_) => wrong_password(user),
+        other => malformed_message_error(other),
+    })?;
+    wire.say().message(Authentication::SASLFinal(signature.into()));
+    Ok(Some(format!("scram-sha-256:{user}")))
+}
+
+/// Records a login attempt, and waits as long as the failed ones before it require. Fails with 28000 after too many.
+pub async fn throttle_attempt(
+    throttle: &Mutex<Throttle>,
+    address: std::net::IpAddr,
+    user: &str,
+    is_right: bool,
+) -> Result<(), SqlError> {
+    let wait = throttle.lock().attempt(SystemClock.now(), address, user, is_right);
+    let too_many =
+        || SqlError::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, "too many failed logins, try again later");
+    let wait = wait.ok_or_else(too_many)?;
+    if !wait.is_zero() {
+        SystemClock.sleep(wait).await;
+    }
+    Ok(())
+}
+
+fn wrong_password(user: &str) -> StartupFailure {
+    let message = format!("password authentication failed for user \"{user}\"");
+    StartupFailure::Refused(SqlError::new(SqlState::INVALID_PASSWORD, message))
+}
+
+/// Reads the client's next SASL or password message. Refuses any other unread, since the client is unauthenticated.
+async fn read_auth_response<S: AsyncRead + AsyncWrite + Unpin>(
+    wire: &mut MessageStream<S>,
+) -> Result<PasswordMessageFamily, StartupFailure> {
+    wire.flush().await?;
+    let kind = wire.peek().await?.ok_or(StartupFailure::Silent)?;
+    if kind != MESSAGE_TYPE_BYTE_PASSWORD_MESSAGE_FAMILY {
+        return Err(protocol_violation(format!("expected SASL response, got message type {kind}")));
+    }
+    match wire.message().await?.ok_or(StartupFailure::Silent)?.decode() {
+        Ok(PgWireFrontendMessage::PasswordMessageFamily(response)) => Ok(response),
+        _ => Err(protocol_violation("malformed SASL response")),
+    }
+}
+
+fn malformed_message_error(error: PgWireError) -> StartupFailure {
+    tracing::debug!(%error, "a client does not keep to the SCRAM exchange");
+    protocol_violation("malformed SCRAM message")
+}
+
+fn protocol_violation(message: impl Into<String>) -> StartupFailure {
+    StartupFailure::Refused(SqlError::new(SqlState::PROTOCOL_VIOLATION, message))
+}

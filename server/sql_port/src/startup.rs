@@ -1,0 +1,200 @@
+//! Connection startup, from the accepted socket to the session's first ReadyForQuery.
+
+use std::{net::SocketAddr, sync::Arc};
+
+use bytes::Bytes;
+use catalog::error::{SqlError, SqlState};
+use pgwire::messages::{
+    PgWireFrontendMessage, SslNegotiationMetaMessage,
+    response::SslResponse,
+    startup::{Authentication, Startup},
+};
+use session::{Session, SqlNode};
+use tokio::io::{AsyncRead, AsyncWrite};
+use uuid::Uuid;
+
+use super::{
+    guard::{BadFrame, NEWEST},
+    listener::SqlListener,
+    wire::{MessageStream, WireError},
+};
+
+/// The maximum number of packets that a client may send during startup. A correct client needs at most three:
+/// SSLRequest, GSSENCRequest and StartupMessage.
+const OPENINGS_MAX: usize = 4;
+
+/// Why a connection does not become a session.
+pub enum StartupFailure {
+    /// The packet was a CancelRequest, or the client left. Nothing is sent in response.
+    Silent,
+    /// The client's SSLRequest was accepted, and startup begins again over TLS.
+    Tls,
+    /// The connection is refused with this FATAL error.
+    Refused(SqlError),
+}
+
+impl From<WireError> for StartupFailure {
+    fn from(error: WireError) -> Self {
+        fatal(&error).map_or(StartupFailure::Silent, StartupFailure::Refused)
+    }
+}
+impl From<SqlError> for StartupFailure {
+    fn from(error: SqlError) -> Self {
+        StartupFailure::Refused(error)
+    }
+}
+impl From<std::io::Error> for StartupFailure {
+    fn from(_: std::io::Error) -> Self {
+        StartupFailure::Silent
+    }
+}
+
+/// Returns the FATAL error to send for a wire error; `None` if the connection is already gone.
+pub fn fatal(error: &WireError) -> Option<SqlError> {
+    let state = match error {
+        WireError::Io(_) => return None,
+        WireError::Frame(BadFrame::TooLong(_)) => SqlState::PROGRAM_LIMIT_EXCEEDED,
+        WireError::Frame(_) | WireError::Startup(_) => SqlState::PROTOCOL_VIOLATION,
+        WireError::Crowded(_) => SqlState::OUT_OF_MEMORY,
+    };
+    Some(SqlError::new(state, error.to_string()).fatal())
+}
+
+/// Waits for the startup message, handling encryption and cancel requests. `encrypted` means that TLS is already
+/// active.
+pub async fn hello<S: AsyncRead + AsyncWrite + Unpin>(
+    sql_listener: &SqlListener,
+    wire: &mut MessageStream<S>,
+    encrypted: bool,
+) -> Result<Startup, StartupFailure> {
+    let tls = sql_listener.config().tls.as_ref().filter(|_| !encrypted);
+    for _ in 0..OPENINGS_MAX {
+        match wire.opening().await? {
+            None => return Err(StartupFailure::Silent),
+            Some(PgWireFrontendMessage::Startup(_)) if !encrypted && sql_listener.config().tls_required => {
+                return Err(StartupFailure::Refused(tls_required_error()));
+            }
+            Some(PgWireFrontendMessage::Startup(hello)) => {
+                negotiate_version(&hello, wire);
+                return Ok(hello);
+            }
+            Some(PgWireFrontendMessage::CancelRequest(request)) => {
+                if let Some(gateway) = sql_listener.gateway() {
+                    gateway.cancel(request.pid as u32, request.secret_key.to_bytes()).await;
+                }
+                return Err(StartupFailure::Silent);
+            }
+            Some(PgWireFrontendMessage::SslNegotiation(SslNegotiationMetaMessage::PostgresSsl(_))) if tls.is_some() => {
+                if wire.has_unread_input() {
+                    return Err(StartupFailure::Refused(unencrypted_data_error()));
+                }
+                wire.send_byte(SslResponse::BYTE_ACCEPT).await?;
+                return Err(StartupFailure::Tls);
+            }
+            // Decline a request for encryption that is not available: GSSAPI, or TLS.
+            Some(_) => wire.send_byte(SslResponse::BYTE_REFUSE).await?,
+        }
+    }
+    let error = SqlError::new(SqlState::PROTOCOL_VIOLATION, "too many encryption requests before the startup packet");
+    Err(StartupFailure::Refused(error.fatal()))
+}
+
+/// Sends NegotiateProtocolVersion if the client asked for a newer version or for protocol extensions.
+fn negotiate_version<S: AsyncRead + AsyncWrite + Unpin>(hello: &Startup, wire: &mut MessageStream<S>) {
+    // Parameters named `_pq_.*` request protocol extensions. FlareDB supports none, so all are reported as unknown.
+    let unknown: Vec<String> = hello.parameters.keys().filter(|name| name.starts_with("_pq_.")).cloned().collect();
+    let (requested_minor, (_, newest)) = (hello.protocol_number_minor, NEWEST.version_number());
+    if requested_minor > newest || !unknown.is_empty() {
+        wire.say().negotiate_version(requested_minor.min(newest), unknown);
+    }
+}
+
+/// Returns the user name from the startup message.
+pub fn user(hello: &Startup) -> Result<&str, SqlError> {
+    hello.parameters.get("user").map(String::as_str).filter(|user| !user.is_empty()).ok_or_else(|| {
+        SqlError::new(
+            SqlState::INVALID_AUTHORIZATION_SPECIFICATION,
+            "no PostgreSQL user name specified in startup packet",
+        )
+    })
+}
+
+/// The database that the client wants: by default the one with the user's name.
+pub fn database(hello: &Startup) -> Result<&str, SqlError> {
+    hello.parameters.get("database").map(String::as_str).filter(|name| !name.is_empty()).map_or_else(|| user(hello), Ok)
+}
+
+/// The error (SQLSTATE 57P03) for a client that connects before the node has joined its cluster.
+pub fn starting_up() -> SqlError {
+    SqlError::new(SqlState::CANNOT_CONNECT_NOW, "the database system is starting up")
+        .with_hint("This node has not found its cluster yet; ask /readyz or flaredb ctl cluster status.")
+}
+fn tls_required_error() -> SqlError {
+    SqlError::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, "connections without TLS are not accepted")
+        .with_hint("Connect with sslmode=require, or better verify-full.")
+}
+/// The error for plaintext that follows an SSLRequest, which a man in the middle could have injected.
+fn unencrypted_data_error() -> SqlError {
+    SqlError::new(SqlState::PROTOCOL_VIOLATION, "received unencrypted data after SSL request")
+        .with_detail("This could be either a client-software bug or evidence of an attempted man-in-the-middle attack.")
+}
+
+/// Returns whether the client asks for a replication connection. Fails if it asks for an unknown or unsupported kind.
+pub fn asks_for_replication(hello: &Startup) -> Result<bool, SqlError> {
+    hello.parameters.get("replication").map(String::as_str).map_or(Ok(false), session::asks_for_replication)
+}
+
+/// Creates the session, and writes all startup responses except the first ReadyForQuery.
+pub fn welcome<S: AsyncRead + AsyncWrite + Unpin>(
+    sql_node: &Arc<SqlNode>,
+    hello: Startup,
+    system_user: Option<String>,
+    wire: &mut MessageStream<S>,
+    address: SocketAddr,
+) -> Result<Session, SqlError> {
+    let user = user(&hello)?;
+    let is_replication = asks_for_replication(&hello)?;
+    let database = database(&hello)?;
+    let settings = hello.parameters.iter().filter(|(name, _)| is_setting(name));
+    let startup = gateway::config::Startup {
+        user: user.to_owned(),
+        database: database.to_owned(),
+        parameters: settings.map(|(name, value)| (name.clone(), value.clone())).collect(),
+        client_address: address.to_string(),
+        is_replication,
+        is_subscription_worker: false,
+        is_internal: false,
+        system_user,
+    };
+    let mut session = sql_node.connect(startup)?;
+    let secret = generate_cancel_key(hello.protocol_number_minor);
+    session.backend().set_secret(secret.clone());
+
+    wire.encoding = session.client_encoding();
+    let mut say = wire.say();
+    say.message(Authentication::Ok);
+    session.take_parameter_changes().iter().for_each(|(name, value)| say.parameter_status(name, value));
+    say.key_data(session.backend().pid, secret);
+    Ok(session)
+}
+
+/// Generates a session's cancel key for protocol 3.`minor`. Before 3.2 the key has exactly four bytes.
+fn generate_cancel_key(minor: u16) -> Bytes {
+    const BYTES_3_0: usize = 4;
+    // Use a version 4 UUID as the source of secure random bytes. Its first four bytes are fully random.
+    let random = Bytes::copy_from_slice(Uuid::new_v4().as_bytes());
+    if minor < 2 { random.slice(..BYTES_3_0) } else { random }
+}
+
+fn is_setting(key: &str) -> bool {
+    !matches!(key, "user" | "database" | "replication") && !key.starts_with("_pq_.")
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn secrets_fit_their_protocol() {
+        assert_eq!((super::generate_cancel_key(0).len(), super::generate_cancel_key(2).len()), (4, 16));
+        assert_ne!(super::generate_cancel_key(2), super::generate_cancel_key(2));
+    }
+}

@@ -1,0 +1,4 @@
+//! The analyser's tests.
+
+mod statements;
+mod utility;

@@ -1,0 +1,7 @@
+//! Tests of the parts of schema changes that need no cluster.
+
+mod database_copy;
+mod integrity;
+mod savepoint;
+mod sequence;
+mod split_keys;

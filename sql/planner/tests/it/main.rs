@@ -1,0 +1,3 @@
+//! Tests of the planner's estimates. The SQL scripts test its plans.
+
+mod extended_statistics;

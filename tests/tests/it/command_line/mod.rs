@@ -1,0 +1,89 @@
+//! The command line as a newcomer or a test suite uses it: defaults, free ports, and units.
+
+mod start;
+mod units;
+
+use std::{
+    fs::{self, File},
+    path::Path,
+    process::{Child, Command, Stdio},
+};
+
+use anyhow::{Context, ensure};
+use tests::{
+    cluster::{READY_LIMIT, binary, connect},
+    wait,
+};
+use tokio_postgres::Client;
+
+/// The arguments that start a node on free ports.
+const START: &str = "start --listen=127.0.0.1:0 --sql-listen=127.0.0.1:0 --http-listen=127.0.0.1:0";
+
+/// A `flaredb` process, which is killed when this value is dropped.
+struct Process {
+    child: Child,
+    outputs: tempfile::TempDir,
+}
+
+impl Process {
+    /// Runs `flaredb` in `dir`, with `arguments` split at spaces.
+    fn spawn(dir: &Path, arguments: &str) -> Process {
+        let outputs = tempfile::tempdir().unwrap();
+        let file = |name| File::create(outputs.path().join(name)).unwrap();
+
+        let mut command = Command::new(binary());
+        command.args(arguments.split(' ')).current_dir(dir);
+        command.stdin(Stdio::null()).stdout(file("stdout")).stderr(file("stderr"));
+        Process { child: command.spawn().unwrap(), outputs }
+    }
+
+    /// Like `spawn`, and waits until the process has printed how to connect.
+    async fn start(dir: &Path, arguments: &str) -> Process {
+        let process = Process::spawn(dir, arguments);
+        wait::until("the ready line is printed", READY_LIMIT, || async {
+            ensure!(process.stdout().contains("-U postgres"), "{}", process.stderr());
+            Ok(())
+        })
+        .await;
+        process
+    }
+
+    fn stdout(&self) -> String {
+        fs::read_to_string(self.outputs.path().join("stdout")).unwrap()
+    }
+
+    fn stderr(&self) -> String {
+        fs::read_to_string(self.outputs.path().join("stderr")).unwrap()
+    }
+
+    /// Returns the address that the ready line has in the field `name`.
+    fn address(&self, name: &str) -> String {
+        let stdout = self.stdout();
+        let fields = stdout.lines().next().and_then(|line| line.strip_prefix("ready ")).expect(&stdout);
+        fields.split(' ').find_map(|field| field.strip_prefix(name)?.strip_prefix('=')).expect(fields).to_owned()
+    }
+
+    /// Logs in without a password.
+    async fn connect(&self) -> anyhow::Result<Client> {
+        connect(&format!("postgresql://postgres@{}", self.address("sql"))).await
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// Checks that `flaredb` fails without a panic and without a ready line, and that its error has all of `phrases`.
+async fn assert_refused(dir: &Path, arguments: &str, phrases: &[&str]) {
+    let mut process = Process::spawn(dir, arguments);
+    let exit_status = || std::future::ready(process.child.try_wait().unwrap().context("the process still runs"));
+    let status = wait::until(arguments, READY_LIMIT, exit_status).await;
+
+    let error = process.stderr();
+    assert!(matches!(status.code(), Some(1 | 2)), "{arguments}: {status}: {error}");
+    assert!(phrases.iter().all(|phrase| error.contains(phrase)), "{arguments}: {error}");
+    assert_eq!(process.stdout(), "", "{arguments}");
+}
