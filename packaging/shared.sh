@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Definitions that the scripts `build` and `test` both read.
+# Definitions that the scripts `build`, `test` and `release` read.
 
 packaging=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 repository=$(dirname "$packaging")
@@ -9,11 +9,6 @@ version=$(sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"/\1/p' "$re
   default_out=${CARGO_TARGET_DIR:-$repository/target}/packages
   # Debian sorts 1.0~rc1 before 1.0, as Cargo does with 1.0-rc1.
   deb_version=${version/-/\~}
-  tarball_name=flaredb-$version-linux-$(uname -m)
-  # Debian and OCI use the same names for these two architectures.
-  architecture=$(uname -m | sed 's/x86_64/amd64/; s/aarch64/arm64/')
-  deb_file=flaredb_${deb_version}_$architecture.deb
-  oci_file=flaredb-$version-oci-$architecture.tar
   chart_file=flaredb-$version-helm.tgz
   # The user and group of the image. The Helm chart has the same number.
   image_user=65532
@@ -24,6 +19,31 @@ say() { echo "packaging: $*" >&2; }
 fail() {
   say "$*"
   exit 1
+}
+
+# Sets the architecture and the names of its packages. $1 is a machine as `uname -m` prints it.
+# shellcheck disable=SC2034
+name_packages() {
+  # Debian and OCI use the same names for these two architectures.
+  case "$1" in
+    x86_64) architecture=amd64 ;;
+    aarch64) architecture=arm64 ;;
+    *) fail "packages exist for x86_64 and aarch64, not for $1" ;;
+  esac
+
+  tarball_name=flaredb-$version-linux-$1
+  # The file has Cargo's version, because GitHub renames a file with Debian's '~', which would break SHA256SUMS.
+  deb_file=flaredb_${version}_$architecture.deb
+  oci_file=flaredb-$version-oci-$architecture.tar
+}
+
+name_packages "$(uname -m)"
+
+# Fails unless the binary $1 runs here and has the version of Cargo.toml.
+check_version() {
+  local reported
+  reported=$("$1" -V | awk 'NR == 1 { print $2 }') || fail "$1 does not run on this machine"
+  [ "$reported" = "$version" ] || fail "$1 has the version $reported, but Cargo.toml has $version"
 }
 
 # Installs missing tools when run by root, and names them otherwise.
