@@ -110,18 +110,26 @@ fn awaits_first_reports(state: &State, now: ClockReading) -> bool {
     !state.cluster.has_settled(now) || !state.cluster.is_complete()
 }
 
-/// Returns why the request cannot be evaluated yet, if so: a region that it names has no leader, or such a region or
-/// store has not been reported to this PD. The caller retries until its deadline.
+/// Returns why the request cannot be evaluated yet, if so. The caller retries until its deadline.
 fn not_ready_reason(state: &State, now: ClockReading, request: &PlanRequest) -> Option<String> {
-    if let Some(
-        Asked::Move(MovePeerRequest { to_store, .. }) | Asked::TransferLeader(MoveLeaderRequest { to_store, .. }),
-    ) = &request.kind
-        && !state.cluster.is_live(now, StoreId(*to_store))
-        && !state.cluster.has_settled(now)
-    {
-        return Some(format!("PD is new, and has not heard of store {to_store} yet"));
-    }
+    region_not_ready_reason(state, now, request).or_else(|| target_not_ready_reason(state, now, request))
+}
 
+/// Returns a reason to wait if the request moves something to a store that a new PD has not heard of yet.
+fn target_not_ready_reason(state: &State, now: ClockReading, request: &PlanRequest) -> Option<String> {
+    let target = match &request.kind {
+        Some(Asked::Move(r)) => r.to_store,
+        Some(Asked::TransferLeader(r)) => r.to_store,
+        _ => return None,
+    };
+    if state.cluster.has_settled(now) || state.cluster.is_live(now, StoreId(target)) {
+        return None;
+    }
+    Some(format!("PD is new, and has not heard of store {target} yet"))
+}
+
+/// Returns a reason to wait if a region that the request names has no leader, or has not been reported to this PD.
+fn region_not_ready_reason(state: &State, now: ClockReading, request: &PlanRequest) -> Option<String> {
     let (ids, keys) = match &request.kind {
         Some(Asked::Split(r)) => (vec![r.region_id], &r.keys[..]),
         Some(Asked::Merge(r)) => (vec![r.region_id, r.into_region_id], &[][..]),

@@ -154,7 +154,7 @@ async fn timestamps_grow_over_a_change_of_pd_whose_clock_is_behind() {
 async fn a_new_pd_waits_for_the_first_heartbeat_of_a_target_store() {
     let pd = lead(&Arc::new(Region1::default()), 5, now(0)).await;
     let waits_for_store = async || {
-        let kind = plan_request::Kind::TransferLeader(MoveLeaderRequest { region_id: 1, to_store: 2 });
+        let kind = plan_request::Kind::TransferLeader(MoveLeaderRequest { region_id: 2, to_store: 2 });
         let outcome = pd.plan_admin_request(now(0), &PlanRequest { kind: Some(kind), ..PlanRequest::default() }).await;
         matches!(outcome, Err(RequestError::Busy(reason)) if reason.contains("store 2"))
     };
@@ -162,6 +162,7 @@ async fn a_new_pd_waits_for_the_first_heartbeat_of_a_target_store() {
     for store in [1, 3] {
         pd.heartbeat(now(0), beat(store, now(0))).await.expect("leads");
     }
+    report(&pd, now(0), 1, vec![led_by(1, &[1, 2, 3])]).await;
     assert!(waits_for_store().await);
 
     report_all(&pd, now(0)).await;
