@@ -74,7 +74,8 @@ fn main() {
 
 async fn run() {
     let argument = |n: usize, default: u64| std::env::args().nth(n).map_or(default, |a| a.parse().expect("a number"));
-    let (writers, seconds) = (argument(1, 1), argument(2, 5));
+    let writers = argument(1, 1);
+    let seconds = argument(2, 5);
     let directory = tempfile::tempdir_in(".").expect("a directory");
     let peer = |store| Peer { id: PeerId(store), store: StoreId(store), role: PeerRole::Voter };
     let region = Region {

@@ -70,7 +70,8 @@ impl Model {
         };
         (1..=stores).for_each(|store| model.join(store));
         for at in 0..regions {
-            let (id, turn) = (at + 2, at / ZONES);
+            let id = at + 2;
+            let turn = at / ZONES;
             let store = |zone: u64| {
                 let count = (stores - zone).div_ceil(ZONES);
                 1 + zone + ZONES * ((turn + at % ZONES * 7 + zone * (turn / count)) % count)
@@ -81,7 +82,8 @@ impl Model {
                 role: 0,
             }));
             let leader = Some(peers[(at % ZONES) as usize]);
-            let (range, epoch) = (KeyRange::new(key(at), key(at + 1)), wire::RegionEpoch { conf_ver: 1, version: 1 });
+            let range = KeyRange::new(key(at), key(at + 1));
+            let epoch = wire::RegionEpoch { conf_ver: 1, version: 1 };
             let region = Some(wire::Region { id, range: Some((&range).into()), epoch: Some(epoch), peers });
             model.regions.insert(
                 id,
@@ -263,12 +265,15 @@ fn main() -> Result<(), String> {
             Err("usage: ./dev bench pd-scale [STORES [REGIONS]], with 9 stores and 100 regions at least".to_owned())
         }
     };
-    let (stores, regions) = (argument(1, 100, 9)?, argument(2, 100_000, 100)?);
+    let stores = argument(1, 100, 9)?;
+    let regions = argument(2, 100_000, 100)?;
     let mut model = Model::new(stores, regions);
     println!("{stores} stores, {regions} regions");
     println!("first reports of all stores: {:.0?}; later full reports: {:.0?}", model.report_all(), model.report_all());
     run(&mut model, |name, model, Phase { operators, rounds }| {
-        let (median, longest, (least, most)) = (rounds[rounds.len() / 2], rounds[rounds.len() - 1], model.unevenness());
+        let median = rounds[rounds.len() / 2];
+        let longest = rounds[rounds.len() - 1];
+        let (least, most) = model.unevenness();
         println!(
             "{name}: {operators} operators in {} rounds of {median:.0?}, the longest {longest:.0?}; {least} to {most} replicas a store",
             rounds.len()

@@ -40,7 +40,8 @@ fn check_balances(
     let sum: i128 = balances.iter().map(|&balance| i128::from(balance)).sum();
     let expected = i128::from(accounts.count) * i128::from(accounts.initial);
     if balances.len() as u64 != accounts.count || sum != expected {
-        let (count, should) = (balances.len(), accounts.count);
+        let count = balances.len();
+        let should = accounts.count;
         say(Kind::WrongSum, format!("{count} accounts hold {sum}, should be {should} with {expected}"));
     }
     let Some(ledger) = ledger else { return };

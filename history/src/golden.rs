@@ -89,7 +89,8 @@ impl Runner for Script {
         };
         let session = args.next_pos().ok_or("a session")?.parse()?;
         let (from, to) = args.next_pos().ok_or("an interval")?.split_once('-').ok_or("FROM-TO")?;
-        let (invoked_ns, returned_ns) = (from.parse()?, to.parse()?);
+        let invoked_ns = from.parse()?;
+        let returned_ns = to.parse()?;
         let words: Vec<&str> = std::iter::from_fn(|| args.next_pos()).collect();
         let operations = words.into_iter().map(operation).collect::<Result<_, _>>()?;
         self.0.push(Transaction { session, invoked_ns, returned_ns, outcome, operations });

@@ -45,7 +45,8 @@ fn serial_history(planned_transactions: &[PlannedTransaction]) -> Vec<Transactio
         if happens {
             lists = local_lists;
         }
-        let (invoked_ns, returned_ns) = (moment - before, moment + after);
+        let invoked_ns = moment - before;
+        let returned_ns = moment + after;
         history.push(Transaction { session: n, invoked_ns, returned_ns, outcome, operations });
     }
     // End the history with a transaction that reads all lists.
@@ -138,7 +139,8 @@ fn long_histories_are_quick() {
             _ => Operation::List(key, lists.entry(key).or_default().clone()),
         });
         let operations = operations.collect();
-        let (invoked_ns, returned_ns) = (n * 10, n * 10 + 155);
+        let invoked_ns = n * 10;
+        let returned_ns = n * 10 + 155;
         history.push(Transaction { session: n % 16, invoked_ns, returned_ns, outcome: Outcome::Ok, operations });
     }
     assert!(verdict(&history).anomalies().is_empty());

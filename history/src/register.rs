@@ -38,10 +38,8 @@ pub fn check(transactions: &[Transaction]) -> Result<Vec<Anomaly>, MalformedHist
             };
             let failed = transactions[writer].outcome == Outcome::Fail;
             failed.then(|| {
-                let (write, read) = (
-                    show::format_transaction(writer, &transactions[writer]),
-                    show::format_transaction(at, transaction),
-                );
+                let write = show::format_transaction(writer, &transactions[writer]);
+                let read = show::format_transaction(at, transaction);
                 Anomaly::new(
                     Kind::G1a,
                     format!("{value} of register {key} was seen and its write failed\n{write}\n{read}"),

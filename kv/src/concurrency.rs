@@ -154,7 +154,8 @@ impl ConcurrencyManager {
     /// Returns the keys in `range` of the in-flight writes that may commit at or below `read_ts`, or `None` if they
     /// have more than `max_bytes`. Call [`ConcurrencyManager::raise`] first.
     pub fn keys_in_flight(&self, range: &KeyRange, read_ts: Timestamp, mut max_bytes: usize) -> Option<Vec<Bytes>> {
-        let (locks, mut keys) = (self.locks.lock(), Vec::new());
+        let locks = self.locks.lock();
+        let mut keys = Vec::new();
         let inside = locks.by_key.range::<Bytes, _>(&range.start..).take_while(|(key, _)| range.contains(key));
         for (key, _) in inside.filter(|(_, lock)| lock.blocks(read_ts)) {
             max_bytes = max_bytes.checked_sub(key.len())?;
@@ -287,7 +288,8 @@ impl MemoryLockGuard {
         let turn = locks.last_sequence;
         for key in &self.keys {
             let lock = locks.by_key.get_mut(key).expect("published keys stay until dropped");
-            (lock.commit_ts, lock.sequence) = (commit_ts, turn);
+            lock.commit_ts = commit_ts;
+            lock.sequence = turn;
         }
         turn
     }
@@ -341,8 +343,10 @@ mod tests {
     fn of_two_that_write_what_the_other_reads_one_waits() {
         let shared = Arc::new(ConcurrencyManager::default());
         shared.raise(Timestamp(50));
-        let (a, b) = (shared.publish(vec![key("a")], Timestamp(10)), shared.publish(vec![key("b")], Timestamp(11)));
-        let (first, second) = (b.choose_as_reader(Timestamp(20)), a.choose_as_reader(Timestamp(20)));
+        let a = shared.publish(vec![key("a")], Timestamp(10));
+        let b = shared.publish(vec![key("b")], Timestamp(11));
+        let first = b.choose_as_reader(Timestamp(20));
+        let second = a.choose_as_reader(Timestamp(20));
         // Both commits get the timestamp 51 and leave `max_ts` at 50. Repeated commits thus cannot run ahead of PD.
         assert_eq!((first.commit_ts, second.commit_ts, shared.max_ts()), (Timestamp(51), Timestamp(51), Timestamp(50)));
         assert!(shared.in_flight_before(first, &KeyRange::default()).is_none());
@@ -355,8 +359,8 @@ mod tests {
         let shared = Arc::new(ConcurrencyManager::default());
         shared.raise(Timestamp(50));
         let reader = shared.publish(vec![key("a")], Timestamp(10)).choose_as_reader(Timestamp(20));
-        let (plain, exact) =
-            (shared.publish(vec![key("b")], Timestamp(11)), shared.publish(vec![key("c")], Timestamp(12)));
+        let plain = shared.publish(vec![key("b")], Timestamp(11));
+        let exact = shared.publish(vec![key("c")], Timestamp(12));
         assert!(!exact.take_commit_ts(Timestamp(50)));
         assert!(exact.take_commit_ts(reader.commit_ts));
         assert_eq!(plain.choose_commit_ts(Timestamp(11)), reader.commit_ts);

@@ -110,7 +110,8 @@ impl FlowControl {
         if self.unreplicated_writes.len() >= MAX_REGIONS {
             self.unreplicated_writes.clear();
         }
-        let (writes, (low, high)) = (self.unreplicated_writes.entry(region).or_default(), FOLLOWER_LAG_BYTES);
+        let writes = self.unreplicated_writes.entry(region).or_default();
+        let (low, high) = FOLLOWER_LAG_BYTES;
         writes.retain(|(after, _)| *after >= log.replicated);
         // Count only committed writes as follower lag. Uncommitted writes need no extra delay, because their clients
         // are still waiting for the quorum.
@@ -149,7 +150,9 @@ mod tests {
 
     /// Returns the MiB that one writer writes in ten seconds, if each write takes 10 ms plus its delay.
     fn throughput(compaction_debt: u32) -> u64 {
-        let (mut control, mut now, mut written) = (FlowControl::default(), Instant::default(), 0);
+        let mut control = FlowControl::default();
+        let mut now = Instant::default();
+        let mut written = 0;
         while now.0 < Duration::from_secs(10) {
             now =
                 now + Duration::from_millis(10) + control.delay_large(now, MIB, compaction_debt, log(written, written));
@@ -165,7 +168,8 @@ mod tests {
 
     #[test]
     fn a_lagging_follower_delays_large_writes_only_until_it_has_caught_up() {
-        let (mut control, at) = (FlowControl::default(), |index| Instant(Duration::from_secs(index)));
+        let mut control = FlowControl::default();
+        let at = |index| Instant(Duration::from_secs(index));
         let delays = Vec::from_iter((0..200).map(|index| control.delay_large(at(index), MIB, 0, log(index, 0))));
         assert!(delays[16].is_zero() && !delays[17].is_zero() && delays.is_sorted());
         assert_eq!(delays[199], Duration::from_millis(250));
@@ -176,7 +180,8 @@ mod tests {
 
     #[test]
     fn bulk_work_is_paced_only_while_later_transactions_commit() {
-        let (mut control, at) = (FlowControl::default(), |ms| Instant(Duration::from_millis(ms)));
+        let mut control = FlowControl::default();
+        let at = |ms| Instant(Duration::from_millis(ms));
         let mut is_paced = |ms, newest_commit| control.is_paced(at(ms), Timestamp(newest_commit), Timestamp(10));
         let answers = [(0, 9), (1, 10), (2, 11), (150, 11), (300, 11), (301, 12)].map(|(ms, ts)| is_paced(ms, ts));
         assert_eq!(answers, [false, false, true, true, false, true]);
@@ -184,7 +189,9 @@ mod tests {
 
     #[test]
     fn the_rests_of_parallel_requests_add_up_and_are_bounded() {
-        let (mut control, now, duration) = (FlowControl::default(), Instant::default(), Duration::from_millis(1));
+        let mut control = FlowControl::default();
+        let now = Instant::default();
+        let duration = Duration::from_millis(1);
         let mut rest = |duration, keys| control.rest_after(now, BulkWork::Resolve, duration, keys);
         let first = rest(duration, 1000);
         assert!(first > duration && rest(duration, 1000) == 2 * first);
@@ -194,7 +201,8 @@ mod tests {
 
     #[test]
     fn writes_queue_behind_each_other_up_to_a_bound() {
-        let (mut control, now) = (FlowControl::default(), Instant::default());
+        let mut control = FlowControl::default();
+        let now = Instant::default();
         let delays = [0; 3].map(|_| control.delay_large(now, MIB, 100, log(1, 1)));
         assert_eq!(delays, [Duration::from_millis(250), MAX_DELAY, MAX_DELAY]);
         assert!(control.delay_small(now, 1000, 100) < Duration::from_millis(1));

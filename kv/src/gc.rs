@@ -156,7 +156,8 @@ impl GcSweep {
 
     fn end_key(&mut self, goes: &mut Vec<(Cf, Bytes)>) {
         goes.extend(self.pending_tombstone.take().map(|key| (Cf::Data, key)));
-        (self.passed_visible_version, self.newer_commit_ts) = (false, None);
+        self.passed_visible_version = false;
+        self.newer_commit_ts = None;
     }
 
     fn note_future_garbage(&mut self, at: Timestamp) {
@@ -174,7 +175,8 @@ pub fn rollbacks(
     safe_point: Timestamp,
     limit: PageLimit,
 ) -> Result<(Page, Option<Timestamp>), MvccError> {
-    let (mut page, mut stay) = (Page::default(), None::<Timestamp>);
+    let mut page = Page::default();
+    let mut stay = None::<Timestamp>;
     let mut cursor = snapshot.cursor(Cf::Lock, from, end);
     let mut is_valid = cursor.seek_to_first()?;
     while is_valid {

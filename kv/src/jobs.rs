@@ -70,7 +70,8 @@ impl JobScheduler {
     pub fn start(self: &Arc<Self>, kind: JobKind, key: Bytes, total: u64) -> Job {
         let mut table = self.table.lock();
         table.last_id += 1;
-        let (id, started_us) = (table.last_id, self.clock.wall_us());
+        let id = table.last_id;
+        let started_us = self.clock.wall_us();
         table.active.insert(id, JobStatus { id, kind: kind.into(), key, total, started_us, ..JobStatus::default() });
         Job { scheduler: Arc::clone(self), id }
     }
@@ -124,7 +125,8 @@ impl Job {
             status.batches += 1;
         });
         let begun = clock.now();
-        let (work, timeout) = (pin!(work), clock.sleep(MAX_TURN));
+        let work = pin!(work);
+        let timeout = clock.sleep(MAX_TURN);
         let outcome = select(work, timeout).await;
         let now = clock.now();
         *turn = (pause + now.since(begun).min(MAX_TURN) * PAUSE_PER_BATCH, now);
@@ -144,14 +146,16 @@ impl Job {
     pub fn count_unpaced_batch(&self, done: u64) {
         self.update(|status| {
             status.set_state(JobState::Running);
-            (status.batches, status.done) = (status.batches + 1, status.done + done);
+            status.batches = status.batches + 1;
+            status.done = status.done + done;
         });
     }
 
     fn note_failure(&self, error: &str, state: JobState) {
         self.update(|status| {
             status.set_state(state);
-            (status.failures, status.last_error) = (status.failures + 1, error.to_owned());
+            status.failures = status.failures + 1;
+            status.last_error = error.to_owned();
         });
     }
 
@@ -215,7 +219,8 @@ mod tests {
 
     impl Clock for ManualClock {
         fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
-            let (now, end) = (Arc::clone(&self.0), *self.0.lock() + duration);
+            let now = Arc::clone(&self.0);
+            let end = *self.0.lock() + duration;
             let poll = move |_: &mut std::task::Context<'_>| match *now.lock() >= end {
                 true => std::task::Poll::Ready(()),
                 false => std::task::Poll::Pending,
@@ -239,7 +244,8 @@ mod tests {
 
     /// Runs two jobs whose batches take the given milliseconds. Returns the job id and start time of each batch.
     fn starts(first: [u64; 2], second: [u64; 2]) -> Vec<(u64, u64)> {
-        let (clock, starts) = (Arc::<ManualClock>::default(), Mutex::new(Vec::new()));
+        let clock = Arc::<ManualClock>::default();
+        let starts = Mutex::new(Vec::new());
         let scheduler = JobScheduler::new(clock.clone());
         let run = async |batches: [u64; 2]| {
             let job = scheduler.start(JobKind::Statistics, Bytes::new(), 2);

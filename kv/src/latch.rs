@@ -90,7 +90,8 @@ impl Latches {
     /// Queues a command for its keys. Returns `true` if it holds all latches and may run. Otherwise a later `release`
     /// returns its id.
     pub fn acquire<'a>(&mut self, id: CommandId, keys: impl IntoIterator<Item = &'a [u8]>) -> bool {
-        let (hashes, mut missing) = (Vec::from_iter(keys.into_iter().map(hash)), 0);
+        let hashes = Vec::from_iter(keys.into_iter().map(hash));
+        let mut missing = 0;
         for hash in &hashes {
             let queue = self.queues.entry(*hash).or_default();
             if queue.last() != Some(&id) {

@@ -37,7 +37,8 @@ impl<'a> FromIterator<(&'a [u8], &'a [u8])> for PackedRows {
 impl PackedRows {
     /// Parses packed rows. Returns `None` if the last row is truncated.
     pub(crate) fn parse(buffer: Bytes) -> Option<Self> {
-        let (mut rows, mut offset) = (PackedRows { buffer, len: 0 }, 0);
+        let mut rows = PackedRows { buffer, len: 0 };
+        let mut offset = 0;
         while rows.read(&mut offset).is_some() {
             rows.len += 1;
         }

@@ -175,7 +175,8 @@ impl PlantedSlot {
 
 /// Copies all versions, and either the runs or the other records of the `lock` column family.
 fn partial_copy(snapshot: &dyn Snapshot, keeps_runs: bool) -> Result<Arc<dyn Snapshot>, EngineError> {
-    let (copy, mut ops) = (MemoryEngine::new(), Vec::new());
+    let copy = MemoryEngine::new();
+    let mut ops = Vec::new();
     for cf in [Cf::Data, Cf::Lock] {
         let mut cursor = snapshot.cursor(cf, &[], &[]);
         let mut is_valid = cursor.seek_to_first()?;

@@ -145,7 +145,9 @@ impl Allocator {
 
     /// Answers a request from memory. Returns `None` if the reserve is too small, or has another definition.
     pub(crate) fn serve(&mut self, request: &SequenceRequest) -> Option<SequenceState> {
-        let (definition, mut count, mut draw) = (request.definition.unwrap_or_default(), 0, None);
+        let definition = request.definition.unwrap_or_default();
+        let mut count = 0;
+        let mut draw = None;
         if let Some(id) = request.give_back {
             if let Some((_, block, before)) =
                 self.last_draw.take_if(|(last, block, _)| *last == id && request.count <= block.count)
@@ -160,7 +162,8 @@ impl Allocator {
             self.draw_count += 1;
             let id = DrawId { version: self.version.0, number: self.draw_count };
             (self.current, self.last_draw) = (block.end(), Some((id, block, self.current)));
-            (count, draw) = (block.count, Some(id));
+            count = block.count;
+            draw = Some(id);
         }
         Some(SequenceState { last_value: self.current.last, is_called: self.current.called, count, draw })
     }
@@ -179,7 +182,9 @@ impl Allocator {
     /// Counts values by `definition` from now on. A reserve by another definition is given up, without a gap.
     pub(crate) fn define(&mut self, definition: SequenceDefinition) {
         if definition != self.definition {
-            (self.definition, self.reserve, self.last_draw) = (definition, 0, None);
+            self.definition = definition;
+            self.reserve = 0;
+            self.last_draw = None;
         }
     }
 
@@ -201,7 +206,8 @@ impl Allocator {
 
     /// Records that `write` has committed.
     pub(crate) fn on_commit(&mut self, write: SequenceWrite, commit_ts: Timestamp) {
-        (self.version, self.stored) = (commit_ts, write.value);
+        self.version = commit_ts;
+        self.stored = write.value;
         self.reserve = self.reserve.saturating_add(write.added_values);
     }
 }

@@ -40,7 +40,8 @@ fn rows(mut packed: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
 impl SortedRun {
     /// Validates a run from the network or from a file.
     pub fn parse(packed: Bytes) -> Result<SortedRun, &'static str> {
-        let (mut rest, mut last) = (&packed[..], &[][..]);
+        let mut rest = &packed[..];
+        let mut last = &[][..];
         while !rest.is_empty() {
             let (key, _) = take_row(&mut rest).ok_or("a sorted run ends inside of a row")?;
             if key <= last {
@@ -154,7 +155,8 @@ impl SortedRunBuilder {
         let first = row_at(0).0;
         let (count, shared) = rows(&self.0)
             .fold((0, first.len()), |(count, shared), (key, _)| (count + 1, common_prefix_len(&first[..shared], key)));
-        let (mut start, mut order) = (0, Vec::with_capacity(count));
+        let mut start = 0;
+        let mut order = Vec::with_capacity(count);
         order.extend(rows(&self.0).map(|(key, value)| {
             let end = start + HEADER_LEN + key.len() + value.len();
             // As bytes, the number needs no padding.
@@ -163,7 +165,8 @@ impl SortedRunBuilder {
         order.sort_unstable_by(|a, b| {
             u128::from_ne_bytes(a.0).cmp(&u128::from_ne_bytes(b.0)).then_with(|| row_at(a.1).0.cmp(row_at(b.1).0))
         });
-        let (mut sorted, mut last) = (SortedRunBuilder(Vec::with_capacity(self.0.len())), None);
+        let mut sorted = SortedRunBuilder(Vec::with_capacity(self.0.len()));
+        let mut last = None;
         for (key, value) in order.into_iter().map(|(_, start)| row_at(start)) {
             if last.replace(key) == Some(key) {
                 return Err(Error::AlreadyExists { key: Bytes::copy_from_slice(key) });

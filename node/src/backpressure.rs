@@ -66,10 +66,12 @@ impl Backpressure {
         let header = request.header.as_mut().filter(|_| bytes >= BULK_BYTES)?;
         let (region, size) = self.region_and_bytes(header)?;
         self.sizes.note_bulk_write(&*self.engine, (&region, size), first_key, clock.now()).ok()?;
-        let (region, start) = (region.id, clock.now());
+        let region = region.id;
+        let start = clock.now();
         let wait_max_ms = WAIT_MAX_MS.min(header.deadline_ms / 2);
         loop {
-            let (size, wait_ms) = (self.region_and_bytes(header)?.1, clock.now().since(start).as_millis() as u64);
+            let size = self.region_and_bytes(header)?.1;
+            let wait_ms = clock.now().since(start).as_millis() as u64;
             {
                 let mut in_flight = self.bytes_in_flight.lock();
                 let size = size + in_flight.get(&region).unwrap_or(&0);

@@ -21,7 +21,8 @@ impl CpuMeter {
         let (since, before) = *self.window_start.get_or_insert((now, used));
         if now.since(since) >= WINDOW {
             let share = used.saturating_sub(before).div_duration_f64(now.since(since));
-            (self.window_start, self.percent) = (Some((now, used)), (share * 100.0).round().min(100.0) as u32);
+            self.window_start = Some((now, used));
+            self.percent = (share * 100.0).round().min(100.0) as u32;
         }
         self.percent
     }

@@ -23,7 +23,8 @@ pub async fn hand_over(
     limit: Duration,
 ) {
     let until = clock.now() + limit;
-    let (mut tried, mut transfers) = (BTreeMap::new(), FuturesUnordered::new());
+    let mut tried = BTreeMap::new();
+    let mut transfers = FuturesUnordered::new();
     loop {
         let replicas = store.statuses();
         // Skip regions with a single peer, which have no other replica to take over as leader.

@@ -109,7 +109,8 @@ impl KvRpc {
         if read.read_index.is_some() {
             return read_cache().inspect(|_| self.load.note_follower_read(read.target.region));
         }
-        let (result, counted) = (read_cache()?, RequestSample::of_short_read(read.target.region, key, self.store));
+        let result = read_cache()?;
+        let counted = RequestSample::of_short_read(read.target.region, key, self.store);
         self.load.count(self.clock.now(), counted, &KvResponse::default(), bytes(&result));
         Some(result)
     }
@@ -163,7 +164,8 @@ impl Rpc for KvRpc {
         let header = request.header.get_or_insert_default();
         header.cluster_id = self.cluster.0;
         header.protocol_version = PROTOCOL_VERSION;
-        (header.caller_store, header.caller_boot) = (self.store.0, self.boot_id);
+        header.caller_store = self.store.0;
+        header.caller_boot = self.boot_id;
         let region = header.region_id;
         if store != self.store {
             header.follower_reads = self.load.take_follower_reads(RegionId(region));

@@ -177,7 +177,8 @@ impl LoadMeter {
         if let Some(sample) = request.sample {
             meter.sample(sample);
         }
-        let (follower_reads, is_commit) = (request.follower_reads, request.is_prewrite);
+        let follower_reads = request.follower_reads;
+        let is_commit = request.is_prewrite;
         if let Some(gateway) = request.gateway
             && meter.affinity.count(
                 now,
@@ -249,7 +250,8 @@ impl LoadMeter {
         let since = meter.window_start?;
         let elapsed = now.since(since);
         if elapsed >= WINDOW {
-            let (counted, old) = (std::mem::take(&mut meter.window_load), meter.average);
+            let counted = std::mem::take(&mut meter.window_load);
+            let old = meter.average;
             let blend =
                 |new: u64, old: u64| (new as f64 / elapsed.as_secs_f64() / 2.0 + old as f64 / 2.0).round() as u64;
             meter.average = RegionLoad {

@@ -94,7 +94,8 @@ impl Membership {
     /// settings, which are used only if this node is the one that bootstraps the cluster.
     pub fn new(identity: Identity, address: String, join: &[String], proposal: Proposal) -> Self {
         let me = Founder { address: address.clone(), uuid: identity.uuid.clone() };
-        let (record, started) = (identity.record.clone(), identity.store.is_some());
+        let record = identity.record.clone();
+        let started = identity.store.is_some();
         let founding = FoundingState::new(me, join, proposal, record, started);
         Membership { address, state: Mutex::new(BootstrapState { founding, identity }) }
     }
@@ -191,7 +192,8 @@ impl Membership {
         if let Some(store) = self.store() {
             return Ok(FoundingOutcome::As(store));
         }
-        let (mut last_message, mut rounds) = (String::new(), 0);
+        let mut last_message = String::new();
+        let mut rounds = 0;
         let mut pause = FIRST_PAUSE;
         loop {
             let answers = self.probe_all(rpc, clock, Vec::new()).await;

@@ -210,7 +210,8 @@ impl Node {
                 "unsafe recovery was carried out here: acknowledged writes may be missing, the lost stores must never run"
             );
         }
-        let (address, cluster) = (config.address.clone(), config.fresh_cluster_id);
+        let address = config.address.clone();
+        let cluster = config.fresh_cluster_id;
         let proposal = record::Proposal {
             cluster_id: cluster,
             user_regions: config.user_regions,
@@ -250,7 +251,9 @@ impl Node {
             self.drivers.spawn.spawn(Box::pin(links.run(peers, self.drivers.spawn.clone())));
         }
         let Drivers { rpc, clock, .. } = self.drivers.clone();
-        let (join, membership, book) = (self.config.join.clone(), self.membership.clone(), self.book.clone());
+        let join = self.config.join.clone();
+        let membership = self.membership.clone();
+        let book = self.book.clone();
         let discovery = PdDiscovery { cluster, join, membership, book, pd: pd.clone(), rpc, clock };
         self.drivers.spawn.spawn(Box::pin(discovery.run()));
         let store = match founded {
@@ -261,7 +264,8 @@ impl Node {
             }
             FoundingOutcome::Newcomer => self.register(&pd).await?,
         };
-        let (engine, log) = (self.drivers.engine.clone(), self.drivers.log.clone());
+        let engine = self.drivers.engine.clone();
+        let log = self.drivers.log.clone();
         bootstrap(&*engine, &*log, store, &regions)?;
         let votes_without_data = self.drivers.version.current().targets(Feature::VoteWithoutData);
         let store_config =
@@ -349,7 +353,8 @@ impl Node {
             #[cfg(feature = "planted-bugs")]
             planted: self.config.planted,
         };
-        let (load, sizes) = (Arc::new(LoadMeter::default()), Arc::new(RegionSizes::new(origin.rules.split_bytes)));
+        let load = Arc::new(LoadMeter::default());
+        let sizes = Arc::new(RegionSizes::new(origin.rules.split_bytes));
         let role = Arc::new(PdRole::new(origin, store.clone(), load.clone(), clock.clone()));
         pd.set_local(sender.store, sender.boot_id, role.clone());
         let regions = Arc::new(store.clone());
@@ -442,19 +447,25 @@ impl Node {
             };
             self.drivers.spawn.spawn(Box::pin(rounds.run()));
         }
-        let (client, pd, clock) = (running.client.clone(), running.pd.clone(), self.drivers.clock.clone());
+        let client = running.client.clone();
+        let pd = running.pd.clone();
+        let clock = self.drivers.clock.clone();
         self.drivers.spawn.spawn(Box::pin(fence_previous_processes(client, pd, clock)));
         self.drivers.spawn.spawn(Box::pin(running.role.clone().run()));
         self.drivers.spawn.spawn(Box::pin(heartbeat.clone().run()));
         self.drivers.spawn.spawn(Box::pin(heartbeat.listen()));
         self.drivers.spawn.spawn(Box::pin(running.public_kv.eventual.clone().carry()));
-        let (role, client, clock) = (running.role.clone(), running.client.clone(), self.drivers.clock.clone());
+        let role = running.role.clone();
+        let client = running.client.clone();
+        let clock = self.drivers.clock.clone();
         self.drivers.spawn.spawn_bulk(Box::pin(GcRounds { role, client, clock }.run()));
         self.drivers.spawn.spawn_bulk(Box::pin(running.old_versions.clone().run()));
         self.drivers.spawn.spawn(Box::pin(running.kv_rpc.service.clone().keep_resolving()));
         self.drivers.spawn.spawn(Box::pin(self.clone().refresh_addresses()));
         if self.is_rebuilding() {
-            let (membership, pd, clock) = (self.membership.clone(), running.pd.clone(), self.drivers.clock.clone());
+            let membership = self.membership.clone();
+            let pd = running.pd.clone();
+            let clock = self.drivers.clock.clone();
             self.drivers.spawn.spawn(Box::pin(replacement::remove_predecessors(membership, pd, clock)));
         }
     }

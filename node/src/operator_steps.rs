@@ -77,9 +77,10 @@ impl StepRunner {
         clock: Arc<dyn Clock>,
         spawn: Arc<dyn Spawn>,
     ) -> Arc<StepRunner> {
-        let (running, failures) = (Mutex::default(), Mutex::default());
-        let (warm_up, ended) =
-            (WarmUp::new(service.clone(), client.clone(), clock.clone(), spawn.clone()), watch::Sender::new(0));
+        let running = Mutex::default();
+        let failures = Mutex::default();
+        let warm_up = WarmUp::new(service.clone(), client.clone(), clock.clone(), spawn.clone());
+        let ended = watch::Sender::new(0);
         Arc::new(StepRunner {
             store,
             service,
@@ -109,7 +110,8 @@ impl StepRunner {
     /// Skips a step if its region already has one running.
     pub fn begin(self: &Arc<Self>, steps: Vec<RegionStep>) {
         for step in steps {
-            let (region, name) = (RegionId(step.region_id), (step.operator_id, step.index));
+            let region = RegionId(step.region_id);
+            let name = (step.operator_id, step.index);
             {
                 let mut running = self.running.lock();
                 if running.len() >= STEPS_MAX || running.contains_key(&region) {
@@ -123,7 +125,8 @@ impl StepRunner {
     }
 
     async fn run(&self, region: RegionId, step: RegionStep) {
-        let (operator_id, index) = (step.operator_id, step.index);
+        let operator_id = step.operator_id;
+        let index = step.index;
         let result = self.execute_step(region, step).await;
         self.running.lock().remove(&region);
         if let Err(FailedStep { reason, retryable: again }) = result {
@@ -167,7 +170,8 @@ impl StepRunner {
         target: &Target,
         step: TransferLeaderStep,
     ) -> Result<(), FailedStep> {
-        let (region, to) = (self.region(target)?, StoreId(step.to_store));
+        let region = self.region(target)?;
+        let to = StoreId(step.to_store);
         if step.can_wait && self.warm_up.holds_back(operator, &region, to) {
             return Ok(());
         }

@@ -109,7 +109,8 @@ impl RegionSizes {
         due.sort_by_key(|(size, r)| (size.round, r.view.region.id));
         let (idle, active): (Vec<_>, Vec<_>) = due.into_iter().partition(|(size, r)| size.applied == r.applied);
         for (old, replica) in active.iter().take(AT_A_TIME).chain(idle.iter().take(IDLE_AT_A_TIME)) {
-            let (region, applied) = (&replica.view.region, replica.applied);
+            let region = &replica.view.region;
+            let applied = replica.applied;
             let size = engine.approximate_size(&region.range.start, &region.range.end).and_then(|file_bytes| {
                 let (bytes, keys) = match (old.applied, old.file_bytes) == (applied, file_bytes) {
                     true => (old.bytes, old.keys),
@@ -200,7 +201,9 @@ impl RegionSizes {
             true => RecordExtent::of(engine, range)?.map_or(0, |extent| extent.bytes),
             false => file_bytes,
         };
-        let (mut records, mut seen, mut all) = (0, 0, true);
+        let mut records = 0;
+        let mut seen = 0;
+        let mut all = true;
         // A cursor over locks would step over a tombstone for each recent commit.
         for_each_record(engine, &[Cf::Data], range, |_, size| {
             records += 1;
@@ -224,7 +227,8 @@ struct RecordExtent {
 impl RecordExtent {
     /// Returns `None` if the range has neither versions nor locks that count.
     fn of(engine: &dyn Engine, range: &KeyRange) -> Result<Option<RecordExtent>, EngineError> {
-        let (snapshot, mut extents) = (engine.snapshot(), Vec::new());
+        let snapshot = engine.snapshot();
+        let mut extents = Vec::new();
         let size = |cf| engine.family_size(cf, &range.start, &range.end);
         let counts_locks = size(Cf::Lock)? > size(Cf::Data)? / LOCKS_PART;
         for cf in FAMILIES.into_iter().filter(|cf| *cf != Cf::Lock || counts_locks) {
@@ -264,7 +268,8 @@ fn for_each_record(
     mut next: impl FnMut(&[u8], u64) -> bool,
 ) -> Result<Option<Bytes>, EngineError> {
     let snapshot = engine.snapshot();
-    let (mut cursors, mut wants_key) = (Vec::new(), true);
+    let mut cursors = Vec::new();
+    let mut wants_key = true;
     for cf in families {
         let mut cursor = snapshot.cursor(*cf, &range.start, &range.end);
         if cursor.seek_to_first()? {
@@ -273,7 +278,8 @@ fn for_each_record(
     }
     while let Some(at) = (0..cursors.len()).min_by_key(|at| cursors[*at].1.key()) {
         let (cf, cursor) = &mut cursors[at];
-        let (key, record) = (cursor.key(), cursor.value());
+        let key = cursor.key();
+        let record = cursor.value();
         // Resuming at the start would never end, if two families have a record there.
         if !wants_key && key != range.start {
             return Ok(Some(Bytes::copy_from_slice(key)));
@@ -395,7 +401,8 @@ mod tests {
 
     fn cuts_of(engine: &dyn Engine, parts: usize) -> (Vec<Bytes>, usize) {
         let range = keyspace::keyspace_range(keyspace::SQL_KEYSPACE);
-        let (mut outliner, mut pauses) = (SizeHistogramBuilder::new(engine, &range, parts).unwrap(), 0);
+        let mut outliner = SizeHistogramBuilder::new(engine, &range, parts).unwrap();
+        let mut pauses = 0;
         while outliner.advance(engine).unwrap() {
             pauses += 1;
         }
@@ -404,7 +411,8 @@ mod tests {
 
     #[test]
     fn only_a_bulk_write_above_the_data_is_an_append() {
-        let (engine, sizes) = (MemoryEngine::default(), RegionSizes::new(8 << 10));
+        let engine = MemoryEngine::default();
+        let sizes = RegionSizes::new(8 << 10);
         let put = |table, row, bytes| {
             let op =
                 WriteOp::Put(Cf::Data, kv::codec::versioned(&key(table, row), Timestamp(7)), vec![0; bytes].into());
@@ -430,7 +438,8 @@ mod tests {
     fn a_region_of_few_versions_and_many_locks_is_cut_evenly() {
         // The first is scanned, and the second estimated.
         for record_bytes in [2 << 10, 32 << 10] {
-            let (engine, record) = (MemoryEngine::default(), Bytes::from(vec![0; record_bytes]));
+            let engine = MemoryEngine::default();
+            let record = Bytes::from(vec![0; record_bytes]);
             let put = |row| match row < 100 {
                 true => WriteOp::Put(Cf::Data, kv::codec::versioned(&key(100, row), Timestamp(7)), record.clone()),
                 false => WriteOp::Put(Cf::Lock, key(100, row).into(), record.clone()),

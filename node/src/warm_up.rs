@@ -42,7 +42,8 @@ impl WarmUp {
         if !self.is_cached(region) {
             return false;
         }
-        let (now, mut ahead) = (self.clock.now(), self.transfer_warm_ups.lock());
+        let now = self.clock.now();
+        let mut ahead = self.transfer_warm_ups.lock();
         ahead.retain(|_, (begun, _)| now.since(*begun) < FORGOTTEN_AFTER);
         if let Some((begun, has_ended)) = ahead.get(&operator) {
             return !has_ended && now.since(*begun) < WAIT_AT_MOST;
@@ -59,7 +60,8 @@ impl WarmUp {
         if !self.is_cached(region) {
             return;
         }
-        let (this, region) = (Arc::clone(self), Arc::clone(region));
+        let this = Arc::clone(self);
+        let region = Arc::clone(region);
         self.spawn.spawn_bulk(Box::pin(async move {
             if let Err(error) = this.run(&region, store).await {
                 tracing::debug!(%error, "a new leader did not warm up its caches");

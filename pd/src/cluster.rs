@@ -323,7 +323,8 @@ impl Cluster {
 
     fn is_stale(&self, new: &RegionView) -> bool {
         if let Some(old) = self.regions.get(&new.region.id) {
-            let (known_epoch, reported_epoch) = (old.region.epoch, new.region.epoch);
+            let known_epoch = old.region.epoch;
+            let reported_epoch = new.region.epoch;
             if reported_epoch.version < known_epoch.version || reported_epoch.conf_ver < known_epoch.conf_ver {
                 return true;
             }

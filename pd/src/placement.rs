@@ -75,7 +75,8 @@ pub fn best_store(
 /// match the policy's leader preference rank first, then those that match its constraints. Ties go to the store with
 /// the fewest leaders.
 pub fn best_leader(survey: &SchedulingView<'_>, view: &RegionView, leaving: &[StoreId]) -> Option<StoreId> {
-    let (live, eligibility) = (|store| survey.is_live(store), survey.eligibility(view));
+    let live = |store| survey.is_live(store);
+    let eligibility = survey.eligibility(view);
     let fits = |store: &StoreId| survey.site(*store).is_some_and(StoreStats::takes_leaders) && !leaving.contains(store);
     view.voters()
         .filter(|p| view.is_caught_up(p) && safety::is_live(view, p, &live))

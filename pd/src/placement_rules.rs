@@ -77,7 +77,9 @@ impl TryFrom<&wire::PlacementRules> for PlacementRules {
         }
         let read = |policy: Option<&wire::PlacementPolicy>| policy.map_or(Ok(Default::default()), TryFrom::try_from);
         let default: PlacementPolicy = read(message.default_policy.as_ref())?;
-        let (mut ids, mut policies, mut ranges) = (BTreeMap::from([(default.clone(), 0)]), vec![default], Vec::new());
+        let mut ids = BTreeMap::from([(default.clone(), 0)]);
+        let mut policies = vec![default];
+        let mut ranges = Vec::new();
         for rule in &message.rules {
             let id = *ids.entry(read(rule.policy.as_ref())?).or_insert_with_key(|policy| {
                 policies.push(policy.clone());

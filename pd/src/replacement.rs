@@ -52,7 +52,8 @@ mod tests {
             cluster.observe_store(now, &status, 0);
         }
         let peer = |(id, _): &(u64, char)| Peer { id: PeerId(*id), store: StoreId(*id), role: PeerRole::Voter };
-        let (epoch, peers) = (Epoch { conf_ver: 1, version: 1 }, stores.iter().map(peer).collect());
+        let epoch = Epoch { conf_ver: 1, version: 1 };
+        let peers = stores.iter().map(peer).collect();
         let region = Region { id: RegionId(1), range: KeyRange::default(), epoch, peers };
         let progress = |(id, health): &(u64, char)| PeerProgress {
             peer_id: *id,

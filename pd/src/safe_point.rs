@@ -71,7 +71,8 @@ impl SafePoint {
     /// Creates a new PD's state from the persisted safe point.
     pub fn restore(rules: GcRules, durable: Timestamp, now_ms: u64) -> Self {
         let grant = SafePointGrant { refuse_below: durable, collect_below: Timestamp::ZERO };
-        let (last_reports, granted_ms) = (BTreeMap::new(), BTreeMap::new());
+        let last_reports = BTreeMap::new();
+        let granted_ms = BTreeMap::new();
         SafePoint {
             rules,
             grant,

@@ -186,13 +186,15 @@ impl<'a> SchedulingView<'a> {
         if to != from
             && let Some(site) = self.store_stats.get_mut(&to)
         {
-            (site.leaders, site.load) = (site.leaders + 1, site.load + load);
+            site.leaders = site.leaders + 1;
+            site.load = site.load + load;
             site.leaders_moving += 1;
         }
         if to != from
             && let Some(site) = self.store_stats.get_mut(&from)
         {
-            (site.leaders, site.load) = (site.leaders.saturating_sub(1), site.load.saturating_sub(load));
+            site.leaders = site.leaders.saturating_sub(1);
+            site.load = site.load.saturating_sub(load);
             site.leaders_moving += 1;
         }
     }

@@ -230,7 +230,8 @@ impl Service {
         state.operators.running().for_each(|op| *running.entry(op.plan.rule).or_default() += 1);
         let (timestamp_requests, timestamps) = self.oracle.lock().tso.served();
         let operators_ended = state.operators.ended_by_rule().clone();
-        let (cluster, mut stores) = (&state.cluster, BTreeMap::new());
+        let cluster = &state.cluster;
+        let mut stores = BTreeMap::new();
         let states = cluster.store_ids().filter_map(|id| cluster.store_state(now, id));
         states.for_each(|store_state| *stores.entry(store_state).or_default() += 1);
         Counts {

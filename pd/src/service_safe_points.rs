@@ -54,7 +54,8 @@ pub fn changed(
     now: Timestamp,
     safe_point: Timestamp,
 ) -> Result<ServiceSafePoints, Refusal> {
-    let (mut points, mut dropped_until) = (Vec::from_iter(live(record, now).cloned()), record.dropped_until);
+    let mut points = Vec::from_iter(live(record, now).cloned());
+    let mut dropped_until = record.dropped_until;
     match change {
         Change::Set(claim) => {
             let earliest = safe_point.max(Timestamp(dropped_until.max(record.timeline_start)));

@@ -32,7 +32,8 @@ pub fn writes(
         None => Ok(0),
         Some(value) => keys::decode_u64(value).ok_or_else(|| corrupt(key, format!("{} bytes, not 8", value.len()))),
     };
-    let (callers, cluster) = (keys::next_id(Sequence::Callers), keys::next_id(Sequence::Cluster));
+    let callers = keys::next_id(Sequence::Callers);
+    let cluster = keys::next_id(Sequence::Cluster);
     let next_caller = number(&callers)?.max(FIRST_USER_TABLE.into()).saturating_add(IDS_SKIPPED);
     let next_cluster = number(&cluster)?.max(largest_id).saturating_add(IDS_SKIPPED);
     // Move the timestamp bound past anything that the lost PD issued, which is at most `WINDOW_MS` ahead of the wall

@@ -20,7 +20,8 @@ fn members(cluster: &Cluster) -> impl Iterator<Item = &Store> {
 /// an old release.
 pub fn raise_target(version: ClusterVersion, cluster: &Cluster, now: ClockReading) -> Result<ClusterVersion, String> {
     let max_versions = || members(cluster).map(|store| store.reported_build().max_version);
-    let (lowest, highest) = (max_versions().min().unwrap_or(0), max_versions().max().unwrap_or(0));
+    let lowest = max_versions().min().unwrap_or(0);
+    let highest = max_versions().max().unwrap_or(0);
     if highest <= version.target {
         return Ok(version);
     }

@@ -11,7 +11,8 @@ use crate::{ClockReading, Cluster, Rules, cluster::RegionView};
 /// Returns the region's placement policy and the ways in which the region violates it. If the region spans several
 /// policies, that of its first key is used.
 pub fn placement_of(view: &RegionView, cluster: &Cluster, rules: &Rules, now: ClockReading) -> RegionPlacement {
-    let (placement_rules, range) = (cluster.placement_rules(), &view.region.range);
+    let placement_rules = cluster.placement_rules();
+    let range = &view.region.range;
     let policy = &placement_rules.policies()[placement_rules.policy_at(&range.start)];
     let replicas = policy.replicas.map_or_else(|| default_replicas(cluster, rules), |replicas| replicas as usize);
     let is_outside = |selector: &LabelSelector, store: StoreId| {
@@ -53,7 +54,8 @@ fn default_replicas(cluster: &Cluster, rules: &Rules) -> usize {
 
 /// Counts the regions that have fewer voters on connected stores than their policy asks for.
 pub fn under_replicated(cluster: &Cluster, rules: &Rules, now: ClockReading) -> usize {
-    let (placement_rules, default) = (cluster.placement_rules(), default_replicas(cluster, rules));
+    let placement_rules = cluster.placement_rules();
+    let default = default_replicas(cluster, rules);
     let is_lost = |store| {
         matches!(
             cluster.store_state(now, store),

@@ -29,7 +29,8 @@ impl Drain for TracingDrain {
         let mut line = LogLine(record.msg().to_string());
         // Ignore formatting errors: a value that cannot be printed is just left out of the log line.
         let _ = record.kv().serialize(record, &mut line);
-        let (region, peer) = (self.region.0, self.peer.id.0);
+        let region = self.region.0;
+        let peer = self.peer.id.0;
         match record.level() {
             Level::Critical | Level::Error => error!(region, peer, "raft: {}", line.0),
             // raft-rs warns of routine events, such as a leader stepping down, which need no administrator's attention.

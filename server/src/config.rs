@@ -421,8 +421,8 @@ impl StartOptions {
         let advertise = self.advertise.unwrap_or(listen_text);
         check_address("--advertise", &advertise, 0)?;
 
-        let (max_connections, user_regions) =
-            (self.max_connections.unwrap_or(MAX_CONNECTIONS), self.placement.user_regions.unwrap_or(USER_REGIONS));
+        let max_connections = self.max_connections.unwrap_or(MAX_CONNECTIONS);
+        let user_regions = self.placement.user_regions.unwrap_or(USER_REGIONS);
         ensure!(max_connections > 0, "--max-connections must be 1 or more");
         ensure!((1..=1000).contains(&user_regions), "--user-regions must be between 1 and 1000");
 
@@ -461,7 +461,8 @@ impl StartOptions {
 fn build_info(versions: Option<&str>) -> anyhow::Result<Build> {
     let current = Build::current();
     let Some(text) = versions else { return Ok(current) };
-    let (oldest, latest) = (current.min_version, current.max_version);
+    let oldest = current.min_version;
+    let latest = current.max_version;
     let parsed = text.split_once('-').and_then(|(min, max)| min.parse().ok().zip(max.parse().ok()));
     let (min_version, max_version) = parsed
         .filter(|(min, max)| oldest <= *min && min <= max && *max <= latest)

@@ -35,7 +35,8 @@ pub struct RecentLog;
 
 impl<S: Subscriber> Layer<S> for RecentLog {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let (level, target) = (event.metadata().level(), event.metadata().target());
+        let level = event.metadata().level();
+        let target = event.metadata().target();
         if !OWN_TARGETS.contains(&target.split("::").next().unwrap_or_default()) {
             return;
         }
@@ -82,7 +83,8 @@ pub fn files(server: &Server) -> HashMap<String, String> {
 }
 
 fn node_json(server: &Server) -> Value {
-    let (settings, version) = (&server.settings, server.node.version().current());
+    let settings = &server.settings;
+    let version = server.node.version().current();
     json!({
         "release": settings.build.release,
         "cluster_version": {"active": version.active, "target": version.target},

@@ -57,7 +57,9 @@ pub async fn serve(server: Arc<Server>, listener: TcpListener) {
 pub async fn accept(listener: TcpListener, router: Router, tls: Option<Arc<tls::Tls>>, tasks: &Tasks) {
     let mut preauth = PreauthListener::new(listener, CONNECTIONS);
     loop {
-        let ((stream, permit), tls, router) = (preauth.accept().await, tls.clone(), router.clone());
+        let (stream, permit) = preauth.accept().await;
+        let tls = tls.clone();
+        let router = router.clone();
         tasks.run("HTTP connection", async move {
             if let Err(error) = permit.unless_evicted(serve_connection(stream, &permit, tls, router)).await {
                 tracing::debug!(%error, "an HTTP connection ended");

@@ -120,7 +120,8 @@ impl Budget {
     /// contents count for a region's size only after a flush. Open files get a quarter of the process's descriptors,
     /// if that is more than the default.
     pub fn rocks(self, split_bytes: u64) -> RocksOptions {
-        let (node_bytes, default) = (self.bytes / self.nodes, RocksOptions::default());
+        let node_bytes = self.bytes / self.nodes;
+        let default = RocksOptions::default();
         let descriptors = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 4 / self.nodes as u64;
         let open_files = descriptors.min((node_bytes / BYTES_PER_OPEN_FILE) as u64);
         RocksOptions {
@@ -230,7 +231,8 @@ impl table::memory::Meter for ProcessMemory {
 /// used, because it offers them only with jemalloc's statistics enabled, which slows every allocation.
 #[allow(unsafe_code)]
 fn thread_counter(name: &CStr) -> Option<*const u64> {
-    let (mut counter, mut size) = (std::ptr::null::<u64>(), size_of::<*const u64>());
+    let mut counter = std::ptr::null::<u64>();
+    let mut size = size_of::<*const u64>();
     // SAFETY: jemalloc writes at most `size` bytes, and for every `name` that callers pass it writes a pointer.
     let failed = unsafe {
         tikv_jemalloc_sys::mallctl(name.as_ptr(), (&raw mut counter).cast::<c_void>(), &mut size, null_mut(), 0)

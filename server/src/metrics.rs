@@ -107,7 +107,8 @@ fn add_process_metrics(scrape: &ScrapeRegistry, server: &Server) {
 }
 
 fn add_statement_metrics(scrape: &ScrapeRegistry, server: &Server) {
-    let (counters, gateway) = (server.sql_listener.counters(), server.sql_listener.gateway());
+    let counters = server.sql_listener.counters();
+    let gateway = server.sql_listener.gateway();
     let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
     scrape.gauge("sql_sessions_limit", "The value of --max-connections.", server.settings.max_connections as u64);
     scrape.counter("sql_connections_refused_total", "Logins that were refused.", load(&counters.refused_connections));
@@ -125,7 +126,8 @@ fn add_statement_metrics(scrape: &ScrapeRegistry, server: &Server) {
 }
 
 fn add_storage_metrics(scrape: &ScrapeRegistry, server: &Server) {
-    let (disk, version) = (server.node.disk_space(), server.node.version());
+    let disk = server.node.disk_space();
+    let version = server.node.version();
     scrape.gauge("disk_capacity_bytes", "Size of the data directory's file system.", disk.capacity_bytes);
     scrape.gauge("disk_available_bytes", "Free space of the data directory's file system.", disk.available_bytes);
     scrape.gauges(

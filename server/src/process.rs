@@ -134,7 +134,8 @@ impl Server {
         let data_dir = Arc::new(DataDir::open(&settings.data_dir, &settings.build)?);
         let engines = query_engines(&settings, &data_dir)?;
         let ports = Listeners::bind(&mut settings).await?;
-        let (tasks, routes) = (Tasks::default(), Arc::<Routes>::default());
+        let tasks = Tasks::default();
+        let routes = Arc::<Routes>::default();
         let channels = Arc::new(Channels::with_routes(tls.clone(), routes.clone()));
         let storage = Storage::open(data_dir.clone(), &settings)?;
         if settings.is_single_node() {
@@ -143,7 +144,8 @@ impl Server {
 
         let version = node_version(&settings, &data_dir)?;
         let streams = Arc::new(RaftStreams::new(channels.clone(), tasks.clone(), version.clone()));
-        let (engine, log) = (storage.engine.clone(), storage.log.clone());
+        let engine = storage.engine.clone();
+        let log = storage.log.clone();
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
         let disk = disk_probe(settings.data_dir.clone()).context("asking how much room the disk has")?;
         let threads =
@@ -203,7 +205,9 @@ impl Server {
             tasks: self.tasks.clone(),
             server: Arc::downgrade(&self),
         };
-        let (stopping, tls, engine) = (self.stopping.subscribe(), self.tls.clone(), self.query_engines.0.clone());
+        let stopping = self.stopping.subscribe();
+        let tls = self.tls.clone();
+        let engine = self.query_engines.0.clone();
         self.tasks.run("gRPC port", async move {
             if let Err(error) = server::serve(services, engine, grpc, tls, stopping).await {
                 tracing::error!(%error, "the gRPC port is closed");
@@ -260,7 +264,9 @@ impl Server {
             reserved_connections: reserved_connections(settings),
             trusts_until_password: settings.trusts_until_password(),
         });
-        let (address, tls, routes) = (settings.advertise.clone(), self.tls.clone(), self.routes.clone());
+        let address = settings.advertise.clone();
+        let tls = self.tls.clone();
+        let routes = self.routes.clone();
         let backups = backup::Scheduler { gateway: Arc::downgrade(&gateway), address, tls, routes };
         backups.start(self.stopping.subscribe()).context("starting the thread for scheduled backups")?;
         self.node.serve_gateway(gateway.clone());

@@ -219,7 +219,8 @@ impl Cluster {
 
     /// Starts one node for each entry of `zones`, labelled with that zone. Does not wait for the nodes to become ready.
     pub fn launch_in_zones(zones: &[&str]) -> Cluster {
-        let (founders, zones) = (zones.len(), zones.iter().map(|&zone| zone.into()).collect());
+        let founders = zones.len();
+        let zones = zones.iter().map(|&zone| zone.into()).collect();
         Self::bootstrap(Cluster {
             nodes: vec![],
             initial_nodes: founders,

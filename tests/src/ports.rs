@@ -59,7 +59,8 @@ mod tests {
 
     #[test]
     fn ports_differ_while_held() {
-        let (a, b) = (Port::reserve(), Port::reserve());
+        let a = Port::reserve();
+        let b = Port::reserve();
         assert_ne!(a.number(), b.number());
         assert_eq!(a.address(), format!("127.0.0.1:{}", a.number()));
     }

@@ -68,7 +68,8 @@ impl Postgres {
     /// Creates the data directory by copying a cached template, which is ten times faster than initdb. If there is no
     /// template yet, runs initdb and saves the result as the template.
     fn create_data_directory(&self) {
-        let (data, template) = (self.dir.path().join("data"), template_path(&self.bin));
+        let data = self.dir.path().join("data");
+        let template = template_path(&self.bin);
         if template.is_dir() {
             return assert!(copy_folder(&template, &data), "{} can be copied", template.display());
         }

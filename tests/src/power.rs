@@ -143,7 +143,8 @@ mod tests {
     #[test]
     fn a_sync_holds_for_every_link_of_a_file() {
         let dir = tempfile::tempdir().unwrap();
-        let (data, power) = (dir.path().join("data"), PowerFailure::new(dir.path(), "n1"));
+        let data = dir.path().join("data");
+        let power = PowerFailure::new(dir.path(), "n1");
         fs::create_dir(&data).unwrap();
         let mut shell = Command::new("sh");
         let script = "echo kept > a; ln a b; ln a c; sync b; echo more >> c";
@@ -156,7 +157,8 @@ mod tests {
     #[test]
     fn unsynced_bytes_are_lost() {
         let dir = tempfile::tempdir().unwrap();
-        let (data, power) = (dir.path().join("data"), PowerFailure::new(dir.path(), "n1"));
+        let data = dir.path().join("data");
+        let power = PowerFailure::new(dir.path(), "n1");
         fs::create_dir(&data).unwrap();
         let mut shell = Command::new("sh");
         // dd syncs what it wrote (conv=fdatasync); the shell's own append is not synced.

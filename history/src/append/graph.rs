@@ -122,7 +122,8 @@ impl<'a> Graph<'a> {
         for mut session in sessions.into_values() {
             session.sort_unstable();
             for pair in session.windows(2) {
-                let (from, to) = (pair[0].1, pair[1].1);
+                let from = pair[0].1;
+                let to = pair[1].1;
                 // Add no session-order edge from a transaction with an unknown outcome: it may have taken effect after
                 // the session's next transaction.
                 if self.completion_time(from).is_some_and(|done| done <= pair[1].0) {
@@ -191,7 +192,10 @@ impl<'a> Graph<'a> {
 
     fn describe_edge(&self, from: u32, to: u32, edge: Edge) -> String {
         let name = |v: u32| format!("T{}", self.transactions[v as usize]);
-        let (a, b, key, value) = (name(from), name(to), edge.key, edge.value);
+        let a = name(from);
+        let b = name(to);
+        let key = edge.key;
+        let value = edge.value;
         let reason = match edge.kind {
             DependencyKind::WriteWrite => {
                 let list = self.versions.lists().find(|(k, _)| *k == key).map_or(&[][..], |(_, list)| list);

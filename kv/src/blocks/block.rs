@@ -41,7 +41,8 @@ impl Block {
         limits: BlockLimits,
     ) -> Result<Option<(Block, Vec<Bytes>)>, MvccError> {
         let mut sink = read.scan.start(&spec).map_err(MvccError::Pushdown)?;
-        let (mut keys, mut bytes) = (PrefixCompressedKeys::new(common_prefix_len(&range.start, &range.end)), 0);
+        let mut keys = PrefixCompressedKeys::new(common_prefix_len(&range.start, &range.end));
+        let mut bytes = 0;
         let walked =
             Reader::new(read.snapshot).committed(range, read.ts, limits.max_outdated_keys(), |key, value| {
                 sink.push(key, value).map_err(MvccError::Pushdown)?;
@@ -63,7 +64,8 @@ impl Block {
         columns: ScanChunk,
     ) -> Result<Block, MvccError> {
         // Copy the request's bytes: they may be slices that keep a large buffer alive.
-        let (range, spec) = (KeyRange::new(range.start.to_vec(), range.end.to_vec()), Bytes::from(spec.to_vec()));
+        let range = KeyRange::new(range.start.to_vec(), range.end.to_vec());
+        let spec = Bytes::from(spec.to_vec());
         let keys = keys.into_compressed(common_prefix_len(&range.start, &range.end));
         let columns = read.scan.compress(&columns).map_err(MvccError::Pushdown)?;
         let bytes = read.scan.bytes(&columns) + keys.bytes() + spec.len();
@@ -115,7 +117,8 @@ impl Block {
     /// for which even the new block may be outdated. They include the uncommitted writes of the reading transaction, so
     /// no other transaction reads those from the new block.
     pub fn merge(&self, read: &BlockRead<'_>, delta: &DeltaLayer) -> Result<(Block, Vec<Bytes>), MvccError> {
-        let (slices, mut keys) = (self.slices(&self.range, delta), PrefixCompressedKeys::new(self.keys.prefix_len()));
+        let slices = self.slices(&self.range, delta);
+        let mut keys = PrefixCompressedKeys::new(self.keys.prefix_len());
         let mut delta_keys = delta.rows.iter().filter(|(_, row)| row.value.is_some());
         for (source, rows) in &slices {
             match *source {
@@ -137,7 +140,8 @@ impl Block {
             Some((last_source, last)) if *last_source == source && last.end == rows.start => last.end = rows.end,
             _ => slices.push((source, rows)),
         };
-        let (mut next_block_row, mut next_delta_row) = (self.keys.find(&part.start).start, 0);
+        let mut next_block_row = self.keys.find(&part.start).start;
+        let mut next_delta_row = 0;
         for (key, row) in &delta.rows {
             let newer = next_delta_row..next_delta_row + usize::from(row.value.is_some());
             next_delta_row = newer.end;
@@ -182,8 +186,10 @@ mod tests {
     #[test]
     fn a_block_of_changing_rows_is_warmed_only_while_queries_read_it() {
         let at = |seconds| raftstore::Instant(Duration::from_secs(seconds));
-        let (range, keys) = (KeyRange::default(), PrefixCompressedKeys::new(0));
-        let (ts, spec) = (Timestamp::ZERO, Bytes::new());
+        let range = KeyRange::default();
+        let keys = PrefixCompressedKeys::new(0);
+        let ts = Timestamp::ZERO;
+        let spec = Bytes::new();
         let block = Arc::new(Block { range, ts, spec, bytes: 1, keys, columns: Arc::new(()), statistics: Vec::new() });
         let mut cache = BlockCache::new(BlockLimits { rows: 8, ..BlockLimits::default() });
         for (changed_keys, count) in [(vec![], 1), (vec![Bytes::from("a")], 0)] {

@@ -134,7 +134,8 @@ impl BlockCache {
         if let Some(entry) = self.entry_containing(&range.start) {
             entry.last_used = now;
             let outdated_keys = entry.outdated_keys.iter().filter(|key| range.contains(key)).cloned().collect();
-            let (block, delta) = (Arc::clone(&entry.block), Arc::clone(&entry.delta));
+            let block = Arc::clone(&entry.block);
+            let delta = Arc::clone(&entry.delta);
             return BlockLookup::Block(BlockView { block, delta, outdated_keys });
         }
         let next = self.entries.range(range.start.clone()..).next().map(|(start, _)| start);
@@ -178,7 +179,9 @@ impl BlockCache {
             && let Some(entry) = self.entries.get_mut(&block.range.start)
         {
             self.bytes = self.bytes - entry.bytes + bytes;
-            (entry.delta, entry.outdated_keys, entry.bytes) = (Arc::clone(delta), BTreeSet::new(), bytes);
+            entry.delta = Arc::clone(delta);
+            entry.outdated_keys = BTreeSet::new();
+            entry.bytes = bytes;
             delta.unsettled_keys.iter().chain(&since).for_each(|key| self.mark_outdated(key));
         }
     }
@@ -233,7 +236,8 @@ impl BlockCache {
     }
 
     fn mark_outdated(&mut self, key: &[u8]) {
-        let (most, bytes) = (self.limits.max_outdated_keys(), key.len() + KEY_OVERHEAD_BYTES);
+        let most = self.limits.max_outdated_keys();
+        let bytes = key.len() + KEY_OVERHEAD_BYTES;
         let has_room = self.bytes + bytes <= self.capacity_bytes();
         let Some(entry) = self.entry_containing(key) else { return };
         if !entry.outdated_keys.insert(Bytes::copy_from_slice(key)) {

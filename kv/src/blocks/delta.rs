@@ -74,7 +74,8 @@ impl DeltaLayer {
         outdated_keys.sort();
         outdated_keys.dedup();
 
-        let (reader, mut bytes_read) = (Reader::for_keys(read.snapshot, &outdated_keys), 0);
+        let reader = Reader::for_keys(read.snapshot, &outdated_keys);
+        let mut bytes_read = 0;
         for key in outdated_keys {
             let newest = reader.lock(&key)?.is_none().then(|| reader.newest_value(&key)).transpose()?;
             let row = match newest {
@@ -183,7 +184,8 @@ mod tests {
         outdated: &[&'static str],
         ts: u64,
     ) -> Arc<DeltaLayer> {
-        let (engine, mut batch) = (MemoryEngine::new(), Batch::default());
+        let engine = MemoryEngine::new();
+        let mut batch = Batch::default();
         for &(key, commit_ts) in versions {
             let record = version::record(WriteKind::Put, Timestamp(1), &[commit_ts]);
             batch.put(Cf::Data, codec::versioned(key.as_bytes(), Timestamp(commit_ts.into())), record);

@@ -68,7 +68,8 @@ impl PrefixCompressedKeys {
 
     /// Like [`Self::find`], for a key that sorts after all rows below `first_row`. It is fastest for that row itself.
     pub(super) fn find_from(&self, first_row: usize, key: &[u8]) -> Range<usize> {
-        let (mut low, mut high) = (first_row, self.count);
+        let mut low = first_row;
+        let mut high = self.count;
         while low < high {
             let middle = if low == first_row { low } else { low.midpoint(high) };
             match self.suffix(middle).cmp(&key[self.prefix_len..]) {

@@ -47,7 +47,9 @@ mod tests {
     #[test]
     fn the_oldest_holds_until_its_last_use_ends() {
         let all = Arc::new(ActiveTimestamps::default());
-        let (a, b, c) = (all.begin(Timestamp(5)), all.begin(Timestamp(5)), all.begin(Timestamp(7)));
+        let a = all.begin(Timestamp(5));
+        let b = all.begin(Timestamp(5));
+        let c = all.begin(Timestamp(7));
         drop(a);
         assert_eq!(all.oldest(), Some(Timestamp(5)));
         drop(b);

@@ -336,7 +336,9 @@ impl Buffer {
             let mut earlier: BTreeMap<u64, &Write> = replaced.remove(key).unwrap_or_default();
             earlier.extend(dated.older_versions.iter().map(|(generation, write)| (*generation, write)));
             let earlier = earlier.range(..dated.generation).map(earlier_write).collect();
-            let (kind, key, generation) = (kind as i32, key.clone(), dated.generation);
+            let kind = kind as i32;
+            let key = key.clone();
+            let generation = dated.generation;
             // If the row's primary key was changed, do not send its new key to the store. The transaction may change
             // the key again later, and the stored one would then be wrong.
             let row_end = dated.row_removal().map(|(departure, generation)| {
@@ -426,7 +428,8 @@ impl Buffer {
         is_covered: bool,
         change: impl FnOnce(Option<&Write>) -> Option<Write>,
     ) -> Result<(), Error> {
-        let (key_bytes, count) = (key.len(), self.writes.len());
+        let key_bytes = key.len();
+        let count = self.writes.len();
         let entry = self.writes.entry(key);
         let old = if let Entry::Occupied(old) = &entry { Some(old.get()) } else { None };
         let write =

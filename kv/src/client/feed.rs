@@ -99,7 +99,8 @@ impl Client {
         request: FeedRequest,
     ) -> BoxFuture<'static, Option<(StoreId, FeedResponse)>> {
         let header = RequestHeader { deadline_ms: timeout_after(0).as_millis() as u64, ..RequestHeader::default() };
-        let (rpc, body) = (self.inner.rpc.clone(), Some(Body::Feed(request)));
+        let rpc = self.inner.rpc.clone();
+        let body = Some(Body::Feed(request));
         Box::pin(async move {
             match rpc.call(store, KvRequest { header: Some(header), body }).await.ok()?.response.body? {
                 kv_response::Body::Feed(response) => Some((store, response)),
@@ -144,7 +145,8 @@ impl ChangeScan {
                 if step.has_advanced {
                     deadline = self.client.deadline();
                 }
-                (self.step, self.round) = (Some(step), None);
+                self.step = Some(step);
+                self.round = None;
                 outcome?;
             }
             let changes = self.step.as_mut().map(|step| std::mem::take(&mut step.changes)).unwrap_or_default();
@@ -173,7 +175,8 @@ impl FeedStep {
     async fn run_round(&mut self, deadline: Deadline) -> Result<(), Error> {
         self.has_advanced = false;
         self.check_until().await?;
-        let (now, mut round) = (self.client.inner.clock.now(), Round::default());
+        let now = self.client.inner.clock.now();
+        let mut round = Round::default();
         let broadcasts = self.exhausted_at.is_none_or(|at| now.since(at) >= BROADCAST_AGAIN_AFTER);
         let outcome = match broadcasts {
             true => self.read_from_stores(&mut round).await,
@@ -199,7 +202,8 @@ impl FeedStep {
 
     /// Refuses an `until` that PD has not reached, because later commits could then take lower timestamps.
     async fn check_until(&self) -> Result<(), Error> {
-        let (until, recent) = (self.query.until, self.client.inner.recent_ts.lock().0);
+        let until = self.query.until;
+        let recent = self.client.inner.recent_ts.lock().0;
         let now = if until <= recent { recent } else { self.client.timestamp().await? };
         match until <= now {
             true => Ok(()),
@@ -213,9 +217,11 @@ impl FeedStep {
         // This node's own store reads within the call, so the other requests must be sent first.
         let local = self.client.local_store();
         stores.sort_by_key(|store| Some(*store) == local);
-        let (request, mut calls) = (FeedRequest::from(&self.query), FuturesUnordered::new());
+        let request = FeedRequest::from(&self.query);
+        let mut calls = FuturesUnordered::new();
         calls.extend(stores.into_iter().map(|store| self.client.request_store_feed(store, request.clone())));
-        let (mut unanswered, mut leaders) = (self.query.ranges.clone(), LeadershipCheck::default());
+        let mut unanswered = self.query.ranges.clone();
+        let mut leaders = LeadershipCheck::default();
         while !unanswered.is_empty()
             && let Some(answer) = calls.next().await
         {
@@ -247,7 +253,9 @@ impl FeedStep {
     /// Gets the round's blocking locks out of the way, unless their transactions are still committing. Returns whether
     /// that has succeeded for any of them.
     async fn resolve_blocking_locks(&mut self, round: &Round, deadline: Deadline) -> Result<bool, Error> {
-        let (until, mut settling, mut is_cleared) = (self.query.until, Vec::new(), false);
+        let until = self.query.until;
+        let mut settling = Vec::new();
+        let mut is_cleared = false;
         for locks in round.locks.values().take(MAX_TRANSACTIONS) {
             settling.push(self.client.push_or_resolve_locks(locks, until, deadline).boxed());
         }

@@ -83,7 +83,8 @@ impl Client {
     ) -> BoxFuture<'static, Result<(), Error>> {
         let client = self.clone();
         self.in_background(async move {
-            let (reader, pushdown) = (client.begin().await?, Some(pushdown));
+            let reader = client.begin().await?;
+            let pushdown = Some(pushdown);
             let mut scan = reader.scan(ScanOptions { range, pushdown, keys_only: true, ..ScanOptions::default() });
             while scan.next_page().await?.is_some() {}
             Ok(())
@@ -101,7 +102,8 @@ impl Client {
     ) -> Result<(), Error> {
         let read_ts = self.timestamp().await?.0;
         loop {
-            let (part, pushdown) = (Some((&range).into()), pushdown.clone());
+            let part = Some((&range).into());
+            let pushdown = pushdown.clone();
             let scan = ScanRequest { range: part, read_ts, keys_only: true, pushdown, ..ScanRequest::default() };
             match self.scan_on(store, region, scan).await? {
                 page if page.more => range.start = page.resume_key,
@@ -142,7 +144,8 @@ impl Client {
 
     /// Sends a scan request to the replica of `region` on `store`.
     async fn scan_on(&self, store: StoreId, region: &Arc<Region>, scan: ScanRequest) -> Result<ScanResponse, Error> {
-        let (mut backoff, deadline) = (Backoff::ROUTING, self.deadline());
+        let mut backoff = Backoff::ROUTING;
+        let deadline = self.deadline();
         let route = Route { region: Arc::clone(region), store, known_leader: false };
         loop {
             let request = self.request(&route, Body::Scan(scan.clone()), self.remaining(deadline), ReadSource::Nearest);
@@ -172,7 +175,9 @@ impl Client {
 
     /// Loads `run` with one request to each region that it has keys in.
     async fn load_part(&self, ts: Timestamp, mut run: SortedRun, distinct: bool) -> Result<(), Error> {
-        let (mut backoff, mut deadline, mut wait) = (Backoff::ROUTING, self.deadline(), LockResolveState::on_keys());
+        let mut backoff = Backoff::ROUTING;
+        let mut deadline = self.deadline();
+        let mut wait = LockResolveState::on_keys();
         while let Some(first) = run.first_key() {
             let route = self.locate(first, deadline).await?;
             let (here, rest) = run.split(|key, _| route.region.range.contains(key));

@@ -203,7 +203,9 @@ impl Client {
         config: ClientConfig,
     ) -> Self {
         let jitter = Jitter::new(config.seed);
-        let (regions, lock_heartbeat, in_use) = (RwLock::default(), LockHeartbeat::default(), Arc::default());
+        let regions = RwLock::default();
+        let lock_heartbeat = LockHeartbeat::default();
+        let in_use = Arc::default();
         let (conflicts, recent, store_reports, stores) = Default::default();
         let inner = Inner {
             jobs: JobScheduler::new(Arc::clone(&clock)),

@@ -56,7 +56,8 @@ impl Txn {
     /// Fails with [`Error::Conflict`] if this transaction is serializable and has read a deleted key, or if the
     /// remembered keys and values exceed 32 MiB.
     pub async fn prepare_insert(&self, keys: &[Bytes], rows: &[LockedRow]) -> Result<(), Error> {
-        let (snapshot, mut deleted) = (self.first_snapshot(), BTreeMap::new());
+        let snapshot = self.first_snapshot();
+        let mut deleted = BTreeMap::new();
         for (key, row) in keys.iter().zip(rows) {
             if row.value.is_none()
                 && row.commit_ts > snapshot
@@ -94,7 +95,8 @@ impl Txn {
     /// Returns the keys in `range` that this transaction has inserted after a concurrent transaction deleted them, in
     /// ascending order. Lists only those whose old row is still visible in the snapshot.
     pub async fn reinserted_in(&self, range: &KeyRange) -> Result<Vec<ReinsertedKey>, Error> {
-        let (keys, mut found) = (Vec::from_iter(self.state()?.reinserted_keys.visible_in(range)), Vec::new());
+        let keys = Vec::from_iter(self.state()?.reinserted_keys.visible_in(range));
+        let mut found = Vec::new();
         for (key, deleted_at, deleted) in keys {
             let own_value = match self.own(&key) {
                 // This transaction's write may already be at the store. To read only that write, read at the timestamp

@@ -27,7 +27,8 @@ impl Client {
             if !self.leaders_serve_sequences() {
                 return Ok(None);
             }
-            let (deadline, mut backoff) = (self.deadline(), Backoff::ROUTING);
+            let deadline = self.deadline();
+            let mut backoff = Backoff::ROUTING;
             loop {
                 let (_, reply) = self.call(&request.key, deadline, || Body::Sequence(request.clone())).await?;
                 let Some(kv_response::Body::Sequence(response)) = reply.response.body else {

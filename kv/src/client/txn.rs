@@ -278,10 +278,13 @@ impl Txn {
         from: ReadSource,
     ) -> Self {
         let begun = client.inner.clock.now();
-        let (renewed, state) = (AtomicBool::new(false), Mutex::default());
+        let renewed = AtomicBool::new(false);
+        let state = Mutex::default();
         let in_use = client.inner.in_use.begin(start_ts);
-        let (spilling, twin) = (tokio::sync::Mutex::default(), OnceLock::new());
-        let (read_only, known_writes) = (writes.is_none(), writes.unwrap_or_default());
+        let spilling = tokio::sync::Mutex::default();
+        let twin = OnceLock::new();
+        let read_only = writes.is_none();
+        let known_writes = writes.unwrap_or_default();
         let inner = Arc::new(Inner {
             client,
             start_ts,

@@ -82,7 +82,8 @@ impl UndoMark {
 
     /// Records that the writes with the sequence number `generation` belong to the statement that began at this mark.
     pub(crate) fn note_write(&self, generation: u64) {
-        let (bit, mut written) = (generation.saturating_sub(self.0.generation) as usize, self.0.own_generations.lock());
+        let bit = generation.saturating_sub(self.0.generation) as usize;
+        let mut written = self.0.own_generations.lock();
         if written.len() <= bit / 64 {
             written.resize(bit / 64 + 1, 0);
         }

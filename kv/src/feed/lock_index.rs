@@ -209,7 +209,8 @@ pub(super) struct LockSearch<'a> {
 impl LockSearch<'_> {
     /// Returns the first key of `part` that is not known to be free of blocking locks.
     pub(super) fn first_page_end(&mut self, part: &KeyRange) -> Result<Option<PageEnd>, MvccError> {
-        let (hints, mut first) = (self.hints, None);
+        let hints = self.hints;
+        let mut first = None;
         let listed = &hints.keys[hints.keys.partition_point(|key| *key < part.start)..];
         for key in listed.iter().take_while(|key| part.contains(key)) {
             first = self.blocking_lock(key)?;
@@ -241,11 +242,14 @@ impl LockSearch<'_> {
 
     /// Scans the locks of `scan.range` up to the first that ends the page, and records what it has seen.
     fn scan(&mut self, mut scan: ExtentScan) -> Result<Option<PageEnd>, MvccError> {
-        let (snapshot, limit) = (self.snapshot, self.records + self.max_records);
+        let snapshot = self.snapshot;
+        let limit = self.records + self.max_records;
         let mut cursor = lock_cursor(snapshot, &scan.range.start, &scan.range.end);
-        let (mut is_valid, mut page_end) = (cursor.seek_to_first()?, None);
+        let mut is_valid = cursor.seek_to_first()?;
+        let mut page_end = None;
         while is_valid {
-            let (key, record) = (cursor.key(), cursor.value());
+            let key = cursor.key();
+            let record = cursor.value();
             // The key of a rollback record lies among the versions of its user key, so a page cannot end there.
             if self.records >= limit && !lock::is_rollback(record) {
                 page_end = Some(PageEnd { key: Bytes::copy_from_slice(key), lock: None });
@@ -260,7 +264,8 @@ impl LockSearch<'_> {
                     add_to_runs(&mut scan.found_runs, lock.start_ts, key);
                 }
             }
-            (is_valid, self.records) = (cursor.next()?, self.records + 1);
+            is_valid = cursor.next()?;
+            self.records = self.records + 1;
         }
         if let Some(page_end) = &page_end {
             scan.range.end = page_end.key.clone();

@@ -73,7 +73,8 @@ pub struct Change {
 impl From<FeedChange> for Change {
     fn from(change: FeedChange) -> Self {
         let FeedChange { key, commit_ts, start_ts, value, old_value, row_end, history } = change;
-        let (commit_ts, start_ts) = (Timestamp(commit_ts), Timestamp(start_ts));
+        let commit_ts = Timestamp(commit_ts);
+        let start_ts = Timestamp(start_ts);
         Change { key, commit_ts, start_ts, value, old_value, row_end: row_end.map(Box::new), history }
     }
 }

@@ -65,10 +65,13 @@ impl<'a> PageReader<'a> {
     /// Returns the changes of the region with the key range `range`, up to the first blocking lock or the limits. The
     /// range must lie above those of earlier calls.
     pub(crate) fn read_region(&mut self, range: &KeyRange) -> Result<RegionFeedPage, MvccError> {
-        let (query, mut page) = (self.query, RegionFeedPage { range: Some(range.into()), ..Default::default() });
+        let query = self.query;
+        let mut page = RegionFeedPage { range: Some(range.into()), ..Default::default() };
         for part in query.ranges.within(range) {
             if let Some(PageEnd { key, lock }) = self.read_part(part, &mut page.changes)? {
-                (page.more, page.resume_key, page.lock) = (true, key, lock);
+                page.more = true;
+                page.resume_key = key;
+                page.lock = lock;
                 break;
             }
         }
@@ -102,7 +105,8 @@ impl<'a> PageReader<'a> {
     /// has become full.
     fn read_versions(&mut self, part: &KeyRange, changes: &mut Vec<FeedChange>) -> Result<Option<Bytes>, MvccError> {
         let mut unlisted = self.unlisted_ranges.within(part).peekable();
-        let (mut versions, mut from) = (None, part.start.clone());
+        let mut versions = None;
+        let mut from = part.start.clone();
         loop {
             let listed = self.listed_versions.first_from(&from).filter(|key| part.contains(key));
             // The next stretch of engine keys to read is a range of the catch-up scan, or the rest of a listed key.
@@ -135,7 +139,8 @@ impl<'a> PageReader<'a> {
     /// Returns the change that the version under the cursor makes, if any, and moves past that version.
     fn read_version(&mut self, versions: &mut DataCursor<'_>) -> Result<Option<FeedChange>, MvccError> {
         self.records += 1;
-        let (engine_key, query) = (versions.cursor.key(), self.query);
+        let engine_key = versions.cursor.key();
+        let query = self.query;
         let Some((key, commit_ts)) = codec::split_versioned(engine_key) else {
             return Err(MvccError::corrupt(engine_key, "too short for a versioned key"));
         };

@@ -26,7 +26,8 @@ impl Round {
     /// Takes the changes of `page` that lie in `pending`, and removes the keys that the page completes from `pending`.
     /// So no change is taken twice, even if an old and a new leader both answer for it.
     pub(crate) fn accept(&mut self, page: RegionFeedPage, pending: &mut RangeSet) {
-        let (mut version_key, mut complete) = (Vec::new(), KeyRange::from(page.range.unwrap_or_default()));
+        let mut version_key = Vec::new();
+        let mut complete = KeyRange::from(page.range.unwrap_or_default());
         for change in page.changes {
             codec::versioned_into(&mut version_key, &change.key, Timestamp(change.commit_ts));
             if pending.contains(&version_key) {
@@ -85,13 +86,15 @@ mod tests {
             commit_ts,
             ..FeedChange::default()
         };
-        let (range, changes) = (Some((&KeyRange::new(start, end)).into()), changes.iter().map(change).collect());
+        let range = Some((&KeyRange::new(start, end)).into());
+        let changes = changes.iter().map(change).collect();
         RegionFeedPage { range, changes, ..RegionFeedPage::default() }
     }
 
     #[test]
     fn a_change_that_two_leaders_report_is_taken_once() {
-        let (mut round, mut pending) = (Round::default(), RangeSet::from_iter([KeyRange::default()]));
+        let mut round = Round::default();
+        let mut pending = RangeSet::from_iter([KeyRange::default()]);
         round.accept(RegionFeedPage { more: true, ..page("", "m", &[]) }, &mut pending);
         assert!(!round.has_advanced, "a page that ends at its start completes nothing");
         let resume_key = codec::versioned(b"b", Timestamp(7));
@@ -109,7 +112,8 @@ mod tests {
             ..FeedResponse::default()
         };
         let asleep = RegionFeedPage { region_id: 7, term: 5, voters: vec![1, 2, 3], ..page("a", "b", &[]) };
-        let (mut check, leased) = (LeadershipCheck::default(), page("b", "c", &[]));
+        let mut check = LeadershipCheck::default();
+        let leased = page("b", "c", &[]);
         assert_eq!(check.add_response(StoreId(1), response(5, vec![asleep.clone(), leased.clone()])), [leased]);
         assert!(check.add_response(StoreId(4), response(5, vec![])).is_empty(), "a learner");
         assert!(check.add_response(StoreId(2), response(6, vec![])).is_empty(), "a later term");

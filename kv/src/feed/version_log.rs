@@ -33,7 +33,8 @@ struct VersionKeyChunk {
 
 impl Default for VersionKeyChunk {
     fn default() -> Self {
-        let (oldest, newest) = (Timestamp::MAX, Timestamp::ZERO);
+        let oldest = Timestamp::MAX;
+        let newest = Timestamp::ZERO;
         VersionKeyChunk {
             keys: Vec::new(),
             ends: Vec::new(),
@@ -51,8 +52,8 @@ fn commit_ts_of(version_key: &[u8]) -> Timestamp {
 impl VersionKeyChunk {
     fn push(&mut self, version_key: &[u8]) {
         let commit_ts = commit_ts_of(version_key);
-        (self.min_commit_ts, self.max_commit_ts) =
-            (self.min_commit_ts.min(commit_ts), self.max_commit_ts.max(commit_ts));
+        self.min_commit_ts = self.min_commit_ts.min(commit_ts);
+        self.max_commit_ts = self.max_commit_ts.max(commit_ts);
         self.keys.extend_from_slice(version_key);
         self.ends.push(self.keys.len() as u32);
     }
@@ -102,7 +103,9 @@ impl VersionLog {
     /// Creates an empty log whose chunks suit a limit of `memory_bytes`.
     pub(super) fn new(memory_bytes: usize) -> Self {
         let chunk_bytes = (memory_bytes / MIN_CHUNKS).min(MAX_CHUNK_BYTES);
-        let (open, full, zones) = (VersionKeyChunk::default(), VecDeque::new(), ZoneMap::default());
+        let open = VersionKeyChunk::default();
+        let full = VecDeque::new();
+        let zones = ZoneMap::default();
         VersionLog { open_chunk: open, full_chunks: full, bytes: 0, limit_bytes: memory_bytes, chunk_bytes, zones }
     }
 

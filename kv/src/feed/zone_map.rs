@@ -76,7 +76,8 @@ impl ZoneMap {
     pub(super) fn reset(&mut self, range: &KeyRange) {
         self.split_at_boundaries(range);
         self.zones.iter_mut().filter(|zone| range.contains(&zone.start)).for_each(|zone| zone.is_bounded = false);
-        (self.resets, self.has_unknown) = (self.resets + 1, true);
+        self.resets = self.resets + 1;
+        self.has_unknown = true;
     }
 
     /// If some bounds are unknown, returns the token for [`ZoneMap::set_unknown_bounds`].
@@ -91,7 +92,8 @@ impl ZoneMap {
             return;
         }
         for zone in self.zones.iter_mut().filter(|zone| !zone.is_bounded) {
-            (zone.max_commit_ts, zone.is_bounded) = (zone.max_commit_ts.max(fresh), true);
+            zone.max_commit_ts = zone.max_commit_ts.max(fresh);
+            zone.is_bounded = true;
         }
         self.has_unknown = false;
     }
@@ -163,7 +165,9 @@ mod tests {
 
     #[test]
     fn a_timestamp_from_before_a_snapshot_is_no_bound_for_it() {
-        let (mut zones, first, second) = (bounded_at(10), KeyRange::new("a", "b"), KeyRange::new("x", ""));
+        let mut zones = bounded_at(10);
+        let first = KeyRange::new("a", "b");
+        let second = KeyRange::new("x", "");
         zones.reset(&first);
         let token = zones.unknown_bounds_token().unwrap();
         zones.reset(&second);
@@ -176,7 +180,8 @@ mod tests {
 
     #[test]
     fn joined_zones_keep_their_bounds() {
-        let (mut zones, tables) = (bounded_at(1), 1..=MAX_ZONES as u32);
+        let mut zones = bounded_at(1);
+        let tables = 1..=MAX_ZONES as u32;
         let version = |table: u32| codec::versioned(&row(table, 0), Timestamp(u64::from(table)));
         tables.clone().for_each(|table| zones.raise(&version(table)));
         assert!(zones.zones.len() <= MAX_ZONES);

@@ -93,8 +93,10 @@ impl super::Script for Script {
             "show" => {
                 let line = |(region, leader, term): (&std::sync::Arc<Region>, Option<StoreId>, Term)| {
                     let leader = leader.map_or("nobody".into(), |s| s.to_string());
-                    let (start, end) = (&region.range.start, &region.range.end);
-                    let (start, end) = (String::from_utf8_lossy(start), String::from_utf8_lossy(end));
+                    let start = &region.range.start;
+                    let end = &region.range.end;
+                    let start = String::from_utf8_lossy(start);
+                    let end = String::from_utf8_lossy(end);
                     format!("{}@{} [{start}, {end}) led by {leader} in {term}", region.id, region.epoch)
                 };
                 Ok(self.map.iter().map(line).collect::<Vec<_>>().join("\n"))

@@ -62,7 +62,8 @@ impl super::Script for Script {
             self.now = self.now + Duration::from_millis(next(args, "milliseconds")?);
             return Ok(String::new());
         }
-        let (twin, downgrades) = (Timestamp(key(args, "twin")?), key(args, "downgrades")?);
+        let twin = Timestamp(key(args, "twin")?);
+        let downgrades = key(args, "downgrades")?;
         if name == "waits" || name == "reported" {
             return self.waits(name, args);
         }

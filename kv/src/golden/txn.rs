@@ -86,7 +86,8 @@ fn prewrite(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
         max_commit_ts: key(args, "max_commit_ts")?,
         ..PrewriteRequest::default()
     };
-    let (one_pc, async_ts): (u64, u64) = (key(args, "one_pc")?, key(args, "async")?);
+    let one_pc: u64 = key(args, "one_pc")?;
+    let async_ts: u64 = key(args, "async")?;
     request.try_one_pc = one_pc != 0;
     request.async_commit = async_ts != 0;
     // The option `exact=TS` requires the commit timestamp TS. If the `one_pc` or `async` timestamp is higher, fall back
@@ -95,10 +96,12 @@ fn prewrite(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     let too_low = request.validated_ts != 0 && one_pc.max(async_ts) > request.validated_ts;
     let others: String = key(args, "others")?;
     request.secondaries = others.split(',').filter(|key| !key.is_empty()).map(|key| key.to_string().into()).collect();
-    let (seen_ts, blocked_by): (u64, u64) = (key(args, "seen")?, key(args, "row_lock")?);
+    let seen_ts: u64 = key(args, "seen")?;
+    let blocked_by: u64 = key(args, "row_lock")?;
     while let Some((change, value)) = args.next_key() {
         let (kind, user_key) = parse_change(change)?;
-        let (user_key, value) = (Bytes::from(user_key.to_string()), Bytes::from(value.to_string()));
+        let user_key = Bytes::from(user_key.to_string());
+        let value = Bytes::from(value.to_string());
         request.mutations.push(Mutation { kind: kind as i32, key: user_key, value, seen_ts, ..Default::default() });
     }
     if request.primary.is_empty() {
@@ -139,7 +142,8 @@ fn spill(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     while let Some((change, value)) = args.next_key() {
         let (kind, user_key) = parse_change(change)?;
         let (value, generation) = value.split_once('_').ok_or("a value is value_generation")?;
-        let (user_key, value) = (Bytes::from(user_key.to_string()), Bytes::from(value.to_string()));
+        let user_key = Bytes::from(user_key.to_string());
+        let value = Bytes::from(value.to_string());
         let generation = generation.parse()?;
         request.mutations.push(Mutation { kind: kind as i32, key: user_key, value, generation, ..Default::default() });
     }
@@ -166,10 +170,13 @@ fn parse_change(change: &str) -> Result<(MutationKind, &str), Box<dyn std::error
 /// Runs the script command `sorted NUMBER START put.a=1 … primary= [generation=] [running=START] [row_lock=KEY]`, which
 /// stores sorted writes whose keys were read at START.
 fn sorted(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
-    let (spill, start_ts) = (next(args, "number")?, next(args, "start_ts")?);
-    let (primary, locked_row): (String, String) = (key(args, "primary")?, key(args, "row_lock")?);
+    let spill = next(args, "number")?;
+    let start_ts = next(args, "start_ts")?;
+    let primary: String = key(args, "primary")?;
+    let locked_row: String = key(args, "row_lock")?;
     let request = PrewriteRequest { spill, start_ts, primary: primary.into(), ..Default::default() };
-    let (generation, running_txns) = (key(args, "generation")?, vec![key(args, "running")?]);
+    let generation = key(args, "generation")?;
+    let running_txns = vec![key(args, "running")?];
     let writes = SortedWrites { seen_ts: start_ts, generation, running_txns, ..Default::default() };
     let mut rows = crate::SortedRunBuilder::default();
     while let Some((change, value)) = args.next_key() {
@@ -186,14 +193,17 @@ fn sorted(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
 /// Runs the script command `back NUMBER START KEEP KEY…`, a rollback to a savepoint for a large transaction. It undoes
 /// the stored writes whose generation (sequence number) is above KEEP.
 fn back(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
-    let (spill, start_ts, keep) = (next(args, "number")?, next(args, "start_ts")?, next(args, "keep")?);
+    let spill = next(args, "number")?;
+    let start_ts = next(args, "start_ts")?;
+    let keep = next(args, "keep")?;
     let request = DropGenerationsRequest { start_ts, keep, spill, range: None };
     Ok((txn::drop_generations(reader, &request, &keys(args))?.0, format!("as at {keep}")))
 }
 
 /// Runs the script command `commit START_TS COMMIT_TS KEY…`.
 fn commit(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
-    let (start_ts, commit_ts) = (next(args, "start_ts")?, next(args, "commit_ts")?);
+    let start_ts = next(args, "start_ts")?;
+    let commit_ts = next(args, "commit_ts")?;
     let request = CommitRequest { start_ts, commit_ts, keys: keys(args), ..Default::default() };
     let (batch, response) = txn::commit(reader, &request)?;
     let answer = response.error.as_ref().map_or_else(|| format!("committed at {}", response.commit_ts), show_error);
@@ -202,8 +212,9 @@ fn commit(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
 
 /// Runs the script command `load TS a=1 b=2 … [distinct=true]`, a bulk load at TS.
 fn load(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
-    let (ts, distinct, mut rows) =
-        (Timestamp(next(args, "ts")?), key(args, "distinct")?, crate::SortedRunBuilder::default());
+    let ts = Timestamp(next(args, "ts")?);
+    let distinct = key(args, "distinct")?;
+    let mut rows = crate::SortedRunBuilder::default();
     while let Some((key, value)) = args.next_key() {
         rows.push(key.as_bytes(), value.as_bytes());
     }
@@ -267,7 +278,8 @@ fn check(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
 
 /// Runs the script command `resolve START_TS COMMIT_TS KEY…`. A COMMIT_TS of 0 rolls the locks back.
 fn resolve(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
-    let (start_ts, commit_ts) = (next(args, "start_ts")?, next(args, "commit_ts")?);
+    let start_ts = next(args, "start_ts")?;
+    let commit_ts = next(args, "commit_ts")?;
     let (batch, _) =
         txn::resolve(reader, &ResolveRequest { start_ts, commit_ts, keys: keys(args), ..Default::default() })?;
     Ok((batch, "resolved".into()))
@@ -283,7 +295,8 @@ fn heartbeat(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated 
 
 /// Runs the script command `validate START_TS AT_TS FROM-TO…`, which checks that the key ranges are unchanged.
 fn validate(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Outcome {
-    let (start_ts, at_ts) = (next(args, "start_ts")?, next(args, "at_ts")?);
+    let start_ts = next(args, "start_ts")?;
+    let at_ts = next(args, "at_ts")?;
     let span = |text: String| match text.split_once('-') {
         Some((from, to)) => KeyRange::new(from.to_owned(), to.to_owned()),
         // A single key: end the span after all of its versions.
@@ -297,7 +310,9 @@ fn validate(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Outcome {
 /// Parses the read options `[own=START] [upto=GENERATION] [passed=START]`, which name the transactions whose locks do
 /// not block the read.
 fn seen(args: &mut ArgumentConsumer<'_>) -> Result<BypassedLocks, Box<dyn std::error::Error>> {
-    let (own_ts, upto, passed): (u64, u64, u64) = (key(args, "own")?, key(args, "upto")?, key(args, "passed")?);
+    let own_ts: u64 = key(args, "own")?;
+    let upto: u64 = key(args, "upto")?;
+    let passed: u64 = key(args, "passed")?;
     let upto = if upto == 0 { u64::MAX } else { upto };
     let passed = (passed != 0).then_some(passed).into_iter().collect();
     Ok(BypassedLocks { own: (own_ts != 0).then_some((Timestamp(own_ts), upto)), passed, commits: Vec::new() })
@@ -325,7 +340,8 @@ fn scan(view: &dyn Snapshot, args: &mut ArgumentConsumer<'_>) -> Outcome {
     let read_ts = Timestamp(next(args, "timestamp")?);
     let range = KeyRange::new(key::<String>(args, "from")?, key::<String>(args, "to")?);
     let or_all = |n: u64| if n == 0 { u64::MAX } else { n };
-    let (limit, max_bytes) = (or_all(key(args, "limit")?), or_all(key(args, "bytes")?));
+    let limit = or_all(key(args, "limit")?);
+    let max_bytes = or_all(key(args, "bytes")?);
     let seen = seen(args)?;
     let spec = ScanSpec { read_ts, limit, max_bytes, reverse: key(args, "reverse")?, changed_after: None };
     let mut lines = Vec::new();
@@ -368,7 +384,8 @@ fn show_op(op: Option<&op::Kind>) -> String {
         Some(op::Kind::Delete(d)) => format!("delete {}", show_key(d.cf(), &d.key)),
         Some(op::Kind::Move(m)) => {
             let prefix = show_record(m.to_cf(), &m.prefix);
-            let (from, to) = (show_key(m.from_cf(), &m.from_key), show_key(m.to_cf(), &m.to_key));
+            let from = show_key(m.from_cf(), &m.from_key);
+            let to = show_key(m.to_cf(), &m.to_key);
             format!("move {from} from byte {} to {to} behind {prefix}", m.offset)
         }
         other => format!("{other:?}"),
@@ -384,7 +401,8 @@ fn show_pair(cf: Cf, key: &[u8], record: &[u8]) -> String {
     let Some(run) = Run::parse(&Bytes::copy_from_slice(key), &Bytes::copy_from_slice(record)) else {
         return format!("{} {}", show_key(cf, key), show_record(cf, record));
     };
-    let (mut lines, mut lock) = (vec![show_key(cf, key)], Vec::new());
+    let mut lines = vec![show_key(cf, key)];
+    let mut lock = Vec::new();
     for (at, entry_key) in run.keys().enumerate() {
         run.value_into(at, &mut lock);
         lines.push(format!("  {} {}", text(&entry_key), show_record(cf, &lock)));
@@ -419,8 +437,11 @@ fn show_record(cf: Cf, record: &[u8]) -> String {
     match lock::decode(b"", record) {
         Ok(LockCfRecord::Rollback) => "[rollback]".into(),
         Ok(LockCfRecord::Lock(l)) => {
-            let (kind, value) = (show_kind(l.kind), text(&l.value));
-            let (start, min, primary) = (l.start_ts.0, l.min_commit_ts.0, text(&l.primary));
+            let kind = show_kind(l.kind);
+            let value = text(&l.value);
+            let start = l.start_ts.0;
+            let min = l.min_commit_ts.0;
+            let primary = text(&l.primary);
             let how = match &l.secondaries {
                 Some(keys) => format!(" async [{}]", keys.iter().map(|k| text(k)).collect::<Vec<_>>().join(" ")),
                 None => l.spilled.as_ref().map_or_else(String::new, show_spilled),

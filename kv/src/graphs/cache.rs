@@ -268,8 +268,10 @@ impl<G> GraphCache<G> {
     /// Makes a graph ready for the keys that its build has reached, and drops the older graphs that it covers.
     pub fn end_build(&mut self, id: GraphId) {
         let Some(entry) = self.entries.get_mut(&id) else { return };
-        (entry.phase, entry.tracked_range.end) = (Phase::Ready, entry.built_up_to.clone());
-        let (planned, range) = (entry.planned_range.clone(), entry.tracked_range.clone());
+        entry.phase = Phase::Ready;
+        entry.tracked_range.end = entry.built_up_to.clone();
+        let planned = entry.planned_range.clone();
+        let range = entry.tracked_range.clone();
         let is_replaced = |old: &Entry<G>| {
             range.covers(&old.tracked_range) || (old.tracked_range.is_empty() && old.planned_range == planned)
         };
@@ -283,7 +285,8 @@ impl<G> GraphCache<G> {
             && now.since(entry.last_updated) >= UPDATE_EVERY
             && entry.changed_in(range).next().is_some();
         if is_due {
-            (entry.phase, entry.last_updated) = (Phase::Updating, now);
+            entry.phase = Phase::Updating;
+            entry.last_updated = now;
         }
         is_due
     }
@@ -356,7 +359,9 @@ mod tests {
 
     #[test]
     fn a_key_that_is_written_during_an_update_stays_changed() {
-        let (mut cache, all, now) = (GraphCache::new(1 << 20), range("a", "z"), Instant::default());
+        let mut cache = GraphCache::new(1 << 20);
+        let all = range("a", "z");
+        let now = Instant::default();
         let id = cache.begin_build('g', b"", &all, now);
         ["b", "c", "zz"].into_iter().for_each(|suffix| write(&mut cache, suffix));
         end_build(&mut cache, id, "z");
@@ -371,7 +376,9 @@ mod tests {
 
     #[test]
     fn the_old_graph_answers_after_a_split_until_the_new_one_is_ready() {
-        let (mut cache, left, now) = (GraphCache::new(1 << 20), range("a", "m"), Instant::default());
+        let mut cache = GraphCache::new(1 << 20);
+        let left = range("a", "m");
+        let now = Instant::default();
         let old = cache.begin_build('o', b"", &range("a", "z"), now);
         end_build(&mut cache, old, "z");
         assert_eq!(cache.need(b"", &left, now), GraphNeed::Build);
@@ -384,7 +391,8 @@ mod tests {
 
     #[test]
     fn a_split_during_a_build_keeps_the_work_for_the_left_part() {
-        let (mut cache, now) = (GraphCache::new(1 << 20), Instant::default());
+        let mut cache = GraphCache::new(1 << 20);
+        let now = Instant::default();
         let left = cache.begin_build('l', b"", &range("a", "z"), now);
         assert_eq!(cache.need(b"", &range("m", "z"), now), GraphNeed::Build);
         cache.begin_build('r', b"", &range("m", "z"), now);
@@ -394,7 +402,9 @@ mod tests {
 
     #[test]
     fn a_build_ends_when_memory_is_full_and_is_not_repeated() {
-        let (mut cache, all, now) = (GraphCache::new(800), range("a", "z"), Instant::default());
+        let mut cache = GraphCache::new(800);
+        let all = range("a", "z");
+        let now = Instant::default();
         let id = cache.begin_build('g', b"", &all, now);
         assert_eq!(cache.built(id, (key("k"), 600), &[], now), Some(range("k", "z")));
         assert_eq!(cache.built(id, (key("m"), 700), &[], now), None);

@@ -46,7 +46,8 @@ mod tests {
 
     #[test]
     fn a_snapshot_before_a_forgotten_version_is_refused() {
-        let (mut recent, all) = (RecentVersions::default(), KeyRange::default());
+        let mut recent = RecentVersions::default();
+        let all = KeyRange::default();
         let last = MAX_OVERLAY as u64 + 5;
         (1..=last).for_each(|ts| recent.add(Bytes::from(ts.to_string()), Timestamp(ts)));
         assert_eq!(recent.newer_than(Timestamp(last - 1), &all), Some(vec![Bytes::from(last.to_string())]));

@@ -22,7 +22,8 @@ impl FaultyRpc {
     }
 
     fn deliver_later(&self, request: KvRequest) {
-        let (service, pause) = (self.service.clone(), self.clock.sleep(Duration::from_millis(self.random_below(40))));
+        let service = self.service.clone();
+        let pause = self.clock.sleep(Duration::from_millis(self.random_below(40)));
         LocalSpawn.spawn(
             async move {
                 pause.await;
@@ -83,7 +84,9 @@ fn parse_balance(value: Option<Bytes>) -> i64 {
 /// Makes one attempt to transfer money between two random accounts, which may lie in different regions.
 async fn transfer(client: &Client, wire: &FaultyRpc, receipt: Bytes) -> Result<(), Error> {
     let txn = client.begin().await?;
-    let (from, to, amount) = (wire.random_below(ACCOUNTS), wire.random_below(ACCOUNTS), wire.random_below(5) as i64);
+    let from = wire.random_below(ACCOUNTS);
+    let to = wire.random_below(ACCOUNTS);
+    let amount = wire.random_below(5) as i64;
     let have = parse_balance(txn.get(&account(from)).await?);
     let other = parse_balance(txn.get(&account(to)).await?);
     if from != to {
@@ -106,7 +109,8 @@ async fn total_balance(txn: &Txn) -> Result<i64, Error> {
 
 async fn run_bank_workload(seed: u64, plant: PlantedSlot) {
     let local = LocalKv::start(&[Bytes::from("d"), Bytes::from("m")], None);
-    let (service, clock) = (local.service.clone(), local.clock.clone());
+    let service = local.service.clone();
+    let clock = local.clock.clone();
     let wire = Arc::new(FaultyRpc { service, clock, state: AtomicU64::new(seed), lost_messages: AtomicU32::new(0) });
     let config = ClientConfig { seed, lock_ttl: Duration::from_millis(40), plant, ..ClientConfig::default() };
     let client = Client::with_config(wire.clone(), local.pd.clone(), local.clock.clone(), local.spawn.clone(), config);
@@ -115,7 +119,8 @@ async fn run_bank_workload(seed: u64, plant: PlantedSlot) {
     setup.commit(CommitOptions::default()).await.unwrap();
 
     let worker = |worker: u64| {
-        let (client, wire) = (client.clone(), wire.clone());
+        let client = client.clone();
+        let wire = wire.clone();
         async move {
             let mut outcomes = Vec::new();
             for n in 0..TRANSFERS {
@@ -182,7 +187,8 @@ impl Rpc for DelayedPrewriteRpc {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn of_two_commits_that_wait_for_each_other_the_older_gives_way() {
     let local = LocalKv::start(&[Bytes::from("d"), Bytes::from("m")], None);
-    let (done, mut both) = (tokio::sync::watch::Sender::new(0), Vec::new());
+    let done = tokio::sync::watch::Sender::new(0);
+    let mut both = Vec::new();
     for (primary, key) in [("a", "h"), ("b", "t")] {
         let wire =
             Arc::new(DelayedPrewriteRpc { service: local.service.clone(), key, finished_prewrites: done.clone() });

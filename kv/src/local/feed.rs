@@ -38,7 +38,8 @@ fn all_keys(since: Timestamp, until: Timestamp) -> FeedOptions {
 
 /// Returns the changes of one step in commit order, each as `key:old>new`.
 async fn read_step(local: &LocalKv, options: FeedOptions) -> Result<String, Error> {
-    let (mut scan, mut changes) = (local.client.changes(options), Vec::new());
+    let mut scan = local.client.changes(options);
+    let mut changes = Vec::new();
     while let Some(page) = scan.next_page().await? {
         changes.extend(page);
     }
@@ -107,7 +108,8 @@ async fn a_step_waits_for_a_lock_and_finishes_its_commit() {
     assert_eq!(changes_since(&local, start_ts).await, "");
     for key in ["a", "k"] {
         let mutations = vec![proto::wire::Mutation { key: key.into(), value: "1".into(), ..Default::default() }];
-        let (primary, start_ts) = ("a".into(), start_ts.0);
+        let primary = "a".into();
+        let start_ts = start_ts.0;
         let prewrite = PrewriteRequest { mutations, primary, start_ts, ttl_ms: 60_000, ..Default::default() };
         call(&local, key.as_bytes(), Body::Prewrite(prewrite)).await;
     }
@@ -130,7 +132,8 @@ async fn a_commit_that_was_pushed_once_is_not_pushed_again() {
     let local = start_store(FeedLimits::default());
     let large = begin(&local, &[("a", "1")]).await;
     large.make_room().await.unwrap();
-    let (start_ts, commit_ts) = (large.start_ts().0, now(&local).await.0);
+    let start_ts = large.start_ts().0;
+    let commit_ts = now(&local).await.0;
     for is_passed in [true, false] {
         let now = now(&local).await.0;
         let push =
@@ -147,7 +150,8 @@ async fn a_commit_that_was_pushed_once_is_not_pushed_again() {
 #[tokio::test]
 async fn a_bulk_load_is_an_old_value_but_no_change() {
     let local = start_store(FeedLimits::default());
-    let (start, mut rows) = (now(&local).await, SortedRunBuilder::default());
+    let start = now(&local).await;
+    let mut rows = SortedRunBuilder::default();
     rows.push(b"a", b"0");
     rows.push(b"b", b"0");
     local.client.load_in_background(rows, false).await.unwrap();
@@ -158,7 +162,8 @@ async fn a_bulk_load_is_an_old_value_but_no_change() {
 #[tokio::test]
 async fn a_step_stays_between_the_safe_point_and_the_present() {
     let local = start_store(FeedLimits::default());
-    let (old, safe_point) = (now(&local).await, now(&local).await);
+    let old = now(&local).await;
+    let safe_point = now(&local).await;
     local.pd.set_safe_point(safe_point);
     let until = now(&local).await;
     assert_eq!(read_step(&local, all_keys(old, until)).await, Err(Error::SnapshotTooOld { ts: old, safe_point }));

@@ -285,8 +285,8 @@ impl RegionStore for LocalStore {
             drop(self.replication_gate.read().await);
         }
         let region = self.find(target)?;
-        let (refusing, nth) =
-            (self.refuse_one_in.load(Ordering::SeqCst), self.proposal_count.fetch_add(1, Ordering::SeqCst));
+        let refusing = self.refuse_one_in.load(Ordering::SeqCst);
+        let nth = self.proposal_count.fetch_add(1, Ordering::SeqCst);
         if refusing > 0 && nth.is_multiple_of(refusing) {
             return Err(RegionError::epoch_mismatch(&[&region]).into());
         }
@@ -545,9 +545,10 @@ impl Pd for LocalPd {
         request: proto::wire::ServiceSafePointsRequest,
     ) -> Result<proto::wire::ServiceSafePointsResponse, PdError> {
         use proto::wire::{ServiceSafePoint, service_safe_points_request::Change};
-        let (now_ms, safe_point) = (self.now().physical_ms(), self.safe_point.load(Ordering::SeqCst));
-        let (mut services, mut answer) =
-            (self.service_safe_points.lock(), proto::wire::ServiceSafePointsResponse::default());
+        let now_ms = self.now().physical_ms();
+        let safe_point = self.safe_point.load(Ordering::SeqCst);
+        let mut services = self.service_safe_points.lock();
+        let mut answer = proto::wire::ServiceSafePointsResponse::default();
         services.retain(|_, point| point.expires_ms > now_ms);
         match request.change {
             None => answer.points = services.values().cloned().collect(),

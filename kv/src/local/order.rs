@@ -110,7 +110,8 @@ async fn a_write_that_nobody_has_missed_keeps_its_timestamp() {
 async fn a_span_from_the_row_cache_is_read_at_its_timestamp() {
     let local = start_store();
     write(&local.client, "e", "old").await;
-    let (writer, locker) = (local.client.begin().await.unwrap(), local.client.timestamp().await.unwrap());
+    let writer = local.client.begin().await.unwrap();
+    let locker = local.client.timestamp().await.unwrap();
     let rows = async |txn: &crate::Txn| {
         txn.scan_spans(&[KeyRange::new("e", "h")], Default::default()).await.unwrap().remove(0).rows
     };
@@ -128,7 +129,8 @@ async fn a_span_from_the_row_cache_is_read_at_its_timestamp() {
         PrewriteRequest { mutations, primary: b("g"), start_ts: locker.0, ttl_ms: 60_000, ..Default::default() };
     call(&local, Body::Prewrite(request)).await;
     for reverse in [false, true] {
-        let (spans, read_ts) = (vec![(&KeyRange::new("g", "h")).into()], reader.start_ts().0);
+        let spans = vec![(&KeyRange::new("g", "h")).into()];
+        let read_ts = reader.start_ts().0;
         let request = wire::ScanSpansRequest { spans, read_ts, reverse, ..Default::default() };
         let answer = call(&local, Body::ScanSpans(request)).await.body;
         assert!(matches!(answer, Some(wire::kv_response::Body::ScanSpans(page)) if page.error.is_some()));

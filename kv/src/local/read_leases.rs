@@ -89,7 +89,8 @@ async fn a_write_from_before_the_first_request_prevents_leases_until_it_is_appli
 async fn a_write_commits_above_all_that_had_ended_during_the_lease() {
     for is_exact in [false, true] {
         let (local, _) = start(PlantedSlot::default()).await;
-        let (start_ts, early) = (local.pd.now().0, local.pd.now().0);
+        let start_ts = local.pd.now().0;
+        let early = local.pd.now().0;
         let other_commit = write(&local, TABLE + 1).await;
         let request = PrewriteRequest {
             mutations: vec![Mutation { key: key(TABLE), ..Default::default() }],

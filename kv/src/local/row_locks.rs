@@ -118,7 +118,8 @@ async fn what_is_locked_is_the_newest_and_other_writers_are_kept_off() {
 async fn nowait_skip_and_a_time_limit() {
     let local = start_store();
     write(&local.client, &[("a", "1"), ("b", "2")]).await;
-    let (first, second) = (local.client.begin().await.unwrap(), local.client.begin().await.unwrap());
+    let first = local.client.begin().await.unwrap();
+    let second = local.client.begin().await.unwrap();
     update(&first, &["a"]).await.unwrap();
     let on_locked = |on_locked| RowLock { on_locked, ..lock(RowLockMode::NoKeyUpdate) };
     let keys = [b("a"), b("b")];
@@ -138,7 +139,8 @@ async fn nowait_skip_and_a_time_limit() {
 async fn a_savepoint_gives_up_what_was_locked_since() {
     let local = start_store();
     write(&local.client, &[("a", "1"), ("e", "2")]).await;
-    let (first, second) = (local.client.begin().await.unwrap(), local.client.begin().await.unwrap());
+    let first = local.client.begin().await.unwrap();
+    let second = local.client.begin().await.unwrap();
     update(&first, &["a"]).await.unwrap();
     let savepoint = first.savepoint();
     update(&first, &["e"]).await.unwrap();
@@ -154,7 +156,8 @@ async fn a_savepoint_gives_up_what_was_locked_since() {
 async fn deadlock_aborts_youngest_txn() {
     let local = start_store();
     write(&local.client, &[("a", "1"), ("z", "2")]).await;
-    let (first, second) = (local.client.begin().await.unwrap(), local.client.begin().await.unwrap());
+    let first = local.client.begin().await.unwrap();
+    let second = local.client.begin().await.unwrap();
     update(&first, &["a"]).await.unwrap();
     update(&second, &["z"]).await.unwrap();
     let crossed = async {
@@ -178,7 +181,8 @@ fn call_store(local: &LocalKv, body: wire::kv_request::Body) -> impl Future<Outp
 
 /// Builds a request of `owner` to lock `key` FOR UPDATE.
 fn lock_request(key: &str, owner: Timestamp) -> wire::kv_request::Body {
-    let (keys, mode) = (vec![b(key)], RowLockMode::Update as i32);
+    let keys = vec![b(key)];
+    let mode = RowLockMode::Update as i32;
     let request = wire::LockRowsRequest { keys, start_ts: owner.0, mode, ttl_ms: 60_000, ..Default::default() };
     wire::kv_request::Body::LockRows(request)
 }
@@ -188,7 +192,9 @@ async fn stale_waiter_hides_no_deadlock() {
     let local = start_store();
     write(&local.client, &[("a", "1"), ("c", "2"), ("b", "3"), ("e", "4")]).await;
     let begin = async || local.client.begin().await.unwrap();
-    let (first, second, third) = (begin().await, begin().await, begin().await);
+    let first = begin().await;
+    let second = begin().await;
+    let third = begin().await;
     update(&first, &["a"]).await.unwrap();
     update(&second, &["c"]).await.unwrap();
     update(&third, &["b", "e"]).await.unwrap();
@@ -210,7 +216,8 @@ async fn locks_without_a_write_are_proven_at_commit() {
     let local = start_store();
     write(&local.client, &[("a", "1"), ("e", "2")]).await;
     let share = |txn: Txn| async move { txn.lock_rows(&[b("a")], &lock(RowLockMode::Share)).await.map(|_| ()) };
-    let (first, second) = (local.client.begin().await.unwrap(), local.client.begin().await.unwrap());
+    let first = local.client.begin().await.unwrap();
+    let second = local.client.begin().await.unwrap();
     share(first.clone()).await.unwrap();
     share(second.clone()).await.unwrap();
     first.put(b("e"), b("3")).unwrap();
@@ -308,10 +315,13 @@ async fn an_open_transaction_keeps_its_locks_and_one_that_is_gone_does_not() {
     let local = start_store();
     let config = ClientConfig { lock_ttl: Duration::from_millis(60), ..ClientConfig::default() };
     let rpc = local.rpc.clone();
-    let (pd, clock, spawn) = (local.pd.clone(), local.clock.clone(), local.spawn.clone());
+    let pd = local.pd.clone();
+    let clock = local.clock.clone();
+    let spawn = local.spawn.clone();
     let client = Client::with_config(rpc, pd, clock, spawn, config);
     write(&client, &[("a", "1"), ("e", "2")]).await;
-    let (first, second) = (client.begin().await.unwrap(), client.begin().await.unwrap());
+    let first = client.begin().await.unwrap();
+    let second = client.begin().await.unwrap();
     update(&first, &["a"]).await.unwrap();
     let waited = tokio::time::timeout(Duration::from_millis(1500), update(&second, &["a"])).await;
     assert!(waited.is_err(), "it is still locked after many times its time to live");
@@ -324,7 +334,8 @@ async fn an_open_transaction_keeps_its_locks_and_one_that_is_gone_does_not() {
 async fn cancelled_wait_leaves_no_lock() {
     let local = start_store();
     write(&local.client, &[("a", "1")]).await;
-    let (first, second) = (local.client.begin().await.unwrap(), local.client.begin().await.unwrap());
+    let first = local.client.begin().await.unwrap();
+    let second = local.client.begin().await.unwrap();
     update(&first, &["a"]).await.unwrap();
     {
         let mut waiting = Box::pin(update(&second, &["a"]));
@@ -390,18 +401,20 @@ async fn is_commit_visible_before_replication(plant: PlantedSlot, is_decided: bo
     write(&local.client, &[("a", "old")]).await;
     let writer = local.client.begin().await.unwrap();
     update(&writer, &["a"]).await.unwrap();
-    let (start_ts, mutations) =
-        (writer.start_ts().0, vec![Mutation { key: b("a"), value: b("new"), ..Default::default() }]);
+    let start_ts = writer.start_ts().0;
+    let mutations = vec![Mutation { key: b("a"), value: b("new"), ..Default::default() }];
     call_store(
         &local,
         Body::Prewrite(PrewriteRequest { mutations, primary: b("a"), start_ts, ttl_ms: 60_000, ..Default::default() }),
     )
     .await;
-    let (earlier_reader, commit_ts) = (local.client.begin().await.unwrap(), local.client.timestamp().await.unwrap().0);
+    let earlier_reader = local.client.begin().await.unwrap();
+    let commit_ts = local.client.timestamp().await.unwrap().0;
     let gate = local.store.replication_gate.write().await;
     let request = CommitRequest { keys: vec![b("a")], start_ts, commit_ts, primary: b("a"), is_decided };
     assert!(call_store(&local, Body::Commit(request)).now_or_never().is_none());
-    let (next, patience) = (local.client.begin().await.unwrap(), Duration::from_millis(100));
+    let next = local.client.begin().await.unwrap();
+    let patience = Duration::from_millis(100);
     let read = tokio::time::timeout(patience, next.get(b"a")).await == Ok(Ok(Some(b("new"))));
     let lock = tokio::time::timeout(patience, update(&next, &["a"])).await == Ok(Ok(single_value("new")));
     if is_decided {
@@ -431,7 +444,8 @@ async fn showing_an_undecided_commit_is_found() {
 async fn a_row_is_new_only_if_its_key_was_free_since_the_start() {
     let local = start_store();
     write(&local.client, &[("deleted", "1"), ("replaced", "1")]).await;
-    let (txn, other) = (local.client.begin().await.unwrap(), local.client.begin().await.unwrap());
+    let txn = local.client.begin().await.unwrap();
+    let other = local.client.begin().await.unwrap();
     other.delete(b("deleted")).unwrap();
     commit(&other).await.unwrap();
     let keys = ["new", "deleted", "replaced", "undone", "unlocked"].map(b);
@@ -465,7 +479,8 @@ async fn an_unlocked_duplicate_cannot_be_changed() {
 async fn the_leader_locks_the_first_free_candidates_and_no_others() {
     let local = start_store();
     write(&local.client, &["a", "e", "f", "g", "h", "i", "k"].map(|key| (key, key))).await;
-    let (holder, txn) = (local.client.begin().await.unwrap(), local.client.begin().await.unwrap());
+    let holder = local.client.begin().await.unwrap();
+    let txn = local.client.begin().await.unwrap();
     update(&holder, &["h", "k"]).await.unwrap();
     let skip = RowLock { on_locked: OnLocked::Skip, ..lock(RowLockMode::Update) };
     let values = |rows: Vec<crate::LockedRow>| Vec::from_iter(rows.into_iter().map(|row| row.value));

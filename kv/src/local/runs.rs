@@ -32,7 +32,8 @@ async fn call(local: &LocalKv, key: &[u8], body: Body) -> kv_response::Body {
 }
 
 fn prewrite_request(start_ts: Timestamp) -> PrewriteRequest {
-    let (start_ts, ttl_ms) = (start_ts.0, TTL.as_millis() as u64);
+    let start_ts = start_ts.0;
+    let ttl_ms = TTL.as_millis() as u64;
     PrewriteRequest { start_ts, ttl_ms, primary: PRIMARY, allows_runs: true, ..Default::default() }
 }
 
@@ -48,7 +49,8 @@ async fn commit_only_primary(local: &LocalKv) {
         let first = mutations[0].key.clone();
         call(local, &first, Body::Prewrite(PrewriteRequest { mutations, ..prewrite_request(start_ts) })).await;
     }
-    let (start_ts, commit_ts) = (start_ts.0, local.pd.now().0);
+    let start_ts = start_ts.0;
+    let commit_ts = local.pd.now().0;
     let commit = CommitRequest { start_ts, commit_ts, keys: vec![PRIMARY], ..Default::default() };
     call(local, &PRIMARY, Body::Commit(commit)).await;
     assert!(has_runs(local));
@@ -69,8 +71,10 @@ async fn the_feed_has_the_changes_of_a_run(local: LocalKv) -> bool {
     for _ in 0..2 {
         let since = local.pd.now();
         commit_only_primary(&local).await;
-        let (ranges, until) = (vec![KeyRange::new("h", "z")], local.pd.now());
-        let (mut scan, mut count) = (local.client.changes(FeedOptions { ranges, since, until, old_values: false }), 0);
+        let ranges = vec![KeyRange::new("h", "z")];
+        let until = local.pd.now();
+        let mut scan = local.client.changes(FeedOptions { ranges, since, until, old_values: false });
+        let mut count = 0;
         while let Some(page) = scan.next_page().await.unwrap() {
             count += page.len();
         }
@@ -88,7 +92,8 @@ async fn no_run_stays_below_the_safe_point(local: LocalKv) -> bool {
 }
 
 async fn validation_stops_inside_a_run(local: LocalKv) -> bool {
-    let (start_ts, spans) = (local.pd.now().0, vec![(&KeyRange::new("l", "m")).into()]);
+    let start_ts = local.pd.now().0;
+    let spans = vec![(&KeyRange::new("l", "m")).into()];
     commit_only_primary(&local).await;
     let request = ValidateRequest { spans, start_ts, at_ts: local.pd.now().0, ..Default::default() };
     let kv_response::Body::Validate(response) = call(&local, b"l", Body::Validate(request)).await else {
@@ -99,7 +104,8 @@ async fn validation_stops_inside_a_run(local: LocalKv) -> bool {
 
 /// A request is repeated at once, after a newer write of its keys, and after the commit.
 async fn a_late_run_changes_nothing(local: LocalKv) -> bool {
-    let (txn, mut rows) = (local.client.begin().await.unwrap(), SortedRunBuilder::default());
+    let txn = local.client.begin().await.unwrap();
+    let mut rows = SortedRunBuilder::default();
     let write = SortedWrite { kind: MutationKind::Put, tag: 0, value: b"late" };
     KEYS.into_iter().for_each(|key| rows.push(key.as_bytes(), write.encode(&mut Vec::new())));
     let rows = rows.sort().unwrap();

@@ -64,7 +64,8 @@ async fn write_skew_commits_only_one() {
     for (one, two, more) in [("a", "b", None), ("a", "e", None), ("a", "e", Some("z"))] {
         let local = start_store();
         write(&local.client, &[(one, "1"), (two, "1")]).await;
-        let (first, second) = (begin(&local).await, begin(&local).await);
+        let first = begin(&local).await;
+        let second = begin(&local).await;
         first.get(two.as_bytes()).await.unwrap();
         second.get(one.as_bytes()).await.unwrap();
         first.put(b(one), b("0")).unwrap();
@@ -107,7 +108,8 @@ async fn rows_that_were_locked_and_let_go_were_read() {
     let lock = RowLock { mode: RowLockMode::Update, on_locked: Default::default(), absent: false, label: b("") };
     for savepoint in [true, false] {
         let txn = begin(&local).await;
-        let (back, place) = (txn.savepoint(), txn.lock_place());
+        let back = txn.savepoint();
+        let place = txn.lock_place();
         txn.lock_rows(&[b("a"), b("c")], &lock).await.unwrap();
         if savepoint {
             txn.roll_back_to(&back).await.unwrap();
@@ -139,7 +141,8 @@ async fn no_false_conflicts() {
     let reader = begin(&local).await;
     assert_eq!(count(&reader, "", "").await, 3);
     // Two transactions that read and write disjoint keys both commit.
-    let (one, two) = (begin(&local).await, begin(&local).await);
+    let one = begin(&local).await;
+    let two = begin(&local).await;
     for (txn, keys) in [(&one, ["a", "e"]), (&two, ["z", "z1"])] {
         for key in keys {
             txn.get(key.as_bytes()).await.unwrap();
@@ -149,7 +152,8 @@ async fn no_false_conflicts() {
     assert_eq!((commit(&one).await, commit(&two).await), (Ok(()), Ok(())));
     assert_eq!(commit(&reader).await, Ok(()));
     // If both write the same key, the first committer wins.
-    let (one, two) = (begin(&local).await, begin(&local).await);
+    let one = begin(&local).await;
+    let two = begin(&local).await;
     for txn in [&one, &two] {
         txn.put(b("a"), b("3")).unwrap();
     }
@@ -161,7 +165,8 @@ async fn later_reads_of_others_are_no_conflict() {
     let local = start_store();
     write(&local.client, &[("a", "0"), ("e", "0"), ("z", "0")]).await;
     let stop = Arc::new(AtomicBool::new(false));
-    let (client, stopped) = (local.client.clone(), stop.clone());
+    let client = local.client.clone();
+    let stopped = stop.clone();
     let reading = tokio::runtime::Handle::current().spawn(async move {
         while !stopped.load(Ordering::Relaxed) {
             let txn = client.begin().await.unwrap();
@@ -191,7 +196,8 @@ async fn of_two_at_the_same_time_exactly_one_commits() {
         let local = start_store();
         write(&local.client, &[(one, "1"), (two, "1")]).await;
         for round in 0..150 {
-            let (first, second) = (begin(&local).await, begin(&local).await);
+            let first = begin(&local).await;
+            let second = begin(&local).await;
             for (txn, read, written) in [(&first, two, one), (&second, one, two)] {
                 txn.get(read.as_bytes()).await.unwrap();
                 txn.put(b(written), b(&round.to_string())).unwrap();
@@ -214,8 +220,10 @@ async fn of_two_at_the_same_time_exactly_one_commits() {
 async fn a_reordered_write_fails_only_the_transactions_that_cannot_come_before_it() {
     // The writes are in the region of the read, in another region, or in two regions.
     for keys in [&["b"][..], &["e"], &["e", "z"]] {
-        let (local, key) = (start_store(), keys[0]);
-        let (older, older_writer) = (begin(&local).await, begin(&local).await);
+        let local = start_store();
+        let key = keys[0];
+        let older = begin(&local).await;
+        let older_writer = begin(&local).await;
         let txn = txn_with_stale_read(&local, keys).await;
         let between = begin(&local).await;
         local.elect_again();
@@ -248,7 +256,8 @@ async fn no_transaction_is_reordered_before_what_it_has_seen_or_past_a_safe_snap
     assert_eq!(txn.at_fresh_snapshot().get(b"z").await, Ok(Some(b("1"))));
     assert_eq!(commit(&txn).await, conflict("z"));
 
-    let (txn, reader) = (txn_with_stale_read(&local, &["e"]).await, begin(&local).await);
+    let txn = txn_with_stale_read(&local, &["e"]).await;
+    let reader = begin(&local).await;
     assert!(reader.make_snapshot_safe());
     assert_eq!(commit(&txn).await, conflict("a"));
 }

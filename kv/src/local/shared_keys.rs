@@ -161,7 +161,8 @@ async fn a_handover_shortens_only_the_next_terms_grace_period_and_only_to_the_la
             lock_parent(&client, if has_lease { RowLockMode::KeyShare } else { RowLockMode::NoKeyWrite }).await;
         local.clock.sleep(GRACE_PERIOD * 2 / 3).await;
         local.elect_again();
-        let (region, term) = (&local.store.regions[0], local.store.term.load(Ordering::SeqCst));
+        let region = &local.store.regions[0];
+        let term = local.store.term.load(Ordering::SeqCst);
         let handover = local.service.lock_lease_handover(region, Term(term - terms_back), Instant::default());
         client.hand_over_lock_leases(STORE, handover).await;
         let rest = local.service.grace_period_end(region, Term(term)).since(local.clock.now());

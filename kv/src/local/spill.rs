@@ -226,13 +226,15 @@ async fn spill_lock_wakeup_and_deadlock() {
         "NOWAIT does not wait"
     );
     let waiting = {
-        let (other, lock) = (other.clone(), lock(OnLocked::Wait));
+        let other = other.clone();
+        let lock = lock(OnLocked::Wait);
         tokio::runtime::Handle::current().spawn(async move { other.lock_rows(&[key(1)], &lock).await })
     };
     // The two transactions deadlock, and the younger one is aborted.
     large.lock_rows(&[key(1)], &lock(OnLocked::Wait)).await.unwrap();
     let circle = {
-        let (large, lock) = (large.clone(), lock(OnLocked::Wait));
+        let large = large.clone();
+        let lock = lock(OnLocked::Wait);
         tokio::runtime::Handle::current().spawn(async move { large.lock_rows(&[key(9)], &lock).await })
     };
     assert!(matches!(waiting.await.unwrap(), Err(Error::Deadlock(_))));
@@ -271,7 +273,8 @@ async fn many_row_locks_are_spilled() {
     let shared = local.client.begin().await.unwrap();
     shared.lock_rows(&rows, &lock(RowLockMode::Share, OnLocked::Wait)).await.unwrap();
     assert!(local.client.row_locks().await.unwrap().len() <= 4);
-    let (writer, briefly) = (local.client.begin().await.unwrap(), OnLocked::WaitFor(Duration::from_millis(50)));
+    let writer = local.client.begin().await.unwrap();
+    let briefly = OnLocked::WaitFor(Duration::from_millis(50));
     assert_eq!(writer.lock_rows(&rows, &lock(RowLockMode::Update, briefly)).await, Err(Error::LockTimeout));
     writer.rollback();
     shared.commit(CommitOptions::default()).await.unwrap();
@@ -361,7 +364,8 @@ async fn small_requests_rewrite_more_long_locks_than_one_batch_holds() {
         (0..10).for_each(|n| txn.put(key(n), value.clone()).unwrap());
         txn.make_room().await.unwrap();
     };
-    let (long, short) = (Bytes::from(vec![7; 2 << 20]), value(0));
+    let long = Bytes::from(vec![7; 2 << 20]);
+    let short = value(0);
     write_all(&long).await;
     let savepoint = txn.savepoint();
     write_all(&short).await;

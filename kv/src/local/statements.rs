@@ -61,7 +61,8 @@ async fn assert_spans_equal_gets(txn: &Txn) {
 #[tokio::test]
 async fn pages_of_spans_have_the_snapshot_and_the_own_writes() {
     let local = start_filled_store().await;
-    let (txn, later) = (local.client.begin().await.unwrap(), local.client.begin().await.unwrap());
+    let txn = local.client.begin().await.unwrap();
+    let later = local.client.begin().await.unwrap();
     assert_spans_equal_gets(&txn).await;
     later.delete(key(14)).unwrap();
     later.put(key(15), "later").unwrap();
@@ -103,7 +104,8 @@ fn move_row(txn: &Txn, from: u8, to: u8) {
 #[tokio::test]
 async fn a_row_is_followed_through_its_moves_and_not_taken_for_its_successor() {
     let local = start_filled_store().await;
-    let (waiter, first) = (local.client.begin().await.unwrap(), local.client.begin().await.unwrap());
+    let waiter = local.client.begin().await.unwrap();
+    let first = local.client.begin().await.unwrap();
     [(2, 3), (0, 2), (3, 25), (4, 5)].into_iter().for_each(|(from, to)| move_row(&first, from, to));
     [5, 6].into_iter().for_each(|number| first.delete(key(number)).unwrap());
     [5, 6].into_iter().for_each(|number| first.insert(key(number), "another").unwrap());
@@ -124,7 +126,8 @@ async fn a_row_is_followed_through_its_moves_and_not_taken_for_its_successor() {
 #[tokio::test]
 async fn a_spill_keeps_that_a_row_has_left_its_key() {
     let local = start_filled_store().await;
-    let (waiter, large) = (local.client.begin().await.unwrap(), local.client.begin().await.unwrap());
+    let waiter = local.client.begin().await.unwrap();
+    let large = local.client.begin().await.unwrap();
     move_row(&large, 0, 1);
     large.delete(key(2)).unwrap();
     let savepoint = large.savepoint();
@@ -142,7 +145,8 @@ async fn a_spill_keeps_that_a_row_has_left_its_key() {
 async fn a_covered_write_passes_later_versions_and_a_late_lock_finds_duplicates() {
     let local = start_filled_store().await;
     for spills in [false, true] {
-        let (txn, other) = (local.client.begin().await.unwrap(), local.client.begin().await.unwrap());
+        let txn = local.client.begin().await.unwrap();
+        let other = local.client.begin().await.unwrap();
         other.put(key(1), "other").unwrap();
         commit(other).await;
         txn.delete_covered(key(1)).unwrap();

@@ -88,9 +88,11 @@ async fn changed_keys_are_found_with_deletions_and_round_trips_are_counted() {
     txn.lock(b("c")).unwrap();
     txn.commit(CommitOptions::default()).await.unwrap();
     write(&local.client, &[("n", "2"), ("z", "1")]).await;
-    let (now, trips) = (local.client.begin().await.unwrap(), crate::RoundTrips::default());
+    let now = local.client.begin().await.unwrap();
+    let trips = crate::RoundTrips::default();
     write(&local.client, &[("a", "too late")]).await;
-    let (mut scan, mut keys) = (now.changed_since(&earlier, KeyRange::default()).await.unwrap(), Vec::new());
+    let mut scan = now.changed_since(&earlier, KeyRange::default()).await.unwrap();
+    let mut keys = Vec::new();
     while let Some(page) = scan.next_page().await.unwrap() {
         keys.extend(page.rows.into_iter().map(|(key, _)| key));
     }
@@ -106,7 +108,8 @@ async fn changed_keys_are_found_with_deletions_and_round_trips_are_counted() {
 async fn lost_update_is_refused_and_write_skew_is_allowed() {
     let local = local();
     write(&local.client, &[("a", "1"), ("e", "1")]).await;
-    let (one, two) = (local.client.begin().await.unwrap(), local.client.begin().await.unwrap());
+    let one = local.client.begin().await.unwrap();
+    let two = local.client.begin().await.unwrap();
     assert_eq!((read(&one, "a").await, read(&two, "a").await), (Some("1".into()), Some("1".into())));
     one.put(b("a"), b("one")).unwrap();
     two.put(b("a"), b("two")).unwrap();
@@ -116,7 +119,8 @@ async fn lost_update_is_refused_and_write_skew_is_allowed() {
     assert!(lost.unwrap_err().is_retryable());
 
     // Write skew: each transaction writes the key that the other has read. Snapshot isolation lets both commit.
-    let (one, two) = (local.client.begin().await.unwrap(), local.client.begin().await.unwrap());
+    let one = local.client.begin().await.unwrap();
+    let two = local.client.begin().await.unwrap();
     assert_eq!((read(&one, "e").await, read(&two, "a").await), (Some("1".into()), Some("one".into())));
     one.put(b("a"), b("0")).unwrap();
     two.put(b("e"), b("0")).unwrap();
@@ -135,7 +139,8 @@ async fn inserts_are_checked_and_locks_conflict() {
     let again = local.client.begin().await.unwrap();
     assert_eq!(read(&again, "e").await, None);
 
-    let (locker, writer) = (local.client.begin().await.unwrap(), local.client.begin().await.unwrap());
+    let locker = local.client.begin().await.unwrap();
+    let writer = local.client.begin().await.unwrap();
     locker.lock(b("a")).unwrap();
     writer.put(b("a"), b("3")).unwrap();
     locker.commit(CommitOptions::default()).await.unwrap();
@@ -164,7 +169,8 @@ async fn a_commit_goes_on_when_its_lease_was_renewed_meanwhile() {
     // The keys span two regions and are too many for an async commit, so the timestamp is taken after the prewrites.
     txn.put(b("z"), b("1")).unwrap();
     (0..1000).for_each(|n| txn.put(b(&format!("k{n}")), b("1")).unwrap());
-    let (was_called, first) = (AtomicBool::new(false), Timestamp(txn.start_ts().0 + 2));
+    let was_called = AtomicBool::new(false);
+    let first = Timestamp(txn.start_ts().0 + 2);
     let bound = move || if was_called.swap(true, Ordering::SeqCst) { Timestamp(u64::MAX) } else { first };
     let options = CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: Some(CommitBound::new(bound)) };
     assert!(txn.commit(options).await.unwrap() > first);
@@ -332,10 +338,12 @@ async fn transfers_keep_the_sum() {
     setup.commit(CommitOptions::default()).await.unwrap();
     let value = |v: Option<Bytes>| -> i64 { String::from_utf8_lossy(&v.unwrap()).parse().unwrap() };
     let transfer = |client: Client, n: u64| async move {
-        let (from, to) = (account(n % ACCOUNTS), account((n * 7 + 1) % ACCOUNTS));
+        let from = account(n % ACCOUNTS);
+        let to = account((n * 7 + 1) % ACCOUNTS);
         loop {
             let txn = client.begin().await.unwrap();
-            let (have, get) = (value(txn.get(&from).await.unwrap()), value(txn.get(&to).await.unwrap()));
+            let have = value(txn.get(&from).await.unwrap());
+            let get = value(txn.get(&to).await.unwrap());
             if from != to {
                 txn.put(from.clone(), b(&(have - 1).to_string())).unwrap();
                 txn.put(to.clone(), b(&(get + 1).to_string())).unwrap();
@@ -418,7 +426,8 @@ async fn more_regions_than_requests_at_once() {
             txn
         }
     };
-    let (first, second) = (all("first").await, all("second").await);
+    let first = all("first").await;
+    let second = all("second").await;
     first.commit(CommitOptions::default()).await.unwrap();
     assert!(second.commit(CommitOptions::default()).await.unwrap_err().is_retryable());
     all("third").await.commit(CommitOptions::default()).await.unwrap();

@@ -66,7 +66,8 @@ impl Reader<'_> {
     ) -> Result<Changes, MvccError> {
         let mut cursor = self.snapshot.cursor(Cf::Data, &range.start, &range.end);
         let mut is_valid = cursor.seek_to_first()?;
-        let (mut key, mut seek_to) = (Vec::new(), Vec::new());
+        let mut key = Vec::new();
+        let mut seek_to = Vec::new();
         let mut steps = 0;
         while is_valid {
             let Some((user, commit_ts)) = codec::split_versioned(cursor.key()) else {

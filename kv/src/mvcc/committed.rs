@@ -33,9 +33,15 @@ impl Reader<'_> {
         mut row: impl FnMut(&[u8], &[u8]) -> Result<bool, MvccError>,
     ) -> Result<Option<WalkSummary>, MvccError> {
         let mut cursor = self.snapshot.cursor(Cf::Data, &range.start, &range.end);
-        let (mut range, mut newest_ts, mut changed) = (range.clone(), Timestamp::ZERO, BTreeSet::new());
-        let (mut key, mut decided, mut steps) = (Vec::new(), false, 0);
-        let (mut is_valid, mut wants_more, mut visited) = (cursor.seek_to_first()?, true, 0);
+        let mut range = range.clone();
+        let mut newest_ts = Timestamp::ZERO;
+        let mut changed = BTreeSet::new();
+        let mut key = Vec::new();
+        let mut decided = false;
+        let mut steps = 0;
+        let mut is_valid = cursor.seek_to_first()?;
+        let mut wants_more = true;
+        let mut visited = 0;
         while is_valid {
             let Some((user, commit_ts)) = codec::split_versioned(cursor.key()) else {
                 return Err(MvccError::corrupt(cursor.key(), "too short for a versioned key"));
@@ -47,19 +53,22 @@ impl Reader<'_> {
                 }
                 key.clear();
                 key.extend_from_slice(user);
-                (decided, steps) = (false, 0);
+                decided = false;
+                steps = 0;
                 if commit_ts > ts && changed.insert(Bytes::copy_from_slice(user)) && changed.len() > most_changed {
                     return Ok(None);
                 }
             }
             if !decided && commit_ts <= ts {
                 let version = Version::decode(user, cursor.value())?;
-                (decided, newest_ts) = (version.kind != WriteKind::Lock, newest_ts.max(commit_ts));
+                decided = version.kind != WriteKind::Lock;
+                newest_ts = newest_ts.max(commit_ts);
                 if version.kind == WriteKind::Put {
                     wants_more = row(user, version.value)?;
                 }
             }
-            (steps, visited) = (steps + 1, visited + 1);
+            steps = steps + 1;
+            visited = visited + 1;
             is_valid = match steps > STEPS_BEFORE_SEEK {
                 true if decided => cursor.seek(&codec::behind_versions(&key))?,
                 true if commit_ts > ts => cursor.seek(&codec::versioned(&key, ts))?,

@@ -70,7 +70,8 @@ impl Reader<'_> {
     pub(crate) fn conflicting_durable_lock(&self, row: &[u8], mode: RowLockMode) -> Result<Option<Lock>, MvccError> {
         let Some(weakest) = MODES.into_iter().find(|held| conflicts(*held, mode)) else { return Ok(None) };
         let bound = |byte: u8| [codec::behind_versions(row), vec![byte]].concat();
-        let (start, end) = (bound(weakest as u8), bound(u8::MAX));
+        let start = bound(weakest as u8);
+        let end = bound(u8::MAX);
         let mut cursor = self.snapshot.cursor(Cf::Lock, &start, &end);
         let mut is_valid = cursor.seek_to_first()?;
         while is_valid {

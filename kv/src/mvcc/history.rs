@@ -23,7 +23,8 @@ pub(super) const FLAG: u8 = 0x10;
 /// Encodes the history of a record that has `value`, or is a delete.
 pub fn encode(mut entries: Vec<Entry>, value: Option<&Bytes>) -> Bytes {
     if let Some(last) = entries.last_mut().filter(|last| value.is_some() && last.value.as_ref() == value) {
-        (last.value, last.has_record_value) = (None, true);
+        last.value = None;
+        last.has_record_value = true;
     }
     WriteHistory { entries }.encode_to_vec().into()
 }
@@ -33,7 +34,8 @@ pub fn decode(key: &[u8], history: &Bytes, value: Option<&Bytes>) -> Result<Vec<
     let decoded = WriteHistory::decode(history.clone());
     let mut entries = decoded.map_err(|_| MvccError::corrupt(key, "write history does not decode"))?.entries;
     for entry in entries.iter_mut().filter(|entry| entry.has_record_value) {
-        (entry.value, entry.has_record_value) = (value.cloned(), false);
+        entry.value = value.cloned();
+        entry.has_record_value = false;
     }
     Ok(entries)
 }

@@ -227,8 +227,10 @@ pub fn pending_change(record: &[u8]) -> Option<PendingChange> {
     /// The bits of the kind byte that are not flags.
     const KIND_BITS: u8 = 0x03;
     let mut header = record.get(1..HEADER_LEN)?;
-    let (kind, start_ts, _ttl_ms, min_commit_ts) =
-        (header.get_u8(), header.get_u64(), header.get_u64(), header.get_u64());
+    let kind = header.get_u8();
+    let start_ts = header.get_u64();
+    let _ttl_ms = header.get_u64();
+    let min_commit_ts = header.get_u64();
     let (start_ts, earliest_commit_ts) = (Timestamp(start_ts), Timestamp(start_ts.max(min_commit_ts)));
     let change = PendingChange { start_ts, earliest_commit_ts, is_spilled: kind & SPILLED != 0 };
     let kind = if kind & IN_RUN == 0 { kind } else { *record.get(version_offset(header.get_u32() as usize) + 1)? };
@@ -259,18 +261,24 @@ fn decode_lock(mut record: &[u8]) -> Option<Lock> {
         return None;
     }
     let kind = record.get_u8();
-    let (is_async, is_spilled, has_end) = (kind & ASYNC != 0, kind & SPILLED != 0, kind & row_end::FLAG != 0);
-    let (has_history, is_run_entry) = (kind & history::FLAG != 0, kind & IN_RUN != 0);
+    let is_async = kind & ASYNC != 0;
+    let is_spilled = kind & SPILLED != 0;
+    let has_end = kind & row_end::FLAG != 0;
+    let has_history = kind & history::FLAG != 0;
+    let is_run_entry = kind & IN_RUN != 0;
     let kind = WriteKind::from_byte(kind & !(ASYNC | SPILLED | IN_RUN | row_end::FLAG | history::FLAG))?;
-    let (start_ts, ttl_ms, min_commit_ts) =
-        (Timestamp(record.get_u64()), record.get_u64(), Timestamp(record.get_u64()));
+    let start_ts = Timestamp(record.get_u64());
+    let ttl_ms = record.get_u64();
+    let min_commit_ts = Timestamp(record.get_u64());
     let primary = take_key(&mut record)?;
     if is_run_entry {
-        let (spill, generation) = (record.try_get_u64().ok()?, record.try_get_u64().ok()?);
+        let spill = record.try_get_u64().ok()?;
+        let generation = record.try_get_u64().ok()?;
         let spilled = is_spilled.then_some(SpillHistory { spill, generation, earlier: Vec::new() });
         let Version { kind, value, history, row_end, .. } = Version::decode(&[], record).ok()?;
-        let ([value, history], row_end, secondaries) =
-            ([value, history].map(Bytes::copy_from_slice), row_end::decode(row_end), None);
+        let [value, history] = [value, history].map(Bytes::copy_from_slice);
+        let row_end = row_end::decode(row_end);
+        let secondaries = None;
         return Some(Lock {
             kind,
             start_ts,

@@ -240,7 +240,8 @@ impl<'a> Reader<'a> {
         if let Some(LatestState { newest, value, .. }) = self.cached_state(key) {
             return Ok((newest.map_or(Timestamp::ZERO, |newest| newest.commit_ts), value.clone()));
         }
-        let (mut newest, mut value) = (Timestamp::ZERO, None);
+        let mut newest = Timestamp::ZERO;
+        let mut value = None;
         self.visit_versions(key, Timestamp::MAX, Timestamp::ZERO, |commit_ts, version| {
             newest = newest.max(commit_ts);
             if version.kind == WriteKind::Put {

@@ -33,6 +33,7 @@ pub(super) fn split_off<'a>(record: &mut &'a [u8]) -> Option<&'a [u8]> {
 
 /// Decodes the bytes that [`split_off`] returned. Returns `None` if they are empty.
 pub(super) fn decode(mut bytes: &[u8]) -> Option<Box<RowEnd>> {
-    let (moved, generation) = (bytes.try_get_u8().ok()? != 0, bytes.try_get_u64().ok()?);
+    let moved = bytes.try_get_u8().ok()? != 0;
+    let generation = bytes.try_get_u64().ok()?;
     Some(Box::new(RowEnd { moved, generation, new_key: Bytes::copy_from_slice(bytes.get(4..)?) }))
 }

@@ -78,7 +78,8 @@ pub fn scan_page(
     let mut window = RowBatch::new(range);
     window.advance(&mut versions, (spec.limit, spec.max_bytes))?;
     let mut locks = LockScanner::new(snapshot, &window.range, spec, seen)?;
-    let (mut rows, mut bytes) = (0u64, 0u64);
+    let mut rows = 0u64;
+    let mut bytes = 0u64;
     // The last key that was processed.
     let mut last = Vec::new();
     loop {
@@ -153,7 +154,9 @@ struct RowBatch {
 impl RowBatch {
     /// Creates an empty batch for a scan of `range`. `advance` loads the first rows.
     fn new(range: &KeyRange) -> Self {
-        let (bytes, rows, last) = (Vec::new(), Vec::new(), Vec::new());
+        let bytes = Vec::new();
+        let rows = Vec::new();
+        let last = Vec::new();
         RowBatch {
             bytes,
             rows,
@@ -168,7 +171,8 @@ impl RowBatch {
     /// return.
     fn advance(&mut self, versions: &mut VersionScanner<'_>, left: (u64, u64)) -> Result<(), MvccError> {
         let Some((rest, _)) = self.remaining_range.take() else { return Ok(()) };
-        let (rows, bytes) = (left.0.min(WINDOW_ROWS), left.1.min(WINDOW_BYTES));
+        let rows = left.0.min(WINDOW_ROWS);
+        let bytes = left.1.min(WINDOW_BYTES);
         self.bytes.clear();
         self.rows.clear();
         self.position = 0;
@@ -193,9 +197,11 @@ impl RowBatch {
         self.range = rest.clone();
         if versions.has_key {
             let border = Bytes::copy_from_slice(if versions.spec.reverse { &self.last } else { &versions.key });
-            let (before, behind) = (KeyRange::new(rest.start, border.clone()), KeyRange::new(border.clone(), rest.end));
+            let before = KeyRange::new(rest.start, border.clone());
+            let behind = KeyRange::new(border.clone(), rest.end);
             let (range, rest) = if versions.spec.reverse { (behind, before) } else { (before, behind) };
-            (self.range, self.remaining_range) = (range, Some((rest, border)));
+            self.range = range;
+            self.remaining_range = Some((rest, border));
         }
         Ok(())
     }
@@ -230,13 +236,15 @@ impl RowBatch {
         mut row: impl FnMut(&[u8], &[u8]) -> Result<(), MvccError>,
     ) -> Result<(), MvccError> {
         while self.position + 1 < self.rows.len() && *rows + 1 < spec.limit {
-            let (start, (key_end, end)) = (self.key_offset(), self.rows[self.position]);
+            let start = self.key_offset();
+            let (key_end, end) = self.rows[self.position];
             let total = *bytes + (end - start) as u64;
             if total >= spec.max_bytes {
                 break;
             }
             row(&self.bytes[start..key_end], &self.bytes[key_end..end])?;
-            (*rows, *bytes) = (*rows + 1, total);
+            *rows = *rows + 1;
+            *bytes = total;
             self.step();
         }
         Ok(())
@@ -271,8 +279,12 @@ impl<'a> VersionScanner<'a> {
     fn new(snapshot: &'a dyn Snapshot, range: &KeyRange, spec: ScanSpec) -> Result<Self, MvccError> {
         let mut cursor = snapshot.cursor(Cf::Data, &range.start, &range.end);
         let is_valid = if spec.reverse { cursor.seek_to_last()? } else { cursor.seek_to_first()? };
-        let (key, copy, seek_to) = (Vec::new(), Vec::new(), Vec::new());
-        let (found, visible, visited) = (false, false, 0);
+        let key = Vec::new();
+        let copy = Vec::new();
+        let seek_to = Vec::new();
+        let found = false;
+        let visible = false;
+        let visited = 0;
         let mut versions = VersionScanner {
             cursor,
             spec,
@@ -610,13 +622,16 @@ mod tests {
         };
         engine.write(WriteBatch { ops: (0..KEYS).map(put).collect() }).unwrap();
         for reverse in [false, true] {
-            let (mut range, mut found, mut pages) = (KeyRange::new("k", "l"), 0, 0);
+            let mut range = KeyRange::new("k", "l");
+            let mut found = 0;
+            let mut pages = 0;
             loop {
                 let spec =
                     ScanSpec { read_ts: Timestamp(9), limit: 1000, max_bytes: u64::MAX, reverse, changed_after: None };
                 let page =
                     scan_page(&*engine.snapshot(), &range, spec, &BypassedLocks::default(), |_, _| Ok(())).unwrap();
-                (found, pages) = (found + page.1, pages + 1);
+                found = found + page.1;
+                pages = pages + 1;
                 match page.0 {
                     PageEnd::More(border) if reverse => range.end = border,
                     PageEnd::More(border) => range.start = border,
@@ -654,7 +669,8 @@ mod tests {
                     continue;
                 };
                 let KeyRange { start, end } = range;
-                let (before, behind) = (KeyRange::new(start, border.clone()), KeyRange::new(border, end));
+                let before = KeyRange::new(start, border.clone());
+                let behind = KeyRange::new(border, end);
                 let (seen, rest) = if reverse { (behind, before) } else { (before, behind) };
                 // Together, the lock cursors that were opened must cover exactly the key range of this page of results.
                 let mut looked = std::mem::take(&mut *spied.locks.lock());

@@ -80,7 +80,8 @@ impl SpillHistory {
 
     /// Decodes the fields from the front of `record`, and advances past them.
     pub fn decode(record: &mut &[u8]) -> Option<Self> {
-        let (spill, generation) = (record.try_get_u64().ok()?, record.try_get_u64().ok()?);
+        let spill = record.try_get_u64().ok()?;
+        let generation = record.try_get_u64().ok()?;
         let count = record.try_get_u32().ok()?;
         let one = |_| {
             let generation = record.try_get_u64().ok()?;

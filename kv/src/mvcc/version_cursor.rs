@@ -49,13 +49,16 @@ impl<'a> VersionCursor<'a> {
 
     /// Moves to the first record at or after `target`, and returns it.
     pub(super) fn seek(&mut self, target: &[u8]) -> Result<Option<Record<'_>>, EngineError> {
-        let (is_ahead, mut steps) = (self.last_seek_key.as_deref().is_some_and(|floor| floor <= target), 0);
+        let is_ahead = self.last_seek_key.as_deref().is_some_and(|floor| floor <= target);
+        let mut steps = 0;
         let limit = if self.seeks % SEEKS_FOR_A_TRIAL < 3 { STEPS_BEFORE_SEEK } else { SPARSE_STEPS };
         while is_ahead && self.is_valid && self.cursor.key() < target && steps < limit {
-            (self.is_valid, steps) = (self.cursor.next()?, steps + 1);
+            self.is_valid = self.cursor.next()?;
+            steps = steps + 1;
         }
         if !is_ahead || (self.is_valid && self.cursor.key() < target) {
-            (self.is_valid, self.seeks) = (self.cursor.seek(target)?, self.seeks + 1);
+            self.is_valid = self.cursor.seek(target)?;
+            self.seeks = self.seeks + 1;
         } else if steps > SPARSE_STEPS {
             self.seeks = 0;
         }

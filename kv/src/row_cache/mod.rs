@@ -300,7 +300,8 @@ impl RowCache {
     /// The segment is cut off at the first key that was written during the load, as recorded under the id `watch`. Keys
     /// that were deleted long before `read_ts` are left out.
     pub fn offer(&mut self, watch: u64, segment: Option<Segment>, read_ts: Timestamp) -> Option<Bytes> {
-        let (watch, mut segment) = (self.watches.remove(&watch)?, segment?);
+        let watch = self.watches.remove(&watch)?;
+        let mut segment = segment?;
         match watch.first_written.filter(|key| segment.is_before_end(key)) {
             Some(key) if *key <= *segment.range.start => return None,
             Some(key) => segment.truncate(&key),

@@ -83,7 +83,9 @@ impl Row {
 
     /// Appends `key` and `value` to `records`, and returns this row's metadata pointing to them.
     fn with_record(self, records: &mut Vec<u8>, key: &[u8], value: Option<&[u8]>) -> Row {
-        let (offset, has_value, value) = (records.len() as u32, value.is_some(), value.unwrap_or_default());
+        let offset = records.len() as u32;
+        let has_value = value.is_some();
+        let value = value.unwrap_or_default();
         records.extend_from_slice(key);
         records.extend_from_slice(value);
         Row { offset, key_len: key.len() as u32, value_len: value.len() as u16, has_value, ..self }
@@ -152,9 +154,13 @@ impl Segment {
     /// has missed. The result is about half a segment before that key, so that its neighbours on both sides get cached.
     pub fn start_in(snapshot: &dyn Snapshot, gap: &KeyRange, most_rows: usize) -> Result<Bytes, MvccError> {
         let mut cursor = snapshot.cursor(Cf::Data, &gap.start, &gap.end);
-        let (mut start, mut records, mut bytes, mut is_valid) = (gap.end.to_vec(), 0, 0, cursor.seek_to_last()?);
+        let mut start = gap.end.to_vec();
+        let mut records = 0;
+        let mut bytes = 0;
+        let mut is_valid = cursor.seek_to_last()?;
         while is_valid {
-            (records, bytes) = (records + 1, bytes + cursor.key().len() + cursor.value().len());
+            records = records + 1;
+            bytes = bytes + cursor.key().len() + cursor.value().len();
             let fits =
                 records <= most_rows / 2 && bytes <= SEGMENT_BYTES / 2 && cursor.value().len() <= LARGEST_VALUE_BYTES;
             match codec::split_versioned(cursor.key()) {
@@ -176,7 +182,8 @@ impl Segment {
         let mut range = KeyRange::new(range.start.to_vec(), range.end.to_vec());
         // A buffer that grows is copied at each doubling. This one is allocated once, and shrunk when it is complete.
         let mut records = Vec::with_capacity(SEGMENT_BYTES + LARGEST_VALUE_BYTES);
-        let (mut rows, mut is_valid) = (Vec::with_capacity(most_rows), cursor.seek_to_first()?);
+        let mut rows = Vec::with_capacity(most_rows);
+        let mut is_valid = cursor.seek_to_first()?;
         while is_valid {
             let Some((key, commit_ts)) = codec::split_versioned(cursor.key()) else {
                 return Err(MvccError::corrupt(cursor.key(), "too short for a versioned key"));
@@ -195,7 +202,8 @@ impl Segment {
             let row =
                 Row { commit_ts, start_ts, kind: Some(kind), ..Row::default() }.with_record(&mut records, key, value);
             rows.push(row);
-            let (key, mut steps) = (row.key(&records), 0);
+            let key = row.key(&records);
+            let mut steps = 0;
             while is_valid && codec::split_versioned(cursor.key()).is_some_and(|(user, _)| user == key) {
                 steps += 1;
                 is_valid = if steps > STEPS_BEFORE_SEEK {
@@ -212,7 +220,9 @@ impl Segment {
         let (locks, rest) = Reader::new(snapshot).locks_where(&range, LOCKS_VISITED, |_| true)?;
         range.end = rest.unwrap_or(range.end);
         rows.retain(|row| range.contains(row.key(&records)));
-        let (heads, horizon, was_used) = (Vec::new(), Timestamp::ZERO, true.into());
+        let heads = Vec::new();
+        let horizon = Timestamp::ZERO;
+        let was_used = true.into();
         let mut segment = Segment {
             range,
             rows,
@@ -323,10 +333,8 @@ impl Segment {
     /// Binary-searches the rows for `key`, which must lie in the segment's range.
     fn find(&self, key: &[u8]) -> Result<usize, usize> {
         let head = abbreviated_key(key, self.prefix_len);
-        let (first, end) = (
-            self.abbreviated_keys.partition_point(|stored_head| *stored_head < head),
-            self.abbreviated_keys.partition_point(|stored_head| *stored_head <= head),
-        );
+        let first = self.abbreviated_keys.partition_point(|stored_head| *stored_head < head);
+        let end = self.abbreviated_keys.partition_point(|stored_head| *stored_head <= head);
         self.rows[first..end]
             .binary_search_by(|row| row.key(&self.records).cmp(key))
             .map(|at| first + at)
@@ -455,7 +463,8 @@ impl Segment {
             WriteKind::Delete => row.has_value = false,
             WriteKind::Put if value.len() <= row.value_len.into() => {
                 self.records[row.value_offset()..][..value.len()].copy_from_slice(value);
-                (row.value_len, row.has_value) = (value.len() as u16, true);
+                row.value_len = value.len() as u16;
+                row.has_value = true;
             }
             WriteKind::Put => {
                 self.reserve(key.len() + value.len());

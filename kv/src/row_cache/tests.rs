@@ -57,7 +57,10 @@ fn ops(step: &Step, now: u64) -> Vec<WriteOp> {
             vec![WriteOp::Put(Cf::Data, versioned(number, now), version::record(kind, at(now - 1), &value))]
         }
         Step::Lock(number) => {
-            let (kind, start_ts, primary, value) = (WriteKind::Put, at(now), key(number), Bytes::new());
+            let kind = WriteKind::Put;
+            let start_ts = at(now);
+            let primary = key(number);
+            let value = Bytes::new();
             let lock = Lock {
                 kind,
                 start_ts,
@@ -84,7 +87,8 @@ fn assert_mirrors(cache: &RowCache, reader: &Reader<'_>, ts: Timestamp) {
     for key in (0..KEYS).map(key).filter(|key| cache.segment_containing(key).is_some()) {
         let same_row_since = cache.latest(&key).and_then(|latest| latest.same_row_since);
         assert!(same_row_since.is_none_or(|since| reader.row_end(&key, since).unwrap().is_none()), "{key:?}");
-        let (newest, value) = (reader.newest(&key).unwrap(), reader.get(&key, Timestamp::MAX).unwrap());
+        let newest = reader.newest(&key).unwrap();
+        let value = reader.get(&key, Timestamp::MAX).unwrap();
         let stored = LatestState { newest, value, same_row_since };
         let is_free = reader.lock(&key).unwrap().is_none();
         match cache.latest(&key) {
@@ -96,7 +100,8 @@ fn assert_mirrors(cache: &RowCache, reader: &Reader<'_>, ts: Timestamp) {
         assert!(value_at(ts).is_none_or(|value| value == reader.get(&key, ts).unwrap()), "{key:?}");
         let range = KeyRange::new(key.clone(), self::key(key[6] + 5));
         for reverse in [false, true] {
-            let (mut rest, mut rows) = (range.clone(), BTreeMap::new());
+            let mut rest = range.clone();
+            let mut rows = BTreeMap::new();
             let stop = cache.scan(&mut rest, ts, reverse, |key, value| {
                 rows.len() < 2 && rows.insert(key.to_vec(), Bytes::copy_from_slice(value)).is_none()
             });
@@ -152,7 +157,8 @@ fn a_segment_that_nobody_reads_is_evicted_only_inside_the_range() {
     let mut cache = RowCache::new(RowCacheLimits { memory_bytes: 1 << 20, rows: 4 });
     let (watch, gap) = cache.watch(key(1));
     cache.offer(watch, Segment::read(&*MemoryEngine::new().snapshot(), &gap, 4).unwrap(), Timestamp::ZERO);
-    let (inside, outside) = (KeyRange::new(key(0), key(2)), KeyRange::new(key(0), key(1)));
+    let inside = KeyRange::new(key(0), key(2));
+    let outside = KeyRange::new(key(0), key(1));
     for _ in 0..3 {
         cache.evict_unread(&inside);
         assert_eq!(cache.value_at(&key(2), at(1)), Some(None), "a new or read segment stays");
@@ -165,7 +171,8 @@ fn a_segment_that_nobody_reads_is_evicted_only_inside_the_range() {
 
 #[test]
 fn finished_jobs_shrink_to_one_segment_that_older_reads_do_not_use() {
-    let (engine, last) = (MemoryEngine::new(), KEYS - 1);
+    let engine = MemoryEngine::new();
+    let last = KEYS - 1;
     let mut cache = RowCache::new(RowCacheLimits { memory_bytes: 1 << 20, rows: 4 });
     let jobs = (0..KEYS).flat_map(|number| ops(&Step::Version(number, WriteKind::Put), 2));
     let finished = (0..last).flat_map(|number| ops(&Step::Version(number, WriteKind::Delete), 5));
@@ -175,7 +182,8 @@ fn finished_jobs_shrink_to_one_segment_that_older_reads_do_not_use() {
         cache.offer(watch, Segment::read(&*engine.snapshot(), &gap, 4).unwrap(), at(5));
     }
     assert_eq!(cache.segments.len(), usize::from(KEYS) / 4, "young tombstones stay");
-    let (queue, mut found) = (KeyRange::new(key(0), Bytes::new()), Vec::new());
+    let queue = KeyRange::new(key(0), Bytes::new());
+    let mut found = Vec::new();
     let mut rest = queue.clone();
     loop {
         let accept = |key: &[u8], _: &[u8]| {

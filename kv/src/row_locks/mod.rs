@@ -204,7 +204,8 @@ pub struct RowLocks {
 /// (PostgreSQL manual, table 13.3).
 pub fn conflicts(held_mode: RowLockMode, requested_mode: RowLockMode) -> bool {
     use proto::wire::RowLockMode::{KeyShare, KeyWrite, NoKeyWrite, Probe, Share, Update};
-    let (weak, strong) = (held_mode.min(requested_mode), held_mode.max(requested_mode));
+    let weak = held_mode.min(requested_mode);
+    let strong = held_mode.max(requested_mode);
     match weak {
         Probe => matches!(held_mode, NoKeyWrite | KeyWrite),
         KeyShare => strong >= Update,
@@ -238,7 +239,8 @@ impl RowLocks {
         self.sweep(now);
         self.release_expired(claim.owner, now, grants);
         let LockRequest { owner, mode, until, label, twin, downgrades } = claim;
-        let (part, is_full) = (LockHolder { owner, mode, scope: place }, self.rows.len() >= MAX_ROWS);
+        let part = LockHolder { owner, mode, scope: place };
+        let is_full = self.rows.len() >= MAX_ROWS;
         let claimed = match self.rows.entry(key.clone()) {
             Entry::Vacant(_) if is_full => return AcquireOutcome::Full,
             Entry::Vacant(free) => free.insert(RowLockState::default()).acquire_or_enqueue(part),
@@ -249,7 +251,8 @@ impl RowLocks {
         };
         let entry = self.owners.entry(owner).or_insert_with(|| Owner::expiring_at(until));
         entry.expires_at = entry.expires_at.max(until);
-        (entry.label, entry.paired_start_ts) = (label, twin);
+        entry.label = label;
+        entry.paired_start_ts = twin;
         entry.downgrades = entry.downgrades.max(downgrades);
         entry.keys.insert(key.clone());
         claimed
@@ -357,7 +360,8 @@ impl RowLocks {
         }
         let Some(entry) = self.owners.get_mut(&owner) else { return false };
         entry.blocking_txns = Some((key.clone(), others));
-        (entry.label, entry.paired_start_ts) = (who.label, who.twin);
+        entry.label = who.label;
+        entry.paired_start_ts = who.twin;
         true
     }
 

@@ -62,8 +62,8 @@ impl RowLocks {
         let mut hashes = Vec::from_iter(keys.iter().map(|key| hash(key)));
         hashes.sort_unstable();
         // Copy the keys, so that they do not keep the request's buffer alive.
-        let (anchor, range) =
-            (Bytes::copy_from_slice(anchor), KeyRange::new(first.to_vec(), [last, &[0][..]].concat()));
+        let anchor = Bytes::copy_from_slice(anchor);
+        let range = KeyRange::new(first.to_vec(), [last, &[0][..]].concat());
         self.rows.entry(anchor.clone()).or_default().promote_to_holder(LockHolder { owner, mode, scope: place });
         self.owners.entry(owner).and_modify(|entry| _ = entry.keys.insert(anchor.clone()));
         self.packs.push(LockPack { owner, mode, anchor, range, hashes });

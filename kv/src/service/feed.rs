@@ -119,7 +119,9 @@ impl RequestContext<'_> {
         let regions = Vec::from_iter(led_regions.iter().map(|led_region| &led_region.view.region.range));
         let mut pages = self.read_pages(query, &locks, &*snapshot, &regions)?;
         for (page, LedRegion { view, voters }) in pages.iter_mut().zip(led_regions) {
-            (page.region_id, page.term, page.voters) = (view.region.id.0, view.term.0, voters);
+            page.region_id = view.region.id.0;
+            page.term = view.term.0;
+            page.voters = voters;
             if let Some(child) = view.split_off.last().filter(|_| self.inner.planted_bug.has(Planted::FeedIgnoresSplit))
             {
                 page.range = Some((&KeyRange::new(view.region.range.start.clone(), child.range.end.clone())).into());

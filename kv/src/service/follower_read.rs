@@ -138,7 +138,8 @@ impl RequestContext<'_> {
             check_keys(&snapshot.region, [key.as_ref()])?;
             let reader = self.reader(&snapshot);
             if let (Ok(None), Ok((commit_ts, value))) = (reader.lock(key), reader.newest_value(key)) {
-                (response.commit_ts, response.is_absent) = (commit_ts.0, value.is_none());
+                response.commit_ts = commit_ts.0;
+                response.is_absent = value.is_none();
                 response.pairs.extend(value.map(|value| KeyValue { key: key.clone(), value }));
             }
         }

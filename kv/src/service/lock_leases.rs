@@ -74,7 +74,8 @@ impl Service {
     /// This store must have led `parent` in `term` throughout the split.
     pub fn region_split(&self, parent: &Region, term: Term, child: &Region) {
         let scope = LockScope { region: child.id, term: Term(raftstore::keys::INITIAL.term.0 + 1) };
-        let (locks, leases_end) = (&self.inner.row_locks, self.grace_period_end(parent, term));
+        let locks = &self.inner.row_locks;
+        let leases_end = self.grace_period_end(parent, term);
         locks.split(LockScope { region: parent.id, term }, scope);
         locks.handovers.record(Handover { scope, range: child.range.clone(), leases_end });
     }
@@ -97,7 +98,8 @@ impl Inner {
     /// Returns the end of the region's grace period, which may be in the past. That of a merge counts only if
     /// `is_affected` accepts the keys that the merge has added.
     fn grace_period_end(&self, region: &Region, term: Term, is_affected: impl Fn(&KeyRange) -> bool) -> Instant {
-        let (tenure, now) = (self.store.tenure(region.id), self.clock.now());
+        let tenure = self.store.tenure(region.id);
+        let now = self.clock.now();
         let of_election = tenure.elected_at.map(|at| at + GRACE_PERIOD).filter(|end| *end > now);
         let of_election =
             of_election.map(|end| end.min(self.row_locks.handovers.leases_end(region, term).unwrap_or(end)));

@@ -92,7 +92,9 @@ pub(super) struct ReleaseOnApply {
 
 impl RowLockTable {
     pub(super) fn new(pd: Arc<dyn Pd>, clock: Arc<dyn Clock>, spawn: Arc<dyn Spawn>) -> Arc<Self> {
-        let (state, count, reporting) = (Mutex::default(), AtomicUsize::new(0), AtomicBool::new(false));
+        let state = Mutex::default();
+        let count = AtomicUsize::new(0);
+        let reporting = AtomicBool::new(false);
         Arc::new(RowLockTable {
             state,
             count,
@@ -278,7 +280,8 @@ impl RowLockTable {
     /// Returns whether the owner holds the locks on `keys` now. Unlike `has_held_continuously`, it does not check that
     /// they were held without interruption.
     pub(super) fn holds_now(&self, keys: &[Bytes], owner: Timestamp, place: LockScope) -> bool {
-        let (state, now) = (self.state.lock(), self.clock.now());
+        let state = self.state.lock();
+        let now = self.clock.now();
         keys.iter().all(|key| state.locks.excludes(key, owner, place, now))
     }
 
@@ -291,7 +294,8 @@ impl RowLockTable {
         granted: LockScope,
         present: LockScope,
     ) -> bool {
-        let (state, now) = (self.state.lock(), self.clock.now());
+        let state = self.state.lock();
+        let now = self.clock.now();
         state.locks.continues(granted, present) && keys.iter().all(|key| state.locks.holds(key, owner, granted, now))
     }
 

@@ -116,7 +116,8 @@ impl RequestContext<'_> {
     /// missing, so no further row is locked even for a moment.
     async fn lock_first_free(&self, request: &mut LockRowsRequest) -> Result<LockRowsResponse, RegionError> {
         let mut candidates = std::mem::take(&mut request.keys).into_iter().take(MAX_LOCK_KEYS);
-        let (mut response, mut missing) = (LockRowsResponse::default(), request.limit as usize);
+        let mut response = LockRowsResponse::default();
+        let mut missing = request.limit as usize;
         loop {
             let keys = Vec::from_iter(candidates.by_ref().take(missing));
             if keys.is_empty() {
@@ -128,7 +129,8 @@ impl RequestContext<'_> {
             if step.rows.len() != keys.len() || (!response.rows.is_empty() && step.term != response.term) {
                 return Ok(LockRowsResponse { waiting: true, ..Default::default() });
             }
-            (response.region_id, response.term) = (step.region_id, step.term);
+            response.region_id = step.region_id;
+            response.term = step.term;
             for key in &keys {
                 let row = &step.rows[request.keys.partition_point(|other| other < key)];
                 // The client follows a row that has moved, and locks it under its new key.
@@ -142,7 +144,8 @@ impl RequestContext<'_> {
         if let Err(refused) = self.check_timestamp(Timestamp(request.start_ts)).await? {
             return Ok(LockRowsResponse { error: Some(refused), ..Default::default() });
         }
-        let (keys, owner) = (&request.keys, Timestamp(request.start_ts));
+        let keys = &request.keys;
+        let owner = Timestamp(request.start_ts);
         if keys.len() > MAX_LOCK_KEYS || !keys.is_sorted_by(|a, b| a < b) {
             let reason = "the keys of a lock request are too many, not sorted, or not distinct";
             let refused = MvccError::corrupt(b"", reason).into();
@@ -273,7 +276,8 @@ impl RequestContext<'_> {
         snapshot: &RegionSnapshot,
         request: &mut LockRowsRequest,
     ) -> Result<BTreeMap<Bytes, LockedRow>, MvccError> {
-        let (owner, mut rows) = (Timestamp(request.start_ts), BTreeMap::new());
+        let owner = Timestamp(request.start_ts);
+        let mut rows = BTreeMap::new();
         if request.absent || request.policy() == RowLockPolicy::Skip {
             return Ok(rows);
         }
@@ -304,7 +308,8 @@ impl RequestContext<'_> {
         place: LockScope,
         request: &LockRowsRequest,
     ) -> Result<RowLockOutcome, RegionError> {
-        let (rows, owner) = (&self.inner.row_locks, Timestamp(request.start_ts));
+        let rows = &self.inner.row_locks;
+        let owner = Timestamp(request.start_ts);
         let row = self.acquire_row_lock(key, place, request, SLICE).await?;
         let (RowLockOutcome::Held, Some(sharer)) = (&row, rows.blocker(key, owner, request.mode(), place)) else {
             return Ok(row);
@@ -346,7 +351,8 @@ impl RequestContext<'_> {
     }
 
     fn request_row_lock(&self, key: &Bytes, place: LockScope, request: &LockRowsRequest) -> LockAttempt {
-        let (rows, clock) = (&self.inner.row_locks, &self.inner.clock);
+        let rows = &self.inner.row_locks;
+        let clock = &self.inner.clock;
         let claim = LockRequest {
             owner: Timestamp(request.start_ts),
             mode: request.mode(),
@@ -393,7 +399,8 @@ impl RequestContext<'_> {
         }
         // Wait at most half the remaining time, so that the response arrives before the caller considers this store
         // down.
-        let (began, counts) = (clock.now(), &self.inner.row_locks.wait_counts);
+        let began = clock.now();
+        let counts = &self.inner.row_locks.wait_counts;
         let slice = (self.deadline.since(began) / 2).min(patience);
         let woken = pin!(waiting.wait_for_wakeup());
         let outcome = select(woken, clock.sleep(slice)).await;
@@ -534,7 +541,8 @@ impl RequestContext<'_> {
 
 impl RequestContext<'_> {
     async fn wait_for_txns(&self, request: RowLocksRequest) -> Reply {
-        let (rows, clock) = (&self.inner.row_locks, &self.inner.clock);
+        let rows = &self.inner.row_locks;
+        let clock = &self.inner.clock;
         let owner = Timestamp(request.start_ts);
         let others: Vec<Timestamp> = request.transactions.into_iter().take(MAX_AWAITED).map(Timestamp).collect();
         let who = Waiter { label: request.label, twin: Timestamp(request.twin) };
@@ -562,7 +570,8 @@ fn read_rows(
     unlocked: &BTreeMap<Bytes, LockedRow>,
     decided_commits: &[Arc<CommitRequest>],
 ) -> Result<Result<Vec<LockedRow>, (Bytes, Lock)>, MvccError> {
-    let (owner, mut rows) = (Timestamp(request.start_ts), Vec::with_capacity(request.keys.len()));
+    let owner = Timestamp(request.start_ts);
+    let mut rows = Vec::with_capacity(request.keys.len());
     for key in &request.keys {
         if let Some(row) = unlocked.get(key) {
             rows.push(row.clone());
@@ -594,7 +603,8 @@ fn read_rows(
             OwnWrite::Gone => None,
             OwnWrite::Unchanged => stored,
         };
-        let (exists, value) = (value.is_some(), value.unwrap_or_default());
+        let exists = value.is_some();
+        let value = value.unwrap_or_default();
         let row = LockedRow { exists, value, commit_ts: newest.0, own: is_own, own_generation, ..Default::default() };
         rows.push(with_row_end(row, reader, key, request.snapshot_ts)?);
     }
@@ -607,7 +617,8 @@ fn with_row_end(mut row: LockedRow, reader: &Reader<'_>, key: &[u8], snapshot_ts
     if (1..row.commit_ts).contains(&snapshot_ts)
         && let Some((ended_ts, end)) = reader.row_end(key, Timestamp(snapshot_ts))?
     {
-        (row.ended_ts, row.row_end) = (ended_ts.0, Some(end));
+        row.ended_ts = ended_ts.0;
+        row.row_end = Some(end);
     }
     Ok(row)
 }

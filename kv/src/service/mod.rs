@@ -324,7 +324,8 @@ impl Inner {
         if target.region == PD_REGION {
             return Err(RegionError::region_not_found(PD_REGION));
         }
-        let (began, caller_store) = (self.clock.now(), header.caller_store.into());
+        let began = self.clock.now();
+        let caller_store = header.caller_store.into();
         let call = RequestContext {
             inner: self,
             target,

@@ -44,7 +44,8 @@ impl Service {
     }
 
     async fn poll(&self, limit: Duration, holds: impl Fn() -> bool) -> Option<()> {
-        let (clock, mut pause) = (&self.inner.clock, POLL);
+        let clock = &self.inner.clock;
+        let mut pause = POLL;
         let until = clock.now() + limit;
         while !holds() {
             if clock.now() >= until {

@@ -102,7 +102,8 @@ impl RequestContext<'_> {
         seen: &BypassedLocks,
     ) -> Result<Result<Vec<KeyValue>, KeyError>, MvccError> {
         let reader = Reader::for_keys(snapshot.engine.as_ref(), &keys);
-        let (mut pairs, mut cached) = (Vec::with_capacity(keys.len()), cached.into_iter());
+        let mut pairs = Vec::with_capacity(keys.len());
+        let mut cached = cached.into_iter();
         for key in keys {
             let read = match cached.next().flatten() {
                 Some(value) => Ok(value),

@@ -105,7 +105,9 @@ impl RequestContext<'_> {
         caller: StoreId,
         request: ReadBarrierRequest,
     ) -> Result<Reply, RegionError> {
-        let (ts, mut regions, mut behind) = (Timestamp(request.read_ts), Vec::new(), Vec::new());
+        let ts = Timestamp(request.read_ts);
+        let mut regions = Vec::new();
+        let mut behind = Vec::new();
         if self.prepare_read(ts, |_, _| None).await?.is_ok() {
             for follower in request.followers.iter().take(MAX_BARRIER_REGIONS) {
                 let Some(region) = self.inner.read_index(ts, caller, follower) else { continue };
@@ -121,14 +123,16 @@ impl RequestContext<'_> {
 
     /// Returns a snapshot of this store's replica once it has applied `index`, or `None` if that takes too long.
     pub(super) async fn snapshot_at_index(&self, index: LogIndex) -> Option<RegionSnapshot> {
-        let (inner, region) = (self.inner, self.target.region);
+        let inner = self.inner;
+        let region = self.target.region;
         let index = if inner.planted_bug.has(Planted::ReadBelowReadIndex) { LogIndex(0) } else { index };
         if inner.store.applied(&self.target)?.1 < index
             && !inner.is_lagging(region)
             && let Either::Right(_) =
                 select(inner.store.wait_applied(region, index), inner.clock.sleep(APPLY_TIMEOUT)).await
         {
-            let (now, mut lagging) = (inner.clock.now(), inner.follower_reads.lagging_until.lock());
+            let now = inner.clock.now();
+            let mut lagging = inner.follower_reads.lagging_until.lock();
             lagging.retain(|_, until| now < *until);
             lagging.insert(region, now + LAG_PAUSE);
         }

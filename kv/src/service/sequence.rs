@@ -137,7 +137,8 @@ impl Inner {
         let expires_at = self.clock.now() + if is_draw { IDLE_TIMEOUT } else { Duration::ZERO };
         let mut table = self.caches.sequences.lock();
         if let Some(entry) = table.entries.get_mut(key) {
-            (entry.target, entry.expires_at) = (target, entry.expires_at.max(expires_at));
+            entry.target = target;
+            entry.expires_at = entry.expires_at.max(expires_at);
             return entry.sequence.clone();
         }
         let sequence = Arc::new(Sequence { key: Bytes::copy_from_slice(key), ..Sequence::default() });
@@ -152,7 +153,9 @@ impl Inner {
     async fn tick_sequences(self: Arc<Self>) {
         loop {
             self.clock.sleep(TICK).await;
-            let (now, mut targets, mut victims) = (self.clock.now(), BTreeMap::new(), Vec::new());
+            let now = self.clock.now();
+            let mut targets = BTreeMap::new();
+            let mut victims = Vec::new();
             for (position, entry) in self.caches.sequences.lock().entries.values().enumerate() {
                 entry.sequence.allocator.lock().decay_demand();
                 match entry.expires_at > now && position < MAX_SEQUENCES {
@@ -203,7 +206,8 @@ impl Inner {
             return;
         }
         let Ok(write_guard) = sequence.write_lock.clone().try_lock_owned() else { return };
-        let (inner, keeps_reserve) = (self.clone(), self.may_keep_reserve(&sequence));
+        let inner = self.clone();
+        let keeps_reserve = self.may_keep_reserve(&sequence);
         let Some(write) = sequence.allocator.lock().refill(0, keeps_reserve) else { return };
         self.spawn.spawn(Box::pin(async move {
             let context = inner.task_context(target, inner.clock.now() + DEFAULT_DEADLINE);
@@ -252,8 +256,11 @@ impl RequestContext<'_> {
             }
             return Ok(Some(state));
         }
-        let (inner, target, deadline) = (inner.clone(), self.target, self.deadline);
-        let (mark, (sender, receiver)) = (PathMark::now(), oneshot::channel());
+        let inner = inner.clone();
+        let target = self.target;
+        let deadline = self.deadline;
+        let mark = PathMark::now();
+        let (sender, receiver) = oneshot::channel();
         let task = async move { inner.task_context(target, deadline).load_and_serve(&sequence, &request).await };
         self.inner.spawn.spawn(critical_path::measure(0, task.boxed()).map(|outcome| _ = sender.send(outcome)).boxed());
         let (result, round_trips) =

@@ -157,7 +157,8 @@ impl RequestContext<'_> {
         mut pages: SpanPages,
         mut snapshot: Option<RegionSnapshot>,
     ) -> Result<ScanSpansResponse, RegionError> {
-        let (mut extents, mut error) = (Vec::with_capacity(spans.len()), None);
+        let mut extents = Vec::with_capacity(spans.len());
+        let mut error = None;
         for mut rest in spans {
             let start = pages.buffer.len();
             pages.rows = 0;
@@ -267,8 +268,10 @@ impl RequestContext<'_> {
         pages: &mut SpanPages,
         snapshot: &RegionSnapshot,
     ) -> Result<PageEnd, MvccError> {
-        let (limit, max_bytes) = (pages.spec.limit - pages.rows, pages.spec.max_bytes - pages.bytes);
-        let (spec, seen) = (ScanSpec { limit, max_bytes, ..pages.spec }, pages.bypassed_locks.clone());
+        let limit = pages.spec.limit - pages.rows;
+        let max_bytes = pages.spec.max_bytes - pages.bytes;
+        let spec = ScanSpec { limit, max_bytes, ..pages.spec };
+        let seen = pages.bypassed_locks.clone();
         let (end, _) = scan_page(&*snapshot.engine, rest, spec, &seen, |key, value| {
             pages.push(key, value);
             Ok(())

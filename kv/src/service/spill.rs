@@ -47,8 +47,10 @@ impl RequestContext<'_> {
         if self.inner.caches.feed.lock().unknown_bounds_token().is_some() {
             self.bound_unknown_versions().await?;
         }
-        let (began, is_paced) = (self.inner.clock.now(), self.inner.is_paced(request.start_ts));
-        let (owner, place) = (Timestamp(request.start_ts), lock_scope_of(&stage.snapshot));
+        let began = self.inner.clock.now();
+        let is_paced = self.inner.is_paced(request.start_ts);
+        let owner = Timestamp(request.start_ts);
+        let place = lock_scope_of(&stage.snapshot);
         if request.mutations.iter().any(durable_row_lock::is_mutation) {
             self.inner.row_locks.durable.insert(place.region);
         }
@@ -84,7 +86,8 @@ impl RequestContext<'_> {
             .sorted
             .as_ref()
             .map_or_else(|| request.mutations[0].seen_ts.max(request.start_ts), |writes| writes.seen_ts);
-        let (since, range) = (Timestamp(seen_ts), KeyRange::new(first.clone(), codec::behind_versions(last)));
+        let since = Timestamp(seen_ts);
+        let range = KeyRange::new(first.clone(), codec::behind_versions(last));
         let query = FeedQuery {
             ranges: Default::default(),
             since,
@@ -105,8 +108,10 @@ impl RequestContext<'_> {
         request: &mut ResolveRequest,
         is_paced: bool,
     ) -> Result<Result<Bytes, MvccError>, RegionError> {
-        let (snapshot, start_ts) = (self.snapshot().await?, Timestamp(request.start_ts));
-        let (reader, region) = (self.reader(&snapshot), &snapshot.region);
+        let snapshot = self.snapshot().await?;
+        let start_ts = Timestamp(request.start_ts);
+        let reader = self.reader(&snapshot);
+        let region = &snapshot.region;
         let (range, limit) = match (request.range.take(), request.keys.last(), request.neighbours as usize) {
             (Some(range), ..) => (range.into(), MAX_LOCKS),
             (None, Some(last), 0) => (KeyRange::new(last.clone(), [last, &[0][..]].concat()), 0),
@@ -117,7 +122,8 @@ impl RequestContext<'_> {
             return Err(RegionError::key_not_in_region(&range.start, region));
         }
         let search = || {
-            let (mut keys, mut bytes) = (Vec::new(), 0);
+            let mut keys = Vec::new();
+            let mut bytes = 0;
             // The run of the first key goes first, or it might be dissolved for that key alone.
             let first_run = reader.run_key_of(&range.start)?.filter(|run_key| txn::runs::owner(run_key) == start_ts);
             let later_runs = txn::runs::runs_of(&reader, start_ts, &range)

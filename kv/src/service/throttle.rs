@@ -78,8 +78,10 @@ impl RequestContext<'_> {
 
     /// Waits until `bytes` of new data may be written. Commits and rollbacks never wait, because they release locks.
     pub(super) async fn throttle(&self, bytes: usize) {
-        let (inner, region) = (self.inner, self.target.region);
-        let (control, debt) = (&inner.throttle.control, inner.store.compaction_debt());
+        let inner = self.inner;
+        let region = self.target.region;
+        let control = &inner.throttle.control;
+        let debt = inner.store.compaction_debt();
         let delay = match (bytes >= LARGE_WRITE_BYTES).then(|| inner.store.replication(region)).flatten() {
             Some(log) => control.lock().delay_large(inner.clock.now(), bytes, debt, (region, log)),
             None if debt > 0 => control.lock().delay_small(inner.clock.now(), bytes, debt),

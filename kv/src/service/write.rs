@@ -62,7 +62,8 @@ impl RequestContext<'_> {
         for write in request.mutations.iter_mut().filter(|write| write.is_speculative) {
             self.cache_rows([(&write.key, write.value.len())].into_iter());
             if self.inner.planted_bug.has(Planted::TrustSpeculativeRead) {
-                (write.is_speculative, write.seen_ts) = (false, u64::MAX);
+                write.is_speculative = false;
+                write.seen_ts = u64::MAX;
             }
         }
         let (keys, sorted_rows) = match prewrite_keys(&request) {
@@ -98,7 +99,8 @@ impl RequestContext<'_> {
                 (None, _) => (PrewriteMode::Locks, None),
             },
         };
-        let (owner, place) = (Timestamp(request.start_ts), lock_scope_of(&stage.snapshot));
+        let owner = Timestamp(request.start_ts);
+        let place = lock_scope_of(&stage.snapshot);
         let blocker = |m: &Mutation| self.write_blocker(m, owner, place);
         let evaluated =
             txn::prewrite(&self.prewrite_reader(&stage.snapshot, &keys, &request), &request, mode, &blocker);
@@ -205,7 +207,8 @@ impl RequestContext<'_> {
     /// timestamp from PD after each election, split or merge.
     pub(super) async fn sync_max_ts(&self, snapshot: &RegionSnapshot) -> Result<(), RegionError> {
         let concurrency = &self.inner.concurrency;
-        let (region, version) = (snapshot.region.id, snapshot.region.epoch.version);
+        let region = snapshot.region.id;
+        let version = snapshot.region.epoch.version;
         let leadership = LeadershipPeriod { term: snapshot.term, version };
         if !concurrency.is_synced(region, leadership) {
             // During a grace period, the holder of a lost row lock may still choose a commit timestamp.
@@ -225,7 +228,8 @@ impl RequestContext<'_> {
         if let Err(fault) = check_order(&request.keys) {
             return Ok(reply(Body::Commit(refuse(fault.into()))));
         }
-        let (owner, request) = (Timestamp(request.start_ts), std::sync::Arc::new(request));
+        let owner = Timestamp(request.start_ts);
+        let request = std::sync::Arc::new(request);
         let mut stage = self.latch_and_snapshot(&request.keys).await?;
         let (batch, response) = txn::commit(&self.reader(&stage.snapshot), &request)
             .unwrap_or_else(|fault| (Batch::default(), refuse(fault.into())));

@@ -179,7 +179,8 @@ impl Token {
         if token.len() < 14 || token.get_u8() != VERSION {
             return None;
         }
-        let (keyspace, read_ts) = (token.get_u32(), Timestamp(token.get_u64()));
+        let keyspace = token.get_u32();
+        let read_ts = Timestamp(token.get_u64());
         let reverse = match token.get_u8() {
             0 => false,
             1 => true,

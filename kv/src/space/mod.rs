@@ -323,7 +323,8 @@ impl Namespaces {
             ..ScanOptions::default()
         };
         let mut scan = self.client.begin_at(read_ts).scan(options);
-        let (mut page, mut bytes) = (SpacePage::default(), 0);
+        let mut page = SpacePage::default();
+        let mut bytes = 0;
         while let Some(rows) = scan.next_page().await? {
             for (key, value) in rows.rows {
                 bytes += key.len() + value.len();

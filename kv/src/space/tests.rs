@@ -63,7 +63,8 @@ async fn pages_are_of_one_snapshot_in_both_directions() {
     let mut query = ScanQuery { start: b("k1"), end: b("k7"), limit: 2, ..ScanQuery::default() };
     for (reverse, all) in [(false, ["k1", "k2", "k3", "k4", "k5", "k6"]), (true, ["k6", "k5", "k4", "k3", "k2", "k1"])]
     {
-        (query.reverse, query.token) = (reverse, Bytes::new());
+        query.reverse = reverse;
+        query.token = Bytes::new();
         let mut seen = Vec::new();
         loop {
             let page = spaces.scan(&space, &query).await.unwrap();
@@ -89,7 +90,9 @@ async fn pages_are_of_one_snapshot_in_both_directions() {
 async fn a_swap_happens_only_on_what_was_expected() {
     let (_local, spaces) = local();
     let space = strong(&spaces).await;
-    let (key, one, two) = (b("k1"), b("1"), b("2"));
+    let key = b("k1");
+    let one = b("1");
+    let two = b("2");
     assert_eq!(spaces.compare_and_swap(&space, &key, Some(&one), Some(&two)).await.unwrap(), Err(None));
     assert_eq!(spaces.compare_and_swap(&space, &key, None, Some(&one)).await.unwrap(), Ok(()));
     assert_eq!(spaces.compare_and_swap(&space, &key, None, Some(&two)).await.unwrap(), Err(Some(one.clone())));

@@ -22,7 +22,8 @@ pub fn check_secondaries(
     let start_ts = Timestamp(request.start_ts);
     let answer = |outcome| CheckSecondariesResponse { outcome: Some(outcome), error: None };
     let mut batch = Batch::default();
-    let (mut min_commit_ts, mut rolled_back) = (0, false);
+    let mut min_commit_ts = 0;
+    let mut rolled_back = false;
     for key in &request.keys {
         if let Some(lock) = reader.lock(key)?.filter(|lock| lock.start_ts == start_ts) {
             min_commit_ts = min_commit_ts.max(lock.min_commit_ts.0);

@@ -15,9 +15,11 @@ use super::{key_error, put_rollback_record};
 /// Determines a transaction's status from its primary key, and rolls it back if its TTL has expired at `current_ts`. An
 /// expired async commit is not rolled back, because it may have succeeded: the caller must check its other keys.
 pub fn check_txn(reader: &Reader<'_>, request: &CheckTxnRequest) -> Result<(Batch, CheckTxnResponse), MvccError> {
-    let (start_ts, now) = (Timestamp(request.start_ts), Timestamp(request.current_ts));
+    let start_ts = Timestamp(request.start_ts);
+    let now = Timestamp(request.current_ts);
     let primary = &request.primary;
-    let (mut batch, mut passed) = (Batch::default(), false);
+    let mut batch = Batch::default();
+    let mut passed = false;
     let outcome = if let Some(lock) = reader.lock(primary)?.filter(|lock| lock.start_ts == start_ts) {
         if let Some(secondaries) = lock.secondaries.as_ref().filter(|_| lock.is_expired(now)) {
             Outcome::AsyncLock(AsyncLock { min_commit_ts: lock.min_commit_ts.0, secondaries: secondaries.clone() })

@@ -13,7 +13,8 @@ use super::{commit_lock, key_error, runs::end_whole_runs};
 /// count as a success. The primary of a prepared transaction is never refused: it commits above the readers that have
 /// pushed it, and the response has that timestamp.
 pub fn commit(reader: &Reader<'_>, request: &CommitRequest) -> Result<(Batch, CommitResponse), MvccError> {
-    let (start_ts, commit_ts) = (Timestamp(request.start_ts), Timestamp(request.commit_ts));
+    let start_ts = Timestamp(request.start_ts);
+    let commit_ts = Timestamp(request.commit_ts);
     let mut batch = Batch::default();
     let mut committed_at = commit_ts;
     let refuse = |kind| Ok((Batch::default(), CommitResponse { error: Some(key_error(kind)), commit_ts: 0 }));
@@ -34,7 +35,8 @@ pub fn commit(reader: &Reader<'_>, request: &CommitRequest) -> Result<(Batch, Co
             continue;
         }
         if commit_ts < lock.min_commit_ts {
-            let (key, min_commit_ts) = (key.clone(), lock.min_commit_ts.0);
+            let key = key.clone();
+            let min_commit_ts = lock.min_commit_ts.0;
             return refuse(Kind::CommitTsTooLow(CommitTsTooLow { key, min_commit_ts }));
         }
         commit_lock(&mut batch, key, &lock, commit_ts, request.keys.len());

@@ -14,7 +14,8 @@ pub fn heartbeat(
     reader: &Reader<'_>,
     request: &HeartbeatTxnRequest,
 ) -> Result<(Batch, HeartbeatTxnResponse), MvccError> {
-    let (primary, start_ts) = (&request.primary, Timestamp(request.start_ts));
+    let primary = &request.primary;
+    let start_ts = Timestamp(request.start_ts);
     let mut batch = Batch::default();
     let Some(lock) = reader.lock(primary)?.filter(|lock| lock.start_ts == start_ts) else {
         let absent = TxnNotFound { primary: primary.clone(), start_ts: start_ts.0 };

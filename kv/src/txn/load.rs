@@ -29,7 +29,8 @@ pub fn check_distinct(reader: &Reader<'_>, run: &SortedRun, ts: Timestamp) -> Re
 
 /// Passes each row of `run` to `put` as an engine key and a version record at `ts`, in key order.
 pub fn records<E>(run: &SortedRun, ts: Timestamp, mut put: impl FnMut(&[u8], &[u8]) -> Result<(), E>) -> Result<(), E> {
-    let (mut versioned, mut record) = (Vec::new(), version::record(WriteKind::Put, ts, &[]).to_vec());
+    let mut versioned = Vec::new();
+    let mut record = version::record(WriteKind::Put, ts, &[]).to_vec();
     run.rows().try_for_each(|(key, value)| {
         codec::versioned_into(&mut versioned, key, ts);
         record.truncate(version::HEADER_LEN);

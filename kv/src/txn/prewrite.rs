@@ -88,10 +88,12 @@ pub fn prewrite(
         let fenced = CommitFenced { max_commit_ts: request.max_commit_ts, needed_commit_ts: at_least.0 };
         return Ok((Batch::default(), error_response(Kind::CommitFenced(fenced))));
     }
-    let (mut batch, mut packer) = (Batch::default(), RunPacker::new(request));
+    let mut batch = Batch::default();
+    let mut packer = RunPacker::new(request);
     // Locks from an earlier attempt keep their `min_commit_ts`, because other clients may already have relied on it.
     let new = OwnLock { min_commit_ts: at_least, is_async_commit: matches!(mode, PrewriteMode::Async(_)) };
-    let (mut min_commit_ts, mut decided) = (Timestamp::ZERO, true);
+    let mut min_commit_ts = Timestamp::ZERO;
+    let mut decided = true;
     for (mutation, own_lock) in request.mutations.iter().zip(own_locks) {
         let effective_lock = own_lock.unwrap_or(new);
         min_commit_ts = min_commit_ts.max(effective_lock.min_commit_ts);
@@ -140,7 +142,8 @@ pub(super) fn prewrite_conflict(
     lock: Option<Lock>,
     row_blocker: RowBlocker<'_>,
 ) -> Result<Option<PrewriteConflict>, MvccError> {
-    let (key, start_ts) = (&mutation.key, Timestamp(request.start_ts));
+    let key = &mutation.key;
+    let start_ts = Timestamp(request.start_ts);
     if let Some(lock) = lock {
         return Ok(Some(match lock.start_ts == start_ts {
             // A retried prewrite that finds its own lock expects the kind that it asks for, async or two-phase. A
@@ -152,7 +155,8 @@ pub(super) fn prewrite_conflict(
                 return Err(MvccError::corrupt(key, "one transaction has locks of two kinds"));
             }
             true => {
-                let (min_commit_ts, decides) = (lock.min_commit_ts, lock.secondaries.is_some());
+                let min_commit_ts = lock.min_commit_ts;
+                let decides = lock.secondaries.is_some();
                 PrewriteConflict::OwnLock(OwnLock { min_commit_ts, is_async_commit: decides })
             }
             false => PrewriteConflict::Error(Kind::Locked(lock.to_wire(key))),
@@ -173,7 +177,8 @@ pub(super) fn prewrite_conflict(
     }
     let newest = reader.newest(key)?;
     let conflict = |(other_start_ts, commit_ts): (Timestamp, Timestamp)| {
-        let (conflict_start_ts, conflict_commit_ts) = (other_start_ts.0, commit_ts.0);
+        let conflict_start_ts = other_start_ts.0;
+        let conflict_commit_ts = commit_ts.0;
         let conflict = WriteConflict { key: key.clone(), start_ts: start_ts.0, conflict_start_ts, conflict_commit_ts };
         Ok(Some(PrewriteConflict::Error(Kind::Conflict(conflict))))
     };
@@ -213,12 +218,15 @@ fn write(
             batch.put(Cf::Data, codec::versioned(&mutation.key, commit_ts), record);
         }
         PrewriteMode::Locks | PrewriteMode::Async(_) => {
-            let (ttl_ms, primary) = (request.ttl_ms, request.primary.clone());
+            let ttl_ms = request.ttl_ms;
+            let primary = request.primary.clone();
             let secondaries = matches!(mode, PrewriteMode::Async(_)).then(|| match mutation.key == primary {
                 true => request.secondaries.clone(),
                 false => Vec::new(),
             });
-            let (spilled, row_end, history) = (None, mutation.row_end.clone(), mutation.history.clone());
+            let spilled = None;
+            let row_end = mutation.row_end.clone();
+            let history = mutation.history.clone();
             let lock = Lock {
                 kind,
                 start_ts,

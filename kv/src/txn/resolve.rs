@@ -13,7 +13,8 @@ use super::{commit_lock, roll_back_lock, runs::end_whole_runs};
 /// Returns the batch that commits or rolls back a finished transaction's locks. Keys without such a lock are skipped:
 /// another client has already resolved them.
 pub fn resolve(reader: &Reader<'_>, request: &ResolveRequest) -> Result<(Batch, ResolveResponse), MvccError> {
-    let (start_ts, commit_ts) = (Timestamp(request.start_ts), Timestamp(request.commit_ts));
+    let start_ts = Timestamp(request.start_ts);
+    let commit_ts = Timestamp(request.commit_ts);
     let mut batch = Batch::default();
     for key in end_whole_runs(reader, &mut batch, &request.keys, (start_ts, commit_ts))? {
         let Some(lock) = reader.lock(key)?.filter(|lock| lock.start_ts == start_ts) else { continue };

@@ -63,7 +63,8 @@ impl<'a> RunPacker<'a> {
     }
 
     pub(super) fn push(&mut self, key: &'a [u8], lock: NewLock<'_>) {
-        let (start, start_ts) = (self.tails.len(), Timestamp(self.request.start_ts));
+        let start = self.tails.len();
+        let start_ts = Timestamp(self.request.start_ts);
         self.tails.extend_from_slice(&lock.generation.to_be_bytes());
         let value = if lock.kind == WriteKind::Put { lock.value } else { &[] };
         version::put_record(lock.kind, start_ts, lock.row_end, lock.history, value, &mut self.tails);
@@ -75,7 +76,8 @@ impl<'a> RunPacker<'a> {
         if self.entries.is_empty() {
             return Ok(());
         }
-        let (request, header) = (self.request, lock::run_header(self.request));
+        let request = self.request;
+        let header = lock::run_header(self.request);
         let id = (u128::from(request.start_ts) << 64 | u128::from(request.spill)).to_be_bytes();
         let (entries, mut singles): (Vec<_>, Vec<_>) = (self.entries.into_iter())
             .map(|(key, tail)| [key, &self.tails[tail]])
@@ -125,11 +127,13 @@ pub(super) fn end_whole_runs<'k>(
     keys: &'k [Bytes],
     (start_ts, commit_ts): (Timestamp, Timestamp),
 ) -> Result<impl Iterator<Item = &'k Bytes> + use<'k>, MvccError> {
-    let (mut is_ended, mut scratch) = (Vec::new(), Vec::new());
+    let mut is_ended = Vec::new();
+    let mut scratch = Vec::new();
     if let (false, Some(first), Some(last)) = (reader.runs().is_empty(), keys.first(), keys.last()) {
         is_ended.resize(keys.len(), false);
         for run in runs_of(reader, start_ts, &KeyRange::new(first.clone(), codec::behind_versions(last))) {
-            let (run, mut next) = (run?, 0);
+            let run = run?;
+            let mut next = 0;
             let position = |entry| {
                 run.key_into(entry, &mut scratch);
                 if *keys.get(next)? != scratch {
@@ -183,7 +187,9 @@ mod tests {
     #[test]
     fn the_format_of_a_run_is_fixed() {
         let request = PrewriteRequest { start_ts: 10, ttl_ms: 50, spill: 2, primary: "p".into(), ..Default::default() };
-        let (mut packer, mut actual, mut expected) = (RunPacker::new(&request), Batch::default(), Batch::default());
+        let mut packer = RunPacker::new(&request);
+        let mut actual = Batch::default();
+        let mut expected = Batch::default();
         for (key, value) in [(b"ka", b"v1"), (b"kb", b"v2")] {
             packer.push(key, NewLock { kind: WriteKind::Put, generation: 3, row_end: None, history: &[], value });
         }

@@ -59,7 +59,9 @@ pub fn write_sorted(
     (writes, rows): (&SortedWrites, &SortedRun),
     is_row_locked: &dyn Fn(&[u8], MutationKind) -> bool,
 ) -> Result<(Batch, PrewriteResponse), MvccError> {
-    let (mut packer, mut skipped, mut unwritten) = (RunPacker::new(request), Vec::new(), 0);
+    let mut packer = RunPacker::new(request);
+    let mut skipped = Vec::new();
+    let mut unwritten = 0;
     for (at, (key, write)) in (0..).zip(rows.rows()) {
         let SortedWrite { kind, value, .. } =
             SortedWrite::decode(write).ok_or_else(|| MvccError::corrupt(key, "a sorted write does not decode"))?;

@@ -48,8 +48,10 @@ pub fn spill(
 ) -> Result<(Batch, PrewriteResponse), MvccError> {
     let start_ts = Timestamp(request.start_ts);
     let refuse = |kind| Ok((Batch::default(), prewrite_failed(key_error(kind))));
-    let (mut batch, mut bytes) = (Batch::default(), 0);
-    let (mut packer, mut unwritten) = (RunPacker::new(request), 0);
+    let mut batch = Batch::default();
+    let mut bytes = 0;
+    let mut packer = RunPacker::new(request);
+    let mut unwritten = 0;
     let mut dissolved_runs = BTreeSet::new();
     for (at, mutation) in request.mutations.iter().enumerate() {
         let key = &mutation.key;
@@ -114,7 +116,8 @@ pub fn drop_generations(
     request: &DropGenerationsRequest,
     keys: &[Bytes],
 ) -> Result<(Batch, Option<Bytes>), MvccError> {
-    let (mut batch, mut bytes) = (Batch::default(), 0);
+    let mut batch = Batch::default();
+    let mut bytes = 0;
     for key in keys {
         let Some(lock) = reader.lock(key)?.filter(|lock| lock.start_ts.0 == request.start_ts) else { continue };
         if let Some(mut back) = lock.back_to(request.keep, request.spill) {
@@ -185,8 +188,8 @@ fn action_on_own_lock(
     let mut entries = own_lock.history_entries(key)?;
     entries.extend(history::decode(key, &mutation.history, new_value)?);
     if is_lock_only {
-        let (history, spilled) =
-            (history::encode(entries, own_lock.put_value()), SpillHistory { spill: request.spill, ..spilled });
+        let history = history::encode(entries, own_lock.put_value());
+        let spilled = SpillHistory { spill: request.spill, ..spilled };
         return Ok(OwnLockAction::Replaced(Lock { history, spilled: Some(spilled), ..own_lock }));
     }
     let history = history::encode(entries, new_value);

@@ -55,8 +55,11 @@ fn first_change(
     spans: Vec<KeyRange>,
     request: &ValidateRequest,
 ) -> Result<ValidateResponse, MvccError> {
-    let (start_ts, since) = (Timestamp(request.start_ts), Timestamp(request.snapshot_ts.max(request.start_ts)));
-    let (mut until, mut left, mut response) = (Timestamp(request.at_ts), MAX_VISITED, ValidateResponse::default());
+    let start_ts = Timestamp(request.start_ts);
+    let since = Timestamp(request.snapshot_ts.max(request.start_ts));
+    let mut until = Timestamp(request.at_ts);
+    let mut left = MAX_VISITED;
+    let mut response = ValidateResponse::default();
     for mut span in spans {
         if let Some(lock) = reader.blocking_lock(&span, until, start_ts, &request.passed)? {
             return Ok(ValidateResponse { error: Some(key_error(Kind::Locked(lock))), ..response });
@@ -66,7 +69,8 @@ fn first_change(
                 Changes::None => break,
                 Changes::NoneUpTo(resume_key) => return Ok(ValidateResponse { resume_key, ..response }),
                 Changes::One(key, newest) => {
-                    (span.start, until) = (key.clone(), newest.commit_ts.prev());
+                    span.start = key.clone();
+                    until = newest.commit_ts.prev();
                     response.first_change = Some(conflict(key, start_ts, newest));
                 }
             }

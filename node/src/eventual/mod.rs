@@ -58,7 +58,8 @@ impl EventualWriter {
         spaces: Namespaces,
         clock: Arc<dyn Clock>,
     ) -> Result<EventualWriter, EngineError> {
-        let (mut queue, snapshot) = (Queue::default(), engine.snapshot());
+        let mut queue = Queue::default();
+        let snapshot = engine.snapshot();
         let (first, end) = queue::record_keys();
         let mut cursor = snapshot.cursor(Cf::Meta, &first, &end);
         let mut on = cursor.seek_to_first()?;
@@ -154,7 +155,8 @@ impl EventualWriter {
 
     /// Flushes this node's queue of eventually consistent writes to the replicated regions. Runs until the node stops.
     pub async fn carry(self: Arc<Self>) {
-        let (mut accepted, mut failing) = (self.accepted_writes.subscribe(), false);
+        let mut accepted = self.accepted_writes.subscribe();
+        let mut failing = false;
         loop {
             accepted.borrow_and_update();
             let Some(carried) = self.queue.lock().some() else {

@@ -61,7 +61,8 @@ fn decode(mut record: Bytes) -> Option<(NamespacedKey, StampedWrite)> {
     if record.len() < 9 || record.get_u8() != VERSION {
         return None;
     }
-    let (keyspace, length) = (record.get_u32(), record.get_u32() as usize);
+    let keyspace = record.get_u32();
+    let length = record.get_u32() as usize;
     if record.len() < length {
         return None;
     }
@@ -152,7 +153,8 @@ impl Queue {
         }
         let stamped = changes.iter().map(|(key, value)| {
             self.last_stamp = self.last_stamp.next(wall_ms, store);
-            let (number, write) = (self.next_serial, StampedWrite { stamp: self.last_stamp, value: value.clone() });
+            let number = self.next_serial;
+            let write = StampedWrite { stamp: self.last_stamp, value: value.clone() };
             self.next_serial += 1;
             let place = (keyspace, key.clone());
             AcceptedWrite {

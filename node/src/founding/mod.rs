@@ -275,7 +275,9 @@ impl FoundingState {
             return Step::Start(store);
         }
 
-        let (mut hold, mut to_hand, mut waiting) = (1, Vec::new(), Vec::new());
+        let mut hold = 1;
+        let mut to_hand = Vec::new();
+        let mut waiting = Vec::new();
         for founder in record.founders.iter().filter(|f| f.address != self.me.address) {
             let answer = answers.iter().find(|(at, _)| *at == founder.address).map(|(_, a)| a);
             let same = |r: &FoundingRecord| r.cluster_id == record.cluster_id;

@@ -53,7 +53,8 @@ pub fn compose(proposal: Proposal, founders: &[Founder]) -> FoundingRecord {
         uuid: f.uuid.clone(),
         ..wire::Store::default()
     });
-    let (mut next_peer, count) = (1, founders.len());
+    let mut next_peer = 1;
+    let count = founders.len();
     let regions = ranges(user_regions).into_iter().zip(0..).map(|(range, index)| {
         // Assign the replicas round-robin (stores 1, 2, 3, then 2, 3, 4, …), to spread leaders and replicas over the
         // initial nodes.
@@ -66,7 +67,8 @@ pub fn compose(proposal: Proposal, founders: &[Founder]) -> FoundingRecord {
         let region = Region { id: RegionId(index as u64 + 1), range, epoch, peers: peers.collect() };
         (&region).into()
     });
-    let (regions, founders) = (regions.collect(), stores.collect());
+    let regions = regions.collect();
+    let founders = stores.collect();
     FoundingRecord { format: RECORD_FORMAT, cluster_id, regions, founders, cluster_version }
 }
 

@@ -37,7 +37,8 @@ impl World {
     }
 
     fn answers(&mut self, address: &str) -> ProbeResults {
-        let (question, targets) = (self.hosts[address].founding.question(), self.hosts[address].founding.targets());
+        let question = self.hosts[address].founding.question();
+        let targets = self.hosts[address].founding.targets();
         let answer = |at: String| {
             let host = self.hosts.get_mut(&at).filter(|h| h.up);
             let answer = host.map(|h| h.founding.answer(&question)).ok_or("refused".to_string());

@@ -193,8 +193,8 @@ impl OldVersions {
     /// Collects the garbage of these regions, tracked as one background job. If a region fails, its leader's store
     /// tries again in a later pass.
     async fn sweep_all(&self, replicas: &[&ReplicaStatus]) -> Result<(), String> {
-        let (job, mut outcome) =
-            (self.client.jobs().start(JobKind::OldVersions, Bytes::new(), replicas.len() as u64), Ok(()));
+        let job = self.client.jobs().start(JobKind::OldVersions, Bytes::new(), replicas.len() as u64);
+        let mut outcome = Ok(());
         for replica in replicas {
             match self.sweep(replica, &job).await {
                 Ok(()) => job.advance(1),
@@ -226,7 +226,8 @@ impl OldVersions {
         let now = self.store.status(region.id).map_or(replica.applied, |now| now.applied);
         let is_own_write = now.0.checked_sub(replica.applied.0) == Some(proposals);
         let applied = if is_own_write { now } else { replica.applied };
-        let (version, is_partial) = (region.epoch.version, plan.is_partial);
+        let version = region.epoch.version;
+        let is_partial = plan.is_partial;
         self.last_sweeps
             .lock()
             .insert(region.id, SweepRecord { version, applied, safe_point, next_garbage, is_partial });
@@ -244,7 +245,8 @@ impl OldVersions {
         safe_point: Timestamp,
     ) -> Result<(Option<Timestamp>, u64), String> {
         let mut sweep = GcSweep::new(safe_point).markers_first(self.plant.has(Planted::GcMarkerFirst));
-        let (mut next, mut proposals) = (None, 0);
+        let mut next = None;
+        let mut proposals = 0;
         for range in ranges {
             let page = |view: &dyn Snapshot, from: &[u8], limit| {
                 sweep.page(view, from, &range.end, limit).map_err(|e| e.to_string())
@@ -270,7 +272,8 @@ impl OldVersions {
         job: &Job,
         mut page: impl FnMut(&dyn Snapshot, &[u8], PageLimit) -> Result<Page, String> + Send,
     ) -> Result<u64, String> {
-        let (mut from, mut proposals) = (start.clone(), 0);
+        let mut from = start.clone();
+        let mut proposals = 0;
         loop {
             if !self.has_range(target) {
                 return Ok(proposals);
@@ -298,7 +301,9 @@ impl OldVersions {
 
     /// Returns whether no commit was seen for [`QUIET_AFTER`]. Commits are noticed only when this is called.
     fn is_quiet(&self) -> bool {
-        let (now, newest_commit, mut last) = (self.clock.now(), self.service.newest_commit(), self.last_commit.lock());
+        let now = self.clock.now();
+        let newest_commit = self.service.newest_commit();
+        let mut last = self.last_commit.lock();
         if newest_commit > last.0 {
             *last = (newest_commit, now);
         }

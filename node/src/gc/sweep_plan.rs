@@ -73,7 +73,9 @@ impl SweepPlan {
     }
 
     fn sample(&mut self, engine: &dyn Engine, range: KeyRange, buckets: &[(Bytes, u64)]) -> Result<(), MvccError> {
-        let (snapshot, mut total_bytes, mut garbage_bytes) = (engine.snapshot(), 0, 0);
+        let snapshot = engine.snapshot();
+        let mut total_bytes = 0;
+        let mut garbage_bytes = 0;
         for (start, bytes) in buckets {
             // Versions above the safe point count too. A sample of a hot row has no others.
             let limit = PageLimit { records: SAMPLE_RECORDS, goes: usize::MAX };

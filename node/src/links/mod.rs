@@ -93,11 +93,13 @@ impl LinkMonitor {
     /// Pings the peers and updates the routes, until the node stops.
     pub(crate) async fn run(self: Arc<Self>, peers: MonitoredCluster, spawn: Arc<dyn Spawn>) {
         let cluster_id = self.cluster.get_or_init(|| peers.cluster).0;
-        let (mut relays, mut lacked_pd) = (BTreeMap::new(), false);
+        let mut relays = BTreeMap::new();
+        let mut lacked_pd = false;
         loop {
             let with_address = |store| Some((store, peers.book.address(store).filter(|at| *at != peers.own_address)?));
             let addresses = BTreeMap::from_iter(peers.book.stores().into_iter().filter_map(with_address));
-            let (now, reaches_pd) = (self.clock.now(), peers.pd.has_answered_within(PD_SILENCE_MAX));
+            let now = self.clock.now();
+            let reaches_pd = peers.pd.has_answered_within(PD_SILENCE_MAX);
             let (due, lacks_pd) = {
                 let mut table = self.table.lock();
                 let due = table.begin_pings(now, &Vec::from_iter(addresses.keys().copied()));
@@ -105,7 +107,8 @@ impl LinkMonitor {
                 (due, table.update_pd_contact(now, reaches_pd))
             };
             for peer in due {
-                let (monitor, address) = (self.clone(), addresses[&peer].clone());
+                let monitor = self.clone();
+                let address = addresses[&peer].clone();
                 spawn.spawn(Box::pin(async move {
                     let request = PingRequest { cluster_id, ..PingRequest::default() };
                     let answer = monitor.driver.ping(&address, request).await.ok();

@@ -102,7 +102,8 @@ impl LinkTable {
             let is_absent = !has_detour && link.unanswered_since.is_some_and(|since| now.since(since) > RETURN_AFTER);
             let pauses = is_absent && link.last_ping.is_some_and(|last| now.since(last) < ABSENT_PING_INTERVAL);
             if !link.is_pinging && !pauses {
-                (link.is_pinging, link.last_ping) = (true, Some(now));
+                link.is_pinging = true;
+                link.last_ping = Some(now);
                 link.unanswered_since.get_or_insert(now);
                 due.push(*peer);
             }
@@ -165,7 +166,8 @@ impl LinkTable {
         let choices = Vec::from_iter(self.links.iter().map(|(target, link)| self.preferred_relay(now, *target, link)));
         for (link, (relay, delay)) in self.links.values_mut().zip(choices) {
             if relay == link.relay || now.since(*link.outdated_since.get_or_insert(now)) >= delay {
-                (link.relay, link.outdated_since) = (relay, None);
+                link.relay = relay;
+                link.outdated_since = None;
             }
         }
     }
@@ -206,10 +208,12 @@ mod tests {
         /// Runs for `ms`, and returns the number of route changes. `round_trip_ms` gets the two ends of a link, the lower
         /// one first, and the round's number. It returns `None` for a lost ping.
         fn run(&mut self, ms: u64, round_trip_ms: impl Fn((u64, u64), u64) -> Option<u64>) -> usize {
-            let (nodes, mut changes) = (self.tables.len() as u64, 0);
+            let nodes = self.tables.len() as u64;
+            let mut changes = 0;
             for _ in 0..ms / ROUND_MS {
                 self.now_ms += ROUND_MS;
-                let (now, before) = (at(self.now_ms), self.relays());
+                let now = at(self.now_ms);
+                let before = self.relays();
                 let reports = Vec::from_iter(self.tables.iter().map(|table| table.report(now)));
                 for (node, table) in (0..nodes).zip(&mut self.tables) {
                     table.update_routes(now);

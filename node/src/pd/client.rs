@@ -239,7 +239,8 @@ impl PdClient {
 
     fn record_response(&self, store: StoreId) {
         let mut target = self.inner.leader_search.lock();
-        (target.leader, target.last_answer) = (Some(store), Some(self.inner.drivers.clock.now()));
+        target.leader = Some(store);
+        target.last_answer = Some(self.inner.drivers.clock.now());
     }
 
     /// Returns whether PD has answered a request or heartbeat of this node within the last `period`.
@@ -494,7 +495,8 @@ impl PdClient {
     /// Asks PD for `wanted` consecutive timestamps, and returns the number before the first. The same request replaces
     /// the prefetched timestamps, with older ones than those.
     async fn request_timestamps(&self, wanted: u32) -> Result<u64, PdError> {
-        let (count, requested_at) = (wanted + SPARE_TIMESTAMPS, self.inner.drivers.clock.now());
+        let count = wanted + SPARE_TIMESTAMPS;
+        let requested_at = self.inner.drivers.clock.now();
         let request = TimestampRequest { count, spare: SPARE_TIMESTAMPS };
         let first = match self.call(Body::Timestamp(request), self.deadline()).await? {
             Out::Timestamp(t) if t.count == count && t.last >= u64::from(count) => t.last - u64::from(count) + 1,
@@ -502,7 +504,8 @@ impl PdClient {
         };
         let lifetime = self.inner.drivers.clock.now().since(requested_at) * SPARE_ROUND_TRIPS;
         let lifetime = lifetime.clamp(SPARE_LIFETIME.start, SPARE_LIFETIME.end);
-        let (mut queue, spares_end) = (self.inner.timestamps.lock(), first + u64::from(SPARE_TIMESTAMPS));
+        let mut queue = self.inner.timestamps.lock();
+        let spares_end = first + u64::from(SPARE_TIMESTAMPS);
         if first >= queue.prefetched.0.end {
             queue.prefetched = (first..spares_end, requested_at + lifetime);
             queue.next_renewal = (lifetime >= MIN_RENEWED_LIFETIME).then(|| requested_at + lifetime / 2);
@@ -515,7 +518,8 @@ impl PdClient {
 async fn renew_spare_timestamps(client: std::sync::Weak<Inner>, clock: Arc<dyn Clock>) {
     while let Some(inner) = client.upgrade() {
         let pause = {
-            let (mut queue, now) = (inner.timestamps.lock(), clock.now());
+            let mut queue = inner.timestamps.lock();
+            let now = clock.now();
             let Some(due) = queue.next_renewal.filter(|_| queue.renewals_end > Some(now)) else {
                 queue.renewals_end = None;
                 return;
@@ -560,7 +564,8 @@ impl kv::Pd for PdClient {
             let is_slow = now.since(queue.last_request) >= TIMESTAMP_REQUEST_GAP;
             let starts_request = queue.in_flight == 0 || (is_slow && queue.in_flight < MAX_TIMESTAMP_REQUESTS);
             if starts_request {
-                (queue.in_flight, queue.last_request) = (queue.in_flight + 1, now);
+                queue.in_flight = queue.in_flight + 1;
+                queue.last_request = now;
             }
             starts_request
         };
@@ -578,7 +583,8 @@ impl kv::Pd for PdClient {
             return Some(spare_ts);
         }
         let PdClientDrivers { clock, spawn, .. } = &self.inner.drivers;
-        let (mut queue, now) = (self.inner.timestamps.lock(), clock.now());
+        let mut queue = self.inner.timestamps.lock();
+        let now = clock.now();
         let spare = queue.prefetched.0.next().filter(|_| now < queue.prefetched.1).map(Timestamp);
         if queue.next_renewal.is_some() && queue.renewals_end.replace(now + SPARE_IDLE_TIME).is_none() {
             drop(queue);

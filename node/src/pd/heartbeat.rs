@@ -162,15 +162,18 @@ impl HeartbeatReporter {
     /// Includes a region in the next heartbeat to PD, even if its replica's status is unchanged.
     fn mark_outdated(&mut self, region: RegionId) {
         if let Some(reported) = self.reported.get_mut(&region) {
-            (reported.is_outdated, self.reported_change_count) = (true, None);
+            reported.is_outdated = true;
+            self.reported_change_count = None;
         }
     }
 
     fn due<'a>(&self, now: Instant, summary: &'a ReplicaSummary) -> Option<DueReport<'a>> {
         let over = |last: Option<Instant>, after| last.is_none_or(|last| now.since(last) >= after);
-        let (beat, changes) = (over(self.last_report_at, BEAT), summary.change_count);
+        let beat = over(self.last_report_at, BEAT);
+        let changes = summary.change_count;
         let changed = |r: &ReplicaStatus| {
-            let (now, before) = (reported_region(r), self.reported.get(&r.view.region.id));
+            let now = reported_region(r);
+            let before = self.reported.get(&r.view.region.id);
             // If only the region's applied index has changed, report it with the next periodic heartbeat and not at
             // once.
             before.is_none_or(|b| b.urgent_fields() != now.urgent_fields() || (beat && *b != now))
@@ -215,7 +218,8 @@ impl HeartbeatReporter {
     fn on_accepted(&mut self, now: Instant, pd_term: u64, due: &DueReport<'_>) -> bool {
         self.last_report_at = Some(now);
         if due.periodic {
-            (self.reported_change_count, self.leaders) = (Some(due.change_count), due.leaders);
+            self.reported_change_count = Some(due.change_count);
+            self.leaders = due.leaders;
         }
         let new_pd = std::mem::replace(&mut self.pd_term, pd_term) != pd_term;
         if due.full {
@@ -272,10 +276,15 @@ pub struct Heartbeat {
 impl Heartbeat {
     /// Sends this store's heartbeats to PD and acts on the responses, until the node stops.
     pub async fn run(self: Arc<Self>) {
-        let (mut region_one, mut ended) = (self.store.watch(PD_REGION), self.steps.ended());
-        let (mut reporter, mut trouble, mut cpu) = (HeartbeatReporter::default(), String::new(), CpuMeter::default());
-        let (mut summary, mut fitness, mut measured_at, mut soon) =
-            (ReplicaSummary::default(), self.health_state(), None, 0);
+        let mut region_one = self.store.watch(PD_REGION);
+        let mut ended = self.steps.ended();
+        let mut reporter = HeartbeatReporter::default();
+        let mut trouble = String::new();
+        let mut cpu = CpuMeter::default();
+        let mut summary = ReplicaSummary::default();
+        let mut fitness = self.health_state();
+        let mut measured_at = None;
+        let mut soon = 0;
         let mut retry_pause = FIRST_RETRY;
         loop {
             summary = ReplicaSummary::refresh(&self.store, summary);
@@ -293,7 +302,8 @@ impl Heartbeat {
                     measured_at = versions.filter(|_| !more);
                 }
                 let request = self.request(now, &due, &summary.replicas, cpu.percent(now, (self.drivers.cpu)()));
-                let (requested_at, answer) = (self.clock.now(), self.pd.heartbeat(request).await);
+                let requested_at = self.clock.now();
+                let answer = self.pd.heartbeat(request).await;
                 let refusal_text = match &answer {
                     Ok(answer) => answer.refusal.clone(),
                     Err(reason) => reason.clone(),
@@ -442,7 +452,8 @@ impl Heartbeat {
         let replica = self.store.status(RegionId(removed_region.id));
         let (Some(replica), Some(from)) = (replica, removed_region.peers.first().copied()) else { return };
         let to = Some(replica.view.peer.into());
-        let (region_id, epoch) = (removed_region.id, removed_region.epoch);
+        let region_id = removed_region.id;
+        let epoch = removed_region.epoch;
         let message = wire::RaftMessage {
             region_id,
             from: Some(from),
@@ -532,7 +543,9 @@ mod tests {
         let peer = Peer { id: PeerId(region), store: StoreId(1), role: PeerRole::Voter };
         let epoch = Epoch { conf_ver: 1, version: 1 };
         let region = Arc::new(Region { id: RegionId(region), range: KeyRange::default(), epoch, peers: vec![peer] });
-        let (role, term, applied) = (Role::Leader, Term(term), LogIndex(applied));
+        let role = Role::Leader;
+        let term = Term(term);
+        let applied = LogIndex(applied);
         let view = ReplicaView {
             lost_quorum: false,
             region,

@@ -63,7 +63,8 @@ impl MetaStore for RegionOne {
         let snapshot = self.snapshot().await?;
         let broken = |e: raftstore::engine::EngineError| MetaError::Unknown(e.to_string());
         let mut cursor = snapshot.engine.cursor(Cf::Data, &range.start, &range.end);
-        let (mut pairs, mut more) = (Vec::new(), cursor.seek_to_first().map_err(broken)?);
+        let mut pairs = Vec::new();
+        let mut more = cursor.seek_to_first().map_err(broken)?;
         while more {
             pairs.push((Bytes::copy_from_slice(cursor.key()), Bytes::copy_from_slice(cursor.value())));
             more = cursor.next().map_err(broken)?;

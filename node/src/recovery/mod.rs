@@ -176,7 +176,8 @@ impl StoppedStore {
         let mine = plan.rescues.iter().filter(|r| r.store_id == self.store.0).map(region_of);
         let mut waiting: Vec<RegionId> = mine.collect();
         while !waiting.is_empty() {
-            let (mut failed, mut reason) = (Vec::new(), None);
+            let mut failed = Vec::new();
+            let mut reason = None;
             for &id in &waiting {
                 if here(id)?.is_none() {
                     continue;
@@ -236,7 +237,8 @@ fn region_of(rescue: &wire::Rescue) -> RegionId {
 fn pd_counter_writes(state: &dyn Snapshot, plan: &RecoveryPlan, wall_ms: u64) -> Result<Vec<WriteOp>, EngineError> {
     let range = pd::keys::all();
     let mut cursor = state.cursor(Cf::Data, &range.start, &range.end);
-    let (mut durable, mut more) = (BTreeMap::new(), cursor.seek_to_first()?);
+    let mut durable = BTreeMap::new();
+    let mut more = cursor.seek_to_first()?;
     while more {
         durable.insert(Bytes::copy_from_slice(cursor.key()), Bytes::copy_from_slice(cursor.value()));
         more = cursor.next()?;

@@ -250,7 +250,8 @@ fn subtract_range(range: &KeyRange, cut: &KeyRange) -> Vec<KeyRange> {
 fn uncovered_ranges<'a>(ranges: impl Iterator<Item = &'a KeyRange>) -> Vec<KeyRange> {
     let mut sorted: Vec<_> = ranges.collect();
     sorted.sort_by(|a, b| a.start.cmp(&b.start));
-    let (mut holes, mut next) = (Vec::new(), Some(bytes::Bytes::new()));
+    let mut holes = Vec::new();
+    let mut next = Some(bytes::Bytes::new());
     for range in sorted {
         let Some(from) = &next else { break };
         if range.start > *from {

@@ -132,7 +132,8 @@ impl Runner for Surveys {
 
 /// Returns the engines of one of a cluster's initial stores, as they are after its first start.
 fn founder(store: u64) -> (Arc<dyn Engine>, Arc<dyn LogEngine>) {
-    let (engine, log) = (Arc::new(MemoryEngine::new()), Arc::new(MemoryLog::default()));
+    let engine = Arc::new(MemoryEngine::new());
+    let log = Arc::new(MemoryLog::default());
     let founders: Vec<_> =
         (1..=3).map(|i| Founder { address: format!("n{i}:1"), uuid: Bytes::copy_from_slice(&[i; 16]) }).collect();
     let record = compose(crate::founding::record::Proposal::new(7, 1), &founders);

@@ -18,7 +18,8 @@ use raftstore::{
 
 /// Answers a verification request. The caller has checked the cluster id.
 pub async fn answer(store: &StoreHandle, request: &VerifyRequest) -> VerifyResponse {
-    let (region, mark) = (RegionId(request.region_id), request.mark);
+    let region = RegionId(request.region_id);
+    let mark = request.mark;
     if let Some(epoch) = request.begin {
         let target = Target { region, epoch: epoch.into(), term: None };
         // Do not report a proposal with an unknown outcome as refused. The log entry that triggers hashing may have
@@ -34,7 +35,9 @@ pub async fn answer(store: &StoreHandle, request: &VerifyRequest) -> VerifyRespo
         Some(HashedReplica { region, index, tree: Ok(tree), .. }) => {
             let levels = if request.levels { tree.levels.iter().map(encode_level).collect() } else { vec![] };
             let root = Bytes::copy_from_slice(&tree.root);
-            let (region, index, records) = (Some((&*region).into()), index.0, tree.records);
+            let region = Some((&*region).into());
+            let index = index.0;
+            let records = tree.records;
             VerifyResponse { refusal: String::new(), hash: Some(ReplicaHash { region, index, records, root, levels }) }
         }
         None => VerifyResponse::default(),

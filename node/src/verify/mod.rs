@@ -193,8 +193,8 @@ impl Verifier {
         if expected.region != other.region {
             difference.region = format!("{:?} instead of {:?}", other.region, expected.region);
         }
-        let (a, b) =
-            (self.fetch_hashes(usual, region, mark, true).await, self.fetch_hashes(store, region, mark, true).await);
+        let a = self.fetch_hashes(usual, region, mark, true).await;
+        let b = self.fetch_hashes(store, region, mark, true).await;
         let trees = a.and_then(answer::decode_tree).and_then(|a| Ok((a, b.and_then(answer::decode_tree)?)));
         difference.ranges = match trees {
             Ok((a, b)) => differences(&a, &b).iter().map(Into::into).collect(),

@@ -56,7 +56,8 @@ impl PeriodicVerifier {
     /// Compares the replicas of one region after another, whenever this node is PD. Runs until the node stops.
     pub async fn run(self) {
         // The start key of the next region to check.
-        let (mut at, mut pause) = (Bytes::new(), Duration::ZERO);
+        let mut at = Bytes::new();
+        let mut pause = Duration::ZERO;
         loop {
             self.clock.sleep(self.every.max(std::mem::take(&mut pause))).await;
             if !self.role.is_running() {
@@ -102,7 +103,8 @@ impl PeriodicVerifier {
             }
             VerifyOutcome::Differs => {
                 count(&self.counts.differs);
-                let (index, differences) = (answer.index, &answer.differences);
+                let index = answer.index;
+                let differences = &answer.differences;
                 tracing::error!(region = region.0, index, ?differences, ?silent, "REPLICAS OF A REGION DIFFER");
             }
         }

@@ -68,7 +68,8 @@ async fn a_commit_with_a_spare_timestamp_follows_all_that_pd_has_issued() {
     for _ in 0..10 {
         wait_for("a node that is not PD has a spare timestamp", async || {
             let Some(pd) = pd_of(&hosts) else { return false };
-            let (client, row) = (hosts[(pd + 1) % 3].node.client(), rows.next().expect("endless"));
+            let client = hosts[(pd + 1) % 3].node.client();
+            let row = rows.next().expect("endless");
             let before = client.timestamp().await.expect("PD answers");
             let Some(txn) = client.begin_with_spare_timestamp() else { return false };
             let issued = hosts[pd].node.client().timestamp().await.expect("PD answers");
@@ -208,7 +209,8 @@ async fn a_full_disk_costs_its_store_and_not_the_cluster() {
     let hosts = three(&Net::default()).await;
     ready(&hosts[0]).await;
     let full = pd_of(&hosts).expect("somebody is PD");
-    let (store, other) = (hosts[full].node.store().expect("runs"), &hosts[(full + 1) % 3]);
+    let store = hosts[full].node.store().expect("runs");
+    let other = &hosts[(full + 1) % 3];
     hosts[full].disk.full.store(true, Ordering::Relaxed);
     let state = async || {
         let stores = other.node.pd_client().stores().await.ok()?;
@@ -236,7 +238,8 @@ async fn a_gateway_whose_node_is_back_holds_up_no_change_of_the_schema() {
     let pd = hosts[0].node.pd_client();
     pd.publish_catalog(1, Bytes::new()).await.expect("nobody to wait for");
     dies.node.pd_client().catalog_lease(77, 1, Duration::ZERO).await.expect("PD answers");
-    let (address, disk) = (dies.address.clone(), dies.kill());
+    let address = dies.address.clone();
+    let disk = dies.kill();
     let change = tokio::spawn(async move { pd.publish_catalog(2, Bytes::new()).await });
     let back = Host::open(&net, &address, "a,b,c", disk, 0);
     back.node.start().await.expect("starts on its disk");

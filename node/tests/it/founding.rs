@@ -70,7 +70,8 @@ async fn a_directory_of_another_cluster_is_found_out() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_founding_that_stopped_half_way_goes_on() {
     let net = Net::default();
-    let (a, b) = (Disk::default(), Disk::default());
+    let a = Disk::default();
+    let b = Disk::default();
     let half = async {
         let first = Host::open(&net, "a", "a,b,c", a.clone(), 0);
         let second = Host::open(&net, "b", "a,b,c", b.clone(), 0);

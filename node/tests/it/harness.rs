@@ -176,7 +176,8 @@ impl Host {
             let available_bytes = if full.load(Ordering::Relaxed) { 300 << 20 } else { 1 << 40 };
             DiskSpace { capacity_bytes: 2 << 40, available_bytes }
         });
-        let (engine, log) = (disk.engine.clone(), disk.log.clone());
+        let engine = disk.engine.clone();
+        let log = disk.log.clone();
         let threads = Arc::new(StoreThreads::new(engine, log, clock.clone(), probe.clone(), failed));
         let door = Arc::new(TestRpc { net: net.clone(), from: address.into() });
         let uuid = *uuid(address, Arc::as_ptr(&disk.engine) as u64);

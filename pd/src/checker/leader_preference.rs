@@ -14,11 +14,13 @@ const RULE: &str = "leader-preference";
 
 /// Plans a leader transfer or a replica move if the region's leader is not on a preferred store.
 pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
-    let (eligibility, leader) = (survey.eligibility(view), view.leader?.store);
+    let eligibility = survey.eligibility(view);
+    let leader = view.leader?.store;
     if eligibility.prefers(leader) {
         return None;
     }
-    let (stores, preference) = (SchedulingView::stores_of(&view.region), &survey.policy(view).leader_preference);
+    let stores = SchedulingView::stores_of(&view.region);
+    let preference = &survey.policy(view).leader_preference;
     if eligibility.prefers_any(&stores) {
         let to = placement::best_leader(survey, view, &[]).filter(|to| eligibility.prefers(*to))?;
         let reason = format!("{leader} is outside {preference}");

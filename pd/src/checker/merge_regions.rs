@@ -70,11 +70,13 @@ fn keyspace_of(start: &[u8]) -> Option<u32> {
 
 /// Returns the steps of a merge. The source's replicas first move to the target's stores.
 pub fn steps(survey: &SchedulingView<'_>, source: &RegionView, target: &RegionView) -> Option<Vec<Step>> {
-    let (from, to) = (SchedulingView::stores_of(&source.region), SchedulingView::stores_of(&target.region));
+    let from = SchedulingView::stores_of(&source.region);
+    let to = SchedulingView::stores_of(&target.region);
     let not_in = |list: &[StoreId], other: &[StoreId]| -> Vec<StoreId> {
         list.iter().copied().filter(|s| !other.contains(s)).collect()
     };
-    let (arriving, leaving) = (not_in(&to, &from), not_in(&from, &to));
+    let arriving = not_in(&to, &from);
+    let leaving = not_in(&from, &to);
     let mut steps = match arriving.is_empty() && leaving.is_empty() {
         true => vec![],
         false => placement::replace(survey, source, &arriving, &leaving)?,

@@ -28,7 +28,8 @@ pub fn wanted(survey: &SchedulingView<'_>, view: &RegionView) -> usize {
 
 /// Plans adding or removing voters if the region has too few or too many.
 pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
-    let (voters, target_count) = (view.voters().count(), wanted(survey, view));
+    let voters = view.voters().count();
+    let target_count = wanted(survey, view);
     match voters.cmp(&target_count) {
         std::cmp::Ordering::Less => plan_add_voters(survey, view, target_count - voters),
         std::cmp::Ordering::Greater => plan_remove_voter(survey, view),
@@ -39,7 +40,8 @@ pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
 fn plan_add_voters(survey: &SchedulingView<'_>, view: &RegionView, missing: usize) -> Option<Plan> {
     let here = SchedulingView::stores_of(&view.region);
     let learners: Vec<_> = view.learners().map(|p| p.store).collect();
-    let (mut remaining, mut arriving) = (here.clone(), Vec::new());
+    let mut remaining = here.clone();
+    let mut arriving = Vec::new();
     for _ in learners.len()..missing {
         let to = placement::best_store(survey, view, &remaining, &remaining)?;
         remaining.push(to);
@@ -66,7 +68,8 @@ fn plan_add_voters(survey: &SchedulingView<'_>, view: &RegionView, missing: usiz
 /// 5. It is a follower.
 /// 6. Its store has the most data.
 fn plan_remove_voter(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
-    let (target_count, eligibility) = (wanted(survey, view), survey.eligibility(view));
+    let target_count = wanted(survey, view);
+    let eligibility = survey.eligibility(view);
     // Remove voters only down to the policy's count, even if fewer stores are usable at present.
     if target_count < eligibility.replicas {
         return None;

@@ -30,7 +30,8 @@ pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     if view.id() == PD_REGION || view.is_joint() {
         return None;
     }
-    let (bytes, load) = (view.approximate_bytes, view.load.score());
+    let bytes = view.approximate_bytes;
+    let load = view.load.score();
     let rules = survey.rules;
     let is_inside = |key: &&Bytes| view.region.range.contains(key) && **key != view.region.range.start;
     let (by, reason) = if bytes > split_ahead_bytes(rules.split_bytes)

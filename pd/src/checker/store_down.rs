@@ -29,12 +29,14 @@ pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     }
     // If the region already has a learner, that learner replaces the lost voter.
     if let Some(learner) = view.learners().find(|p| kept_stores.contains(&p.store)) {
-        let (promote, demote) = (vec![learner.store], vec![lost.store]);
+        let promote = vec![learner.store];
+        let demote = vec![lost.store];
         let steps = vec![Step::Joint { promote, demote }, Step::Remove { store: lost.store }];
         return repair(steps, format!("{} is down; the learner on {} takes its place", lost.store, learner.store));
     }
     let to = placement::best_store(survey, view, &kept_stores, &stores)?;
     let steps = placement::replace(survey, view, &[to], &[lost.store])?;
-    let (left, all) = (kept_stores.len(), stores.len());
+    let left = kept_stores.len();
+    let all = stores.len();
     repair(steps, format!("{} is down; {left} of {all} replicas are left, {to} is to have one", lost.store))
 }

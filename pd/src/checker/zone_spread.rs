@@ -14,7 +14,8 @@ pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
         return None;
     }
     let stores = SchedulingView::stores_of(&view.region);
-    let (now, eligibility) = (crowding(survey, stores.iter().copied()), survey.eligibility(view));
+    let now = crowding(survey, stores.iter().copied());
+    let eligibility = survey.eligibility(view);
     // Skip the search for a move if the replicas are already spread as well as possible. With fewer zones than
     // replicas, even the best placement has replicas that share a zone.
     let is_usual = || {

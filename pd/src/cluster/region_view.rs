@@ -144,7 +144,8 @@ impl RegionView {
         self.load_before = if stays { old.load_before } else { (old.load_at(now), now.monotonic_ms) };
         let since_ms = old.affinity_unreported_ms.unwrap_or(now.monotonic_ms);
         if self.affinity.is_none() && old.affinity.is_some() && now.monotonic_ms < since_ms + AFFINITY_KEPT_MS {
-            (self.affinity, self.affinity_unreported_ms) = (old.affinity, Some(since_ms));
+            self.affinity = old.affinity;
+            self.affinity_unreported_ms = Some(since_ms);
         }
         self.gateway_since_ms = if self.gateway() == old.gateway() { old.gateway_since_ms } else { now.monotonic_ms };
     }

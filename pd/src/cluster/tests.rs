@@ -49,7 +49,9 @@ fn play(changes: Vec<Change>) -> (Vec<RegionStatus>, Vec<RegionView>) {
                 reports.push((&*region).into());
             }
             Change::Split(at, key) => {
-                let (at, next_id, key) = (at % regions.len(), regions.len() as u64 + 1, vec![key]);
+                let at = at % regions.len();
+                let next_id = regions.len() as u64 + 1;
+                let key = vec![key];
                 let parent = &mut regions[at].region;
                 if parent.range.start >= key || !parent.range.contains(&key) {
                     continue;
@@ -109,7 +111,8 @@ fn check_picture(cluster: &Cluster) -> Result<(), TestCaseError> {
 
 #[test]
 fn a_score_near_the_border_does_not_change_the_verdict_to_and_fro() {
-    let (now, store) = (ClockReading { monotonic_ms: 0, wall_ms: 0 }, wire::Store { id: 1, ..wire::Store::default() });
+    let now = ClockReading { monotonic_ms: 0, wall_ms: 0 };
+    let store = wire::Store { id: 1, ..wire::Store::default() };
     let mut cluster = Cluster::new(now, vec![store.clone()], Vec::new());
     let verdicts = [49, 50, 49, 35, 34, 49].map(|slow_score| {
         cluster.observe_store(

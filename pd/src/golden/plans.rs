@@ -129,7 +129,8 @@ impl PlanScript {
         }
         for id in due {
             let Some(op) = self.operators.get(id) else { continue };
-            let (step, region) = (op.plan.steps[op.step_index].clone(), op.plan.region);
+            let step = op.plan.steps[op.step_index].clone();
+            let region = op.plan.region;
             let _ = writeln!(out, "{region}: {step}");
             let Some(view) = self.cluster.region(region).cloned() else { continue };
             for changed in after(&step, view, &self.cluster) {
@@ -204,7 +205,8 @@ impl PlanScript {
         let joint = args
             .take_key("joint")
             .map(|j| j.split_once(':').map(|(out, into)| (out.parse::<u64>().ok(), into.parse::<u64>().ok())));
-        let (mut peers, learners) = (numbers(args.take_key("on"))?, numbers(args.take_key("learners"))?);
+        let mut peers = numbers(args.take_key("on"))?;
+        let learners = numbers(args.take_key("learners"))?;
         peers.extend(&learners);
         let role = |store: u64| match joint.flatten() {
             Some((Some(out), _)) if out == store => PeerRole::DemotingVoter,
@@ -224,7 +226,8 @@ impl PlanScript {
             Some(store) => Some(peer(store.parse()?)),
             None => peers.first().copied(),
         };
-        let (lags, dead) = (numbers(args.take_key("lags"))?, numbers(args.take_key("dead"))?);
+        let lags = numbers(args.take_key("lags"))?;
+        let dead = numbers(args.take_key("dead"))?;
         let progress = peers.iter().filter(|p| leader.is_none_or(|l| l.id != p.id)).map(|p| Progress {
             peer: p.id,
             matched: LogIndex(if lags.contains(&p.store.0) { COMMITTED / 10 } else { COMMITTED }),
@@ -365,7 +368,8 @@ fn after(step: &Step, mut view: RegionView, cluster: &Cluster) -> Vec<RegionView
                 None => ([&view.region.range.start[..], b"5"].concat().into(), view.approximate_bytes / 2),
             };
             let end = std::mem::replace(&mut view.region.range.end, border);
-            (view.approximate_bytes, child.approximate_bytes) = (view.approximate_bytes - child_bytes, child_bytes);
+            view.approximate_bytes = view.approximate_bytes - child_bytes;
+            child.approximate_bytes = child_bytes;
             child.region.id = ids[0].region;
             child.region.range = proto::KeyRange::new(view.region.range.end.clone(), end);
             for (peer, id) in child.region.peers.iter_mut().zip(&ids[0].peers) {

@@ -327,7 +327,9 @@ fn insert_leader_transfer(op: &mut Operator, now: ClockReading, cluster: &Cluste
     let fits = |p: &&proto::Peer| !demote.contains(&p.store) && view.is_caught_up(p) && safety::is_live(view, p, &live);
     let Some(to) = view.voters().find(fits).map(|p| p.store) else { return false };
     op.plan.steps.insert(op.step_index, Step::TransferLeader { to });
-    (op.step_since_ms, op.last_sent, op.refusals) = (now.monotonic_ms, None, 0);
+    op.step_since_ms = now.monotonic_ms;
+    op.last_sent = None;
+    op.refusals = 0;
     op.last_error.clear();
     true
 }

@@ -63,7 +63,8 @@ fn quorum_loss_reason<'a>(
     view: &RegionView,
     live: &dyn Fn(StoreId) -> bool,
 ) -> Option<String> {
-    let (mut all, mut alive) = (0, 0);
+    let mut all = 0;
+    let mut alive = 0;
     for peer in voters {
         all += 1;
         alive += usize::from(is_live(view, peer, live));

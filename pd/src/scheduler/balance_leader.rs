@@ -24,9 +24,11 @@ type TransferCandidates<'a> = BTreeMap<StoreId, Vec<&'a RegionView>>;
 
 /// Plans leader transfers until the stores' leader counts are even or a limit is reached.
 pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
-    let (mut survey, mut plans) = (survey.clone(), Vec::new());
+    let mut survey = survey.clone();
+    let mut plans = Vec::new();
     // Cache each store's possible transfers, so that a round scans its regions once however many leaders it moves.
-    let (mut transfers, mut taken_regions) = (BTreeMap::new(), BTreeSet::new());
+    let mut transfers = BTreeMap::new();
+    let mut taken_regions = BTreeSet::new();
     while let Some(plan) = next_plan(&survey, &mut transfers, &taken_regions) {
         survey.count(&plan);
         taken_regions.insert(plan.region);

@@ -39,7 +39,8 @@ struct BalanceRound<'a> {
 
 /// Plans replica moves until the stores hold similar amounts of data, or a concurrency limit is reached.
 pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
-    let (sites, mut plans) = (stores_by_size(survey), Vec::new());
+    let sites = stores_by_size(survey);
+    let mut plans = Vec::new();
     let lightest = sites.iter().find(|site| survey.may_arrive(site)).map_or(u64::MAX, |site| site.weight);
     let heavy = sites.iter().filter(|site| site.weight.saturating_sub(lightest) >= 2 * EMPTY_REGION_BYTES);
     let replicas = movable_regions(survey, heavy.map(|site| site.store));
@@ -118,7 +119,8 @@ impl<'a> BalanceRound<'a> {
     /// Returns the best plan that moves a replica from store `from` to store `to`. To bound the work, it examines only
     /// `tries` of the source's replicas, and later rounds examine other ones.
     fn best_move(&self, from: &StoreStats, to: &StoreStats, tries: usize) -> Option<Plan> {
-        let (survey, views) = (&self.cluster_view, self.replicas.get(&from.store)?);
+        let survey = &self.cluster_view;
+        let views = self.replicas.get(&from.store)?;
         let turn = (survey.now.monotonic_ms / 1_000).wrapping_add(to.store.0) as usize;
         let sample: &[&'a RegionView] = views.chunks(tries).nth(turn % views.len().div_ceil(tries).max(1))?;
         let fits = |view: &&&RegionView| {

@@ -21,7 +21,8 @@ pub const RULE: &str = "colocate-leader";
 /// Plans leader transfers that move each region's leader to the node whose SQL gateway uses the region most. If there
 /// is no such gateway, the leader moves next to the regions that it is used with.
 pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
-    let (mut survey, mut plans) = (survey.clone(), Vec::new());
+    let mut survey = survey.clone();
+    let mut plans = Vec::new();
     let (users, pd): (Vec<_>, Vec<_>) =
         survey.cluster.views().filter(|view| survey.home(view).is_some()).partition(|view| view.id() != PD_REGION);
     for view in users {

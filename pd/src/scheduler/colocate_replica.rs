@@ -104,8 +104,10 @@ impl Copysets {
 /// Plans replica moves that put the regions of one SQL gateway on the same group of stores. Only regions that the
 /// gateway uses steadily and often are moved.
 pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
-    let (mut survey, mut plans) = (survey.clone(), Vec::new());
-    let (mut copysets, now) = (Copysets::new(&survey), survey.now);
+    let mut survey = survey.clone();
+    let mut plans = Vec::new();
+    let mut copysets = Copysets::new(&survey);
+    let now = survey.now;
     let is_worth_it = |view: &&RegionView| {
         view.affinity.is_some()
             && now.monotonic_ms >= view.gateway_since_ms + STEADY_MS

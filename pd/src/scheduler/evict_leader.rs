@@ -12,11 +12,13 @@ const RULE: &str = "evict-leader";
 
 /// Plans leader transfers off stores that are draining, removed, stopping, slow or full, within the concurrency limits.
 pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
-    let (mut survey, mut plans) = (survey.clone(), Vec::new());
+    let mut survey = survey.clone();
+    let mut plans = Vec::new();
     for view in survey.cluster.views() {
         let Some(site) = view.leader.and_then(|l| survey.site(l.store)) else { continue };
         let Some(cause) = eviction_reason(site).filter(|_| survey.is_free(view) && !view.is_joint()) else { continue };
-        let (from, left) = (site.store, site.leaders);
+        let from = site.store;
+        let left = site.leaders;
         let Some(to) = best_leader(&survey, view, &[from]) else { continue };
         let reason = format!("{from} {cause} and leads {left} regions; {to} takes this one");
         let plan = make(view, Kind::Repair, RULE, vec![Step::TransferLeader { to }], reason);

@@ -17,7 +17,9 @@ const MOVES: usize = 2;
 
 /// Plans leader transfers from the busiest store to less busy ones.
 pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
-    let (mut survey, mut plans, mut taken_regions) = (survey.clone(), Vec::<Plan>::new(), Vec::new());
+    let mut survey = survey.clone();
+    let mut plans = Vec::<Plan>::new();
+    let mut taken_regions = Vec::new();
     let under_way = survey.operators.running().filter(|op| op.plan.rule == RULE).count();
     while plans.len() + under_way < MOVES
         && let Some(plan) = next_plan(&survey, &taken_regions)

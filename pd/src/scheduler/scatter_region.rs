@@ -22,8 +22,10 @@ const STEP_LIMIT_MS: u64 = 10_000;
 
 /// Plans a move for each region to which a bulk load appends, and which has at most half of the split size.
 pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
-    let (mut survey, mut plans) = (survey.clone(), Vec::new());
-    let (mut copysets, max_bytes) = (Copysets::new(&survey), survey.rules.split_bytes / 2);
+    let mut survey = survey.clone();
+    let mut plans = Vec::new();
+    let mut copysets = Copysets::new(&survey);
+    let max_bytes = survey.rules.split_bytes / 2;
     for view in survey.cluster.views().filter(|view| view.append_key.is_some() && view.approximate_bytes <= max_bytes) {
         if survey.is_movable(view)
             && let Some(plan) = scatter(&survey, &mut copysets, view).filter(|plan| survey.has_room(plan))
@@ -68,7 +70,9 @@ fn replacements(
     view: &RegionView,
     mut sources: Vec<&StoreStats>,
 ) -> (Vec<StoreId>, Vec<StoreId>) {
-    let (mut stores, mut arriving, mut leaving) = (SchedulingView::stores_of(&view.region), Vec::new(), Vec::new());
+    let mut stores = SchedulingView::stores_of(&view.region);
+    let mut arriving = Vec::new();
+    let mut leaving = Vec::new();
     sources.sort_by_key(|source| (Reverse(source.weight), source.store));
     for source in sources {
         let replaced_by =

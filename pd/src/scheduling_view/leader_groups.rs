@@ -33,9 +33,11 @@ pub(super) struct LeaderGroups {
 impl LeaderGroups {
     pub(super) fn new(cluster: &Cluster, operators: &Operators, now: ClockReading) -> Self {
         let Some(pd) = cluster.region(PD_REGION).and_then(|view| view.leader) else { return Self::default() };
-        let (mut stores, mut tables) = (BTreeMap::new(), BTreeMap::new());
+        let mut stores = BTreeMap::new();
+        let mut tables = BTreeMap::new();
         for (view, gateway) in regions_in_use(cluster, operators, now) {
-            let (first, last) = (table_cut_at(&view.region.range.start), table_cut_at(&view.region.range.end));
+            let first = table_cut_at(&view.region.range.start);
+            let last = table_cut_at(&view.region.range.end);
             // A region in the middle of a table is a member only if that table is small.
             let mut members = if first.is_some() && first == last { Vec::new() } else { vec![view] };
             for table in [first, last].into_iter().flatten() {

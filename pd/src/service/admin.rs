@@ -263,7 +263,8 @@ fn check_user_region(view: &RegionView) -> Result<(), String> {
 }
 
 fn plan_merge(survey: &SchedulingView<'_>, request: &MergeRegionRequest) -> Plans {
-    let (source, target) = (region(survey, request.region_id)?, region(survey, request.into_region_id)?);
+    let source = region(survey, request.region_id)?;
+    let target = region(survey, request.into_region_id)?;
     check_user_region(source)?;
     check_user_region(target)?;
     let follows = |a: &RegionView, b: &RegionView| survey.cluster.right_of(a).is_some_and(|r| r.id() == b.id());
@@ -288,7 +289,8 @@ fn plan_merge(survey: &SchedulingView<'_>, request: &MergeRegionRequest) -> Plan
 
 fn plan_move_peer(survey: &SchedulingView<'_>, request: &MovePeerRequest) -> Plans {
     let view = region(survey, request.region_id)?;
-    let (from, to) = (StoreId(request.from_store), StoreId(request.to_store));
+    let from = StoreId(request.from_store);
+    let to = StoreId(request.to_store);
     if from == to {
         return Err(format!("from store {} to the same store", from.0));
     }

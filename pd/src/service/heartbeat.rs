@@ -199,7 +199,8 @@ impl Service {
         }
         let State { cluster, operators, .. } = &mut *state;
         for failure in request.failures {
-            let (id, index) = (OperatorId(failure.operator_id), failure.index as usize);
+            let id = OperatorId(failure.operator_id);
+            let index = failure.index as usize;
             operators.step_failed(now, id, index, failure.reason, failure.again);
         }
         let ended = operators.advance(now, cluster);

@@ -54,7 +54,8 @@ impl Service {
                 return Ok(());
             }
             *planned_ms = Some(now.monotonic_ms);
-            let (sight, idle) = (PlanningInputs::of(cluster, rules, now), operators.running().len() == 0);
+            let sight = PlanningInputs::of(cluster, rules, now);
+            let idle = operators.running().len() == 0;
             let lately = |at: u64| now.monotonic_ms.saturating_sub(at) < LOOK_AGAIN_MS;
             if idle && at_rest.as_ref().is_some_and(|(at, seen)| lately(*at) && *seen == sight) {
                 return Ok(());

@@ -21,7 +21,8 @@ pub(super) fn load(
     now: ClockReading,
 ) -> Result<SafePoint, MetaError> {
     let chosen = proto::Timestamp(load_u64(durable, keys::safe_point())?.unwrap_or(0));
-    let (mut state, key) = (SafePoint::restore(rules, chosen, now.monotonic_ms), keys::service_safe_points());
+    let mut state = SafePoint::restore(rules, chosen, now.monotonic_ms);
+    let key = keys::service_safe_points();
     let stored = durable.get(&key).cloned().unwrap_or_default();
     state.services = Message::decode(stored).map_err(|error| MetaError::Corrupt { key, reason: error.to_string() })?;
     Ok(state)

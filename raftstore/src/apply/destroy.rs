@@ -28,6 +28,7 @@ pub(crate) fn destroy_replica_ops(region: &Region, tombstone: Tombstone) -> Vec<
 
 /// Returns the writes that delete all data and locks in the region's range.
 pub(super) fn clear_range_ops(region: &Region) -> [WriteOp; 2] {
-    let (start, end) = (&region.range.start, &region.range.end);
+    let start = &region.range.start;
+    let end = &region.range.end;
     [Cf::Data, Cf::Lock].map(|cf| WriteOp::DeleteRange(cf, start.clone(), end.clone()))
 }

@@ -95,7 +95,8 @@ impl Applier {
     pub fn run(&self, tasks: Vec<ApplyTask>) -> Result<Vec<ApplyResult>, EngineError> {
         let mut round = ApplyBatch::new(self);
         let applied = tasks.into_iter().map(|task| round.apply_task(task)).collect::<Result<Vec<_>, _>>()?;
-        let (ops, marked) = (round.ops, round.hash_tasks);
+        let ops = round.ops;
+        let marked = round.hash_tasks;
         let mut batch = WriteBatch { ops };
         if self.planted_torn_apply {
             let is_state = |op: &WriteOp| matches!(op, WriteOp::Put(Cf::Meta, ..));
@@ -153,7 +154,8 @@ struct ApplyBatch<'a> {
 
 /// Builds the corruption error for an entry.
 fn corrupt(region: &Region, position: Position, reason: impl std::fmt::Display) -> EngineError {
-    let (index, term) = (position.index.0, position.term.0);
+    let index = position.index.0;
+    let term = position.term.0;
     EngineError::Corrupt(format!("entry {index} of region {} (term {term}): {reason}", region.id.0))
 }
 
@@ -317,7 +319,8 @@ impl<'a> ApplyBatch<'a> {
                 self.ops.push(WriteOp::DeleteRange(column_family(range.cf)?, range.start_key, range.end_key));
             }
             Some(Kind::Move(m)) => {
-                let (from, to) = ((column_family(m.from_cf)?, m.from_key), (column_family(m.to_cf)?, m.to_key));
+                let from = (column_family(m.from_cf)?, m.from_key);
+                let to = (column_family(m.to_cf)?, m.to_key);
                 let value = self.read_value(&from)?;
                 let value = value.ok_or_else(|| EngineError::Corrupt("a move of a value that is not there".into()))?;
                 let offset = usize::try_from(m.offset).unwrap_or(usize::MAX);
@@ -505,7 +508,8 @@ mod tests {
     #[test]
     fn refused_proposals_have_no_effect_and_others_of_the_entry_do() {
         let fixture = Fixture::new();
-        let (now, old) = (region().epoch, Epoch { conf_ver: 1, version: 2 });
+        let now = region().epoch;
+        let old = Epoch { conf_ver: 1, version: 2 };
         let meta = batch(|b| b.put(Cf::Meta, "c".into(), "x".into()));
         let wide = batch(|b| b.delete_range(Cf::Data, "c".into(), Bytes::new()));
         let proposals =

@@ -189,7 +189,8 @@ mod tests {
 
     #[test]
     fn both_halves_of_a_split_are_there_at_once_and_the_next_entry_knows() {
-        let (fixture, before) = (Fixture::new(), region().epoch);
+        let fixture = Fixture::new();
+        let before = region().epoch;
         let after = Epoch { version: before.version + 1, ..before };
         let outcomes = fixture.apply(vec![split(6, before, "g", 7), put(7, before, "c"), put(8, after, "c")]);
         assert!(matches!(&outcomes[0].change, Some(Ok(RegionChange::Split { born, .. })) if *born == [RegionId(7)]));

@@ -90,7 +90,8 @@ impl ApplyDriver {
     ) -> std::io::Result<ApplyDriver> {
         let applier = Applier::new(drivers.engine.clone(), config);
         let context = Arc::new(ApplyContext { applier, handle, clock: drivers.clock.clone(), hasher });
-        let ((tasks, task_receiver), (result_sender, results)) = (mpsc::channel(), mpsc::channel());
+        let (tasks, task_receiver) = mpsc::channel();
+        let (result_sender, results) = mpsc::channel();
         let thread_context = context.clone();
         let run = move || thread_context.run_thread(&task_receiver, &result_sender);
         let thread = std::thread::Builder::new().name("store-apply".into()).spawn(run)?;

@@ -47,10 +47,13 @@ impl MaintenanceThread {
     pub(super) fn start(drivers: &Drivers, handle: StoreHandle) -> std::io::Result<MaintenanceThread> {
         // The channel needs room for only two commands: one `Round` and the final `End`.
         let (sender, orders) = mpsc::sync_channel(2);
-        let (engine, log, failed) = (drivers.engine.clone(), drivers.log.clone(), drivers.failed.clone());
+        let engine = drivers.engine.clone();
+        let log = drivers.log.clone();
+        let failed = drivers.failed.clone();
         let free_bytes = drivers.free_bytes.clone();
         let run = move || -> Result<(), String> {
-            let (mut is_damaged, mut checks) = (false, 0_u64);
+            let mut is_damaged = false;
+            let mut checks = 0_u64;
             loop {
                 handle.disk_free(free_bytes());
                 if !is_damaged && engine.damage().is_set() {

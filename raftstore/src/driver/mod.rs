@@ -132,7 +132,8 @@ impl RunningStore {
             workers: WorkerTurnState::default(),
         };
         let shared = Arc::new(Mutex::new(Some(store_loop)));
-        let (thread_shared, is_stopping) = (shared.clone(), stopping.clone());
+        let thread_shared = shared.clone();
+        let is_stopping = stopping.clone();
         let thread = std::thread::Builder::new().name("store-loop".into()).spawn(move || {
             set_slice(SHORT_SLICE_NS);
             let mut held_loop = None;
@@ -205,7 +206,8 @@ fn run(
             if stopping.load(Ordering::Acquire) {
                 return Ok(());
             }
-            let (events, now) = (store_loop.handle.take_events(), store_loop.clock.now());
+            let events = store_loop.handle.take_events();
+            let now = store_loop.clock.now();
             let next_turn = store_loop.core.next_turn();
             if std::mem::take(&mut is_first) || !events.is_empty() || now >= next_turn {
                 let completed = store_loop.process_and_apply(events)?;

@@ -119,7 +119,8 @@ fn key_groups_are_found_in_memory_and_in_files(engine: &dyn Engine) {
     write(engine, vec![put("b-00000003", ""), put("c-00000001", ""), delete("d-00000002")]);
     let snapshot = engine.snapshot();
     let group = |lower: &str, upper: &str| {
-        let (mut cursor, mut found) = (snapshot.group_cursor(lower.as_bytes(), upper.as_bytes()), String::new());
+        let mut cursor = snapshot.group_cursor(lower.as_bytes(), upper.as_bytes());
+        let mut found = String::new();
         let mut is_valid = cursor.seek(lower.as_bytes()).unwrap();
         while is_valid {
             found.push(char::from(*cursor.key().last().unwrap()));

@@ -108,7 +108,9 @@ impl LedgerContents {
         let state_syncs = lines.next()?.strip_prefix("state-syncs ")?.parse().ok()?;
         let file = |line: &str| {
             let mut words = line.split(' ');
-            let (name, bytes, crc32c) = (words.next()?, words.next()?, words.next()?);
+            let name = words.next()?;
+            let bytes = words.next()?;
+            let crc32c = words.next()?;
             Some((name.to_string(), (bytes.parse().ok()?, u32::from_str_radix(crc32c, 16).ok()?)))
         };
         Some(LedgerContents { state_syncs, files: lines.map(file).collect::<Option<_>>()? })
@@ -271,7 +273,8 @@ mod tests {
     #[test]
     fn the_checksum_covers_the_synced_part_of_a_file() {
         let directory = tempfile::tempdir().unwrap();
-        let (path, ledger_path) = (directory.path().join("data"), directory.path().join("SYNCED"));
+        let path = directory.path().join("data");
+        let ledger_path = directory.path().join("SYNCED");
         std::fs::write(&path, b"first second unsynced").unwrap();
         let ledger = SyncLedger::open(&ledger_path).unwrap();
         [6, 13].into_iter().for_each(|bytes| ledger.record(&path, &File::open(&path).unwrap(), bytes).unwrap());

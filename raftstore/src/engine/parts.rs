@@ -53,9 +53,11 @@ pub(super) fn export<'w>(
         let mut on = cursor.seek_to_first()?;
         while on {
             let name = part_name(parts.len());
-            let (mut writer, mut bytes) = (open(&name)?, 0);
+            let mut writer = open(&name)?;
+            let mut bytes = 0;
             while on && bytes < PART_BYTES_ABOUT {
-                let (key, value) = (cursor.key(), cursor.value());
+                let key = cursor.key();
+                let value = cursor.value();
                 writer.put(key, value)?;
                 bytes += key.len() + value.len();
                 on = cursor.next()?;
@@ -70,7 +72,8 @@ pub(super) fn export<'w>(
 
 /// Size and checksum of a file.
 fn size_and_checksum(files: &dyn Files, folder: &str, file: &str) -> Result<(u64, u32), EngineError> {
-    let (mut hasher, mut offset) = (crc32fast::Hasher::new(), 0);
+    let mut hasher = crc32fast::Hasher::new();
+    let mut offset = 0;
     loop {
         let block: Bytes = files.read(folder, file, offset, BLOCK_BYTES)?;
         if block.is_empty() {

@@ -119,7 +119,8 @@ impl Inbox {
     /// Removes and returns all queued events.
     pub(crate) fn drain(&self) -> Vec<Event> {
         let mut queue = self.queue.lock();
-        (queue.requests, queue.messages) = (0, 0);
+        queue.requests = 0;
+        queue.messages = 0;
         std::mem::take(&mut queue.events)
     }
 

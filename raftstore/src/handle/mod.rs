@@ -276,8 +276,10 @@ impl StoreHandle {
             .with(target.region, inspect)
             .unwrap_or_else(|| Err(self.no_replica_error(target.region)))?;
         let bytes = batch.ops.iter().map(Message::encoded_len).sum();
-        let (target, ops) = (*target, batch.ops);
-        let (counts, begun) = (self.shared.metrics.proposals(target.region), self.shared.clock.now());
+        let target = *target;
+        let ops = batch.ops;
+        let counts = self.shared.metrics.proposals(target.region);
+        let begun = self.shared.clock.now();
         let _span = self.shared.metrics.traced.start(target.region, bytes);
         let answer = self.shared.submit_request(|ticket| Event::Propose(ProposeRequest { ticket, target, ops, bytes }));
         let result = match answer.map_err(|reason| rejection_error(reason, target.region)) {

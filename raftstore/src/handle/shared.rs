@@ -70,7 +70,8 @@ impl Tenure {
             self.elected_at = (!is_founder).then(|| clock.now());
         }
         if let Some(old) = before.map(|before| &before.region.range).filter(|old| !old.covers(&view.region.range)) {
-            let (now, mut keys) = (clock.now(), view.region.range.clone());
+            let now = clock.now();
+            let mut keys = view.region.range.clone();
             if self.last_merge.as_ref().is_none_or(|(at, _)| now.since(*at).as_secs() >= 1) {
                 if keys.start == old.start {
                     keys.start = old.end.clone();
@@ -123,7 +124,8 @@ impl ReplicaShared {
     /// Returns two resolved timestamps: the highest at which this replica can serve follower reads, and the latest that
     /// the leader has announced.
     pub(crate) fn resolved(&self) -> (Option<Timestamp>, Option<Timestamp>) {
-        let (epoch, applied) = (self.view().region.epoch, self.applied());
+        let epoch = self.view().region.epoch;
+        let applied = self.applied();
         let mut resolved = self.resolved.lock();
         (resolved.readable(epoch, applied), resolved.latest())
     }

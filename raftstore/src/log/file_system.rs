@@ -84,7 +84,8 @@ impl Handle for LogFile {
     /// Recovery calls this at the first bad record. Fails with `InvalidData`, and leaves the file alone, if that record
     /// was synced.
     fn truncate(&self, offset: usize) -> io::Result<()> {
-        let (offset, path) = (offset as u64, self.path.display());
+        let offset = offset as u64;
+        let path = self.path.display();
         let synced = self.ledger.as_ref().map_or(0, |ledger| ledger.synced_bytes(&self.path));
         if offset < synced {
             let defect = format!("{path} has a bad record at byte {offset}, but {synced} bytes were synced");

@@ -96,7 +96,8 @@ impl MemoryLog {
             // batches.
             write(&mut logs, batch.clone()).expect("an accepted batch is accepted again");
         }
-        let (unsynced, synced_batches) = (VecDeque::new(), state.synced_batches);
+        let unsynced = VecDeque::new();
+        let synced_batches = state.synced_batches;
         MemoryLog {
             state: Mutex::new(State { current_logs: logs.clone(), synced: Some(logs), unsynced, synced_batches }),
         }

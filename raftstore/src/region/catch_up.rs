@@ -25,7 +25,8 @@ use crate::{
 /// Checks that a received snapshot is newer than the local replica, whose metadata is `here` and whose applied index is
 /// `applied`. Fails with the reason if it is not.
 pub(crate) fn check_newer(content: &SnapshotMeta, here: &proto::Region, applied: LogIndex) -> Result<(), String> {
-    let (reported_epoch, known_epoch) = (content.region.epoch, here.epoch);
+    let reported_epoch = content.region.epoch;
+    let known_epoch = here.epoch;
     if reported_epoch.conf_ver < known_epoch.conf_ver || reported_epoch.version < known_epoch.version {
         return Err(format!("its epoch is {reported_epoch}, this replica's is {known_epoch}"));
     }
@@ -73,7 +74,8 @@ impl Replica {
     /// Reports the outcome of a snapshot transfer to raft-rs.
     pub(crate) fn on_snapshot_sent(&mut self, id: SnapshotId, peer: PeerId, outcome: Outcome) {
         self.snapshots.on_transfer_finished(id, peer);
-        let (region, to) = (self.region.id.0, peer.0);
+        let region = self.region.id.0;
+        let to = peer.0;
         let status = match outcome {
             Ok(()) => {
                 info!(region, to, "a snapshot has arrived");
@@ -137,7 +139,8 @@ impl Replica {
     pub(super) fn waits_for_snapshot(&mut self, out: &mut Outbox) -> bool {
         let still = self.applied.index == self.write_progress.applying_index
             && self.write_progress.held_ready <= self.write_progress.persisted_ready;
-        let (raft, own_region) = (self.node.raft.hard_state(), &self.region);
+        let raft = self.node.raft.hard_state();
+        let own_region = &self.region;
         let task = |content: SnapshotMeta, folder, ending: &[ReplicaToDestroy]| {
             let away = |e: &ReplicaToDestroy| MergedSource { region: e.region.id, tombstone: e.tombstone };
             let ranges =
@@ -197,7 +200,8 @@ impl Replica {
     /// snapshot installation, reports the snapshot to raft-rs as applied.
     pub(super) fn on_snapshot_persisted(&mut self, number: u64) {
         if let Some(position) = self.snapshots.on_persisted(number) {
-            (self.applied, self.write_progress.applying_index) = (position, position.index);
+            self.applied = position;
+            self.write_progress.applying_index = position.index;
             self.node.advance_apply_to(position.index.0);
         }
     }
@@ -227,7 +231,8 @@ impl Replica {
         if message.get_msg_type() != MessageType::MsgSnapshot {
             return Ok(());
         }
-        let (at, log) = (message.get_snapshot().get_metadata(), &self.node.raft.raft_log);
+        let at = message.get_snapshot().get_metadata();
+        let log = &self.node.raft.raft_log;
         let is_known = at.index < log.committed || log.match_term(at.index, at.term);
         match at.index <= self.applied.index.0 && is_known {
             true => Ok(()),

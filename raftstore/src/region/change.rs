@@ -199,7 +199,8 @@ impl Replica {
     /// Checks that a region change may start: the leader has applied an entry of its own term, and no other change or
     /// leader transfer is in progress.
     pub(super) fn check_no_pending_change(&self) -> Result<(), AdminError> {
-        let (id, raft) = (self.region.id, &self.node.raft);
+        let id = self.region.id;
+        let raft = &self.node.raft;
         if self.changes.merge_progress.is_active() {
             return Err(refused(format!("{id} is being merged")));
         }
@@ -274,7 +275,8 @@ impl Replica {
 
     /// Checks that a quorum of the voters after the change is alive.
     fn check_quorum_alive(&self, now: Instant, step: &ConfChangeStep) -> Result<(), AdminError> {
-        let (id, progress) = (self.region.id, self.progress(now));
+        let id = self.region.id;
+        let progress = self.progress(now);
         let progress_of = |peer: PeerId| progress.iter().find(|p| p.peer == peer);
         let peers = step.peers_after(&self.region);
         let voters: Vec<_> = membership::incoming_voters(&peers).collect();
@@ -485,7 +487,8 @@ impl Replica {
     /// Advances a pending leader transfer as far as possible.
     pub(super) fn drive_leader_transfer(&mut self, now: Instant, out: &mut Outbox) {
         let Some(leader_transfer) = &self.changes.leader_transfer else { return };
-        let (to, store) = (leader_transfer.to, leader_transfer.store);
+        let to = leader_transfer.to;
+        let store = leader_transfer.store;
         match leader_transfer.stage {
             Stage::CatchingUp => {
                 let last = self.node.raft.raft_log.last_index();
@@ -517,7 +520,8 @@ impl Replica {
         if leader_transfer.ticks_left > 0 {
             return;
         }
-        let (to, store) = (leader_transfer.to, leader_transfer.store);
+        let to = leader_transfer.to;
+        let store = leader_transfer.store;
         match leader_transfer.stage {
             Stage::CatchingUp => self.end_leader_transfer(
                 Err(refused(format!("{to} on {store} does not answer or does not catch up"))),

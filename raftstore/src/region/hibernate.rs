@@ -49,7 +49,8 @@ pub(super) struct Hibernation {
 impl Hibernation {
     /// Leaves hibernation and resets the idle count.
     fn end(&mut self) {
-        (self.hibernating, self.idle_ticks) = (false, 0);
+        self.hibernating = false;
+        self.idle_ticks = 0;
         self.agreed.clear();
     }
 
@@ -83,7 +84,8 @@ impl Replica {
     /// Like [`Self::wake`], for a ReadIndex request.
     pub(super) fn wake_for_read(&mut self, now: Instant) {
         if self.is_hibernating() && self.is_leader() {
-            let (state, ticks) = (&mut self.hibernation, self.config.election_ticks);
+            let state = &mut self.hibernation;
+            let ticks = self.config.election_ticks;
             state.in_use_ticks = if state.read_window_end > Some(now) { IN_USE_ELECTIONS * ticks } else { 0 };
             state.read_window_end = Some(now + self.config.tick * (state.in_use_ticks + READ_WINDOW_ELECTIONS * ticks));
         }
@@ -98,7 +100,8 @@ impl Replica {
     /// Returns whether the replica has applied its whole log and has no pending work.
     fn is_idle(&self) -> bool {
         let log = &self.node.raft.raft_log;
-        let (last, applied) = (log.last_index(), self.applied.index.0);
+        let last = log.last_index();
+        let applied = self.applied.index.0;
         let settled = log.committed == last
             && applied == last
             && self.write_progress.held_ready <= self.write_progress.persisted_ready;

@@ -98,7 +98,8 @@ impl Replica {
     /// Postpones this replica's campaign, because its store is not fit to lead. If no other voter has won after
     /// one more election timeout, it campaigns anyway, so that the region can at least be read.
     pub(super) fn postpone_campaign(&mut self) {
-        let (leads, alone) = (self.is_leader(), self.is_sole_voter());
+        let leads = self.is_leader();
+        let alone = self.is_sole_voter();
         let raft = &mut self.node.raft;
         let due = !leads && !alone && raft.election_elapsed + 1 >= raft.randomized_election_timeout();
         if self.election.postpones_campaign(due) {

@@ -98,7 +98,9 @@ impl LogStorage {
 
     /// Restarts the log, empty, after a snapshot at `at`. The log engine has already been reset.
     pub(crate) fn reset_to_snapshot(&mut self, at: Position, conf_state: ConfState) {
-        (self.truncated, self.last, self.conf_state) = (at, at, conf_state);
+        self.truncated = at;
+        self.last = at;
+        self.conf_state = conf_state;
         self.cache.clear();
         self.cache_bytes = 0;
     }

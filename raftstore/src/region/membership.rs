@@ -48,7 +48,9 @@ pub(crate) fn plan_steps(
     leader: PeerId,
     changes: &[PeerChange],
 ) -> Result<VecDeque<ConfChangeStep>, String> {
-    let (mut adds, mut joint, mut removals) = (VecDeque::new(), Vec::new(), Vec::new());
+    let mut adds = VecDeque::new();
+    let mut joint = Vec::new();
+    let mut removals = Vec::new();
     let mut named = BTreeSet::new();
     for &change in changes {
         let id = match change {

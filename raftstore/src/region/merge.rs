@@ -133,13 +133,16 @@ pub(crate) enum CommitMergeWait {
 impl MergeProgress {
     /// Replaces the region's merge state with `record`, and resets the timeouts and flags of any earlier merge attempt.
     pub(super) fn set_merge_record(&mut self, record: MergeState) {
-        let (held_merge, merged_away) = (self.deferred_entries.take(), self.merged_away);
+        let held_merge = self.deferred_entries.take();
+        let merged_away = self.merged_away;
         *self = MergeProgress { record, deferred_entries: held_merge, merged_away, ..MergeProgress::default() };
     }
 
     /// Resets the merge's timers after a leader change, and forgets any rollback that was already proposed.
     pub(super) fn on_leader_change(&mut self) {
-        (self.ticks, self.retry_ticks, self.rollback) = (0, 0, None);
+        self.ticks = 0;
+        self.retry_ticks = 0;
+        self.rollback = None;
     }
 
     pub(super) fn is_prepared(&self) -> bool {
@@ -395,7 +398,8 @@ impl Replica {
         };
         let context = if request.abandon { Vec::new() } else { COMMIT_CONTEXT.to_vec() };
         if let Ok(position) = self.propose_change(kind, context) {
-            let (region, source) = (self.region.id.0, request.source_id);
+            let region = self.region.id.0;
+            let source = request.source_id;
             info!(region, source, index = position.index.0, abandon = request.abandon, "a merge is to end");
             self.changes.set_pending_commit_merge(position);
             self.node.skip_bcast_commit(false);
@@ -558,7 +562,8 @@ mod tests {
 
     #[test]
     fn neighbours_on_the_same_stores_become_one_newer_region() {
-        let (left, right) = (region(7, "c", "g", 4), region(8, "g", "", 9));
+        let left = region(7, "c", "g", 4);
+        let right = region(8, "g", "", 9);
         check_mergeable(&left, &right).unwrap();
         check_mergeable(&right, &left).unwrap();
         let merged = merged_region(&left, &right).unwrap();
@@ -569,7 +574,8 @@ mod tests {
 
     #[test]
     fn what_makes_no_sense_is_refused() {
-        let (left, right) = (region(7, "c", "g", 4), region(8, "g", "m", 9));
+        let left = region(7, "c", "g", 4);
+        let right = region(8, "g", "m", 9);
         let reason = |a: &Region, b: &Region| check_mergeable(a, b).unwrap_err();
         assert!(reason(&left, &left).contains("itself"));
         assert!(reason(&left, &region(8, "h", "m", 9)).contains("neighbours"));

@@ -266,7 +266,8 @@ impl Replica {
             || self.changes.has_pending()
             || membership::is_joint(&self.region);
         self.tick_merge();
-        let (role, leader_known) = (self.node.raft.state, self.leader().is_some());
+        let role = self.node.raft.state;
+        let leader_known = self.leader().is_some();
         if may_lead && self.election.campaigns_immediately(self.term(), role, leader_known) {
             // Ignore the error: campaigning fails only while a membership change is not yet applied.
             let _ = self.node.campaign();
@@ -335,7 +336,8 @@ impl Replica {
         match kind {
             MessageType::MsgHeartbeat if message.term >= self.node.raft.term => {
                 self.truncation.set_truncatable_index(LogIndex(envelope.replicated));
-                let (index, term) = (LogIndex(envelope.absorbed_index), Term(envelope.absorbed_term));
+                let index = LogIndex(envelope.absorbed_index);
+                let term = Term(envelope.absorbed_term);
                 self.on_merge_committed(Position { index, term });
             }
             MessageType::MsgTimeoutNow if !current || message.from != self.node.raft.leader_id => {
@@ -561,7 +563,8 @@ impl Replica {
     }
 
     fn set_election_timeout(&mut self) {
-        let (role, leader) = (self.node.raft.state, self.leader().map(|leader| leader.id));
+        let role = self.node.raft.state;
+        let leader = self.leader().map(|leader| leader.id);
         let timeout =
             self.election.timeout(&self.region, self.peer.id, ElectionState { term: self.term(), role, leader });
         self.node.raft.set_randomized_election_timeout(timeout);

@@ -343,7 +343,8 @@ mod tests {
 
     #[test]
     fn one_is_made_offered_sent_and_discarded() {
-        let (mut snapshots, mut orders) = (ReplicaSnapshots::new(REGION, 3), SnapshotTaskBatch::default());
+        let mut snapshots = ReplicaSnapshots::new(REGION, 3);
+        let mut orders = SnapshotTaskBatch::default();
         assert!(!snapshots.request_build(LogIndex(20), &mut orders));
         assert!(!snapshots.request_build(LogIndex(21), &mut orders), "it is being made");
         assert_eq!((orders.free_slots, snapshots.log_needed_from()), (KEPT_AT_MOST - 1, Some(LogIndex(20))));
@@ -363,7 +364,8 @@ mod tests {
 
     #[test]
     fn one_of_other_borders_is_sent_no_more() {
-        let (mut snapshots, mut orders) = (ReplicaSnapshots::new(REGION, 3), SnapshotTaskBatch::default());
+        let mut snapshots = ReplicaSnapshots::new(REGION, 3);
+        let mut orders = SnapshotTaskBatch::default();
         snapshots.request_build(LogIndex(20), &mut orders);
         let id = SnapshotId { region: REGION, number: 1 };
         assert!(snapshots.on_build_finished(id, Some(LogIndex(25)), &mut orders));
@@ -388,7 +390,8 @@ mod tests {
 
     #[test]
     fn a_stale_one_is_replaced_and_a_full_store_waits() {
-        let (mut snapshots, mut orders) = (ReplicaSnapshots::new(REGION, 3), SnapshotTaskBatch::default());
+        let mut snapshots = ReplicaSnapshots::new(REGION, 3);
+        let mut orders = SnapshotTaskBatch::default();
         snapshots.request_build(LogIndex(20), &mut orders);
         let first = SnapshotId { region: REGION, number: 1 };
         snapshots.on_build_finished(first, Some(LogIndex(20)), &mut orders);

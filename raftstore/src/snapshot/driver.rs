@@ -80,8 +80,8 @@ impl SnapshotDriver {
             SnapshotTask::Send(task) => {
                 let SendTask { id, to, peer, message } = *task;
                 let generated = self.intact_snapshot(id);
-                let (handle, bytes) =
-                    (self.handle.clone(), generated.as_ref().map_or(0, |generated| generated.content.bytes()));
+                let handle = self.handle.clone();
+                let bytes = generated.as_ref().map_or(0, |generated| generated.content.bytes());
                 handle.counters().sent.begin();
                 let report_outcome = move |outcome: Outcome| {
                     handle.counters().sent.end(outcome.is_ok().then_some(bytes));
@@ -125,7 +125,8 @@ impl SnapshotDriver {
         let exported =
             exported.inspect_err(|reason| warn!(region = id.region.0, reason, "a snapshot could not be made"))?;
         let content = exported.content.clone();
-        let (index, bytes) = (content.position.index.0, content.bytes());
+        let index = content.position.index.0;
+        let bytes = content.bytes();
         info!(region = id.region.0, index, bytes, parts = content.parts.len(), "a snapshot is made");
         self.generated.lock().insert(id, Arc::new(exported));
         Ok(content)

@@ -49,7 +49,8 @@ impl SnapshotReceiver {
         let end = self.offset + block.data.len() as u64;
         if block.part as usize != self.part || block.offset != self.offset || block.data.is_empty() || end > part.bytes
         {
-            let (at, offset) = (block.part, block.offset);
+            let at = block.part;
+            let offset = block.offset;
             return Err(format!("a block of part {at} at {offset} instead of part {} at {}", self.part, self.offset));
         }
         let written = self.engine.files().append(&self.folder, &part_name(self.part), &block.data);
@@ -61,7 +62,8 @@ impl SnapshotReceiver {
             if found != part.checksum {
                 return Err(format!("part {} has checksum {found:08x}, not {:08x}", self.part, part.checksum));
             }
-            (self.part, self.offset) = (self.part + 1, 0);
+            self.part = self.part + 1;
+            self.offset = 0;
         }
         Ok(())
     }

@@ -67,7 +67,8 @@ impl OutgoingSnapshot {
         self.offset += block.data.len() as u64;
         self.sent_bytes += block.data.len() as u64;
         if self.offset >= part.bytes {
-            (self.part, self.offset) = (self.part + 1, 0);
+            self.part = self.part + 1;
+            self.offset = 0;
         }
         Ok(Some(block))
     }

@@ -50,7 +50,8 @@ type Disk = (Arc<dyn Engine>, Arc<dyn LogEngine>);
 
 /// Returns all user data and locks, each as `cf:key=value`.
 fn records(engine: &dyn Engine) -> Vec<String> {
-    let (snapshot, mut found) = (engine.snapshot(), Vec::new());
+    let snapshot = engine.snapshot();
+    let mut found = Vec::new();
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
     for (cf, name) in [(Cf::Data, "data"), (Cf::Lock, "lock")] {
         let mut cursor = snapshot.cursor(cf, b"", b"");
@@ -150,9 +151,11 @@ fn a_crash_behind_any_step_ends_in_one_state_in_memory() {
     for steps in 0..=STEPS {
         // `surviving` is how many of the unsynced writes survive the crash: none, one or all.
         for surviving in [0, 1, 100] {
-            let (engine, log) = (MemoryEngine::crashable(), Arc::new(MemoryLog::crashable()));
+            let engine = MemoryEngine::crashable();
+            let log = Arc::new(MemoryLog::crashable());
             let crash = {
-                let (engine, log) = (engine.clone(), log.clone());
+                let engine = engine.clone();
+                let log = log.clone();
                 move |_| -> Disk { (Arc::new(engine.after_crash(surviving)), Arc::new(log.after_crash(surviving))) }
             };
             dies_after(steps, (Arc::new(engine), log), &MemoryEngine::new(), crash);
@@ -170,7 +173,8 @@ fn open(directory: &Path) -> Disk {
 #[test]
 fn a_crash_behind_any_step_ends_in_one_state_in_files() {
     for steps in 0..=STEPS {
-        let (directory, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let directory = tempfile::tempdir().unwrap();
+        let other = tempfile::tempdir().unwrap();
         let (maker, _) = open(other.path());
         let crash = |disk: Disk| {
             drop(disk);
@@ -182,7 +186,8 @@ fn a_crash_behind_any_step_ends_in_one_state_in_files() {
 
 #[test]
 fn torn_files_of_a_broken_transfer_are_gone_after_a_restart() {
-    let (engine, log) = (MemoryEngine::crashable(), Arc::new(MemoryLog::crashable()));
+    let engine = MemoryEngine::crashable();
+    let log = Arc::new(MemoryLog::crashable());
     prepare(&(Arc::new(engine.clone()), log.clone()), &MemoryEngine::new());
     engine.files().create("received-1-9").unwrap();
     engine.files().append("received-1-9", "0000.sst", b"half of it").unwrap();
@@ -203,7 +208,8 @@ impl MonotonicClock for Clock {
 
 /// Opens a store with two replicas: an outdated one of the range `b..m`, and its neighbour `m..z`.
 fn store() -> (StoreCore, StoreHandle, Arc<MemoryEngine>) {
-    let (engine, log) = (Arc::new(MemoryEngine::new()), Arc::new(MemoryLog::new()));
+    let engine = Arc::new(MemoryEngine::new());
+    let log = Arc::new(MemoryLog::new());
     let other = Region { id: RegionId(2), ..region("m", "z", 1) };
     bootstrap(&*engine, &*log, StoreId(1), &[region("b", "m", 1), other]).unwrap();
     let config = StoreConfig::new(StoreId(1), 1);

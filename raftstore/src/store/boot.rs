@@ -61,7 +61,8 @@ pub fn bootstrap(
     for region in regions.iter().filter(|r| r.peer_on(store).is_some()) {
         // Skip a region that exists, was destroyed, or is installing a snapshot.
         let has_record = |key: Bytes| Ok::<_, EngineError>(snapshot.get(Cf::Meta, &key)?.is_some());
-        let (here, destroyed) = (has_record(keys::region_key(region.id))?, has_record(keys::tombstone_key(region.id))?);
+        let here = has_record(keys::region_key(region.id))?;
+        let destroyed = has_record(keys::tombstone_key(region.id))?;
         if here || destroyed || has_record(keys::snapshot_key(region.id))? {
             continue;
         }
@@ -247,7 +248,8 @@ mod tests {
 
     #[test]
     fn a_region_that_has_left_is_not_founded_again() {
-        let (engine, log) = (MemoryEngine::default(), MemoryLog::default());
+        let engine = MemoryEngine::default();
+        let log = MemoryLog::default();
         let peer = Peer { id: PeerId(1), store: StoreId(1), role: PeerRole::Voter };
         let epoch = Epoch { conf_ver: 1, version: 1 };
         let region = Region { id: RegionId(7), range: KeyRange::default(), epoch, peers: vec![peer] };

@@ -51,12 +51,14 @@ fn space_level(before: DiskRoom, free: u64, reserve: u64) -> DiskRoom {
 impl StoreCore {
     /// Updates the disk space level from a new measurement of the free bytes.
     pub(super) fn update_disk_space(&mut self, free: u64) {
-        let (store, reserve) = (self.config.store.0, self.config.disk_reserve);
+        let store = self.config.store.0;
+        let reserve = self.config.disk_reserve;
         let room = space_level(self.disk_space, free, reserve);
         if std::mem::replace(&mut self.disk_space, room) == room {
             return;
         }
-        let (free_mib, reserve_mib) = (free >> 20, reserve >> 20);
+        let free_mib = free >> 20;
+        let reserve_mib = reserve >> 20;
         match room {
             DiskRoom::Enough => info!(store, free_mib, reserve_mib, "the disk has room again: the store may lead"),
             DiskRoom::Reserve => warn!(

@@ -272,7 +272,8 @@ impl Script {
         let applier = Applier::new(engine.clone(), &config);
         let (core, handle) = StoreCore::open(config, engine.clone(), node.log.clone(), self.clock.clone())?;
         let snapshots = Snapshots::new(engine, node.log.clone(), handle.clone());
-        let (writes, tasks) = (VecDeque::new(), VecDeque::new());
+        let writes = VecDeque::new();
+        let tasks = VecDeque::new();
         node.life = Some(RunningNode { core, handle, applier, writes, tasks, maintenance: false, snapshots });
         self.turn(id, Vec::new())
     }
@@ -352,7 +353,8 @@ impl Script {
     fn carry_out(&mut self, id: u64, effects: Effects) -> Outcome {
         // Print consecutive equal answers as one line.
         for run in effects.replies.chunk_by(|a, b| a.1 == b.1) {
-            let (first, last) = (run[0].0.0, run[run.len() - 1].0.0);
+            let first = run[0].0.0;
+            let last = run[run.len() - 1].0.0;
             let tickets = if first == last { format!("#{first}") } else { format!("#{first}..#{last}") };
             writeln!(self.output, "s{id} answers {tickets}: {}", describe(&run[0].1))?;
         }
@@ -563,7 +565,8 @@ impl Script {
         let term = args.take_key("term").map(str::parse).transpose()?.map(proto::Term);
         let mut events = Vec::new();
         while let Some((key, value)) = args.next_key() {
-            let (key, value) = (key.to_string(), value.to_string());
+            let key = key.to_string();
+            let value = value.to_string();
             let of_key = || self.regions().into_iter().find(|r| r.range.contains(key.as_bytes())).map(|r| r.id);
             let region = if region.0 == 0 { of_key().ok_or("no region has this key")? } else { region };
             let mut target = Target { term, ..self.target(region)? };
@@ -588,7 +591,8 @@ impl Script {
 
     fn read(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
         let (id, region) = replica(args)?;
-        let (ticket, target) = (self.ticket(), self.target(region)?);
+        let ticket = self.ticket();
+        let target = self.target(region)?;
         self.turn(id, vec![Event::Read(ticket, target)])
     }
 
@@ -674,7 +678,8 @@ fn describe_region(region: &Region) -> String {
     };
     let peers: Vec<_> = region.peers.iter().map(|p| format!("{}@{}{}", p.id, p.store, role(p.role))).collect();
     let key = |key: &[u8]| String::from_utf8_lossy(key).into_owned();
-    let (start, end) = (key(&region.range.start), key(&region.range.end));
+    let start = key(&region.range.start);
+    let end = key(&region.range.end);
     format!("r{}@{} [{start}..{end}) {}", region.id.0, region.epoch, peers.join(" "))
 }
 

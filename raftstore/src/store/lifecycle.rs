@@ -115,7 +115,8 @@ impl StoreCore {
             return self.on_message_without_replica(now, region, to, envelope, out);
         };
         self.dirty.insert(region);
-        let (epoch, own_id) = (envelope.epoch.map(Epoch::from).unwrap_or_default(), replica.peer().id);
+        let epoch = envelope.epoch.map(Epoch::from).unwrap_or_default();
+        let own_id = replica.peer().id;
         // If a newer message is addressed to a different peer id, this store was removed from the region and added
         // again. "Newer" is judged by the epoch. An uninitialised replica has no epoch, so it compares peer ids, which
         // only grow.

@@ -112,7 +112,8 @@ impl StoreLiveness {
 
     /// Records another store's heartbeat. Returns whether that store is new or has restarted.
     fn on_heartbeat(&mut self, now: Instant, beat: wire::StoreBeat) -> bool {
-        let (store, room) = (StoreId(beat.store_id), beat.room());
+        let store = StoreId(beat.store_id);
+        let room = beat.room();
         let neighbour = RemoteStore {
             boot_id: beat.boot_id,
             last_heartbeat: now,
@@ -214,7 +215,8 @@ mod tests {
 
     #[test]
     fn silence_and_restarts_are_noticed_once() {
-        let (mut beats, election) = (StoreLiveness::new(at(0)), Duration::from_millis(1000));
+        let mut beats = StoreLiveness::new(at(0));
+        let election = Duration::from_millis(1000);
         let beat = |boot_id| wire::StoreBeat { store_id: 2, boot_id, ..Default::default() };
         assert!(beats.on_heartbeat(at(0), beat(7)), "it was not known");
         assert!(!beats.on_heartbeat(at(900), beat(7)) && beats.is_store_alive(StoreId(2)));

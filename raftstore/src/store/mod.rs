@@ -142,7 +142,8 @@ impl StoreCore {
     /// Processes a batch of events and returns the I/O to perform. `now` must be read from the clock before the call,
     /// and must not decrease between calls.
     pub fn turn(&mut self, now: Instant, events: Vec<Event>) -> Effects {
-        let (mut out, mut slow_score) = (Outbox::new(self.snapshots.new_task_batch(self.liveness.full_stores())), None);
+        let mut out = Outbox::new(self.snapshots.new_task_batch(self.liveness.full_stores()));
+        let mut slow_score = None;
         for event in events {
             self.handle_event(now, event, &mut out);
             self.stop_removed_replicas(&mut out);
@@ -206,7 +207,8 @@ impl StoreCore {
                 }
             }
             Event::Propose(request) => {
-                let (ticket, region) = (request.ticket, request.target.region);
+                let ticket = request.ticket;
+                let region = request.target.region;
                 let refuse = |error: RegionError, out: &mut Outbox| {
                     propose::answer(&mut out.replies, ticket, Err(error.into()));
                 };
@@ -282,7 +284,8 @@ impl StoreCore {
     }
 
     fn handle_admin(&mut self, now: Instant, request: AdminRequest, out: &mut Outbox) {
-        let (ticket, region) = (request.ticket, request.target.region);
+        let ticket = request.ticket;
+        let region = request.target.region;
         let taken = match &request.change {
             AdminChange::Split(at) => at.iter().find(|new| self.replicas.contains_key(&new.id)),
             _ => None,
@@ -385,7 +388,8 @@ impl StoreCore {
             // last one in flight.
             self.writes.hold(out.held_messages);
         }
-        let (last, first_open) = (self.writes.last(), self.writes.oldest_sequence());
+        let last = self.writes.last();
+        let first_open = self.writes.oldest_sequence();
         effects.snapshots = self.snapshots.take_ready_tasks(out.snapshots, last, first_open);
         let replicas = &self.replicas;
         // Tell the engine sync only about replicas with unsynced changes. Each of them is processed again when the sync

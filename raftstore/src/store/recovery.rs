@@ -227,7 +227,9 @@ fn apply_all(
 fn raise_term(log: &dyn LogEngine, region: RegionId, floor: Term, last: LogIndex) -> Result<(), BootError> {
     let raised = |found: &LogState| {
         let mut state = found.hard_state.clone();
-        (state.term, state.vote, state.commit) = (state.term.max(floor.0) + 1, 0, last.0);
+        state.term = state.term.max(floor.0) + 1;
+        state.vote = 0;
+        state.commit = last.0;
         Some(state)
     };
     let change = match log.load(region)? {

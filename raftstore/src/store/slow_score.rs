@@ -83,7 +83,9 @@ mod tests {
 
     /// Simulates back-to-back writes of `took` ms for `seconds`, and returns the score afterwards.
     fn write(pace: &mut SlowScore, from: u64, seconds: u64, took: u64) -> u32 {
-        let (end, mut now, mut score) = (from + seconds * 1000, from, 0);
+        let end = from + seconds * 1000;
+        let mut now = from;
+        let mut score = 0;
         while now < end {
             pace.record_write(at(now + took), at(now));
             now += took;

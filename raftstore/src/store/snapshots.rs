@@ -55,7 +55,8 @@ impl StoreSnapshots {
         last: u64,
         first_open: Option<u64>,
     ) -> Vec<SnapshotTask> {
-        (self.free_slots, self.last_number) = (Some(orders.free_slots), orders.last_number);
+        self.free_slots = Some(orders.free_slots);
+        self.last_number = orders.last_number;
         let (taking, mut due): (Vec<_>, Vec<_>) =
             orders.tasks.into_iter().partition(|task| matches!(task, SnapshotTask::Take(_)));
         self.pending_installs.extend(taking.into_iter().map(|task| (last, task)));

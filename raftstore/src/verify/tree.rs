@@ -182,7 +182,8 @@ fn later_end(a: &KeyRange, b: &KeyRange) -> Bytes {
 /// Compares the nodes `a` and `b` of the same level of two Merkle trees, and returns the parts of `range` in which they
 /// differ. The parts are cut only at node boundaries that both trees have.
 fn differing_ranges(range: &KeyRange, a: &[Node], b: &[Node]) -> Vec<KeyRange> {
-    let (a, b) = (nodes_in_range(range, a), nodes_in_range(range, b));
+    let a = nodes_in_range(range, a);
+    let b = nodes_in_range(range, b);
     let starts: BTreeSet<_> = b.iter().map(|n| &n.start).collect();
     let common: Vec<_> = a.iter().map(|n| &n.start).filter(|s| starts.contains(s)).collect();
     let mut different = Vec::new();
@@ -263,7 +264,8 @@ mod tests {
 
     #[test]
     fn nothing_at_all_has_a_tree_and_other_ranges_differ_as_a_whole() {
-        let (empty, one) = (tree(&Records::new()), tree(&many(1)));
+        let empty = tree(&Records::new());
+        let one = tree(&many(1));
         assert_eq!(differences(&empty, &one), [KeyRange::new("a", "z")]);
         let wider = Builder::new(KeyRange::new("a", "")).finish();
         assert_eq!(differences(&empty, &wider), [KeyRange::new("a", "")]);

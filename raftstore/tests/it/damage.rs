@@ -79,7 +79,8 @@ fn read_log(directory: &Path) -> Result<u64, LogError> {
 #[test]
 fn a_log_loses_no_synced_record_silently_and_may_lose_its_torn_end() {
     let directory = tempfile::tempdir().unwrap();
-    let (path, integrity) = (directory.path(), integrity(directory.path()));
+    let path = directory.path();
+    let integrity = integrity(directory.path());
     let log = FileLog::open_checked(&path.join("log"), integrity.clone()).unwrap();
     (FIRST..=LAST).for_each(|index| append(&log, index, true));
     append(&log, LAST + 1, false);

@@ -67,7 +67,8 @@ impl Transport for NullTransport {
 impl Victim {
     fn new() -> Self {
         let clock = Arc::new(Clock::default());
-        let (engine, log) = (Arc::new(MemoryEngine::new()), Arc::new(MemoryLog::new()));
+        let engine = Arc::new(MemoryEngine::new());
+        let log = Arc::new(MemoryLog::new());
         bootstrap(&*engine, &*log, StoreId(1), &[region()]).unwrap();
         let config = StoreConfig::new(StoreId(1), 1);
         let applier = Applier::new(engine.clone(), &config);
@@ -227,7 +228,8 @@ fn arrived(from: u64, numbers: [u64; 6], end: Vec<u8>, peers: &[u64], data: Opti
     let snapshot = message.mut_snapshot();
     snapshot.set_data(data.unwrap_or_else(|| prost::Message::encode_to_vec(&content)).into());
     let metadata = snapshot.mut_metadata();
-    (metadata.index, metadata.term) = (index, log_term);
+    metadata.index = index;
+    metadata.term = log_term;
     metadata.mut_conf_state().voters = peers.to_vec();
     let message = envelope(message.write_to_bytes().unwrap(), from, 0);
     Event::SnapshotArrived(Box::new(ArrivedSnapshot { message, folder: "received".into() }))

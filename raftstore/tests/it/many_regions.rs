@@ -61,7 +61,8 @@ impl Cluster {
         let clock = Arc::new(Clock::default());
         let regions: Vec<_> = (1..=REGIONS).map(region).collect();
         let store = |id| {
-            let (engine, log) = (Arc::new(MemoryEngine::new()), Arc::new(MemoryLog::new()));
+            let engine = Arc::new(MemoryEngine::new());
+            let log = Arc::new(MemoryLog::new());
             bootstrap(&*engine, &*log, StoreId(id), &regions).unwrap();
             // Turn off the pause that batches log appends. The test's clock advances only in whole ticks, so a delayed
             // append would be counted in the next step of the test.
@@ -129,14 +130,16 @@ fn a_thousand_regions_share_a_store() {
         Event::Propose(ProposeRequest { ticket: RequestId(ticket as u64), target, ops: batch.ops, bytes: 20 })
     };
     let proposals: Vec<_> = led[0].iter().enumerate().map(propose).collect();
-    let (count, before) = (proposals.len(), cluster.answers);
+    let count = proposals.len();
+    let before = cluster.answers;
     cluster.run(0, proposals);
     assert_eq!(cluster.answers - before, count, "all are answered");
     assert_eq!(cluster.log_writes, 3, "one write a store for all regions");
 
     // When idle, the stores exchange only heartbeats, and write only an occasional sync that probes the disk.
     let beats = 10 / 2 * 3 * 2;
-    (cluster.messages, cluster.log_writes) = (0, 0);
+    cluster.messages = 0;
+    cluster.log_writes = 0;
     (0..10).for_each(|_| cluster.tick());
     let heartbeats = 10 / 2 * 2 * 2;
     assert!(cluster.messages <= heartbeats * REGIONS as usize + beats, "{} messages in ten ticks", cluster.messages);

@@ -287,7 +287,8 @@ async fn who_waits_for_a_leader_hears_of_the_election_and_of_the_end() {
 
 /// Writes one key after another through the current leader until `stop` is set. Returns the number written.
 async fn write_on(handles: Vec<StoreHandle>, region: Region, stop: Arc<AtomicBool>) -> usize {
-    let (target, value) = (target(&region), "v".repeat(1000));
+    let target = target(&region);
+    let value = "v".repeat(1000);
     let mut written = 0;
     while !stop.load(Ordering::Relaxed) {
         for handle in &handles {

@@ -130,7 +130,8 @@ async fn file_boundaries(nodes: &Nodes, previous: Option<&Manifest>) -> anyhow::
     }
     let mut borders = BTreeSet::<Bytes>::new();
     loop {
-        let (border_count, page) = (borders.len(), nodes.regions(borders.last().map_or(&[], |last| last), 0).await?);
+        let border_count = borders.len();
+        let page = nodes.regions(borders.last().map_or(&[], |last| last), 0).await?;
         borders.extend(
             page.into_iter().filter_map(|status| Some(proto::Region::try_from(status.region?).ok()?.range.start)),
         );
@@ -175,13 +176,15 @@ impl BackupJob<'_> {
     async fn export_range(&self, mut range: KeyRange) -> anyhow::Result<Vec<FileEntry>> {
         let mut files = Vec::new();
         while !range.start.is_empty() {
-            let (leader, began) = (self.nodes.leader_of(&range.start).await?, SystemClock.now());
+            let leader = self.nodes.leader_of(&range.start).await?;
+            let began = SystemClock.now();
             let request = ExportRequest { ts: self.hold.ts, range: Some((&range).into()) };
             let exported = self
                 .nodes
                 .call_with_retry(leader, async |node| backup_client(node).export(request.clone()).await)
                 .await?;
-            let (file, work) = (exported.file.context("the node has sent no file")?, SystemClock.now().since(began));
+            let file = exported.file.context("the node has sent no file")?;
+            let work = SystemClock.now().since(began);
             if file.rows > 0 {
                 files.push(self.store_file(&range.start, file).await?);
             }

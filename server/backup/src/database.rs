@@ -40,7 +40,8 @@ async fn send_ranges(
     point: &RestorePoint<'_>,
     ranges: Vec<KeyRange>,
 ) -> anyhow::Result<()> {
-    let (mut runs, mut keys) = (point.runs(ranges), 0);
+    let mut runs = point.runs(ranges);
+    let mut keys = 0;
     let progress = tools::progress::spinner("restoring");
     while let Some(run) = runs.try_next().await? {
         let file = on_thread(move || format::pack(&run)).await?;

@@ -60,7 +60,8 @@ impl EncryptionKey {
     }
 
     fn derive_file_key(&self, salt: &[u8]) -> anyhow::Result<LessSafeKey> {
-        let (secret, purpose) = (Salt::new(HKDF_SHA256, salt).extract(&self.0), [&MAGIC[..]]);
+        let secret = Salt::new(HKDF_SHA256, salt).extract(&self.0);
+        let purpose = [&MAGIC[..]];
         let derived = secret.expand(&purpose, &AES_256_GCM).map_err(|_| anyhow!("no key can be derived"))?;
         Ok(LessSafeKey::new(UnboundKey::from(derived)))
     }
@@ -112,7 +113,8 @@ mod tests {
 
     #[test]
     fn only_the_right_key_opens_an_unchanged_file_at_its_own_path() {
-        let (key, other) = (EncryptionKey([1; KEY_BYTES]), EncryptionKey([2; KEY_BYTES]));
+        let key = EncryptionKey([1; KEY_BYTES]);
+        let other = EncryptionKey([2; KEY_BYTES]);
         let content = Bytes::from_static(b"a secret row");
         let file = seal(Some(&key), "a", content.clone()).unwrap();
         assert_eq!(file.len() as u64, content.len() as u64 + OVERHEAD_BYTES);

@@ -213,7 +213,8 @@ pub fn rounded_up(ts: Timestamp) -> Timestamp {
 impl FileEntry {
     /// Creates the entry for a file whose range starts at `start`. `name` is [`FileEntry::name`].
     pub fn of(start: &[u8], file: &BackupFile, name: Option<String>) -> FileEntry {
-        let (bytes, sha256) = (file.content.len() as u64, Sha256::digest(&file.content).to_vec());
+        let bytes = file.content.len() as u64;
+        let sha256 = Sha256::digest(&file.content).to_vec();
         FileEntry { start: start.to_vec(), rows: file.rows, run_bytes: file.run_bytes, bytes, sha256, name }
     }
 
@@ -255,7 +256,8 @@ pub fn unpack(content: &[u8]) -> anyhow::Result<SortedRun> {
 
 /// Decompresses and parses a data file of the change log.
 pub(crate) fn unpack_changes(content: &[u8]) -> anyhow::Result<Vec<LoggedChange>> {
-    let (mut rest, mut changes) = (decompress(content)?, Vec::new());
+    let mut rest = decompress(content)?;
+    let mut changes = Vec::new();
     while !rest.is_empty() {
         changes.push(LoggedChange::decode_length_delimited(&mut rest)?);
     }

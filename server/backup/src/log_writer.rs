@@ -46,13 +46,15 @@ impl OpenSegment<'_> {
         if self.buffer.is_empty() {
             return Ok(());
         }
-        let (buffer, count) = (self.buffer.clone(), self.buffered_changes);
+        let buffer = self.buffer.clone();
+        let count = self.buffered_changes;
         let file = on_thread(move || format::compress(&buffer, count)).await?;
         let name = format::changes_path(self.since, self.term, self.files.len());
         let entry = FileEntry::of(&[], &file, Some(name));
         self.storage.put(&entry.path(), file.content).await?;
         self.files.push(entry);
-        (self.buffer, self.buffered_changes) = (Vec::new(), 0);
+        self.buffer = Vec::new();
+        self.buffered_changes = 0;
         Ok(())
     }
 }
@@ -76,7 +78,8 @@ impl<'a> LogWriter<'a> {
         since: Timestamp,
     ) -> anyhow::Result<Self> {
         let source = ChangeLog::open(gateway.config().client.clone(), since).await?;
-        let (files, buffer) = (Vec::new(), Vec::new());
+        let files = Vec::new();
+        let buffer = Vec::new();
         let segment = OpenSegment { storage, term: term.number(), since, files, buffer, buffered_changes: 0 };
         Ok(LogWriter { gateway, term, cluster_id: cluster, source, segment })
     }
@@ -91,7 +94,9 @@ impl<'a> LogWriter<'a> {
 
     async fn end_segment(&mut self) -> anyhow::Result<()> {
         self.segment.store_buffer().await?;
-        let (since, until, pd) = (self.segment.since, self.source.position(), &self.gateway.config().pd);
+        let since = self.segment.since;
+        let until = self.source.position();
+        let pd = &self.gateway.config().pd;
         // The feed does not notice that a dropped table was deleted. This call does, before the manifest is written.
         self.term.keep_changes(since).await?;
         let manifest = SegmentManifest {
@@ -105,7 +110,8 @@ impl<'a> LogWriter<'a> {
         };
         self.segment.storage.put_segment(&manifest).await?;
         self.term.update(|state| (state.logged_until, state.log_error) = (until.0, String::new())).await?;
-        (self.segment.since, self.segment.files) = (until, Vec::new());
+        self.segment.since = until;
+        self.segment.files = Vec::new();
         Ok(())
     }
 }

@@ -84,7 +84,9 @@ fn merge(space: &SpillSpace, mut files: Vec<RecordStore>) -> anyhow::Result<Reco
         let change = change_at(&mut files[file], index)?;
         anyhow::Ok(change.map(|change| (Reverse(change.key), change.commit_ts, file, index)))
     };
-    let (mut heads, mut merged, mut last) = (BinaryHeap::new(), RecordStore::on_disk(space), None);
+    let mut heads = BinaryHeap::new();
+    let mut merged = RecordStore::on_disk(space);
+    let mut last = None;
     for file in 0..files.len() {
         heads.extend(head(&mut files, file, 0)?);
     }
@@ -104,7 +106,8 @@ pub(crate) struct NetChanges(RecordStore);
 impl NetChanges {
     /// Returns the index of the first change at or after `key`.
     fn lower_bound(&mut self, key: &[u8]) -> anyhow::Result<usize> {
-        let (mut low, mut high) = (0, self.0.len());
+        let mut low = 0;
+        let mut high = self.0.len();
         while low < high {
             let middle = low.midpoint(high);
             match change_at(&mut self.0, middle)?.is_some_and(|change| change.key[..] < *key) {

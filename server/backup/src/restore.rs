@@ -24,7 +24,8 @@ const BORDERS_AT_ONCE: usize = 64;
 
 /// Restores `point` into a new cluster, or resumes doing so. Returns `false` if it was already restored there.
 pub async fn restore(nodes: &Nodes, point: &RestorePoint<'_>) -> anyhow::Result<bool> {
-    let (ts, cluster_version) = (point.plan().ts.0, point.cluster_version());
+    let ts = point.plan().ts.0;
+    let cluster_version = point.cluster_version();
     let request = async |run: SortedRun| {
         anyhow::Ok(RestoreRequest {
             ts,
@@ -45,7 +46,8 @@ pub async fn restore(nodes: &Nodes, point: &RestorePoint<'_>) -> anyhow::Result<
     }
     let progress = progress::spinner("restoring");
     let load = async |run: SortedRun| {
-        let (leader, bytes) = (nodes.leader_of(run.first_key().unwrap_or_default()).await?, run.bytes().len());
+        let leader = nodes.leader_of(run.first_key().unwrap_or_default()).await?;
+        let bytes = run.bytes().len();
         let rows = request(run).await?;
         nodes.call_with_retry(leader, async |node| backup_client(node).restore_rows(rows.clone()).await).await?;
         progress.inc(bytes as u64);
@@ -60,7 +62,8 @@ pub async fn restore(nodes: &Nodes, point: &RestorePoint<'_>) -> anyhow::Result<
 }
 
 fn split_keys(files: &[FileEntry]) -> Vec<Bytes> {
-    let (mut borders, mut bytes) = (Vec::new(), 0u64);
+    let mut borders = Vec::new();
+    let mut bytes = 0u64;
     for file in files {
         if bytes >= REGION_BYTES {
             borders.push(file.start.clone().into());

@@ -114,7 +114,8 @@ impl RestorePlan {
     ) -> anyhow::Result<ClusterRequirements> {
         let Manifest { id, cluster, next_id, cluster_version, .. } = self.manifest;
         let mut needs = ClusterRequirements { next_id, cluster_version: cluster_version.unwrap_or(1) };
-        let (mut faults, mut log_files) = (Vec::new(), Vec::new());
+        let mut faults = Vec::new();
+        let mut log_files = Vec::new();
         let mut segments =
             stream::iter(&self.segments).map(|span| storage.read_segment(*span)).buffered(MANIFESTS_AT_ONCE);
         while let Some(segment) = segments.next().await {
@@ -187,7 +188,8 @@ impl<'a> RestorePoint<'a> {
         let mut sorter = ChangeSorter::new(SpillSpace::new(SORT_BYTES, None), SORT_BYTES);
         let needs = plan.read_all(storage, |change| sorter.push(&change)).await?;
         let mut changes = sorter.finish()?;
-        let (mut base, mut records) = (read_rows(storage, &plan.manifest.catalog).await?, SortedRunBuilder::default());
+        let mut base = read_rows(storage, &plan.manifest.catalog).await?;
+        let mut records = SortedRunBuilder::default();
         for range in catalog_ranges() {
             skip_to(&mut base, &range.start);
             changes.apply(&base, &range, |key, value| {
@@ -262,7 +264,8 @@ struct RunReader<'a> {
 
 impl RunReader<'_> {
     async fn next(&mut self) -> anyhow::Result<Option<SortedRun>> {
-        let (point, catalog) = (self.point, Vec::from_iter(catalog_ranges()));
+        let point = self.point;
+        let catalog = Vec::from_iter(catalog_ranges());
         let mut run = SortedRunBuilder::default();
         while run.bytes() < RUN_BYTES
             && let Some(piece) = self.remaining_ranges.pop_front()

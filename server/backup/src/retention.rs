@@ -16,7 +16,8 @@ use super::{
 /// Deletes what is not needed to restore the times from `horizon` on. Backups of `flaredb backup` stay. Deletes nothing
 /// if a manifest cannot be read. May be repeated after a failure.
 pub(crate) async fn prune(storage: &Storage, horizon: Timestamp) -> anyhow::Result<()> {
-    let (ids, mut scheduled) = (storage.ids().await?, Vec::new());
+    let ids = storage.ids().await?;
+    let mut scheduled = Vec::new();
     for id in &ids {
         if storage.manifest(*id).await?.scheduled {
             scheduled.push(Timestamp(*id));

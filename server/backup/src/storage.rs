@@ -142,7 +142,8 @@ impl Storage {
 
     /// The ids of all backups, oldest first, each with the latest time to which the change log brings it forward.
     pub async fn windows(&self) -> anyhow::Result<Vec<(u64, Option<Timestamp>)>> {
-        let (ids, log) = (self.ids().await?, timeline::merge_spans(self.list_segments().await?));
+        let ids = self.ids().await?;
+        let log = timeline::merge_spans(self.list_segments().await?);
         Ok(ids.into_iter().map(|id| (id, timeline::latest_restorable_ts(&log, Timestamp(id)))).collect())
     }
 

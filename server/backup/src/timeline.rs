@@ -43,7 +43,9 @@ pub(crate) fn latest_restorable_ts(continuous: &[Span], backup: Timestamp) -> Op
 
 /// Chooses the fewest of the ascending `segments` that cover `span`.
 pub(crate) fn covering_segments(segments: &[Span], span: Span) -> Result<Vec<Span>, CoverageError> {
-    let (mut chosen, mut reached, mut rest) = (Vec::new(), span.since, segments.iter().copied().peekable());
+    let mut chosen = Vec::new();
+    let mut reached = span.since;
+    let mut rest = segments.iter().copied().peekable();
     while reached < span.until {
         let begun = std::iter::from_fn(|| rest.next_if(|segment| segment.since <= reached));
         let Some(longest) = begun.filter(|segment| segment.until > reached).max_by_key(|segment| segment.until) else {

@@ -212,7 +212,8 @@ fn render_restore_outcome(plan: &RestorePlan, outcome: &str, output: Output) -> 
 }
 
 fn render_schedule(state: &BackupScheduleState, output: Output) -> String {
-    let (schedule, status) = (state.schedule.clone().unwrap_or_default(), BackupStatus::of(state));
+    let schedule = state.schedule.clone().unwrap_or_default();
+    let status = BackupStatus::of(state);
     let duration = |ms| json!(humantime::format_duration(Duration::from_millis(ms)).to_string());
     let [from, to] = window_bounds(status.restorable);
     let fields = [
@@ -234,7 +235,8 @@ fn render_schedule(state: &BackupScheduleState, output: Output) -> String {
 
 /// Takes, verifies, lists or schedules backups.
 pub async fn run(options: BackupOptions) -> anyhow::Result<String> {
-    let (key_file, output) = (options.key_file.as_deref(), options.output);
+    let key_file = options.key_file.as_deref();
+    let output = options.output;
     match &options.verb {
         None => {
             let nodes = discover_nodes(&options.remote).await?;
@@ -277,7 +279,8 @@ pub async fn restore(options: RestoreOptions) -> anyhow::Result<String> {
     let (plan, storage) = options.source.open(options.key_file.as_deref()).await?;
     let nodes = discover_nodes(&options.remote).await?;
     let point = RestorePoint::open(&storage, &plan).await?;
-    let (needed, active) = (point.cluster_version(), nodes.cluster_version().await?);
+    let needed = point.cluster_version();
+    let active = nodes.cluster_version().await?;
     ensure!(
         needed <= active,
         "the backup has cluster version {needed}, and the cluster only {active}: upgrade it first"

@@ -33,7 +33,8 @@ pub struct StartCommand {
 pub fn run(command: StartCommand) -> anyhow::Result<()> {
     logging::start(&command.log)?;
     let settings = command.options.over_file(command.config.as_deref())?.settle()?;
-    let (data_dir, runtime) = (settings.data_dir.clone(), runtime()?);
+    let data_dir = settings.data_dir.clone();
+    let runtime = runtime()?;
     let outcome = runtime.block_on(run_node(settings));
     match outcome.as_ref().err().and_then(Restart::after) {
         Some(restart) => restart.execute(&data_dir),

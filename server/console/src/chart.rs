@@ -159,9 +159,11 @@ type DrawResult = Result<(), DrawingAreaErrorKind<std::io::Error>>;
 impl Chart {
     /// Renders the chart into `self.svg`. `width` is in pixels, and is clamped to `WIDTH_LIMITS`.
     pub fn render(&mut self, window: Window, width: u32) -> Result<(), String> {
-        let (width, mut svg) = (width.clamp(WIDTH_LIMITS.0, WIDTH_LIMITS.1), String::new());
+        let width = width.clamp(WIDTH_LIMITS.0, WIDTH_LIMITS.1);
+        let mut svg = String::new();
         let drawn = self.draw(&SVGBackend::with_string(&mut svg, (width, HEIGHT)).into_drawing_area(), window);
-        (self.svg, self.plot) = (svg, (MARGINS.0, width - MARGINS.1));
+        self.svg = svg;
+        self.plot = (MARGINS.0, width - MARGINS.1);
         drawn.map_err(|error| error.to_string())
     }
 
@@ -212,7 +214,8 @@ mod tests {
 
     #[test]
     fn throughput_is_summed_and_drawn() {
-        let (mut history, window) = (History::default(), Window::new(60_000, 60_000));
+        let mut history = History::default();
+        let window = Window::new(60_000, 60_000);
         for (store, at_ms) in [(1, 55_000), (1, 60_000), (2, 60_000)] {
             history.push(store, Sample { at_ms, interval_ms: 5_000, statements: 10_000, ..Sample::default() });
         }

@@ -175,9 +175,11 @@ pub struct Snapshot {
 impl Snapshot {
     /// Builds a snapshot from PD's answers.
     pub fn new(at_ms: u64, status: &ClusterStatusResponse, regions: Vec<RegionStatus>, tables: &TableNames) -> Self {
-        let (mut labels, mut numbers) = (Vec::new(), HashMap::new());
+        let mut labels = Vec::new();
+        let mut numbers = HashMap::new();
         let view = |status: RegionStatus| {
-            let (region, load) = (status.region?, status.load.unwrap_or_default());
+            let region = status.region?;
+            let load = status.load.unwrap_or_default();
             let range = KeyRange::from(region.range?);
             let label = *numbers.entry(tables.label(&range)).or_insert_with_key(|label: &String| {
                 labels.push(Arc::from(label.as_str()));
@@ -285,7 +287,8 @@ mod tests {
 
     #[test]
     fn large_clusters_are_listed_less_often() {
-        let (small, large) = (test_snapshot(0, &[1; 10]), test_snapshot(0, &[1; 10_000]));
+        let small = test_snapshot(0, &[1; 10]);
+        let large = test_snapshot(0, &[1; 10_000]);
         assert_eq!((small.refresh_ms(), small.background_refresh_ms()), (1_000, 10_000));
         assert_eq!((large.refresh_ms(), large.background_refresh_ms()), (10_000, 60_000));
     }

@@ -134,11 +134,14 @@ mod tests {
 
     #[test]
     fn old_columns_follow_splits_and_merges() {
-        let (mut map, mut split) = (HeatMap::default(), test_snapshot(COLUMN_MS, &[1; 3]));
+        let mut map = HeatMap::default();
+        let mut split = test_snapshot(COLUMN_MS, &[1; 3]);
         let mut merged = test_snapshot(0, &[1; 3]);
         merged.regions.remove(1);
-        (merged.regions[0].reads, merged.regions[1].reads) = (10, 1);
-        (split.regions[0].reads, split.regions[1].reads) = (8, 4);
+        merged.regions[0].reads = 10;
+        merged.regions[1].reads = 1;
+        split.regions[0].reads = 8;
+        split.regions[1].reads = 4;
         map.record(&merged);
         map.record(&split);
         let reads = |snapshot| Vec::from_iter(map.grid(snapshot).columns.into_iter().map(|column| column.reads));
@@ -158,7 +161,8 @@ mod tests {
 
     #[test]
     fn rows_and_columns_are_bounded() {
-        let (mut map, mut snapshot) = (HeatMap::default(), test_snapshot(0, &[1; 1_000]));
+        let mut map = HeatMap::default();
+        let mut snapshot = test_snapshot(0, &[1; 1_000]);
         for second in (0..2 * RETENTION_MS / 1_000).step_by(5) {
             snapshot.at_ms = second * 1_000;
             map.record(&snapshot);

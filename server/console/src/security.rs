@@ -63,7 +63,8 @@ impl<'a> RequestHead<'a> {
     pub fn set_cookie(&self, value: Option<&str>) -> String {
         let secure = if self.tls { "; Secure" } else { "" };
         let expiry = if value.is_none() { "; Max-Age=0" } else { "" };
-        let (name, value) = (self.cookie_name(), value.unwrap_or_default());
+        let name = self.cookie_name();
+        let value = value.unwrap_or_default();
         format!("{name}={value}; Path=/api; HttpOnly; SameSite=Strict{secure}{expiry}")
     }
 }

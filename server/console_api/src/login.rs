@@ -70,7 +70,8 @@ impl LoggedInUser {
             false => self.sql_node.gateway().known_database(all.database(&self.identity.database)?.id),
         };
         let mut searched = catalog.searched().clone();
-        (searched.actor.user, searched.actor.session_user) = (user, user);
+        searched.actor.user = user;
+        searched.actor.session_user = user;
         Ok(catalog.seen_from(searched))
     }
 }
@@ -154,7 +155,8 @@ pub(super) async fn log_in(
     body: Body,
 ) -> Reply {
     let credentials: Credentials = read_json(body).await?;
-    let (user, from) = (credentials.user.clone(), peer.address);
+    let user = credentials.user.clone();
+    let from = peer.address;
     let login = authenticate(&console, &peer, credentials)
         .await
         .inspect_err(|error| tracing::info!(%from, reason = error.message, "a console login was refused"))?;

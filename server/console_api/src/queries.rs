@@ -118,7 +118,8 @@ pub(super) async fn get_sizes(State(console): State<Arc<Console>>, viewer: Logge
         format!("SELECT oid, {function}(oid::oid) AS bytes FROM ({query} LIMIT {ROWS_MAX}) l")
     };
     let databases = measure("pg_database_size", DATABASES);
-    let (tables, indexes) = (measure("pg_table_size", TABLES), measure("pg_table_size", INDEXES));
+    let tables = measure("pg_table_size", TABLES);
+    let indexes = measure("pg_table_size", INDEXES);
     let queries = [("databases", databases.as_str()), ("tables", tables.as_str()), ("indexes", indexes.as_str())];
     query_lists(&console, &viewer, &queries).await
 }

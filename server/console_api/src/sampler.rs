@@ -92,7 +92,8 @@ pub(super) async fn run_local_sampler(console: Arc<Console>) {
     while console.host.sql_listener.phase() == Phase::Serving {
         SystemClock.sleep(Duration::from_millis(SAMPLE_MS - SystemClock.wall_ms() % SAMPLE_MS)).await;
         let at_ms = (SystemClock.wall_ms() + SAMPLE_MS / 2) / SAMPLE_MS * SAMPLE_MS;
-        let (totals, data_dir) = (CounterReading::read(&console, &cpu), console.host.data_dir.clone());
+        let totals = CounterReading::read(&console, &cpu);
+        let data_dir = console.host.data_dir.clone();
         let disk = on_thread(move || rustix::fs::statvfs(&data_dir)).await;
         let sample = Sample {
             at_ms,

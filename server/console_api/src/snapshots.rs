@@ -68,7 +68,8 @@ async fn refresh_if_stale(console: &Console, age_max_ms: fn(&Snapshot) -> u64) -
         Ok((snapshot, operators)) => {
             state.events.record(&snapshot, &operators);
             state.heat_map.record(&snapshot);
-            (state.latest, state.error) = (Arc::new(snapshot), None);
+            state.latest = Arc::new(snapshot);
+            state.error = None;
         }
         Err(reason) => state.error = Some(reason),
     }
@@ -84,7 +85,8 @@ async fn fetch_snapshot(console: &Console) -> Result<(Snapshot, Vec<OperatorStat
     let gateway = console.host.sql_listener.gateway().ok_or("this node has not found its cluster yet")?;
     let pd = console.host.node.pd_client();
     let status = with_timeout(pd.cluster_status()).await?;
-    let (mut regions, mut rest) = (Vec::new(), KeyRange::default());
+    let mut regions = Vec::new();
+    let mut rest = KeyRange::default();
     loop {
         let page = with_timeout(pd.regions(&rest, PAGE_REGIONS)).await?;
         let end = page.last().and_then(|last| Some(last.region.as_ref()?.range.as_ref()?.end_key.clone()));

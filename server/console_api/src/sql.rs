@@ -84,7 +84,8 @@ pub(super) async fn run(
     };
     let answer = async {
         let permit = console.sql_sessions.clone().acquire_owned().await.map_err(ApiError::unavailable)?;
-        let (sql_node, (sender, result)) = (sql_node.clone(), oneshot::channel());
+        let sql_node = sql_node.clone();
+        let (sender, result) = oneshot::channel();
         // Run the session in its own task, so that it is closed properly even if the browser disconnects.
         console.host.tasks.run("console SQL", async move {
             let result = SessionThread::default().run(run_in_session(sql_node, startup, work).boxed()).await;
@@ -116,7 +117,8 @@ async fn query_values(session: &mut Session, query: &str) -> SqlResult<Vec<Strin
 }
 
 async fn read_values(session: &mut Session) -> SqlResult<Vec<String>> {
-    let (mut values, mut bytes) = (Vec::new(), 0);
+    let mut values = Vec::new();
+    let mut bytes = 0;
     while let Some(step) = session.next().await? {
         let Step::Rows(batch) = step else { continue };
         for row in 0..batch.len() {

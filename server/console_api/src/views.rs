@@ -58,7 +58,8 @@ pub(super) async fn get_cluster(State(console): State<Arc<Console>>, _: LoggedIn
 
 /// `GET /api/region?id=ID`: returns a region's start and end keys, its tables, and its placement violations.
 pub(super) async fn get_region(State(console): State<Arc<Console>>, viewer: LoggedInUser, uri: Uri) -> Reply {
-    let (snapshot, id) = (snapshots::lock_current(&console).await.latest.clone(), parameter(&uri, "id"));
+    let snapshot = snapshots::lock_current(&console).await.latest.clone();
+    let id = parameter(&uri, "id");
     let region = snapshot.regions.iter().find(|region| Some(region.id) == id);
     let region = region.ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, "no such region"))?;
     let tables = snapshots::table_names(&viewer.sql_node.gateway().known_catalog());

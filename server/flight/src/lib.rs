@@ -75,7 +75,8 @@ struct Port {
 
 /// Accepts Flight SQL connections on `listener` until the node starts to drain.
 pub async fn serve(sql_listener: Arc<SqlListener>, listener: TcpListener, tasks: Tasks) {
-    let (mut phase, mut preauth) = (sql_listener.watch_phase(), PreauthListener::new(listener, PREAUTH_CONNECTIONS));
+    let mut phase = sql_listener.watch_phase();
+    let mut preauth = PreauthListener::new(listener, PREAUTH_CONNECTIONS);
     let password_checks = Arc::new(Semaphore::new(PASSWORD_CHECKS));
     let port = Arc::new(Port { sql_listener, tasks, password_checks, logins: Mutex::default() });
     loop {
@@ -124,7 +125,8 @@ fn serve_call(
     client: Arc<Client>,
     mut request: hyper::Request<Incoming>,
 ) -> BoxFuture<'static, Result<hyper::Response<Body>, Infallible>> {
-    let (needs_token, token) = (request.uri().path() != HANDSHAKE, login::bearer_token(request.headers()));
+    let needs_token = request.uri().path() != HANDSHAKE;
+    let token = login::bearer_token(request.headers());
     async move {
         if needs_token {
             match client.session(token).await {

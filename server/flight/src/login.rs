@@ -142,13 +142,15 @@ impl Client {
     /// Returns what the login rules ask of this connection. Fails if they refuse it.
     async fn required_credential(&self, user: &str, database: &str) -> SqlResult<RequiredCredential> {
         let sql_node = self.port.sql_listener.sql_node.get().ok_or_else(starting_up)?;
-        let (address, certificate) = (self.permit.address.ip(), self.certificate.as_deref());
+        let address = self.permit.address.ip();
+        let certificate = self.certificate.as_deref();
         sql_node.gateway().proof(&LoginRequest { user, database, address, tls: self.has_tls, certificate }).await
     }
 
     /// Authenticates the client and opens a session. Returns its token. Fails like a login on the SQL port.
     pub async fn log_in(self: &Arc<Self>, headers: &HeaderMap) -> SqlResult<String> {
-        let (listener, address) = (&self.port.sql_listener, self.permit.address);
+        let listener = &self.port.sql_listener;
+        let address = self.permit.address;
         if listener.config().tls_required && !self.has_tls {
             return Err(refusal("connections without TLS are not accepted").with_hint("Connect with grpc+tls://."));
         }
@@ -182,7 +184,8 @@ impl Client {
         let session = sql_node.connect(startup)?;
         session.log().connection(&address.to_string(), if self.has_tls { "Flight SQL, TLS" } else { "Flight SQL" });
         let (session, serving) = SessionHandle::new(session, user, &self.port);
-        let (token, port) = (Uuid::new_v4().simple().to_string(), Arc::clone(&self.port));
+        let token = Uuid::new_v4().simple().to_string();
+        let port = Arc::clone(&self.port);
         let has_tls = self.has_tls;
         let login = Arc::new(Login { port, token: token.clone(), session, database, has_tls, has_password });
         self.port.logins.lock().insert(token.clone(), Arc::downgrade(&login));

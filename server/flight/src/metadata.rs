@@ -152,7 +152,8 @@ impl FlightSession {
                 return builder.build().map_err(internal);
             }
             Command::CommandGetDbSchemas(request) => {
-                let (mut builder, schemas) = (request.clone().into_builder(), self.fetch(SCHEMAS, &[]).await?);
+                let mut builder = request.clone().into_builder();
+                let schemas = self.fetch(SCHEMAS, &[]).await?;
                 schemas.column(0).as_string::<i32>().iter().flatten().for_each(|name| builder.append(&database, name));
                 return builder.build().map_err(internal);
             }
@@ -176,13 +177,15 @@ impl FlightSession {
     /// Returns the whole result of a query.
     async fn fetch(&mut self, query: &str, values: &[Option<&str>]) -> SqlResult<RecordBatch> {
         // Not as the last statement, so that its portal outlives it.
-        let (rows, encoder) = (self.run(query, values, false).await?, self.encoder().await?);
+        let rows = self.run(query, values, false).await?;
+        let encoder = self.encoder().await?;
         let batches = rows.iter().map(|rows| rows.to_arrow(&encoder)).collect::<SqlResult<Vec<_>>>()?;
         concat_batches(encoder.schema(), &batches).map_err(internal)
     }
 
     async fn keys(&mut self, query: &str, values: &[Option<&str>], names: &str) -> SqlResult<RecordBatch> {
-        let (rows, mut columns) = (self.fetch(query, values).await?, Vec::new());
+        let rows = self.fetch(query, values).await?;
+        let mut columns = Vec::new();
         for (name, column) in names.split(' ').zip(rows.columns()) {
             let data_type = match name {
                 "key_sequence" => DataType::Int32,
@@ -199,9 +202,11 @@ impl FlightSession {
     }
 
     async fn tables(&mut self, request: &CommandGetTables, database: &str) -> SqlResult<RecordBatch> {
-        let (schemas, names) = (&request.db_schema_filter_pattern, &request.table_name_filter_pattern);
+        let schemas = &request.db_schema_filter_pattern;
+        let names = &request.table_name_filter_pattern;
         let values = [schemas.as_deref(), names.as_deref(), Some(if request.include_schema { "t" } else { "f" })];
-        let (rows, mut builder) = (self.fetch(TABLES, &values).await?, request.clone().into_builder());
+        let rows = self.fetch(TABLES, &values).await?;
+        let mut builder = request.clone().into_builder();
         let text = |column: usize, row| rows.column(column).as_string::<i32>().value(row);
         let oid = |column: usize, row| rows.column(column).as_primitive::<UInt32Type>().value(row);
         let field = |row: &usize| {
@@ -212,7 +217,8 @@ impl FlightSession {
         };
         for table in Vec::from_iter(0..rows.num_rows()).chunk_by(|a, b| oid(3, *a) == oid(3, *b)) {
             let columns = table.iter().filter(|row| rows.column(4).is_valid(**row));
-            let (schema, row) = (Schema::new(Vec::from_iter(columns.map(field))), table[0]);
+            let schema = Schema::new(Vec::from_iter(columns.map(field)));
+            let row = table[0];
             builder.append(database, text(0, row), text(1, row), text(2, row), &schema).map_err(internal)?;
         }
         builder.build().map_err(internal)

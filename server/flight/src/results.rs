@@ -45,7 +45,8 @@ pub(super) fn schema_message(schema: &Schema) -> SqlResult<FlightData> {
 
 /// Creates the two ends of a result. The stream fails if the sender is dropped without an outcome.
 pub(super) fn channel(schema: &Schema) -> (ResultSender, ResultStream) {
-    let ((batches, received), (end, outcome)) = (mpsc::channel(READ_AHEAD_BATCHES), oneshot::channel());
+    let (batches, received) = mpsc::channel(READ_AHEAD_BATCHES);
+    let (end, outcome) = oneshot::channel();
     let rest = async move {
         let mut stored: Option<RecordStore> = outcome.await.unwrap_or_else(|_| Err(SqlError::terminated()))?;
         let mut cursor = RecordCursor::default();
@@ -66,15 +67,18 @@ pub(super) fn of_batch(batch: &RecordBatch) -> SqlResult<ResultStream> {
 
 /// Serialises a batch without dictionaries. Only a single row makes a message larger than [`MESSAGE_BYTES`].
 pub(super) fn messages(batch: &RecordBatch) -> SqlResult<Vec<FlightData>> {
-    let (mut dictionaries, options) = (DictionaryTracker::new(false), IpcWriteOptions::default());
+    let mut dictionaries = DictionaryTracker::new(false);
+    let options = IpcWriteOptions::default();
     let encoded = IpcDataGenerator::default().encode(batch, &mut dictionaries, &options, &mut Default::default());
-    let (message, rows) = (FlightData::from(encoded.map_err(internal)?.1), batch.num_rows());
+    let message = FlightData::from(encoded.map_err(internal)?.1);
+    let rows = batch.num_rows();
     let pieces = message.data_body.len().div_ceil(MESSAGE_BYTES).min(rows);
     if pieces <= 1 {
         return Ok(vec![message]);
     }
     drop(message);
-    let (step, mut all) = (rows.div_ceil(pieces), Vec::new());
+    let step = rows.div_ceil(pieces);
+    let mut all = Vec::new();
     for start in (0..rows).step_by(step) {
         all.extend(messages(&batch.slice(start, step.min(rows - start)))?);
     }

@@ -151,7 +151,8 @@ fn log_in(
     Box::pin(async move {
         let headers = request.metadata().clone().into_headers();
         let token = client.log_in(&headers).boxed().await.map_err(|error| {
-        let (from, sqlstate) = (client.permit.address, error.sqlstate.0);
+        let from = client.permit.address;
+let sqlstate = error.sqlstate.0;
         tracing::info!(target: gateway::backend::SQL_LOG, %from, sqlstate, reason = error.message, "a Flight SQL login was refused");
         status::of(error)
     })?;

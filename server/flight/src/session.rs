@@ -100,7 +100,9 @@ impl Drop for CancelOnDrop {
         if !*self.is_running.lock() {
             return;
         }
-        let (is_running, grace, token) = (Arc::clone(&self.is_running), self.grace, self.canceller.token.clone());
+        let is_running = Arc::clone(&self.is_running);
+        let grace = self.grace;
+        let token = self.canceller.token.clone();
         // The lock is held while cancelling, so that the cancel cannot hit the next job.
         let cancel = move || is_running.lock().then(|| token.cancel()).is_some();
         self.canceller.port.tasks.run("Flight SQL cancel", async move {
@@ -116,8 +118,8 @@ impl SessionHandle {
     /// Returns a handle for `sql`, and the future that serves it until the session ends.
     pub fn new(sql: Session, user: String, port: &Arc<Port>) -> (Arc<Self>, impl Future<Output = ()> + Send + use<>) {
         let (jobs, queue) = mpsc::channel(1);
-        let (canceller, database) =
-            (Canceller { token: sql.cancel_token(), port: Arc::clone(port) }, sql.backend().database.id);
+        let canceller = Canceller { token: sql.cancel_token(), port: Arc::clone(port) };
+        let database = sql.backend().database.id;
         let handle = SessionHandle {
             user,
             role: sql.backend().role,
@@ -146,7 +148,8 @@ impl SessionHandle {
         work: impl FnOnce(&mut FlightSession) -> BoxFuture<'_, SqlResult<T>> + Send + 'static,
     ) -> SqlResult<T> {
         let cancel = self.canceller.on_drop(Duration::ZERO);
-        let (is_running, (reply, answer)) = (Arc::clone(&cancel.is_running), oneshot::channel());
+        let is_running = Arc::clone(&cancel.is_running);
+        let (reply, answer) = oneshot::channel();
         let job: Job = Box::new(move |session| {
             Box::pin(async move {
                 let running = RunningWork::start(is_running);
@@ -167,7 +170,8 @@ impl SessionHandle {
 
     /// Keeps a result until the client fetches it, and returns its ticket, which nobody can guess.
     pub fn issue_ticket(&self, result: ResultStream) -> Bytes {
-        let (ticket, mut tickets) = (Uuid::new_v4(), self.tickets.lock());
+        let ticket = Uuid::new_v4();
+        let mut tickets = self.tickets.lock();
         if tickets.len() >= MAX_TICKETS {
             tickets.pop_front();
         }
@@ -177,7 +181,8 @@ impl SessionHandle {
 
     /// Removes and returns the result of a ticket, if this session has it.
     pub fn take_result(&self, ticket: &[u8]) -> Option<ResultStream> {
-        let (ticket, mut tickets) = (Uuid::from_slice(ticket).ok()?, self.tickets.lock());
+        let ticket = Uuid::from_slice(ticket).ok()?;
+        let mut tickets = self.tickets.lock();
         let at = tickets.iter().position(|entry| entry.0 == ticket)?;
         tickets.remove(at).map(|entry| entry.1)
     }
@@ -341,8 +346,8 @@ impl FlightSession {
 
     /// Makes the running statement's rows a result, and computes all of it into memory and temporary files.
     pub async fn store_result(&mut self, encoder: Encoder) -> SqlResult<ResultStream> {
-        let ((sender, stream), mut store) =
-            (results::channel(encoder.schema()), RecordStore::new(&self.sql.spill_space()));
+        let (sender, stream) = results::channel(encoder.schema());
+        let mut store = RecordStore::new(&self.sql.spill_space());
         while let Ok(rows) = self.next_rows().await? {
             let messages = results::messages(&rows.to_arrow(&encoder)?)?;
             messages.iter().try_for_each(|message| store.push(&message.encode_to_vec()))?;

@@ -201,7 +201,8 @@ impl FlightSession {
     /// Keeps one row of values for the next execution of a prepared statement. Parameters are matched by position.
     pub async fn bind(&mut self, handle: Bytes, mut upload: Upload) -> SqlResult<()> {
         let name = self.resolve(Statement::Prepared(handle)).await?;
-        let (targets, mut values) = (self.parameter_targets(&name).await?, None);
+        let targets = self.parameter_targets(&name).await?;
+        let mut values = None;
         self.parameters.remove(&name);
         while let Some(batch) = upload.next(self).await? {
             for row in 0..batch.num_rows() {
@@ -221,7 +222,9 @@ impl FlightSession {
         if name.is_empty() {
             return self.count_rows(&name, Vec::new(), true).await;
         }
-        let (targets, mut count, mut has_run) = (self.parameter_targets(&name).await?, 0, false);
+        let targets = self.parameter_targets(&name).await?;
+        let mut count = 0;
+        let mut has_run = false;
         while let Some(batch) = upload.next(self).await? {
             for row in 0..batch.num_rows() {
                 count += self.count_rows(&name, row_of(&batch, row, &targets)?, false).await?;
@@ -283,7 +286,8 @@ fn prepared_name(handle: &[u8]) -> String {
 
 fn row_of(batch: &RecordBatch, row: usize, targets: &[Target]) -> SqlResult<Vec<Option<Bytes>>> {
     if batch.num_columns() != targets.len() {
-        let (given, needed) = (batch.num_columns(), targets.len());
+        let given = batch.num_columns();
+        let needed = targets.len();
         return Err(violation(format!("it supplies {given} parameters, but the statement requires {needed}")));
     }
     parameters(batch, row, targets)

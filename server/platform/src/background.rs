@@ -71,8 +71,8 @@ impl Throttle {
     /// proportional to the time that the thread has waited for a CPU core since the last call, up to a limit.
     fn extend_pause(&mut self, now: Duration, times: SchedStats) -> Duration {
         let before = std::mem::replace(&mut self.last_stats, times);
-        let (ran, waited) =
-            (times.run_time.saturating_sub(before.run_time), times.wait_time.saturating_sub(before.wait_time));
+        let ran = times.run_time.saturating_sub(before.run_time);
+        let waited = times.wait_time.saturating_sub(before.wait_time);
         self.resume_at =
             self.resume_at.max(now) + (waited * PAUSE_PER_WAIT).min(ran * PAUSE_PER_RUN).min(LONGEST_PAUSE);
         self.resume_at - now
@@ -141,7 +141,8 @@ mod tests {
 
     #[test]
     fn a_pause_follows_the_wait_and_is_bounded_by_the_work() {
-        let (ms, mut pace) = (Duration::from_millis, Throttle::default());
+        let ms = Duration::from_millis;
+        let mut pace = Throttle::default();
         let mut pause =
             |now, ran, waited| pace.extend_pause(ms(now), SchedStats { run_time: ms(ran), wait_time: ms(waited) });
         assert_eq!(pause(1000, 4, 0), ms(0), "a free core");

@@ -85,7 +85,9 @@ impl Channels {
     }
 
     fn connect_lazy(&self, address: &str, endpoint: Endpoint) -> Channel {
-        let (address, tls, routes) = (address.to_owned(), self.tls.clone(), self.routes.clone());
+        let address = address.to_owned();
+        let tls = self.tls.clone();
+        let routes = self.routes.clone();
         let _runtime = self.runtime.as_ref().map(tokio::runtime::Handle::enter);
         endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
             connect(address.clone(), None, tls.clone(), routes.clone()).map_ok(TokioIo::new)
@@ -114,7 +116,8 @@ async fn connect(
     tls: Option<Arc<Tls>>,
     routes: Arc<Routes>,
 ) -> io::Result<RoutedSocket> {
-    let (route, tls) = (routes.route_to(&address), tls.as_deref());
+    let route = routes.route_to(&address);
+    let tls = tls.as_deref();
     let connecting = async {
         let mut socket: Box<dyn Socket> = match &route.relay {
             Some(relay) => relay::connect(relay, &address, tls).await?,

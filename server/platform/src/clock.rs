@@ -163,7 +163,8 @@ mod tests {
 
     #[test]
     fn time_moves_on() {
-        let (before, wall) = (SystemClock.now(), SystemClock.wall_ms());
+        let before = SystemClock.now();
+        let wall = SystemClock.wall_ms();
         assert!(SystemClock.now() >= before);
         assert!(wall > 1_600_000_000_000, "the wall clock counts milliseconds since 1970");
     }

@@ -78,7 +78,8 @@ impl PreauthListener {
             evicted.cancel();
         }
         self.last_number += 1;
-        let (number, evicted) = (self.last_number, CancellationToken::new());
+        let number = self.last_number;
+        let evicted = CancellationToken::new();
         waiting.entry(address.ip()).or_default().insert((false, number), evicted.clone());
         PreauthPermit { address, id: number, eviction_token: evicted, connections: self.connections.clone() }
     }
@@ -134,7 +135,8 @@ mod tests {
     async fn a_flood_evicts_only_its_own_connections() {
         let mut preauth = PreauthListener::new(TcpListener::bind("127.0.0.1:0").await.unwrap(), 3);
         let mut enter = |host: u8| preauth.issue_permit(([10, 0, 0, host], 1).into());
-        let (other, logged_in) = (enter(1), enter(2));
+        let other = enter(1);
+        let logged_in = enter(2);
         logged_in.leave();
         let flood = [2; 5].map(enter);
         assert_eq!(

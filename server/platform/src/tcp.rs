@@ -29,7 +29,8 @@ impl TcpInfo {
         // SAFETY: the struct consists of integers, for which zero is valid.
         let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
         let mut length = size_of::<libc::tcp_info>() as libc::socklen_t;
-        let (descriptor, buffer) = (socket.as_raw_fd(), (&raw mut info).cast());
+        let descriptor = socket.as_raw_fd();
+        let buffer = (&raw mut info).cast();
         // SAFETY: the descriptor is open, and the kernel writes at most `length` bytes to a struct of that size.
         if unsafe { libc::getsockopt(descriptor, libc::IPPROTO_TCP, libc::TCP_INFO, buffer, &raw mut length) } != 0 {
             return Err(io::Error::last_os_error());
@@ -48,7 +49,8 @@ impl TcpInfo {
 pub fn limit_backoff(socket: BorrowedFd<'_>, limit: Duration) -> io::Result<()> {
     const TCP_RTO_MAX_MS: libc::c_int = 44;
     let milliseconds = limit.as_millis().clamp(1_000, 120_000) as libc::c_int;
-    let (value, length) = ((&raw const milliseconds).cast(), size_of::<libc::c_int>() as libc::socklen_t);
+    let value = (&raw const milliseconds).cast();
+    let length = size_of::<libc::c_int>() as libc::socklen_t;
     // SAFETY: the descriptor is open, and the kernel reads `length` bytes from an integer of that size.
     match unsafe { libc::setsockopt(socket.as_raw_fd(), libc::IPPROTO_TCP, TCP_RTO_MAX_MS, value, length) } {
         0 => Ok(()),

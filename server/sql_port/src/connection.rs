@@ -136,7 +136,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         let frame = self.next_message().await?;
         // Check for pg_terminate_backend here, because a blocking read does not notice it.
         self.session.cancel_token().check_terminated()?;
-        let (kind, is_extended) = (frame.kind(), frame.is_extended());
+        let kind = frame.kind();
+        let is_extended = frame.is_extended();
         if kind == b'F' && !self.ignore_till_sync {
             return Box::pin(self.handle_function_call(frame)).await;
         }
@@ -246,7 +247,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
                 if self.session.backend().is_walsender() && Box::pin(self.replication_command(&query.query)).await? {
                     return Ok(());
                 }
-                let (began, span) = (Instant::now(), trace::statement_span(&self.session));
+                let began = Instant::now();
+                let span = trace::statement_span(&self.session);
                 let done = self.run_simple_query(&query.query).instrument(span.clone()).await;
                 return self.record_statement(None, began, span, done);
             }
@@ -311,7 +313,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
         self.check_message_type(frame.kind())?;
         let super::guard::FunctionCall { function, formats: codes, arguments, result_format } =
             frame.function_call()?;
-        let (formats, result_format) = (parse_formats(&codes)?, Format::from_code(result_format)?);
+        let formats = parse_formats(&codes)?;
+        let result_format = Format::from_code(result_format)?;
         let value =
             self.session.function_call(session::FunctionCall { function, formats, arguments, result_format }).await?;
         self.write_notices();
@@ -322,7 +325,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     async fn bind(&mut self, bind: Bind) -> Result<(), MessageError> {
         let param_formats = parse_formats(&bind.parameter_format_codes)?;
         let result_formats = parse_formats(&bind.result_column_format_codes)?;
-        let (portal, statement) = (name_or_unnamed(&bind.portal_name), name_or_unnamed(&bind.statement_name));
+        let portal = name_or_unnamed(&bind.portal_name);
+        let statement = name_or_unnamed(&bind.statement_name);
         self.session.bind(portal, statement, &param_formats, bind.parameters, &result_formats).await?;
         // If Execute follows this Bind directly, do not take a snapshot yet. The client cannot tell the difference, and
         // Execute may not need one.
@@ -354,7 +358,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Connection<'a, S> {
     async fn execute(&mut self, portal: &str, max_rows: u32) -> Result<(), MessageError> {
         // If Sync is next, the statement is the last of its implicit transaction and may commit by itself.
         let last = self.stream.peek().await?.ok_or(MessageError::Disconnection)? == b'S';
-        let (began, span) = (Instant::now(), trace::statement_span(&self.session));
+        let began = Instant::now();
+        let span = trace::statement_span(&self.session);
         let done = self.run_portal(portal, max_rows, last).instrument(span.clone()).await;
         self.record_statement(Some(portal), began, span, done)
     }

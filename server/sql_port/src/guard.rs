@@ -190,7 +190,8 @@ impl Frame {
 fn decode_context(encryption: bool, startup: bool) -> DecodeContext {
     let mut context = DecodeContext::new(NEWEST);
     let DecodeContext { awaiting_frontend_ssl, awaiting_frontend_startup, .. } = &mut context;
-    (*awaiting_frontend_ssl, *awaiting_frontend_startup) = (encryption, startup);
+    *awaiting_frontend_ssl = encryption;
+    *awaiting_frontend_startup = startup;
     context
 }
 

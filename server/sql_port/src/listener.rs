@@ -288,7 +288,8 @@ impl SqlListener {
         let deadline = Instant::now() + self.config.startup_deadline;
         // On a timeout, continue anyway, so that the startup code can tell the client why it is disconnected.
         let first = timeout_at(deadline, permit.unless_evicted(permit.first_byte(&stream))).await.ok().transpose()?;
-        let (socket, mut stream) = (Arc::new(stream.as_fd().try_clone_to_owned()?), Socket::new(stream));
+        let socket = Arc::new(stream.as_fd().try_clone_to_owned()?);
+        let mut stream = Socket::new(stream);
         let mut caller = Caller { permit, certificate: None, tls: None, deadline };
         // A client that starts with a TLS handshake uses libpq's `sslnegotiation=direct`.
         let direct = first == Some(tls::HANDSHAKE) && self.config.tls.is_some();
@@ -307,7 +308,8 @@ impl SqlListener {
         if direct && accepted.stream.get_ref().1.alpn_protocol() != Some(PROTOCOL) {
             return Err(io::Error::other("the client began with TLS and did not name the protocol (ALPN)"));
         }
-        (caller.tls, caller.certificate) = (Some(accepted.binding), accepted.subject.map(|subject| subject.name));
+        caller.tls = Some(accepted.binding);
+        caller.certificate = accepted.subject.map(|subject| subject.name);
         self.serve_client(
             &mut MessageStream::new(accepted.stream, self.large_message_memory.clone()),
             &caller,

@@ -67,7 +67,9 @@ pub async fn authenticate<S: AsyncRead + AsyncWrite + Unpin>(
     wire: &mut MessageStream<S>,
     caller: &Caller,
 ) -> Result<Option<String>, StartupFailure> {
-    let (user, database, address) = (startup::user(hello)?, startup::database(hello)?, caller.permit.address.ip());
+    let user = startup::user(hello)?;
+    let database = startup::database(hello)?;
+    let address = caller.permit.address.ip();
     let applicant =
         LoginRequest { user, database, address, tls: caller.tls.is_some(), certificate: caller.certificate.as_deref() };
     let verifier = match gateway.proof(&applicant).await? {

@@ -27,7 +27,8 @@ fn convert_strings(
     StringLayout { prefix_bytes: before, max_strings: count, suffix_bytes: after }: StringLayout,
     convert: impl Fn(&[u8]) -> Result<Cow<'_, [u8]>, SqlError>,
 ) -> Result<BytesMut, SqlError> {
-    let (mut rest, mut out) = (message, BytesMut::with_capacity(message.len()));
+    let mut rest = message;
+    let mut out = BytesMut::with_capacity(message.len());
     let take = |bytes: usize, rest: &mut &[u8], out: &mut BytesMut| {
         out.put_slice(rest.split_off(..bytes.min(rest.len())).unwrap_or_default());
     };

@@ -103,7 +103,8 @@ pub async fn hello<S: AsyncRead + AsyncWrite + Unpin>(
 fn negotiate_version<S: AsyncRead + AsyncWrite + Unpin>(hello: &Startup, wire: &mut MessageStream<S>) {
     // Parameters named `_pq_.*` request protocol extensions. FlareDB supports none, so all are reported as unknown.
     let unknown: Vec<String> = hello.parameters.keys().filter(|name| name.starts_with("_pq_.")).cloned().collect();
-    let (requested_minor, (_, newest)) = (hello.protocol_number_minor, NEWEST.version_number());
+    let requested_minor = hello.protocol_number_minor;
+    let (_, newest) = NEWEST.version_number();
     if requested_minor > newest || !unknown.is_empty() {
         wire.say().negotiate_version(requested_minor.min(newest), unknown);
     }

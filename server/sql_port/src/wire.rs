@@ -89,7 +89,8 @@ pub struct MessageStream<S> {
 impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
     /// Wraps an accepted socket.
     pub fn new(stream: S, budget: MessageBudget) -> Self {
-        let (input, output) = (BytesMut::with_capacity(INPUT_BYTES), BytesMut::with_capacity(INPUT_BYTES));
+        let input = BytesMut::with_capacity(INPUT_BYTES);
+        let output = BytesMut::with_capacity(INPUT_BYTES);
         Self { stream, input, output, flush_due: false, budget, long_message: None, encoding: pg::Encoding::default() }
     }
 
@@ -292,7 +293,8 @@ mod tests {
             wire.say().message(ParseComplete::new());
             wire.flush_before_read();
         }
-        let (next, mut got) = (wire.message(), [0; 10]);
+        let next = wire.message();
+        let mut got = [0; 10];
         tokio::pin!(next);
         tokio::select! {
             _ = &mut next => panic!("only half a message was sent"),

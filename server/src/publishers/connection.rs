@@ -110,7 +110,9 @@ impl Connection for ReplicationConnection {
 
     async fn query(&mut self, sql: &str) -> SqlResult<Vec<TextRow>> {
         self.write(|message| frontend::query(sql, message)).await?;
-        let (mut rows, mut bytes, mut error) = (Vec::new(), 0, None::<SqlError>);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
+        let mut error = None::<SqlError>;
         loop {
             // A server that has sent a fatal error closes the connection.
             let (tag, length) = self.wait_for_message().await.map_err(|lost| error.clone().unwrap_or(lost))?;

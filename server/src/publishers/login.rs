@@ -53,7 +53,8 @@ struct HostCandidate<'a> {
 /// Logs in at the first host that accepts it. Fails with 08006 and each host's reason.
 pub(super) async fn connect(config: &Config, tls: Arc<ClientConfig>) -> SqlResult<ReplicationConnection> {
     let limit = config.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT);
-    let (ports, mut reasons) = (config.get_ports(), Vec::new());
+    let ports = config.get_ports();
+    let mut reasons = Vec::new();
     for (at, host) in config.get_hosts().iter().enumerate() {
         let port = ports.get(at).or(ports.first()).copied().unwrap_or(DEFAULT_PORT);
         let candidate =

@@ -28,8 +28,8 @@ impl Connector for Publishers {
 
     async fn connect(&self, connection_string: &str, application_name: &str) -> SqlResult<Box<dyn Connection>> {
         let options = ConnectionString::parse(connection_string).map_err(connection_failure)?;
-        let (mut config, tls) =
-            (options.config().map_err(connection_failure)?, options.tls().map_err(connection_failure)?);
+        let mut config = options.config().map_err(connection_failure)?;
+        let tls = options.tls().map_err(connection_failure)?;
         if config.get_application_name().is_none() {
             config.application_name(application_name);
         }

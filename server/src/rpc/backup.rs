@@ -30,7 +30,8 @@ async fn unpack_run(content: Bytes) -> Result<SortedRun, Status> {
 #[async_trait]
 impl Backup for Services {
     async fn set_backup_schedule(&self, request: Request<SetBackupScheduleRequest>) -> RpcResult<Done> {
-        let (gateway, SetBackupScheduleRequest { schedule }) = (self.gateway()?, request.into_inner());
+        let gateway = self.gateway()?;
+        let SetBackupScheduleRequest { schedule } = request.into_inner();
         if let Some(schedule) = &schedule {
             backup::cluster::check_backup_schedule(gateway, schedule).await.map_err(sql_status)?;
             let status = self.node.pd_client().cluster_status().await;

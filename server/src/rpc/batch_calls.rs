@@ -30,7 +30,8 @@ where
     F: Future<Output = KvResponse> + Send + 'static,
 {
     let (done, mut unsent) = mpsc::unbounded_channel();
-    let (mut running, mut cancels) = (FuturesUnordered::new(), HashMap::<u64, AbortHandle>::new());
+    let mut running = FuturesUnordered::new();
+    let mut cancels = HashMap::<u64, AbortHandle>::new();
     let serve = poll_fn(move |context| {
         while let Poll::Ready(next) = batches.poll_next_unpin(context) {
             let Some(Ok(KvRequestBatch { ids, requests, cancelled })) = next else { return Poll::Ready(()) };
@@ -60,7 +61,9 @@ where
 }
 
 fn response_batch(first: (u64, KvResponse), more: &mut mpsc::UnboundedReceiver<(u64, KvResponse)>) -> KvResponseBatch {
-    let (mut batch, mut bytes, mut next) = (KvResponseBatch::default(), 0, Some(first));
+    let mut batch = KvResponseBatch::default();
+    let mut bytes = 0;
+    let mut next = Some(first);
     while let Some((id, mut response)) = next {
         let length = response.encoded_len();
         if length > MESSAGE_BYTES_MAX - 2 * BATCH_BYTES {

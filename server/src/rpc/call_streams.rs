@@ -173,7 +173,8 @@ mod tests {
 
     #[tokio::test]
     async fn calls_share_a_stream_in_turns_and_a_dropped_call_is_cancelled() {
-        let ((channel, mut events), streams) = (teller().await, CallStreams::default());
+        let (channel, mut events) = teller().await;
+        let streams = CallStreams::default();
         let call = |header| {
             let mut client = KvClient::new(channel.clone());
             streams.call("teller", KvRequest { header, body: None }, |sent| async move { client.call(sent).await })

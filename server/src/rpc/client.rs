@@ -63,7 +63,8 @@ pub struct GrpcRpc {
 impl GrpcRpc {
     /// Creates the client. Streams are opened on first use. All calls use gRPC until `version` allows frames.
     pub fn new(channels: Arc<Channels>, tasks: Tasks, version: Arc<NodeVersion>) -> Self {
-        let (short_calls, bulk_channels) = (FrameCalls::new(channels.clone(), tasks), channels.separate());
+        let short_calls = FrameCalls::new(channels.clone(), tasks);
+        let bulk_channels = channels.separate();
         let (bulk_kv, pd, heartbeats) = Default::default();
         GrpcRpc { channels, version, short_calls, bulk_channels, bulk_kv, pd, heartbeats }
     }

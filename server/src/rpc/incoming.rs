@@ -77,7 +77,10 @@ pub fn admitted(
         Some((preauth.accept().await, preauth))
     });
     let handshakes = accepted.map(move |(stream, permit)| {
-        let (tls, slots, node, tasks) = (tls.clone(), slots.clone(), node.clone(), tasks.clone());
+        let tls = tls.clone();
+        let slots = slots.clone();
+        let node = node.clone();
+        let tasks = tasks.clone();
         async move {
             let identified = permit
                 .unless_evicted(async { timeout(preauth_limit::DEADLINE, authenticate(stream, &permit, tls)).await? })

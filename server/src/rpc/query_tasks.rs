@@ -43,7 +43,8 @@ where
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let (threads, QueryTasks { service, engine }) = (self.engine.runtime_for(request.headers()), self.clone());
+        let threads = self.engine.runtime_for(request.headers());
+        let QueryTasks { service, engine } = self.clone();
         let serve = async move {
             let (parts, body) = request.into_parts();
             let admission = match engine.admit(&parts.headers).await {

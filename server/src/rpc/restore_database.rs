@@ -91,7 +91,8 @@ pub(super) fn start(
     requests: Streaming<RestoreDatabaseRequest>,
 ) -> ResponseStream<RestoreDatabaseResponse> {
     let (mut responses, receiver) = channel(0);
-    let (sql_node, backup) = (Arc::clone(sql_node), RemoteBackup { requests, responses: responses.clone() });
+    let sql_node = Arc::clone(sql_node);
+    let backup = RemoteBackup { requests, responses: responses.clone() };
     tasks.run("restore of a database", async move {
         let outcome = restore(sql_node, backup).await;
         match &outcome {

@@ -75,7 +75,8 @@ fn serve_kv(node: &Node, request: KvRequest) -> impl Future<Output = KvResponse>
 pub(super) fn handle_frame(node: &Arc<Node>, frame: Frame) -> io::Result<Option<ResponseFuture>> {
     let response: ResponseFuture = match frame.kind {
         FrameKind::Kv => {
-            let (node, request) = (node.clone(), KvRequest::decode(frame.payload)?);
+            let node = node.clone();
+            let request = KvRequest::decode(frame.payload)?;
             Box::pin(async move {
                 let response = serve_kv(&node, request).await.encode_to_vec();
                 let length = response.len();
@@ -83,7 +84,8 @@ pub(super) fn handle_frame(node: &Arc<Node>, frame: Frame) -> io::Result<Option<
             })
         }
         FrameKind::Pd => {
-            let (node, request) = (node.clone(), PdRequest::decode(frame.payload)?);
+            let node = node.clone();
+            let request = PdRequest::decode(frame.payload)?;
             Box::pin(async move { node.pd(request).await.encode_to_vec() })
         }
         FrameKind::Raft => {
@@ -101,7 +103,8 @@ impl Kv for Services {
 
     async fn call(&self, requests: Request<Streaming<KvRequest>>) -> RpcResult<Self::CallStream> {
         Ok(answers(&Arc::new(self.clone()), requests.into_inner(), |services, request| {
-            let (node, (mut done, response)) = (services.node.clone(), oneshot::channel());
+            let node = services.node.clone();
+            let (mut done, response) = oneshot::channel();
             let work = async move {
                 let answer = select(done.cancellation(), Box::pin(serve_kv(&node, request))).await;
                 if let Either::Right((answer, _)) = answer {
@@ -272,7 +275,8 @@ impl Admin for Services {
     }
     async fn finalize_upgrade(&self, _: Request<FinalizeUpgradeRequest>) -> RpcResult<ClusterVersion> {
         let server = self.server.upgrade().ok_or_else(|| Status::unavailable("this node has stopped"))?;
-        let (gateway, postgres18) = (self.gateway()?, proto::version::Feature::Postgres18);
+        let gateway = self.gateway()?;
+        let postgres18 = proto::version::Feature::Postgres18;
         if pg::dialect::is_postgres15() && server.settings.build.max_version >= postgres18.since() {
             ddl::upgrade::prepare_for_postgres18(gateway).await.map_err(sql_status)?;
         }

@@ -182,7 +182,8 @@ mod tests {
     }
 
     fn store(id: u64) -> Store {
-        let (engine, log) = (Arc::new(MemoryEngine::new()), Arc::new(MemoryLog::new()));
+        let engine = Arc::new(MemoryEngine::new());
+        let log = Arc::new(MemoryLog::new());
         let peer = |id| Peer { id: PeerId(id), store: StoreId(id), role: PeerRole::Voter };
         let epoch = Epoch { conf_ver: 1, version: 1 };
         let region = Region { id: RegionId(1), range: KeyRange::default(), epoch, peers: vec![peer(1), peer(2)] };
@@ -218,7 +219,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_snapshot_arrives_whole_or_its_store_is_told_why_not() {
-        let (from, to) = (store(1), store(2));
+        let from = store(1);
+        let to = store(2);
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let server =

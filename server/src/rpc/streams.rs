@@ -130,7 +130,8 @@ impl PeerStream {
     async fn run(self: Arc<Self>) {
         // `logged` avoids repeated warnings. It is `None` while the peer is reachable. During an outage it says whether
         // a TLS failure has been logged.
-        let (address, mut logged) = (&*self.address, None);
+        let address = &*self.address;
+        let mut logged = None;
         loop {
             let mut stream = std::pin::pin!(self.connect_and_send());
             let end = match tokio::time::timeout(ESTABLISHED_AFTER, &mut stream).await {
@@ -142,7 +143,8 @@ impl PeerStream {
                     stream.await
                 }
             };
-            let (is_tls, reason) = (end.kind() == io::ErrorKind::InvalidData, end.to_string());
+            let is_tls = end.kind() == io::ErrorKind::InvalidData;
+            let reason = end.to_string();
             match (logged, is_tls) {
                 (None | Some(false), true) => tracing::warn!(address, reason, "TLS with a peer fails"),
                 (None, false) => tracing::info!(address, reason, "a peer is away"),
@@ -200,8 +202,8 @@ impl PeerStream {
         let Ok(channel) = self.channels.open(&self.address, None) else {
             return io::Error::other("the address is not HOST:PORT");
         };
-        let (mut client, stream) =
-            (RaftClient::new(channel).max_encoding_message_size(MESSAGE_BYTES_MAX), self.clone());
+        let mut client = RaftClient::new(channel).max_encoding_message_size(MESSAGE_BYTES_MAX);
+        let stream = self.clone();
         let batches = futures::stream::poll_fn(move |context| stream.poll_grpc_batch(context));
         match client.stream(batches).await {
             Ok(closed) => io::Error::other(closed.into_inner().reason),
@@ -263,7 +265,8 @@ mod tests {
     async fn messages_arrive_in_order_over_an_upgrade_and_reconnects() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let ((sink, mut received), tasks) = (mpsc::unbounded_channel::<RaftFrame>(), Tasks::default());
+        let (sink, mut received) = mpsc::unbounded_channel::<RaftFrame>();
+        let tasks = Tasks::default();
         let version = NodeVersion::in_memory();
         let streams = RaftStreams::new(Arc::default(), tasks.clone(), version.clone());
         streams.send(&address, frame(1));

@@ -115,7 +115,8 @@ impl Storage {
 
     /// Returns the callback for a failure of the store's threads. It ends the process at once, unless damage is known.
     pub fn failure_callback(&self) -> Arc<dyn Fn(String) + Send + Sync> {
-        let (damage, failure) = (self.damage.clone(), self.failure.clone());
+        let damage = self.damage.clone();
+        let failure = self.failure.clone();
         Arc::new(move |reason| {
             if !damage.is_set() {
                 exit_on_disk_failure(&reason);

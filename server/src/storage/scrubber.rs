@@ -58,7 +58,8 @@ impl Scrubber {
         damage: Arc<DamageSlot>,
         bytes_per_second: u64,
     ) -> std::io::Result<Scrubber> {
-        let ((stop_sender, stop), counts) = (mpsc::channel(), Arc::<ScrubCounts>::default());
+        let (stop_sender, stop) = mpsc::channel();
+        let counts = Arc::<ScrubCounts>::default();
         if bytes_per_second > 0 {
             let engine = Arc::downgrade(engine);
             let thread = ScrubThread { engine, ledger, damage, bytes_per_second, counts: counts.clone(), stop };

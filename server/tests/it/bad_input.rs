@@ -126,7 +126,8 @@ async fn who_does_not_say_who_it_is_has_to_go() {
 #[tokio::test]
 async fn one_session_too_many_is_told_so() {
     let port = Port::open_with(ListenerConfig { max_connections: 2, ..patient() }).await;
-    let (mut first, second) = (port.session().await, port.session().await);
+    let mut first = port.session().await;
+    let second = port.session().await;
     let mut third = port.socket().await;
     third.startup(&[("user", "postgres")]).await;
     assert_eq!(third.until_closed().await[0].sqlstate(), "53300");

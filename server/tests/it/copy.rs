@@ -52,8 +52,10 @@ async fn other_messages_do_not_belong_into_a_copy() {
 
 #[tokio::test]
 async fn parquet_goes_through_the_client_and_through_a_folder() {
-    let (port, folder) = (Port::open().await, tempfile::tempdir().unwrap());
-    let (mut session, url) = (port.session().await, format!("'file://{}' (FORMAT parquet)", folder.path().display()));
+    let port = Port::open().await;
+    let folder = tempfile::tempdir().unwrap();
+    let mut session = port.session().await;
+    let url = format!("'file://{}' (FORMAT parquet)", folder.path().display());
     session.run("CREATE TABLE t (a int, b interval[]); CREATE TABLE u (b interval[], a float8); CREATE ROLE ann").await;
     session.run("INSERT INTO t VALUES (1, '{1 mon,NULL}')").await;
     let answer = session.query("COPY t TO STDOUT (FORMAT parquet)").await;

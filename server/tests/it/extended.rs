@@ -53,7 +53,8 @@ async fn portals_stop_at_their_row_limit_and_go_on() {
 #[tokio::test]
 async fn a_query_has_the_snapshot_of_its_bind() {
     let port = Port::open().await;
-    let (mut session, mut other) = (port.session().await, port.session().await);
+    let mut session = port.session().await;
+    let mut other = port.session().await;
     session.run("CREATE TABLE t (k int PRIMARY KEY, v int); CREATE INDEX ON t (v)").await;
     let queries = ["v FROM t WHERE k = 1", "v FROM t WHERE k > 0", "v FROM t WHERE v = 1", "max(v) FROM t"];
     for sql in queries.map(|rest| format!("SELECT {rest}")) {
@@ -73,7 +74,8 @@ async fn a_query_has_the_snapshot_of_its_bind() {
 #[tokio::test]
 async fn bind_computes_no_row_and_a_write_has_the_snapshot_of_its_execute() {
     let port = Port::open().await;
-    let (mut session, mut other) = (port.session().await, port.session().await);
+    let mut session = port.session().await;
+    let mut other = port.session().await;
     session.run("CREATE TABLE t (k int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 0)").await;
     session.run("BEGIN").await;
     let portals = [

@@ -24,7 +24,8 @@ type Client = FlightSqlServiceClient<Channel>;
 
 /// Opens a Flight SQL port beside `port`, and returns a client that has not logged in.
 async fn connect(port: &Port) -> Client {
-    let (listener, tasks) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Tasks::default());
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let tasks = Tasks::default();
     let url = format!("http://{}", listener.local_addr().unwrap());
     tasks.run("Flight SQL port", ::flight::serve(port.sql_listener.clone(), listener, tasks.clone()));
     Client::new(Channel::from_shared(url).unwrap().connect().await.unwrap())
@@ -54,7 +55,8 @@ async fn results_wait_for_their_client_on_both_engines() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn writes_belong_to_the_transaction_of_the_session() {
     let port = Port::open().await;
-    let (mut sql, mut client) = (port.session().await, connect(&port).await);
+    let mut sql = port.session().await;
+    let mut client = connect(&port).await;
     sql.run("CREATE TABLE t (a int PRIMARY KEY)").await;
     client.handshake("postgres", "").await.unwrap();
     let append = TableDefinitionOptions { if_exists: TableExistsOption::Append.into(), ..Default::default() };

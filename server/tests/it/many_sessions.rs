@@ -55,7 +55,8 @@ async fn a_thousand_sessions_wait_inside_of_triggers_and_all_finish() {
         }
     }
 
-    let (mut newcomer, mut victim) = (port.session().await, sessions.swap_remove(SESSIONS / 2));
+    let mut newcomer = port.session().await;
+    let mut victim = sessions.swap_remove(SESSIONS / 2);
     assert_eq!(value(&mut newcomer, "SELECT 1").await, "1");
     assert_eq!(value(&mut newcomer, "SELECT count(*) FROM event").await, "0");
     let pid = u32::from_be_bytes(victim.key()[..4].try_into().expect("four bytes"));

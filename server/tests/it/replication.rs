@@ -51,7 +51,8 @@ fn without_stream(mut messages: Vec<Message>) -> Vec<Message> {
 async fn next(client: &mut Client) -> (u8, u64, Vec<u8>) {
     let message = client.message().await.expect("the stream goes on");
     assert_eq!(message.kind, 'd', "{message:?}");
-    let (kind, position) = (message.body[0], (&message.body[1..]).get_u64());
+    let kind = message.body[0];
+    let position = (&message.body[1..]).get_u64();
     (kind, position, message.body[if kind == b'w' { 25 } else { 17 }..].to_vec())
 }
 
@@ -216,7 +217,8 @@ async fn a_stream_resumes_after_what_was_flushed() {
     session.run("INSERT INTO t VALUES (1)").await;
     session.run("UPDATE t SET b = 'b'").await;
     session.run("DELETE FROM t").await;
-    let (first, second) = (transaction(&mut client).await, transaction(&mut client).await);
+    let first = transaction(&mut client).await;
+    let second = transaction(&mut client).await;
     assert_eq!((&*first.0, &*second.0), ("BRIC", "BUC"));
     client.send(&[feedback(first.1, false), feedback(0, false)].concat()).await;
     let answer = stop(&mut client).await;

@@ -79,7 +79,8 @@ async fn terminate_ends_quietly() {
 #[tokio::test]
 async fn draining_lets_transactions_end_and_refuses_new_sessions() {
     let port = Port::open().await;
-    let (mut idle, mut busy) = (port.session().await, port.session().await);
+    let mut idle = port.session().await;
+    let mut busy = port.session().await;
     busy.run("BEGIN").await;
     let sql_listener = port.sql_listener.clone();
     let draining = async move { sql_listener.drain(Duration::from_secs(20)).await };
@@ -104,7 +105,8 @@ async fn draining_does_not_wait_for_ever() {
 #[tokio::test]
 async fn a_terminated_session_runs_no_further_statement() {
     let port = Port::open().await;
-    let (mut victim, mut other) = (port.session().await, port.session().await);
+    let mut victim = port.session().await;
+    let mut other = port.session().await;
     let pid = u32::from_be_bytes(victim.key()[..4].try_into().expect("four bytes"));
     victim.run("BEGIN; SELECT count(*) FROM generate_series(1, 2)").await;
     other.run(&format!("SELECT pg_terminate_backend({pid})")).await;

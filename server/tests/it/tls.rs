@@ -38,7 +38,8 @@ impl TlsPort {
     pub async fn open(required: bool) -> TlsPort {
         let dir = tempfile::tempdir().expect("a folder");
         let certificate = certify(dir.path());
-        let (file, key) = (dir.path().join("server.crt"), dir.path().join("server.key"));
+        let file = dir.path().join("server.crt");
+        let key = dir.path().join("server.key");
         let tls = Tls::open(TlsFiles { certificate: file, key, ca: None }).expect("good files");
         let port = Port::open_with(ListenerConfig { tls: Some(tls), tls_required: required, ..patient() }).await;
         TlsPort { port, dir, certificate }

@@ -56,7 +56,8 @@ struct Bundle {
 
 /// Runs `debug bundle`. Nodes that do not answer are listed in the archive. Fails if nothing could be collected.
 pub async fn run(options: DebugOptions) -> anyhow::Result<String> {
-    let (remote, DebugCommand::Bundle { out }) = (&options.remote, &options.verb);
+    let remote = &options.remote;
+    let DebugCommand::Bundle { out } = &options.verb;
     ensure!(!out.exists(), "{} exists already", out.display());
     let channels = remote.channels()?;
     let connect = |address: &str| {
@@ -127,7 +128,8 @@ impl Bundle {
 /// A region as JSON. Its start key is cut after the ids of keyspace, table and index, because the rest is a row's key.
 pub fn region(status: &RegionStatus) -> Value {
     let region = status.region.clone().unwrap_or_default();
-    let (start, epoch) = (region.range.unwrap_or_default().start_key, region.epoch.unwrap_or_default());
+    let start = region.range.unwrap_or_default().start_key;
+    let epoch = region.epoch.unwrap_or_default();
     let peer = |peer: &proto::wire::Peer| {
         let progress = status.progress.iter().find(|progress| progress.peer_id == peer.id);
         json!({"id": peer.id, "store": peer.store_id, "role": peer.role().as_str_name(), "matched": progress.map(|p| p.matched)})

@@ -56,10 +56,8 @@ impl EndpointOptions {
     /// Returns the channel factory, with the command's certificate if `--certs-dir` is given.
     pub fn channels(&self) -> anyhow::Result<Channels> {
         let Some(dir) = &self.certs_dir else { return Ok(Channels::default()) };
-        let (client, node) = (
-            TlsFiles::in_dir(dir, &format!("client.{}", self.cert_name.as_deref().unwrap_or("admin"))),
-            TlsFiles::in_dir(dir, "node"),
-        );
+        let client = TlsFiles::in_dir(dir, &format!("client.{}", self.cert_name.as_deref().unwrap_or("admin")));
+        let node = TlsFiles::in_dir(dir, "node");
         let is_node = self.cert_name.is_none() && !client.certificate.exists() && node.certificate.exists();
         Ok(Channels::new(Some(Tls::open(if is_node { node } else { client }).context("--certs-dir")?)))
     }

@@ -185,7 +185,8 @@ impl<'a> Analyzer<'a> {
     /// Runs `work` on a stored text: under its own search path and fixed settings, and without the statement's
     /// variables and parameters. The scopes stay as they are. Errors lose their positions.
     pub fn stored<T>(&mut self, sql: &StoredSql, work: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
-        let (path, is_bound) = (self.path_of(&sql.schemas()), sql.path().is_empty());
+        let path = self.path_of(&sql.schemas());
+        let is_bound = sql.path().is_empty();
         let source = Source { path, stored: Some(sql.clone()), is_bound, ..Source::default() };
         let outer = (std::mem::replace(&mut self.source, source), std::mem::take(&mut self.parameters));
         let notices = self.notices.len();

@@ -175,7 +175,8 @@ impl Deriver<'_, '_> {
             let mut derivation = self.visit(argument)?;
             if let Some(value) = hypothetical.get_mut(at) {
                 derivation = self.merge(self.visit(value)?, derivation)?;
-                (value.collation, argument.collation) = (derivation.collation(), derivation.collation());
+                value.collation = derivation.collation();
+                argument.collation = derivation.collation();
             }
             if call.order.iter().chain(&call.distinct).any(|key| key.target == at) {
                 self.require(derivation)?;

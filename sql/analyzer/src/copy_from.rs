@@ -47,7 +47,9 @@ fn add_column(rows: &mut Relation, column: Column) -> Expr {
 /// Adds a flag to the copied rows, and builds `CASE WHEN flag THEN then ELSE otherwise END`.
 fn flagged(rows: &mut Relation, then: Expr, otherwise: Expr) -> Expr {
     let flag = add_column(rows, tree::column("", oid::BOOL, -1));
-    let (ty, typmod, collation) = (otherwise.ty, otherwise.typmod, otherwise.collation);
+    let ty = otherwise.ty;
+    let typmod = otherwise.typmod;
+    let collation = otherwise.collation;
     let case = Case { arg: None, whens: vec![(flag, then)], default: Box::new(otherwise) };
     Expr::new(ExprKind::Case(case), ty).with_typmod(typmod).with_collation(collation)
 }
@@ -79,10 +81,12 @@ impl Analyzer<'_> {
             permissions.required |= if permissions.selected.is_empty() { 0 } else { Permissions::SELECT };
         }
         let relations = vec![Relation { permissions, ..table_relation(&table) }, source];
-        let (from, modify) = (vec![FromItem::Relation(1)], Some(Box::new(modify)));
+        let from = vec![FromItem::Relation(1)];
+        let modify = Some(Box::new(modify));
         let statements =
             vec![self.finish(Query { relations, from, filter, modify, ..Query::default() }, &[], copy.has_rows)?];
-        let (notices, lookups) = (self.take_notices(), self.take_lookups());
+        let notices = self.take_notices();
+        let lookups = self.take_lookups();
         Ok((
             Analysis { statements, main: Some(0), parameter_types: Vec::new(), copy_error: None, notices, lookups },
             has_defaults,
@@ -93,7 +97,9 @@ impl Analyzer<'_> {
     fn copied_rows(&mut self, copy: &CopyFrom<'_>, table: &Table) -> Result<(Query, Vec<bool>)> {
         let cte = Some(CteRef { name: pg::COPY_ROWS.to_owned(), transition: true, ..CteRef::default() });
         let mut rows = Relation { name: "copied".to_owned(), cte, ..Relation::default() };
-        let (mut assignments, mut has_defaults, mut filter) = (Vec::new(), Vec::new(), None);
+        let mut assignments = Vec::new();
+        let mut has_defaults = Vec::new();
+        let mut filter = None;
         for number in copy.columns {
             let column = table.column(*number).ok_or_else(|| Error::internal("COPY names a column that has gone"))?;
             // A value arrives in the base type of a domain, so that the cast checks the constraints, also for NULL.

@@ -31,7 +31,8 @@ fn of_stored(
 pub fn of_definition(catalog: &Arc<dyn Catalog>, definition: &Definition) -> Result<Differences> {
     let session = SessionSnapshot::without_path();
     let _current = pg::Runtime::for_analysis(&session, catalog);
-    let (analyzer, mut found) = (&mut Analyzer::new(catalog, &session), Differences::new());
+    let analyzer = &mut Analyzer::new(catalog, &session);
+    let mut found = Differences::new();
     for row in &definition.rows {
         match row {
             Row::Relation(view) => {

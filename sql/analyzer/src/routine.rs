@@ -50,7 +50,8 @@ impl Analyzer<'_> {
         let outer = std::mem::replace(&mut self.parameters, parameters);
         let routine = self.source.routine.replace((Arc::clone(call.function), call.collation));
         let result = work(self);
-        (self.parameters, self.source.routine) = (outer, routine);
+        self.parameters = outer;
+        self.source.routine = routine;
         result
     }
 
@@ -140,7 +141,8 @@ impl Analyzer<'_> {
         }
         let Some(fields) = self.result_fields(call)? else { return Ok(true) };
         if let Some(at) = returned.iter().zip(&fields).position(|(from, field)| !fits(self, *from, field.oid)) {
-            let (from, to) = (self.type_text(returned[at]), self.type_text(fields[at].oid));
+            let from = self.type_text(returned[at]);
+            let to = self.type_text(fields[at].oid);
             return Err(mismatch(
                 self,
                 format!("Final statement returns {from} instead of {to} at column {}.", at + 1),
@@ -173,7 +175,8 @@ impl Analyzer<'_> {
                 ..tree::target(column.reference(Var { relation: 0, attnum, levels_up: 0 }))
             };
             query.targets = (1..).zip(&relation.columns).map(target).collect();
-            (query.relations, query.from) = (vec![relation], vec![FromItem::Relation(0)]);
+            query.relations = vec![relation];
+            query.from = vec![FromItem::Relation(0)];
         }
         for (target, &(ty, typmod)) in query.targets.iter_mut().filter(|target| !target.junk).zip(types) {
             if !is_fit(&target.expr, (ty, typmod)) {

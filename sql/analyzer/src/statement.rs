@@ -96,7 +96,8 @@ impl Analyzer<'_> {
         });
         let statements = products.into_iter().map(|product| self.finish(product.query, &parameter_types, true));
         let statements = statements.collect::<Result<_>>()?;
-        let (notices, lookups) = (self.take_notices(), self.take_lookups());
+        let notices = self.take_notices();
+        let lookups = self.take_lookups();
         Ok(Analysis { statements, main, parameter_types, copy_error, notices, lookups })
     }
 
@@ -157,7 +158,8 @@ impl Analyzer<'_> {
 /// Removes the WITH queries that only read and whose name nothing uses. They never run, and so need no privileges.
 fn remove_unread_ctes(statement: &mut Query) {
     loop {
-        let (mut defined, mut read) = (BTreeSet::new(), BTreeSet::new());
+        let mut defined = BTreeSet::new();
+        let mut read = BTreeSet::new();
         tree::visit_queries(statement, &mut |query| {
             defined.extend(query.ctes.iter().filter(|cte| cte.write.is_none()).map(|cte| cte.name.clone()));
             let references = query.relations.iter().filter_map(|relation| relation.cte.as_ref());

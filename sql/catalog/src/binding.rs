@@ -189,7 +189,8 @@ impl TableDescriptor {
         };
         let table =
             TableDescriptor::new(self.id, &self.name, self.columns.iter().map(bare).collect(), self.key.clone());
-        let (schema, primary_key) = (self.schema.clone(), self.primary_key.clone());
+        let schema = self.schema.clone();
+        let primary_key = self.primary_key.clone();
         TableDescriptor { schema, primary_key, hash_shards: self.hash_shards, ..table }
     }
 }
@@ -283,10 +284,8 @@ impl CatalogSnapshot {
         schemas: &[String],
         pretty: bool,
     ) -> SqlResult<String> {
-        let (stored, reader) = (
-            SessionSnapshot::without_path(),
-            SessionSnapshot { schemas: schemas.to_vec(), ..SessionSnapshot::default() },
-        );
+        let stored = SessionSnapshot::without_path();
+        let reader = SessionSnapshot { schemas: schemas.to_vec(), ..SessionSnapshot::default() };
         let binder = self.binder(table, &stored)?;
         let shown = binder.write(Clause::of_kind(kind), text, &Deparser::display(&binder.catalog, &reader, pretty));
         Ok(shown.map_err(|error| error.with_position(None))?)
@@ -298,7 +297,8 @@ impl CatalogSnapshot {
         let binder = self.binder(table, &session)?;
         let (exprs, classes) =
             binder.analyze(Clause::of_kind(kind), text).map_err(|error| error.with_position(None))?;
-        let (catalog, own) = (&*binder.catalog, binder.table.oid);
+        let catalog = &*binder.catalog;
+        let own = binder.table.oid;
         let mut all = BTreeSet::from_iter(
             exprs.iter().flat_map(|expr| analyzer::references::of_expression(catalog, expr, Some(own))),
         );
@@ -309,7 +309,8 @@ impl CatalogSnapshot {
 
     /// Returns a stored expression over `table`, which is in this catalog, written in the names of the catalog `new`.
     pub fn rebound_expression(&self, table: &TableDescriptor, text: &str, new: &CatalogSnapshot) -> SqlResult<String> {
-        let (session, names) = (SessionSnapshot::without_path(), new.shared());
+        let session = SessionSnapshot::without_path();
+        let names = new.shared();
         let binder = self.binder(table, &session)?;
         let deparser = Deparser::stored(&names).analysed_under(&binder.catalog);
         let written = binder.write(Clause::of_kind(TextKind::Expression), text, &deparser);
@@ -320,9 +321,13 @@ impl CatalogSnapshot {
     /// names of `new`. The version stays the same.
     pub fn rebound_table(&self, id: u32, new: &CatalogSnapshot) -> SqlResult<Option<TableDescriptor>> {
         let (Some(old), Some(now)) = (self.by_id(id), new.by_id(id)) else { return Ok(None) };
-        let (session, names, mut table) = (SessionSnapshot::without_path(), new.shared(), TableDescriptor::clone(now));
-        let (binder, mut written) = (self.binder(old, &session)?, TableDescriptor::clone(old));
-        let (deparser, texts) = (Deparser::stored(&names).analysed_under(&binder.catalog), written.texts_mut());
+        let session = SessionSnapshot::without_path();
+        let names = new.shared();
+        let mut table = TableDescriptor::clone(now);
+        let binder = self.binder(old, &session)?;
+        let mut written = TableDescriptor::clone(old);
+        let deparser = Deparser::stored(&names).analysed_under(&binder.catalog);
+        let texts = written.texts_mut();
         for (kind, text) in table.texts_mut() {
             if let Some((kind, _)) =
                 texts.iter().find(|(old_kind, old_text)| (*old_kind, &**old_text) == (kind, &*text))
@@ -357,7 +362,8 @@ impl CatalogSnapshot {
     ///
     /// `now` supplies the time for `'now'`. A definition that cannot be analysed is logged and left unchanged.
     pub fn upgrade(&self, now: &SessionSnapshot) -> CatalogChanges {
-        let (mut changes, mut catalog) = (CatalogChanges::default(), self.clone());
+        let mut changes = CatalogChanges::default();
+        let mut catalog = self.clone();
         let tables = Vec::from_iter(self.tables().filter(|table| table.family.is_unbound));
         let objects = Vec::from_iter(self.objects().filter(|object| !object.is_bound && object.is_bindable()));
         if tables.is_empty() && objects.is_empty() {

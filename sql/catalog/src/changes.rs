@@ -274,7 +274,8 @@ impl CatalogChanges {
             && base.version < newest.roles().version
             && let Some(merged) = crate::role::merge::merge(base, ours, newest.roles())
         {
-            (self.base.roles, self.roles) = (Some(Arc::clone(newest.roles())), Some(Arc::new(merged)));
+            self.base.roles = Some(Arc::clone(newest.roles()));
+            self.roles = Some(Arc::new(merged));
         }
     }
 

@@ -78,7 +78,9 @@ impl SchemaFence {
     /// Creates the fence of a new session. `barriers` is this node's copy of the cluster's strong table locks, which
     /// all its sessions share.
     pub fn new(session: SessionId, barriers: Arc<Barriers>) -> Self {
-        let (state, doomed, transaction) = (Mutex::default(), AtomicBool::default(), AtomicU64::default());
+        let state = Mutex::default();
+        let doomed = AtomicBool::default();
+        let transaction = AtomicU64::default();
         SchemaFence { session, barriers, state, doomed, start_ts: transaction, ended: Notify::new() }
     }
     /// Records that a statement of the transaction uses `tables` in the given lock modes, and returns whether it may

@@ -212,7 +212,8 @@ impl LargeObjects {
 
     /// Reads `length` bytes from `offset`. The caller keeps that range within the object.
     pub async fn read(&self, oid: u32, offset: u64, length: usize) -> SqlResult<Vec<u8>> {
-        let (mut data, end) = (vec![0; length], offset + length as u64);
+        let mut data = vec![0; length];
+        let end = offset + length as u64;
         if length == 0 {
             return Ok(data);
         }
@@ -241,14 +242,16 @@ impl LargeObjects {
     /// Writes `data` at `offset`, which together must not exceed [`MAX_BYTES`], and stores the metadata.
     pub async fn write(&self, oid: u32, mut metadata: Metadata, mut offset: u64, mut data: &[u8]) -> SqlResult<()> {
         while !data.is_empty() {
-            let (number, within) = (offset / PAGE_BYTES, (offset % PAGE_BYTES) as usize);
+            let number = offset / PAGE_BYTES;
+            let within = (offset % PAGE_BYTES) as usize;
             let (piece, rest) = data.split_at(data.len().min(PAGE_BYTES as usize - within));
             let is_whole = piece.len() as u64 == PAGE_BYTES;
             let mut page = if is_whole { Vec::new() } else { self.read_page(oid, &metadata, number).await? };
             page.resize(page.len().max(within + piece.len()), 0);
             page[within..][..piece.len()].copy_from_slice(piece);
             self.txn.put_covered(self.page_key(oid, number), page.into())?;
-            (offset, data) = (offset + piece.len() as u64, rest);
+            offset = offset + piece.len() as u64;
+            data = rest;
             metadata.length = metadata.length.max(offset);
             self.txn.make_room().await?;
         }

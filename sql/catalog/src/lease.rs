@@ -177,7 +177,8 @@ impl LeasedCatalog {
     /// Returns the upper bound for the commit timestamp of the transaction that `fence` tracks: the end of this node's
     /// catalog lease. The bound moves forward whenever the lease is renewed in time.
     pub fn bound(self: &Arc<Self>, fence: &Arc<SchemaFence>) -> CommitBound {
-        let (catalog, fence) = (Arc::clone(self), Arc::clone(fence));
+        let catalog = Arc::clone(self);
+        let fence = Arc::clone(fence);
         // Read the lease before the fence. When a lease expires, its end is stored in the fences before the next lease
         // is installed. So if this sees the next lease, it also sees the old lease's end in the fence.
         CommitBound::new(move || {
@@ -312,7 +313,8 @@ impl LeasedCatalog {
     /// Renews the catalog lease, and loads a new catalog version if one was published. After such a load, returns a
     /// recent PD timestamp, which the next call can take as `time` to save a request to PD.
     async fn renew_and_load(&self, time: Option<PdTime>) -> SqlResult<Option<PdTime>> {
-        let (acknowledged, requested_at) = (self.current_version(), self.clock.now());
+        let acknowledged = self.current_version();
+        let requested_at = self.clock.now();
         let lease = self.renew(acknowledged, RENEW_WAIT, time).await?;
         match lease.change {
             Some(change) => {
@@ -338,7 +340,8 @@ impl LeasedCatalog {
                 None => self.fetch_pd_time().await?,
             };
         let granted = self.pd.catalog_lease(self.gateway_id, acknowledged, wait).await?;
-        let (old, end) = (**self.lease.load(), Timestamp(granted.expires_at));
+        let old = **self.lease.load();
+        let end = Timestamp(granted.expires_at);
         if self.clock.now() >= old.local_end {
             self.record_expired_lease(old);
             if old.end != Timestamp::ZERO {
@@ -359,7 +362,8 @@ impl LeasedCatalog {
     /// Loads and installs the newest catalog. Returns the timestamp of the read, which is later than that catalog's
     /// commit.
     async fn refresh(&self) -> SqlResult<PdTime> {
-        let (requested_at, txn) = (self.clock.now(), self.client.begin().await?);
+        let requested_at = self.clock.now();
+        let txn = self.client.begin().await?;
         self.install_update(&Update::read(&txn, self.current_version()).await?, txn.start_ts()).await;
         Ok(PdTime { requested_at, timestamp: txn.start_ts() })
     }

@@ -297,7 +297,8 @@ pub fn split_name(text: &str) -> Vec<String> {
 /// Splits a list of names such as the search path `a, "B c"`, ignoring blanks around the names.
 pub fn split_list(text: &str) -> Vec<String> {
     let mut names = Vec::new();
-    let (mut begin, mut quoted) = (0, false);
+    let mut begin = 0;
+    let mut quoted = false;
     for (at, byte) in text.bytes().enumerate() {
         match byte {
             b'"' => quoted = !quoted,

@@ -60,16 +60,18 @@ impl CatalogSnapshot {
     }
 
     fn analyze_key(&self, table: &TableDescriptor, text: &str) -> pg::Result<PartitionKey> {
-        let ((catalog, relation), session) =
-            (self.with_table(table)?, SessionSnapshot::without_path().with_markers(text));
+        let (catalog, relation) = self.with_table(table)?;
+        let session = SessionSnapshot::without_path().with_markers(text);
         Analyzer::new(&catalog, &session).partition_key(&relation, &*parse_partition_key(text)?, false)
     }
 
     /// Reads the key and the bounds of a partitioned table, without those of the partition `omitted`.
     fn read_partitioning(&self, table: &TableDescriptor, omitted: Option<u32>) -> pg::Result<Partitioning> {
         let key = self.analyze_key(table, table.family.partitioned_by.as_deref().unwrap_or_default())?;
-        let ((catalog, relation), session) = (self.with_table(table)?, SessionSnapshot::default());
-        let (runtime, mut analyzer) = (Runtime::for_analysis(&session, &catalog), Analyzer::new(&catalog, &session));
+        let (catalog, relation) = self.with_table(table)?;
+        let session = SessionSnapshot::default();
+        let runtime = Runtime::for_analysis(&session, &catalog);
+        let mut analyzer = Analyzer::new(&catalog, &session);
         let mut bounds = Vec::new();
         for child in table.family.children.iter().filter(|id| Some(**id) != omitted).filter_map(|id| self.by_id(*id)) {
             if let Some(partition) = &child.family.partition {
@@ -111,7 +113,9 @@ impl CatalogSnapshot {
     /// or the table and its descendants, level by level. The temporary tables of other sessions are left out.
     pub fn family_of(&self, oid: u32) -> Vec<u32> {
         let Some(root) = id_of(oid).and_then(|id| self.by_id(id)) else { return vec![oid] };
-        let (mut next, mut seen, mut found) = (VecDeque::from([root]), std::collections::BTreeSet::new(), Vec::new());
+        let mut next = VecDeque::from([root]);
+        let mut seen = std::collections::BTreeSet::new();
+        let mut found = Vec::new();
         while let Some(table) = next.pop_front() {
             found.extend(table.family.partitioned_by.is_none().then(|| oid_of(table.id)));
             let children = table.family.children.iter().filter(|id| seen.insert(**id) && !self.omits_partition(**id));
@@ -129,7 +133,8 @@ impl CatalogSnapshot {
         (text, at): (&str, Position),
         session: &SessionSnapshot,
     ) -> SqlResult<String> {
-        let (level, (catalog, relation)) = (self.partitioning(parent)?, self.with_table(parent)?);
+        let level = self.partitioning(parent)?;
+        let (catalog, relation) = self.with_table(parent)?;
         let bound = Analyzer::new(&catalog, session)
             .partition_bound((&relation, &level.key, &level.order), name, &*parse_partition_bound(text)?)
             .map_err(|error| locate(error, BOUND_PREFIX, text, at))?;
@@ -161,7 +166,8 @@ impl CatalogSnapshot {
         pretty: bool,
     ) -> SqlResult<Option<String>> {
         let Some(key) = self.partition_key(table)? else { return Ok(None) };
-        let (catalog, session) = (self.shared(), under_path(schemas));
+        let catalog = self.shared();
+        let session = under_path(schemas);
         let deparser = Deparser::display(&catalog, &session, pretty);
         Ok(Some(Analyzer::new(&catalog, &session).partition_key_text(&key, oid_of(table.id), &deparser)?))
     }
@@ -178,10 +184,14 @@ impl CatalogSnapshot {
     }
 
     fn write_constraint(&self, table: u32, deparser: &Deparser<'_>, is_stored: bool) -> SqlResult<Option<String>> {
-        let (catalog, session, mut texts, mut child) = (self.shared(), SessionSnapshot::default(), Vec::new(), table);
+        let catalog = self.shared();
+        let session = SessionSnapshot::default();
+        let mut texts = Vec::new();
+        let mut child = table;
         let _current = Runtime::for_analysis(&session, &catalog);
         while let Some(parent) = self.partitioned(child) {
-            let (level, table) = (self.partitioning(parent)?, oid_of(parent.id));
+            let level = self.partitioning(parent)?;
+            let table = oid_of(parent.id);
             let builder =
                 ConstraintBuilder { catalog: &*catalog, table, key: &level.key, order: &level.order, is_stored };
             for condition in builder.conditions(level.bound_of(child)?, &level.bounds)?.iter().rev() {

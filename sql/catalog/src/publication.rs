@@ -97,7 +97,8 @@ impl CatalogSnapshot {
 
     /// Returns how a publication includes the table with this id; `None` if it does not.
     pub fn inclusion(&self, publication: &Object, table: u32) -> Option<PublicationMembership<'_>> {
-        let (id, parameters) = (publication.id, publication.publication()?);
+        let id = publication.id;
+        let parameters = publication.publication()?;
         // During REFRESH, only its query tells a materialized view from a table.
         let table = self.by_id(table).filter(|table| table.is_publishable() && self.query_of(table.id).is_none())?;
         let is_member = |table: &&Table| {
@@ -163,7 +164,8 @@ impl CatalogSnapshot {
         if inclusions.is_empty() {
             return Ok(());
         }
-        let (is_full, index) = (table.has_full_replica_identity(), table.replica_identity_index());
+        let is_full = table.has_full_replica_identity();
+        let index = table.replica_identity_index();
         let key = Vec::from_iter(index.iter().flat_map(|(_, key)| key).map(|at| table.columns[*at].name.as_str()));
         let lists = || inclusions.iter().filter_map(|(_, inclusion)| Some((inclusion.published_as, inclusion.listed?)));
         let refusal = format!("cannot {verb} table \"{}\"", table.name);

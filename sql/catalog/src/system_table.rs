@@ -156,7 +156,8 @@ fn datum_to_value(datum: &Datum, oid: u32) -> SqlResult<Value> {
             values::value(datum, column_type.unwrap_or_else(|| PgType::Text.plain()))
         }
         datum => {
-            let (from, mut shown_text): (ColumnType, String) = (datum.pg_type().plain(), String::new());
+            let from: ColumnType = datum.pg_type().plain();
+            let mut shown_text: String = String::new();
             texts::format(datum, from, &FormatSettings::default(), &mut shown_text);
             Ok(pg::io::input(oid, -1, &shown_text, &pg::SessionSnapshot::default())?)
         }

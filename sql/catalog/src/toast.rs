@@ -100,7 +100,9 @@ pub fn storage(table: &TableDescriptor, column: &ColumnDescriptor) -> char {
 
 /// Returns whether a row may exceed [`MAX_ROW_BYTES`] in PostgreSQL's format, and has a value that may be moved out.
 fn may_have_long_rows(table: &TableDescriptor) -> bool {
-    let (mut bytes, mut is_bounded, mut is_movable) = (0usize, true, false);
+    let mut bytes = 0usize;
+    let mut is_bounded = true;
+    let mut is_movable = false;
     for (_, column) in table.visible() {
         let alignment = match pg::catalog::type_of(column.column_type.pg_type.oid()).map(|row| row.layout.align) {
             Some(b'c') => 1,

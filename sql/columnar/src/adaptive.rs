@@ -92,10 +92,10 @@ impl<'a> EarlySteps<'a> {
     }
 
     async fn reduce_join(&mut self, join: Join) -> Result<Join> {
-        let (mut left, mut right) =
-            (self.reduce(LogicalPlan::clone(&join.left)).await?, LogicalPlan::clone(&join.right));
-        let (estimate, least_rows) =
-            (Estimate::of(&left).unwrap_or_default(), self.runner.threshold(LEAST_FILTERED_ROWS));
+        let mut left = self.reduce(LogicalPlan::clone(&join.left)).await?;
+        let mut right = LogicalPlan::clone(&join.right);
+        let estimate = Estimate::of(&left).unwrap_or_default();
+        let least_rows = self.runner.threshold(LEAST_FILTERED_ROWS);
         let estimated = |key: &Expr| Arc::new(JoinFilter::estimated(estimate.distinct(key) as u64));
         let mut keys = join_filters::filterable_keys(&join);
         keys.retain(|(key, at)| {
@@ -161,7 +161,8 @@ impl<'a> EarlySteps<'a> {
 
     async fn run_scalar(&self, plan: &LogicalPlan) -> Result<(Expr, Step)> {
         let step = self.runner.plan(plan, Purpose::Subplan).await?;
-        let (null, mut value) = (ScalarValue::try_from(plan.schema().field(0).data_type())?, None);
+        let null = ScalarValue::try_from(plan.schema().field(0).data_type())?;
+        let mut value = None;
         if self.is_dry_run {
             return Ok((binder::placeholder(null), step));
         }
@@ -178,12 +179,14 @@ impl<'a> EarlySteps<'a> {
 
     /// Runs `plan`, and returns its rows; `None` if they are too many or do not fit into memory.
     async fn run(&self, plan: &LogicalPlan) -> Result<Option<Arc<SubplanResult>>> {
-        let (mut row_count, mut reservation) =
-            (Estimate::of(plan).map_or(1.0, |estimate| estimate.rows), self.runner.space().reservation());
+        let mut row_count = Estimate::of(plan).map_or(1.0, |estimate| estimate.rows);
+        let mut reservation = self.runner.space().reservation();
         if row_count > MOST_ROWS {
             return Ok(None);
         }
-        let (mut step, mut batches, mut bytes) = (self.runner.plan(plan, Purpose::Subplan).await?, Vec::new(), 0);
+        let mut step = self.runner.plan(plan, Purpose::Subplan).await?;
+        let mut batches = Vec::new();
+        let mut bytes = 0;
         if !self.is_dry_run {
             let mut stream = self.runner.start(&step, Purpose::Subplan).await?;
             row_count = 0.0;
@@ -203,7 +206,8 @@ impl<'a> EarlySteps<'a> {
 
 /// Returns the filter that has the values of `key` in `batches`, the result of `plan`.
 fn filter_of(key: &Expr, plan: &LogicalPlan, batches: &[RecordBatch]) -> Result<Arc<JoinFilter>> {
-    let (key, mut values) = (state::physical_expr(key.clone(), plan.schema())?, Vec::new());
+    let key = state::physical_expr(key.clone(), plan.schema())?;
+    let mut values = Vec::new();
     for batch in batches {
         let keys = cast(&key.evaluate(batch)?.into_array(batch.num_rows())?, &DataType::Int64)?;
         values.extend(keys.as_primitive::<Int64Type>().iter().flatten());

@@ -124,7 +124,8 @@ impl BlockPlan {
         let (logical, column_types) = self.logical_plan(&input)?;
         input.yields = input.yields && logical.scans_much();
         let result_types = if input.export.is_some() { export::result_types() } else { column_types.clone() };
-        let (threads, workers) = (self.engine.runtime(input.yields).clone(), Arc::clone(&self.engine.workers));
+        let threads = self.engine.runtime(input.yields).clone();
+        let workers = Arc::clone(&self.engine.workers);
         let runner = StepRunner::new(input, column_types, threads, workers).map_err(from_datafusion)?;
         Ok(Box::new(PlanRun::new(logical, runner, result_types)))
     }

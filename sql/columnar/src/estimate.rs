@@ -99,7 +99,9 @@ fn share(table: &TableDescriptor, statistics: &TableStatistics, conditions: &[&E
     let Some(mut passed) = sample(table, statistics, &read).filter(|sample| sample.num_rows() > 0) else {
         return UNKNOWN_SHARE;
     };
-    let (drawn, mut guessed, mut rarest) = (passed.num_rows() as f64, 1.0, 1.0_f64);
+    let drawn = passed.num_rows() as f64;
+    let mut guessed = 1.0;
+    let mut rarest = 1.0_f64;
     for condition in conditions {
         let guess = equality_selectivity(table, statistics, condition);
         match filter_sample(&passed, condition) {
@@ -202,7 +204,8 @@ impl Estimate {
         let Some(source) = RegionTable::of(scan) else {
             return Some(Estimate { rows: UNKNOWN_ROWS, ..Estimate::default() });
         };
-        let (table, statistics) = (source.descriptor(), source.statistics());
+        let table = source.descriptor();
+        let statistics = source.statistics();
         let table_rows = statistics.map_or(UNKNOWN_ROWS, |statistics| statistics.summary.rows.max(1) as f64);
         let distinct =
             |at: usize| match statistics.and_then(|statistics| statistics.summary.columns.get(&table.columns[at].id)) {
@@ -227,8 +230,10 @@ impl Estimate {
     }
 
     fn of_join(join: &Join) -> Option<Estimate> {
-        let (left, right) = (Estimate::of(&join.left)?, Estimate::of(&join.right)?);
-        let (of_left, of_right) = (left.rows, right.rows);
+        let left = Estimate::of(&join.left)?;
+        let right = Estimate::of(&join.right)?;
+        let of_left = left.rows;
+        let of_right = right.rows;
         Some(left.joined(right, &join.on).with_rows(|pairs| match join.join_type {
             JoinType::Inner => pairs,
             JoinType::Left => pairs.max(of_left),
@@ -243,13 +248,16 @@ impl Estimate {
 
     /// Returns the estimated row count of an inner join with `right` on the equalities `on`.
     pub fn join_rows(&self, right: &Estimate, on: &[(Expr, Expr)]) -> f64 {
-        let (mut product, mut most, mut smallest_table) = (1.0, 1.0_f64, f64::INFINITY);
+        let mut product = 1.0;
+        let mut most = 1.0_f64;
+        let mut smallest_table = f64::INFINITY;
         for (left_key, right_key) in on
             .iter()
             .map(|(left_key, right_key)| (self.column_statistics(left_key), right.column_statistics(right_key)))
         {
             let distinct = left_key.distinct.max(right_key.distinct);
-            (product, most) = (product * distinct, most.max(distinct));
+            product = product * distinct;
+            most = most.max(distinct);
             smallest_table = smallest_table.min(left_key.table_rows).min(right_key.table_rows);
         }
         // Several join columns usually form one foreign key, and so are not independent. Assume no more distinct

@@ -104,7 +104,8 @@ impl ExecutionPlan for ParquetExport {
     fn execute(&self, partition: usize, task: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let (encoder, writer) = ExportSpec::decode(&self.spec).and_then(|spec| spec.open()).map_err(external)?;
         let memory = MemoryConsumer::new(self.name()).with_can_spill(true).register(task.memory_pool());
-        let (input, column_types) = (Some(self.input.execute(partition, task)?), self.column_types.clone());
+        let input = Some(self.input.execute(partition, task)?);
+        let column_types = self.column_types.clone();
         let state = PartitionExport { input, column_types, encoder, writer, memory };
         Ok(Box::pin(RecordBatchStreamAdapter::new(
             self.schema(),
@@ -132,7 +133,8 @@ impl PartitionExport {
                 break;
             };
             let batch = self.encoder.encode_columns(&batch, &self.column_types).map_err(external)?;
-            let (is_full, bytes) = (self.writer.write(&batch).map_err(external)?, self.writer.memory_bytes());
+            let is_full = self.writer.write(&batch).map_err(external)?;
+            let bytes = self.writer.memory_bytes();
             if is_full || (self.memory.try_resize(bytes).is_err() && bytes > MIN_PART_BYTES && !self.writer.is_empty())
             {
                 break;

@@ -117,7 +117,8 @@ impl ExecutionPlan for JoinRunner {
             Some(join) => {
                 let left = join.left().execute(partition, Arc::clone(&task))?;
                 let right = join.right().execute(partition, Arc::clone(&task))?;
-                let (join, metrics) = (join.builder().build()?, SpillMetrics::new(&self.metrics, partition));
+                let join = join.builder().build()?;
+                let metrics = SpillMetrics::new(&self.metrics, partition);
                 let task = Arc::clone(&task);
                 Arc::new(PartitionJoin { join, task, metrics }).run(left.boxed(), right.boxed(), 0)
             }
@@ -138,8 +139,8 @@ impl PartitionJoin {
     /// Joins rows that have been divided `level` times.
     fn run(self: Arc<Self>, mut left: Batches, right: Batches, level: usize) -> Batches {
         let start = async move {
-            let (memory, mut batches) =
-                (MemoryConsumer::new("JoinRunner").register(self.task.memory_pool()), Vec::new());
+            let memory = MemoryConsumer::new("JoinRunner").register(self.task.memory_pool());
+            let mut batches = Vec::new();
             while let Some(batch) = left.try_next().await? {
                 let fits = self.reserve(&memory, batch_bytes(&batch)? + batch.num_rows() * HASH_ENTRY_BYTES);
                 batches.push(Ok(batch));
@@ -209,7 +210,8 @@ impl PartitionJoin {
 fn read(spill: &SpillManager, file: Option<Arc<dyn SpillFile>>) -> Result<Batches> {
     let Some(file) = file else { return Ok(stream::empty().boxed()) };
     let next_batch = async |mut input: Fuse<SendableRecordBatchStream>| {
-        let (mut parts, mut rows) = (Vec::new(), 0);
+        let mut parts = Vec::new();
+        let mut rows = 0;
         while rows < BATCH_ROWS / 2
             && let Some(part) = input.try_next().await?
         {

@@ -31,7 +31,8 @@ pub fn batch_bytes(batch: &RecordBatch) -> Result<usize> {
 /// registers no functions, because a physical plan never looks them up by name.
 pub fn task_context(space: &SpillSpace) -> Result<TaskContext> {
     static ENVIRONMENT: std::sync::LazyLock<RuntimeEnv> = std::sync::LazyLock::new(RuntimeEnv::default);
-    let (mut options, mut environment) = (state::options(), ENVIRONMENT.clone());
+    let mut options = state::options();
+    let mut environment = ENVIRONMENT.clone();
     options.execution.sort_spill_reservation_bytes = MERGE_BYTES.min(space.limit() / 16);
     // Sort the buffered rows as one batch, because merging many batches would double the memory needed.
     options.execution.sort_in_place_threshold_bytes = space.limit();
@@ -122,7 +123,8 @@ mod tests {
     fn each_side_lacks_what_the_other_holds() {
         let space = SpillSpace::in_memory(1600);
         let pool: Arc<dyn MemoryPool> = Arc::new(SharedPool::new(space.clone()));
-        let (join, mut sort) = (MemoryConsumer::new("join").register(&pool), space.reservation());
+        let join = MemoryConsumer::new("join").register(&pool);
+        let mut sort = space.reservation();
         assert!(join.try_grow(1000).is_ok() && !sort.try_resize(900));
         join.free();
         assert!(sort.try_resize(900) && join.try_grow(1000).is_err());

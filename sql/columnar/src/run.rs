@@ -57,7 +57,8 @@ pub struct PlanRun {
 impl PlanRun {
     /// Prepares one execution of `logical`, whose result has the columns `column_types`.
     pub fn new(logical: Arc<OptimizedPlan>, runner: StepRunner, column_types: Vec<ColumnType>) -> Self {
-        let (spool, steps) = (Spool::new(runner.space()), Vec::new());
+        let spool = Spool::new(runner.space());
+        let steps = Vec::new();
         PlanRun { logical, runner, column_types, steps, has_started: false, failure: None, spool, stream: None }
     }
 
@@ -70,8 +71,8 @@ impl PlanRun {
         if !self.has_started {
             return Ok(());
         }
-        let (mut stream, streams) =
-            (self.runner.start(&last_step, Purpose::Result).await?, self.logical.is_infallible());
+        let mut stream = self.runner.start(&last_step, Purpose::Result).await?;
+        let streams = self.logical.is_infallible();
         while let Some(batch) = stream.try_next().await? {
             self.spool.push(batch).map_err(external)?;
             if streams {
@@ -161,7 +162,8 @@ impl ColumnarRun for PlanRun {
     fn explain(&self) -> ColumnarOperator {
         let top = explain::operators(&self.steps, self.has_started);
         let Some(error) = &self.failure else { return top.unwrap_or_default() };
-        let (name, detail) = ("Row Executor".to_owned(), error.message.clone());
+        let name = "Row Executor".to_owned();
+        let detail = error.message.clone();
         ColumnarOperator { name, detail, inputs: Vec::from_iter(top), ..ColumnarOperator::default() }
     }
 }
@@ -177,7 +179,8 @@ struct Spool {
 
 impl Spool {
     fn new(space: &SpillSpace) -> Self {
-        let (reservation, on_disk) = (space.reservation(), RecordStore::on_disk(space));
+        let reservation = space.reservation();
+        let on_disk = RecordStore::on_disk(space);
         Spool { in_memory: VecDeque::new(), bytes: 0, reservation, on_disk, position: RecordCursor::default() }
     }
 
@@ -219,7 +222,8 @@ mod tests {
         let batch = |rows: i64| {
             RecordBatch::try_from_iter([("n", Arc::new(Int64Array::from_iter_values(0..rows)) as ArrayRef)]).unwrap()
         };
-        let (batches, mut spool) = ([3, 5000, 2].map(batch), Spool::new(&SpillSpace::in_memory(16_000)));
+        let batches = [3, 5000, 2].map(batch);
+        let mut spool = Spool::new(&SpillSpace::in_memory(16_000));
         batches.iter().for_each(|batch| spool.push(batch.clone()).unwrap());
         assert_eq!(spool.on_disk.len(), 2);
         assert_eq!(Vec::from_iter(std::iter::from_fn(|| spool.pop().unwrap())), batches);

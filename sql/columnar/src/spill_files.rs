@@ -65,7 +65,8 @@ impl execution::SpillFile for TemporaryFile {
     }
 
     fn read_stream(&self) -> Result<Pin<Box<dyn Stream<Item = Result<Bytes>> + Send>>> {
-        let (TemporaryFile { file, extents }, mut position) = (self.clone(), 0);
+        let TemporaryFile { file, extents } = self.clone();
+        let mut position = 0;
         Ok(Box::pin(futures::stream::poll_fn(move |_| {
             let next = extents.lock().get(position).copied();
             Poll::Ready(next.map(|(extent, _)| {

@@ -57,7 +57,8 @@ pub static STATES: LazyLock<PlannerStates> = LazyLock::new(PlannerStates::new);
 impl PlannerStates {
     fn new() -> Self {
         let config = SessionConfig::from(options());
-        let (mut logical, mut physical) = (Optimizer::new().rules, PhysicalOptimizer::new().rules);
+        let mut logical = Optimizer::new().rules;
+        let mut physical = PhysicalOptimizer::new().rules;
         logical.retain(|rule| !IDLE_RULES.contains(&rule.name()));
         physical.retain(|rule| !IDLE_RULES.contains(&rule.name()));
         // DataFusion lists `ProjectionPushdown` twice. Drop the second run, which only moves projections past limits.
@@ -133,7 +134,8 @@ mod tests {
 
     #[test]
     fn each_idle_rule_is_one_of_datafusions() {
-        let (logical, physical) = (Optimizer::new().rules, PhysicalOptimizer::new().rules);
+        let logical = Optimizer::new().rules;
+        let physical = PhysicalOptimizer::new().rules;
         let names =
             Vec::from_iter(logical.iter().map(|rule| rule.name()).chain(physical.iter().map(|rule| rule.name())));
         assert!(IDLE_RULES.iter().all(|idle| names.contains(idle)), "{names:?}");

@@ -167,7 +167,9 @@ impl StepRunner {
     /// Starts a step. The partitions of a plain scan are consecutive key ranges, so they are returned one after the
     /// other, which gives the executor's order. Those of other plans are returned as their batches arrive.
     pub async fn start(&self, step: &Step, purpose: Purpose) -> Result<SendableRecordBatchStream> {
-        let (mut plan, mut task, threads) = (Arc::clone(&step.physical), Arc::clone(&self.task), self.threads.clone());
+        let mut plan = Arc::clone(&step.physical);
+        let mut task = Arc::clone(&self.task);
+        let threads = self.threads.clone();
         let scans = distributed::scans(&plan)?;
         scans.iter().for_each(RegionScan::count_start);
         if let Some(coordinator) = self.coordinator.get().filter(|_| !step.nodes.is_empty()) {
@@ -176,10 +178,13 @@ impl StepRunner {
         if plan.output_partitioning().partition_count() > 1 && !self.keeps_order(&step.logical, purpose) {
             plan = Arc::new(CoalescePartitionsExec::new(plan));
         }
-        let (schema, count) = (plan.schema(), plan.output_partitioning().partition_count());
+        let schema = plan.schema();
+        let count = plan.output_partitioning().partition_count();
         let start = move |partition| {
             let mut builder = RecordBatchReceiverStream::builder(plan.schema(), count.min(READ_AHEAD_BATCHES));
-            let (sender, plan, task) = (builder.tx(), Arc::clone(&plan), Arc::clone(&task));
+            let sender = builder.tx();
+            let plan = Arc::clone(&plan);
+            let task = Arc::clone(&task);
             let forward = async move {
                 let mut batches = plan.execute(partition, task)?;
                 while let Some(batch) = batches.try_next().await?

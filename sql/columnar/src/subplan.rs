@@ -147,8 +147,8 @@ impl ExtensionPlanner for SubplanPlanner {
         let Some(Subplan { schema, source: SubplanSource::Result(result) }) = node.as_any().downcast_ref() else {
             return Ok(None);
         };
-        let (order, partitions) =
-            (EquivalenceProperties::new(schema.inner().clone()), Partitioning::UnknownPartitioning(1));
+        let order = EquivalenceProperties::new(schema.inner().clone());
+        let partitions = Partitioning::UnknownPartitioning(1);
         let properties = PlanProperties::new(order, partitions, EmissionType::Incremental, Boundedness::Bounded);
         let properties = Arc::new(properties.with_scheduling_type(SchedulingType::Cooperative));
         Ok(Some(Arc::new(SubplanScan { result: Arc::clone(result), properties })))

@@ -24,14 +24,18 @@ pub fn split(line: &Bytes, layout: &Layout, most: usize, fields: &mut Vec<Option
 
 /// Returns the CSV field that begins at `start`, and the start of the next field.
 fn parse_csv_field(line: &Bytes, start: usize, layout: &Layout) -> SqlResult<(Option<Bytes>, Option<usize>)> {
-    let (delimiter, quote, escape) = (layout.delimiter, layout.quote, layout.escape);
+    let delimiter = layout.delimiter;
+    let quote = layout.quote;
+    let escape = layout.escape;
     let is_end = |byte: &u8| *byte == delimiter || *byte == quote;
     let plain = line[start..].iter().position(is_end).map_or(line.len(), |len| start + len);
     if line.get(plain) != Some(&quote) {
         let field = line.slice(start..plain);
         return Ok(((field != layout.null).then_some(field), (plain < line.len()).then_some(plain + 1)));
     }
-    let (mut out, mut at, mut inside) = (BytesMut::from(&line[start..plain]), plain, false);
+    let mut out = BytesMut::from(&line[start..plain]);
+    let mut at = plain;
+    let mut inside = false;
     while let Some(byte) = line.get(at).copied() {
         at += 1;
         match (inside, byte) {
@@ -73,7 +77,8 @@ impl Iterator for TextFields<'_> {
     fn next(&mut self) -> Option<Option<Bytes>> {
         let start = self.position?;
         let bytes = &self.line[start..];
-        let (mut len, mut escapes) = (0, false);
+        let mut len = 0;
+        let mut escapes = false;
         while let Some(skip) = bytes[len..].iter().position(|byte| *byte == self.delimiter || *byte == b'\\') {
             len += skip;
             if bytes[len] == self.delimiter {

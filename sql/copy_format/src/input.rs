@@ -97,7 +97,8 @@ impl Input {
     /// Creates a parser whose rows have only the columns that COPY names, in that order. Fails with 42703, 42701 or
     /// 42P10 for a bad column list.
     pub fn of_values(table: &Table, copy: &CopyStatement, settings: &FormatSettings) -> SqlResult<Self> {
-        let (positions, layout) = (columns_of(table, &copy.what.columns)?, copy.layout.clone());
+        let positions = columns_of(table, &copy.what.columns)?;
+        let layout = copy.layout.clone();
         let names: Vec<&str> = positions.iter().map(|at| table.columns[*at].name.as_str()).collect();
         let null = forced_columns(&layout.force_null, &names, Some(table), "FORCE_NULL")?;
         let not_null = forced_columns(&layout.force_not_null, &names, Some(table), "FORCE_NOT_NULL")?;
@@ -243,7 +244,8 @@ impl Input {
                     return found.map_err(|error| self.placed(error));
                 }
             };
-            let (line, inner) = (lines.next_line(), lines.inner());
+            let line = lines.next_line();
+            let inner = lines.inner();
             self.line_number += u64::from(line != Ok(None));
             self.line_text = match line {
                 Ok(Some(line)) => line,
@@ -271,7 +273,8 @@ impl Input {
 
     fn check_header(&self, fields: &[Option<Bytes>]) -> SqlResult<()> {
         if fields.len() != self.columns.len() {
-            let (count, width) = (fields.len(), self.columns.len());
+            let count = fields.len();
+            let width = self.columns.len();
             return Err(bad_format(format!("wrong number of fields in header line: got {count}, expected {width}")));
         }
         for (at, (field, column)) in fields.iter().zip(&self.columns).enumerate() {
@@ -318,8 +321,8 @@ impl Input {
             row[column.row_position] = match value {
                 Err(error) if self.layout.tolerance.is_some() && is_refusal_by_type(&error) => {
                     let quoted = |field: &Bytes| format!("\"{}\"", truncate_for_error(field));
-                    let (line, shown) =
-                        (self.line_number, field.as_ref().map_or_else(|| "null input".to_owned(), quoted));
+                    let line = self.line_number;
+                    let shown = field.as_ref().map_or_else(|| "null input".to_owned(), quoted);
                     let notice = format!(
                         "skipping row due to data type incompatibility at line {line} for column \"{name}\": {shown}"
                     );
@@ -339,7 +342,8 @@ impl Input {
     /// recognised like the one for NULL: before quotes and escapes are removed. Empty without the option.
     fn default_markers(&self) -> SqlResult<Vec<bool>> {
         let Some(marker) = &self.layout.default else { return Ok(Vec::new()) };
-        let (layout, mut marked) = (Layout { null: marker.clone(), ..self.layout.clone() }, Vec::new());
+        let layout = Layout { null: marker.clone(), ..self.layout.clone() };
+        let mut marked = Vec::new();
         fields::split(&self.line_text, &layout, self.columns.len(), &mut marked)?;
         Ok(marked.iter().map(Option::is_none).collect())
     }

@@ -92,7 +92,8 @@ impl RowWriter {
     pub fn row<'a>(&mut self, row: impl IntoIterator<Item = &'a Datum>) -> SqlResult<()> {
         self.write_header_once();
         let mut out = std::mem::take(&mut self.out);
-        let (start, encoding) = (out.len(), self.layout.encoding.unwrap_or_default());
+        let start = out.len();
+        let encoding = self.layout.encoding.unwrap_or_default();
         if self.is_binary() {
             self.write_tuple(row, &mut out);
             crate::recode::row(&mut out, start, &self.types, &[Format::Binary], encoding)?;
@@ -187,7 +188,8 @@ impl RowWriter {
         if self.layout.kind == Kind::Text {
             return escape(text.as_bytes(), self.layout.delimiter, out);
         }
-        let (quote, escape) = (self.layout.quote, self.layout.escape);
+        let quote = self.layout.quote;
+        let escape = self.layout.escape;
         let special = |byte: &u8| matches!(byte, b'\n' | b'\r') || *byte == quote || *byte == self.layout.delimiter;
         // Unquoted and alone on its line, `\.` would be read as the end-of-data marker.
         let is_end = self.types.len() == 1 && text == "\\.";

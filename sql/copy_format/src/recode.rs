@@ -29,7 +29,8 @@ pub fn row(out: &mut BytesMut, start: usize, types: &[ColumnType], formats: &[Fo
         return Ok(());
     }
     let first = start + size_of::<i16>();
-    let (mut rest, mut converted) = (&out[first..], Vec::with_capacity(out.len() - first));
+    let mut rest = &out[first..];
+    let mut converted = Vec::with_capacity(out.len() - first);
     for (at, column) in types.iter().enumerate() {
         let format = formats.get(at).or(formats.first()).copied().unwrap_or_default();
         Conversion::To(to).field(conversion_type(column.pg_type, format), &mut rest, &mut converted)?;
@@ -55,8 +56,8 @@ impl StreamDecoder {
         if !from.converts() {
             return chunk;
         }
-        let (bytes, mut out) =
-            ([&self.partial_character[..], &chunk[..]].concat(), Vec::with_capacity(2 * chunk.len()));
+        let bytes = [&self.partial_character[..], &chunk[..]].concat();
+        let mut out = Vec::with_capacity(2 * chunk.len());
         match from.decode_prefix(&bytes, &mut out) {
             Ok(incomplete) => self.partial_character = incomplete.to_vec(),
             Err(error) => self.failure = Some(error.into()),
@@ -77,7 +78,8 @@ mod tests {
 
     #[test]
     fn a_character_may_span_two_chunks() {
-        let (sjis, mut decoder) = (Encoding::named("sjis").unwrap().unwrap(), StreamDecoder::default());
+        let sjis = Encoding::named("sjis").unwrap().unwrap();
+        let mut decoder = StreamDecoder::default();
         assert_eq!(decoder.feed(Bytes::from_static(b"a\x95"), sjis), "a");
         assert_eq!(decoder.feed(Bytes::from_static(b"\x5c\n\x95"), sjis), "表\n");
         assert!(!decoder.finish(sjis));

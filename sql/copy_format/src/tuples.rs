@@ -84,7 +84,8 @@ impl Tuples {
         if self.buffer[..compared] != SIGNATURE[..compared] || (self.is_input_finished && compared < SIGNATURE.len()) {
             return Err(bad_format("COPY file signature not recognized"));
         }
-        let (flags, length) = (number(SIGNATURE.len()), number(SIGNATURE.len() + 4));
+        let flags = number(SIGNATURE.len());
+        let length = number(SIGNATURE.len() + 4);
         match flags {
             None if self.is_input_finished => return Err(bad_format("invalid COPY file header (missing flags)")),
             Some(flags) if flags & 1 << 16 != 0 => return Err(bad_format("invalid COPY file header (WITH OIDS)")),
@@ -120,7 +121,8 @@ impl Tuples {
         if usize::try_from(count).ok() != Some(width) {
             return Err(bad_format(format!("row field count is {count}, expected {width}")));
         }
-        let (mut at, mut ends) = (2, Vec::with_capacity(width));
+        let mut at = 2;
+        let mut ends = Vec::with_capacity(width);
         for _ in 0..width {
             let length = self.buffer.get(at..at + 4).and_then(|length| length.try_into().ok()).map(i32::from_be_bytes);
             at += 4;
@@ -158,7 +160,8 @@ mod tests {
     use super::*;
 
     fn tuples(chunks: &[&[u8]], width: usize) -> Result<Vec<Vec<Option<Bytes>>>, String> {
-        let (mut tuples, mut found) = (Tuples::default(), Vec::new());
+        let mut tuples = Tuples::default();
+        let mut found = Vec::new();
         let mut take = |tuples: &mut Tuples| {
             loop {
                 let mut fields = Vec::new();

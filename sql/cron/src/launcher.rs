@@ -98,7 +98,8 @@ async fn plan_next_second(tables: CronTables) -> SqlResult<(Vec<Task>, usize)> {
     let rest_ms = 1000 - tables.now_ms().await? % 1000;
     gateway.config().clock.sleep(Duration::from_millis(rest_ms)).await;
     gateway.check_connected()?;
-    let (now, jobs) = (tables.now().await?, tables.jobs().await?);
+    let now = tables.now().await?;
+    let jobs = tables.jobs().await?;
     let settings = Arc::new(CronSettings::of(&gateway.known_catalog()));
     let actions = plan::plan(&jobs, now, &settings.zone, settings.max_running);
     let task = |(job, action): (i64, Action)| -> Task {

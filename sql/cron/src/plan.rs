@@ -68,7 +68,8 @@ fn next_action(job: &Job, now: i64, zone: &Zone) -> Option<Action> {
 /// run for the longest time.
 pub(crate) fn plan(jobs: &[Job], now: i64, zone: &Zone, max_running: usize) -> Vec<(i64, Action)> {
     let running = jobs.iter().filter(|job| job.state.as_ref().is_some_and(|state| state.run.is_some())).count();
-    let (mut firings, mut others) = (Vec::new(), Vec::new());
+    let mut firings = Vec::new();
+    let mut others = Vec::new();
     for job in jobs {
         match next_action(job, now, zone) {
             Some(Action::Fire { fired_at }) => firings.push((fired_at, job.id)),
@@ -98,7 +99,8 @@ mod tests {
 
     #[test]
     fn a_firing_is_late_only_by_minutes_or_behind_a_run() {
-        let (idle, fire) = (job(1, 0, None, 5), Some(Action::Fire { fired_at: 0 }));
+        let idle = job(1, 0, None, 5);
+        let fire = Some(Action::Fire { fired_at: 0 });
         assert_eq!(action(&idle, 3599), None);
         assert_eq!(action(&idle, 3600), fire);
         assert_eq!(action(&idle, 3800), fire);

@@ -27,7 +27,8 @@ pub(crate) async fn run(tables: &CronTables, settings: &CronSettings, claim: &Cl
     }
     let (pid, outcome) = match connect(tables, settings, claim) {
         Ok(mut session) => {
-            let (pid, token) = (session.backend().pid, session.cancel_token());
+            let pid = session.backend().pid;
+            let token = session.cancel_token();
             let outcome = {
                 let mut execution = pin!(execute(&mut session, &claim.command));
                 tokio::select! {
@@ -71,7 +72,8 @@ fn connect(tables: &CronTables, settings: &CronSettings, claim: &Claim) -> SqlRe
 /// Fails with 25001 if it leaves a transaction block open, which the end of the session rolls back.
 async fn execute(session: &mut LocalSession, command: &str) -> SqlResult<String> {
     session.simple(command).boxed().await?;
-    let (mut message, mut rows) = (String::new(), None);
+    let mut message = String::new();
+    let mut rows = None;
     while let Some(step) = session.next().await? {
         session.take_notices();
         match step {

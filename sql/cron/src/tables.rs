@@ -108,7 +108,8 @@ impl CronTables {
     /// Returns the jobs that are active or have a state.
     pub async fn jobs(&self) -> SqlResult<Vec<Job>> {
         let state = |row: &[Datum]| {
-            let (fired_at, alive_at) = (integer_at(row, 3)?, integer_at(row, 5)?);
+            let fired_at = integer_at(row, 3)?;
+            let alive_at = integer_at(row, 5)?;
             Some(JobState { schedule: text_at(row, 2)?, fired_at, run: integer_at(row, 4), alive_at })
         };
         let job =

@@ -24,7 +24,8 @@ pub fn check<'a>(
         if gateway.config().pd.known_cluster_version().allows(Feature::Postgres18) {
             return Ok(());
         }
-        let (catalog, was_postgres15) = (&pending.catalog, pg::dialect::is_postgres15());
+        let catalog = &pending.catalog;
+        let was_postgres15 = pg::dialect::is_postgres15();
         if pending.tables_since(before).any(|table| catalog.has_newer_expression(table, before))
             || pending.changes.put_objects.iter().any(|object| catalog.has_newer_definition(object, before))
         {

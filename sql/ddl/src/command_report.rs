@@ -144,7 +144,8 @@ impl ExecutedCommand {
 
     /// Returns the steps of a CREATE. `name` is the object that it may have replaced instead.
     fn create_rows(&self, name: Option<&ObjectReference>) -> Vec<CommandRow> {
-        let (tag, after) = (self.command.tag, &self.after);
+        let tag = self.command.tag;
+        let after = &self.after;
         let is_reported = |kind: ObjectKind| match tag {
             "CREATE SCHEMA" => kind == ObjectKind::Schema,
             "CREATE EXTENSION" => kind == ObjectKind::Extension,
@@ -190,7 +191,8 @@ impl ExecutedCommand {
 
     /// Returns everything that the command has dropped. `targets` are the objects of DROP or DROP OWNED.
     pub fn dropped(&self, mut targets: Vec<Address>) -> DroppedObjects {
-        let (before, after) = (&self.before, &self.after);
+        let before = &self.before;
+        let after = &self.after;
         // A dropped column stays in `pg_attribute` under another name.
         let identity = |catalog, address: &Address| identify(catalog, *address).ok()?.1.map(|found| found.text);
         let is_gone = |address: &Address| identity(after, address) != identity(before, address);

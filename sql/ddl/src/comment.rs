@@ -47,7 +47,8 @@ pub fn find(catalog: &CatalogSnapshot, commented: &CommentTarget) -> SqlResult<O
 /// Stores the comment on `subject`, replacing any previous one. A first comment gets the object id `id`. Fails with
 /// 42501 unless the user owns `holder`, the relation or schema that `subject` belongs to.
 pub fn put(pending: &mut PendingDdl, id: u32, (subject, holder): (Address, Securable), text: String) -> SqlResult<()> {
-    let (catalog, relation) = (Arc::clone(&pending.catalog), pg::oids::id_of(holder.oid));
+    let catalog = Arc::clone(&pending.catalog);
+    let relation = pg::oids::id_of(holder.oid);
     catalog.check_owner(&holder)?;
     let is_older =
         |note: &&Object| read_note(&catalog, note).is_some_and(|stored_comment| stored_comment.subject == subject);

@@ -91,7 +91,8 @@ impl Request {
             };
             let found = analyzer::define::dropped(&catalog.shared(), &session_snapshot, drop);
             let (targets, skipped) = found.map_err(|error| SqlError::located(error, sql))?;
-            (request.named, request.skipped) = (targets, skipped.into_iter().map(object::notice).collect());
+            request.named = targets;
+            request.skipped = skipped.into_iter().map(object::notice).collect();
         }
         for entity in request.named.iter().filter_map(|address| catalog.entity(*address)) {
             catalog.holder(entity)?.iter().try_for_each(|holder| catalog.check_drop(holder))?;
@@ -213,7 +214,9 @@ pub async fn run(
     let whole = BTreeSet::from_iter(
         closure.addresses().filter(|candidate| !is_subobject(*candidate)).filter_map(|address| object_of(address.oid)),
     );
-    let (mut steps, mut parts, mut narrowed) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let mut steps = Vec::new();
+    let mut parts = Vec::new();
+    let mut narrowed = BTreeSet::new();
     for (place, address) in (0..).zip(closure.addresses()) {
         let Some(entity) = before.entity(address) else { continue };
         let step = match entity {
@@ -303,7 +306,9 @@ async fn remove(
         }
         Entity::Default(table, at) => {
             let mut new = foreign_key::next(table);
-            (new.columns[at].default, new.columns[at].generated, new.columns[at].sequence) = (None, None, None);
+            new.columns[at].default = None;
+            new.columns[at].generated = None;
+            new.columns[at].sequence = None;
             new.columns[at].is_virtual = false;
             pending.put(Arc::new(new));
         }

@@ -69,7 +69,8 @@ impl Dependents {
 
     /// Returns the dependent objects, each after those that it needs.
     fn in_order<'a>(&self, catalog: &'a CatalogSnapshot) -> Vec<&'a Object> {
-        let (mut ordered, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut ordered = Vec::new();
+        let mut seen = BTreeSet::new();
         let mut next = Vec::from_iter(self.objects.iter().rev().map(|id| (*id, false)));
         while let Some((id, is_ready)) = next.pop() {
             let Some(object) = catalog.object(id) else { continue };
@@ -86,7 +87,8 @@ impl Dependents {
     /// After a rename or a change of columns in `pending`, rewrites the dependents: they are analysed in the catalog
     /// `before`, and written with the new names. Fails with 0A000 for a definition that then has no SQL.
     pub fn follow(&self, pending: &mut PendingDdl, before: &CatalogSnapshot) -> SqlResult<()> {
-        let (mut now, mut rewritten) = (CatalogSnapshot::clone(&pending.catalog), Vec::new());
+        let mut now = CatalogSnapshot::clone(&pending.catalog);
+        let mut rewritten = Vec::new();
         for old in self.in_order(before) {
             // An object that the statement has changed or dropped is already up to date.
             if now.object(old.id).is_none_or(|current| current.statements != old.statements) {
@@ -129,7 +131,8 @@ pub fn follow_sequence(pending: &mut PendingDdl, before: &CatalogSnapshot, old: 
 /// Makes the types of the constants in a column's default, checks and indexes explicit, so that they keep their meaning.
 /// Call it before the column at position `at` changes its type.
 pub fn keep_constants(catalog: &CatalogSnapshot, table: &mut TableDescriptor, at: usize) -> SqlResult<()> {
-    let (old, session) = (table.clone(), SessionSnapshot::without_path());
+    let old = table.clone();
+    let session = SessionSnapshot::without_path();
     let column = &old.columns[at];
     if let (Some(default), None) = (&mut table.columns[at].default, column.sequence) {
         *default = catalog.bind(&old, (column.assignment(), default), &session)?;
@@ -148,7 +151,8 @@ pub fn follow_type(
     table: &mut TableDescriptor,
     at: usize,
 ) -> SqlResult<()> {
-    let (retyped, catalog) = (table.clone(), &pending.catalog);
+    let retyped = table.clone();
+    let catalog = &pending.catalog;
     for (kind, text) in table.texts_mut() {
         if kind.columns(text).contains(&retyped.columns[at].name) {
             let anew = |_| {

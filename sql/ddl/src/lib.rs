@@ -121,7 +121,8 @@ impl PendingDdl {
         let mut catalog = self.changes.applied_to(base);
         catalog.private = true;
         self.index_ready_ts.iter().for_each(|(index, at)| catalog.index_from(*index, *at));
-        (self.base_version, self.catalog) = (base.version, Arc::new(catalog));
+        self.base_version = base.version;
+        self.catalog = Arc::new(catalog);
     }
     /// Merges in the `write_batch_counts` of `other`, keeping the higher count. This is needed because a
     /// DDL statement works on a copy of the pending changes, while its functions count their writes in the original.
@@ -142,7 +143,8 @@ impl PendingDdl {
     /// NOT NULL constraints that have no name yet.
     pub fn put(&mut self, mut table: Table) {
         if !table.unnamed_not_nulls().is_empty() {
-            let (schema, id) = (table.schema.clone(), table.id);
+            let schema = table.schema.clone();
+            let id = table.id;
             Arc::make_mut(&mut table).name_not_nulls(|name| self.catalog.has_not_null_named(&schema, name, id));
         }
         self.record_base_descriptor(table.id);

@@ -59,7 +59,8 @@ pub fn upgrade_definitions(gateway: &Gateway) -> BoxFuture<'_, SqlResult<()>> {
 /// partition key depends on a result that changes, or if this release cannot load an object.
 pub fn prepare_for_postgres18(gateway: &Gateway) -> BoxFuture<'_, SqlResult<()>> {
     Box::pin(async move {
-        let (databases, mut blockers) = (databases_named(gateway, None), BTreeSet::new());
+        let databases = databases_named(gateway, None);
+        let mut blockers = BTreeSet::new();
         for (id, name) in &databases {
             let changes = user_types::in_session(*id, async {
                 let catalog = gateway.known_database(*id);
@@ -175,7 +176,8 @@ async fn repair_database(gateway: &Gateway, database: u32) -> SqlResult<Vec<Stri
 /// Returns whether a row of `partition` lies outside of its bound.
 async fn has_misplaced_row(gateway: &Gateway, partition: &Table) -> SqlResult<bool> {
     let txn = gateway.client().begin().await?;
-    let (target, mut batches) = (Target::new(Arc::clone(partition)), Batches::new(&txn, partition.rows()));
+    let target = Target::new(Arc::clone(partition));
+    let mut batches = Batches::new(&txn, partition.rows());
     while let Some(batch) = batches.next().await? {
         for (key, value) in batch {
             let row = target.codec.decode(&key, &value)?;

@@ -69,7 +69,8 @@ impl dyn Backend + '_ {
     #[inline(always)]
     pub fn wait<T>(&self, future: impl Future<Output = T>) -> SqlResult<T> {
         // The future is pinned where it is, because one of `kv` has kilobytes and an async block would copy it twice.
-        let (mut future, mut output) = (std::pin::pin!(future), None);
+        let mut future = std::pin::pin!(future);
+        let mut output = None;
         let polled = std::future::poll_fn(|context| future.as_mut().poll(context).map(|done| output = Some(done)));
         self.block_on(std::pin::pin!(polled))?;
         output.ok_or_else(|| catalog::error::SqlError::internal("a wait ended before its future"))

@@ -84,7 +84,8 @@ impl KeySet {
         if self.contains(key)? {
             return Ok(false);
         }
-        let (hash, number) = (self.hasher.hash_one(key), self.slots.len());
+        let hash = self.hasher.hash_one(key);
+        let number = self.slots.len();
         self.keys.push(key)?;
         self.slots.insert_unique(hash, (hash, number), |slot| slot.0);
         Ok(true)

@@ -107,7 +107,8 @@ impl RecordKeyChecker {
     }
 
     fn add_prefixes(&mut self, sort: usize, key: &[SortValue], execution: &Execution) -> SqlResult<()> {
-        let (mut bytes, mut fields) = (sort.to_le_bytes().to_vec(), Vec::new());
+        let mut bytes = sort.to_le_bytes().to_vec();
+        let mut fields = Vec::new();
         execution.runtime.activate();
         for (order, value) in key {
             match order.has_anonymous_rows {

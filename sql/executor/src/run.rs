@@ -61,7 +61,8 @@ impl Executor {
         demand: Demand,
     ) -> Self {
         let state = ExecutionState::new(&plan, parameters, reader, spill, operator::create);
-        let (root, source) = (Input::default(), ResultSource::Root);
+        let root = Input::default();
+        let source = ResultSource::Root;
         Executor { plan, root, pending_start: Some(demand), reversible_root: None, source, state }
     }
 

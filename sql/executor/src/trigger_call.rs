@@ -45,7 +45,8 @@ pub fn call_trigger(
         Some(TransitionTable { name: name.clone()?, relation: table.oid, rows: Arc::clone(rows.as_ref()?) })
     });
     let mut scope = runtime.call_scope().clone();
-    (scope.trigger_depth, scope.transition_tables) = (scope.trigger_depth + 1, named.collect());
+    scope.trigger_depth = scope.trigger_depth + 1;
+    scope.transition_tables = named.collect();
     let functions = own.functions.ok_or_else(|| Error::internal("functions cannot be called"))?;
     let result = functions.trigger(&own, call, scope);
     drop(own);

@@ -455,7 +455,8 @@ impl Backend {
     /// Sets the numbers of rows that the running COPY FROM has accepted, and that its WHERE clause has rejected.
     pub fn set_copied_rows(&self, rows: u64, excluded_rows: u64) {
         if let Some(progress) = &mut self.activity.lock().progress {
-            (progress.rows, progress.excluded_rows) = (rows, excluded_rows);
+            progress.rows = rows;
+            progress.excluded_rows = excluded_rows;
         }
     }
 

@@ -204,7 +204,8 @@ impl CancelToken {
             None => *timer = None,
             Some(_) if timer.is_some() => {}
             Some(timeout) => {
-                let ((sender, stopped), expired) = (oneshot::channel::<()>(), config.clock.sleep(timeout));
+                let (sender, stopped) = oneshot::channel::<()>();
+                let expired = config.clock.sleep(timeout);
                 *timer = Some(sender);
                 let cancel = self.clone();
                 config.spawn.spawn(Box::pin(async move {

@@ -166,7 +166,8 @@ impl Gateway {
         if storage_ids.is_empty() {
             return;
         }
-        let (gateway, GatewayConfig { client, clock, .. }) = (Arc::downgrade(self), self.config().clone());
+        let gateway = Arc::downgrade(self);
+        let GatewayConfig { client, clock, .. } = self.config().clone();
         let collect = async move {
             let mut horizon = None;
             while gateway.strong_count() > 0 && has_older_snapshot(&client, &mut horizon).await.unwrap_or(true) {

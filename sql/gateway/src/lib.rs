@@ -198,7 +198,8 @@ impl Gateway {
             if self.id.set(id).is_err() || self.catalog.set(Arc::clone(&catalog)).is_err() {
                 return Err(SqlError::internal("the gateway was started twice"));
             }
-            let (watched, backends) = (Arc::clone(&catalog), Arc::clone(&self.backends));
+            let watched = Arc::clone(&catalog);
+            let backends = Arc::clone(&self.backends);
             self.config.spawn.spawn_bulk(Arc::clone(&self.statistics).keep_fresh(Arc::clone(&catalog)).boxed());
             self.config.spawn.spawn(async move { catalog.keep().await }.boxed());
             self.config
@@ -495,7 +496,8 @@ impl Gateway {
     /// Fails if the publication is not confirmed in time.
     pub async fn publish(&self, Version { number: version, entry }: Version) -> SqlResult<()> {
         let clock = &self.config.clock;
-        let (deadline, before) = (clock.now() + PUBLISH_PATIENCE, self.known_catalog());
+        let deadline = clock.now() + PUBLISH_PATIENCE;
+        let before = self.known_catalog();
         loop {
             match self.config.pd.publish_catalog(version, entry.clone()).await {
                 Ok(()) => break,
@@ -541,7 +543,8 @@ impl kv::GatewayService for Gateway {
     async fn call(&self, request: GatewayRequest) -> GatewayResponse {
         match request.body {
             Some(Body::ListSessions(_)) => {
-                let (uses, sessions) = (self.table_lock_uses(), self.backends.list());
+                let uses = self.table_lock_uses();
+                let sessions = self.backends.list();
                 GatewayResponse { gateway_id: self.id(), sessions, uses, ..GatewayResponse::default() }
             }
             Some(Body::CallBack(call)) => self.on_lock_announced(call).await,
@@ -578,7 +581,8 @@ impl kv::GatewayService for Gateway {
                 GatewayResponse { statements: self.statements().answer(&request), ..GatewayResponse::default() }
             }
             Some(Body::ListJobs(_)) => {
-                let (store_id, jobs) = (self.client().local_store().unwrap_or_default().0, self.client().jobs().list());
+                let store_id = self.client().local_store().unwrap_or_default().0;
+                let jobs = self.client().jobs().list();
                 let jobs = jobs.into_iter().map(|job| JobStatus { store_id, ..job }).collect();
                 GatewayResponse { jobs, ..GatewayResponse::default() }
             }

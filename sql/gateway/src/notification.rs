@@ -81,7 +81,8 @@ pub fn decode(mut record: Bytes) -> Option<Notification> {
     if record.len() < 6 || record.get_u8() != VERSION {
         return None;
     }
-    let (pid, length) = (record.get_u32(), usize::from(record.get_u8()));
+    let pid = record.get_u32();
+    let length = usize::from(record.get_u8());
     if record.len() < length {
         return None;
     }

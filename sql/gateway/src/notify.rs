@@ -80,7 +80,8 @@ struct State {
 impl Channels {
     /// Creates the registry, without listeners.
     pub(crate) fn new(config: GatewayConfig) -> Arc<Self> {
-        let (seen, poked) = (watch::Sender::new(None), Notify::new());
+        let seen = watch::Sender::new(None);
+        let poked = Notify::new();
         Arc::new(Channels { config, state: Mutex::default(), delivery_signal: poked, last_delivered: seen })
     }
 

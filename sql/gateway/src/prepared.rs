@@ -53,7 +53,8 @@ const SLOT_CHOICES: usize = 32;
 const SLOT_ATTEMPTS: usize = 100;
 
 fn lock_request(patience: Duration, label: &'static str) -> RowLock {
-    let (on_locked, label) = (OnLocked::WaitFor(patience), Bytes::from_static(label.as_bytes()));
+    let on_locked = OnLocked::WaitFor(patience);
+    let label = Bytes::from_static(label.as_bytes());
     RowLock { mode: RowLockMode::Update, on_locked, absent: true, label }
 }
 
@@ -79,7 +80,8 @@ impl PreparedTransactions<'_> {
     ) -> BoxFuture<'a, Result<(), PrepareError>> {
         Box::pin(async move {
             self.lock_name(txn, &record).await.inspect_err(|_| txn.rollback())?;
-            let (writes, lapses) = (txn.is_serializable().then(|| txn.written_ranges()), self.catalog.lapses());
+            let writes = txn.is_serializable().then(|| txn.written_ranges());
+            let lapses = self.catalog.lapses();
             let preparing = txn.begin_prepare(record.name_key()).await.map_err(PrepareError::Write)?;
             record.set_txn(preparing.prepared());
             let prepared = async {
@@ -190,7 +192,8 @@ impl PreparedTransactions<'_> {
         commits: bool,
         authorize: &(dyn Fn(&PreparedRecord) -> SqlResult<()> + Sync),
     ) -> SqlResult<bool> {
-        let (client, txn) = (&self.config.client, record.txn());
+        let client = &self.config.client;
+        let txn = record.txn();
         match queue.lock_rows(&[record.finish_key()], &lock_request(FINISH_PATIENCE, "COMMIT PREPARED")).await {
             Err(kv::Error::LockTimeout) => {
                 let message = format!("prepared transaction with identifier \"{}\" is busy", record.gid);

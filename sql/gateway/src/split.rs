@@ -20,7 +20,8 @@ const ATTEMPT_PAUSE: Duration = Duration::from_millis(250);
 
 /// Asks PD to split regions at `keys`, and waits until the splits are done. Fails with 55000 if PD keeps refusing.
 pub async fn split_at(config: GatewayConfig, keys: Vec<Bytes>) -> SqlResult<()> {
-    let (mut trouble, mut pause) = (String::new(), LOOK_AFTER);
+    let mut trouble = String::new();
+    let mut pause = LOOK_AFTER;
     for _ in 0..ATTEMPTS {
         if !trouble.is_empty() {
             config.clock.sleep(pause).await;

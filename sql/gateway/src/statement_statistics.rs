@@ -62,9 +62,11 @@ impl Statements {
         time: Duration,
         sequential_round_trips: u64,
     ) {
-        let (text, mut hasher) = (normalise::with_parameters(sql.trim()), DefaultHasher::new());
+        let text = normalise::with_parameters(sql.trim());
+        let mut hasher = DefaultHasher::new();
         text.hash(&mut hasher);
-        let (query_id, ms) = (hasher.finish().cast_signed(), time.as_secs_f64() * 1000.0);
+        let query_id = hasher.finish().cast_signed();
+        let ms = time.as_secs_f64() * 1000.0;
         let run = StatementStatus {
             calls: 1,
             rows,
@@ -121,11 +123,15 @@ pub async fn fetch(client: &kv::Client) -> SqlResult<Vec<StatementStatus>> {
 /// Adds the statistics `more` to `status`. Mean and variance are combined by the numerically stable formula of Chan,
 /// Golub and LeVeque (1979).
 fn merge(status: &mut StatementStatus, more: &StatementStatus) {
-    let (before, added, distance) = (status.calls as f64, more.calls as f64, more.mean_ms - status.mean_ms);
+    let before = status.calls as f64;
+    let added = more.calls as f64;
+    let distance = more.mean_ms - status.mean_ms;
     status.squares += more.squares + distance * distance * before * added / (before + added);
     status.mean_ms += distance * added / (before + added);
-    (status.min_ms, status.max_ms) = (status.min_ms.min(more.min_ms), status.max_ms.max(more.max_ms));
-    (status.calls, status.rows) = (status.calls + more.calls, status.rows + more.rows);
+    status.min_ms = status.min_ms.min(more.min_ms);
+    status.max_ms = status.max_ms.max(more.max_ms);
+    status.calls = status.calls + more.calls;
+    status.rows = status.rows + more.rows;
     status.sequential_round_trips += more.sequential_round_trips;
 }
 

@@ -125,9 +125,11 @@ impl Gateway {
         queue: u32,
         request: &TableLockRequest,
     ) -> SqlResult<()> {
-        let (clock, key) = (&self.config().clock, record::queue_key(queue));
+        let clock = &self.config().clock;
+        let key = record::queue_key(queue);
         let until = request.deadline(&**clock);
-        let (mut writers, mut pause) = (PendingWriters::default(), FIRST_PAUSE);
+        let mut writers = PendingWriters::default();
+        let mut pause = FIRST_PAUSE;
         loop {
             // List the live gateways first, then ask them for their table locks. A gateway that starts in between need
             // not be waited for, because it starts with the newest catalog.

@@ -229,7 +229,8 @@ impl VectorGraph for Graph {
         let has_keys = |node: usize| keys_at(node).next().is_some();
         // USearch gives a node fewer links than pgvector does. To reach its recall, keep 1.5 times the candidates.
         let breadth = search.breadth.saturating_add(search.breadth / 2);
-        let (count, breadth) = (search.count as usize, breadth.max(search.count) as usize);
+        let count = search.count as usize;
+        let breadth = breadth.max(search.count) as usize;
         let mut result_count = 2 * count + SPARE_ENTRIES;
         let mut nodes = if breadth > MAX_BREADTH {
             self.search_exact(&query, result_count, &has_keys)?
@@ -306,7 +307,8 @@ mod tests {
     /// Returns the keys of the nearest entries, ranked as `kv` does.
     fn search(graph: &Graph, entry: &[u8], count: u32, breadth: u32) -> Vec<Bytes> {
         let query = Bytes::copy_from_slice(vector_in(entry).unwrap());
-        let (point, mut found) = (graph.space.point(&query).unwrap(), Vec::new());
+        let point = graph.space.point(&query).unwrap();
+        let mut found = Vec::new();
         let mut offer = |key: &[u8], value: &[u8]| {
             let distance = graph.space.exact_distance(vector_in(value).unwrap(), &point).unwrap();
             found.push((distance, Bytes::copy_from_slice(key)));
@@ -323,7 +325,8 @@ mod tests {
     #[test]
     fn vectors_with_equal_codes_are_told_apart() {
         for metric in [Metric::L2, Metric::Cosine] {
-            let (mut graph, remote) = (graph(metric), |row: u32| entry(|at| 1000.0 + noise(row, at)));
+            let mut graph = graph(metric);
+            let remote = |row: u32| entry(|at| 1000.0 + noise(row, at));
             (0..1000_u32).for_each(|row| graph.set(&row.to_be_bytes(), Some(&remote(row)[..])).unwrap());
             let is_found = |row: &u32| nearest(&graph, &remote(*row), 1)[0][..] == row.to_be_bytes();
             assert!((0..1000).filter(is_found).count() >= 990, "{metric:?}");
@@ -333,7 +336,8 @@ mod tests {
     #[test]
     fn duplicates_at_the_centre_hide_no_other_entry() {
         for (metric, filler) in [(Metric::L2, 0.0), (Metric::L2, 0.5), (Metric::L1, 0.5), (Metric::Cosine, 0.5)] {
-            let (mut graph, duplicate) = (graph(metric), entry(|_| filler));
+            let mut graph = graph(metric);
+            let duplicate = entry(|_| filler);
             for row in 0..2000_u32 {
                 let value = if row < 1000 { duplicate.clone() } else { scattered(row) };
                 graph.set(&row.to_be_bytes(), Some(&value[..])).unwrap();

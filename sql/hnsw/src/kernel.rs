@@ -22,7 +22,8 @@ pub(crate) fn sum(vector_type: VectorType, left: &[u8], right: &[u8], term: impl
 /// Sums `term` over two lists of equal length.
 #[inline(always)]
 pub(crate) fn sum_of<T: Copy>(left: &[T], right: &[T], term: impl Fn(T, T) -> f32) -> f32 {
-    let ((left, left_rest), (right, right_rest)) = (left.as_chunks::<LANES>(), right.as_chunks::<LANES>());
+    let (left, left_rest) = left.as_chunks::<LANES>();
+    let (right, right_rest) = right.as_chunks::<LANES>();
     let rest = left_rest.iter().zip(right_rest).map(|(a, b)| term(*a, *b)).sum();
     if left.is_empty() {
         return rest;
@@ -53,7 +54,8 @@ pub(crate) fn inner_product_i8(left: &[u8], right: &[u8]) -> i32 {
 /// Counts the set bits in the combination of two bit strings of equal length.
 #[inline(always)]
 pub(crate) fn count_bits(left: &[u8], right: &[u8], combine: impl Fn(u64, u64) -> u64) -> f32 {
-    let ((left, left_rest), (right, right_rest)) = (left.as_chunks::<8>(), right.as_chunks::<8>());
+    let (left, left_rest) = left.as_chunks::<8>();
+    let (right, right_rest) = right.as_chunks::<8>();
     let words = left.iter().zip(right).map(|(a, b)| (u64::from_ne_bytes(*a), u64::from_ne_bytes(*b)));
     let rest = left_rest.iter().zip(right_rest).map(|(a, b)| (u64::from(*a), u64::from(*b)));
     words.chain(rest).map(|(a, b)| combine(a, b).count_ones()).fold(0, u32::wrapping_add) as f32

@@ -103,17 +103,21 @@ impl Space {
 
     /// Returns the coordinates of a vector, which is in its binary format. `None` if it cannot be a point.
     pub fn coordinates(self, vector: &[u8]) -> Option<Vec<f32>> {
-        let (factor, mut coordinates) = (self.factor(vector)?, self.index.coordinates(vector)?);
+        let factor = self.factor(vector)?;
+        let mut coordinates = self.index.coordinates(vector)?;
         coordinates.iter_mut().for_each(|coordinate| *coordinate *= factor);
         Some(coordinates)
     }
 
     /// Returns the point of a vector, which is in its binary format. `None` if it has no distance from any query.
     pub fn point(self, vector: &[u8]) -> Option<Vec<u8>> {
-        let (factor, coordinates) = (self.factor(vector)?, self.coordinates(vector)?);
+        let factor = self.factor(vector)?;
+        let coordinates = self.coordinates(vector)?;
         let coded = coordinates.get(..self.code_count)?;
         let step = coded.iter().fold(0.0_f32, |most, coordinate| most.max(coordinate.abs())) / f32::from(i8::MAX);
-        let (mut codes, mut squared_length, mut squared_error) = (Vec::with_capacity(self.code_count), 0.0, 0.0_f32);
+        let mut codes = Vec::with_capacity(self.code_count);
+        let mut squared_length = 0.0;
+        let mut squared_error = 0.0_f32;
         for coordinate in coded {
             let code = (coordinate / step + 0.5_f32.copysign(*coordinate)) as i8;
             let rounded = f32::from(code) * step;
@@ -149,9 +153,11 @@ impl Space {
 
     #[inline(always)]
     fn compare_points(self, left: &[u8], right: &[u8]) -> f32 {
-        let (a, b) = (Header::decode(left), Header::decode(right));
+        let a = Header::decode(left);
+        let b = Header::decode(right);
         if self.code_count > 0 {
-            let (left, right) = (&left[HEADER_BYTES..][..self.code_count], &right[HEADER_BYTES..][..self.code_count]);
+            let left = &left[HEADER_BYTES..][..self.code_count];
+            let right = &right[HEADER_BYTES..][..self.code_count];
             let product = inner_product_i8(left, right) as f32 * a.step * b.step;
             let squared = a.squared_length + b.squared_length - 2.0 * product;
             if squared.is_finite() && squared > ERROR_MARGIN * (a.squared_error + b.squared_error) {
@@ -164,7 +170,9 @@ impl Space {
     /// Returns the distance between two vectors, each with its [`Header::factor`]. The Euclidean distance is squared.
     #[inline(always)]
     fn compare_vectors(self, left: &[u8], left_factor: f32, right: &[u8], right_factor: f32) -> f32 {
-        let (vector_type, left, right) = (self.index.of, &left[LENGTH_BYTES..], &right[LENGTH_BYTES..]);
+        let vector_type = self.index.of;
+        let left = &left[LENGTH_BYTES..];
+        let right = &right[LENGTH_BYTES..];
         let square = |difference: f32| difference * difference;
         let distance = match self.index.metric {
             Metric::L2 => sum(vector_type, left, right, |a, b| square(a - b)),

@@ -95,7 +95,8 @@ fn has_extension(field: &Field, name: &str) -> bool {
 /// Returns the rows of a batch in COPY's text format, in chunks of whole lines. `targets` has one entry for each column.
 /// A chunk fails with 0A000 for an unknown Arrow type, and with class 22 for a value that no SQL type has.
 pub fn copy_lines<'a>(batch: &'a RecordBatch, targets: &'a [Target]) -> impl Iterator<Item = SqlResult<Bytes>> + 'a {
-    let (mut rows, mut formatter) = (0..batch.num_rows(), Formatter::new(batch, targets));
+    let mut rows = 0..batch.num_rows();
+    let mut formatter = Formatter::new(batch, targets);
     std::iter::from_fn(move || {
         let mut lines = Vec::new();
         while lines.len() < CHUNK_BYTES
@@ -288,7 +289,8 @@ impl Formatter {
             self.put("null");
             return Ok(());
         };
-        let (data_type, text) = (array.data_type(), self.text_of(array, row, json_text_format(field))?);
+        let data_type = array.data_type();
+        let text = self.text_of(array, row, json_text_format(field))?;
         let is_number = data_type.is_numeric() && text.ends_with(|last: char| last.is_ascii_digit());
         let is_document = || has_extension(field, "arrow.json") && text.parse::<serde_json::Value>().is_ok();
         match is_number || data_type == &DataType::Boolean || data_type.is_nested() || is_document() {
@@ -347,7 +349,8 @@ impl Formatter {
     }
 
     fn decimal(&mut self, mantissa: impl Display, scale: i8) {
-        let (mantissa, places) = (mantissa.to_string(), usize::from(scale.unsigned_abs()));
+        let mantissa = mantissa.to_string();
+        let places = usize::from(scale.unsigned_abs());
         if scale <= 0 {
             return self.put(format_args!("{mantissa}{:0<places$}", ""));
         }
@@ -434,8 +437,9 @@ impl Formatter {
     }
 
     fn time(&mut self, micros: i128) {
-        let (sign, seconds, fraction) =
-            (if micros < 0 { "-" } else { "" }, micros.abs() / 1_000_000, micros.abs() % 1_000_000);
+        let sign = if micros < 0 { "-" } else { "" };
+        let seconds = micros.abs() / 1_000_000;
+        let fraction = micros.abs() % 1_000_000;
         self.put(format_args!(
             "{sign}{:02}:{:02}:{:02}.{fraction:06}",
             seconds / 3600,

@@ -123,7 +123,8 @@ impl Encoder {
             return Err(SqlError::internal("a batch does not have the columns of its result"));
         }
         self.batch(batch.num_rows(), |at, field| {
-            let (column, form) = (batch.column(at), forms[at]);
+            let column = batch.column(at);
+            let form = forms[at];
             if column.data_type() == field.data_type() && !form.is_opaque() {
                 return Ok(match form.pg_type {
                     PgType::Date => Arc::new(column.as_primitive::<Date32Type>().unary::<_, Date32Type>(external_date)),
@@ -163,7 +164,8 @@ impl Encoder {
             let values = datums.map(|datum| values::value(&datum?, of)).collect::<SqlResult<_>>()?;
             return self.of_values(values, of.pg_type.oid(), field.data_type());
         }
-        let (mut builder, mut scratch) = (StringBuilder::new(), String::new());
+        let mut builder = StringBuilder::new();
+        let mut scratch = String::new();
         for datum in datums {
             match datum? {
                 Datum::Null => builder.append_null(),
@@ -236,7 +238,8 @@ impl Encoder {
 
     fn of_arrays(&self, arrays: Vec<Value>, element_oid: u32, element: &FieldRef) -> SqlResult<ArrayRef> {
         let validity = arrays.iter().map(|array| !array.is_null()).collect();
-        let (mut lengths, mut elements) = (Vec::with_capacity(arrays.len()), Vec::new());
+        let mut lengths = Vec::with_capacity(arrays.len());
+        let mut elements = Vec::new();
         for array in arrays {
             let cells = match array {
                 Value::Null => Vec::new(),
@@ -266,7 +269,8 @@ fn primitive<T: ArrowPrimitiveType>(
 
 /// Restores the trailing blanks of `character(width)`, which the columnar engine leaves out.
 fn padded(texts: &StringArray, width: u32) -> ArrayRef {
-    let (mut builder, mut scratch) = (StringBuilder::new(), String::new());
+    let mut builder = StringBuilder::new();
+    let mut scratch = String::new();
     for text in texts {
         builder.append_option(text.map(|text| {
             text.clone_into(&mut scratch);

@@ -76,7 +76,8 @@ impl PartFile {
     fn from_batch(batch: &RecordBatch) -> Option<Vec<Self>> {
         let [names, rows, bytes] = batch.columns() else { return None };
         let names = names.as_string_opt::<i32>()?;
-        let (rows, bytes) = (rows.as_primitive_opt::<Int64Type>()?, bytes.as_primitive_opt::<Int64Type>()?);
+        let rows = rows.as_primitive_opt::<Int64Type>()?;
+        let bytes = bytes.as_primitive_opt::<Int64Type>()?;
         let part = |at| PartFile { name: names.value(at).to_owned(), rows: rows.value(at), bytes: bytes.value(at) };
         Some((0..batch.num_rows()).map(part).collect())
     }
@@ -130,7 +131,8 @@ fn final_name(number: usize) -> String {
 
 impl PartWriter {
     fn new(location: Location, schema: &SchemaRef, temporary_prefix: Option<String>) -> SqlResult<Self> {
-        let (file, schema) = (FileWriter::new(schema)?, Arc::clone(schema));
+        let file = FileWriter::new(schema)?;
+        let schema = Arc::clone(schema);
         Ok(PartWriter { location, schema, temporary_prefix, file, chunks: Vec::new(), rows: 0, part_count: 0 })
     }
 
@@ -196,7 +198,8 @@ impl Export {
     /// at least one sees the other's marker.
     pub async fn begin(&mut self) -> SqlResult<()> {
         self.creates_folder = self.writer.location.lacks_directory();
-        let (location, marker) = (&self.writer.location, self.marker());
+        let location = &self.writer.location;
+        let marker = self.marker();
         let check_empty = |files: Vec<ObjectMeta>| {
             let is_leftover = |name: &str| name.starts_with('_') && name.ends_with(TEMPORARY);
             let mut names = files.iter().filter_map(|file| file.location.filename());
@@ -248,9 +251,11 @@ impl Export {
         if !self.writer.is_empty() || self.parts.is_empty() {
             self.parts.push(self.writer.store_part().await?);
         }
-        let (location, mut renames) = (&self.writer.location, Vec::new());
+        let location = &self.writer.location;
+        let mut renames = Vec::new();
         for (part, name) in self.parts.iter_mut().zip((1..).map(final_name)).filter(|(part, name)| part.name != *name) {
-            let (from, to) = (location.file(&part.name), location.file(&name));
+            let from = location.file(&part.name);
+            let to = location.file(&name);
             renames.push(async move { location.store.rename(&from, &to).await.map_err(io_error) });
             part.name = name;
         }

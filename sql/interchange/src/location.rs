@@ -64,7 +64,8 @@ impl Location {
             return Ok(Location { url: place.to_owned(), store: store.into(), path, directory: None });
         }
         let directory = url.to_file_path().map_err(|()| bad_url("the URL of a file begins with file:///"))?;
-        let (store, path) = (Arc::new(LocalFileSystem::new()), Path::from_url_path(url.path()).map_err(bad_url)?);
+        let store = Arc::new(LocalFileSystem::new());
+        let path = Path::from_url_path(url.path()).map_err(bad_url)?;
         Ok(Location { url: place.to_owned(), store, path, directory: Some(directory) })
     }
 

@@ -213,7 +213,8 @@ impl<'a> Runtime<'a> {
         host: &'a dyn Host,
     ) -> Self {
         let mut runtime = Runtime::for_analysis(session_snapshot, catalog);
-        (runtime.host, runtime._retention) = (host, Some(RetainTypesGuard::new()));
+        runtime.host = host;
+        runtime._retention = Some(RetainTypesGuard::new());
         runtime
     }
 
@@ -235,8 +236,11 @@ impl<'a> Runtime<'a> {
     /// Creates the runtime for the body of a user-defined function. `self` is the caller's runtime.
     pub fn for_body(&self, catalog: &Arc<dyn Catalog>, scope: &'a CallScope, routines: Rc<dyn Any>) -> Self {
         let mut body = Runtime::with_catalog(self.session_snapshot, Arc::clone(catalog)).into_current();
-        (body.host, body.functions, body.scope) = (self.host, self.functions, Some(scope));
-        (body.routine_cache, body.search_path_stack) = (routines.into(), self.search_path_stack.clone());
+        body.host = self.host;
+        body.functions = self.functions;
+        body.scope = Some(scope);
+        body.routine_cache = routines.into();
+        body.search_path_stack = self.search_path_stack.clone();
         body._retention = Some(RetainTypesGuard::new());
         body
     }
@@ -283,7 +287,8 @@ impl<'a> Runtime<'a> {
 
     /// Returns the text form of a non-NULL value, using the output function of the type `oid`.
     pub fn output(&self, oid: u32, value: &Value) -> Result<String> {
-        let (mut text, (oid, value)) = (Vec::new(), kernel::to_printable(oid, value, self));
+        let mut text = Vec::new();
+        let (oid, value) = kernel::to_printable(oid, value, self);
         rupg_func::output(oid, &value, self, &mut text)?;
         String::from_utf8(text).map_err(|_| Error::internal("an output is not UTF-8"))
     }
@@ -293,11 +298,13 @@ impl<'a> Runtime<'a> {
     pub fn current_session_snapshot(&self) -> SessionSnapshot {
         let mut session_snapshot = self.session_snapshot.clone();
         if let Some(now) = self.host.value_settings() {
-            (session_snapshot.zone, session_snapshot.date_format, session_snapshot.interval_style) =
-                (now.zone, now.date_format, now.interval_style);
-            (session_snapshot.extra_float_digits, session_snapshot.bytea_escape) =
-                (now.extra_float_digits, now.bytea_escape);
-            (session_snapshot.text_search, session_snapshot.extensions) = (now.text_search, now.extensions);
+            session_snapshot.zone = now.zone;
+            session_snapshot.date_format = now.date_format;
+            session_snapshot.interval_style = now.interval_style;
+            session_snapshot.extra_float_digits = now.extra_float_digits;
+            session_snapshot.bytea_escape = now.bytea_escape;
+            session_snapshot.text_search = now.text_search;
+            session_snapshot.extensions = now.extensions;
         }
         session_snapshot
     }

@@ -50,7 +50,8 @@ pub fn function(oid: u32) -> Option<Function> {
 }
 
 fn describe_function(oid: u32) -> Option<Function> {
-    let (row, builtin) = (overrides::function_row(oid)?, overrides::builtin_row(oid));
+    let row = overrides::function_row(oid)?;
+    let builtin = overrides::builtin_row(oid);
     Some(Function {
         body: builtin.map(|row| row.src).or_else(|| extensions::symbol(oid)).unwrap_or_default(),
         name: builtin.map_or("", |row| row.name),
@@ -86,9 +87,11 @@ pub fn called_functions(query: &Query) -> Vec<u32> {
 
 /// Returns whether a built-in assignment cast converts the type `from` to the type `to`.
 pub fn is_assignable(from: u32, to: u32) -> bool {
-    let (from, to) = (base_type(from), base_type(to));
+    let from = base_type(from);
+    let to = base_type(to);
     from == to || from == oid::UNKNOWN || builtin_cast(from, to, CoercionContext::Assignment).is_some() || {
-        let (source, target) = (element_type(from), element_type(to));
+        let source = element_type(from);
+        let target = element_type(to);
         source != 0 && target != 0 && is_assignable(source, target)
     }
 }

@@ -133,7 +133,8 @@ impl<'a> PlannerState<'a> {
     /// Returns whether `query` reads a virtual generated column of its relation number `at`, or its whole row with one.
     pub fn reads_virtual_column(&self, query: &pg::tree::Query, at: usize) -> bool {
         self.find_table(query.relations[at].oid).filter(|table| table.has_virtual_columns()).is_some_and(|table| {
-            let (read, mut columns) = (crate::expression::attributes_read(query, at), (1_i16..).zip(table.visible()));
+            let read = crate::expression::attributes_read(query, at);
+            let mut columns = (1_i16..).zip(table.visible());
             read.contains(&0) || columns.any(|(attnum, (_, column))| column.is_virtual && read.contains(&attnum))
         })
     }

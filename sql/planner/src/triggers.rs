@@ -122,7 +122,9 @@ pub fn triggers(catalog: &Arc<dyn Catalog>, event: &Event, timing: Timing) -> Re
         let mut columns = condition.iter().flat_map(|condition| &condition.columns);
         let reads_versions = columns.any(|(_, attnum)| VERSION_COLUMNS.contains(&system_column(*attnum)))
             || (row.has(TriggerRow::ROW) && may_read_version_columns(&**catalog, row.function));
-        let (catalog, table, condition) = (Arc::clone(catalog), Arc::clone(&table), condition.map(Arc::new));
+        let catalog = Arc::clone(catalog);
+        let table = Arc::clone(&table);
+        let condition = condition.map(Arc::new);
         found.push(Trigger {
             catalog,
             row,
@@ -154,7 +156,8 @@ impl WhenCondition {
         let mut test = analyze(sql, Place::TriggerWhen, ExpressionScope::OldAndNew(table), None)?;
         let mut fields = Vec::new();
         for (attnum, column) in (1..).zip(&table.columns) {
-            let (var, target) = (Var { relation: 0, attnum, levels_up: 0 }, Some((column.ty, column.typmod)));
+            let var = Var { relation: 0, attnum, levels_up: 0 };
+            let target = Some((column.ty, column.typmod));
             fields.push(match column.generated.as_ref().filter(|_| column.is_virtual) {
                 Some(generation) => analyze(generation, Place::GeneratedColumn, ExpressionScope::Table(table), target)?,
                 None => {
@@ -163,7 +166,8 @@ impl WhenCondition {
             });
         }
         test.each_mut(0, &mut |expr, _| read_fields(expr, &fields));
-        let (mut test, mut columns) = (Analyzer::new(catalog, &session).finish_expression(test)?, Vec::new());
+        let mut test = Analyzer::new(catalog, &session).finish_expression(test)?;
+        let mut columns = Vec::new();
         test.each_mut(0, &mut |expr, _| {
             if let Some(var) = expr.as_var() {
                 *expr = eval::column(ColumnId(columns.len() as u32), expr.ty, expr.typmod);
@@ -268,7 +272,8 @@ impl Trigger {
         if attnum > 0 {
             return Ok(row.get(attnum as usize - 1).cloned().unwrap_or(Value::Null));
         }
-        let (name, version) = (system_column(attnum), row.get(self.table.columns.len()..).unwrap_or_default());
+        let name = system_column(attnum);
+        let version = row.get(self.table.columns.len()..).unwrap_or_default();
         let mut known = ["tableoid", "xmin", "ctid"].into_iter().zip(self.system_columns(is_new, version));
         known.find(|(candidate, value)| *candidate == name && !value.is_null()).map(|(_, value)| value).ok_or_else(
             || {

@@ -56,7 +56,8 @@ pub enum Event {
 /// Returns the recorded writes that led to a committed version of a row or a note. There are none if the row was
 /// written before its table was published. `change` must have its old value. Fails with XX001 if it is corrupt.
 pub fn writes(change: &kv::Change) -> SqlResult<Vec<Write>> {
-    let (key, is_note) = (&change.key, decoding_notes::is_note(&change.key));
+    let key = &change.key;
+    let is_note = decoding_notes::is_note(&change.key);
     let mut entries = history::decode(key, &change.history, change.value.as_ref()).map_err(corrupt)?;
     if is_note {
         let Some(history::Entry { sequence, value: Some(note), .. }) = entries.pop() else { return Ok(Vec::new()) };

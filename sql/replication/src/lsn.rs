@@ -209,7 +209,8 @@ mod tests {
 
     #[test]
     fn a_huge_transaction_leaves_room_for_a_commit_at_every_timestamp() {
-        let (mut counter, ts) = (LsnAllocator::default(), Timestamp::new(TODAY_MS, 0));
+        let mut counter = LsnAllocator::default();
+        let ts = Timestamp::new(TODAY_MS, 0);
         counter.assign(ts, 100_000_000).unwrap();
         assert!((0..1 << proto::timestamp::LOGICAL_BITS).all(|_| counter.assign(ts, 10).is_ok()));
     }

@@ -29,7 +29,10 @@ impl OutputOptions {
     /// Parses options given as names and values. `streaming` is accepted, but transactions are sent only once they have
     /// committed. Fails as PostgreSQL does for an invalid option, and with 0A000 for `two_phase` and `origin` `none`.
     pub fn parse(options: &[(String, Option<String>)]) -> SqlResult<Self> {
-        let (mut parsed, mut version, mut streaming, mut two_phase) = (OutputOptions::default(), 0, false, false);
+        let mut parsed = OutputOptions::default();
+        let mut version = 0;
+        let mut streaming = false;
+        let mut two_phase = false;
         for (at, (name, value)) in options.iter().enumerate() {
             if options[..at].iter().any(|(earlier, _)| earlier == name) {
                 return Err(SqlError::syntax("conflicting or redundant options"));

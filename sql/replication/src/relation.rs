@@ -121,7 +121,8 @@ impl PublishedRelation {
         // Only the publications that name the topmost table contribute column lists and row filters.
         let deciding = inclusions.iter().filter(|(_, inclusion)| inclusion.published_as.id == target.id);
         let deciding = Vec::from_iter(deciding.map(|(publication, inclusion)| (*publication, inclusion.listed)));
-        let (mut operations, mut old_columns) = (Vec::new(), vec![false; table.columns.len()]);
+        let mut operations = Vec::new();
+        let mut old_columns = vec![false; table.columns.len()];
         for operation in OPERATIONS {
             if inclusions.iter().any(|(publication, _)| publishes(publication, operation)) {
                 operations.push((operation, row_filters(catalog, table, &deciding, operation)?));
@@ -149,7 +150,8 @@ impl PublishedRelation {
         let announcements =
             announced.map(|announced_table| build_schema_messages(catalog, announced_table, &listed, settings));
         let announcements = announcements.collect::<SqlResult<_>>()?;
-        let (oid, codec) = (oids::of(target.id), TableCodec::new(table));
+        let oid = oids::of(target.id);
+        let codec = TableCodec::new(table);
         Ok(Some(PublishedRelation { oid, announcements, operations, codec, columns, identity, old_columns }))
     }
 
@@ -173,7 +175,8 @@ impl PublishedRelation {
         let Some(filters) = self.filters(operation) else { return Ok(None) };
         let old = self.decode_and_filter_row(change.old.as_ref(), Some(&self.old_columns), filters)?;
         let new = self.decode_and_filter_row(change.new.as_ref(), None, filters)?;
-        let (relation_id, identity) = (self.oid, &self.identity);
+        let relation_id = self.oid;
+        let identity = &self.identity;
         Ok(Some(match (old, new) {
             (None, Some(new)) => Message::Insert { relation_id, tuple: self.tuple(&new, false, values)? },
             (Some(old), Some(new)) => {
@@ -284,9 +287,12 @@ fn build_schema_messages(
     listed: &[&str],
     settings: &OutputSettings,
 ) -> SqlResult<SchemaMessages> {
-    let (identity, mut messages, mut columns) = (ReplicaIdentity::for_table(table, table), Vec::new(), Vec::new());
+    let identity = ReplicaIdentity::for_table(table, table);
+    let mut messages = Vec::new();
+    let mut columns = Vec::new();
     for (at, column) in table.visible().filter(|(_, column)| listed.contains(&column.name.as_str())) {
-        let (pg_type, flags) = (column.column_type.pg_type, u8::from(identity.columns.contains(&at)));
+        let pg_type = column.column_type.pg_type;
+        let flags = u8::from(identity.columns.contains(&at));
         if pg_type.oid() >= FIRST_ANNOUNCED_TYPE {
             messages.push(type_message(catalog, pg_type, settings)?);
         }

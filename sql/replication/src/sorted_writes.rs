@@ -113,7 +113,9 @@ impl WriteSorter {
             let old = split_value(&mut payload).ok_or_else(damaged)?;
             let new = split_value(&mut payload).ok_or_else(damaged)?;
             let mut shared = |bytes: &[u8]| shared_copy(&mut self.buffer, bytes);
-            let (key, old, new) = (shared(key), old.map(&mut shared), new.map(&mut shared));
+            let key = shared(key);
+            let old = old.map(&mut shared);
+            let new = new.map(&mut shared);
             let write = Write { sequence: u64::from_be_bytes(*sequence), key, old, new };
             let remaining = self.remaining;
             self.remaining = remaining.checked_sub(1).ok_or_else(damaged)?;

@@ -117,7 +117,8 @@ impl DecodingStep {
         until: Timestamp,
         publications: &[String],
     ) -> SqlResult<DecodingStep> {
-        let (client, mut step) = (&source.client, DecodingStep::new(source, cursor, until));
+        let client = &source.client;
+        let mut step = DecodingStep::new(source, cursor, until);
         let has_publications = publications_named(&cursor.version.catalog, publications).is_ok();
         if !has_publications || !step.read_writes(source, cursor, Some(past::version_range())).await? {
             step = DecodingStep::new(source, cursor, until);
@@ -130,7 +131,8 @@ impl DecodingStep {
     }
 
     fn new(source: &ChangeSource, cursor: &FeedCursor, until: Timestamp) -> Self {
-        let (writes, latest) = (WriteSorter::new(&source.spill), (cursor.since, cursor.latest_catalog.clone()));
+        let writes = WriteSorter::new(&source.spill);
+        let latest = (cursor.since, cursor.latest_catalog.clone());
         let (versions, late_commits, volume) = Default::default();
         DecodingStep { until, writes, versions, latest_catalog: latest, late_commits, volume }
     }
@@ -167,7 +169,8 @@ impl DecodingStep {
                 !earlier.map_or(&cursor.version, |(_, version)| version).published_storage_ids.contains(&storage_id)
             });
             let Some((first, last)) = commits.first().zip(commits.last()) else { continue };
-            let (since, until) = (first.commit_ts.prev(), last.commit_ts.min(self.until));
+            let since = first.commit_ts.prev();
+            let until = last.commit_ts.min(self.until);
             let Some(mut scan) = start_feed_scan(client, vec![table_row_range(storage_id)], since, until, true) else {
                 continue;
             };
@@ -183,7 +186,8 @@ impl DecodingStep {
         if change.commit_ts > self.until {
             return Ok(());
         }
-        let (commit, writes) = (CommitId::of(change), changes::writes(change)?);
+        let commit = CommitId::of(change);
+        let writes = changes::writes(change)?;
         if let [Write { sequence: decoding_notes::BEFORE_ALL, new: Some(note), .. }] = &writes[..] {
             for storage_id in decoding_notes::unpublished_in(note)? {
                 self.late_commits.entry(storage_id).or_default().insert(commit);

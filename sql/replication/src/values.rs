@@ -88,7 +88,8 @@ impl ValueWriter {
             }
         };
         let data = if encoding.converts() && !bytes.is_ascii() {
-            let (oid, mut converted) = (if self.is_binary { pg_type.oid() } else { pg::oid::TEXT }, Vec::new());
+            let oid = if self.is_binary { pg_type.oid() } else { pg::oid::TEXT };
+            let mut converted = Vec::new();
             Conversion::To(*encoding).value(oid, bytes, &mut converted)?;
             converted.into()
         } else {

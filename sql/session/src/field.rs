@@ -28,7 +28,8 @@ impl Field {
     }
     /// Returns the type oid and modifier that clients see. For a domain these are the base type's.
     pub fn wire_type(&self) -> (u32, i32) {
-        let (oid, type_mod) = (self.column_type.pg_type.oid(), self.column_type.type_mod);
+        let oid = self.column_type.pg_type.oid();
+        let type_mod = self.column_type.type_mod;
         match self.column_type.pg_type {
             PgType::Other(_) => pg::types::below_domains(oid, type_mod),
             _ => (oid, type_mod),

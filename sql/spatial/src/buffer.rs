@@ -76,9 +76,12 @@ impl BufferStyle {
     fn add_strip(self, walk: &[Coord], is_line: bool, radius: f64, pieces: &mut Vec<Contour>) {
         let normal = |along: Coord| Coord { x: along.y, y: -along.x } * (radius / along.x.hypot(along.y));
         for (at, corner) in walk.iter().copied().enumerate() {
-            let (previous, next) = (walk[(at + walk.len() - 1) % walk.len()], walk[(at + 1) % walk.len()]);
-            let (before, after) = (normal(corner - previous), normal(next - corner));
-            let (cross, dot) = (before.x * after.y - before.y * after.x, before.x * after.x + before.y * after.y);
+            let previous = walk[(at + walk.len() - 1) % walk.len()];
+            let next = walk[(at + 1) % walk.len()];
+            let before = normal(corner - previous);
+            let after = normal(next - corner);
+            let cross = before.x * after.y - before.y * after.x;
+            let dot = before.x * after.x + before.y * after.y;
             let turn = if previous == next || (cross == 0.0 && dot < 0.0) { PI } else { cross.atan2(dot) };
             let is_end = is_line && at % (walk.len() / 2) == 0;
             let ahead = Coord { x: -before.y, y: before.x };
@@ -103,7 +106,8 @@ impl BufferStyle {
 /// Returns the polygons within `radius` of a geometry. A negative radius shrinks polygons.
 pub fn buffer(geometry: &Geometry, radius: f64, style: BufferStyle) -> Result<Geometry> {
     Geometry::new(Shape::Point(Some(Position::xy(radius, 0.0)))).check_limits()?;
-    let (components, mut pieces) = (PlanarComponents::of(&geometry.shape), Vec::new());
+    let components = PlanarComponents::of(&geometry.shape);
+    let mut pieces = Vec::new();
     if radius > 0.0 {
         pieces.extend(components.points.iter().filter_map(|point| style.around_point(*point, radius)));
         if let (Shape::Point(_), [ring]) = (&geometry.shape, &pieces[..]) {
@@ -112,7 +116,8 @@ pub fn buffer(geometry: &Geometry, radius: f64, style: BufferStyle) -> Result<Ge
         }
         pieces.iter_mut().for_each(|ring| ring.reverse());
         for line in &components.lines {
-            let (forth, back) = (&line.0[..line.0.len() - 1], Vec::from_iter(line.0[1..].iter().rev().copied()));
+            let forth = &line.0[..line.0.len() - 1];
+            let back = Vec::from_iter(line.0[1..].iter().rev().copied());
             match line.is_closed() && forth.len() > 2 {
                 true => [forth, &back].into_iter().for_each(|walk| style.add_strip(walk, false, radius, &mut pieces)),
                 false => style.add_strip(&[forth, &back].concat(), true, radius, &mut pieces),

@@ -27,7 +27,8 @@ const MORTON_MASKS: [[u128; 7]; 2] = [morton_masks(2), morton_masks(3)];
 
 /// Returns where the bits of a coordinate lie once they are spread in groups of 1, 2, 4 … 64.
 const fn morton_masks(axes: usize) -> [u128; 7] {
-    let (mut masks, mut bit) = ([0_u128; 7], 0_usize);
+    let mut masks = [0_u128; 7];
+    let mut bit = 0_usize;
     while bit < 8 * CORNER_BYTES / axes {
         let mut step = 0_usize;
         while step < 7 {
@@ -102,13 +103,15 @@ impl CoordinateSpace {
 
     /// Returns how many cells of a level the box touches on each axis.
     fn counts(self, bounds: Bounds, level: u8) -> [u64; 3] {
-        let (min, max) = (self.grid(bounds.min), self.grid(bounds.max));
+        let min = self.grid(bounds.min);
+        let max = self.grid(bounds.max);
         std::array::from_fn(|axis| (max[axis] >> level).saturating_sub(min[axis] >> level) + 1)
     }
 
     /// Returns the cells of a level that the box touches, in the order of their terms.
     fn cells(self, bounds: Bounds, level: u8) -> Vec<Cell> {
-        let (first, [columns, rows, layers]) = (self.grid(bounds.min), self.counts(bounds, level));
+        let first = self.grid(bounds.min);
+        let [columns, rows, layers] = self.counts(bounds, level);
         let cell = |number: u64| {
             let offset = [number % columns, number / columns % rows, number / columns / rows];
             Cell::new(self, std::array::from_fn(|axis| (first[axis] >> level) + offset[axis]), level)
@@ -217,7 +220,8 @@ impl Cell {
     }
 
     fn bounds(self) -> Bounds {
-        let (axes, top) = (self.space.axes(), usize::from(self.space.top_level()));
+        let axes = self.space.axes();
+        let top = usize::from(self.space.top_level());
         let mut own = Bounds::default();
         for axis in 0..axes {
             let first = gather_bits(self.corner >> (axes - 1 - axis), axes);

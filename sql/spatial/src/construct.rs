@@ -14,7 +14,8 @@ pub fn collect(members: Vec<Geometry>) -> Result<Option<Geometry>> {
     if members.iter().any(|member| member.axes != first.axes) {
         return Err(invalid("Cannot ST_Collect geometries with differing dimensionality."));
     }
-    let (srid, axes) = (first.srid, first.axes);
+    let srid = first.srid;
+    let axes = first.axes;
     Ok(Some(Geometry {
         srid,
         axes,
@@ -26,7 +27,8 @@ pub fn collect(members: Vec<Geometry>) -> Result<Option<Geometry>> {
 pub fn make_line(mut members: Vec<Geometry>) -> Result<Option<Geometry>> {
     members.retain(|member| matches!(member.shape.kind(), Kind::Point | Kind::MultiPoint | Kind::LineString));
     let Some(first) = members.first() else { return Ok(None) };
-    let (mut line, mut axes) = (Vec::new(), Axes::XY);
+    let mut line = Vec::new();
+    let mut axes = Axes::XY;
     for member in &members {
         first.check_same_srid(member)?;
         axes = Axes { has_z: axes.has_z || member.axes.has_z, has_m: axes.has_m || member.axes.has_m };
@@ -234,8 +236,11 @@ fn smallest_circle(points: &[Position]) -> (Position, f64) {
             circle = (a.towards(b, 0.5), a.distance(b) / 2.0);
             for c in &points[..inner] {
                 if is_outside(*c, circle) {
-                    let (u, v) = (coord(&b) - coord(&a), coord(c) - coord(&a));
-                    let (uu, vv, scale) = (u.x * u.x + u.y * u.y, v.x * v.x + v.y * v.y, 2.0 * (u.x * v.y - u.y * v.x));
+                    let u = coord(&b) - coord(&a);
+                    let v = coord(c) - coord(&a);
+                    let uu = u.x * u.x + u.y * u.y;
+                    let vv = v.x * v.x + v.y * v.y;
+                    let scale = 2.0 * (u.x * v.y - u.y * v.x);
                     let centre = Position::xy(a.x + (v.y * uu - u.y * vv) / scale, a.y + (u.x * vv - v.x * uu) / scale);
                     circle = (centre, centre.distance(a));
                 }
@@ -257,7 +262,8 @@ pub fn bounding_circle(geometry: &Geometry, quarter_segments: i32) -> Result<Geo
     if corners.len() < 2 {
         return Ok(geometry.with_flat(Shape::Point(corners.first().copied())));
     }
-    let (count, (centre, radius)) = (4 * quarter_segments, smallest_circle(&corners));
+    let count = 4 * quarter_segments;
+    let (centre, radius) = smallest_circle(&corners);
     let step = std::f64::consts::TAU / f64::from(count);
     let radius = radius / (step / 2.0).cos();
     let angles = (0..=count).map(|number| step * f64::from(number % count));

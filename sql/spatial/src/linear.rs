@@ -36,7 +36,8 @@ pub fn interpolate(line: &[Position], fraction: f64) -> Result<Option<Position>>
 
 /// Returns the share of a line at which it is nearest to a point; `None` for a line without a segment.
 pub fn locate(line: &[Position], point: Position) -> Option<f64> {
-    let (stations, segment) = (stations(line), |at: usize| Line::new(coord(&line[at - 1]), coord(&line[at])));
+    let stations = stations(line);
+    let segment = |at: usize| Line::new(coord(&line[at - 1]), coord(&line[at]));
     let gap = |at: &usize| nearest_on(segment(*at), coord(&point)).distance(point);
     let at = (1..line.len()).min_by(|one, other| gap(one).total_cmp(&gap(other)))?;
     let along = stations[at - 1] + nearest_fraction(segment(at), coord(&point)) * (stations[at] - stations[at - 1]);
@@ -45,7 +46,9 @@ pub fn locate(line: &[Position], point: Position) -> Option<f64> {
 
 /// Returns the part of a line between two shares, which is a point if they are equal. Fails unless they ascend.
 pub fn substring(line: &[Position], from: f64, to: f64) -> Result<Shape> {
-    let (start, end, stations) = (interpolate(line, from)?, interpolate(line, to)?, stations(line));
+    let start = interpolate(line, from)?;
+    let end = interpolate(line, to)?;
+    let stations = stations(line);
     if from > to {
         return Err(invalid("2nd arg must be smaller then 3rd arg"));
     }
@@ -64,7 +67,8 @@ pub fn segmentize(shape: &mut Shape, longest: f64) -> Result<()> {
     }
     shape.each_line(|line| {
         let cut = |ends: &[Position]| {
-            let (from, to) = (ends[0], ends[1]);
+            let from = ends[0];
+            let to = ends[1];
             let count = (from.distance(to) / longest).ceil().max(1.0) as u32;
             (1..=count).map(move |number| from.towards(to, f64::from(number) / f64::from(count)))
         };
@@ -76,7 +80,8 @@ pub fn segmentize(shape: &mut Shape, longest: f64) -> Result<()> {
 /// Removes the vertices that lie within `tolerance` of the rest (Douglas and Peucker, 1973). The ends stay.
 pub(crate) fn simplify(line: &mut Vec<Position>, tolerance: f64) {
     let Some(last) = line.len().checked_sub(1) else { return };
-    let (mut is_kept, mut open) = (vec![false; line.len()], vec![(0, last)]);
+    let mut is_kept = vec![false; line.len()];
+    let mut open = vec![(0, last)];
     while let Some((from, to)) = open.pop() {
         (is_kept[from], is_kept[to]) = (true, true);
         let chord = Line::new(coord(&line[from]), coord(&line[to]));

@@ -74,7 +74,8 @@ impl Modifier {
             )));
         }
         if let Some(kind) = self.kind.filter(|kind| *kind != own) {
-            let (own, wanted) = (own.name(), kind.name());
+            let own = own.name();
+            let wanted = kind.name();
             return Err(invalid(format!("Geometry type ({own}) does not match column type ({wanted})")));
         }
         for (axis, has, wanted) in

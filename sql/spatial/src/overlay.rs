@@ -63,7 +63,8 @@ pub(crate) fn overlay_areas(
     }
     let mut options = OverlayOptions::<f64, i64>::ogc();
     options.output_direction = ContourDirection::Clockwise;
-    (options.preserve_input_collinear, options.preserve_output_collinear) = (keeps_collinear, keeps_collinear);
+    options.preserve_input_collinear = keeps_collinear;
+    options.preserve_output_collinear = keeps_collinear;
     options.clean_result = false;
     let rule = match operation {
         OverlayOperation::Intersection => OverlayRule::Intersect,
@@ -111,7 +112,8 @@ fn key(point: Coord) -> PointKey {
 
 /// Returns the keys of the ends of a piece in ascending order, and whether that reverses it.
 fn edge_key(piece: Line) -> ([PointKey; 2], bool) {
-    let (start, end) = (key(piece.start), key(piece.end));
+    let start = key(piece.start);
+    let end = key(piece.end);
     ([start.min(end), start.max(end)], end < start)
 }
 
@@ -139,7 +141,8 @@ impl Noding {
     fn new(paths: &[Path]) -> Self {
         let numbered = paths.iter().enumerate().flat_map(|(at, path)| path.line.lines().map(move |line| (at, line)));
         let (owners, segments): (Vec<usize>, Vec<Line>) = numbered.unzip();
-        let (mut cuts, mut nodes) = (vec![Vec::new(); segments.len()], BTreeMap::new());
+        let mut cuts = vec![Vec::new(); segments.len()];
+        let mut nodes = BTreeMap::new();
         each_near_pair(&segments, |first, second| {
             let line = paths[owners[first]].line;
             let are_neighbours = owners[first] == owners[second]
@@ -196,7 +199,8 @@ fn overlay_lines(operands: &[PlanarComponents; 2], operation: OverlayOperation) 
     let shared =
         nodes.iter().filter(|(_, (_, owners))| operation == OverlayOperation::Intersection && is_shared(owners));
     let mut isolated = BTreeMap::from_iter(shared.map(|(key, (point, _))| (*key, *point)));
-    let (mut lines, mut previous) = (Vec::<Vec<Position>>::new(), None);
+    let mut lines = Vec::<Vec<Position>>::new();
+    let mut previous = None;
     for (at, (owner, piece)) in pieces.iter().enumerate() {
         let (ends, _) = edge_key(*piece);
         let Some(labels) = labels.remove(&ends) else { continue };

@@ -93,7 +93,8 @@ impl PlanarComponents {
 
 /// Returns the share of a segment at which it is nearest to a point.
 pub(crate) fn nearest_fraction(segment: Line, point: Coord) -> f64 {
-    let (along, offset) = (segment.delta(), point - segment.start);
+    let along = segment.delta();
+    let offset = point - segment.start;
     let fraction = (offset.x * along.x + offset.y * along.y) / (along.x * along.x + along.y * along.y);
     if fraction.is_nan() { 0.0 } else { fraction.clamp(0.0, 1.0) }
 }
@@ -123,11 +124,13 @@ pub fn nearest_positions(one: &Shape, other: &Shape) -> Option<[Position; 2]> {
     if let (Shape::Point(one), Shape::Point(other)) = (one, other) {
         return Some([(*one)?, (*other)?]);
     }
-    let (one, other) = (PlanarComponents::of(one), PlanarComponents::of(other));
+    let one = PlanarComponents::of(one);
+    let other = PlanarComponents::of(other);
     if let Some(inside) = one.start_inside(&other).or_else(|| other.start_inside(&one)) {
         return Some([position(inside); 2]);
     }
-    let (segments, others) = (one.segments(), other.segments());
+    let segments = one.segments();
+    let others = other.segments();
     let boxes = [&segments, &others].map(|set| Vec::from_iter(set.iter().copied().map(segment_bounds)));
     let distance = |own: usize, place: usize| {
         let [from, to] = nearest_of_segments(segments[own], others[place]);
@@ -150,11 +153,13 @@ pub fn intersects(one: &Shape, other: &Shape) -> bool {
     if !one.bounds().zip(other.bounds()).is_some_and(|(one, other)| one.overlaps(other, 2)) {
         return false;
     }
-    let (one, other) = (PlanarComponents::of(one), PlanarComponents::of(other));
+    let one = PlanarComponents::of(one);
+    let other = PlanarComponents::of(other);
     if one.start_inside(&other).or_else(|| other.start_inside(&one)).is_some() {
         return true;
     }
-    let (own, mut is_met) = (one.segments(), false);
+    let own = one.segments();
+    let mut is_met = false;
     let all = [&own[..], &other.segments()].concat();
     each_near_pair(&all, |first, second| {
         is_met = is_met || ((first < own.len()) != (second < own.len()) && all[first].intersects(&all[second]));
@@ -187,7 +192,8 @@ fn intersection_matrix(one: &Shape, other: &Shape) -> Result<IntersectionMatrix>
         }
         _ => Ok(PlanarComponents::of(shape).into_highest()),
     };
-    let (one, other) = (convert(one)?, convert(other)?);
+    let one = convert(one)?;
+    let other = convert(other)?;
     guarded(|| one.relate(&other))
 }
 
@@ -342,7 +348,8 @@ fn with_height(flat: Position, shape: &Shape) -> Position {
 fn middle_stretches(polygon: &Polygon) -> Vec<Line> {
     let rings = || std::iter::once(polygon.exterior()).chain(polygon.interiors());
     let heights = || rings().flat_map(|ring| ring.0.iter().map(|vertex| vertex.y));
-    let (bottom, top) = (heights().fold(f64::MAX, f64::min), heights().fold(f64::MIN, f64::max));
+    let bottom = heights().fold(f64::MAX, f64::min);
+    let top = heights().fold(f64::MIN, f64::max);
     let below = heights().filter(|y| *y <= bottom.midpoint(top)).fold(bottom, f64::max);
     let y = below.midpoint(heights().filter(|y| *y > bottom.midpoint(top)).fold(top, f64::min));
     let crossed = rings().flat_map(LineString::lines).filter(|edge| (edge.start.y > y) != (edge.end.y > y));

@@ -73,7 +73,8 @@ impl NationalGrid {
 
     /// Converts the positions to the system `srid`. Fails if one lies outside the area.
     fn transform(&self, geometry: Geometry, srid: i32) -> Result<Geometry> {
-        let (from, to) = (self.proj_text(geometry.srid)?, self.proj_text(srid)?);
+        let from = self.proj_text(geometry.srid)?;
+        let to = self.proj_text(srid)?;
         let [west, south, east, north] = self.area;
         if let Some(bounds) = reproject(geometry.clone(), &from, proj_text(WGS84)?)?.shape.bounds()
             && (bounds.min[0] < west || bounds.min[1] < south || bounds.max[0] > east || bounds.max[1] > north)
@@ -122,7 +123,8 @@ pub(crate) fn semi_axes(srid: i32) -> Result<(f64, f64)> {
 
 /// Like [`proj_text`], but also fails if the PROJ string leaves out that the system has grads or an axis to the west.
 fn complete_proj_text(srid: i32) -> Result<&'static str> {
-    let (text, wkt) = (proj_text(srid)?, definition(srid).map_or("", |[wkt, _]| wkt));
+    let text = proj_text(srid)?;
+    let wkt = definition(srid).map_or("", |[wkt, _]| wkt);
     let has_grads = text.starts_with("+proj=longlat") && wkt.contains("UNIT[\"grad\"");
     match has_grads || (wkt.contains(",WEST]") && !text.contains("+axis=")) {
         true => Err(unsupported(format!("ST_Transform with the SRID {srid}"))),
@@ -154,8 +156,10 @@ pub fn transform(geometry: Geometry, srid: i32) -> Result<Geometry> {
         0 => Err(invalid("ST_Transform: Input geometry has unknown (0) SRID")),
         own if own == srid => Ok(geometry),
         own => {
-            let (from, to) = (complete_proj_text(own)?, complete_proj_text(srid)?);
-            let (source, target) = (datum_name(own), datum_name(srid));
+            let from = complete_proj_text(own)?;
+            let to = complete_proj_text(srid)?;
+            let source = datum_name(own);
+            let target = datum_name(srid);
             if (source.is_some() && source == target)
                 || (coincides_with_wgs84(source.as_deref(), from) && coincides_with_wgs84(target.as_deref(), to))
             {
@@ -171,7 +175,8 @@ pub fn transform(geometry: Geometry, srid: i32) -> Result<Geometry> {
 
 /// Converts the positions between two systems, which are given as PROJ strings. The SRID stays.
 pub(crate) fn reproject(mut geometry: Geometry, from: &str, to: &str) -> Result<Geometry> {
-    let (source, target) = (projection(from)?, projection(to)?);
+    let source = projection(from)?;
+    let target = projection(to)?;
     let changes_z = geometry.axes.has_z && (source.is_geocent() || target.is_geocent());
     let mut failure: Option<Error> = None;
     geometry.shape.each_position(|at| {

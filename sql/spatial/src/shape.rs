@@ -329,7 +329,8 @@ impl Geometry {
         let old = std::mem::replace(&mut self.axes, axes);
         let choose = |had: bool, has: bool, own: f64, fill: f64| [0.0, if had { own } else { fill }][usize::from(has)];
         self.shape.each_position(|at| {
-            (at.z, at.m) = (choose(old.has_z, axes.has_z, at.z, fill.z), choose(old.has_m, axes.has_m, at.m, fill.m));
+            at.z = choose(old.has_z, axes.has_z, at.z, fill.z);
+            at.m = choose(old.has_m, axes.has_m, at.m, fill.m);
         });
         self
     }

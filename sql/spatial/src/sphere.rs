@@ -43,7 +43,8 @@ fn angle(one: Vector, other: Vector) -> f64 {
 
 /// Returns the unit vector of a position. Index cells depend on its bits, so the sines are not the platform's.
 fn vector_of(position: Position) -> Vector {
-    let ((east, front), (up, level)) = (libm::sincos(position.x.to_radians()), libm::sincos(position.y.to_radians()));
+    let (east, front) = libm::sincos(position.x.to_radians());
+    let (up, level) = libm::sincos(position.y.to_radians());
     [level * front, level * east, up]
 }
 
@@ -76,8 +77,8 @@ pub fn wrap_degrees(shape: &mut Shape) {
         |degrees: f64| if degrees.abs() <= 180.0 { degrees } else { 180.0 - (180.0 - degrees).rem_euclid(360.0) };
     shape.each_position(|at| {
         let latitude = wrap(at.y);
-        (at.x, at.y) =
-            (wrap(at.x), if latitude.abs() > 90.0 { 180_f64.copysign(latitude) - latitude } else { latitude });
+        at.x = wrap(at.x);
+        at.y = if latitude.abs() > 90.0 { 180_f64.copysign(latitude) - latitude } else { latitude };
     });
 }
 
@@ -123,7 +124,8 @@ impl Edge {
 
     /// Returns the point of the great circle that is nearest to `target`, if it lies between the ends.
     fn foot(&self, target: Vector) -> Option<Vector> {
-        let (normal, [start, end]) = (self.normal?, self.ends.map(|end| end.vector));
+        let normal = self.normal?;
+        let [start, end] = self.ends.map(|end| end.vector);
         let foot = unit(minus(target, normal.map(|part| part * dot(normal, target))))?;
         (dot(cross(start, foot), normal) > 0.0 && dot(cross(foot, end), normal) > 0.0).then_some(foot)
     }
@@ -206,7 +208,8 @@ fn nearest_vertices(one: &Shape, other: &Shape) -> Option<[Vertex; 2]> {
     if let Some(inside) = start_inside(one, other).or_else(|| start_inside(other, one)) {
         return Some([inside; 2]);
     }
-    let (edges, others) = (Edge::all(one), Edge::all(other));
+    let edges = Edge::all(one);
+    let others = Edge::all(other);
     let boxes = [&edges, &others].map(|set| Vec::from_iter(set.iter().map(Edge::bounds)));
     let distance = |own: usize, place: usize| chord(edges[own].nearest_vertices(&others[place]));
     box_tree::closest_pair(boxes, &distance).map(|[own, place]| edges[own].nearest_vertices(&others[place]))
@@ -225,7 +228,8 @@ pub fn covers(outer: &Shape, inner: &Shape) -> Result<bool> {
     if inner.dimension() == 0 || outer == inner {
         return Ok(true);
     }
-    let (rings, edges) = (Edge::all(outer), Edge::all(inner));
+    let rings = Edge::all(outer);
+    let edges = Edge::all(inner);
     if outer.dimension() == 2 && rings.iter().any(|ring| edges.iter().any(|edge| edge.crosses(ring))) {
         return Ok(false);
     }
@@ -267,7 +271,8 @@ impl Spheroid {
             let inner =
                 text.trim_ascii().strip_prefix("SPHEROID")?.strip_prefix(['[', '('])?.strip_suffix([']', ')'])?;
             let mut numbers = inner.rsplitn(3, ',').map(|word| word.trim_ascii().parse::<f64>().ok());
-            let (inverse, radius) = (numbers.next()??, numbers.next()??);
+            let inverse = numbers.next()??;
+            let radius = numbers.next()??;
             (radius.is_finite() && radius > 0.0 && inverse > 1.0)
                 .then_some((Spheroid { radius, flattening: 1.0 / inverse }, inner))
         };

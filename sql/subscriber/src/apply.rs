@@ -152,7 +152,8 @@ impl Applier {
         }
         locks.sort_by_key(|(id, _)| *id);
         locks.dedup();
-        let (guard, mut access) = (session.guard(), session.transaction());
+        let guard = session.guard();
+        let mut access = session.transaction();
         if !guard.block_on(Box::pin(access.try_lock_tables(&locks, &self.catalog, LABEL)))?? {
             return Ok(0);
         }
@@ -177,7 +178,8 @@ impl Applier {
         lsn: Lsn,
         restarts_identity: bool,
     ) -> SqlResult<()> {
-        let (catalog, mut names) = (session.snapshot(), Vec::new());
+        let catalog = session.snapshot();
+        let mut names = Vec::new();
         for remote in relations {
             let table = replication::subscription::local_table(&catalog, &remote.schema, &remote.name)?;
             if self.table_start_lsns.get(&table.id).is_some_and(|first| *first <= lsn) {

@@ -155,8 +155,11 @@ impl<'a> ApplyBatch<'a> {
         session.transaction().admit_write(LABEL, false)?;
         let (mut reader, filling) = guard.block_on(Box::pin(session.transaction().reader()))??;
         guard.block_on(Box::pin(session.transaction().make_readable(locks, &mut reader)))??;
-        let (constraints, settings) = (session.transaction().constraint_state(LABEL)?, session.view().timed_settings());
-        let (events, tables, rows) = (EventQueue::new(&constraints.spill), BTreeMap::new(), HashMap::new());
+        let constraints = session.transaction().constraint_state(LABEL)?;
+        let settings = session.view().timed_settings();
+        let events = EventQueue::new(&constraints.spill);
+        let tables = BTreeMap::new();
+        let rows = HashMap::new();
         Ok(ApplyBatch {
             session,
             guard,
@@ -174,7 +177,9 @@ impl<'a> ApplyBatch<'a> {
     /// Applies changes from the beginning of `changes`, and returns their number, which is at least 1. A change without
     /// a mapping is skipped.
     pub fn apply(&mut self, changes: &[(&RowChange, Option<Arc<RelationMapping>>)]) -> Result<usize, ApplyError> {
-        let (mut writes, mut lock_requests, mut count) = (Vec::with_capacity(changes.len()), Vec::new(), 0);
+        let mut writes = Vec::with_capacity(changes.len());
+        let mut lock_requests = Vec::new();
+        let mut count = 0;
         for (change, mapping) in changes {
             if let Some(mapping) = mapping {
                 let (destination, write) =
@@ -347,8 +352,10 @@ impl<'a> ApplyBatch<'a> {
     /// one read of an index, or one scan, for each table.
     fn find_candidates(&mut self, requests: &mut Vec<RowLockRequest>) -> SqlResult<()> {
         for table_batch in self.tables.values_mut().filter(|candidate| !candidate.candidates.is_empty()) {
-            let (destination, candidates) = (&table_batch.destination, &mut table_batch.candidates);
-            let (table, target) = (destination.table(), &destination.target);
+            let destination = &table_batch.destination;
+            let candidates = &mut table_batch.candidates;
+            let table = destination.table();
+            let target = &destination.target;
             let txn = self.reader.txn(table.storage_id);
             if let Ok(LookupMethod::Index(index)) = destination.locator.as_ref().map(|locator| locator.access) {
                 let keys = Vec::from_iter(candidates.keys().cloned());
@@ -464,7 +471,8 @@ impl<'a> ApplyBatch<'a> {
     /// Locks the written unique keys. Fails with 23505 if one exists already.
     fn check_pending_keys(&mut self) -> Result<(), ApplyError> {
         for table_batch in self.tables.values_mut() {
-            let (target, table) = (&table_batch.destination.target, table_batch.destination.table());
+            let target = &table_batch.destination.target;
+            let table = table_batch.destination.table();
             let check = match self.reader.is_unpublished(table.storage_id) {
                 true => ConflictCheck::Read,
                 false => ConflictCheck::Locked(&self.constraints.locking),
@@ -497,10 +505,12 @@ impl<'a> ApplyBatch<'a> {
         write: impl FnOnce(&mut RowWriter<'_>) -> SqlResult<T>,
     ) -> SqlResult<T> {
         self.table(destination).counts[counted] += 1;
-        let (table, plant) = (destination.table(), self.constraints.plant);
+        let table = destination.table();
+        let plant = self.constraints.plant;
         let table_batch =
             self.tables.get_mut(&table.id).ok_or_else(|| SqlError::internal("a written table is unknown"))?;
-        let (txn, evaluator) = (self.reader.txn(table.storage_id), &SessionEvaluator::new(self.session));
+        let txn = self.reader.txn(table.storage_id);
+        let evaluator = &SessionEvaluator::new(self.session);
         write(&mut RowWriter {
             target: &destination.target,
             txn,
@@ -519,7 +529,8 @@ impl<'a> ApplyBatch<'a> {
         new: Option<&mut Row>,
     ) -> SqlResult<bool> {
         let Some(all) = &destination.triggers else { return Ok(true) };
-        let (triggers, table) = (all.of(operation, Timing::BeforeRow), destination.table());
+        let triggers = all.of(operation, Timing::BeforeRow);
+        let table = destination.table();
         if triggers.is_empty() {
             return Ok(true);
         }
@@ -616,7 +627,8 @@ impl<'a> ApplyBatch<'a> {
             return Ok(());
         }
         self.compute_generated(destination, &mut row)?;
-        let (target, table) = (&destination.target, destination.table());
+        let target = &destination.target;
+        let table = destination.table();
         if let Some(at) = table.row_id() {
             let ids = self.session.gateway().row_ids();
             row[at] = Datum::Int8(ids.take().map_or_else(|| self.guard.block_on(ids.next())?, Ok)?);
@@ -655,7 +667,8 @@ impl<'a> ApplyBatch<'a> {
         values: Vec<Option<Datum>>,
     ) -> SqlResult<()> {
         let Some((old_key, old)) = self.old_row(destination, identity)? else { return Ok(()) };
-        let (target, mut row) = (&destination.target, old.clone());
+        let target = &destination.target;
+        let mut row = old.clone();
         for (value, at) in values.into_iter().zip(&destination.positions) {
             if let Some(value) = value {
                 row[*at] = value;
@@ -673,7 +686,8 @@ impl<'a> ApplyBatch<'a> {
         }
         self.compute_generated(destination, &mut row)?;
         target.check_row(&row, &SessionEvaluator::new(self.session))?;
-        let (key, change) = (target.codec.key(&row)?, Change { old_key, old, row });
+        let key = target.codec.key(&row)?;
+        let change = Change { old_key, old, row };
         if !destination.table().family.referrers.is_empty() && target.changes_key(&change) {
             self.upgrade_row_lock(destination, &change.old_key)?;
         }

@@ -63,7 +63,8 @@ pub fn run(node: Arc<SqlNode>, is_serving: Box<dyn Fn() -> bool + Send>) -> BoxF
         let Ok(catalog) = gateway.leased_catalog().cloned() else { return };
         let mut workers = BTreeMap::<u32, RunningWorker>::new();
         loop {
-            let (version, goes_on) = (catalog.current_version(), is_serving());
+            let version = catalog.current_version();
+            let goes_on = is_serving();
             let desired =
                 if goes_on && gateway.check_connected().is_ok() { enabled_subscriptions(gateway) } else { Vec::new() };
             workers.retain(|_, worker| worker.exit_receiver.try_recv() == Ok(None));
@@ -135,7 +136,8 @@ async fn find_free_origin(gateway: &Gateway, object: &Object) -> SqlResult<Optio
 
 /// Starts a worker if the subscription's origin is free.
 async fn try_start(node: &Arc<SqlNode>, assignment: &EnabledSubscription) -> SqlResult<Option<RunningWorker>> {
-    let (EnabledSubscription { database, object, owner }, gateway) = (assignment, node.gateway());
+    let EnabledSubscription { database, object, owner } = assignment;
+    let gateway = node.gateway();
     let Some((origin, former)) = find_free_origin(gateway, object).await? else { return Ok(None) };
     let startup = Startup {
         user: gateway.known_catalog().roles().name_of(*owner),
@@ -149,7 +151,8 @@ async fn try_start(node: &Arc<SqlNode>, assignment: &EnabledSubscription) -> Sql
     for (name, value) in SETTINGS {
         session.settings_editor().apply_setting(name, Some(value), false)?;
     }
-    let (cancel, (end, ended)) = (session.cancel_token(), oneshot::channel::<()>());
+    let cancel = session.cancel_token();
+    let (end, ended) = oneshot::channel::<()>();
     let worker = Worker::new(session, Arc::clone(object));
     let running = async move {
         thread::drive(worker.run(origin, former).boxed()).await;

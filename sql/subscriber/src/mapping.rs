@@ -95,7 +95,8 @@ fn prerequisite_error(message: String) -> SqlError {
 
 /// Returns the positions of the columns with these names. Fails with 55000 if one is missing or generated.
 pub(crate) fn positions<'a>(table: &TableDescriptor, names: impl Iterator<Item = &'a str>) -> SqlResult<Vec<usize>> {
-    let (mut positions, mut missing) = (Vec::new(), Vec::new());
+    let mut positions = Vec::new();
+    let mut missing = Vec::new();
     for name in names {
         match table.place_of(name).ok().filter(|at| table.columns[*at].generated.is_none()) {
             Some(at) => positions.push(at),
@@ -105,7 +106,9 @@ pub(crate) fn positions<'a>(table: &TableDescriptor, names: impl Iterator<Item =
     if missing.is_empty() {
         return Ok(positions);
     }
-    let (schema, name, plural) = (&table.schema, &table.name, if missing.len() == 1 { "" } else { "s" });
+    let schema = &table.schema;
+    let name = &table.name;
+    let plural = if missing.len() == 1 { "" } else { "s" };
     Err(prerequisite_error(format!(
         "logical replication target relation \"{schema}.{name}\" is missing replicated column{plural}: {}",
         missing.join(", ")
@@ -132,7 +135,8 @@ pub(crate) fn check_privileges(
         return Err(denied(format!("permission denied for table {}", table.name)));
     }
     if catalog.has_row_security(table, catalog.user()) {
-        let (user, name) = (catalog.roles().name_of(catalog.user()), &table.name);
+        let user = catalog.roles().name_of(catalog.user());
+        let name = &table.name;
         let message =
             format!("user \"{user}\" cannot replicate into relation with row-level security enabled: \"{name}\"");
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
@@ -263,7 +267,8 @@ impl RowLookup {
     /// Chooses how to find rows. The table's replica identity comes first, then its primary key, if the publisher
     /// sends their old values. `positions` has the position of each remote column.
     fn new(target: &Target, remote: &RemoteRelation, positions: &[usize]) -> SqlResult<Self> {
-        let (table, RemoteRelation { schema, name, .. }) = (&target.table, remote);
+        let table = &target.table;
+        let RemoteRelation { schema, name, .. } = remote;
         let sent = remote.columns.iter().zip(positions).filter(|(column, _)| column.is_key()).map(|(_, at)| *at);
         let sent = Vec::from_iter(sent);
         let primary = table.primary_key.as_ref().map(|_| (oids::primary_index(table), table.key.clone()));
@@ -295,7 +300,8 @@ impl RowTriggers {
     /// Returns the triggers of `table` that fire on a replica, for changes of the columns at `positions`.
     fn new(catalog: &Arc<dyn Catalog>, table: &Table, positions: &[usize]) -> SqlResult<Option<Self>> {
         let updated = table.visible().enumerate().filter(|(_, (at, _))| positions.contains(at));
-        let (updated, mut all) = (Vec::from_iter(updated.map(|(visible, _)| visible)), Vec::new());
+        let updated = Vec::from_iter(updated.map(|(visible, _)| visible));
+        let mut all = Vec::new();
         for operation in [Operation::Insert, Operation::Update, Operation::Delete] {
             let event = Event { relation: oids::of(table.id), operation, updated: updated.clone() };
             for timing in [Timing::BeforeRow, Timing::AfterRow] {

@@ -38,7 +38,8 @@ impl Worker {
                     let context = format!("the first copy of table \"{}.{}\"", table.schema, table.name);
                     self.fail(WorkerError { context, ..error.into() }, true).await?;
                     // The old connection may be in the middle of its COPY.
-                    (*publisher, has_all) = (self.connect().await?, false);
+                    *publisher = self.connect().await?;
+                    has_all = false;
                 }
             }
         }

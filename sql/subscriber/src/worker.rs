@@ -99,7 +99,8 @@ impl Worker {
     /// Takes the origin from its `former` holder, and works until an error or the session's termination. Does nothing
     /// if another node gets the origin first.
     pub async fn run(mut self, origin: Origin, former: Option<Holder>) {
-        let (client, holder) = (self.session.gateway().client().clone(), self.session.view().origin_holder());
+        let client = self.session.gateway().client().clone();
+        let holder = self.session.view().origin_holder();
         let Ok(progress) = origin.change(&client, former, |progress| progress.holder = Some(holder)).await else {
             return;
         };
@@ -132,8 +133,8 @@ impl Worker {
     /// Copies the tables that need it, and follows the stream from `start`. Returns only to try a failed copy again.
     async fn replicate(&mut self, origin: &Origin, start: Lsn) -> Result<(), WorkerError> {
         let txn = self.session.gateway().client().begin().await.map_err(SqlError::from)?;
-        let (states, earlier) =
-            (state::tables(&txn, self.object.id).await?, state::report(&txn, self.object.id).await?);
+        let states = state::tables(&txn, self.object.id).await?;
+        let earlier = state::report(&txn, self.object.id).await?;
         drop(txn);
         self.tables = states.into_iter().map(|state| (state.table, state)).collect();
         self.activity = Activity { pid: self.session.backend().pid, copied_table: 0, sent_us: 0, ..earlier.activity };
@@ -161,11 +162,13 @@ impl Worker {
         mut stream: Stream,
         retry_at: Option<Instant>,
     ) -> Result<(), WorkerError> {
-        let (mut last_received, mut answered) = (self.now(), self.now());
+        let mut last_received = self.now();
+        let mut answered = self.now();
         self.last_report = (last_received, 0);
         while stream.is_in_transaction() || retry_at.is_none_or(|time| self.now() < time) {
             let received = self.receive(publisher, &mut stream).await;
-            let (transactions, is_silent) = (stream.take(), received == Ok(false));
+            let transactions = stream.take();
+            let is_silent = received == Ok(false);
             if !is_silent {
                 (self.activity.sent_us, self.activity.received_us) = (stream.sent_us, self.session.gateway().now_us());
             }
@@ -220,7 +223,8 @@ impl Worker {
 
     /// Takes the lag from the last applied transaction. If there is none, `is_idle` means that a keepalive has come.
     fn measure_lag(&mut self, applied: Option<&RemoteTransaction>, is_idle: bool) {
-        let (activity, now_us) = (&mut self.activity, self.session.gateway().now_us());
+        let activity = &mut self.activity;
+        let now_us = self.session.gateway().now_us();
         match applied {
             Some(last) => (activity.lag_us, activity.measured_us) = (now_us.saturating_sub(last.commit_us), now_us),
             None if is_idle => (activity.lag_us, activity.measured_us) = (0, now_us),
@@ -266,7 +270,8 @@ impl Worker {
         }
         let Some(end_lsn) = last.end_lsn else { return Ok(()) };
         if skip_lsn != Lsn::default() {
-            let (subscription, found) = (&self.object.name, last.commit_lsn);
+            let subscription = &self.object.name;
+            let found = last.commit_lsn;
             tracing::warn!(subscription, %skip_lsn, %found, is_skipped = found == skip_lsn, "the LSN to skip is cleared");
             self.alter(SubscriptionAction::Skip(None), false).await?;
         }
@@ -277,11 +282,13 @@ impl Worker {
 
     /// Names the remote transaction in which an error has occurred.
     fn add_txn_context(&self, failed: ApplyError, transaction: &RemoteTransaction) -> WorkerError {
-        let (ApplyError { error, change }, RemoteTransaction { xid, commit_lsn, .. }) = (failed, transaction);
+        let ApplyError { error, change } = failed;
+        let RemoteTransaction { xid, commit_lsn, .. } = transaction;
         if is_transient(&error) {
             return error.into();
         }
-        let (origin, change) = (origin_name(self.object.id), change.unwrap_or_default());
+        let origin = origin_name(self.object.id);
+        let change = change.unwrap_or_default();
         let context = format!(
             "processing remote data for replication origin \"{origin}\"{change} in transaction {xid}, finished at {commit_lsn}"
         );
@@ -332,7 +339,8 @@ impl Worker {
     /// Reports the position if that is due. With `has_all_tables`, an earlier error that the worker has got past is
     /// cleared.
     async fn report_progress(&mut self, has_all_tables: bool) -> SqlResult<()> {
-        let ((time, reported), position) = (self.last_report, self.activity.position);
+        let (time, reported) = self.last_report;
+        let position = self.activity.position;
         let interval = if reported == position { IDLE_REPORT_INTERVAL } else { REPORT_INTERVAL };
         if self.now().since(time) < interval {
             return Ok(());
@@ -343,7 +351,8 @@ impl Worker {
 
     /// Stores the worker's activity, and makes another change to the subscription's report.
     pub async fn report(&mut self, change: impl FnOnce(&mut Report)) -> SqlResult<()> {
-        let (client, activity) = (self.session.gateway().client().clone(), self.activity);
+        let client = self.session.gateway().client().clone();
+        let activity = self.activity;
         let missing_rows = self.applier.take_missing_rows();
         if missing_rows > 0 {
             tracing::warn!(
@@ -354,7 +363,8 @@ impl Worker {
         }
         self.last_report = (self.now(), activity.position);
         let update = |report: &mut Report| {
-            (report.activity, report.missing_rows) = (activity, report.missing_rows + missing_rows);
+            report.activity = activity;
+            report.missing_rows = report.missing_rows + missing_rows;
             change(report);
         };
         state::update_report(&client, self.object.id, update).await
@@ -376,7 +386,8 @@ impl Worker {
             is_transient: is_transient(&error),
             version: self.object.version,
         };
-        let (subscription, Failure { sqlstate, detail, context, .. }) = (&self.object.name, &failure);
+        let subscription = &self.object.name;
+        let Failure { sqlstate, detail, context, .. } = &failure;
         match failure.is_transient {
             true => {
                 tracing::warn!(subscription, sqlstate, error = failure.message, detail, "a subscription is interrupted")

@@ -45,8 +45,10 @@ pub fn may_have_clause(sql: &str) -> bool {
 /// Removes the AS OF SYSTEM TIME clause from a statement's tokens, unless it is inside parentheses. Returns the
 /// remaining tokens and the clause.
 pub fn take(tokens: Vec<TokenWithSpan>) -> SqlResult<(Vec<TokenWithSpan>, Option<Clause>)> {
-    let (mut rest, mut as_of_time) = (Vec::with_capacity(tokens.len()), None);
-    let (mut depth, mut at) = (0_usize, 0);
+    let mut rest = Vec::with_capacity(tokens.len());
+    let mut as_of_time = None;
+    let mut depth = 0_usize;
+    let mut at = 0;
     while let Some(token) = tokens.get(at) {
         match &token.token {
             Token::LParen => depth += 1,
@@ -181,7 +183,8 @@ fn cluster_timestamp(text: &str) -> Option<Timestamp> {
     let (ms, logical) = text.split_once('.').unwrap_or((text, "0"));
     let digits =
         |text: &str| text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse::<u64>().ok()).flatten();
-    let (ms, logical) = (digits(ms)?, digits(logical)?);
+    let ms = digits(ms)?;
+    let logical = digits(logical)?;
     (ms < 1 << MS_BITS && logical < 1 << proto::timestamp::LOGICAL_BITS).then(|| Timestamp::new(ms, logical))
 }
 
@@ -196,7 +199,10 @@ fn interval_micros(text: &str) -> Option<i64> {
         (&["h", "hour", "hours"], 3_600_000_000),
         (&["d", "day", "days"], 86_400_000_000),
     ];
-    let (mut rest, mut sign, mut sum, mut any) = (text.trim(), 1_i64, 0_i64, false);
+    let mut rest = text.trim();
+    let mut sign = 1_i64;
+    let mut sum = 0_i64;
+    let mut any = false;
     while !rest.is_empty() {
         if let Some(behind) = rest.strip_prefix(['-', '+']) {
             sign = if rest.starts_with('-') { -1 } else { 1 };
@@ -209,7 +215,8 @@ fn interval_micros(text: &str) -> Option<i64> {
         let name = unit[..end].to_ascii_lowercase();
         let (_, micros) = UNITS.iter().find(|(names, _)| names.contains(&name.as_str()))?;
         sum = sum.checked_add(sign.checked_mul(number)?.checked_mul(*micros)?)?;
-        (rest, any) = (unit[end..].trim_start(), true);
+        rest = unit[end..].trim_start();
+        any = true;
     }
     any.then_some(sum)
 }
@@ -265,7 +272,8 @@ mod tests {
     fn times_of_the_past_are_understood_and_others_refused() {
         let ms = |text| resolved(text).unwrap().physical_ms();
         assert_eq!(ms("-10s"), 1_767_225_590_000);
-        let (now, settings) = (Timestamp::new(1_767_225_600_000, 5), FormatSettings::default());
+        let now = Timestamp::new(1_767_225_600_000, 5);
+        let settings = FormatSettings::default();
         assert_eq!(AsOfTime::Nearby.resolve(now, &settings).unwrap().physical_ms(), 1_767_225_597_000);
         assert_eq!(ms("-1h30m"), 1_767_225_600_000 - 5_400_000);
         assert_eq!(ms("-1 day 2 hours"), 1_767_225_600_000 - 93_600_000);

@@ -241,8 +241,10 @@ impl RawCopyOptions {
 
     fn into_layout(self, from: bool) -> SqlResult<Layout> {
         self.check_parquet()?;
-        let (kind, tolerance) = (self.kind.unwrap_or(Kind::Text), self.tolerance()?);
-        let (binary, csv) = (kind == Kind::Binary, kind == Kind::Csv);
+        let kind = self.kind.unwrap_or(Kind::Text);
+        let tolerance = self.tolerance()?;
+        let binary = kind == Kind::Binary;
+        let csv = kind == Kind::Csv;
         for (option_value, name) in [(&self.delimiter, "DELIMITER"), (&self.null, "NULL"), (&self.default, "DEFAULT")] {
             if binary && option_value.is_some() {
                 return Err(SqlError::syntax(format!("cannot specify {name} in BINARY mode")));
@@ -286,7 +288,8 @@ impl RawCopyOptions {
 impl Layout {
     /// Fails if an option is for the other direction of COPY, or for another format.
     fn check_direction(&self, from: bool) -> SqlResult<()> {
-        let (unsupported, invalid) = (SqlState::FEATURE_NOT_SUPPORTED, SqlState::INVALID_PARAMETER_VALUE);
+        let unsupported = SqlState::FEATURE_NOT_SUPPORTED;
+        let invalid = SqlState::INVALID_PARAMETER_VALUE;
         for (name, is_given, is_for_input, state) in [
             ("FORCE_QUOTE", !self.force_quote.is_none(), false, unsupported),
             ("FORCE_NOT_NULL", !self.force_not_null.is_none(), true, invalid),

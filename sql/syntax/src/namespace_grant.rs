@@ -39,7 +39,8 @@ fn parse_grant_or_revoke(parser: &mut Parser<'_>) -> Result<RoleStatement, Parse
     let roles = parser.parse_comma_separated(parse_grantee)?;
     let _ = parser.consume_token(&Token::SemiColon);
     parser.expect_token(&Token::EOF)?;
-    let (select, update) = (has(Keyword::SELECT), has(Keyword::UPDATE));
+    let select = has(Keyword::SELECT);
+    let update = has(Keyword::UPDATE);
     Ok(RoleStatement::NamespaceGrant { grants, select, update, namespaces, roles })
 }
 

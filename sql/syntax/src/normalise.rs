@@ -118,7 +118,9 @@ pub fn shape(sql: &str) -> Option<Shape> {
 
 /// Returns `sql` with each literal replaced by a new parameter `$n`, as `pg_stat_statements` shows statements.
 pub fn with_parameters(sql: &str) -> String {
-    let (mut scanner, mut literals, mut number) = (Scanner { bytes: sql.as_bytes(), position: 0 }, Vec::new(), 0_u64);
+    let mut scanner = Scanner { bytes: sql.as_bytes(), position: 0 };
+    let mut literals = Vec::new();
+    let mut number = 0_u64;
     loop {
         match scanner.next() {
             Some(Some(token)) if token.literal.is_some() => literals.push(token),
@@ -131,7 +133,8 @@ pub fn with_parameters(sql: &str) -> String {
             _ => break,
         }
     }
-    let (mut text, mut copied) = (String::with_capacity(sql.len()), 0);
+    let mut text = String::with_capacity(sql.len());
+    let mut copied = 0;
     for (number, literal) in (number + 1..).zip(literals) {
         text.extend([&sql[copied..literal.start], "$", &number.to_string()]);
         copied = literal.end;

@@ -66,7 +66,8 @@ impl NestingLevel {
     fn end_chains(&mut self, kinds: usize) {
         for at in 0..kinds {
             self.longest_finished[at] = self.longest_finished[at].max(self.current_chain[at] + self.longest_nested[at]);
-            (self.current_chain[at], self.longest_nested[at]) = (0, 0);
+            self.current_chain[at] = 0;
+            self.longest_nested[at] = 0;
         }
     }
 
@@ -122,7 +123,8 @@ impl NestingStack {
 /// Returns whether a text has so few words, operators and parentheses that no chain and no nesting can reach a limit. It
 /// needs no tokens, because it also counts those in strings and comments.
 pub(crate) fn is_short(sql: &str) -> bool {
-    let (mut count, mut is_in_name) = (0, false);
+    let mut count = 0;
+    let mut is_in_name = false;
     sql.bytes().all(|byte| {
         let is_letter = is_word_byte(byte);
         let is_neutral = byte.is_ascii_whitespace() || matches!(byte, b',' | b'.' | b')' | b'"' | b'\'');
@@ -153,7 +155,10 @@ pub fn check_text(sql: &str, factor: usize) -> SqlResult<()> {
 }
 
 fn check_scaled(tokens: &[TokenWithSpan], factor: usize, max_sets: usize) -> SqlResult<()> {
-    let (mut groups, mut unions, mut other_sets, mut follows_period) = (NestingStack::default(), 0, 0, false);
+    let mut groups = NestingStack::default();
+    let mut unions = 0;
+    let mut other_sets = 0;
+    let mut follows_period = false;
     for token in tokens.iter().map(|token| &token.token).filter(|token| !matches!(token, Token::Whitespace(_))) {
         match token {
             Token::Comma => groups.current.end_item(),

@@ -160,7 +160,8 @@ pub(crate) fn parse_with_sqlparser(sql: &str) -> SqlResult<Command> {
     if !may_have_as_of && (begins_with(sql, &["WITH"]) || tokens.iter().any(rules_out_key_plan)) {
         return parse_with_grammar(sql);
     }
-    let (mut as_of_clause, mut locks) = (None, Vec::new());
+    let mut as_of_clause = None;
+    let mut locks = Vec::new();
     if may_have_as_of {
         (tokens, as_of_clause) = as_of::take(tokens)?;
     }
@@ -192,7 +193,8 @@ pub(crate) fn parse_with_sqlparser(sql: &str) -> SqlResult<Command> {
         }
         (_, Some(_)) => Err(misplaced_as_of()),
         (Statement::Execute { name: Some(name), parameters, .. }, None) => {
-            let (name, arguments) = (relation_name(&name)?.name, parameters.into_iter().map(Some).collect());
+            let name = relation_name(&name)?.name;
+            let arguments = parameters.into_iter().map(Some).collect();
             Ok(Command::Execute(Arc::new(ExecuteStatement { name, text: sql.to_owned(), arguments })))
         }
         (rows @ (Statement::Query(_) | Statement::Insert(_) | Statement::Update(_) | Statement::Delete(_)), None) => {
@@ -278,7 +280,8 @@ fn parse_without_depth_check(sql: &str) -> SqlResult<Command> {
 
 /// Returns an upper bound of a text's nesting depth of parentheses and brackets. Those in strings count too.
 fn nesting_depth(sql: &str) -> usize {
-    let (mut depth, mut deepest) = (0usize, 0);
+    let mut depth = 0usize;
+    let mut deepest = 0;
     for byte in sql.bytes() {
         match byte {
             b'(' | b'[' => depth += 1,

@@ -35,7 +35,8 @@ pub fn may_lock(sql: &str) -> bool {
 /// Removes the top-level locking clauses (such as FOR UPDATE) from a statement's tokens, and returns the remaining
 /// tokens and those clauses. A subquery's locking clause stays in the tokens, but is moved to the subquery's end.
 pub fn take(tokens: Vec<TokenWithSpan>) -> SqlResult<(Vec<TokenWithSpan>, Vec<RowLockClause>)> {
-    let (mut rest, mut clauses) = (Vec::with_capacity(tokens.len()), Vec::new());
+    let mut rest = Vec::with_capacity(tokens.len());
+    let mut clauses = Vec::new();
     // The clauses collected at each enclosing level of parentheses.
     let mut around: Vec<Vec<RowLockClause>> = Vec::new();
     let mut at = 0;

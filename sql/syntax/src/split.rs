@@ -5,8 +5,11 @@
 pub fn split(sql: &str) -> Vec<&str> {
     let bytes = sql.as_bytes();
     let mut statements = Vec::new();
-    let (mut start, mut at) = (0, 0);
-    let (mut parentheses, mut blocks, mut word_before) = (0u32, 0u32, "");
+    let mut start = 0;
+    let mut at = 0;
+    let mut parentheses = 0u32;
+    let mut blocks = 0u32;
+    let mut word_before = "";
     while at < bytes.len() {
         match bytes[at] {
             b';' if parentheses == 0 && blocks == 0 => {
@@ -107,7 +110,8 @@ fn quoted_end(bytes: &[u8], at: usize, escapes: bool) -> usize {
 }
 
 fn comment_end(bytes: &[u8], at: usize) -> usize {
-    let (mut at, mut depth) = (at + 2, 1);
+    let mut at = at + 2;
+    let mut depth = 1;
     while at < bytes.len() && depth > 0 {
         if bytes[at..].starts_with(b"/*") {
             depth += 1;

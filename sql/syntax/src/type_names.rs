@@ -53,7 +53,8 @@ pub fn column_type(data_type: &DataType) -> SqlResult<ColumnType> {
 
 /// Resolves a type name with PostgreSQL's own grammar and built-in types. Fails with 42704 if it is unknown.
 pub fn of_postgresql(name: &str) -> SqlResult<ColumnType> {
-    let (parsed, catalog) = (pg::parsed::type_name(name)?, pg::catalog::MemoryCatalog::builtin());
+    let parsed = pg::parsed::type_name(name)?;
+    let catalog = pg::catalog::MemoryCatalog::builtin();
     let resolve = || analyzer::Analyzer::new(&catalog, &pg::SessionSnapshot::default()).type_name(&parsed);
     let (oid, type_mod) = pg::catalog::with_current(&catalog, resolve)?;
     let pg_type = PgType::from_oid(oid).ok_or_else(|| undefined_type_error(name))?;

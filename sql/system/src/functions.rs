@@ -342,7 +342,8 @@ impl FunctionCatalog {
 
     /// If the oid is a table or index in a partition tree, returns the table and the oid.
     fn partition_tree_member(&self, datum: &Datum) -> Option<(&TableDescriptor, u32)> {
-        let (table, oid) = (self.owning_table(datum)?, as_oid(datum)?);
+        let table = self.owning_table(datum)?;
+        let oid = as_oid(datum)?;
         let is_relation = oid == oids::of(table.id) || oids::indexes(table).any(|(index, _)| index == oid);
         let is_member = table.family.partitioned_by.is_some() || self.parent_oid(table, oid).is_some();
         (is_relation && is_member).then_some((table, oid))
@@ -367,7 +368,8 @@ impl FunctionCatalog {
     /// Returns the bits of the changes that a relation other than a table accepts, or one of its columns. The first
     /// argument is the relation, and the last says whether INSTEAD OF triggers count.
     fn updatable_events(&self, arguments: &[Datum], column: Option<i16>) -> SqlResult<i32> {
-        let (catalog, session) = (self.0.shared(), pg::SessionSnapshot::without_path());
+        let catalog = self.0.shared();
+        let session = pg::SessionSnapshot::without_path();
         let Some(relation) = as_oid(&arguments[0]).and_then(|oid| catalog.relation(oid)) else { return Ok(0) };
         Ok(analyzer::Analyzer::new(&catalog, &session).updatable_events(
             relation.oid,

@@ -54,12 +54,14 @@ impl RowCorrections {
     /// Determines which rows the scans of `table` through `reader` must add or skip, so that they return exactly what
     /// the transaction's snapshot should see.
     pub async fn load(reader: &Reader, table: &Table) -> SqlResult<Self> {
-        let (txn, mut this) = (reader.txn(table.storage_id), RowCorrections::default());
+        let txn = reader.txn(table.storage_id);
+        let mut this = RowCorrections::default();
         if let Some(snapshot) = reader.old_snapshot(table.storage_id) {
             this.substitute = Some(Arc::clone(&snapshot.substitute));
             snapshot.dead_rows.iter().for_each(|(key, value)| this.add(key, Some(value.clone()), true));
         }
-        let (target, rows) = (Target::of(table), table.rows());
+        let target = Target::of(table);
+        let rows = table.rows();
         // The keys come in ascending order, so all row keys are handled before any index entry.
         for ReinsertedKey { key, deleted, own } in txn.reinserted_in(&rows_of(table.storage_id)).await? {
             if rows.contains(&key) {

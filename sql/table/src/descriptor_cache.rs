@@ -68,7 +68,8 @@ impl<T: Send + Sync> Evict for DescriptorCache<T> {
 impl<T: Send + Sync> DescriptorCache<T> {
     /// Returns the cached value for a descriptor, or compiles and caches it.
     pub fn get(&'static self, table: &Table, compile: impl FnOnce() -> T) -> Arc<T> {
-        let (address, generation) = (Arc::as_ptr(table).addr(), pg::types::generation());
+        let address = Arc::as_ptr(table).addr();
+        let generation = pg::types::generation();
         let is_postgres15 = pg::dialect::is_postgres15();
         if let Some(entry) = self.entries.lock().get(&address)
             && (entry.generation, entry.is_postgres15) == (generation, is_postgres15)

@@ -94,9 +94,12 @@ pub async fn insert_all(
     state: &ConstraintState,
     settings: &FormatSettings,
 ) -> SqlResult<()> {
-    let (from, to, reader) = (Target::of(from), Target::of(to), txn.client().begin().await?);
+    let from = Target::of(from);
+    let to = Target::of(to);
+    let reader = txn.client().begin().await?;
     let options = WriteOptions { conflict_check: ConflictCheck::Read, settings, plant: state.plant };
-    let (mut writer, mut row_number) = (LoadWriter::runs(txn, Arc::clone(&to), state, true), 0);
+    let mut writer = LoadWriter::runs(txn, Arc::clone(&to), state, true);
+    let mut row_number = 0;
     let mut scan = reader.scan(ScanOptions { range: from.table.rows(), ..Default::default() });
     while let Some(page) = scan.next_page().await? {
         let rows = page.rows.iter().map(|(key, value)| from.codec.decode(key, value)).collect::<SqlResult<Vec<_>>>()?;

@@ -57,7 +57,8 @@ impl OldSnapshot {
     /// Fails with [`unreadable`] (40001) if the old rows cannot be reconstructed: they were already deleted, a column's
     /// type was converted, or too many rows have changed. An AS OF SYSTEM TIME read of a rewritten table always fails.
     pub async fn of(txn: &Txn, table: &TableDescriptor) -> SqlResult<Option<Self>> {
-        let (client, ts) = (txn.client(), txn.read_ts().await?);
+        let client = txn.client();
+        let ts = txn.read_ts().await?;
         let at = |ts| OldSnapshot {
             substitute: SubstituteSnapshot::new(client, ts, BTreeSet::new()),
             dead_rows: Vec::new(),
@@ -133,7 +134,8 @@ impl ComparedTable<'_> {
     /// re-encoded for the current descriptor, and the hash of the re-encoded row.
     async fn scan(&self, mut visit: impl FnMut(&[u8], ComparableRow, u64) -> SqlResult<()>) -> SqlResult<()> {
         let ComparedTable { txn, stored_descriptor: stored, table } = *self;
-        let (from, to) = (TableCodec::new(stored), TableCodec::new(table));
+        let from = TableCodec::new(stored);
+        let to = TableCodec::new(table);
         let sources =
             Vec::from_iter(table.columns.iter().map(|new| stored.columns.iter().position(|old| old.id == new.id)));
         let mut scan = txn.scan(ScanOptions { range: stored.rows(), ..Default::default() });
@@ -169,7 +171,8 @@ fn with_columns_of(old: &TableDescriptor, table: &TableDescriptor) -> SqlResult<
             stored.columns.push(column.clone());
             continue;
         };
-        let (from, to) = (old.columns[at].column_type, column.column_type);
+        let from = old.columns[at].column_type;
+        let to = column.column_type;
         if old.key.contains(&at) && from != to && !(from.pg_type.is_text() && to.pg_type.is_text()) {
             return Err(unreadable());
         }
@@ -181,11 +184,10 @@ fn with_columns_of(old: &TableDescriptor, table: &TableDescriptor) -> SqlResult<
 /// Finds the differences between a table's rows before a rewrite, as `txn` sees them, and its rows now. `old` and
 /// `table` are the descriptors from before and after the rewrite.
 async fn compare(txn: &Txn, old: &TableDescriptor, table: &TableDescriptor) -> SqlResult<OldSnapshot> {
-    let (now, stored) = (txn.client().begin().await?, with_columns_of(old, table)?);
-    let (before, after) = (
-        ComparedTable { txn, stored_descriptor: &stored, table },
-        ComparedTable { txn: &now, stored_descriptor: table, table },
-    );
+    let now = txn.client().begin().await?;
+    let stored = with_columns_of(old, table)?;
+    let before = ComparedTable { txn, stored_descriptor: &stored, table };
+    let after = ComparedTable { txn: &now, stored_descriptor: table, table };
     txn.track_substituted(&table.rows())?;
     let mut sums = vec![0_u64; BUCKETS];
     for (side, sign) in [(&before, 1), (&after, u64::MAX)] {
@@ -196,7 +198,9 @@ async fn compare(txn: &Txn, old: &TableDescriptor, table: &TableDescriptor) -> S
         };
         side.scan(add).await?;
     }
-    let (mut unmatched, mut newer_keys, mut bytes) = (BTreeMap::<ComparableRow, usize>::new(), BTreeSet::new(), 0);
+    let mut unmatched = BTreeMap::<ComparableRow, usize>::new();
+    let mut newer_keys = BTreeSet::new();
+    let mut bytes = 0;
     if sums.iter().any(|sum| *sum != 0) {
         for (side, is_old) in [(&before, true), (&after, false)] {
             let pair_off = |key: &[u8], content: ComparableRow, hash: u64| {
@@ -220,7 +224,8 @@ async fn compare(txn: &Txn, old: &TableDescriptor, table: &TableDescriptor) -> S
     if now.get(&garbage::sentinel_key(old.storage_id)).await?.is_none() {
         return Err(unreadable());
     }
-    let (codec, mut dead_rows) = (TableCodec::new(table), Vec::new());
+    let codec = TableCodec::new(table);
+    let mut dead_rows = Vec::new();
     for (key, value) in unmatched.into_iter().flat_map(|(content, count)| std::iter::repeat_n(content, count)) {
         let unused_id = Datum::Int8(-1 - dead_rows.len() as i64);
         dead_rows.push((if key.is_empty() { codec.key_of(&[unused_id])? } else { key }, value));

@@ -77,7 +77,8 @@ pub(crate) fn row_key(
 fn key_condition(catalog: &CatalogSnapshot, table: &TableDescriptor, rows: usize) -> (String, Vec<u32>) {
     let comparison = |at: &usize| {
         let declared_type = table.columns[*at].column_type.pg_type;
-        let (base_type, oid) = (declared_type.below_domains(), declared_type.below_domains().oid());
+        let base_type = declared_type.below_domains();
+        let oid = declared_type.below_domains().oid();
         // The equality of an extension's type is in the extension's schema.
         let definer = pg::oids::definer_of_type(oid).and_then(|id| catalog.object(id));
         let schema = definer.filter(|object| object.extension.is_some()).map_or(PG_CATALOG, |object| &object.schema);

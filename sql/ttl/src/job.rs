@@ -25,7 +25,8 @@ const MAX_RETRIES: u32 = 5;
 
 /// Deletes the table's expired rows. Ends early if the table is dropped, rewritten or paused, or loses its expression.
 pub(crate) async fn run(node: &Arc<SqlNode>, job: &Job, first: &TtlPolicy) -> SqlResult<()> {
-    let (mut position, mut retries) = (Some(first.table.rows().start), 0);
+    let mut position = Some(first.table.rows().start);
+    let mut retries = 0;
     while let Some(start) = position.clone() {
         let policy = TtlPolicy::of(&node.gateway().known_database(first.database.id), &first.database, first.table.id);
         let Some(policy) = policy.filter(|policy| policy.table.storage_id == first.table.storage_id) else { break };
@@ -76,7 +77,8 @@ async fn process_page(
     let (keys, next) = job.batch(thread::drive(scan.boxed())).await?;
     let mut batches = Vec::from_iter(keys.chunks(policy.delete_batch_size as usize).rev());
     while let Some(batch) = batches.pop() {
-        let (began, deletion) = (clock.now(), deletion::run(Arc::clone(node), Arc::clone(policy), batch.to_vec()));
+        let began = clock.now();
+        let deletion = deletion::run(Arc::clone(node), Arc::clone(policy), batch.to_vec());
         match job.batch(thread::drive(deletion.boxed())).await? {
             DeletionOutcome::Deleted(rows) => {
                 job.advance(rows.into());
@@ -98,7 +100,9 @@ async fn scan_page(
     policy: Arc<TtlPolicy>,
     start: Bytes,
 ) -> SqlResult<(Vec<RowKey>, Option<Bytes>)> {
-    let (table, txn, limit) = (&policy.table, gateway.client().begin().await?, policy.select_batch_size.into());
+    let table = &policy.table;
+    let txn = gateway.client().begin().await?;
+    let limit = policy.select_batch_size.into();
     let mut range = table.rows();
     range.start = start;
     let mut scan = txn.scan(ScanOptions { range, limit, on_demand: true, ..ScanOptions::default() });
@@ -114,7 +118,8 @@ async fn scan_page(
     let catalog = gateway.known_database(policy.database.id);
     let condition = Expression::check(&policy.condition, &catalog.saying(table, &policy.condition))?;
     let settings = FormatSettings { now_us: gateway.now_us().cast_signed(), ..FormatSettings::default() };
-    let (codec, mut keys) = (TableCodec::new(table), Vec::new());
+    let codec = TableCodec::new(table);
+    let mut keys = Vec::new();
     for (key, value) in &rows {
         let row = codec.decode(key, value)?;
         // If the expression fails for a row, its DELETE fails too, and reports the error.

@@ -37,12 +37,16 @@ impl JobSchedule {
 /// Runs this node's share of the TTL jobs, until the future is dropped. While the node is cut off, it starts none.
 pub fn run(node: Arc<SqlNode>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let (gateway, clock) = (node.gateway(), &node.gateway().config().clock);
+        let gateway = node.gateway();
+        let clock = &node.gateway().config().clock;
         let Ok(catalog) = gateway.leased_catalog() else { return };
-        let (mut schedules, mut known_version) = (BTreeMap::new(), None);
-        let (mut jobs, mut busy_tables) = (FuturesUnordered::new(), Vec::new());
+        let mut schedules = BTreeMap::new();
+        let mut known_version = None;
+        let mut jobs = FuturesUnordered::new();
+        let mut busy_tables = Vec::new();
         loop {
-            let (version, now) = (catalog.current_version(), clock.now());
+            let version = catalog.current_version();
+            let now = clock.now();
             if known_version.replace(version) != Some(version) {
                 schedules = update_schedules(gateway, &schedules, now);
             }
@@ -76,7 +80,8 @@ pub fn run(node: Arc<SqlNode>) -> BoxFuture<'static, ()> {
 
 /// Returns a schedule for each table that has a policy, by table id. The waits in `old` go on.
 fn update_schedules(gateway: &Gateway, old: &BTreeMap<u32, JobSchedule>, now: Instant) -> BTreeMap<u32, JobSchedule> {
-    let (all, mut schedules) = (gateway.known_catalog(), BTreeMap::new());
+    let all = gateway.known_catalog();
+    let mut schedules = BTreeMap::new();
     let definers = Vec::from_iter(all.tables().filter(|table| table.ttl_expression().is_some()));
     for database in all.databases() {
         for definer in definers.iter().filter(|table| database::own(database.id, &table.schema).is_some()) {
@@ -93,7 +98,8 @@ fn update_schedules(gateway: &Gateway, old: &BTreeMap<u32, JobSchedule>, now: In
 
 /// Runs a table's job, unless another node does or has lately done so. Returns whether it has succeeded on this node.
 async fn try_job(node: &Arc<SqlNode>, policy: Arc<TtlPolicy>) -> bool {
-    let (client, key) = (node.gateway().client(), policy.table.rows().start);
+    let client = node.gateway().client();
+    let key = policy.table.rows().start;
     let Some(job) = client.start_exclusive_job(JobKind::ExpiredRows, key, policy.interval).await else { return false };
     let result = job::run(node, &job, &policy).boxed().await;
     job.end(result).inspect_err(|error| tracing::warn!(table = policy.table.name, %error, "a TTL job failed")).is_ok()

@@ -8,7 +8,8 @@ use crate::engine::Database;
 
 /// Runs `script`, and returns the hunks in which psql's output differs: `-` is expected, `+` was printed.
 pub fn run(database: &Database<'_>, script: &Path) -> Vec<String> {
-    let (printed, golden) = (run_psql(script, &database.connection(0)), script.with_extension("out"));
+    let printed = run_psql(script, &database.connection(0));
+    let golden = script.with_extension("out");
     if database.engine().updates_files() {
         fs::write(&golden, &printed).expect("the file can be written");
     }

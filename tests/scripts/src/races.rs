@@ -54,7 +54,8 @@ struct Sessions {
 
 /// Runs the races of `file`, and returns the outcomes that differ.
 pub async fn run(database: &Database<'_>, file: &Path) -> Vec<String> {
-    let (engine, golden) = (database.engine(), file.with_extension("out"));
+    let engine = database.engine();
+    let golden = file.with_extension("out");
     let text = std::fs::read_to_string(file).expect("the file is readable");
     let recorded = std::fs::read_to_string(&golden).unwrap_or_default();
     let flaredb_lines =
@@ -62,7 +63,9 @@ pub async fn run(database: &Database<'_>, file: &Path) -> Vec<String> {
     let expected = BTreeMap::from_iter(recorded.lines().chain(flaredb_lines).filter_map(|line| line.split_once(": ")));
     let runs_all = engine.updates_files() || std::env::var_os("FLAREDB_ALL_RACES").is_some();
     let sessions = Sessions::connect(database).await;
-    let (mut written, mut differences, mut count) = (String::new(), Vec::new(), 0);
+    let mut written = String::new();
+    let mut differences = Vec::new();
+    let mut count = 0;
     let paragraphs = parse_paragraphs(&text);
     for (_, sql) in &paragraphs[0]["setup"] {
         sessions.monitor.batch_execute(sql).await.expect(sql);
@@ -144,7 +147,8 @@ fn parse_outcome(line: &str, first: usize, second: usize) -> Option<&str> {
 
 impl Sessions {
     async fn connect(database: &Database<'_>) -> Self {
-        let (monitor, writers) = (database.connect(0).await, [database.connect(1).await, database.connect(2).await]);
+        let monitor = database.connect(0).await;
+        let writers = [database.connect(1).await, database.connect(2).await];
         monitor.batch_execute("CREATE TABLE unrelated (id int PRIMARY KEY)").await.expect("a table");
         let second_pid = writers[1].query_one("SELECT pg_backend_pid()", &[]).await.expect("a process id").get(0);
         let dialect = if database.engine() == Engine::FlareDb { Dialect::FlareDb } else { Dialect::Postgres };
@@ -153,7 +157,8 @@ impl Sessions {
 
     /// Runs one race, with the first and the second writer at these `levels`, and returns its outcome.
     async fn run_race(&self, race: &Race<'_>, levels: [&str; 2], paragraph: &Paragraph<'_>) -> String {
-        let ([first, second], reset) = (&self.writers, paragraph["reset"][0].1);
+        let [first, second] = &self.writers;
+        let reset = paragraph["reset"][0].1;
         self.monitor.batch_execute(reset).await.expect(reset);
         let begin = format!("BEGIN ISOLATION LEVEL {}; SELECT id FROM unrelated WHERE id = 1", levels[1]);
         second.batch_execute(&begin).await.expect("a snapshot");

@@ -43,10 +43,12 @@ const SURE: usize = 4;
 
 /// Runs the steps of `file`, and returns the answers that differ.
 pub async fn run(database: &Database<'_>, file: &Path) -> Vec<String> {
-    let (engine, update) = (database.engine().name(), database.engine().updates_files());
+    let engine = database.engine().name();
+    let update = database.engine().updates_files();
     let text = std::fs::read_to_string(file).expect("the file is readable");
     let mut stage = ScheduleRunner { monitor: database.connect(0).await, database, sessions: BTreeMap::new() };
-    let (mut written, mut differences) = (String::new(), Vec::new());
+    let mut written = String::new();
+    let mut differences = Vec::new();
     for block in parse_blocks(&text) {
         let Some(step) = &block.step else {
             written.push_str(&block.text);
@@ -160,7 +162,8 @@ impl ScheduleRunner<'_> {
         }
         let session = self.sessions.get_mut(name).expect("it was made");
         assert!(session.running_statement.is_none(), "session {name} still waits and can't do: {step}");
-        let (client, sql) = (Arc::clone(&session.client), sql.to_owned());
+        let client = Arc::clone(&session.client);
+        let sql = sql.to_owned();
         let task = async move { run_statement(&client, &sql).await };
         session.running_statement = Some(tokio::runtime::Handle::current().spawn(task));
         name
@@ -174,7 +177,8 @@ impl ScheduleRunner<'_> {
 
     /// Waits until every session has finished its statement or is waiting for a lock.
     async fn wait_until_done_or_blocked(&mut self) {
-        let (mut sure, mut pace) = (0, wait::Pacer::start());
+        let mut sure = 0;
+        let mut pace = wait::Pacer::start();
         let settled = async {
             while sure < SURE {
                 let waiting = self.blocked_pids().await;
@@ -225,7 +229,8 @@ impl ScheduleRunner<'_> {
     /// Waits for a deadlock among the sessions `names` to be broken, and rolls each back when it finishes. Reports only
     /// how many got 40P01 and how many continued, because the choice of victim differs between engines.
     async fn await_deadlock(&mut self, names: &str) -> String {
-        let (mut reported, mut others) = (0, 0);
+        let mut reported = 0;
+        let mut others = 0;
         let mut left: Vec<&str> = names.split(' ').collect();
         while !left.is_empty() {
             let pids: BTreeSet<i32> = left.iter().map(|name| self.sessions[*name].pid).collect();

@@ -37,7 +37,9 @@ struct Server {
 
 impl Server {
     async fn run_statement(&self, sql: &str) -> Result<DBOutput<DefaultColumnType>, ServerError> {
-        let (mut rows, mut columns, mut count) = (Vec::new(), None, 0);
+        let mut rows = Vec::new();
+        let mut columns = None;
+        let mut count = 0;
         for message in self.client.simple_query(sql).await.map_err(ServerError)? {
             match message {
                 SimpleQueryMessage::RowDescription(description) => columns = Some(description.len()),

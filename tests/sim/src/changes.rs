@@ -171,7 +171,9 @@ impl RegionChanger {
             id: RegionId(id()),
             peers: led_region.region.peers.iter().map(|_| PeerId(id())).collect(),
         });
-        let (store, target, at) = (led_region.store.clone(), led_region.target(), at.collect());
+        let store = led_region.store.clone();
+        let target = led_region.target();
+        let at = at.collect();
         self.run_and_count("splits", async move { store.split(&target, at).await.map(drop) }).await;
     }
 
@@ -179,13 +181,15 @@ impl RegionChanger {
     /// region's replicas instead.
     async fn merge(&self, led_regions: &[LedRegion], next_id: &mut u64, rng: &mut ChaCha8Rng) {
         let source = &led_regions[rng.random_range(0..led_regions.len())];
-        let (range, merges_right) = (&source.region.range, rng.random_bool(0.5));
+        let range = &source.region.range;
+        let merges_right = rng.random_bool(0.5);
         let touches = |other: &&LedRegion| match merges_right {
             true => other.region.range.start == range.end && !range.end.is_empty(),
             false => other.region.range.end == range.start && !range.start.is_empty(),
         };
         let Some(into) = led_regions.iter().find(touches).map(|l| &l.region) else { return };
-        let (store, target) = (source.store.clone(), source.target());
+        let store = source.store.clone();
+        let target = source.target();
         let changes = colocation_changes(source, into, next_id);
         if changes.is_empty() {
             let into = Region::clone(into);
@@ -197,7 +201,8 @@ impl RegionChanger {
     async fn change_peers(&self, led_regions: &[LedRegion], next_id: &mut u64, rng: &mut ChaCha8Rng) {
         let led_region = &led_regions[rng.random_range(0..led_regions.len())];
         if let Some(change) = self.unsafe_demotion(led_region) {
-            let (store, target) = (led_region.store.clone(), led_region.target());
+            let store = led_region.store.clone();
+            let target = led_region.target();
             return self
                 .run_and_count("memberships", async move { store.change_peers(&target, vec![change]).await.map(drop) })
                 .await;
@@ -218,7 +223,8 @@ impl RegionChanger {
                 _ => {}
             }
         }
-        let (store, target) = (led_region.store.clone(), led_region.target());
+        let store = led_region.store.clone();
+        let target = led_region.target();
         self.run_and_count("memberships", async move { store.change_peers(&target, changes).await.map(drop) }).await;
     }
 
@@ -234,7 +240,8 @@ impl RegionChanger {
     async fn transfer_leader(&self, led_regions: &[LedRegion], rng: &mut ChaCha8Rng) {
         let led_region = &led_regions[rng.random_range(0..led_regions.len())];
         let to = led_region.region.peers[rng.random_range(0..led_region.region.peers.len())].store;
-        let (store, target) = (led_region.store.clone(), led_region.target());
+        let store = led_region.store.clone();
+        let target = led_region.target();
         let old = node_of(store.store());
         let deafness = rng.random_bool(0.5).then(|| rng.random_range(Duration::ZERO..DEAF_WITHIN_MAX));
         if let Some(within) = deafness {

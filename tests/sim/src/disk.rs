@@ -36,7 +36,8 @@ pub struct Disk {
 impl Disk {
     /// Creates a healthy simulated disk. Its random choices come from the simulation's random stream called `name`.
     pub fn new(world: World, name: &str) -> Disk {
-        let (slow_until, stalled_until) = (Duration::ZERO, Duration::ZERO);
+        let slow_until = Duration::ZERO;
+        let stalled_until = Duration::ZERO;
         let state =
             State { rng: world.rng(name), slow_until, stalled_until, free_bytes: DISK_BYTES, fail_next_write: None };
         Disk { world, state: Arc::new(Mutex::new(state)) }
@@ -97,7 +98,8 @@ impl Disk {
     /// Clears all faults of the disk.
     pub fn heal(&self) {
         let mut state = self.state.lock();
-        (state.free_bytes, state.fail_next_write) = (DISK_BYTES, None);
+        state.free_bytes = DISK_BYTES;
+        state.fail_next_write = None;
         state.slow_until = Duration::ZERO;
         state.stalled_until = Duration::ZERO;
     }

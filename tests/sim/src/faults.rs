@@ -324,7 +324,8 @@ impl Nemesis {
 
     async fn pause_repeatedly(&mut self, node: NodeIndex, lasts: Duration) {
         self.world.count("starvations", 1);
-        let (until, longest) = (self.world.now() + lasts, self.rng.random_range(LASTS_MIN..STARVED_PAUSE_MAX));
+        let until = self.world.now() + lasts;
+        let longest = self.rng.random_range(LASTS_MIN..STARVED_PAUSE_MAX);
         while self.world.now() < until {
             let pause = self.rng.random_range(longest / 2..longest);
             self.world.pause(node, pause);
@@ -386,8 +387,8 @@ impl Nemesis {
             self.network.cut(from, to);
         }
         for _ in 0..self.rng.random_range(0..=RESTARTS_MAX) {
-            let (up, down) =
-                (self.rng.random_range(BLINK_MIN..BLINK_MAX * 2), self.rng.random_range(BLINK_MIN..BLINK_MAX / 3));
+            let up = self.rng.random_range(BLINK_MIN..BLINK_MAX * 2);
+            let down = self.rng.random_range(BLINK_MIN..BLINK_MAX / 3);
             self.wait(up).await;
             // While `middle` restarts, also cut it off from one of the other two nodes for a moment. That varies which
             // of the two it hears from first.
@@ -413,7 +414,8 @@ impl Nemesis {
         if self.rng.random_bool(0.3) {
             self.network.set_quality(LinkQuality::ROUGH);
         }
-        let (taken, patience) = (self.target.next_snapshot(), self.world.sleep(Owner::Harness, SNAPSHOT_WAIT));
+        let taken = self.target.next_snapshot();
+        let patience = self.world.sleep(Owner::Harness, SNAPSHOT_WAIT);
         if let Either::Left((Ok(store), _)) = select(taken, pin!(patience)).await {
             self.world.count("relapses", 1);
             let steps = self.rng.random_range(Duration::ZERO..SNAPSHOT_STEPS_MAX);
@@ -425,7 +427,8 @@ impl Nemesis {
     }
 
     async fn crash_after_merge(&mut self) {
-        let (merged, patience) = (self.target.next_merge(), self.world.sleep(Owner::Harness, MERGE_WAIT));
+        let merged = self.target.next_merge();
+        let patience = self.world.sleep(Owner::Harness, MERGE_WAIT);
         if let Either::Left((Ok(store), _)) = select(merged, pin!(patience)).await {
             self.world.count("heirs killed", 1);
             let lives = self.rng.random_range(Duration::ZERO..HEIR_LIVES_MAX);
@@ -441,7 +444,8 @@ impl Nemesis {
             self.network.cut(old, other);
             self.network.cut(other, old);
         }
-        let (elected, patience) = (self.target.next_election(), self.world.sleep(Owner::Harness, ELECTION_WAIT));
+        let elected = self.target.next_election();
+        let patience = self.world.sleep(Owner::Harness, ELECTION_WAIT);
         let winner = match select(elected, pin!(patience)).await {
             Either::Left((Ok(store), _)) if node_of(store) != old => node_of(store),
             _ => return self.network.heal(),

@@ -112,7 +112,8 @@ fn start_fault(
     fault: LinkFault,
     rng: &mut ChaCha8Rng,
 ) -> ((NodeIndex, NodeIndex), Vec<NodeIndex>) {
-    let (network, nodes) = (cluster.network(), cluster.nodes());
+    let network = cluster.network();
+    let nodes = cluster.nodes();
     let prefers_pd = fault == LinkFault::WithoutRelay || rng.random_bool(0.5);
     let from = (0..nodes).find(|node| prefers_pd && cluster.leads_pd(*node)).unwrap_or(rng.random_range(0..nodes));
     let to = (from + rng.random_range(1..nodes)) % nodes;
@@ -144,11 +145,14 @@ fn start_fault(
 }
 
 async fn check_progress(world: &World, cluster: &KvCluster, majority: &[NodeIndex]) -> Result<(), String> {
-    let (before, until, mut probes) = (world.coverage(), world.now() + MEASUREMENT, Vec::new());
+    let before = world.coverage();
+    let until = world.now() + MEASUREMENT;
+    let mut probes = Vec::new();
     for &node in majority {
         let (owner, client) =
             world.owner(node).zip(cluster.client(node)).ok_or(format!("node {node} does not serve"))?;
-        let (commits, probe_world) = (Arc::new(AtomicU64::new(0)), world.clone());
+        let commits = Arc::new(AtomicU64::new(0));
+        let probe_world = world.clone();
         probes.push((node, commits.clone()));
         world.spawn(owner, async move {
             while probe_world.now() < until {

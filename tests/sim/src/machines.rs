@@ -127,8 +127,8 @@ impl Machines {
         self.world.crash(node);
         let mut durable_states = self.durable_states.lock();
         let DurableState { engine, log, .. } = &durable_states[node];
-        let (state_kept, log_kept) =
-            (self.disks[node].survivors(engine.unsynced()), self.disks[node].survivors(log.unsynced()));
+        let state_kept = self.disks[node].survivors(engine.unsynced());
+        let log_kept = self.disks[node].survivors(log.unsynced());
         let synced_batches = log.synced_batches();
         durable_states[node] = DurableState {
             engine: engine.after_crash(state_kept),

@@ -196,7 +196,8 @@ impl Network {
         let network = self.clone();
         self.schedule_delivery(to, delay, label, 0, move || {
             let Some(callee) = network.world.owner(to) else { return };
-            let (world, serving) = (network.world.clone(), serve());
+            let world = network.world.clone();
+            let serving = serve();
             world.spawn(callee, async move {
                 let result = serving.await;
                 if let Some(delay) = network.route_delay(to, relay, from) {

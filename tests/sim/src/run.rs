@@ -271,7 +271,8 @@ impl Kind {
 
 /// Returns PD settings with tiny size and time thresholds, so that regions split, merge and move within a short run.
 fn aggressive_pd_rules() -> node::Rules {
-    let (split_bytes, merge_bytes) = (12 << 10, 4 << 10);
+    let split_bytes = 12 << 10;
+    let merge_bytes = 4 << 10;
     node::Rules {
         down_after_ms: 7_000,
         split_bytes,
@@ -427,13 +428,12 @@ fn run_with_long_faults<S: SystemUnderTest>(
     workload: Arc<dyn Workload<S::Client>>,
     long_faults: BoxFuture<'static, ()>,
 ) -> Report {
-    let (done, torment) = (Arc::new(AtomicBool::new(false)), kind.fault_plan());
+    let done = Arc::new(AtomicBool::new(false));
+    let torment = kind.fault_plan();
     let limit = torment.1 + kind.time_limit();
-    let (nodes, pd_changes, last_blow) = (
-        kind.node_count(),
-        kind.node_count() > NODES || matches!(kind, Kind::Damage | Kind::Links),
-        kind == Kind::Stores,
-    );
+    let nodes = kind.node_count();
+    let pd_changes = kind.node_count() > NODES || matches!(kind, Kind::Damage | Kind::Links);
+    let last_blow = kind == Kind::Stores;
     let play = Scenario {
         world: world.clone(),
         cluster: cluster.clone(),
@@ -478,7 +478,8 @@ impl<S: SystemUnderTest> Scenario<S> {
         }
         let workload = self.workload.clone();
         self.retry_on_each_node(move |client| workload.clone().prepare(client)).await;
-        let (workload, world) = (self.workload.clone(), self.world.clone());
+        let workload = self.workload.clone();
+        let world = self.world.clone();
         self.cluster
             .on_ready(Box::new(move |node, owner, client| open_sessions(&world, &workload, node, owner, client)));
         let (kinds, lasts) = self.fault_plan.clone();
@@ -492,7 +493,8 @@ impl<S: SystemUnderTest> Scenario<S> {
             self.world.spawn(Owner::Harness, changes.clone().torment(border, until));
         }
         self.world.spawn(Owner::Harness, changes.clone().verify(until));
-        let (network, victim) = (self.cluster.network().clone(), Arc::new(self.cluster.clone()));
+        let network = self.cluster.network().clone();
+        let victim = Arc::new(self.cluster.clone());
         faults::torment(self.world.clone(), network, victim, kinds, self.world.now() + lasts).await;
         long_faults.await;
         self.workload.stop();
@@ -503,7 +505,8 @@ impl<S: SystemUnderTest> Scenario<S> {
         if self.last_blow {
             self.crash_hibernated_leader().await;
         }
-        let (workload, world) = (self.workload.clone(), self.world.clone());
+        let workload = self.workload.clone();
+        let world = self.world.clone();
         let verdict = self.retry_on_each_node(move |client| workload.clone().judge(client, world.clone())).await;
         if let Err(reason) = verdict {
             self.world.fail(reason);

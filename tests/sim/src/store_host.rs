@@ -125,7 +125,8 @@ impl StoreHost {
             hibernated_regions: BTreeSet::new(),
             rng,
         };
-        let (engine, log) = (Arc::new(drivers.machine.engine.clone()), drivers.machine.log.clone());
+        let engine = Arc::new(drivers.machine.engine.clone());
+        let log = drivers.machine.log.clone();
         let snapshots = SnapshotDriver::new(engine, log, drivers.transport.clone(), handle.clone());
         let host = Arc::new(StoreHost {
             handle,
@@ -165,7 +166,9 @@ impl StoreHost {
 
     /// Reports leaders and leases to the Raft invariant checker, and counts elections, hibernations and lease expiries.
     fn report_leaders(&self) {
-        let (world, raft_checker, store) = (&self.drivers.world, &self.drivers.raft_checker, self.handle.store());
+        let world = &self.drivers.world;
+        let raft_checker = &self.drivers.raft_checker;
+        let store = self.handle.store();
         let now = self.drivers.machine.clock.now();
         raft_checker.stirs(store, world.now());
         let mut rulings = Vec::new();
@@ -317,7 +320,8 @@ impl StoreHost {
         self.schedule(after, "apply", 0, |host| {
             let (inline, was_idle) = {
                 let mut state = host.state.lock();
-                let (tasks, was_idle) = (std::mem::take(&mut state.queued_applies), state.router.is_idle());
+                let tasks = std::mem::take(&mut state.queued_applies);
+                let was_idle = state.router.is_idle();
                 // Each store picks other entries. CommitMerge has a context, and must stay light.
                 let is_picked = |index: u64| (index + host.handle.store().0).is_multiple_of(HEAVY_EVERY);
                 let routed = state.router.route(tasks, |e| is_heavy(e) || (e.context.is_empty() && is_picked(e.index)));
@@ -433,7 +437,8 @@ impl StoreHost {
     /// Each membership change in it must also pass the Raft invariant checker.
     fn check_log_write(&self, write: &LogWrite) {
         let silence = self.failure_detection_time;
-        let (world, raft_checker) = (&self.drivers.world, &self.drivers.raft_checker);
+        let world = &self.drivers.world;
+        let raft_checker = &self.drivers.raft_checker;
         for (region, change) in &write.batch.regions {
             let begins = change.removed && change.truncated.is_some();
             if begins && self.drivers.machine.log.load(*region).expect("memory does not fail").is_some() {
@@ -457,7 +462,8 @@ impl StoreHost {
     fn check_applied_entries(&self, task: &ApplyTask) {
         let ApplyWork::Entries(entries) = &task.work else { return };
         for entry in entries {
-            let (index, term) = (LogIndex(entry.index), Term(entry.term));
+            let index = LogIndex(entry.index);
+            let term = Term(entry.term);
             let ruling = self.drivers.raft_checker.applies(
                 task.region.id,
                 index,

@@ -128,7 +128,8 @@ fn difference(theirs: &Answer, ours: &Answer, ordered: bool) -> Option<Class> {
         }),
         (Answer::Refused(state, message), _) => Some(Class::Taken(format!("{state} {}", outline(message)))),
         (Answer::Rows(header, theirs), Answer::Rows(other_header, ours)) => {
-            let (theirs, ours) = (sort_unless_ordered(theirs, ordered), sort_unless_ordered(ours, ordered));
+            let theirs = sort_unless_ordered(theirs, ordered);
+            let ours = sort_unless_ordered(ours, ordered);
             match theirs == ours {
                 true => (header != other_header).then_some(Class::Header),
                 false if are_rows_close(&theirs, &ours) => Some(Class::Digits),
@@ -187,7 +188,8 @@ fn are_rows_close(theirs: &[Vec<Option<String>>], ours: &[Vec<Option<String>>]) 
 pub fn outline(message: &str) -> String {
     let mut outline = String::new();
     for (at, part) in message.lines().next().unwrap_or_default().split('"').enumerate() {
-        let (quoted, keyword) = (at % 2 == 1, !part.contains(|letter: char| !letter.is_ascii_uppercase()));
+        let quoted = at % 2 == 1;
+        let keyword = !part.contains(|letter: char| !letter.is_ascii_uppercase());
         match quoted {
             true if keyword => outline.push_str(part),
             true => outline.push('…'),
@@ -260,7 +262,8 @@ mod tests {
 
     #[test]
     fn a_failure_outweighs_what_came_before() {
-        let (theirs, ours) = ([rows(&["1.0"]), rows(&["1"])], [rows(&["1"]), rows(&["2"])]);
+        let theirs = [rows(&["1.0"]), rows(&["1"])];
+        let ours = [rows(&["1"]), rows(&["2"])];
         let lines = [Line::simple("SELECT a"), Line::simple("SELECT b")];
         assert_eq!(compare(&lines, &theirs, &ours), Some(Class::Wrong));
     }

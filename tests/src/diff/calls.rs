@@ -54,7 +54,8 @@ impl StatementGenerator<'_> {
             let keys: Scope = scope.iter().filter(|name| name.kind.has_order()).cloned().collect();
             Tree::form(Sort::Part, "PARTITION BY {} ", [self.pick(&keys).tree])
         });
-        let (descending, frame) = (self.pick(&["", "", " DESC"]), self.pick(&FRAMES));
+        let descending = self.pick(&["", "", " DESC"]);
+        let frame = self.pick(&FRAMES);
         let template = format!("{{}} OVER ({{}}ORDER BY {order}{descending}{frame})");
         Tree::form(Sort::Value, &template, [call, Tree::list("", 0, partition)])
     }

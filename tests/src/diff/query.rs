@@ -209,7 +209,8 @@ impl StatementGenerator<'_> {
         self.relations += 1;
         let name = format!("w{}", self.relations);
         if kinds == [Kind::Int4] && self.once_in(3) {
-            let (first, last) = (self.number_of(&["0", "1", "2"]), self.number_of(&["1", "3", "5"]));
+            let first = self.number_of(&["0", "1", "2"]);
+            let last = self.number_of(&["1", "3", "5"]);
             let template = format!(
                 "WITH RECURSIVE {name}(c1) AS (SELECT {{}} UNION ALL SELECT c1 + 1 FROM {name} WHERE c1 < {{}}) SELECT c1 FROM {name}"
             );

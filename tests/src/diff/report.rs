@@ -94,7 +94,8 @@ impl Report {
 
 /// Formats a difference: a script that reproduces it by hand, and the command that replays it.
 pub fn show(class: &Class, schema: &Schema, judgement: &Judgement, origin: Origin) -> String {
-    let (seed, position) = (origin.seed, origin.position);
+    let seed = origin.seed;
+    let position = origin.position;
     let script = format!("{}{judgement}", schema.script());
     let types: String =
         OWN_TYPES.lines().filter(|line| uses_type(&script, line)).map(|line| format!("{line}\n")).collect();

@@ -52,7 +52,8 @@ impl Line {
 
 /// Returns whether a statement has an ORDER BY outside of parentheses and strings.
 pub fn is_ordered(sql: &str) -> bool {
-    let (mut depth, mut quoted) = (0_usize, false);
+    let mut depth = 0_usize;
+    let mut quoted = false;
     sql.char_indices().any(|(at, letter)| {
         match letter {
             '\'' => quoted = !quoted,

@@ -96,7 +96,8 @@ pub async fn compare_random(
     let servers = Servers::start(subject, workers).await;
     let work = Work::new(settings, found);
     let hands = (0..workers).map(|worker| {
-        let (servers, work) = (&servers, &work);
+        let servers = &servers;
+        let work = &work;
         async move {
             let mut pair = servers.pair(subject, worker).await?;
             work.take_part(&mut pair).await

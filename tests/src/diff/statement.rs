@@ -210,7 +210,8 @@ impl<'a> StatementGenerator<'a> {
     fn joined_write(&mut self) -> (Tree, Option<&'static str>) {
         let (table, target_scope) = self.pick_target();
         let other = self.pick_table();
-        let (other_name, key) = (other.name, format!("o.{}", other.columns[0].name));
+        let other_name = other.name;
+        let key = format!("o.{}", other.columns[0].name);
         let mut scope: Scope = target_scope.into_iter().filter(|name| name.tree.sql(0).contains('.')).collect();
         let columns = self.non_key_columns(other_name);
         scope.extend(columns.into_iter().map(|(name, kind)| Name {
@@ -248,7 +249,8 @@ impl<'a> StatementGenerator<'a> {
                 .into_iter()
                 .map(|(name, kind)| Name { tree: Tree::text(Sort::Value, name), kind, aggregate: false })
                 .collect();
-            let (value, condition) = (self.value(kind, &scope, 1), self.condition(&scope, 2));
+            let value = self.value(kind, &scope, 1);
+            let condition = self.condition(&scope, 2);
             let template = format!("INSERT INTO {table} (id, {name}) SELECT id + 100, {{}} FROM {source} WHERE {{}}");
             return (Tree::form(Sort::Part, &template, [value, condition]), Some(table));
         }
@@ -280,7 +282,8 @@ impl<'a> StatementGenerator<'a> {
         };
         let others: Scope = self.non_key_columns(other.name).into_iter().map(name).collect();
         let both: Scope = scope.into_iter().chain(others.clone()).collect();
-        let (condition, set) = (self.condition(&both, 1), self.assignments(&both, table));
+        let condition = self.condition(&both, 1);
+        let set = self.assignments(&both, table);
         let (column, kind) = self.pick(&self.non_key_columns(table));
         let value = self.value(kind, &others, 1);
         let clauses = [
@@ -307,7 +310,8 @@ impl<'a> StatementGenerator<'a> {
             "(FORMAT binary)",
         ];
         let options = self.pick(&OPTIONS);
-        let (protocol, runs) = (Protocol::Simple, vec![0]);
+        let protocol = Protocol::Simple;
+        let runs = vec![0];
         if self.once_in(2) {
             let query = self.random_query();
             let tree = Tree::form(Sort::Part, &format!("COPY ({{}}) TO STDOUT {options}"), [query]);

@@ -98,7 +98,8 @@ async fn schema_changes_see_each_row_of_a_large_table() {
 async fn scans_of_column_blocks_see_every_change() {
     let cluster = Cluster::start_ready(1).await;
     let node = &cluster.nodes()[0];
-    let (client, earlier) = (node.connect().await.unwrap(), node.connect().await.unwrap());
+    let client = node.connect().await.unwrap();
+    let earlier = node.connect().await.unwrap();
     rows(&client, "BEGIN; CREATE TABLE t (id int PRIMARY KEY, n int, s text)").await;
     copy(&client, "t", 1..=21_000).await.unwrap();
     rows(&client, "SAVEPOINT twice").await;
@@ -162,7 +163,8 @@ async fn blocks_follow_a_leadership_transfer() {
     rows(&client, "COMMIT; SET flaredb.columnar = force").await;
     assert_eq!(rows(&client, "SELECT count(s) FROM t").await, "3000");
     wait::until("every store has led the table, and has its block", Duration::from_secs(120), || async {
-        let (stores, regions) = (node.ctl(&["store", "list"])?, node.ctl(&["region", "list", "--table", "t"])?);
+        let stores = node.ctl(&["store", "list"])?;
+        let regions = node.ctl(&["region", "list", "--table", "t"])?;
         for other in cluster.nodes() {
             if crate::metrics::scrape(other).await?["flaredb_column_block_bytes"] < 6e5 {
                 let store = stores.as_array().into_iter().flatten().find(|store| store["address"] == *other.address());
@@ -261,7 +263,8 @@ async fn shows(client: &Client, query: &str, expected: &str) {
 async fn a_copy_into_a_blank_table_is_a_bulk_load_unless_others_use_the_table() {
     let mut cluster = Cluster::launch_with(3, &[], true);
     cluster.wait_ready().await;
-    let (client, other) = (cluster.nodes()[0].connect().await.unwrap(), cluster.nodes()[1].connect().await.unwrap());
+    let client = cluster.nodes()[0].connect().await.unwrap();
+    let other = cluster.nodes()[1].connect().await.unwrap();
     rows(&client, "CREATE TABLE witness (id int)").await;
     for (before, meanwhile, outcome, count) in [
         ("", "INSERT INTO t VALUES (0); COMMIT", Ok(false), "12001"),
@@ -289,7 +292,8 @@ async fn a_copy_into_a_blank_table_is_a_bulk_load_unless_others_use_the_table() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_insert_into_a_new_or_blank_table_is_a_bulk_load() {
     let cluster = Cluster::start_ready(1).await;
-    let (client, other) = (cluster.nodes()[0].connect().await.unwrap(), cluster.nodes()[0].connect().await.unwrap());
+    let client = cluster.nodes()[0].connect().await.unwrap();
+    let other = cluster.nodes()[0].connect().await.unwrap();
     let insert = |value: &str| format!("INSERT INTO t SELECT g, {value} FROM generate_series(1, 20000) g");
     rows(&client, "SET flaredb.columnar = force; CREATE TABLE witness ()").await;
     rows(&client, "CREATE TABLE t (id int PRIMARY KEY, n int NOT NULL UNIQUE CHECK (n > 0))").await;
@@ -326,7 +330,8 @@ async fn an_insert_that_columns_give_up_late_writes_no_row_twice() {
 #[tokio::test]
 async fn sizes_and_the_progress_of_an_index_are_real() {
     let cluster = Cluster::start_ready(1).await;
-    let (client, other) = (cluster.nodes()[0].connect().await.unwrap(), cluster.nodes()[0].connect().await.unwrap());
+    let client = cluster.nodes()[0].connect().await.unwrap();
+    let other = cluster.nodes()[0].connect().await.unwrap();
     rows(&client, "CREATE TABLE t (id int PRIMARY KEY, n int, s text); CREATE VIEW v AS SELECT 1").await;
     let empty =
         "SELECT pg_total_relation_size('t'), pg_relation_size('v'), pg_table_size('t_pkey'), pg_table_size(7) IS NULL";

@@ -59,7 +59,8 @@ const SUM: &str = "SELECT count(*), sum(id) FROM t";
 
 /// Starts three nodes with the tables, and returns a session on each that distributes all it can.
 async fn start() -> (Cluster, Vec<Client>) {
-    let (cluster, mut gateways) = (Cluster::start_ready(3).await, Vec::new());
+    let cluster = Cluster::start_ready(3).await;
+    let mut gateways = Vec::new();
     for node in cluster.nodes() {
         let gateway = node.connect().await.unwrap();
         for statement in SETUP.iter().filter(|_| gateways.is_empty()) {

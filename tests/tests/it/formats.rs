@@ -28,7 +28,8 @@ const MAX_REGION_ID: u64 = 1_000;
 /// Sends each paragraph of a SQL file as one query string. Returns the results as text, one paragraph per query string.
 async fn run(node: &Node, file: &Path) -> String {
     node.ctl(&["cluster", "wait-ready"]).expect("the node serves");
-    let (client, mut results) = (node.connect().await.expect("a session"), Vec::new());
+    let client = node.connect().await.expect("a session");
+    let mut results = Vec::new();
     for paragraph in fs::read_to_string(file).expect("a file of SQL").split("\n\n") {
         results.push(rows(&client, paragraph).await + "\n");
     }
@@ -59,10 +60,12 @@ fn log_ends(data_dir: &Path) -> BTreeMap<RegionId, Position> {
 /// Dumps a stopped node's Raft log as one line per region: `log REGION INDEX TERM HARD_STATE ENTRY…`. Only the entries
 /// after the region's position in `starts` are included.
 fn dump_log(data_dir: &Path, starts: &BTreeMap<RegionId, Position>) -> String {
-    let (log, mut text) = (FileLog::open(&data_dir.join("log")).unwrap(), String::new());
+    let log = FileLog::open(&data_dir.join("log")).unwrap();
+    let mut text = String::new();
     for id in (1..=MAX_REGION_ID).map(RegionId) {
         let Some(state) = log.load(id).unwrap() else { continue };
-        let (start, mut entries) = (starts.get(&id).unwrap_or(&state.truncated), Vec::new());
+        let start = starts.get(&id).unwrap_or(&state.truncated);
+        let mut entries = Vec::new();
         log.entries(id, LogIndex(start.index.0 + 1), LogIndex(state.last.index.0 + 1), u64::MAX, &mut entries).unwrap();
         let messages =
             [state.hard_state.write_to_bytes()].into_iter().chain(entries.iter().map(Message::write_to_bytes));
@@ -86,7 +89,8 @@ fn dump_files(root: &Path, directory: &Path) -> String {
 /// Recreates a directory from the output of the `dump_` functions.
 fn load(text: &str, directory: &Path) {
     let bytes = |word: &str| Bytes::from(hex::decode(word).expect("hexadecimal digits"));
-    let (mut state, mut log) = (WriteBatch::default(), LogBatch::default());
+    let mut state = WriteBatch::default();
+    let mut log = LogBatch::default();
     for line in text.lines() {
         match &Vec::from_iter(line.split(' '))[..] {
             ["file", path, content] => {
@@ -120,10 +124,12 @@ fn load(text: &str, directory: &Path) {
 /// Raft log.
 async fn record(release: &Path) {
     let mut cluster = Cluster::launch(1);
-    let (data_dir, place) = (cluster.nodes()[0].data_dir().to_owned(), cluster.dir().join("backup"));
+    let data_dir = cluster.nodes()[0].data_dir().to_owned();
+    let place = cluster.dir().join("backup");
     run(&cluster.nodes()[0], &release.join("state.sql")).await;
     assert!(cluster.terminate(0).success());
-    let (state, log_ends) = (dump_state(&data_dir), log_ends(&data_dir));
+    let state = dump_state(&data_dir);
+    let log_ends = log_ends(&data_dir);
     cluster.start(0);
     run(&cluster.nodes()[0], &release.join("log.sql")).await;
     assert!(cluster.terminate(0).success());
@@ -145,7 +151,8 @@ async fn the_data_directories_and_backups_of_all_releases_are_read() {
     for release in fs::read_dir(releases).unwrap().map(|entry| entry.unwrap().path()) {
         let read = |name: &str| fs::read_to_string(release.join(name)).expect(name);
         let mut cluster = Cluster::launch(1);
-        let (data_dir, place) = (cluster.nodes()[0].data_dir().to_owned(), cluster.dir().join("backup"));
+        let data_dir = cluster.nodes()[0].data_dir().to_owned();
+        let place = cluster.dir().join("backup");
         load(&read("backup.hex"), &place);
         cluster.nodes()[0].ctl(&["cluster", "wait-ready"]).expect("the node serves");
         output(cluster.nodes()[0].command("restore").arg("--from").arg(&place)).unwrap();

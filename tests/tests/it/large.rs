@@ -40,7 +40,8 @@ async fn free(client: &Client) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn many_rows_change_in_one_transaction() {
     let cluster = Cluster::start_ready(3).await;
-    let (client, other) = (cluster.nodes()[0].connect().await.unwrap(), cluster.nodes()[1].connect().await.unwrap());
+    let client = cluster.nodes()[0].connect().await.unwrap();
+    let other = cluster.nodes()[1].connect().await.unwrap();
     client.batch_execute("CREATE TABLE t (id int PRIMARY KEY, n int, s text)").await.unwrap();
     let fill =
         format!("INSERT INTO t SELECT i, 0, 'some text that is here to take room' FROM generate_series(1, {ROWS}) i");
@@ -71,7 +72,8 @@ async fn many_rows_change_in_one_transaction() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn ten_thousand_savepoints_and_an_idle_client() {
     let cluster = Cluster::start_ready(1).await;
-    let (client, other) = (cluster.nodes()[0].connect().await.unwrap(), cluster.nodes()[0].connect().await.unwrap());
+    let client = cluster.nodes()[0].connect().await.unwrap();
+    let other = cluster.nodes()[0].connect().await.unwrap();
     client.batch_execute("CREATE TABLE t (id int PRIMARY KEY, n int)").await.unwrap();
     // Nest the savepoints, then roll back to the middle one.
     let nested: Vec<String> = (1..=10_000).map(|n| format!("SAVEPOINT s{n}; INSERT INTO t VALUES ({n}, 0)")).collect();
@@ -96,7 +98,8 @@ async fn ten_thousand_savepoints_and_an_idle_client() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn commit_races_with_cancel() {
     let cluster = Cluster::start_ready(3).await;
-    let (client, other) = (cluster.nodes()[0].connect().await.unwrap(), cluster.nodes()[1].connect().await.unwrap());
+    let client = cluster.nodes()[0].connect().await.unwrap();
+    let other = cluster.nodes()[1].connect().await.unwrap();
     client.batch_execute("CREATE TABLE t (id int PRIMARY KEY, n int)").await.unwrap();
     client.batch_execute("INSERT INTO t SELECT i, 0 FROM generate_series(1, 2000) i").await.unwrap();
     let token = client.cancel_token();

@@ -14,7 +14,8 @@ async fn a_statement_that_wants_too_much_gets_53200() {
     let cluster = Cluster::launch_with(1, &["--memory", "512MiB"], false);
     cluster.wait_ready().await;
     let node = &cluster.nodes()[0];
-    let (greedy, modest) = (node.connect().await.unwrap(), node.connect().await.unwrap());
+    let greedy = node.connect().await.unwrap();
+    let modest = node.connect().await.unwrap();
     rows(&modest, "CREATE TABLE t (id int); BEGIN; INSERT INTO t VALUES (1)").await;
     for sql in [
         "SELECT cardinality(ARRAY(SELECT repeat('x', 100000) || n FROM generate_series(1, 10000) AS n))",
@@ -94,7 +95,8 @@ async fn operators_spill_on_a_node_that_is_full() {
     let cluster = Cluster::launch_with(1, &["--memory", "512MiB"], false);
     cluster.wait_ready().await;
     let node = &cluster.nodes()[0];
-    let (client, mut holders) = (node.connect().await.unwrap(), Vec::new());
+    let client = node.connect().await.unwrap();
+    let mut holders = Vec::new();
     let table =
         "CREATE TABLE w AS SELECT n, repeat(md5(n::text), 100) AS s FROM generate_series(1, 12000) n; ANALYZE w";
     rows(&client, table).await;
@@ -131,7 +133,8 @@ async fn operators_spill_on_a_node_that_is_full() {
 async fn five_hundred_idle_connections_cost_less_than_50_mb() {
     let cluster = Cluster::start_ready(1).await;
     let node = &cluster.nodes()[0];
-    let (before, mut sessions) = (mib(node, "RssAnon:"), Vec::new());
+    let before = mib(node, "RssAnon:");
+    let mut sessions = Vec::new();
     for _ in 0..500 {
         let session = node.connect().await.unwrap();
         rows(&session, "SELECT 1").await;

@@ -34,7 +34,8 @@ async fn settings_turn_on_the_log_of_statements_and_logins() {
     let cluster = Cluster::launch_with(1, &["--log=warn"], false);
     cluster.wait_ready().await;
     let node = &cluster.nodes()[0];
-    let (admin, pooled) = (node.connect().await.unwrap(), node.connect().await.unwrap());
+    let admin = node.connect().await.unwrap();
+    let pooled = node.connect().await.unwrap();
     rows(&admin, "CREATE TABLE t (k int PRIMARY KEY, v text); CREATE USER ann; GRANT ALL ON t TO ann").await;
 
     // ALTER SYSTEM also takes effect in a session that is already open.
@@ -77,11 +78,12 @@ async fn settings_turn_on_the_log_of_statements_and_logins() {
 async fn a_long_lock_wait_is_logged_with_its_holder_and_counted() {
     let cluster = Cluster::start_ready(1).await;
     let node = &cluster.nodes()[0];
-    let (holder, waiter) = (node.connect().await.unwrap(), node.connect().await.unwrap());
+    let holder = node.connect().await.unwrap();
+    let waiter = node.connect().await.unwrap();
     rows(&holder, "CREATE TABLE t (k int PRIMARY KEY, v int); INSERT INTO t VALUES (1, 0)").await;
     rows(&waiter, "SET log_lock_waits = on; SET deadlock_timeout = '100ms'").await;
-    let (holder_pid, waiter_pid) =
-        (rows(&holder, "SELECT pg_backend_pid()").await, rows(&waiter, "SELECT pg_backend_pid()").await);
+    let holder_pid = rows(&holder, "SELECT pg_backend_pid()").await;
+    let waiter_pid = rows(&waiter, "SELECT pg_backend_pid()").await;
     for (lock, lock_type) in
         [("UPDATE t SET v = 1", "tuple"), ("LOCK t", "relation"), ("SELECT pg_advisory_xact_lock(1)", "advisory")]
     {
@@ -126,7 +128,8 @@ fn path(spans: &[Span], span: &Span) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_trace_leads_from_a_statement_to_the_log_write_on_another_node() {
-    let (collector, listener) = (Collector::default(), tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let collector = Collector::default();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let endpoint = format!("--otlp-endpoint=http://{}", listener.local_addr().unwrap());
     let service = TraceServiceServer::new(collector.clone());
     let mut tasks = tokio::task::JoinSet::new();
@@ -168,14 +171,16 @@ async fn a_debug_bundle_names_a_dead_node_and_holds_no_rows_or_secrets() {
     })
     .await;
 
-    let (archive, endpoint) = (cluster.dir().join("bundle.tar.zst"), cluster.nodes()[0].address());
+    let archive = cluster.dir().join("bundle.tar.zst");
+    let endpoint = cluster.nodes()[0].address();
     let mut command = std::process::Command::new(binary());
     let printed = output(command.args(["debug", "bundle", "--endpoint", &endpoint, "--out"]).arg(&archive)).unwrap();
     assert!(printed.contains(&cluster.nodes()[2].address()), "{printed}");
     let mut archive = tar::Archive::new(zstd::Decoder::new(std::fs::File::open(archive).unwrap()).unwrap());
     let mut logs = 0;
     for entry in archive.entries().unwrap() {
-        let (mut entry, mut text) = (entry.unwrap(), String::new());
+        let mut entry = entry.unwrap();
+        let mut text = String::new();
         entry.read_to_string(&mut text).unwrap();
         let path = entry.path().unwrap().display().to_string();
         logs += usize::from(path.ends_with("log.txt") && text.contains("SQL is served"));

@@ -51,7 +51,8 @@ async fn the_last_connections_are_for_superusers_and_a_full_node_is_not_ready() 
 async fn background_work_of_another_node_shows_in_the_view_of_jobs() {
     let cluster = Cluster::launch_with(3, &["--gc-retention", "1s"], false);
     cluster.wait_ready().await;
-    let (writer, observer) = (cluster.nodes()[0].connect().await.unwrap(), cluster.nodes()[1].connect().await.unwrap());
+    let writer = cluster.nodes()[0].connect().await.unwrap();
+    let observer = cluster.nodes()[1].connect().await.unwrap();
     rows(&writer, "CREATE TABLE gone (id int); DROP TABLE gone; CREATE TABLE t (id int PRIMARY KEY, v int)").await;
     rows(&writer, "INSERT INTO t VALUES (0, 0); INSERT INTO t SELECT n, n FROM generate_series(1, 12000) n").await;
     let jobs =

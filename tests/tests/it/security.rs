@@ -29,7 +29,8 @@ fn with_password(nodes: usize) -> Cluster {
 }
 
 fn target(cluster: &Cluster, login: &str) -> String {
-    let (port, certs) = (cluster.nodes()[0].sql_port(), cluster.certs());
+    let port = cluster.nodes()[0].sql_port();
+    let certs = cluster.certs();
     format!("host=127.0.0.1 port={port} dbname=postgres sslmode=verify-full sslrootcert={certs}/ca.crt {login}")
 }
 
@@ -147,7 +148,8 @@ async fn served(address: &str, files: Option<TlsFiles>) -> String {
 #[tokio::test]
 async fn each_grpc_service_demands_its_certificate_role() {
     let cluster = Cluster::start_secured(1);
-    let (node, certs) = (&cluster.nodes()[0], cluster.certs());
+    let node = &cluster.nodes()[0];
+    let certs = cluster.certs();
     cert(certs, &["create-client", "node"]).unwrap();
     let files = |dir: &str, name| TlsFiles::in_dir(dir.as_ref(), name);
     for (name, services) in [
@@ -175,7 +177,8 @@ async fn each_grpc_service_demands_its_certificate_role() {
 #[tokio::test]
 async fn a_relay_connects_only_nodes_and_only_to_stores() {
     let cluster = Cluster::start_secured(1);
-    let (store, certs) = (cluster.nodes()[0].address(), cluster.certs());
+    let store = cluster.nodes()[0].address();
+    let certs = cluster.certs();
     let tls = |name: &str| Tls::open(TlsFiles::in_dir(certs.as_ref(), name)).unwrap();
     let routes = Arc::<Routes>::default();
     routes.set_relay(&store, Some(&store));
@@ -193,7 +196,8 @@ async fn a_relay_connects_only_nodes_and_only_to_stores() {
 #[test]
 fn http_pages_need_an_admin_or_pg_monitor() {
     let cluster = with_password(1);
-    let (node, certs) = (&cluster.nodes()[0], cluster.certs());
+    let node = &cluster.nodes()[0];
+    let certs = cluster.certs();
     cert(certs, &["create-client", "ann"]).unwrap();
     psql(&cluster, POSTGRES, "CREATE USER ann").unwrap();
     let ca = format!("{certs}/ca.crt");
@@ -271,7 +275,8 @@ async fn direct_session(cluster: &Cluster) -> tokio_postgres::Client {
 async fn ten_thousand_silent_connections_keep_no_client_out() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let cluster = with_password(1);
-    let (node, session) = (&cluster.nodes()[0], direct_session(&cluster).await);
+    let node = &cluster.nodes()[0];
+    let session = direct_session(&cluster).await;
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files }).unwrap();
     // To stay below this test's own open-file limit, drop its oldest sockets. The node has closed those connections
@@ -299,14 +304,17 @@ async fn ten_thousand_silent_connections_keep_no_client_out() {
 #[tokio::test]
 async fn a_client_certificate_needs_grants_on_kv_namespaces() {
     let cluster = with_password(1);
-    let (certs, address) = (cluster.certs(), cluster.nodes()[0].address());
+    let certs = cluster.certs();
+    let address = cluster.nodes()[0].address();
     cert(certs, &["create-client", "ann"]).unwrap();
     let tls = Tls::open(TlsFiles::in_dir(std::path::Path::new(certs), "client.ann")).unwrap();
     let ann = stubs::public_kv_client::PublicKvClient::new(Channels::new(Some(tls)).open(&address, None).unwrap());
     let allowed = async |name: &str| {
-        let (mut ann, namespace) = (ann.clone(), name.to_owned());
+        let mut ann = ann.clone();
+        let namespace = name.to_owned();
         let described = wire::Namespace { name: namespace.clone(), mode: wire::NamespaceMode::Strong as i32 };
-        let (key, keys) = (bytes::Bytes::from_static(b"k"), vec![bytes::Bytes::from_static(b"k")]);
+        let key = bytes::Bytes::from_static(b"k");
+        let keys = vec![bytes::Bytes::from_static(b"k")];
         let changes = vec![wire::KeyChange { key: key.clone(), value: None }];
         let swap = wire::CompareAndSwapRequest { namespace: namespace.clone(), key, expected: None, value: None };
         let answers = [

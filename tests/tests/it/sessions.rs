@@ -33,8 +33,9 @@ async fn named(cluster: &Cluster, node: usize, application: &str) -> Client {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sessions_are_seen_cancelled_and_ended_from_other_nodes() {
     let cluster = Cluster::start_ready(3).await;
-    let (holder, waiter, viewer) =
-        (named(&cluster, 0, "holder").await, named(&cluster, 1, "waiter").await, named(&cluster, 2, "viewer").await);
+    let holder = named(&cluster, 0, "holder").await;
+    let waiter = named(&cluster, 1, "waiter").await;
+    let viewer = named(&cluster, 2, "viewer").await;
     holder.batch_execute("CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0)").await.unwrap();
     holder.batch_execute("BEGIN; UPDATE t SET n = 1 WHERE id = 1").await.unwrap();
     let waiter_pid: i32 = waiter.query_one("SELECT pg_backend_pid()", &[]).await.unwrap().get(0);
@@ -159,8 +160,8 @@ async fn each_database_has_its_own_advisory_locks() {
     let first = named(&cluster, 0, "first").await;
     first.batch_execute("CREATE DATABASE shop").await.unwrap();
     let shop = cluster.nodes()[0].connection() + " dbname=shop";
-    let (holder, other) =
-        (tests::cluster::connect(&shop).await.unwrap(), tests::cluster::connect(&shop).await.unwrap());
+    let holder = tests::cluster::connect(&shop).await.unwrap();
+    let other = tests::cluster::connect(&shop).await.unwrap();
     let take = "SELECT pg_try_advisory_lock(7)";
     assert!(says(&first, take).await && says(&holder, take).await && !says(&other, take).await);
     let one_here = "SELECT count(*) = 1 FROM pg_locks JOIN pg_database d ON d.oid = database
@@ -171,7 +172,9 @@ async fn each_database_has_its_own_advisory_locks() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn advisory_locks_hold_between_nodes() {
     let cluster = Cluster::start_ready(3).await;
-    let (a, b, c) = (named(&cluster, 0, "a").await, named(&cluster, 1, "b").await, named(&cluster, 2, "c").await);
+    let a = named(&cluster, 0, "a").await;
+    let b = named(&cluster, 1, "b").await;
+    let c = named(&cluster, 2, "c").await;
 
     // A session-level lock that is taken twice must be unlocked twice. The keys (0, 7) and 7 name different locks.
     a.batch_execute("SELECT pg_advisory_lock(7), pg_advisory_lock(7)").await.unwrap();
@@ -262,8 +265,9 @@ async fn deadlocks_over_locks_of_any_kinds_are_found_soon() {
     const ROW: &str = "UPDATE t SET v = 1 WHERE k = 1";
     const ADVISORY: &str = "SELECT pg_advisory_xact_lock(1)";
     let cluster = Cluster::start_ready(3).await;
-    let (a, b, viewer) =
-        (named(&cluster, 0, "a").await, named(&cluster, 1, "b").await, named(&cluster, 2, "viewer").await);
+    let a = named(&cluster, 0, "a").await;
+    let b = named(&cluster, 1, "b").await;
+    let viewer = named(&cluster, 2, "viewer").await;
     a.batch_execute("CREATE TABLE t (k int PRIMARY KEY, v int); CREATE TABLE u (k int); CREATE TABLE w (k int)")
         .await
         .unwrap();
@@ -370,7 +374,8 @@ async fn notifications_come_with_their_commit_and_in_its_order() {
         }
     };
     tokio::join!(send(0), send(1), send(2));
-    let (mut near_saw, mut far_saw) = (Vec::new(), Vec::new());
+    let mut near_saw = Vec::new();
+    let mut far_saw = Vec::new();
     for _ in 0..60 {
         near_saw.push(next(&mut near_told).await);
         far_saw.push(next(&mut far_told).await);

@@ -39,7 +39,8 @@ fn pd_leader(cluster: &Cluster) -> Result<usize> {
 /// that node, and the index of the third node, which then leads nothing.
 async fn lead_elsewhere(cluster: &Cluster) -> Result<(usize, usize)> {
     let pd = pd_leader(cluster)?;
-    let (leader, reader) = ((pd + 1) % 3, (pd + 2) % 3);
+    let leader = (pd + 1) % 3;
+    let reader = (pd + 2) % 3;
     let node = &cluster.nodes()[reader];
     let stores = node.ctl(&["store", "list"])?;
     let stores = stores.as_array().context("stores")?;

@@ -140,7 +140,8 @@ fn postgresql_runs_all_transactions_at_each_level() {
 #[tokio::test]
 async fn the_check_finds_a_violation_of_each_condition() {
     let server = Postgres::start();
-    let (dsn, client) = (server.address(), server.connect().await.expect("a session"));
+    let dsn = server.address();
+    let client = server.connect().await.expect("a session");
     for (condition, damage) in DAMAGES {
         output(tpcc("init", &dsn).args(SMALL)).expect("init");
         client.batch_execute(damage).await.expect(damage);
@@ -154,7 +155,8 @@ async fn the_check_finds_a_violation_of_each_condition() {
 #[tokio::test]
 async fn a_run_fails_without_tables_and_when_orders_are_lost() {
     let server = Postgres::start();
-    let (dsn, client) = (server.address(), server.connect().await.expect("a session"));
+    let dsn = server.address();
+    let client = server.connect().await.expect("a session");
     let failure = || output(tpcc("run", &dsn).args(["--duration", "2s"])).expect_err("the run fails").to_string();
     let without_tables = failure();
     assert!(without_tables.contains("tpcc init"), "{without_tables}");

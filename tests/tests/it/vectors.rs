@@ -47,10 +47,11 @@ struct Workload {
 impl Workload {
     /// Runs transactions that write one row. Searches at its old and its new position, before and after they end.
     async fn run(&mut self, cluster: &Cluster) {
-        let (writer, reader) =
-            (cluster.nodes()[0].connect().await.unwrap(), cluster.nodes()[1].connect().await.unwrap());
+        let writer = cluster.nodes()[0].connect().await.unwrap();
+        let reader = cluster.nodes()[1].connect().await.unwrap();
         for step in 0..8 {
-            let (id, to) = (self.random.random_range(1..ROWS + ROWS / 3), self.random.random_range(0..LENGTH));
+            let id = self.random.random_range(1..ROWS + ROWS / 3);
+            let to = self.random.random_range(0..LENGTH);
             let mut model = self.model.clone();
             let upsert =
                 format!("INSERT INTO t VALUES ({id}, '[{to},0]') ON CONFLICT (id) DO UPDATE SET v = excluded.v");
@@ -123,7 +124,8 @@ async fn transfer_leaders(target: &Node) {
 /// Moves a replica of each of the table's regions from the store of `source` to that of `target`.
 async fn move_replicas(source: &Node, target: &Node) {
     wait::until("the new store has a replica of each region", LIMIT, || async {
-        let (from, to) = (store_id(source)?, store_id(target)?);
+        let from = store_id(source)?;
+        let to = store_id(target)?;
         let listed = source.ctl(&["region", "list", "--table", "t"])?;
         let is_moved = |region: &&serde_json::Value| region["peers"].to_string().contains(&format!("@s{to}\""));
         let mut unmoved = listed.as_array().into_iter().flatten().filter(|region| !is_moved(region));
@@ -153,7 +155,8 @@ async fn await_graphs(cluster: &Cluster, model: &Model) {
 async fn searches_follow_their_snapshots_wherever_the_index_goes() {
     let mut cluster = Cluster::start_ready(3).await;
     let node = &cluster.nodes()[0];
-    let (client, old) = (node.connect().await.unwrap(), cluster.nodes()[2].connect().await.unwrap());
+    let client = node.connect().await.unwrap();
+    let old = cluster.nodes()[2].connect().await.unwrap();
     rows(&client, "CREATE EXTENSION vector; CREATE TABLE t (id int PRIMARY KEY, v vector(2))").await;
     let insert = format!("INSERT INTO t SELECT n, ARRAY[n * 7919 % {LENGTH}, 0] FROM generate_series(1, {ROWS}) n");
     rows(&client, &insert).await;
@@ -193,7 +196,8 @@ async fn searches_follow_their_snapshots_wherever_the_index_goes() {
     transfer_leaders(&cluster.nodes()[joined]).await;
     workload.run(&cluster).await;
 
-    let (copy, place) = (Cluster::start_ready(1).await, cluster.dir().join("backups"));
+    let copy = Cluster::start_ready(1).await;
+    let place = cluster.dir().join("backups");
     output(cluster.nodes()[0].command("backup").arg("--to").arg(&place)).unwrap();
     output(copy.nodes()[0].command("restore").arg("--from").arg(&place)).unwrap();
     await_graphs(&copy, &workload.model).await;

@@ -383,7 +383,8 @@ impl Committer {
 
     fn step_validating(&mut self, event: Event, effects: &mut Vec<Effect>) {
         let Phase::Validating { runs, lost } = &mut self.phase else { return };
-        let (runs, lost) = (std::mem::take(runs), *lost);
+        let runs = std::mem::take(runs);
+        let lost = *lost;
         match event {
             Event::Validated(Ok(at)) => {
                 self.validated_ts = Some(at);
@@ -427,7 +428,8 @@ impl Committer {
 
     fn step_committing(&mut self, event: Event, effects: &mut Vec<Effect>) {
         let Phase::Committing { id, run, commit_ts, sent, lost } = &mut self.phase else { return };
-        let (id, commit_ts) = (*id, *commit_ts);
+        let id = *id;
+        let commit_ts = *commit_ts;
         match event {
             Event::Committed(event_id) if event_id == id => self.finish_committed(commit_ts, effects),
             Event::Split(event_id, runs) if event_id == id => {
@@ -457,7 +459,8 @@ impl Committer {
             }
             Event::Refused(event_id, error) if event_id == id => {
                 let settled = matches!(error, Error::Aborted);
-                let (run, lost) = (run.clone(), *lost);
+                let run = run.clone();
+                let lost = *lost;
                 self.prewritten_ranges.push(run);
                 if lost && !settled {
                     self.start_primary_check(error, Some(commit_ts), effects)
@@ -466,7 +469,8 @@ impl Committer {
                 }
             }
             Event::Deadline(reason) => {
-                let (run, lost) = (run.clone(), *lost);
+                let run = run.clone();
+                let lost = *lost;
                 self.prewritten_ranges.push(run);
                 let error = Error::Unavailable(reason);
                 if lost { self.start_primary_check(error, Some(commit_ts), effects) } else { self.fail(error, effects) }
@@ -510,7 +514,8 @@ impl Committer {
     fn send(&mut self, run: MutationRange, protocol: Protocol, lost: bool, effects: &mut Vec<Effect>) {
         let id = self.take_id();
         self.is_async_commit |= protocol == Protocol::Async && !self.fell_back_to_2pc;
-        let (validated, repeat) = (self.validated_ts, RetryState::default());
+        let validated = self.validated_ts;
+        let repeat = RetryState::default();
         effects.push(Effect::Prewrite { id, run: run.clone(), protocol, validated, repeat });
         self.pending.insert(id, InFlightRequest { range: run, protocol, attempts: 1, may_have_executed: lost });
     }
@@ -521,7 +526,9 @@ impl Committer {
         self.one_pc_lost |= lost && sending.protocol == Protocol::OnePc;
         let repeat = pause.map_or(RetryState::default(), |least| RetryState { count: sending.attempts, least });
         sending.attempts += 1;
-        let (run, protocol, validated) = (sending.range.clone(), sending.protocol, self.validated_ts);
+        let run = sending.range.clone();
+        let protocol = sending.protocol;
+        let validated = self.validated_ts;
         effects.push(Effect::Prewrite { id, run, protocol, validated, repeat });
     }
 

@@ -53,11 +53,13 @@ impl HistoryLog {
         if self.is_empty() {
             return;
         }
-        let (mut sorted, written) = (Vec::from_iter(&self.entries), mutations.len());
+        let mut sorted = Vec::from_iter(&self.entries);
+        let written = mutations.len();
         sorted.sort_by(|a, b| a.0.cmp(&b.0));
         let mut at = 0;
         for of_key in sorted.chunk_by(|a, b| a.0 == b.0) {
-            let (key, entries) = (&of_key[0].0, Vec::from_iter(of_key.iter().map(|(_, entry)| entry.clone())));
+            let key = &of_key[0].0;
+            let entries = Vec::from_iter(of_key.iter().map(|(_, entry)| entry.clone()));
             while at < written && mutations[at].key < *key {
                 at += 1;
             }

@@ -87,8 +87,8 @@ impl CommitJob {
     /// Creates the state machine of this commit, and moves the mutations into it.
     fn committer(&mut self) -> Committer {
         let mutations = std::mem::take(&mut self.mutations);
-        let (one_pc, reads) =
-            (self.locks_to_verify.is_empty() || self.lock_lease_end.is_some(), !self.reads.spans.is_empty());
+        let one_pc = self.locks_to_verify.is_empty() || self.lock_lease_end.is_some();
+        let reads = !self.reads.spans.is_empty();
         match self.spilled {
             true => Committer::spilled(mutations),
             false => Committer::new(mutations, one_pc, reads),
@@ -164,7 +164,8 @@ impl Client {
 
     /// Returns the stores that the sorted `mutations` go to, or `None` if a route is not cached.
     pub(super) fn leaders_of(&self, mut mutations: &[Mutation]) -> Option<std::collections::BTreeSet<proto::StoreId>> {
-        let (regions, mut leaders) = (self.inner.regions.read(), std::collections::BTreeSet::new());
+        let regions = self.inner.regions.read();
+        let mut leaders = std::collections::BTreeSet::new();
         while let Some(first) = mutations.first() {
             let route = regions.locate(&first.key)?;
             leaders.insert(route.store);
@@ -333,7 +334,8 @@ impl CommitDriver {
     /// Fetches a commit timestamp from PD. Then checks that the reads are unchanged at it, and that the row locks are
     /// still held. Does not check `max_commit_ts`.
     async fn fetch_commit_ts_and_verify(&self, deadline: Deadline) -> Result<Timestamp, Error> {
-        let (client, rows) = (&self.job.client, self.job.locks_to_verify.clone());
+        let client = &self.job.client;
+        let rows = self.job.locks_to_verify.clone();
         if client.has_planted_bug(Planted::CheckLocksBeforeTimestamp) {
             client.check_rows(self.job.start_ts, rows.clone(), deadline).await?;
             return client.timestamp().await;
@@ -391,7 +393,8 @@ impl CommitDriver {
     /// Returns the longest prefix of `run` that fits into one request to one region, and the route to that region.
     async fn first_batch(&self, run: &MutationRange, deadline: Deadline) -> Result<(Route, MutationRange), Error> {
         let route = self.job.client.locate(&self.mutations[run.start].key, deadline).await?;
-        let (mut end, mut bytes) = (run.start, 0);
+        let mut end = run.start;
+        let mut bytes = 0;
         for mutation in &self.mutations[run.clone()] {
             bytes += mutation.key.len() + mutation.value.len() + mutation.history.len();
             bytes += mutation.row_end.as_ref().map_or(0, |end| end.new_key.len());

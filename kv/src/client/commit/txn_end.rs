@@ -35,7 +35,8 @@ impl Txn {
                 return Err(Error::Aborted);
             }
             let reads = state.reads.take();
-            let (locks, guarded) = (std::mem::take(&mut state.locks), std::mem::take(&mut state.guarded_keys));
+            let locks = std::mem::take(&mut state.locks);
+            let guarded = std::mem::take(&mut state.guarded_keys);
             (state.buffer.take(), locks, guarded, reads, state.spill_state.take(), state.speculative_read.clone())
         };
         if let Some(read) = speculative {
@@ -106,7 +107,8 @@ impl Txn {
         options: CommitOptions,
     ) -> BoxFuture<'_, Result<Timestamp, Error>> {
         Box::pin(async move {
-            let (client, start_ts) = (self.inner.client.clone(), self.inner.start_ts);
+            let client = self.inner.client.clone();
+            let start_ts = self.inner.start_ts;
             let reads = SerializableReads::new(self, tracked, &mutations, &proven);
             let start_snapshot = self.set_conflict_check_ts(&mut mutations).await?;
             // The commit needs a new timestamp from PD if the transaction has read at a snapshot later than `start_ts`.
@@ -234,7 +236,8 @@ impl<'a> RowLockGuard<'a> {
     /// Releases the locks, and waits until the stores have done so. A following NOWAIT or SKIP LOCKED then finds the
     /// rows free.
     async fn release(&mut self) {
-        let (released, inner) = (self.locks.take_since(0), &self.txn.inner);
+        let released = self.locks.take_since(0);
+        let inner = &self.txn.inner;
         Box::pin(inner.client.undo_row_locks(inner.start_ts, released, Downgrade::default())).await;
     }
 

@@ -80,7 +80,8 @@ impl HeldRowLocks {
         for key in keys {
             match self.rows.get_mut(key) {
                 Some(row) => {
-                    (row.store, row.lease_start) = (store, None);
+                    row.store = store;
+                    row.lease_start = None;
                     if row.commit_ts_at_lock.is_some() && mode > row.mode {
                         self.upgrades.insert((key.clone(), row.mode), self.requested_count);
                         self.requested_count += 1;
@@ -115,7 +116,8 @@ impl HeldRowLocks {
         let Some(row) = self.rows.get_mut(key) else { return true };
         row.scope.get_or_insert(place);
         if row.mode == RowLockMode::KeyShare {
-            (row.mode, row.commit_ts_at_lock) = (mode.max(row.mode), Some(seen));
+            row.mode = mode.max(row.mode);
+            row.commit_ts_at_lock = Some(seen);
             return true;
         }
         row.mode = row.mode.max(mode);
@@ -125,7 +127,8 @@ impl HeldRowLocks {
     /// Completes [`Self::record_grant`]. A lease counts only in the region and term of the row's first grant.
     pub(crate) fn record_row(&mut self, key: &Bytes, has_row: bool, scope: LockScope, lease_start: Option<Instant>) {
         if let Some(row) = self.rows.get_mut(key) {
-            (row.has_row, row.lease_start) = (has_row, lease_start.filter(|_| row.scope == Some(scope)));
+            row.has_row = has_row;
+            row.lease_start = lease_start.filter(|_| row.scope == Some(scope));
         }
     }
 
@@ -293,11 +296,13 @@ impl HeldRowLocks {
     /// old as the oldest one that it replaces, so that a rollback to a savepoint releases no row too early.
     pub(crate) fn replace_with_pack(&mut self, anchor: Bytes, keys: &[Bytes], place: LockScope) {
         let rows = || keys.iter().filter_map(|key| self.rows.get(key));
-        let (oldest, seen) =
-            (rows().map(|row| row.request_index).min(), rows().filter_map(|row| row.commit_ts_at_lock).max());
+        let oldest = rows().map(|row| row.request_index).min();
+        let seen = rows().filter_map(|row| row.commit_ts_at_lock).max();
         let (Some(at), [first, .., last], Some(row)) = (oldest, keys, self.rows.get_mut(&anchor)) else { return };
         self.order.remove(&row.request_index);
-        (row.request_index, row.commit_ts_at_lock, row.scope) = (at, seen, Some(place));
+        row.request_index = at;
+        row.commit_ts_at_lock = seen;
+        row.scope = Some(place);
         keys.iter().for_each(|key| _ = self.remove(key));
         self.order.insert(at, anchor.clone());
         self.packs.insert(anchor, KeyRange::new(first.to_vec(), [last, &[0][..]].concat()));

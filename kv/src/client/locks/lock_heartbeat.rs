@@ -36,7 +36,8 @@ impl Client {
             return;
         }
         let inner = std::sync::Arc::downgrade(&self.inner);
-        let (clock, pause) = (self.inner.clock.clone(), self.inner.config.lock_ttl / 3);
+        let clock = self.inner.clock.clone();
+        let pause = self.inner.config.lock_ttl / 3;
         let keep = async move {
             loop {
                 clock.sleep(pause).await;

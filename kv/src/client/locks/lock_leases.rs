@@ -61,7 +61,8 @@ impl Client {
 
     /// Returns those leaders of the sorted `mutations` whose clocks have no recent reading.
     pub(crate) fn leaders_with_unknown_clock(&self, mutations: &[Mutation]) -> BTreeSet<StoreId> {
-        let (mut leaders, now) = (self.leaders_of(mutations).unwrap_or_default(), self.inner.clock.now());
+        let mut leaders = self.leaders_of(mutations).unwrap_or_default();
+        let now = self.inner.clock.now();
         let clocks = self.inner.store_reports.clocks.lock();
         leaders.retain(|store| clocks.0.get(store).is_none_or(|(_, arrival)| now.since(*arrival) > MAX_READING_AGE));
         leaders
@@ -76,7 +77,8 @@ impl Client {
         mutations: &[Mutation],
     ) -> Result<Instant, Error> {
         let ping = RowLocksRequest { action: RowLocksAction::Keep as i32, ..RowLocksRequest::default() };
-        let (stores, start) = (self.leaders_with_unknown_clock(mutations), self.inner.clock.now());
+        let stores = self.leaders_with_unknown_clock(mutations);
+        let start = self.inner.clock.now();
         let pings = join_all(Vec::from_iter(stores.into_iter().map(|store| self.send_and_wait(store, ping.clone()))));
         join(self.check_rows(start_ts, locks.to_vec(), self.deadline()), pings).await.0.map(|()| start)
     }

@@ -31,7 +31,8 @@ impl Txn {
     /// Merges the transaction's shared row locks into compact groups (packs), to save the client's memory. A group
     /// stays unmerged if its store has lost one of the locks, or has no memory for another pack.
     pub(in crate::client) async fn pack_shared_locks(&self) -> Result<(), Error> {
-        let (client, groups) = (self.client(), self.state()?.locks.shared_lock_groups());
+        let client = self.client();
+        let groups = self.state()?.locks.shared_lock_groups();
         for (mode, place, keys) in groups {
             if let (RowLockMode::Share, Some(reads)) = (mode, &self.state()?.reads) {
                 reads.add_locked(keys.iter());
@@ -70,7 +71,8 @@ impl Client {
     ) -> Result<(), Error> {
         let Some(mut rest) = anchor.pack.as_deref().cloned() else { return Ok(()) };
         let request = |_: KeyRange| {
-            let (action, granted) = (RowLocksAction::Check as i32, anchor.scope.map(Into::into));
+            let action = RowLocksAction::Check as i32;
+            let granted = anchor.scope.map(Into::into);
             Body::RowLocks(RowLocksRequest { start_ts: start_ts.0, action, granted, ..RowLocksRequest::default() })
         };
         loop {

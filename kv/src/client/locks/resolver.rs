@@ -150,7 +150,8 @@ impl Client {
         read_ts: Option<Timestamp>,
         deadline: Deadline,
     ) -> Result<TxnOutcome, Error> {
-        let (start_ts, now) = (Timestamp(lock.start_ts), self.timestamp().await?);
+        let start_ts = Timestamp(lock.start_ts);
+        let now = self.timestamp().await?;
         let expired = now.physical_ms() >= start_ts.physical_ms().saturating_add(lock.ttl_ms);
         self.check_txn_status(&lock.primary, start_ts, now, read_ts, expired, deadline).await
     }
@@ -211,7 +212,8 @@ impl Client {
             return self.roll_back_primary(primary, start_ts, deadline).await;
         };
         let request = || {
-            let (keys, primary) = (vec![primary.clone()], primary.clone());
+            let keys = vec![primary.clone()];
+            let primary = primary.clone();
             Body::Commit(CommitRequest {
                 keys,
                 start_ts: start_ts.0,

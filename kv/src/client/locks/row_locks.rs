@@ -221,7 +221,8 @@ impl Txn {
         lock: &'a RowLock,
     ) -> BoxFuture<'a, Result<Vec<LockedRow>, Error>> {
         Box::pin(async move {
-            let (snapshot, mut rows) = (self.read_ts_taken().filter(|_| !lock.absent), Vec::new());
+            let snapshot = self.read_ts_taken().filter(|_| !lock.absent);
+            let mut rows = Vec::new();
             for keys in keys.chunks(KEYS_BETWEEN_SPILLS) {
                 rows.append(&mut self.lock_with_snapshot(keys, lock, snapshot).await?);
                 self.make_room_for_locks().await?;
@@ -274,7 +275,8 @@ impl Txn {
         lock: &RowLock,
         parents: &[Bytes],
     ) -> Result<Option<Vec<LockedRow>>, Error> {
-        let (place, lock) = (self.lock_place(), RowLock { on_locked: OnLocked::Skip, ..lock.clone() });
+        let place = self.lock_place();
+        let lock = RowLock { on_locked: OnLocked::Skip, ..lock.clone() };
         let key_share = RowLock { mode: RowLockMode::KeyShare, absent: false, ..lock.clone() };
         let parents = Vec::from_iter(parents.iter().filter(|key| self.own(key).is_none()).cloned());
         let (rows, parent_rows) = try_join(
@@ -308,7 +310,8 @@ impl Txn {
                 key = new_key;
             }
             if row.fate != RowStatus::Same {
-                (row.value, row.own_change) = (None, OwnChange::None);
+                row.value = None;
+                row.own_change = OwnChange::None;
             }
             Ok((key, row))
         })
@@ -320,7 +323,8 @@ impl Txn {
         lock: &RowLock,
         snapshot: Option<Timestamp>,
     ) -> Result<Vec<LockedRow>, Error> {
-        let (mut requested_keys, mut own_writes) = (Vec::with_capacity(keys.len()), Vec::with_capacity(keys.len()));
+        let mut requested_keys = Vec::with_capacity(keys.len());
+        let mut own_writes = Vec::with_capacity(keys.len());
         {
             let state = self.state()?;
             for key in keys {
@@ -340,7 +344,8 @@ impl Txn {
         }
         for (row, own_write) in rows.iter_mut().zip(own_writes) {
             let Some(((generation, value), version, is_reinserted)) = own_write else { continue };
-            (row.value, row.own_change) = (value, self.classify_own_change(generation));
+            row.value = value;
+            row.own_change = self.classify_own_change(generation);
             // A key that this transaction has inserted after a concurrent delete holds a new row. The delete has not
             // changed that row, so do not report its commit timestamp.
             row.commit_ts =
@@ -402,7 +407,8 @@ impl Txn {
         let keys = self.state().map(|state| {
             Vec::from_iter(state.locks.locked_keys().filter(|key| !state.locks.is_anchor(key)).cloned())
         })?;
-        let (mut rest, mut waits) = (&keys[..], RowLockRetryState::new(self.client(), None));
+        let mut rest = &keys[..];
+        let mut waits = RowLockRetryState::new(self.client(), None);
         while !rest.is_empty() {
             let rows = self.lock_first_region(rest, &lock, &mut waits).await?;
             let mut state = self.state()?;
@@ -580,7 +586,8 @@ impl Txn {
                 Some(end) if end.new_key.is_empty() => RowStatus::Untraceable,
                 Some(end) => RowStatus::Moved { key: end.new_key, at: Timestamp(row.ended_ts) },
             };
-            let (value, own_change) = (row.exists.then_some(row.value), self.classify_own_change(row.own_generation));
+            let value = row.exists.then_some(row.value);
+            let own_change = self.classify_own_change(row.own_generation);
             locked.push(LockedRow { value, commit_ts, skipped: row.skipped, own_change, fate });
         }
         Ok(locked)
@@ -670,14 +677,16 @@ impl Client {
         let mut requests: Vec<_> = release_requests(start_ts, released).collect();
         for ((store, mode), keys) in downgrade.rows {
             for (store, request) in release_requests(start_ts, [(store, keys)]) {
-                let (action, mode) = (RowLocksAction::Downgrade as i32, mode as i32);
+                let action = RowLocksAction::Downgrade as i32;
+                let mode = mode as i32;
                 requests.push((store, RowLocksRequest { action, mode, downgrades: downgrade.number, ..request }));
             }
         }
         if requests.is_empty() {
             return None;
         }
-        let (client, (done, finished)) = (self.clone(), oneshot::channel());
+        let client = self.clone();
+        let (done, finished) = oneshot::channel();
         let tell = async move {
             join_all(requests.into_iter().map(|(store, request)| client.send_and_wait(store, request))).await;
             let _ = done.send(());

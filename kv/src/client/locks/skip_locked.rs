@@ -44,7 +44,8 @@ impl Txn {
         Box::pin(async move {
             if (1..candidates.len()).contains(&limit) && self.may_read_lock_candidates() {
                 let route = self.client().locate(&candidates[0], self.client().deadline()).await?;
-                let (count, place) = (self.count_plain_candidates(&route, candidates)?, self.lock_place());
+                let count = self.count_plain_candidates(&route, candidates)?;
+                let place = self.lock_place();
                 if count > limit {
                     match self.send_candidates(&route, &candidates[..count], limit, lock).await? {
                         Some(rows) => return self.make_room_for_locks().await.map(|()| rows),
@@ -59,7 +60,8 @@ impl Txn {
     /// Counts the leading candidates that are distinct, lie in the region, and are neither locked nor written by this
     /// transaction. The leader can tell by itself which of those count for the limit.
     fn count_plain_candidates(&self, route: &Route, candidates: &[Bytes]) -> Result<usize, Error> {
-        let (state, mut earlier_keys) = (self.state()?, BTreeSet::new());
+        let state = self.state()?;
+        let mut earlier_keys = BTreeSet::new();
         let plain = candidates.iter().take(MAX_KEYS).take_while(|&key| {
             route.region.range.contains(key)
                 && state.locks.mode(key).is_none()
@@ -77,7 +79,8 @@ impl Txn {
         limit: usize,
         lock: &RowLock,
     ) -> Result<Option<Vec<LockedRow>>, Error> {
-        let (client, timeout) = (self.read_client(), Backoff::ROUTING.attempt_timeout());
+        let client = self.read_client();
+        let timeout = Backoff::ROUTING.attempt_timeout();
         self.keep_alive();
         self.state()?.locks.record_request(keys, lock.mode, route.store);
         let request = self.request(keys, lock, self.read_ts_taken().unwrap_or_default().0)?;

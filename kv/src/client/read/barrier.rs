@@ -160,7 +160,8 @@ impl ReadBarrier {
 
     /// Returns the answer that a read of `route` waits for, and sends the barriers that are due.
     fn answer_for(&self, client: &Client, ts: Timestamp, route: &Route) -> Option<StoreAnswer> {
-        let (key, mut entries) = (entry_key(ts, route), self.entries.lock());
+        let key = entry_key(ts, route);
+        let mut entries = self.entries.lock();
         let routes = match entries.get(&key) {
             Some(entry) if entry.leader_reads_left > 0 => return entry.answer.clone(),
             _ if !client.inner.pd.known_cluster_version().allows(Feature::FewRoundTrips) => return None,
@@ -206,7 +207,8 @@ impl Client {
     /// Wakes the regions that this node leads, and that hold all of one of `ranges`. Each would otherwise cost its first
     /// read a round trip. Of a larger range, it is not known which regions will be read.
     fn wake_own_regions(&self, ranges: &[KeyRange]) {
-        let (regions, store) = (self.inner.regions.read(), self.inner.rpc.local_store());
+        let regions = self.inner.regions.read();
+        let store = self.inner.rpc.local_store();
         let sole_target = |range: &KeyRange| {
             let mut routes = regions.routes_in(range);
             let route = routes.next().filter(|route| Some(route.store) == store && routes.next().is_none())?;
@@ -223,7 +225,9 @@ impl Client {
 
     /// Returns the cached regions of `ranges` that this node follows; none unless at least two ranges have one.
     fn barrier_routes(&self, ranges: &[KeyRange]) -> Vec<Route> {
-        let (regions, mut routes, mut remote_ranges) = (self.inner.regions.read(), Vec::new(), 0);
+        let regions = self.inner.regions.read();
+        let mut routes = Vec::new();
+        let mut remote_ranges = 0;
         for range in ranges.iter().take(MAX_BARRIER_REGIONS) {
             let found = Vec::from_iter(regions.routes_in(range).take(MAX_RANGE_REGIONS + 1));
             let is_followed = |route: &Route| self.local_follower(route).is_some();
@@ -267,7 +271,8 @@ impl Client {
         let patience = self.remaining(deadline).min(timeout_after(0));
         let mut request = self.request(route, body, patience, ReadSource::Nearest);
         let header = request.header.as_mut()?;
-        (header.read_index, header.committed_txns) = (index.0, committed_txns);
+        header.read_index = index.0;
+        header.committed_txns = committed_txns;
         self.trips.iter().for_each(|trips| trips.add(route.region.id));
         let reply = self.inner.rpc.call(self.inner.rpc.local_store()?, request).await.ok()?;
         let is_complete = match reply.response.body.as_ref()? {

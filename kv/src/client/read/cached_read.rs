@@ -43,8 +43,8 @@ impl Txn {
     /// if another store must answer, if the snapshot is not taken yet, or if the transaction counts its requests,
     /// tracks its reads or has spilled writes. `is_read` accepts all keys of the read.
     fn cached_read(&self, key: &[u8], is_read: impl Fn(&Bytes) -> bool) -> Option<(CachedRead, MutexGuard<'_, State>)> {
-        let (client, ts) =
-            (&self.inner.client, self.read_ts_taken().filter(|_| self.trips.is_none() && !self.is_speculating())?);
+        let client = &self.inner.client;
+        let ts = self.read_ts_taken().filter(|_| self.trips.is_none() && !self.is_speculating())?;
         let route = client.inner.regions.read().locate(key)?;
         let target = Target { region: route.region.id, epoch: route.region.epoch, term: None };
         let state = self.inner.state.lock();

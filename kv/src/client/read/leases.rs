@@ -83,8 +83,10 @@ impl ReadLeases {
 impl Client {
     /// Reads the newest version of `key` under a lease, or else at the leader, which may answer with a key error.
     pub(super) async fn try_read_latest(&self, key: &Bytes) -> Result<Result<Option<Bytes>, KeyErrorClass>, Error> {
-        let (clock, leases) = (&self.inner.clock, &self.inner.store_reports.read_leases);
-        let (start, mut wants_lease) = (clock.now(), false);
+        let clock = &self.inner.clock;
+        let leases = &self.inner.store_reports.read_leases;
+        let start = clock.now();
+        let mut wants_lease = false;
         let scope = self.inner.regions.read().locate(key).and_then(|route| self.lease_scope(&route, key));
         if let Some(scope) = scope {
             let (is_due, lease) = leases.update(scope, |entry| (entry.claim_request(start), entry.lease));
@@ -124,7 +126,8 @@ mod tests {
     #[test]
     fn only_frequent_and_fast_reads_ask_for_leases() {
         let requests_in_a_second = |interval_ms: usize, latency_ms: u64| {
-            let (mut entry, mut requests) = (Entry::default(), 0);
+            let mut entry = Entry::default();
+            let mut requests = 0;
             for start in (0..1000).step_by(interval_ms).map(|ms| Instant(Duration::from_millis(ms))) {
                 requests += u32::from(entry.claim_request(start));
                 entry.count_read(start, start + Duration::from_millis(latency_ms));

@@ -124,7 +124,8 @@ impl Client {
                 }
                 true => Box::pin(self.read_nearby(&route, Body::Get(request), at, deadline)).await,
                 false => {
-                    let (request, patience) = (Body::Get(request), backoff.attempt_timeout());
+                    let request = Body::Get(request);
+                    let patience = backoff.attempt_timeout();
                     let attempt = self.send_once_to(&route, from, request, patience, deadline).await;
                     self.finish_attempt(attempt, &mut backoff, deadline).await?
                 }

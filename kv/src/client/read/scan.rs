@@ -185,7 +185,8 @@ impl Scan {
         let mut is_building = false;
         while let Some(rest) = self.remaining_range.take() {
             let page = fetch(&self.client, self.request(rest, Timestamp::ZERO), ReadSource::Leader).await?;
-            (is_building, self.remaining_range) = (is_building || page.response.rows > 0, page.remaining_range);
+            is_building = is_building || page.response.rows > 0;
+            self.remaining_range = page.remaining_range;
         }
         Ok(is_building)
     }
@@ -220,7 +221,8 @@ impl Scan {
         }
         let (Some(rest), Some(read_ts)) = (self.remaining_range.take(), self.snapshot.known_ts()) else { return };
         let request = ScanRequest { is_bulk: true, ..self.request(rest, read_ts) };
-        let (client, from) = (self.client.clone(), self.source);
+        let client = self.client.clone();
+        let from = self.source;
         let (send, receive) = oneshot::channel();
         self.pending_page = Some(receive);
         let task = async move {
@@ -283,7 +285,8 @@ async fn fetch(client: &Client, request: ScanRequest, mut from: ReadSource) -> R
     let mut wait = LockResolveState::for_scan(Timestamp(request.read_ts));
     loop {
         let body = |part: KeyRange| {
-            let (range, passed) = (Some((&part).into()), wait.bypassed_txns());
+            let range = Some((&part).into());
+            let passed = wait.bypassed_txns();
             Body::Scan(ScanRequest { range, passed, ..request.clone() })
         };
         let (part, reply) = client.call_clipped(&range, request.reverse, from, deadline, body).await?;

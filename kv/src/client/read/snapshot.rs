@@ -30,7 +30,8 @@ impl LazyReadTs {
     /// Creates a snapshot whose timestamp a background task fetches from a remote PD.
     pub(crate) fn prefetch(client: &Client) -> Self {
         let snapshot = LazyReadTs::deferred();
-        let (ts, task_client) = (Arc::clone(&snapshot.ts), client.clone());
+        let ts = Arc::clone(&snapshot.ts);
+        let task_client = client.clone();
         // After a failure, the first use of the snapshot asks PD again.
         client.inner.spawn.spawn(Box::pin(async move { _ = snapshot.get_or_fetch(&task_client).await }));
         LazyReadTs { ts, prefetch: Some(PathMark::now()) }

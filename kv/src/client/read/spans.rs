@@ -109,7 +109,8 @@ impl Txn {
         span: KeyRange,
         options: SpanOptions,
     ) -> BoxFuture<'static, Result<Vec<SpanPage>, Error>> {
-        let (txn, (send, receive)) = (self.clone(), oneshot::channel());
+        let txn = self.clone();
+        let (send, receive) = oneshot::channel();
         let task = async move {
             // The send fails if the scan was dropped.
             let _ = send.send(txn.scan_spans(&[span], options).await);
@@ -154,7 +155,9 @@ fn merge(
         return;
     }
     let stored = std::mem::take(&mut page.rows);
-    let (mut buffer, mut rows, mut last) = (Vec::with_capacity(stored.buffer().len()), 0, Vec::new());
+    let mut buffer = Vec::with_capacity(stored.buffer().len());
+    let mut rows = 0;
+    let mut last = Vec::new();
     let mut stored = stored.iter().peekable();
     loop {
         let ahead = stored.peek().map(|(key, _)| *key);
@@ -201,7 +204,8 @@ impl Client {
         at: PointReadOptions<'_>,
     ) -> Result<Vec<SpanPage>, Error> {
         let mut groups: BTreeMap<RegionId, (Vec<usize>, Vec<&KeyRange>)> = BTreeMap::new();
-        let (deadline, mut last) = (self.deadline(), None::<Route>);
+        let deadline = self.deadline();
+        let mut last = None::<Route>;
         for (place, span) in spans.iter().enumerate().filter(|(_, span)| !span.is_empty()) {
             let route = match last.take().filter(|route| route.region.range.covers(span)) {
                 Some(route) => route,
@@ -211,7 +215,8 @@ impl Client {
             places.push(place);
             spans.push(span);
         }
-        let (max_bytes, mut reads) = (PAGE_BYTES.div_ceil(groups.len().max(1) as u64), Vec::new());
+        let max_bytes = PAGE_BYTES.div_ceil(groups.len().max(1) as u64);
+        let mut reads = Vec::new();
         for (_, spans) in groups.values() {
             reads.push(self.read_region_spans(spans, options, at, max_bytes));
         }
@@ -236,13 +241,19 @@ impl Client {
         at @ PointReadOptions { ts, source: from, own, .. }: PointReadOptions<'_>,
         mut max_bytes: u64,
     ) -> Result<Vec<SpanPage>, Error> {
-        let (deadline, mut backoff, mut wait) = (self.deadline(), Backoff::ROUTING, LockResolveState::for_scan(ts));
-        let (mut pages, mut ask_near) = (Vec::with_capacity(spans.len()), at.allows_follower());
+        let deadline = self.deadline();
+        let mut backoff = Backoff::ROUTING;
+        let mut wait = LockResolveState::for_scan(ts);
+        let mut pages = Vec::with_capacity(spans.len());
+        let mut ask_near = at.allows_follower();
         while pages.len() < spans.len() && max_bytes > 0 {
             let pending = &spans[pages.len()..];
             let route = self.locate_span(pending[0], reverse, deadline).await?;
-            let (spans, passed) = (clip_to_region(&route.region.range, pending, reverse), wait.bypassed_txns());
-            let (read_ts, limit, span_count) = (ts.0, limit as u64, spans.len());
+            let spans = clip_to_region(&route.region.range, pending, reverse);
+            let passed = wait.bypassed_txns();
+            let read_ts = ts.0;
+            let limit = limit as u64;
+            let span_count = spans.len();
             let request = Body::ScanSpans(ScanSpansRequest { spans, read_ts, limit, max_bytes, reverse, own, passed });
             let reply = match std::mem::take(&mut ask_near) && self.local_follower(&route).is_some() {
                 _ if let Some(txn) = at.speculation => {

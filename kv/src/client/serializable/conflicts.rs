@@ -172,7 +172,8 @@ impl ConflictTracker {
     ///
     /// A request without writes withdraws the transaction's earlier requests.
     pub(crate) fn handle_reorder_request(&self, request: ReorderRequest) -> bool {
-        let (writer, commit_ts) = (Timestamp(request.start_ts), Timestamp(request.commit_ts));
+        let writer = Timestamp(request.start_ts);
+        let commit_ts = Timestamp(request.commit_ts);
         let mut writes = ReadSpans::default();
         request.writes.into_iter().for_each(|span| writes.add(&span.into()));
         let notice =
@@ -207,7 +208,8 @@ impl ConflictTracker {
     ) -> bool {
         let mut state = self.state.lock();
         let mut set = reads.lock();
-        (set.snapshot, set.phase) = (snapshot, Phase::Reading);
+        set.snapshot = snapshot;
+        set.phase = Phase::Reading;
         state.open_reads.insert(start_ts, Arc::clone(reads));
         snapshot >= state.dropped_notices
     }
@@ -323,7 +325,8 @@ mod tests {
 
     #[test]
     fn forgotten_reads_refuse_every_notice_that_they_could_concern() {
-        let (tracker, mut spans) = (ConflictTracker::default(), ReadSpans::default());
+        let tracker = ConflictTracker::default();
+        let mut spans = ReadSpans::default();
         spans.add_key(&[b'a'; 50_000]);
         for ts in (10..200).map(Timestamp) {
             tracker.register_txn(ts, &Arc::default(), ts);
@@ -337,7 +340,8 @@ mod tests {
 
     #[test]
     fn a_restarted_node_refuses_until_its_predecessor_cannot_commit() {
-        let (tracker, horizon) = (ConflictTracker::default(), max_commit_ts(Timestamp(10)).0);
+        let tracker = ConflictTracker::default();
+        let horizon = max_commit_ts(Timestamp(10)).0;
         tracker.note_restart();
         assert!(!tracker.handle_reorder_request(notice(horizon + 1, horizon + 2)));
         tracker.note_first_timestamp(Timestamp(10));
@@ -347,7 +351,9 @@ mod tests {
 
     #[test]
     fn a_notice_stays_while_a_snapshot_needs_it_unless_it_is_withdrawn() {
-        let (tracker, reader, all) = (ConflictTracker::default(), Timestamp(10), KeyRange::default());
+        let tracker = ConflictTracker::default();
+        let reader = Timestamp(10);
+        let all = KeyRange::default();
         tracker.register_txn(reader, &Arc::default(), reader);
         assert!((10..20_000).all(|ts| tracker.handle_reorder_request(notice(ts, ts + 1))));
         assert!(tracker.has_hidden_write(reader, &all));

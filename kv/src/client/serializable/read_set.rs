@@ -40,7 +40,8 @@ impl ReadSpans {
 
     /// Returns a compact copy, which does not keep the buffers of scan results alive.
     pub(crate) fn to_list(&self) -> SpanList {
-        let (mut borders, mut offsets) = (Vec::with_capacity(self.bytes), Vec::with_capacity(self.spans.len()));
+        let mut borders = Vec::with_capacity(self.bytes);
+        let mut offsets = Vec::with_capacity(self.spans.len());
         for (start, end) in self.iter() {
             let at = borders.len();
             borders.extend_from_slice(start);
@@ -55,7 +56,8 @@ impl ReadSpans {
         if range.is_empty() {
             return;
         }
-        let (mut start, mut end) = (range.start.clone(), range.end.clone());
+        let mut start = range.start.clone();
+        let mut end = range.end.clone();
         // The preceding span may overlap or adjoin the range.
         if let Some((before, its_end)) = self.spans.range::<Bytes, _>(..=&start).next_back() {
             if its_end.is_empty() || (!end.is_empty() && *its_end >= end) {
@@ -86,7 +88,9 @@ impl ReadSpans {
     /// Does nothing if the removal would split a span in two.
     pub(crate) fn forget(&mut self, key: &Bytes) {
         let Some((start, end)) = self.spans.range::<Bytes, _>(..=key).next_back() else { return };
-        let (start, end, next) = (start.clone(), end.clone(), prefix_end(key));
+        let start = start.clone();
+        let end = end.clone();
+        let next = prefix_end(key);
         if start == key {
             self.remove(&start);
             if end != next {

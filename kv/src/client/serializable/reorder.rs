@@ -61,11 +61,12 @@ impl Client {
         deadline: Deadline,
     ) -> Result<(), Error> {
         let Some((first_change, key)) = self.first_change(spans, validation, deadline).await? else { return Ok(()) };
-        let (mut writes, mut unchanged) = (tracked.spilled_writes.clone(), tracked.constraint_reads.clone());
+        let mut writes = tracked.spilled_writes.clone();
+        let mut unchanged = tracked.constraint_reads.clone();
         mutations.iter().for_each(|mutation| writes.add_key(&mutation.key));
         unchanged.add_all(&writes);
-        let (unchanged, from_position) =
-            (unchanged.take(), ValidationParams { snapshot: first_change.prev(), ..validation });
+        let unchanged = unchanged.take();
+        let from_position = ValidationParams { snapshot: first_change.prev(), ..validation };
         let validated = self.validate_reads(&unchanged, from_position, deadline);
         let ((), members) = try_join(validated, self.member_stores()).await?;
         let notice = ReorderRequest {
@@ -95,7 +96,9 @@ impl Client {
     /// timestamp. Returns whether all accept. If not, the transaction cannot commit, so this withdraws the request: it
     /// would make readers fail needlessly.
     async fn send_notice(&self, members: Vec<StoreId>, notice: ReorderRequest) -> bool {
-        let (count, start_ts, commit_ts) = (members.len(), notice.start_ts, Timestamp(notice.commit_ts));
+        let count = members.len();
+        let start_ts = notice.start_ts;
+        let commit_ts = Timestamp(notice.commit_ts);
         let answers = self.send_to_stores(members, Body::Reorder(notice)).await;
         if answers.len() < count {
             // A node has not answered. Disable reordering for a few seconds, so that other commits do not wait for the

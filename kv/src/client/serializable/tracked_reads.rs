@@ -106,7 +106,8 @@ impl TrackedReads {
     /// Records that the transaction starts to commit its writes. Returns the key ranges it has read, for validation.
     pub(in crate::client) fn begin_commit(&mut self) -> ReadSpans {
         let mut set = self.set.lock();
-        let (spans, snapshot) = (set.spans.clone(), set.snapshot);
+        let spans = set.spans.clone();
+        let snapshot = set.snapshot;
         set.phase = Phase::Committing;
         set.spans.add_all(&self.constraint_reads);
         set.spans.add_all(&self.spilled_writes);

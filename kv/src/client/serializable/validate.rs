@@ -99,8 +99,11 @@ impl Client {
         deadline: Deadline,
     ) -> Result<Option<(Timestamp, Bytes)>, Error> {
         let ValidationParams { start_ts, snapshot, commit_ts: mut at, .. } = validation;
-        let (mut backoff, mut first_change) = (Backoff::ROUTING, None);
-        let (mut wait, mut rounds, mut passed) = (LockResolveState::on_keys(), 0, Vec::new());
+        let mut backoff = Backoff::ROUTING;
+        let mut first_change = None;
+        let mut wait = LockResolveState::on_keys();
+        let mut rounds = 0;
+        let mut passed = Vec::new();
         while let Some(first) = spans.first() {
             let route = self.locate(&first.start, deadline).await?;
             let pieces: Vec<KeyRange> = spans.iter().map_while(|span| route.region.range.intersect(span)).collect();
@@ -120,7 +123,8 @@ impl Client {
             };
             if let Some(change) = response.first_change {
                 let changed_at = Timestamp(change.conflict_commit_ts);
-                (at, first_change) = (changed_at.prev(), Some((changed_at, change.key)));
+                at = changed_at.prev();
+                first_change = Some((changed_at, change.key));
             }
             match response.error.map(KeyErrorClass::from) {
                 None if response.resume_key.is_empty() => {

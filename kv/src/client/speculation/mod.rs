@@ -125,7 +125,8 @@ impl super::Client {
     /// Returns whether a statement should speculate on this run. `statement` is a hash by which its failures are
     /// remembered, and `key` lies in its table.
     pub fn should_speculate(&self, statement: u64, key: &[u8]) -> bool {
-        let (route, store) = (self.inner.regions.read().locate(key), self.inner.rpc.local_store());
+        let route = self.inner.regions.read().locate(key);
+        let store = self.inner.rpc.local_store();
         route.zip(store).is_none_or(|(route, store)| route.region.peer_on(store).is_some())
             && self.inner.pd.known_cluster_version().allows(Feature::FewRoundTrips)
             && self.speculation_history().admits(statement)
@@ -136,7 +137,8 @@ impl Txn {
     /// Makes the handles from [`Txn::at_fresh_snapshot`] speculate, until the result is dropped. Only for READ
     /// COMMITTED. Returns `None` if the transaction has stored writes, which this node's replicas may lack.
     pub fn speculate(&self, statement: u64) -> Option<Speculation> {
-        let (savepoint, mut state) = (self.savepoint(), self.state().ok()?);
+        let savepoint = self.savepoint();
+        let mut state = self.state().ok()?;
         if self.is_historical() || state.spill_state.is_some() || state.has_loaded || state.speculation.is_some() {
             return None;
         }
@@ -197,7 +199,8 @@ impl Txn {
         body: Body,
         deadline: Deadline,
     ) -> Result<Reply, Error> {
-        let (client, progress) = (self.client(), self.replica_progress(route));
+        let client = self.client();
+        let progress = self.replica_progress(route);
         let (pushed_index, commits) = {
             let history = client.speculation_history();
             (history.pushed_index(route.region.id).unwrap_or_default(), history.commits())

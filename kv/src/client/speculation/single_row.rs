@@ -69,7 +69,8 @@ impl SpeculativeRead {
     pub(in crate::client) fn attach(&self, mutations: &mut [Mutation]) -> Result<(), Error> {
         let at = mutations.binary_search_by(|write| write.key.cmp(&self.key));
         let write = &mut mutations[at.map_err(|_| Error::Conflict { key: self.key.clone() })?];
-        (write.seen_ts, write.is_speculative) = (self.commit_ts.0, true);
+        write.seen_ts = self.commit_ts.0;
+        write.is_speculative = true;
         Ok(())
     }
 }

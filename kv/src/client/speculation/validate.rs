@@ -30,14 +30,16 @@ struct LockGroup {
 /// Returns the strongest lock of each key, grouped by mode and by whether the key may be absent. Returns `None` if no
 /// single mode serves a key.
 fn strongest_locks(locks: &[DeferredLock]) -> Option<BTreeMap<(RowLockMode, bool), Vec<Bytes>>> {
-    let (mut by_key, mut groups) = (BTreeMap::new(), BTreeMap::<_, Vec<_>>::new());
+    let mut by_key = BTreeMap::new();
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
     for lock in locks {
         let (mode, absent) = by_key.entry(&lock.key).or_insert((lock.mode, lock.absent));
         // A probe waits for all writers of the row, and KEY SHARE does not.
         if (lock.mode.min(*mode), lock.mode.max(*mode)) == (RowLockMode::Probe, RowLockMode::KeyShare) {
             return None;
         }
-        (*mode, *absent) = (lock.mode.max(*mode), lock.absent || *absent);
+        *mode = lock.mode.max(*mode);
+        *absent = lock.absent || *absent;
     }
     by_key.into_iter().for_each(|(key, kind)| groups.entry(kind).or_default().push(key.clone()));
     Some(groups)
@@ -50,7 +52,8 @@ impl Speculation {
     /// then fetched in the same round trip. It is above every version that the statement has read.
     pub fn validate(&self, is_whole_txn: bool) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            let (inner, client) = (&self.txn.inner, self.txn.client());
+            let inner = &self.txn.inner;
+            let client = self.txn.client();
             let Some(log) = inner.state.lock().speculation.take().filter(|log| !log.has_failed) else { return false };
             let floor = OptionFuture::from((is_whole_txn && self.txn.write_count() > 0).then(|| client.timestamp()));
             let (Some(()), floor) = join(self.lock_and_validate(&log), floor).await else { return false };
@@ -64,7 +67,8 @@ impl Speculation {
     }
 
     async fn lock_and_validate(&self, log: &SpeculationLog) -> Option<()> {
-        let (client, mut groups) = (self.txn.client(), Vec::new());
+        let client = self.txn.client();
+        let mut groups = Vec::new();
         for ((mode, absent), keys) in strongest_locks(&log.locks)? {
             let lock = RowLock { mode, absent, on_locked: OnLocked::Skip, label: log.label.clone() };
             for (route, keys) in client.group(keys, |key| key, client.deadline()).await.ok()? {
@@ -99,9 +103,11 @@ impl Speculation {
 
     async fn ask_store(&self, log: &SpeculationLog, groups: &[LockGroup], route: &Route) -> Option<()> {
         let groups = Vec::from_iter(groups.iter().filter(|group| group.route.store == route.store));
-        let (client, body) = (self.txn.client(), Body::Speculation(self.request(log, &groups, route.store)?));
+        let client = self.txn.client();
+        let body = Body::Speculation(self.request(log, &groups, route.store)?);
         // Any store answers this request, so the answer must not count as that of a leader.
-        let (route, sent_at) = (Route { known_leader: true, ..route.clone() }, client.inner.clock.now());
+        let route = Route { known_leader: true, ..route.clone() };
+        let sent_at = client.inner.clock.now();
         let AttemptOutcome::Answer(reply) = client.send_once(&route, body, timeout_after(0), client.deadline()).await
         else {
             return None;
@@ -130,7 +136,8 @@ impl Speculation {
         }
         for LockGroup { route, lock, keys } in groups {
             self.txn.state().ok()?.locks.record_request(keys, lock.mode, store);
-            let (region_id, epoch) = (route.region.id.0, Some(route.region.epoch.into()));
+            let region_id = route.region.id.0;
+            let epoch = Some(route.region.epoch.into());
             request.locks.push(RegionLocks { region_id, epoch, request: Some(self.txn.request(keys, lock, 0).ok()?) });
         }
         Some(request)

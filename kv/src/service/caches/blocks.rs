@@ -130,7 +130,8 @@ impl RequestContext<'_> {
         // A request that only warms the cache gets no rows, so none are assembled.
         let page = (!request.keys_only).then(|| block.page(&read, &part, (&request.pushdown, &request.wanted), &delta));
         let (chunk, rows) = page.transpose()?.unzip();
-        let (now, limits) = (self.inner.clock.now(), watch.cache.lock().limits());
+        let now = self.inner.clock.now();
+        let limits = watch.cache.lock().limits();
         // A scan of part of the block, or at an old timestamp, knows less than the cache.
         if part == block.range && !cached_delta.is_newer_than(read.ts) {
             if delta.needs_merge(limits) {
@@ -157,7 +158,8 @@ impl RequestContext<'_> {
         range: &KeyRange,
         request: &ScanRequest,
     ) -> Result<Option<BlockView>, MvccError> {
-        let (planted_bug, limits) = (&self.inner.planted_bug, watch.cache.lock().limits());
+        let planted_bug = &self.inner.planted_bug;
+        let limits = watch.cache.lock().limits();
         let build = |range, spec| Ok(Block::build(read, &range, spec, limits)?.map(|new| self.offer_block(watch, new)));
         let found = watch.cache.lock().find(range, self.inner.clock.now());
         let view = match found {

@@ -87,7 +87,8 @@ impl Inner {
         }
         if !std::mem::replace(&mut queue.has_task, true) {
             drop(queue);
-            let (caches, store) = (Arc::clone(&self.caches), Arc::clone(&self.store));
+            let caches = Arc::clone(&self.caches);
+            let store = Arc::clone(&self.store);
             self.spawn.offload(Box::new(move || drain_fill_queue(&caches, &*store)));
         }
     }
@@ -126,7 +127,8 @@ impl CacheFill<'_> {
     /// Prefetches neighbouring rows into the row cache while it has spare memory. Starts at the beginning of the
     /// uncached range around the missed key, and stays within that key's index.
     fn read_ahead(&self) -> Option<()> {
-        let (cache, first) = (&self.caches.rows, &self.miss.first);
+        let cache = &self.caches.rows;
+        let first = &self.miss.first;
         let (space, table, index, _) = keyspace::split_prefix(first)?;
         let bounds = keyspace::index_range(space, table, index).intersect(self.region)?;
         let mut start = cache.read().gap_before(first)?.intersect(&bounds)?.start;
@@ -140,7 +142,8 @@ impl CacheFill<'_> {
     }
 
     fn load_missed_keys(&self) -> Option<()> {
-        let (cache, CacheMiss { first, last, .. }) = (&self.caches.rows, self.miss);
+        let cache = &self.caches.rows;
+        let CacheMiss { first, last, .. } = self.miss;
         let missed = cache.read().first_missing(first, last)?;
         let mut start = self.segment_start_around(&missed).unwrap_or(missed);
         for _ in 0..MAX_SEGMENTS {
@@ -153,7 +156,8 @@ impl CacheFill<'_> {
     /// Returns the key at which a new cache segment should start, so that `key` falls about in its middle.
     fn segment_start_around(&self, key: &Bytes) -> Option<Bytes> {
         let cache = self.caches.rows.read();
-        let (gap, most_rows) = (cache.gap_before(key)?.intersect(self.region)?, cache.limits().rows);
+        let gap = cache.gap_before(key)?.intersect(self.region)?;
+        let most_rows = cache.limits().rows;
         drop(cache);
         let snapshot = self.miss.snapshot(self.store)?;
         Segment::start_in(&*snapshot.engine, &gap, most_rows).ok()
@@ -162,7 +166,8 @@ impl CacheFill<'_> {
     /// Loads one segment from `start` on into the row cache, and returns its end key.
     fn load_segment(&self, start: Bytes) -> Option<Bytes> {
         let mut cache = self.caches.rows.write();
-        let ((watch, gap), most_rows) = (cache.watch(start), cache.limits().rows);
+        let (watch, gap) = cache.watch(start);
+        let most_rows = cache.limits().rows;
         drop(cache);
         let segment = self.miss.snapshot(self.store).and_then(|snapshot| {
             Segment::read(&*snapshot.engine, &gap.intersect(&snapshot.region.range)?, most_rows).ok()?

@@ -66,8 +66,10 @@ impl Service {
         if !region.range.covers(span) {
             return None;
         }
-        let (cache, mut rest) = (&self.inner.caches.rows, Some(span.clone()));
-        let (mut buffer, mut rows) = (Vec::with_capacity(FIRST_BYTES), 0);
+        let cache = &self.inner.caches.rows;
+        let mut rest = Some(span.clone());
+        let mut buffer = Vec::with_capacity(FIRST_BYTES);
+        let mut rows = 0;
         let has_room = |rows: usize, buffer: &[u8]| rows < limit && buffer.len() < PAGE_BYTES;
         while let Some(range) = rest.as_mut().filter(|_| has_room(rows, &buffer)) {
             let stop = cache.read().scan(range, read.ts, reverse, |key, value| {

@@ -54,7 +54,8 @@ impl RequestContext<'_> {
     }
 
     fn graph_task(&self, id: GraphId, graph: SharedGraph, rest: KeyRange) -> GraphTask {
-        let (caches, store) = (Arc::clone(&self.inner.caches), Arc::clone(&self.inner.store));
+        let caches = Arc::clone(&self.inner.caches);
+        let store = Arc::clone(&self.inner.store);
         GraphTask {
             caches,
             store,
@@ -95,7 +96,8 @@ impl GraphTask {
 impl GraphBuild {
     fn step(&mut self) -> Result<bool, MvccError> {
         let (Some(snapshot), task) = (&self.snapshot, &mut self.task) else { return Ok(false) };
-        let (mut graph, mut entries) = (task.graph.write(), 0);
+        let mut graph = task.graph.write();
+        let mut entries = 0;
         let walked = Reader::new(&*snapshot.engine).committed(
             &task.remaining_range,
             Timestamp::MAX,
@@ -133,7 +135,8 @@ impl GraphUpdate {
         let changes = task.caches.graphs.lock().next_changes(task.id, &task.remaining_range, STEP_ENTRIES);
         let (Some((last, _)), Some(snapshot)) = (changes.last(), task.snapshot()) else { return Ok(false) };
         task.remaining_range.start = [&last[..], &[0u8][..]].concat().into();
-        let (reader, mut taken) = (Reader::new(&*snapshot.engine), Vec::new());
+        let reader = Reader::new(&*snapshot.engine);
+        let mut taken = Vec::new();
         for (key, write) in changes {
             if reader.lock(&key)?.is_some() {
                 continue;

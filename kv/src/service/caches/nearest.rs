@@ -105,7 +105,8 @@ impl RequestContext<'_> {
         search: &NearestSearch,
     ) -> Result<Reply, MvccError> {
         self.start_build_if_needed(vectors, snapshot, range, &search.index)?;
-        let (read_ts, seen) = (Timestamp(request.read_ts), bypassed_locks(request.own, request.passed.clone()));
+        let read_ts = Timestamp(request.read_ts);
+        let seen = bypassed_locks(request.own, request.passed.clone());
         let mut nearest = NearestEntries::new(vectors, search)?;
         if let Some((part, keys)) = self.search_graph(range, read_ts, search, &mut nearest) {
             let reader = Reader::for_keys(&*snapshot.engine, &keys);
@@ -141,7 +142,8 @@ impl RequestContext<'_> {
         search: &NearestSearch,
         nearest: &mut NearestEntries,
     ) -> Option<(KeyRange, Vec<Bytes>)> {
-        let (cache, now) = (&self.inner.caches.graphs, self.inner.clock.now());
+        let cache = &self.inner.caches.graphs;
+        let now = self.inner.clock.now();
         let (id, graph, covered) = {
             let mut cache = cache.lock();
             let (id, graph, covered) = cache.find(&search.index, &range.start, now)?;
@@ -181,7 +183,8 @@ impl RequestContext<'_> {
             keyspace::index_range(space, table, id).intersect(&snapshot.region.range)
         });
         let Some(index_range) = index_range.filter(|index_range| !index_range.end.is_empty()) else { return Ok(false) };
-        let (cache, now) = (&self.inner.caches.graphs, self.inner.clock.now());
+        let cache = &self.inner.caches.graphs;
+        let now = self.inner.clock.now();
         let need = cache.lock().need(index, &index_range, now);
         if need != GraphNeed::Build {
             return Ok(need == GraphNeed::Wait);

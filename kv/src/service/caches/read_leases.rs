@@ -108,7 +108,8 @@ impl ReadLeaseTable {
         if !self.has_watches.load(Ordering::SeqCst) {
             return Vec::new();
         }
-        let (watches, mut previous) = (self.watches.lock(), None);
+        let watches = self.watches.lock();
+        let mut previous = None;
         let tables = keys.iter().filter_map(|key| user_table(key));
         tables.filter(|table| previous.replace(*table) != Some(*table) && watches.contains_key(table)).collect()
     }
@@ -158,11 +159,14 @@ impl Inner {
     /// Ends the quiet periods of `tables`, and drops the watches whose leases are over. Returns the remaining time of
     /// the other leases. A write must repeat the call until that is zero.
     fn stop_read_leases(&self, tables: &[u32]) -> Duration {
-        let (leases, mut rest, mut was_read) = (&self.caches.read_leases, Duration::ZERO, false);
+        let leases = &self.caches.read_leases;
+        let mut rest = Duration::ZERO;
+        let mut was_read = false;
         if tables.is_empty() {
             return rest;
         }
-        let (mut watches, now) = (leases.watches.lock(), self.clock.now());
+        let mut watches = leases.watches.lock();
+        let now = self.clock.now();
         for table in tables {
             let Some(watch) = watches.get_mut(table) else { continue };
             watch.quiet_period = None;
@@ -183,7 +187,9 @@ impl Inner {
 
     /// Drops idle watches, and keeps the regions with leases awake. Call it more often than every [`KEEP_AWAKE`].
     pub(in crate::service) fn maintain_read_leases(&self) {
-        let (now, mut idle_tables, mut busy_regions) = (self.clock.now(), Vec::new(), BTreeMap::new());
+        let now = self.clock.now();
+        let mut idle_tables = Vec::new();
+        let mut busy_regions = BTreeMap::new();
         for (table, watch) in self.caches.read_leases.watches.lock().iter_mut() {
             if now.since(watch.last_request_at) > IDLE_TIMEOUT {
                 idle_tables.push(*table);
@@ -203,14 +209,17 @@ impl RequestContext<'_> {
     /// Grants a lease on the table of `key` in the request's region, and returns its read index. Returns `None` unless
     /// that is a quiet user table, and this store has the leader lease.
     pub(in crate::service) fn grant_read_lease(&self, key: &[u8]) -> Option<u64> {
-        let (inner, leases, table) = (self.inner, &self.inner.caches.read_leases, user_table(key)?);
+        let inner = self.inner;
+        let leases = &self.inner.caches.read_leases;
+        let table = user_table(key)?;
         let limits = *leases.limits.lock();
         // In this order, the snapshot has the writes of all commands before `oldest_command`.
         let oldest_command = inner.latches.unfinished_commands().start;
         let snapshot = inner.store.try_snapshot(&self.target)?.ok()?;
         let leadership = Target { term: Some(snapshot.term), ..self.target };
 
-        let (mut watches, now) = (leases.watches.lock(), inner.clock.now());
+        let mut watches = leases.watches.lock();
+        let now = inner.clock.now();
         if watches.len() >= MAX_WATCHES && !watches.contains_key(&table) {
             return None;
         }

@@ -52,7 +52,8 @@ impl DurableLockRegions {
 impl RequestContext<'_> {
     /// Finds out whether earlier leaders have left durable row locks in the region, unless that is known.
     pub(in crate::service) fn look_for_durable_locks(&self, snapshot: &RegionSnapshot) {
-        let (known, region) = (&self.inner.row_locks.durable, &snapshot.region);
+        let known = &self.inner.row_locks.durable;
+        let region = &snapshot.region;
         let period = LeadershipPeriod { term: snapshot.term, version: region.epoch.version };
         if known.scans.read().get(&region.id) == Some(&period)
             || self.inner.planted_bug.has(Planted::ForgetDurableLocks)

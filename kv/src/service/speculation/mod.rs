@@ -43,7 +43,8 @@ pub(super) struct RecentWriteGuard {
 
 impl Drop for RecentWriteGuard {
     fn drop(&mut self) {
-        let (mut writes, region) = (self.caches.recent_writes.lock(), self.target.region);
+        let mut writes = self.caches.recent_writes.lock();
+        let region = self.target.region;
         match (self.keys.take(), self.store.applied(&self.target)) {
             (Some(keys), Some((view, index))) if Some(view.term) == self.target.term => {
                 writes.record(region, view.term, index, keys);
@@ -123,13 +124,15 @@ impl<'a> RequestContext<'a> {
     }
 
     fn read_set(&self, RegionReads { replica, spans }: RegionReads) -> Option<ReadSet<'a>> {
-        let (replica, spans) = (replica?, spans.into_iter().map(KeyRange::from).collect());
+        let replica = replica?;
+        let spans = spans.into_iter().map(KeyRange::from).collect();
         Some(ReadSet { context: self.in_region(replica.region_id, replica.epoch)?, replica, spans })
     }
 
     fn are_rows_free(&self, locks: &RegionLocks) -> Option<bool> {
         let (view, _) = self.inner.store.applied(&self.in_region(locks.region_id, locks.epoch)?.target)?;
-        let (request, scope) = (locks.request.as_ref()?, LockScope { region: view.region.id, term: view.term });
+        let request = locks.request.as_ref()?;
+        let scope = LockScope { region: view.region.id, term: view.term };
         let blocker = |key| self.inner.row_locks.blocker(key, Timestamp(request.start_ts), request.mode(), scope);
         Some(request.keys.iter().all(|key| blocker(key).is_none()))
     }
@@ -154,7 +157,8 @@ impl ReadSet<'_> {
     }
 
     fn is_current(&self) -> bool {
-        let (RequestContext { inner, target, .. }, index) = (&self.context, LogIndex(self.replica.applied_index));
+        let RequestContext { inner, target, .. } = &self.context;
+        let index = LogIndex(self.replica.applied_index);
         let is_idle = self.spans.iter().all(|span| inner.concurrency.in_flight_in(span, Timestamp::MAX).is_none());
         let Some((view, applied)) = inner.store.applied(target) else { return false };
         let is_unchanged = applied <= index

@@ -135,7 +135,8 @@ impl StateLedger {
 
     fn record_file(&self, path: &Path) -> io::Result<()> {
         let file = File::open(path)?;
-        let (bytes, known_bytes) = (file.metadata()?.len(), self.ledger.synced_bytes(path));
+        let bytes = file.metadata()?.len();
+        let known_bytes = self.ledger.synced_bytes(path);
         if bytes <= known_bytes {
             return Ok(());
         }
@@ -155,7 +156,8 @@ pub(super) fn table_checksums(db: &DB) -> Result<Vec<FileChecksum>, EngineError>
     // SAFETY: `db` is open during the calls. Each object is destroyed once, after its last use. The indexes are below
     // the count, and the strings live as long as `files`.
     unsafe {
-        let (options, mut error) = (ffi::rocksdb_livefiles_storage_info_options_create(), ptr::null_mut());
+        let options = ffi::rocksdb_livefiles_storage_info_options_create();
+        let mut error = ptr::null_mut();
         ffi::rocksdb_livefiles_storage_info_options_set_include_checksum_info(options, 1);
         // The default would flush the memtables.
         ffi::rocksdb_livefiles_storage_info_options_set_wal_size_for_flush(options, u64::MAX);

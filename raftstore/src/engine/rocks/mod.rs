@@ -330,7 +330,8 @@ fn family_options(cf: Cf, memtable_bytes: usize, cache: &Cache) -> Options {
 }
 
 fn open_error(directory: &Path, error: &rocksdb::Error) -> EngineError {
-    let (place, text) = (directory.display(), error.to_string());
+    let place = directory.display();
+    let text = error.to_string();
     if matches!(error.kind(), rocksdb::ErrorKind::Corruption) {
         EngineError::Corrupt(format!("{place}: {text}"))
     } else if text.contains("LOCK") || text.contains("lock hold") {
@@ -392,7 +393,9 @@ fn keys_if_small_range(db: &DB, family: &ColumnFamily, range: &std::ops::Range<&
     options.set_iterate_upper_bound(range.end);
     options.set_max_skippable_internal_keys(KEYS_MAX as u64);
     options.fill_cache(false);
-    let (mut iterator, mut keys, mut bytes) = (db.raw_iterator_cf_opt(family, options), Vec::new(), 0);
+    let mut iterator = db.raw_iterator_cf_opt(family, options);
+    let mut keys = Vec::new();
+    let mut bytes = 0;
     iterator.seek(range.start);
     while let Some((key, value)) = iterator.item() {
         bytes += key.len() + value.len();
@@ -418,7 +421,8 @@ impl Engine for RocksEngine {
                 WriteOp::Put(cf, key, value) => writes.put_cf(families[*cf as usize], key, value),
                 WriteOp::Delete(cf, key) => writes.delete_cf(families[*cf as usize], key),
                 WriteOp::DeleteRange(cf, start, end) => {
-                    let (family, range) = (families[*cf as usize], start.as_ref()..end_key(end));
+                    let family = families[*cf as usize];
+                    let range = start.as_ref()..end_key(end);
                     let is_put_in_range = |op: &WriteOp| matches!(op, WriteOp::Put(put_cf, key, _) if put_cf == cf && range.contains(&key.as_ref()));
                     if range.is_empty() {
                         continue;
@@ -543,7 +547,8 @@ impl Engine for RocksEngine {
     }
 
     fn sorted_file(&self, records: &SortedRecords<'_>) -> Result<Bytes, EngineError> {
-        let (path, options) = (self.scratch_file(), file_options(table_options(), Some(Cf::Data)));
+        let path = self.scratch_file();
+        let options = file_options(table_options(), Some(Cf::Data));
         let mut writer = SstFileWriter::create(&options);
         writer.open(&path).map_err(engine_error)?;
         let written = records(&mut |key, value| writer.put(key, value).map_err(engine_error))
@@ -586,8 +591,9 @@ struct RocksSnapshot {
 impl RocksSnapshot {
     #[allow(unsafe_code)]
     fn new(engine: &RocksEngine, runs: RunIndex) -> Self {
-        let (db, damage, unreadable_locks) =
-            (engine.db.clone(), engine.damage.clone(), engine.unreadable_locks.clone());
+        let db = engine.db.clone();
+        let damage = engine.damage.clone();
+        let unreadable_locks = engine.unreadable_locks.clone();
         let snapshot = db.snapshot();
         // SAFETY: the snapshot borrows the DB behind the Arc, which does not move and which `self.db` keeps alive
         // longer than `self.snapshot` (fields drop in order). The 'static never leaves this struct.
@@ -778,7 +784,8 @@ mod tests {
 
         let snapshot = RocksEngine::open(directory.path(), small()).unwrap().snapshot();
         let has_lock = |table| {
-            let (mut runs, key) = (crate::engine::run::RunLookup::new(&*snapshot), key(table, 1));
+            let mut runs = crate::engine::run::RunLookup::new(&*snapshot);
+            let key = key(table, 1);
             Ok(runs.find(&key)?.is_some() || snapshot.get(Cf::Lock, &key)?.is_some())
         };
         assert!(matches!(has_lock(104), Err(EngineError::Corrupt(_))));

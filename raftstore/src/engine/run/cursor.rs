@@ -223,7 +223,8 @@ impl MergingCursor<'_> {
 impl Cursor for MergingCursor<'_> {
     fn seek(&mut self, key: &[u8]) -> Result<bool, EngineError> {
         let key = key.max(&self.lower);
-        (self.has_record, self.is_forward) = (self.records.seek(key)?, true);
+        self.has_record = self.records.seek(key)?;
+        self.is_forward = true;
         self.layers.iter_mut().try_for_each(|layer| layer.seek(key))?;
         self.choose_source()
     }

@@ -122,7 +122,8 @@ impl RunTracker {
 
     pub(crate) fn before_write(&self, ops: &[WriteOp]) {
         for run in ops.iter().filter_map(Run::written_by) {
-            let (mut index, first) = (self.0.write(), run.first_key());
+            let mut index = self.0.write();
+            let first = run.first_key();
             if index.first_key_of(&run.key).is_none_or(|old_first| first < *old_first) {
                 index.insert(&run.key, first);
             }
@@ -159,7 +160,8 @@ impl RunTracker {
 
     /// Adds all runs that can be read. If a block is damaged, returns the keys that unknown runs may span.
     pub(crate) fn load_around_damage(&self, snapshot: &dyn Snapshot) -> Result<Option<KeyRange>, EngineError> {
-        let (mut below, mut above) = (Vec::new(), Vec::new());
+        let mut below = Vec::new();
+        let mut above = Vec::new();
         for (is_forward, last_key) in [(true, &mut below), (false, &mut above)] {
             match self.scan(snapshot, &KeyRange::default(), is_forward, last_key) {
                 Err(EngineError::Corrupt(_)) => {}

@@ -124,7 +124,8 @@ impl Run {
 
     /// Finds an entry, with the result of [`slice::binary_search`].
     pub fn search(&self, key: &[u8]) -> Result<usize, usize> {
-        let (mut low, mut high) = (0, self.entry_count());
+        let mut low = 0;
+        let mut high = self.entry_count();
         let Some(suffix) = key.strip_prefix(self.key_prefix()) else {
             return Err(if key < self.key_prefix() { low } else { high });
         };
@@ -165,7 +166,8 @@ impl Run {
 
     /// Returns the writes that move all entries to the `data` column family, and delete the run.
     pub fn unpack<'a>(&'a self, unpack: &'a wire::Unpack) -> impl Iterator<Item = WriteOp> {
-        let (positions, offset) = (0..self.entry_count(), unpack.offset as usize);
+        let positions = 0..self.entry_count();
+        let offset = unpack.offset as usize;
         let prefix = self.value_prefix().get(offset..).unwrap_or_default();
         let suffix_offset = offset.saturating_sub(self.value_prefix().len());
         let keys = positions.clone().map(|at| [self.key_prefix(), self.suffix(2 * at), &unpack.key_suffix[..]]);
@@ -197,9 +199,11 @@ fn concatenate<'a, const N: usize>(items: impl Iterator<Item = [&'a [u8]; N]> + 
 
 /// Encodes a run from the key suffix and the value suffix of each entry. Returns `None` without entries.
 fn encode(id: &[u8], key_prefix: &[u8], value_prefix: &[u8], entries: &[[&[u8]; 2]]) -> Option<Run> {
-    let (key, suffixes) = ([key_prefix, entries.last()?[0], id].concat(), entries.as_flattened());
+    let key = [key_prefix, entries.last()?[0], id].concat();
+    let suffixes = entries.as_flattened();
     let bytes: usize = suffixes.iter().map(|suffix| 2 + suffix.len()).sum();
-    let (mut record, mut end) = (Vec::with_capacity(HEADER_LEN + key_prefix.len() + value_prefix.len() + bytes), 0);
+    let mut record = Vec::with_capacity(HEADER_LEN + key_prefix.len() + value_prefix.len() + bytes);
+    let mut end = 0;
     record.push(TAG);
     [key_prefix.len(), value_prefix.len(), entries.len()].into_iter().for_each(|n| record.put_u16_le(n as u16));
     record.extend_from_slice(key_prefix);
@@ -215,14 +219,17 @@ fn encode(id: &[u8], key_prefix: &[u8], value_prefix: &[u8], entries: &[[&[u8]; 
 /// Packs as many of the first `entries` as fit into one run. Each is a key and the part of its value that follows
 /// `header`; the keys ascend strictly. Returns `None` if not even the first fits.
 pub fn pack(id: [u8; ID_LEN], header: &[u8], entries: &[[&[u8]; 2]]) -> Option<Run> {
-    let (mut prefixes, mut bytes, mut count) = (*entries.first()?, HEADER_LEN + header.len(), 0);
+    let mut prefixes = *entries.first()?;
+    let mut bytes = HEADER_LEN + header.len();
+    let mut count = 0;
     for [key, value] in entries.iter().take(MAX_ENTRIES) {
         let shorter = [common_prefix(prefixes[0], key), common_prefix(prefixes[1], value)];
         bytes += OFFSETS_LEN + key.len() + value.len();
         if bytes - count * (shorter[0].len() + shorter[1].len()) > MAX_BYTES {
             break;
         }
-        (prefixes, count) = (shorter, count + 1);
+        prefixes = shorter;
+        count = count + 1;
     }
     let suffixes = entries[..count].iter().map(|[key, value]| [&key[prefixes[0].len()..], &value[prefixes[1].len()..]]);
     encode(&id, prefixes[0], &[header, prefixes[1]].concat(), &Vec::from_iter(suffixes))

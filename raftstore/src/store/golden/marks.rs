@@ -45,7 +45,8 @@ impl Script {
                 writeln!(self.output, "s{id} has nothing to say")?;
                 continue;
             };
-            let (index, tree) = (verification.index.0, verification.tree?);
+            let index = verification.index.0;
+            let tree = verification.tree?;
             let root: String = tree.root[..4].iter().map(|byte| format!("{byte:02x}")).collect();
             writeln!(self.output, "s{id} at {index}: {} records, {root}", tree.records)?;
             trees.push((*id, tree));
@@ -53,7 +54,8 @@ impl Script {
         for pair in trees.windows(2) {
             for range in differences(&pair[0].1, &pair[1].1) {
                 let key = |key: &[u8]| String::from_utf8_lossy(key).into_owned();
-                let (start, end) = (key(&range.start), key(&range.end));
+                let start = key(&range.start);
+                let end = key(&range.end);
                 writeln!(self.output, "s{} and s{} differ in [{start}..{end})", pair[0].0, pair[1].0)?;
             }
         }

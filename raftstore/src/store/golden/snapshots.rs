@@ -83,7 +83,8 @@ impl Script {
         for event in &events {
             match event {
                 Event::SnapshotMade(snapshot_id, Ok(content)) => {
-                    let (region, at) = (snapshot_id.region.0, content.position.index.0);
+                    let region = snapshot_id.region.0;
+                    let at = content.position.index.0;
                     writeln!(self.output, "s{id} made a snapshot of r{region} at {at}")?;
                 }
                 Event::SnapshotMade(snapshot_id, Err(reason)) => {

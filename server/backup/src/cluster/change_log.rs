@@ -50,7 +50,8 @@ impl SchemaChanges {
     fn add(&mut self, Change { key, commit_ts, value, old_value, .. }: Change) -> SqlResult<()> {
         let storage = |descriptor: &Option<Bytes>| descriptor.as_deref().map_or(Ok(None), TableStorage::decode);
         if system_table(&key) == Some(DESCRIPTORS) {
-            let (before, after) = (storage(&old_value)?, storage(&value)?);
+            let before = storage(&old_value)?;
+            let after = storage(&value)?;
             let added = after.iter().flat_map(|table| table.ranges_added_since(before.as_ref()));
             self.new_ranges.extend(added.map(|range| (range, commit_ts)));
             self.tables.insert((commit_ts, key), after);
@@ -64,7 +65,8 @@ impl SchemaChanges {
 impl ChangeLog {
     /// Creates a reader of the changes after `since`. Fails with 72000 if `since` is below the GC safe point.
     pub async fn open(client: Client, since: Timestamp) -> SqlResult<Self> {
-        let (txn, mut tables) = (client.begin_at(since), BTreeMap::new());
+        let txn = client.begin_at(since);
+        let mut tables = BTreeMap::new();
         let mut scan = txn.scan(ScanOptions { range: table_range(SQL_KEYSPACE, DESCRIPTORS), ..Default::default() });
         while let Some(page) = scan.next_page().await? {
             for (key, value) in page.rows {

@@ -95,7 +95,8 @@ async fn catalog_rows(txn: &Txn) -> SqlResult<Vec<(Bytes, Bytes)>> {
 /// Returns `range` minus `holes`. The holes lie inside the range and may overlap.
 fn subtract_ranges(range: KeyRange, mut holes: Vec<KeyRange>) -> Vec<KeyRange> {
     holes.sort_by(|a, b| a.start.cmp(&b.start));
-    let (mut left, mut start) = (Vec::new(), range.start);
+    let mut left = Vec::new();
+    let mut start = range.start;
     for hole in holes {
         left.push(KeyRange::new(start.clone(), hole.start));
         start = start.max(hole.end);
@@ -157,7 +158,8 @@ pub fn end_backup(gateway: &Gateway, hold: u64) -> BoxFuture<'_, SqlResult<()>> 
 
 /// Keeps a snapshot at `ts` open for `hold::TERM`, which holds garbage collection back.
 fn pin_snapshot(gateway: &Gateway, ts: Timestamp) {
-    let (snapshot, term) = (gateway.client().begin_at(ts), gateway.config().clock.sleep(hold::TERM));
+    let snapshot = gateway.client().begin_at(ts);
+    let term = gateway.config().clock.sleep(hold::TERM);
     gateway.config().spawn.spawn(Box::pin(async move {
         term.await;
         drop(snapshot);

@@ -145,7 +145,8 @@ pub async fn claim_backup_schedule(gateway: &Arc<Gateway>) -> SqlResult<Schedule
     if state.owner != 0 && state.owner != gateway.id() && gateway.config().pd.gateway_alive(state.owner).await? {
         return Ok(ScheduleClaim::OwnedElsewhere);
     }
-    let (term, schedule) = (txn.start_ts().0, state.schedule.clone().unwrap_or_default());
+    let term = txn.start_ts().0;
+    let schedule = state.schedule.clone().unwrap_or_default();
     let claim = BackupTerm { gateway: Arc::clone(gateway), id: state.id, term, schedule };
     let store = gateway.client().local_store().map_or(0, |store| store.0);
     txn.put(key(), versioned(&BackupScheduleState { owner: gateway.id(), store, term, ..state }))?;
@@ -222,7 +223,8 @@ impl BackupTerm {
     ///
     /// Success proves that none of these changes has been deleted so far. Otherwise it fails with 72000.
     pub async fn keep_changes(&self, since: Timestamp) -> SqlResult<()> {
-        let (client, name) = (self.gateway.client(), safe_point_service(self.id));
+        let client = self.gateway.client();
+        let name = safe_point_service(self.id);
         client.set_service_safe_point(&name, since, Duration::from_millis(self.schedule.catch_up_ms)).await?;
         // An operator may have removed the schedule just before the call above.
         if backup_schedule(&self.gateway).await?.is_none_or(|state| state.id != self.id) {
@@ -264,7 +266,8 @@ impl BackupTerm {
     pub async fn record_gap(&self) -> SqlResult<()> {
         self.update(|state| {
             state.gap_since = state.gap_since.max(state.logged_until);
-            (state.logged_until, state.restorable_from) = (0, 0);
+            state.logged_until = 0;
+            state.restorable_from = 0;
         })
         .await
     }

@@ -99,7 +99,8 @@ async fn supervise(nodes: Arc<Nodes>, console: SocketAddr, load: &LoadOptions) -
         nodes.start_all().await?;
         print_banner(&nodes, console);
 
-        let (router, tasks) = (proxy::router(nodes.clone(), console), Tasks::default());
+        let router = proxy::router(nodes.clone(), console);
+        let tasks = Tasks::default();
         tokio::join!(http::accept(listener, router, None, &tasks), load::run(&nodes, load));
         Ok(())
     };

@@ -118,7 +118,8 @@ impl DataDir {
 
 /// Replaces a file atomically, and returns when the new one is durable.
 fn replace_file(directory: &Path, name: &str, contents: &[u8]) -> anyhow::Result<()> {
-    let (new, path) = (directory.join(format!("{name}.new")), directory.join(name));
+    let new = directory.join(format!("{name}.new"));
+    let path = directory.join(name);
     let replace = || {
         let mut file = File::create(&new)?;
         file.write_all(contents)?;
@@ -216,7 +217,8 @@ mod tests {
 
     #[test]
     fn a_damaged_version_is_restored_from_the_identity() {
-        let (temp, version) = (tempfile::tempdir().unwrap(), ClusterVersion::at(2));
+        let temp = tempfile::tempdir().unwrap();
+        let version = ClusterVersion::at(2);
         let identity = proto::wire::StoreIdentity { version: Some(version), ..Default::default() };
         DataDir::open(temp.path(), &Build::current()).unwrap().write_identity(&identity).unwrap();
         for text in [version_text(version).replace("target=2", "target=6"), "active=".into()] {

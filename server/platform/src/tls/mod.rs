@@ -165,7 +165,8 @@ impl Tls {
     /// Returns the current TLS configuration, after reloading the certificate files if they have changed. Checking the
     /// files on every call is cheap compared with a handshake.
     fn current(&self) -> Arc<LoadedConfig> {
-        let (mut current, versions) = (self.current.lock(), self.files.versions());
+        let mut current = self.current.lock();
+        let versions = self.files.versions();
         if current.0 != versions {
             current.0 = versions;
             match self.reload_and_check().map(|newer| current.1 = Arc::new(newer)) {
@@ -185,7 +186,8 @@ impl LoadedConfig {
         let LoadedConfig { chain, roots, .. } = self;
         certificate::check_is_node(chain)?;
         let verifier = WebPkiServerVerifier::builder_with_provider(roots.clone(), Arc::new(ring::default_provider()));
-        let (verifier, now) = (verifier.build().map_err(io::Error::other)?, rustls::pki_types::UnixTime::now());
+        let verifier = verifier.build().map_err(io::Error::other)?;
+        let now = rustls::pki_types::UnixTime::now();
         verifier
             .verify_server_cert(&chain[0], &chain[1..], &server_name(address)?, &[], now)
             .map(drop)
@@ -213,14 +215,16 @@ fn load(TlsFiles { certificate, key, ca }: &TlsFiles) -> Result<LoadedConfig, Tl
     let pem = read(certificate)?;
     let chain = certificates(certificate, &pem)?;
     let secret = PrivateKeyDer::from_pem_slice(&read(key)?).map_err(|_| TlsError::Pem(key.clone(), "private key"))?;
-    let (provider, mut roots) = (Arc::new(ring::default_provider()), RootCertStore::empty());
+    let provider = Arc::new(ring::default_provider());
+    let mut roots = RootCertStore::empty();
     let mut verifier = WebPkiClientVerifier::no_client_auth();
     if let Some(ca) = ca {
         roots.add_parsable_certificates(certificates(ca, &read(ca)?)?);
         let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots.clone()), provider.clone());
         verifier = builder.allow_unauthenticated().build().map_err(|_| TlsError::Pem(ca.clone(), "certificate"))?;
     }
-    let (roots, unfit) = (Arc::new(roots), |error| TlsError::Pair(certificate.clone(), key.clone(), error));
+    let roots = Arc::new(roots);
+    let unfit = |error| TlsError::Pair(certificate.clone(), key.clone(), error);
     let server =
         ServerConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions().map_err(unfit)?;
     let mut server = server
@@ -228,7 +232,8 @@ fn load(TlsFiles { certificate, key, ca }: &TlsFiles) -> Result<LoadedConfig, Tl
         .with_single_cert(chain.clone(), secret.clone_key())
         .map_err(unfit)?;
     // Disable TLS session resumption, because a session could be resumed after its client certificate has expired.
-    (server.session_storage, server.send_tls13_tickets) = (Arc::new(rustls::server::NoServerSessionStorage {}), 0);
+    server.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
+    server.send_tls13_tickets = 0;
     let client = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().map_err(unfit)?;
     let mut client =
         client.with_root_certificates(roots.clone()).with_client_auth_cert(chain.clone(), secret).map_err(unfit)?;
@@ -255,10 +260,8 @@ mod tests {
         let certified = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
         let stranger = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
         let certificate = write("a.crt", &certified.cert.pem());
-        let (key, other) = (
-            write("a.key", &certified.signing_key.serialize_pem()),
-            write("b.key", &stranger.signing_key.serialize_pem()),
-        );
+        let key = write("a.key", &certified.signing_key.serialize_pem());
+        let other = write("b.key", &stranger.signing_key.serialize_pem());
         let open = |certificate: &PathBuf, key: &PathBuf| {
             Tls::open(TlsFiles { certificate: certificate.clone(), key: key.clone(), ca: None })
                 .map_err(|error| error.to_string())

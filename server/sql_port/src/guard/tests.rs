@@ -96,7 +96,8 @@ fn a_startup_message_is_read() {
 fn the_other_openings_are_read() {
     use pgwire::messages::SslNegotiationMetaMessage::{PostgresGss, PostgresSsl};
     let code = |code: i32| open(&code.to_be_bytes());
-    let (ssl, gss) = (code(SslRequest::BODY_MAGIC_NUMBER), code(GssEncRequest::BODY_MAGIC_NUMBER));
+    let ssl = code(SslRequest::BODY_MAGIC_NUMBER);
+    let gss = code(GssEncRequest::BODY_MAGIC_NUMBER);
     assert!(matches!(ssl, Ok(PgWireFrontendMessage::SslNegotiation(PostgresSsl(_)))));
     assert!(matches!(gss, Ok(PgWireFrontendMessage::SslNegotiation(PostgresGss(_)))));
     let cancel = [&80_877_102u32.to_be_bytes()[..], b"\0\0\0\x07secr"].concat();

@@ -121,7 +121,8 @@ impl FrameCalls {
         request: &Q,
         limit: Duration,
     ) -> Result<A, CallError> {
-        let (lane, (sender, response)) = (self.lane(address), oneshot::channel());
+        let lane = self.lane(address);
+        let (sender, response) = oneshot::channel();
         let _guard = lane.enqueue(kind, request, Waiter { response: sender, deadline: SystemClock.now() + limit })?;
         lane.flush_together();
         let timeout = |_| CallError::Lost(format!("{address}: nothing within {limit:?}"));
@@ -146,9 +147,11 @@ impl FrameCalls {
     }
 
     fn open_lane(&self, address: &str) -> Arc<Lane> {
-        let (address, runtime) = (address.to_owned(), self.tasks.runtime().clone());
+        let address = address.to_owned();
+        let runtime = self.tasks.runtime().clone();
         let lane = Arc::new(Lane { address, state: Mutex::default(), task: Arc::default(), runtime });
-        let (guard, channels) = (LaneGuard(lane.clone()), self.channels.clone());
+        let guard = LaneGuard(lane.clone());
+        let channels = self.channels.clone();
         self.tasks.run("calls to a node", async move {
             let error = guard.0.run(&channels).await;
             guard.0.close(&error.to_string());
@@ -204,7 +207,8 @@ impl Lane {
 
     /// Connects, and carries the calls until the connection fails.
     async fn run(self: &Arc<Self>, channels: &Channels) -> io::Error {
-        let (mut connecting, mut sweeps) = (pin!(channels.connect_for_frames(&self.address)), ticker(SWEEP_INTERVAL));
+        let mut connecting = pin!(channels.connect_for_frames(&self.address));
+        let mut sweeps = ticker(SWEEP_INTERVAL);
         let mut connection = loop {
             tokio::select! {
                 socket = &mut connecting => match socket {
@@ -249,7 +253,8 @@ impl Lane {
 
     /// Drops the waiters whose deadline has passed, which their calls take for a timeout.
     fn cancel_overdue_calls(&self) {
-        let (now, mut state) = (SystemClock.now(), self.state.lock());
+        let now = SystemClock.now();
+        let mut state = self.state.lock();
         let overdue = Vec::from_iter(state.unanswered.extract_if(|_, waiter| waiter.deadline <= now));
         for (id, _) in &overdue {
             put_frame(&mut state.queue, FrameKind::Cancel, *id, &[]);
@@ -262,7 +267,8 @@ impl Lane {
         let mut state = self.state.lock();
         state.is_closed = true;
         state.queue = BytesMut::new();
-        let (unanswered, last_sent_id) = (std::mem::take(&mut state.unanswered), state.last_sent_id);
+        let unanswered = std::mem::take(&mut state.unanswered);
+        let last_sent_id = state.last_sent_id;
         drop(state);
         for (id, waiter) in unanswered {
             let reason = format!("{}: {reason}", self.address);

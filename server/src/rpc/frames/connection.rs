@@ -132,7 +132,9 @@ impl Connection {
 /// Removes the first frame from `input`, if it is complete. Fails if its header is invalid.
 pub(super) fn take_frame(input: &mut BytesMut) -> io::Result<Option<Frame>> {
     let Some(mut header) = input.get(..HEADER_BYTES) else { return Ok(None) };
-    let (length, kind, id) = (header.get_u32() as usize, header.get_u8(), header.get_u64());
+    let length = header.get_u32() as usize;
+    let kind = header.get_u8();
+    let id = header.get_u64();
     let Some(kind) = FrameKind::from_byte(kind).filter(|_| length <= MESSAGE_BYTES_MAX) else {
         return Err(io::Error::other(format!("a frame of kind {kind} and {length} bytes is invalid")));
     };

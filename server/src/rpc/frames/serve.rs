@@ -48,8 +48,10 @@ pub async fn serve(
     if let Err(error) = exchange_preface(&mut socket).await {
         return error;
     }
-    let (task, mut connection) = (Arc::<SharedTask>::default(), Connection::new(socket));
-    let (mut calls, mut cancels) = (FuturesUnordered::<Call>::new(), HashMap::<u64, AbortHandle>::new());
+    let task = Arc::<SharedTask>::default();
+    let mut connection = Connection::new(socket);
+    let mut calls = FuturesUnordered::<Call>::new();
+    let mut cancels = HashMap::<u64, AbortHandle>::new();
     let serving = task.run(move |context, _| {
         // The last step's calls may have left none of tokio's cooperative budget for its flush.
         connection.flush(context)?;

@@ -85,7 +85,8 @@ impl SharedTask {
         if self.is_polled.swap(true, SeqCst) {
             return;
         }
-        let (waker, mut slot) = (Waker::from(self.clone()), self.step.lock());
+        let waker = Waker::from(self.clone());
+        let mut slot = self.step.lock();
         for _ in (0..MAX_STEPS).take_while(|_| self.is_woken.swap(false, SeqCst)) {
             let Some(step) = slot.as_mut() else { break };
             if let Err(error) = step(&mut Context::from_waker(&waker), is_inline) {

@@ -71,10 +71,12 @@ async fn accept(listener: &TcpListener) -> Box<dyn Socket> {
 }
 
 async fn echo_server() -> (Client, mpsc::UnboundedReceiver<&'static str>) {
-    let ((listener, client), (sender, events)) = (listen().await, mpsc::unbounded_channel());
+    let (listener, client) = listen().await;
+    let (sender, events) = mpsc::unbounded_channel();
     Tasks::default().run("server", async move {
         loop {
-            let (socket, sender) = (accept(&listener).await, sender.clone());
+            let socket = accept(&listener).await;
+            let sender = sender.clone();
             Tasks::default().run("connection", serve(socket, move |frame| echo(&sender, frame)).map(drop));
         }
     });
@@ -84,7 +86,8 @@ async fn echo_server() -> (Client, mpsc::UnboundedReceiver<&'static str>) {
 #[tokio::test]
 async fn calls_pass_each_other_are_cancelled_and_reconnect() {
     let (client, mut events) = echo_server().await;
-    let (mut waiting, large) = (Box::pin(client.call("wait", LONG)), "x".repeat(10 << 20));
+    let mut waiting = Box::pin(client.call("wait", LONG));
+    let large = "x".repeat(10 << 20);
     assert!(futures::poll!(&mut waiting).is_pending());
     let (first, second) = tokio::join!(client.call(&large, LONG), client.call("small", LONG));
     assert!(first.unwrap() == large && second.unwrap() == "small");
@@ -123,7 +126,8 @@ async fn a_refused_connection_means_never_sent() {
 
 #[tokio::test]
 async fn a_silent_peer_loses_its_connection_and_a_slow_call_does_not() {
-    let ((listener, silent), (slow, _events)) = (listen().await, echo_server().await);
+    let (listener, silent) = listen().await;
+    let (slow, _events) = echo_server().await;
     let greet = async {
         let mut socket = accept(&listener).await;
         exchange_preface(&mut socket).await.unwrap();
@@ -136,7 +140,8 @@ async fn a_silent_peer_loses_its_connection_and_a_slow_call_does_not() {
 
 #[test]
 fn a_frame_is_taken_only_when_it_is_complete_and_valid() {
-    let (mut bytes, mut input) = (BytesMut::new(), BytesMut::new());
+    let mut bytes = BytesMut::new();
+    let mut input = BytesMut::new();
     put_frame(&mut bytes, FrameKind::Pd, 7, b"abc");
     for byte in bytes {
         assert!(take_frame(&mut input).unwrap().is_none());

@@ -26,7 +26,8 @@ pub(super) async fn run(remote: &EndpointOptions, options: &CheckOptions, output
     // The call has no time limit, because it reads whole tables.
     let channel = remote.channels()?.open(&remote.endpoint, None)?;
     let mut client = IntegrityClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let (database, table) = (options.database.clone().unwrap_or_default(), options.table.clone().unwrap_or_default());
+    let database = options.database.clone().unwrap_or_default();
+    let table = options.table.clone().unwrap_or_default();
     let progress = crate::progress::spinner("checking tables");
     let response =
         client.check_tables(CheckTablesRequest { database, table }).await.map_err(describe_status)?.into_inner();

@@ -147,7 +147,8 @@ async fn wait_for_operator(
     started: raftstore::Instant,
     patience: WaitOptions,
 ) -> anyhow::Result<Option<OperatorStatus>> {
-    let (mut pause, progress) = (LOOK_FIRST_AFTER, crate::progress::spinner(&format!("operator {id}")));
+    let mut pause = LOOK_FIRST_AFTER;
+    let progress = crate::progress::spinner(&format!("operator {id}"));
     loop {
         let request = OperatorsRequest { id, finished: true, region_id: 0 };
         // A call can fail while PD's leadership moves; the next call reaches the new leader.

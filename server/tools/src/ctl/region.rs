@@ -256,7 +256,8 @@ pub(crate) async fn scan(client: &mut Client, mut range: KeyRange) -> anyhow::Re
     loop {
         let request = ScanRegionsRequest { range: Some(range.clone()), limit: REGIONS_PAGE };
         let page = client.list_regions(request).await.map_err(describe_status)?.into_inner().regions;
-        let (full, end) = (page.len() == REGIONS_PAGE as usize, page.last().and_then(end_key));
+        let full = page.len() == REGIONS_PAGE as usize;
+        let end = page.last().and_then(end_key);
         regions.extend(page);
         match end {
             Some(end) if full && !end.is_empty() => range.start_key = end,
@@ -312,7 +313,8 @@ fn requests_per_second(status: &RegionStatus) -> u64 {
 
 fn region_row(status: &RegionStatus) -> Vec<Value> {
     let region = status.region.clone().unwrap_or_default();
-    let (range, epoch) = (region.range.unwrap_or_default(), region.epoch.unwrap_or_default());
+    let range = region.range.unwrap_or_default();
+    let epoch = region.epoch.unwrap_or_default();
     vec![
         json!(region.id),
         json!(hex(&range.start_key)),

@@ -63,7 +63,8 @@ pub(super) async fn run(
     }
     println!("Cutting over: copying the rest, and comparing {} tables.", all.len());
     let (published, others): (Vec<&Table>, Vec<&Table>) = all.iter().partition(|table| table.obstacle.is_none());
-    let (sequences, mut copies) = (query_texts(&source.client, SEQUENCE_VALUES).await?, Vec::new());
+    let sequences = query_texts(&source.client, SEQUENCE_VALUES).await?;
+    let mut copies = Vec::new();
     for table in &others {
         copies.push(copy_table(source, target, table).await.with_context(|| format!("copying {}", table.name))?);
     }
@@ -71,7 +72,8 @@ pub(super) async fn run(
     let large_objects =
         hash_large_objects(&source.client, Some(&target.client)).await.context("copying the large objects")?;
     refresh_materialized_views(source, target).await?;
-    let (mut rows, mut differences) = (0, Vec::new());
+    let mut rows = 0;
+    let mut differences = Vec::new();
     for table in published.into_iter().chain(others.iter().copied()) {
         let (source_sum, target_sum) = comparison::checksums(source, target, table).await?;
         rows += source_sum.rows;
@@ -121,7 +123,9 @@ pub(super) async fn verify_again(source: &SourceDatabase, target: &TargetDatabas
 
 /// Replaces the rows of a table in the target, in one transaction. Returns the checksum of what the source has sent.
 async fn copy_table(source: &SourceDatabase, target: &TargetDatabase, table: &Table) -> anyhow::Result<Checksum> {
-    let (name, from, columns) = (table.name.quoted(), table.reference(), &table.written_columns);
+    let name = table.name.quoted();
+    let from = table.reference();
+    let columns = &table.written_columns;
     let list = if columns.is_empty() { String::new() } else { format!("({columns})") };
     target.client.batch_execute("BEGIN").await?;
     let mut checksum = ChecksumBuilder::default();
@@ -150,7 +154,8 @@ async fn hash_large_objects(client: &Client, copy_to: Option<&Client>) -> anyhow
         Some(target) => Some((target, target.prepare("SELECT lo_put($1, $2, $3)").await?)),
         None => None,
     };
-    let (mut oid, mut hash) = (0_u32, Sha256::new());
+    let mut oid = 0_u32;
+    let mut hash = Sha256::new();
     loop {
         let rows = client.query(LARGE_OBJECTS, &[&oid]).await?;
         if rows.is_empty() {
@@ -212,7 +217,8 @@ async fn copy_sequences(source: &SourceDatabase, target: &TargetDatabase) -> any
     for sequence in tables::common_relations(source, target, "c.relkind = 'S'").await? {
         let name = sequence.quoted();
         let row = source.client.query_one(&format!("SELECT last_value, is_called FROM {name}"), &[]).await?;
-        let (value, is_called): (i64, bool) = (row.try_get(0)?, row.try_get(1)?);
+        let value: i64 = row.try_get(0)?;
+        let is_called: bool = row.try_get(1)?;
         let statement = format!("SELECT setval({}, '{value}', {is_called})", escape_literal(&name));
         target.client.batch_execute(&statement).await.with_context(|| format!("setting the sequence {sequence}"))?;
     }

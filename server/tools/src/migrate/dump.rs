@@ -70,7 +70,8 @@ impl PgDump {
 
     /// Dumps the schema.
     pub async fn schema(&self, source: &SourceDatabase) -> anyhow::Result<SchemaDump> {
-        let (mut command, mut connection) = (Command::new(&self.0), source.connection.clone());
+        let mut command = Command::new(&self.0);
+        let mut connection = source.connection.clone();
         // Other users of the machine can read a program's arguments, but not its environment.
         command.envs(connection.remove("password").map(|password| ("PGPASSWORD", password)));
         command.args(["--schema-only", "--no-publications", "--no-subscriptions", "--no-tablespaces", "--no-password"]);

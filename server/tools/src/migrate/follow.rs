@@ -190,7 +190,8 @@ impl<'a> MigrationFollower<'a> {
         if has_open_writers || written_rows != self.last_write.0 {
             self.last_write = (written_rows, SystemClock.now());
         }
-        let (status, now) = (self.subscription.status().await?, SystemClock.now());
+        let status = self.subscription.status().await?;
+        let now = SystemClock.now();
         let positions = self.subscription.positions().await?;
         let lag = self.lag_meter.observe(now, &positions);
         ensure!(status.state != "disabled", "the subscription was disabled; run the command again to resume");
@@ -216,8 +217,8 @@ impl<'a> MigrationFollower<'a> {
             _ if status.tables_copying > 0 => {
                 let query = "SELECT format(', %s rows of %s', tuples_processed, relid::regclass)
                              FROM pg_stat_progress_copy WHERE datname = current_database()";
-                let (done, rows) =
-                    (status.tables - status.tables_copying, query_texts(&self.target.client, query).await?);
+                let done = status.tables - status.tables_copying;
+                let rows = query_texts(&self.target.client, query).await?;
                 format!("copying: {done} of {} tables{}; {behind} of WAL to follow", status.tables, rows.concat())
             }
             _ => format!("following: lag {:.1} s, {behind} of WAL", lag.as_secs_f64()),
@@ -266,7 +267,8 @@ mod tests {
 
     #[test]
     fn the_lag_is_the_age_of_the_oldest_unconfirmed_position() {
-        let (at, mut meter) = (|seconds| Instant::default() + Duration::from_secs(seconds), LagMeter::default());
+        let at = |seconds| Instant::default() + Duration::from_secs(seconds);
+        let mut meter = LagMeter::default();
         let mut observe = |now, flushed, confirmed| {
             let lag = meter.observe(at(now), &WalPositions { flushed, confirmed });
             (lag.as_secs(), meter.applied_until)

@@ -102,7 +102,8 @@ pub fn run(options: MigrateOptions) -> anyhow::Result<()> {
 }
 
 async fn run_with_retries(mut options: MigrateOptions) -> anyhow::Result<()> {
-    let (policy, mut deadline) = (cut_over_policy(&options), SystemClock.now());
+    let policy = cut_over_policy(&options);
+    let mut deadline = SystemClock.now();
     for _ in 0..MAX_RETRIES {
         let Err(error) = migrate(&mut options, &policy).await else { return Ok(()) };
         if servers::is_transient(&error) {
@@ -174,7 +175,8 @@ async fn migrate(options: &mut MigrateOptions, policy: &CutOverPolicy) -> anyhow
     if state.phase == Phase::Verified {
         report::print_different_roles(&source, &target).await?;
         Subscription::new(&source, &target, &state).remove().await?;
-        let (updates, state) = (older_source::stem_updates(&source).await?, State { phase: Phase::Complete, ..state });
+        let updates = older_source::stem_updates(&source).await?;
+        let state = State { phase: Phase::Complete, ..state };
         schema::commit_with_state(&target, &updates, &state, options.skip_refused).await?;
         older_source::remarks(&source).await?.iter().for_each(|remark| println!("Warning: {remark}"));
     }
@@ -191,7 +193,8 @@ async fn begin(
     let dump = PgDump::find(options.pg_dump.as_deref(), source.major_version).await?.schema(source).await?;
     report::assess(source, cluster, &dump).await?.conclude(options.skip_refused)?;
     println!("Loading the roles and the schema.");
-    let (target, state) = (cluster.open_or_create(source).await?, State::new(&source.id, dump.fingerprint()));
+    let target = cluster.open_or_create(source).await?;
+    let state = State::new(&source.id, dump.fingerprint());
     ensure!(schema::is_empty(&target).await?, "the database \"{}\" is not empty", target.database);
     let mut statements = schema::schema_statements(source, &target, &dump).await?;
     statements.extend(schema::read_post_data(source).await?.removals);

@@ -111,7 +111,8 @@ async fn try_schema(
         scratch.client.batch_execute("ROLLBACK").await?;
         anyhow::Ok(diagnostics)
     };
-    let (diagnostics, removal) = (trial.await, cluster.client.batch_execute(&drop_scratch).await);
+    let diagnostics = trial.await;
+    let removal = cluster.client.batch_execute(&drop_scratch).await;
     let diagnostics = diagnostics?;
     removal?;
     Ok(diagnostics)
@@ -132,7 +133,9 @@ async fn source_problems(source: &SourceDatabase, all: &[Table]) -> anyhow::Resu
 
 async fn remarks(source: &SourceDatabase, cluster: &ClusterConnection, all: &[Table]) -> anyhow::Result<Vec<String>> {
     let mut remarks = Vec::from_iter(all.iter().filter_map(|table| {
-        let (name, size, obstacle) = (&table.name, HumanBytes(table.bytes), table.obstacle.as_ref()?);
+        let name = &table.name;
+        let size = HumanBytes(table.bytes);
+        let obstacle = table.obstacle.as_ref()?;
         Some(format!("The table {name} ({size}) is copied only at the cut-over, because {obstacle}."))
     }));
     let query = REMARKS.replace("{USER}", IS_USER_RELATION).replace("{PREFIX}", NAME_PREFIX);
@@ -156,7 +159,8 @@ pub(super) async fn assess(
     dump: &SchemaDump,
 ) -> anyhow::Result<AssessmentReport> {
     let all = tables::source_tables(source).await?;
-    let (mut problems, mut remarks) = (source_problems(source, &all).await?, remarks(source, cluster, &all).await?);
+    let mut problems = source_problems(source, &all).await?;
+    let mut remarks = remarks(source, cluster, &all).await?;
     let mut locale = Locale::of_source(source).await?;
     if let Some(target) = cluster.open_existing().await? {
         if State::read(&target).await?.is_none() && !schema::is_empty(&target).await? {
@@ -174,7 +178,8 @@ pub(super) async fn assess(
         }
         target.unlock().await?;
     }
-    let (version, size) = (source.major_version, HumanBytes(all.iter().map(|table| table.bytes).sum()));
+    let version = source.major_version;
+    let size = HumanBytes(all.iter().map(|table| table.bytes).sum());
     let extent = format!("\"{}\" on PostgreSQL {version} has {} tables with {size}.", source.database, all.len());
     Ok(AssessmentReport {
         size_summary: extent,

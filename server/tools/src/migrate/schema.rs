@@ -154,7 +154,8 @@ async fn create_role_statements(
     target: &TargetDatabase,
 ) -> anyhow::Result<(Vec<Statement>, BTreeSet<String>)> {
     let existing = BTreeSet::from_iter(query_texts(&target.client, "SELECT rolname::text FROM pg_roles").await?);
-    let (mut statements, mut created) = (Vec::new(), BTreeSet::new());
+    let mut statements = Vec::new();
+    let mut created = BTreeSet::new();
     for row in source.client.query(ROLES, &[]).await? {
         let name: String = row.try_get(0)?;
         if !existing.contains(&name) {
@@ -185,9 +186,11 @@ async fn setting_statements(
     target: &TargetDatabase,
     created: &BTreeSet<String>,
 ) -> anyhow::Result<Vec<Statement>> {
-    let (database, mut statements) = (escape_identifier(&target.database), Vec::new());
+    let database = escape_identifier(&target.database);
+    let mut statements = Vec::new();
     for row in source.client.query(SETTINGS, &[]).await? {
-        let (name, value): (&str, &str) = (row.try_get(2)?, row.try_get(3)?);
+        let name: &str = row.try_get(2)?;
+        let value: &str = row.try_get(3)?;
         let subject = match (row.try_get::<_, Option<&str>>(0)?, row.try_get::<_, bool>(1)?) {
             (None, true) if name != SETTING => format!("DATABASE {database}"),
             (Some(role), true) => format!("ROLE {} IN DATABASE {database}", escape_identifier(role)),

@@ -43,7 +43,8 @@ fn quoted_length(text: &[u8], has_escapes: bool) -> usize {
 
 /// Returns the length of the possibly nested block comment at the start of `text`.
 fn comment_length(text: &[u8]) -> usize {
-    let (mut at, mut depth) = (2, 1);
+    let mut at = 2;
+    let mut depth = 1;
     while depth > 0 && at < text.len() {
         match &text[at..] {
             [b'/', b'*', ..] => (at, depth) = (at + 2, depth + 1),
@@ -79,10 +80,14 @@ fn token_length(text: &str) -> usize {
 
 /// Returns the statements of a script, without the comments between them and without psql's own commands.
 pub(super) fn split_statements(script: &str) -> Vec<Statement> {
-    let (mut statements, mut start, mut at) = (Vec::new(), None, 0);
+    let mut statements = Vec::new();
+    let mut start = None;
+    let mut at = 0;
     // A semicolon ends no statement within parentheses or within a body BEGIN ATOMIC … END. pg_dump writes keywords
     // in upper case, and quotes the names that have such letters.
-    let (mut parentheses, mut blocks, mut previous) = (0_usize, 0_usize, "");
+    let mut parentheses = 0_usize;
+    let mut blocks = 0_usize;
+    let mut previous = "";
     while at < script.len() {
         let token = &script[at..at + token_length(&script[at..])];
         let is_blank = token.trim_ascii().is_empty() || ["--", "/*", "\\"].iter().any(|mark| token.starts_with(mark));

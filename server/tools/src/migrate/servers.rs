@@ -215,7 +215,8 @@ impl ClusterConnection {
 
     /// Connects to a database of the cluster.
     pub async fn open(&self, database: &str) -> anyhow::Result<TargetDatabase> {
-        let (mut connection, notices) = (self.connection.clone(), Arc::<Mutex<Vec<String>>>::default());
+        let mut connection = self.connection.clone();
+        let notices = Arc::<Mutex<Vec<String>>>::default();
         connection.set("dbname", database);
         let received = Arc::clone(&notices);
         let keep = move |notice: tokio_postgres::error::DbError| {

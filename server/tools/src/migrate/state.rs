@@ -82,7 +82,8 @@ impl State {
 
     /// Stores the state, in the target's open transaction if there is one.
     pub async fn write(&self, target: &TargetDatabase) -> anyhow::Result<()> {
-        let (database, value) = (escape_identifier(&target.database), escape_literal(&self.encode()));
+        let database = escape_identifier(&target.database);
+        let value = escape_literal(&self.encode());
         Ok(target.client.batch_execute(&format!("ALTER DATABASE {database} SET {SETTING} = {value}")).await?)
     }
 }

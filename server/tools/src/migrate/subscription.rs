@@ -86,7 +86,8 @@ impl<'a> Subscription<'a> {
 
     /// Takes the tables that have lost their replica identity out of the publication, so that they can be updated.
     pub async fn withdraw_unfit_tables(&self) -> anyhow::Result<()> {
-        let (all, published) = (tables::source_tables(self.source).await?, self.published_tables().await?);
+        let all = tables::source_tables(self.source).await?;
+        let published = self.published_tables().await?;
         let unfit = all.iter().filter(|table| table.obstacle.is_some() && published.contains(&table.name));
         self.alter_publication("DROP", table_list(unfit.map(|table| &table.name))).await
     }
@@ -94,7 +95,9 @@ impl<'a> Subscription<'a> {
     /// Makes sure that an enabled subscription follows those of `tables` that can be published. The nodes reach the
     /// source by `connection`.
     pub async fn start(&self, tables: &[Table], connection: &ConnectionString) -> anyhow::Result<()> {
-        let (name, source, exists) = (&self.name, &self.source.client, self.exists().await?);
+        let name = &self.name;
+        let source = &self.source.client;
+        let exists = self.exists().await?;
         if query_texts(source, &format!("SELECT '' FROM pg_publication WHERE pubname = '{name}'")).await?.is_empty() {
             ensure!(!exists, "the source has lost the publication {name}: start again with --restart");
             // A slot cannot read the WAL from before its publication.
@@ -163,7 +166,8 @@ impl<'a> Subscription<'a> {
 
     async fn await_free_slot(&self) -> anyhow::Result<()> {
         let slot = format!("FROM pg_replication_slots WHERE slot_name = '{}' AND active", self.name);
-        let (client, start) = (&self.source.client, SystemClock.now());
+        let client = &self.source.client;
+        let start = SystemClock.now();
         while !query_texts(client, &format!("SELECT '' {slot}")).await?.is_empty() {
             let waited = SystemClock.now().since(start);
             ensure!(waited < SLOT_PATIENCE, "the slot {} is still in use", self.name);
@@ -199,7 +203,8 @@ impl<'a> Subscription<'a> {
         let Some(row) = self.source.client.query_opt(query, &[&self.name]).await? else {
             bail!("the source has lost the slot {}, or its WAL: start again with --restart", self.name);
         };
-        let (flushed, confirmed): (i64, i64) = (row.try_get(0)?, row.try_get(1)?);
+        let flushed: i64 = row.try_get(0)?;
+        let confirmed: i64 = row.try_get(1)?;
         Ok(WalPositions { flushed: flushed.unsigned_abs(), confirmed: confirmed.unsigned_abs() })
     }
 
@@ -210,7 +215,8 @@ impl<'a> Subscription<'a> {
         let row = self.target.client.query_opt(query, &[&self.name]).await?;
         let row =
             row.with_context(|| format!("the subscription {} was dropped: start again with --restart", self.name))?;
-        let (tables, tables_copying) = (row.try_get(1)?, row.try_get(2)?);
+        let tables = row.try_get(1)?;
+        let tables_copying = row.try_get(2)?;
         Ok(Status { state: row.try_get(0)?, tables, tables_copying, error: row.try_get(3)? })
     }
 

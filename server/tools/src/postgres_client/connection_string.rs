@@ -76,7 +76,8 @@ fn format_pair(keyword: &str, value: &str) -> String {
 
 /// Takes a value, with or without quotes, off the start of `rest`.
 fn take_value(rest: &mut &str) -> anyhow::Result<String> {
-    let (is_quoted, mut value) = (rest.starts_with('\''), String::new());
+    let is_quoted = rest.starts_with('\'');
+    let mut value = String::new();
     let mut characters = rest[usize::from(is_quoted)..].chars();
     loop {
         match characters.next() {

@@ -42,7 +42,8 @@ impl ConnectionString {
         &self,
         mut on_notice: impl FnMut(DbError) + Send + 'static,
     ) -> anyhow::Result<Client> {
-        let (mut config, tls) = (self.config()?, MakeRustlsConnect::new((*self.tls()?).clone()));
+        let mut config = self.config()?;
+        let tls = MakeRustlsConnect::new((*self.tls()?).clone());
         let (client, mut connection) = match config.connect(tls.clone()).await {
             Err(error) if config.get_ssl_mode() == SslMode::Prefer && can_retry_without_tls(&error) => {
                 config.ssl_mode(SslMode::Disable).connect(tls).await.map_err(|_| error)?

@@ -133,7 +133,8 @@ impl ConnectionString {
 
     /// Returns the TLS configuration. Reads the files of `sslrootcert`, `sslcert` and `sslkey`.
     pub fn tls(&self) -> anyhow::Result<Arc<ClientConfig>> {
-        let (mode, provider) = (self.ssl_mode()?, Arc::new(ring::default_provider()));
+        let mode = self.ssl_mode()?;
+        let provider = Arc::new(ring::default_provider());
         let roots = self.root_certificates(mode)?.map(|roots| {
             let mut store = RootCertStore::empty();
             store.add_parsable_certificates(roots.iter().cloned());

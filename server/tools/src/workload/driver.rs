@@ -247,7 +247,8 @@ impl Driver {
             let looked = tokio::time::timeout(PATIENCE, load.look(&mut attempt)).await;
             let error = match looked {
                 Ok(Ok(())) => {
-                    let (outcome, operations) = (attempt.outcome(None), attempt.operations);
+                    let outcome = attempt.outcome(None);
+                    let operations = attempt.operations;
                     let returned_ns = self.elapsed_ns();
                     notes.add(Transaction { session: number, invoked_ns, returned_ns, outcome, operations });
                     return Ok(());

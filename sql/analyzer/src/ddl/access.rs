@@ -253,7 +253,8 @@ impl AccessStatement {
             Node::AlterDefaultPrivilegesStmt(alter) => default_privileges_change(alter)?,
             Node::AlterTableStmt(alter) => relation_owner_change(alter)?,
             Node::AlterOwnerStmt(alter) => {
-                let (class, to) = (Class::from_object_type(alter.objectType)?, role_or_current(&alter.newowner));
+                let class = Class::from_object_type(alter.objectType)?;
+                let to = role_or_current(&alter.newowner);
                 let name = alter.object.as_ref().map(|node| object_name(node, text));
                 name.map(|name| AccessChange::Owner { class, name, if_exists: false, to })
             }
@@ -301,7 +302,8 @@ impl AclChange {
 }
 
 fn default_privileges_change(alter: &AlterDefaultPrivilegesStmt) -> Result<Option<AccessChange>> {
-    let (mut roles, mut schemas) = (Vec::new(), Vec::new());
+    let mut roles = Vec::new();
+    let mut schemas = Vec::new();
     for option in alter.options.iter().flatten() {
         if let Node::DefElem(option) = option
             && let Some(Node::List(list)) = &option.arg
@@ -346,7 +348,8 @@ fn element_schema(element: &Node) -> Option<String> {
 /// then views, then all others.
 fn schema_elements(text: &str) -> Result<Vec<String>> {
     let mut lexer = Lexer::new(text);
-    let (mut starts, mut last) = (Vec::new(), lexer.next_token()?);
+    let mut starts = Vec::new();
+    let mut last = lexer.next_token()?;
     while let Some(token) = lexer.next_token().ok().filter(|token| token.kind != 0) {
         let continues = matches!(last.kind, token::GRANT | token::WITH | token::AS)
             || matches!(&text[last.start..last.end], "," | ".");

@@ -305,7 +305,8 @@ fn read_action(
 ) -> Result<AlterAction> {
     use AlterAction as A;
     let name = to_owned_name(&command.name).unwrap_or_default();
-    let (if_exists, cascade) = (command.missing_ok, command.behavior == DropBehavior::DROP_CASCADE);
+    let if_exists = command.missing_ok;
+    let cascade = command.behavior == DropBehavior::DROP_CASCADE;
     Ok(match (command.subtype, &command.def) {
         (T::AT_AddColumn, Some(Node::ColumnDef(column))) => {
             let (column, constraints) = ColumnDefinition::read(column, table, false, source)?;

@@ -84,11 +84,14 @@ impl ColumnDefinition {
         is_typed: bool,
         source: &StatementTokens<'_>,
     ) -> Result<(Self, Vec<Constraint>)> {
-        let (mut column, mut constraints) = (Self::read_head(node, source)?, Vec::new());
+        let mut column = Self::read_head(node, source)?;
+        let mut constraints = Vec::new();
         let mut not_null = column.value.as_ref().map(|_| true);
-        let (clauses, mut value_at) = (merge_constraint_attributes(node)?, Position::default());
+        let clauses = merge_constraint_attributes(node)?;
+        let mut value_at = Position::default();
         for clause in &clauses {
-            let (at, name) = (source.at(clause.location), &column.name);
+            let at = source.at(clause.location);
+            let name = &column.name;
             let conflict = |description: &str| {
                 let message = format!("{description} for column \"{name}\" of table \"{table}\"");
                 // The default and the NOT NULL of a serial column are not in the text.
@@ -134,7 +137,8 @@ impl ColumnDefinition {
             if not_null.zip(wants_not_null).is_some_and(|(first, second)| first != second) {
                 return conflict("conflicting NULL/NOT NULL declarations");
             }
-            (column.value, not_null) = (column.value.take().or(value), not_null.or(wants_not_null));
+            column.value = column.value.take().or(value);
+            not_null = not_null.or(wants_not_null);
         }
         column.not_null = not_null_clause(&column, &clauses)?;
         Ok((ColumnDefinition { value_at, ..column }, constraints))
@@ -216,7 +220,9 @@ fn merge_constraint_attributes(column: &ColumnDef) -> Result<Vec<nodes::Constrai
     const DEFERRABILITY: &str = "DEFERRABLE/NOT DEFERRABLE";
     const ENFORCEMENT: &str = "ENFORCED/NOT ENFORCED";
     const TIMING: &str = "INITIALLY IMMEDIATE/DEFERRED";
-    let (mut clauses, mut deferrable, mut deferred) = (Vec::<nodes::Constraint>::new(), None, None);
+    let mut clauses = Vec::<nodes::Constraint>::new();
+    let mut deferrable = None;
+    let mut deferred = None;
     let mut enforced = None;
     for node in column.constraints.iter().flatten() {
         let Node::Constraint(node) = node else { continue };
@@ -229,7 +235,9 @@ fn merge_constraint_attributes(column: &ColumnDef) -> Result<Vec<nodes::Constrai
             ConstrType::CONSTR_ATTR_NOT_ENFORCED => ("NOT ENFORCED", ENFORCEMENT, enforced.replace(false)),
             _ => {
                 clauses.push(nodes::Constraint::clone(node));
-                (deferrable, deferred, enforced) = (None, None, None);
+                deferrable = None;
+                deferred = None;
+                enforced = None;
                 continue;
             }
         };
@@ -244,7 +252,8 @@ fn merge_constraint_attributes(column: &ColumnDef) -> Result<Vec<nodes::Constrai
                 "constraint declared INITIALLY DEFERRED must be DEFERRABLE".to_owned()
             }
             Some(last) => {
-                (last.deferrable, last.initdeferred) = (deferrable == Some(true), deferred == Some(true));
+                last.deferrable = deferrable == Some(true);
+                last.initdeferred = deferred == Some(true);
                 last.is_enforced = enforced.unwrap_or(last.is_enforced);
                 continue;
             }

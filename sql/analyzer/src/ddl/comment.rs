@@ -30,7 +30,9 @@ impl CommentTarget {
             Node::List(parts) => parts.iter().flatten().filter_map(name).collect(),
             other => vec![name(other)?],
         };
-        let (last, second, third) = (parts.pop()?, parts.pop(), parts.pop());
+        let last = parts.pop()?;
+        let second = parts.pop();
+        let third = parts.pop();
         let subject = match comment.objtype {
             ObjectType::OBJECT_TABLE => CommentTarget::Relation(Class::Table, (second, last)),
             ObjectType::OBJECT_MATVIEW => CommentTarget::Relation(Class::MaterializedView, (second, last)),

@@ -176,7 +176,8 @@ impl ReferentialAction {
 impl Constraint {
     /// Converts a constraint node. For a column constraint, `column` is the column that it is attached to.
     pub(super) fn read(node: &nodes::Constraint, column: Option<&str>, source: &StatementTokens<'_>) -> Result<Self> {
-        let (name, deferral) = (to_owned_name(&node.conname), Deferral::new(node.deferrable, node.initdeferred));
+        let name = to_owned_name(&node.conname);
+        let deferral = Deferral::new(node.deferrable, node.initdeferred);
         let columns = |list| column.map_or_else(|| name_parts(list), |column| vec![column.to_owned()]);
         storage::check_tablespace(node.indexspace.as_deref())?;
         Ok(match node.contype {

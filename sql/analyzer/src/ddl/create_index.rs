@@ -122,7 +122,8 @@ impl CreateIndex {
     /// Converts an EXCLUDE constraint.
     pub(super) fn from_exclusion(node: &Constraint, source: &StatementTokens<'_>) -> Result<Self> {
         let list = source.parenthesized(source.at(node.location));
-        let (mut keys, mut operators) = (Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut operators = Vec::new();
         for (element, tokens) in node.exclusions.iter().zip(source.items(list.start)) {
             let Some(Node::List(pair)) = element else { return require_node(None) };
             let [Some(Node::IndexElem(key)), Some(Node::List(operator))] = &pair[..] else { return require_node(None) };
@@ -223,8 +224,10 @@ impl CreateIndex {
 pub fn with_index_parameters(statement: &str, clause: &str) -> Result<String> {
     let parsed = require_node(parse(statement)?.pop())?;
     let source = StatementTokens::new(&parsed, "")?;
-    let (with, predicate) = (source.behind(0, token::WITH) - 1, source.behind(0, token::WHERE) - 1);
-    let (head, tail) = (source.text(0..with.min(predicate)), source.text(predicate..source.end()));
+    let with = source.behind(0, token::WITH) - 1;
+    let predicate = source.behind(0, token::WHERE) - 1;
+    let head = source.text(0..with.min(predicate));
+    let tail = source.text(predicate..source.end());
     Ok(format!("{head}{clause} {tail}").trim_end().to_owned())
 }
 

@@ -44,7 +44,8 @@ impl CreateTableAs {
         let Node::SelectStmt(mut select) = parsed.node().clone() else {
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, "prepared statement is not a SELECT"));
         };
-        let (schemaname, relname) = (table.schema.as_deref().map(Into::into), Some(table.name.as_str().into()));
+        let schemaname = table.schema.as_deref().map(Into::into);
+        let relname = Some(table.name.as_str().into());
         let target = RangeVar { schemaname, relname, inh: true, location: -1, ..RangeVar::default() };
         let mut insert = InsertStmt { relation: Some(Box::new(target)), ..InsertStmt::default() };
         // A WITH clause that changes rows is only allowed at the top level.
@@ -55,7 +56,8 @@ impl CreateTableAs {
     }
 
     pub(super) fn read(node: &CreateTableAsStmt, source: &StatementTokens<'_>) -> Result<Self> {
-        let (into, start) = (require_node(node.into.as_deref())?, source.behind(0, token::AS));
+        let into = require_node(node.into.as_deref())?;
+        let start = source.behind(0, token::AS);
         let tail: &[u16] =
             if into.skipData { &[token::WITH, token::NO, token::DATA_P] } else { &[token::WITH, token::DATA_P] };
         let tail_at = source.end().saturating_sub(tail.len());
@@ -75,7 +77,8 @@ impl CreateTableAs {
         while source.is_sign(last + 1, b'.') {
             last += 2;
         }
-        let (query_at, head) = (source.characters_before(0), source.text(0..first));
+        let query_at = source.characters_before(0);
+        let head = source.text(0..first);
         let blanks = " ".repeat(source.characters_before(last + 1) - query_at - head.chars().count());
         Self::new(into, format!("{head}{blanks}{}", source.text(last + 1..source.end())), query_at, source)
     }

@@ -114,7 +114,9 @@ impl DatabaseStatement {
     }
 
     fn create(name: String, options: &[Option<Node>]) -> Result<Self> {
-        let (mut owner, mut template, mut encoding) = (None, None, None);
+        let mut owner = None;
+        let mut template = None;
+        let mut encoding = None;
         check_connections_allowed(options)?;
         let mut locale = LocaleOptions::default();
         for def_elem in options.iter().flatten().filter_map(read_option) {
@@ -196,7 +198,8 @@ impl LocaleOptions {
         let chosen = |specific: &Option<String>| {
             specific.clone().or_else(|| self.default_locale.clone()).filter(|name| !name.is_empty())
         };
-        let (collate, ctype) = (chosen(&self.collate), chosen(&self.ctype));
+        let collate = chosen(&self.collate);
+        let ctype = chosen(&self.ctype);
         let locale = DatabaseLocale {
             collate: collate.unwrap_or(inherited.collate),
             ctype: ctype.unwrap_or(inherited.ctype),

@@ -32,7 +32,8 @@ impl DropStatement {
     pub fn of(parsed: &ParsedStatement) -> Option<Self> {
         if let Node::DropSubscriptionStmt(drop) = parsed.node() {
             let unqualified = Some((Class::Subscription, vec![policy::text_or_empty(&drop.subname)]));
-            let (if_exists, cascade) = (drop.missing_ok, drop.behavior == DropBehavior::DROP_CASCADE);
+            let if_exists = drop.missing_ok;
+            let cascade = drop.behavior == DropBehavior::DROP_CASCADE;
             return Some(DropStatement { relations: None, unqualified, if_exists, cascade, concurrently: false });
         }
         let Node::DropStmt(drop) = parsed.node() else { return None };

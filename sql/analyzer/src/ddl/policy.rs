@@ -80,7 +80,8 @@ impl PolicyStatement {
             Node::CreatePolicyStmt(create) => {
                 let commands = [("select", b'r'), ("insert", b'a'), ("update", b'w'), ("delete", b'd')];
                 let command = commands.iter().find(|(name, _)| create.cmd_name.as_deref() == Some(name));
-                let (command, permissive) = (command.map_or(b'*', |(_, letter)| *letter), create.permissive);
+                let command = command.map_or(b'*', |(_, letter)| *letter);
+                let permissive = create.permissive;
                 (
                     &create.policy_name,
                     &create.table,
@@ -112,7 +113,8 @@ impl PolicyStatement {
     fn from_name_list(object: &Option<Node>, action: PolicyAction) -> Option<Self> {
         let Some(Node::List(list)) = object else { return None };
         let mut words = name_parts(list);
-        let (name, table) = (words.pop()?, words.pop()?);
+        let name = words.pop()?;
+        let table = words.pop()?;
         Some(PolicyStatement { name, table: (words.pop(), table), action })
     }
 }
@@ -120,7 +122,9 @@ impl PolicyStatement {
 /// Returns the parenthesized text after the first top-level occurrence of `keyword`.
 fn parenthesized_after(text: &str, keyword: u16) -> Option<String> {
     let mut lexer = Lexer::new(text);
-    let (mut depth, mut last, mut start) = (0, 0, None);
+    let mut depth = 0;
+    let mut last = 0;
+    let mut start = None;
     loop {
         let token = lexer.next_token().ok().filter(|token| token.kind != 0)?;
         match &text[token.start..token.end] {

@@ -191,7 +191,9 @@ impl RoleStatement {
                 if options.members.is_empty() {
                     return Ok(Some(RoleStatement::Alter { role, options }));
                 }
-                let (grants, roles, members) = (alter.action > 0, vec![role], options.members);
+                let grants = alter.action > 0;
+                let roles = vec![role];
+                let members = options.members;
                 let options = MembershipOptions::default();
                 let change = MembershipChange { grants, roles, members, options, cascade: false, grantor: None };
                 RoleStatement::Membership(change, "ALTER ROLE")
@@ -224,8 +226,8 @@ impl RoleStatement {
             ),
             Node::AlterRoleSetStmt(alter) => {
                 let Some(set) = &alter.setstmt else { return Ok(None) };
-                let (role, database) =
-                    (alter.role.as_deref().map(role_name), alter.database.as_deref().map(str::to_owned));
+                let role = alter.role.as_deref().map(role_name);
+                let database = alter.database.as_deref().map(str::to_owned);
                 RoleStatement::Set { role, database, assignment: Assignment::from_node(set)?, tag: "ALTER ROLE" }
             }
             Node::AlterSystemStmt(alter) => match alter.setstmt.as_deref().map(Assignment::from_node).transpose()? {
@@ -286,7 +288,8 @@ impl MembershipChange {
 
 impl RoleOptions {
     fn parse(list: &[Option<Node>]) -> Result<Self> {
-        let (mut options, mut seen) = (RoleOptions::default(), Vec::new());
+        let mut options = RoleOptions::default();
+        let mut seen = Vec::new();
         for node in list.iter().flatten() {
             let Node::DefElem(option) = node else { continue };
             let name = option.defname.as_deref().unwrap_or_default();
@@ -295,7 +298,10 @@ impl RoleOptions {
                 return Err(error.with_position(usize::try_from(option.location).ok()));
             }
             seen.push(name);
-            let (mut on, mut number, mut text, mut roles) = (None, None, None, Vec::new());
+            let mut on = None;
+            let mut number = None;
+            let mut text = None;
+            let mut roles = Vec::new();
             match &option.arg {
                 Some(Node::Boolean(argument)) => on = Some(*argument),
                 Some(Node::List(argument)) => roles = role_names(argument),

@@ -93,7 +93,8 @@ impl SequenceOptions {
     /// Reads sequence options. Fails with 42601 for a repeated or misplaced option, and with 22P02 or 22003 for a
     /// number that is not a bigint.
     pub(super) fn read(list: &List, is_new_identity: bool, source: &StatementTokens<'_>) -> Result<Self> {
-        let (mut options, mut seen) = (SequenceOptions::default(), Vec::from_iter(is_new_identity.then_some("as")));
+        let mut options = SequenceOptions::default();
+        let mut seen = Vec::from_iter(is_new_identity.then_some("as"));
         for node in list.iter().flatten() {
             let Node::DefElem(option) = node else { continue };
             let name = option.defname.as_deref().unwrap_or_default();

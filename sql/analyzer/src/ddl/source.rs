@@ -40,7 +40,9 @@ pub(super) struct StatementTokens<'a> {
 impl<'a> StatementTokens<'a> {
     pub fn new(parsed: &'a ParsedStatement, database: &'a str) -> Result<Self> {
         let (text, range) = parsed.source();
-        let (mut lexer, mut tokens, mut depth) = (Lexer::new(&text[range.clone()]), Vec::new(), 0usize);
+        let mut lexer = Lexer::new(&text[range.clone()]);
+        let mut tokens = Vec::new();
+        let mut depth = 0usize;
         while let Some(token) = Some(lexer.next_token()?).filter(|token| token.kind != 0) {
             let is_one_of = |signs: &[u8]| signs.iter().any(|sign| character(*sign) == Some(token.kind));
             depth = depth.saturating_sub(usize::from(is_one_of(b")]")));
@@ -88,7 +90,8 @@ impl<'a> StatementTokens<'a> {
     /// Returns the index of the comma or closing parenthesis that ends the list item containing token `from`.
     pub fn item_end(&self, from: usize) -> usize {
         self.find(from, |at| {
-            let (depth, own_depth) = (self.tokens[at].depth, self.tokens[from].depth);
+            let depth = self.tokens[at].depth;
+            let own_depth = self.tokens[from].depth;
             depth < own_depth || (depth == own_depth && self.is_sign(at, b','))
         })
     }

@@ -129,7 +129,8 @@ impl SubscriptionStatement {
             }
             Node::CreateSubscriptionStmt(create) => {
                 let options = read_options(&create.options, &[&STORED_OPTIONS[..], &CREATION_OPTIONS[..]].concat())?;
-                let (connection, publications) = (text_or_empty(&create.conninfo), name_parts(&create.publication));
+                let connection = text_or_empty(&create.conninfo);
+                let publications = name_parts(&create.publication);
                 let options = options.resolve_for_create()?;
                 (text_or_empty(&create.subname), SubscriptionAction::Create { connection, publications, options })
             }

@@ -83,7 +83,8 @@ fn flaredb_object(address: Address) -> Option<String> {
 }
 
 fn check_droppable(definer: &Definer<'_>, kind: O, name: &Node, address: Address) -> Result<Address> {
-    let (catalog, oid) = (definer.catalog(), address.oid);
+    let catalog = definer.catalog();
+    let oid = address.oid;
     if let (O::OBJECT_FUNCTION, Node::ObjectWithArgs(name)) = (kind, name)
         && catalog.aggregate(oid).is_some()
     {
@@ -122,8 +123,8 @@ fn check_droppable(definer: &Definer<'_>, kind: O, name: &Node, address: Address
 /// Returns the error whose message DROP … IF EXISTS reports, which spells the names as the statement does.
 fn missing_object(definer: &Definer<'_>, kind: O, name: &Node, error: Error) -> Error {
     let types = |list: &List| Vec::from_iter(type_names(list).map(written_type));
-    let (is_routine, is_object) =
-        (error.state() == SqlState::UNDEFINED_FUNCTION, error.state() == SqlState::UNDEFINED_OBJECT);
+    let is_routine = error.state() == SqlState::UNDEFINED_FUNCTION;
+    let is_object = error.state() == SqlState::UNDEFINED_OBJECT;
     let description = match (kind, name) {
         (O::OBJECT_OPERATOR, Node::ObjectWithArgs(name)) if is_routine => {
             format!("operator {}", names(&name.objname).join("."))
@@ -244,7 +245,8 @@ impl Definer<'_> {
     /// Resolves the type of RENAME or SET SCHEMA, which must not be a part of another object.
     fn moved_type(&mut self, kind: O, name: &Node) -> Result<u32> {
         let oid = self.find(O::OBJECT_TYPE, name)?.oid;
-        let (row, shown) = (found(self.catalog().type_of(oid))?, self.analyzer.type_text(oid));
+        let row = found(self.catalog().type_of(oid))?;
+        let shown = self.analyzer.type_text(oid);
         let relation = row.relation().and_then(|relation| self.catalog().relation(relation));
         if kind == O::OBJECT_DOMAIN && row.domain().is_none() {
             Err(wrong_type(format!("{shown} is not a domain")))

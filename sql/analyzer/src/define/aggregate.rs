@@ -96,8 +96,8 @@ impl<'a> Builder<'a> {
             (true, None, _) => return Err(invalid_function("aggregate input type must be specified")),
             (true, Some(option), _) if !options::text(option)?.eq_ignore_ascii_case("any") => {
                 let ty = definer.type_oid(&options::type_name(option)?)?;
-                (self.function.input_types, self.function.arguments) =
-                    (vec![ty], vec![Argument { ty, ..Argument::default() }]);
+                self.function.input_types = vec![ty];
+                self.function.arguments = vec![Argument { ty, ..Argument::default() }];
             }
             (false, Some(_), _) => {
                 return Err(invalid_function("basetype is redundant with aggregate input type specification"));
@@ -105,7 +105,8 @@ impl<'a> Builder<'a> {
             (false, None, Some(Some(Node::List(list)))) => function::add_arguments(definer, &mut self.function, list)?,
             _ => {}
         }
-        let (types, direct) = (&self.function.input_types, self.aggregate.direct_arguments);
+        let types = &self.function.input_types;
+        let direct = self.aggregate.direct_arguments;
         if self.aggregate.kind != AggregateKind::Normal && ![0, oid::ANY].contains(&self.function.variadic) {
             let message = "a variadic ordered-set aggregate must use VARIADIC type ANY";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
@@ -160,7 +161,8 @@ impl<'a> Builder<'a> {
     ) -> Result<Arc<Function>> {
         let (found, actual) = self.support(definer, option, types)?;
         if actual != result {
-            let (name, result) = (options::dotted_name(option)?.join("."), definer.analyzer.type_text(result));
+            let name = options::dotted_name(option)?.join(".");
+            let result = definer.analyzer.type_text(result);
             return Err(mismatch(format!("return type of {noun} function {name} is not {result}")));
         }
         Ok(found)
@@ -324,7 +326,8 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &DefineStmt) -> Result<D
     };
     let mut builder = Builder { options: &create.definition, function, aggregate: Aggregate::default() };
     if let Some(Some(Node::Integer(direct @ 0..))) = create.args.get(1) {
-        (builder.aggregate.kind, builder.aggregate.direct_arguments) = (AggregateKind::OrderedSet, *direct as usize);
+        builder.aggregate.kind = AggregateKind::OrderedSet;
+        builder.aggregate.direct_arguments = *direct as usize;
     }
     builder.check_options(definer)?;
     builder.add_arguments(definer, create)?;
@@ -370,7 +373,8 @@ pub(super) fn arguments(writer: &Writer<'_>, function: &Function, aggregate: &Ag
 }
 
 pub(super) fn write(writer: &mut Writer<'_>, name: &str, function: &Function, aggregate: &Aggregate) -> Result<()> {
-    let (address, mut clauses) = (Address::new(PG_PROC, function.oid), Vec::new());
+    let address = Address::new(PG_PROC, function.oid);
+    let mut clauses = Vec::new();
     let partial = [
         ("combinefunc", aggregate.combine),
         ("serialfunc", aggregate.serialize),

@@ -24,7 +24,8 @@ fn described(definer: &Definer<'_>, source: u32, target: u32) -> String {
 /// Resolves `(source AS target)` to the oid of a cast.
 pub(super) fn find(definer: &mut Definer<'_>, names: &List) -> Result<u32> {
     let types = type_names(names).map(|name| definer.type_oid(name)).collect::<Result<Vec<_>>>()?;
-    let (source, target) = (*required(types.first())?, *required(types.get(1))?);
+    let source = *required(types.first())?;
+    let target = *required(types.get(1))?;
     let cast = definer.catalog().cast(source, target);
     Ok(cast.ok_or_else(|| undefined(format!("{} does not exist", described(definer, source, target))))?.oid)
 }
@@ -53,7 +54,8 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &CreateCastStmt) -> Resu
 
 fn check(definer: &mut Definer<'_>, cast: &Cast) -> Result<()> {
     let catalog = definer.catalog();
-    let (source, target) = (found(catalog.type_of(cast.source))?, found(catalog.type_of(cast.target))?);
+    let source = found(catalog.type_of(cast.source))?;
+    let target = found(catalog.type_of(cast.target))?;
     let side =
         |kind: u8| [("source", &source), ("target", &target)].into_iter().find(|(_, row)| row.kind_code() == kind);
     if let Some((side, row)) = side(b'p') {
@@ -130,7 +132,8 @@ fn check_binary(source: &Type, target: &Type) -> Result<()> {
 
 pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<()> {
     let cast = found(definition.first::<Cast>())?;
-    let (address, types) = (Address::new(PG_CAST, cast.oid), [cast.source, cast.target]);
+    let address = Address::new(PG_CAST, cast.oid);
+    let types = [cast.source, cast.target];
     writer.stored.object.kind = ObjectKind::Cast;
     writer.uses(address, PG_TYPE, types);
     let method = match cast.method {

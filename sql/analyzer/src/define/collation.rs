@@ -79,7 +79,8 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &DefineStmt) -> Result<D
         }
         None => read(&create.definition)?,
     };
-    let (oid, mut definition) = (definer.first_oid(), Definition::new(definer.id));
+    let oid = definer.first_oid();
+    let mut definition = Definition::new(definer.id);
     let rules = collation::Collation::new(oid, &locale)?;
     if !definer.is_loading() && definer.catalog().collation_named(namespace, name).is_some() {
         let error = duplicate(format!("collation \"{name}\" already exists"));
@@ -105,7 +106,8 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<
     let name = writer.identify(ObjectKind::Collation, row.namespace, &row.name)?;
     writer.uses(Address::new(PG_COLLATION, row.oid), PG_NAMESPACE, [row.namespace]);
     let CollationDefinition { provider, locale, is_deterministic } = found(row.definition.as_ref())?;
-    let (provider, locale) = (provider.name(), literal(locale));
+    let provider = provider.name();
+    let locale = literal(locale);
     writer.push(format!(
         "CREATE COLLATION {name} (provider = {provider}, locale = {locale}, deterministic = {is_deterministic})"
     ));

@@ -175,7 +175,8 @@ impl<'a> Definer<'a> {
             let message = format!("{other} already exists in schema \"{}\"", self.schema_name(new_namespace));
             return Err(Error::new(state, message));
         }
-        (*namespace, *name) = (new_namespace, new_name);
+        *namespace = new_namespace;
+        *name = new_name;
         Ok(())
     }
 

@@ -59,8 +59,10 @@ pub(super) fn check_polymorphic(definer: &Definer<'_>, result: u32, inputs: &[u3
         return Ok(());
     }
     let mut wanted = Vec::from_iter(family.iter().map(|oid| definer.analyzer.type_text(*oid)));
-    let (last, comma) = (wanted.pop().unwrap_or_default(), if family.len() > 2 { "," } else { "" });
-    let (result, wanted) = (definer.analyzer.type_text(result), wanted.join(", "));
+    let last = wanted.pop().unwrap_or_default();
+    let comma = if family.len() > 2 { "," } else { "" };
+    let result = definer.analyzer.type_text(result);
+    let wanted = wanted.join(", ");
     Err(invalid_function(message).with_detail(format!(
         "A result of type {result} requires at least one input of type {wanted}{comma} or {last}."
     )))
@@ -95,7 +97,8 @@ fn parameters(list: &List) -> impl Iterator<Item = &FunctionParameter> {
 pub(super) fn find(definer: &mut Definer<'_>, kind: ObjectType, name: &ObjectWithArgs) -> Result<Arc<Function>> {
     let parts = names(&name.objname);
     let types = type_names(&name.objargs).map(|name| definer.type_oid(name)).collect::<Result<Vec<_>>>()?;
-    let (is_procedure, is_routine) = (kind == ObjectType::OBJECT_PROCEDURE, kind == ObjectType::OBJECT_ROUTINE);
+    let is_procedure = kind == ObjectType::OBJECT_PROCEDURE;
+    let is_routine = kind == ObjectType::OBJECT_ROUTINE;
     // A procedure may be named with its OUT arguments, unless the modes are given.
     let lists_all =
         (is_procedure || is_routine) && parameters(&name.objfuncargs).all(|one| one.mode == Mode::FUNC_PARAM_DEFAULT);
@@ -106,7 +109,8 @@ pub(super) fn find(definer: &mut Definer<'_>, kind: ObjectType, name: &ObjectWit
             row.input_types == types || lists_all && row.arguments.iter().map(|one| one.ty).eq(types.iter().copied())
         }
     });
-    let (noun, dotted) = (noun(kind), parts.join("."));
+    let noun = noun(kind);
+    let dotted = parts.join(".");
     let is_star = kind == ObjectType::OBJECT_AGGREGATE && types.is_empty();
     let signature = || if is_star { format!("{dotted}(*)") } else { definer.signature(&parts, &types) };
     let missing = |message: String| Err(Error::new(SqlState::UNDEFINED_FUNCTION, message));
@@ -146,7 +150,8 @@ pub(super) fn add_arguments(definer: &mut Definer<'_>, function: &mut Function, 
     for parameter in parameters(list) {
         let invalid = |message: &str| Err(invalid_function(message).with_position(position(parameter.location)));
         let type_name = required(parameter.argType.as_deref())?;
-        let (name, ty) = (parameter.name.as_deref().unwrap_or_default(), argument_type(definer, type_name)?);
+        let name = parameter.name.as_deref().unwrap_or_default();
+        let ty = argument_type(definer, type_name)?;
         let mode = match parameter.mode {
             Mode::FUNC_PARAM_OUT => ArgumentMode::Out,
             Mode::FUNC_PARAM_INOUT => ArgumentMode::InOut,
@@ -154,7 +159,8 @@ pub(super) fn add_arguments(definer: &mut Definer<'_>, function: &mut Function, 
             Mode::FUNC_PARAM_TABLE => ArgumentMode::Table,
             _ => ArgumentMode::In,
         };
-        let (is_procedure, has_default) = (function.kind == FunctionKind::Procedure, function.default_count() > 0);
+        let is_procedure = function.kind == FunctionKind::Procedure;
+        let has_default = function.default_count() > 0;
         // An input and a pure output may have the same name.
         let is_namesake = |other: &Argument| {
             other.name == name
@@ -615,10 +621,8 @@ fn option_clauses(writer: &Writer<'_>, function: &Function) -> Result<Vec<String
 
 pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<()> {
     let function = found(definition.first::<Function>())?;
-    let (name, address) = (
-        writer.identify(ObjectKind::Function, function.namespace, &function.name)?,
-        Address::new(PG_PROC, function.oid),
-    );
+    let name = writer.identify(ObjectKind::Function, function.namespace, &function.name)?;
+    let address = Address::new(PG_PROC, function.oid);
     writer.uses(address, PG_NAMESPACE, [function.namespace]);
     writer.uses(address, PG_TYPE, function.arguments.iter().map(|argument| argument.ty).chain([function.result]));
     writer.uses(address, PG_PROC, [function.options.support]);
@@ -626,7 +630,8 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<
     if let Some(aggregate) = definition.first::<Aggregate>() {
         return aggregate::write(writer, &name, function, aggregate);
     }
-    let (mut arguments, mut columns) = (Vec::new(), Vec::new());
+    let mut arguments = Vec::new();
+    let mut columns = Vec::new();
     for argument in &function.arguments {
         let mut text = argument_text(writer, argument)?;
         if let Some(default) = &argument.default {
@@ -638,7 +643,8 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<
         }
         if argument.mode == ArgumentMode::Table { &mut columns } else { &mut arguments }.push(text);
     }
-    let (arguments, set) = (arguments.join(", "), if function.returns_set { "SETOF " } else { "" });
+    let arguments = arguments.join(", ");
+    let set = if function.returns_set { "SETOF " } else { "" };
     let mut clauses = vec![match function.kind {
         FunctionKind::Procedure => format!("CREATE PROCEDURE {name}({arguments})"),
         _ if columns.is_empty() => {
@@ -651,7 +657,8 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<
     clauses.push(match (&function.sql_body, &function.options.library) {
         (Some(body), _) => {
             // The body may name an argument through the name that the function had when the body was stored.
-            let (session, previous) = (SessionSnapshot::without_path(), writer.old.function(function.oid));
+            let session = SessionSnapshot::without_path();
+            let previous = writer.old.function(function.oid);
             let function = previous.as_ref().unwrap_or(function);
             let queries = Analyzer::new(writer.old, &session)
                 .stored(body, |analyzer| analyzer.standard_body(function, body.node()?))?;

@@ -209,7 +209,8 @@ fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node: &Node) ->
 /// Generates the statements of a definition. Its expressions are analysed in `old`, and all names are written as in
 /// `new`. The two catalogs differ after a rename.
 pub fn store(definition: &Definition, old: &Arc<dyn Catalog>, new: &Arc<dyn Catalog>) -> Result<Stored> {
-    let (mut writer, class) = (Writer::new(old, new), class_of(definition));
+    let mut writer = Writer::new(old, new);
+    let class = class_of(definition);
     match class {
         PG_NAMESPACE => schema::write(&mut writer, definition),
         PG_TYPE => types::write(&mut writer, definition),

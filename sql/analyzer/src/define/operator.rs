@@ -135,7 +135,8 @@ fn estimator(definer: &Definer<'_>, option: &DefElem, is_join: bool) -> Result<u
     if option.arg.is_none() {
         return Ok(0);
     }
-    let (parts, common) = (options::dotted_name(option)?, [oid::INTERNAL, oid::OID, oid::INTERNAL]);
+    let parts = options::dotted_name(option)?;
+    let common = [oid::INTERNAL, oid::OID, oid::INTERNAL];
     let (noun, rest) =
         if is_join { ("join", &[oid::INT2, oid::INTERNAL][..]) } else { ("restriction", &[oid::INT4][..]) };
     let function = definer.exact_function(&parts, &[&common, rest].concat())?;
@@ -199,7 +200,8 @@ fn read(definer: &mut Definer<'_>, create: &DefineStmt) -> Result<Operator> {
         both => both.to_vec(),
     };
     let function = definer.exact_function(&options::dotted_name(function)?, &types)?;
-    (operator.function, operator.result) = (function.oid, function.result);
+    operator.function = function.oid;
+    operator.result = function.result;
     operator.restrict = options::last(list, &["restrict"]).map_or(Ok(0), |option| estimator(definer, option, false))?;
     operator.join = options::last(list, &["join"]).map_or(Ok(0), |option| estimator(definer, option, true))?;
     check_symbol(name)?;
@@ -248,7 +250,8 @@ fn insert(definer: &mut Definer<'_>, definition: &mut Definition, mut operator: 
     let shell = own_operator(definition, operator.namespace, &operator.name, [operator.left, operator.right]);
     let mut partners = Vec::new();
     for (link, option) in LINKS.into_iter().filter_map(|link| Some((link, options::last(list, &[link.name()])?))) {
-        let (parts, operands) = (options::dotted_name(option)?, link.operands(&operator));
+        let parts = options::dotted_name(option)?;
+        let operands = link.operands(&operator);
         let outside = |namespace: u32, name: &str| {
             let found = definer.catalog().operator_for(namespace, name, operands[0], operands[1]);
             found.filter(|row| !definer.is_loading() || object_of(row.oid).is_none_or(|id| id < definition.id))
@@ -266,8 +269,10 @@ fn insert(definer: &mut Definer<'_>, definition: &mut Definition, mut operator: 
             }
             None => {
                 check_symbol(name)?;
-                let (oid, [left, right]) = (next_oid(definition), operands);
-                let (name, namespace) = (name.to_owned(), namespace(definer, schema)?);
+                let oid = next_oid(definition);
+                let [left, right] = operands;
+                let name = name.to_owned();
+                let namespace = namespace(definer, schema)?;
                 definition.push(Operator { oid, name, namespace, left, right, ..Operator::default() });
                 Some(oid)
             }
@@ -334,7 +339,8 @@ pub(super) fn check_changeable(list: &List) -> Result<()> {
 pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node: &Node) -> Result<()> {
     let oid = match (definer.is_loading(), node) {
         (true, Node::AlterOperatorStmt(alter)) if let Some(name) = &alter.opername => {
-            let (operands, symbol) = (operand_types(definer, name)?, names(&name.objname).pop());
+            let operands = operand_types(definer, name)?;
+            let symbol = names(&name.objname).pop();
             found(
                 definition
                     .all::<Operator>()
@@ -347,7 +353,8 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node
     };
     let operator = found(definition.get_mut::<Operator>(oid))?;
     let Node::AlterOperatorStmt(alter) = node else {
-        let (left, right) = (operator.left, operator.right);
+        let left = operator.left;
+        let right = operator.right;
         (operator.namespace, _) = match definer.moved(node, operator.namespace, &operator.name)? {
             (namespace, name)
                 if definer
@@ -363,7 +370,8 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node
     };
     let linked =
         (!definer.is_loading()).then(|| operators(definer.catalog()).into_iter().find(|row| row.oid == oid)).flatten();
-    let (old, mut partners) = (linked.unwrap_or_else(|| operator.clone()), Vec::new());
+    let old = linked.unwrap_or_else(|| operator.clone());
+    let mut partners = Vec::new();
     for (name, option) in options::all(&alter.options) {
         let is_fixed = || {
             Err(invalid_function(format!("operator attribute \"{name}\" cannot be changed if it has already been set")))
@@ -376,7 +384,8 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node
             "merges" => operator.can_merge = options::boolean(option)?,
             "hashes" => operator.can_hash = options::boolean(option)?,
             _ if let Some(link) = LINKS.into_iter().find(|link| link.name() == name) => {
-                let (parts, operands) = (options::dotted_name(option)?, link.operands(&old));
+                let parts = options::dotted_name(option)?;
+                let operands = link.operands(&old);
                 let partner = exact(definer, &parts, operands)?;
                 if partner.function == 0 {
                     let message = format!("operator is only a shell: {}", signature(definer, &parts, operands));

@@ -198,8 +198,8 @@ impl Members {
 
     /// Fails if the family already has one of the members. `name` is the family's name in ALTER OPERATOR FAMILY.
     fn check_new(&self, definer: &Definer<'_>, family: u32, name: Option<&str>) -> Result<()> {
-        let (operators, functions) =
-            (definer.catalog().family_operators(family), definer.catalog().family_functions(family));
+        let operators = definer.catalog().family_operators(family);
+        let functions = definer.catalog().family_functions(family);
         let taken = |noun: &str, (left, right, number): (u32, u32, i16), index: &str| match name {
             Some(name) => duplicate(format!(
                 "{noun} {number}{} already exists in operator family \"{name}\"",
@@ -239,7 +239,8 @@ impl Members {
             BTREE | HASH => Some(left).filter(|left| *left == right).map_or(0, &of_type),
             _ => new,
         };
-        let (is_ordered, is_open) = (matches!(method.oid, BTREE | HASH), method.required.is_empty());
+        let is_ordered = matches!(method.oid, BTREE | HASH);
+        let is_open = method.required.is_empty();
         self.operators.iter_mut().for_each(|row| row.class = class(row.left, row.right, is_ordered || is_open));
         self.functions
             .iter_mut()
@@ -276,7 +277,8 @@ fn read_operator(
     method: Method,
     input: Option<u32>,
 ) -> Result<FamilyOperator> {
-    let (strategy, name) = (item_number(item, "operator", method.strategies)?, required(item.name.as_deref())?);
+    let strategy = item_number(item, "operator", method.strategies)?;
+    let name = required(item.name.as_deref())?;
     let row = match input {
         _ if !name.objargs.is_empty() => operator::find(definer, name)?,
         Some(input) => operator::exact(definer, &names(&name.objname), [input, input])?,
@@ -296,7 +298,9 @@ fn read_operator(
     } else if sort_family == 0 && row.result != oid::BOOL {
         return Err(invalid_object("index search operators must return boolean"));
     }
-    let (left, right, operator) = (row.left, row.right, row.oid);
+    let left = row.left;
+    let right = row.right;
+    let operator = row.oid;
     Ok(FamilyOperator { method: method.oid, left, right, strategy, operator, sort_family, ..FamilyOperator::default() })
 }
 
@@ -325,7 +329,8 @@ fn check_support(
     declared: Option<[u32; 2]>,
     input: Option<u32>,
 ) -> Result<Option<[u32; 2]>> {
-    let (arguments, result) = (&function.input_types[..], function.result);
+    let arguments = &function.input_types[..];
+    let result = function.result;
     let is_cross_type = declared.is_some_and(|[left, right]| left != right);
     let message = match (method.oid, number, arguments) {
         _ if number == method.options_function => match (input, declared) {
@@ -416,7 +421,8 @@ pub(super) fn create_class(definer: &mut Definer<'_>, create: &CreateOpClassStmt
     let oid = oids::oid_of_relation(definition.id) + u32::from(definer.is_loading() && existing.is_none());
     let mut members = Members::read(definer, &create.items, method, family, Some(input_type))?;
     let key_type = key_type(definer, &create.items, method, input_type)?;
-    let (name, is_default) = (name.to_owned(), create.isDefault);
+    let name = name.to_owned();
+    let is_default = create.isDefault;
     let class = OperatorClass { oid, name, namespace, method: method.oid, family, input_type, key_type, is_default };
     if definer.is_loading() {
         members.assign_classes(method, oid, |_| oid);
@@ -473,8 +479,8 @@ fn check_class(definer: &Definer<'_>, class: &OperatorClass, type_name: &str) ->
 }
 
 fn alter_members(definer: &mut Definer<'_>, definition: &mut Definition, alter: &AlterOpFamilyStmt) -> Result<()> {
-    let (method, name) =
-        (method_named(alter.amname.as_deref().unwrap_or_default())?, names(&alter.opfamilyname).join("."));
+    let method = method_named(alter.amname.as_deref().unwrap_or_default())?;
+    let name = names(&alter.opfamilyname).join(".");
     let family = found(definition.first::<OperatorFamily>())?.oid;
     if definer.is_loading() {
         Members::read(definer, &alter.items, method, family, None)?.add_to(definition, |_| true);
@@ -488,8 +494,8 @@ fn alter_members(definer: &mut Definer<'_>, definition: &mut Definition, alter: 
         members.add_to(definition, |class| class == 0);
         return members.add_to_other_classes(definer, 0);
     }
-    let (operators, functions) =
-        (definer.catalog().family_operators(family), definer.catalog().family_functions(family));
+    let operators = definer.catalog().family_operators(family);
+    let functions = definer.catalog().family_functions(family);
     for item in items(&alter.items) {
         let is_operator = item.itemtype == OPERATOR_ITEM;
         let (noun, highest) =
@@ -511,7 +517,8 @@ fn alter_members(definer: &mut Definer<'_>, definition: &mut Definition, alter: 
         let (oid, class, object) = member.ok_or_else(|| undefined(message()))?;
         if let Some(class) = definer.catalog().operator_class(class) {
             let class = format!("operator class {} for access method {}", class.name, method.name);
-            let (left, right) = (definer.analyzer.type_text(left), definer.analyzer.type_text(right));
+            let left = definer.analyzer.type_text(left);
+            let right = definer.analyzer.type_text(right);
             let reg_type = if is_operator { oid::REGOPERATOR } else { oid::REGPROCEDURE };
             let object =
                 pg::kernel::object_name(&**definer.catalog(), &definer.analyzer.session.schemas, reg_type, object)
@@ -580,7 +587,8 @@ fn member_clauses(writer: &mut Writer<'_>, definition: &Definition) -> Result<Ve
         } else {
             format!(" FOR ORDER BY {}", family_name(writer, row.sort_family)?)
         };
-        let (name, types) = (writer.operator_name(row.operator)?, writer.type_list(&[row.left, row.right])?);
+        let name = writer.operator_name(row.operator)?;
+        let types = writer.type_list(&[row.left, row.right])?;
         clauses.push(format!("OPERATOR {} {name} ({types}){order}", row.strategy));
     }
     for row in definition.all::<FamilyFunction>() {
@@ -590,7 +598,8 @@ fn member_clauses(writer: &mut Writer<'_>, definition: &Definition) -> Result<Ve
         let used = Vec::from_iter(types.chain([Address::new(PG_PROC, row.function)]));
         depend(writer, Address::new(PG_AMPROC, row.oid), (row.family, row.class), &used);
         writer.stored.object.objects.extend(arguments.into_iter().filter_map(object_of));
-        let (types, name) = (writer.type_list(&[row.left, row.right])?, writer.function_signature(row.function)?);
+        let types = writer.type_list(&[row.left, row.right])?;
+        let name = writer.function_signature(row.function)?;
         clauses.push(format!("FUNCTION {} ({types}) {name}", row.number));
     }
     writer.stored.object.objects.sort_unstable();
@@ -614,10 +623,8 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<
             .extend((!items.is_empty()).then(|| format!("ALTER {family} ADD {}", items.join(", "))));
         return Ok(());
     };
-    let (name, address) = (
-        writer.identify(ObjectKind::OperatorClass, class.namespace, &class.name)?,
-        Address::new(PG_OPCLASS, class.oid),
-    );
+    let name = writer.identify(ObjectKind::OperatorClass, class.namespace, &class.name)?;
+    let address = Address::new(PG_OPCLASS, class.oid);
     writer.uses(address, PG_NAMESPACE, [class.namespace]);
     writer.uses(address, PG_TYPE, [class.input_type, class.key_type]);
     writer.depend(address, DependencyKind::Auto, [Address::new(PG_OPFAMILY, class.family)]);

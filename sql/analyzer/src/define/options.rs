@@ -80,8 +80,8 @@ fn value(option: &DefElem) -> Result<&Node> {
 
 /// Returns a type name as the statement spells it.
 pub(super) fn written_type(name: &TypeName) -> String {
-    let (of_column, array) =
-        (if name.pct_type { "%TYPE" } else { "" }, if name.arrayBounds.is_empty() { "" } else { "[]" });
+    let of_column = if name.pct_type { "%TYPE" } else { "" };
+    let array = if name.arrayBounds.is_empty() { "" } else { "[]" };
     format!("{}{of_column}{array}", names(&name.names).join("."))
 }
 

@@ -54,7 +54,9 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node
 pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<()> {
     let name = &found(definition.first::<Schema>())?.name;
     let object = &mut writer.stored.object;
-    (object.kind, object.schema, object.name) = (ObjectKind::Schema, name.clone(), name.clone());
+    object.kind = ObjectKind::Schema;
+    object.schema = name.clone();
+    object.name = name.clone();
     writer.push(format!("CREATE SCHEMA {}", identifier(name)));
     Ok(())
 }

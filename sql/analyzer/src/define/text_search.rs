@@ -63,7 +63,8 @@ fn name_taken(table: &str, prefix: &str, (namespace, name): (u32, &str)) -> pg::
 
 pub(super) fn create_configuration(definer: &mut Definer<'_>, create: &DefineStmt) -> Result<Definition> {
     let (namespace, name) = definer.creation_name(&names(&create.defnames))?;
-    let (mut parser, mut original) = (None, None);
+    let mut parser = None;
+    let mut original = None;
     for (name, option) in options::all(&create.definition) {
         match name {
             "parser" => parser = Some(find_parser(definer, &options::dotted_name(option)?)?),
@@ -250,7 +251,9 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node
 
 /// Adds the dictionary and the template that come with an extension's function of a `regdictionary`, and have its name.
 pub(super) fn add_extension_dictionary(definition: &mut Definition, function: &Function) {
-    let (name, namespace, template) = (function.name.clone(), function.namespace, function.oid + 2);
+    let name = function.name.clone();
+    let namespace = function.namespace;
+    let template = function.oid + 2;
     let options = Some("rules = 'unaccent'".to_owned());
     definition.push(TextSearchDictionary { oid: function.oid + 1, name: name.clone(), namespace, template, options });
     definition.push(TextSearchTemplate { oid: template, name, namespace, init: 0, lexize: function.oid });
@@ -279,10 +282,8 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<
         return Ok(());
     }
     let row = found(definition.first::<TextSearchConfiguration>())?;
-    let (name, address) = (
-        writer.identify(ObjectKind::TextSearchConfiguration, row.namespace, &row.name)?,
-        Address::new(PG_TS_CONFIG, row.oid),
-    );
+    let name = writer.identify(ObjectKind::TextSearchConfiguration, row.namespace, &row.name)?;
+    let address = Address::new(PG_TS_CONFIG, row.oid);
     writer.uses(address, PG_NAMESPACE, [row.namespace]);
     writer.push(format!("CREATE TEXT SEARCH CONFIGURATION {name} (PARSER = pg_catalog.\"default\")"));
     let mut tokens = BTreeMap::<&[u32], Vec<String>>::new();

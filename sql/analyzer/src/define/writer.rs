@@ -64,7 +64,9 @@ impl<'a> Writer<'a> {
     /// Sets the object's kind, schema and name, and returns its qualified name.
     pub(crate) fn identify(&mut self, kind: ObjectKind, namespace: u32, name: &str) -> Result<String> {
         let schema = self.schema_name(namespace)?;
-        (self.stored.object.kind, self.stored.object.schema, self.stored.object.name) = (kind, schema, name.to_owned());
+        self.stored.object.kind = kind;
+        self.stored.object.schema = schema;
+        self.stored.object.name = name.to_owned();
         self.qualified(namespace, name)
     }
 

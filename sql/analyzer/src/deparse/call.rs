@@ -124,8 +124,8 @@ impl<'t> Printer<'t> {
     }
 
     pub(super) fn aggregate(&mut self, call: &'t Aggref, json: Option<JsonSyntax<'_>>) -> Result<()> {
-        let (args, is_ordered_set) =
-            (call.args.get(..call.nargs).unwrap_or(&call.args), call.kind != AggregateKind::Normal as u8);
+        let args = call.args.get(..call.nargs).unwrap_or(&call.args);
+        let is_ordered_set = call.kind != AggregateKind::Normal as u8;
         if let Some(json) = &json {
             self.open_json_call(json, args)?;
         } else if is_ordered_set {

@@ -124,8 +124,10 @@ impl Deparser<'_> {
             let condition = self.row_condition(condition, &Query { relations, ..Query::default() })?;
             text.extend([if self.is_indented { "\n   WHERE " } else { " WHERE " }, &condition]);
         }
-        let (mut printer, mut notifications) = (Printer::new(self, &root)?, body.notifications.iter());
-        (printer.out, printer.splits_returning) = (text, self.is_stored());
+        let mut printer = Printer::new(self, &root)?;
+        let mut notifications = body.notifications.iter();
+        printer.out = text;
+        printer.splits_returning = self.is_stored();
         printer.push(if rule.is_instead { " DO INSTEAD " } else { " DO " });
         printer.push_if(body.actions.is_empty(), "NOTHING");
         let is_list = body.actions.len() > usize::from(!self.is_stored());
@@ -147,7 +149,8 @@ impl Deparser<'_> {
 
     /// Returns the present names of columns of a table, which are given by their names at analysis.
     fn renamed_columns(&self, table: u32, names: &[String]) -> Result<Vec<String>> {
-        let (row, slots) = (found(self.old.relation(table), "relation", table)?, self.table_columns(table)?);
+        let row = found(self.old.relation(table), "relation", table)?;
+        let slots = self.table_columns(table)?;
         let renamed = |name: &String| {
             let position = row.columns.iter().position(|column| column.name == *name);
             identifier(
@@ -182,7 +185,8 @@ impl Deparser<'_> {
             (Trigger::UPDATE, &update),
             (Trigger::TRUNCATE, "TRUNCATE"),
         ]);
-        let (kind, name) = (if trigger.constraint.is_some() { "CONSTRAINT " } else { "" }, identifier(&trigger.name));
+        let kind = if trigger.constraint.is_some() { "CONSTRAINT " } else { "" };
+        let name = identifier(&trigger.name);
         let mut text = format!(
             "CREATE {kind}TRIGGER {name} {timing} {} ON {}",
             events.join(" OR "),
@@ -214,7 +218,8 @@ impl Deparser<'_> {
     /// Writes the columns and the expressions of a statistics object, as CREATE STATISTICS lists them.
     pub fn statistics_keys(&self, statistics: &Statistics) -> Result<String> {
         let style = if self.is_stored() { Style::Stored } else { Style::Pretty };
-        let (pretty, rows) = (Deparser { style, ..self.clone().on_one_line() }, Rows::Table(statistics.relation));
+        let pretty = Deparser { style, ..self.clone().on_one_line() };
+        let rows = Rows::Table(statistics.relation);
         let mut keys = self.renamed_columns(statistics.relation, &statistics.columns)?;
         for sql in &statistics.expressions {
             keys.push(pretty.key(&self.analyze_expression(sql, Place::StatisticsExpression, rows, None)?, rows)?);
@@ -230,8 +235,8 @@ impl Deparser<'_> {
         let is_listed =
             kinds.len() < STATISTICS_KINDS.len() && statistics.columns.len() + statistics.expressions.len() > 1;
         let kinds = if is_listed { format!(" ({})", kinds.join(", ")) } else { String::new() };
-        let (name, keys) =
-            (self.qualified_name(statistics.namespace, &statistics.name)?, self.statistics_keys(statistics)?);
+        let name = self.qualified_name(statistics.namespace, &statistics.name)?;
+        let keys = self.statistics_keys(statistics)?;
         Ok(format!("CREATE STATISTICS {name}{kinds} ON {keys} FROM {}", self.relation_name(statistics.relation)?))
     }
 }
@@ -240,7 +245,9 @@ impl Printer<'_> {
     /// Writes NOTIFY as the action of a rule. Its stored form is a marked SELECT.
     fn notify(&mut self, channel: &str, payload: &str) {
         if self.names.is_stored() {
-            let (channel, payload, marker) = (literal(channel), literal(payload), identifier(NOTIFY_COLUMN));
+            let channel = literal(channel);
+            let payload = literal(payload);
+            let marker = identifier(NOTIFY_COLUMN);
             return self.push(&format!("SELECT pg_catalog.pg_notify({channel}, {payload}) AS {marker}"));
         }
         self.clause("NOTIFY ", 1);

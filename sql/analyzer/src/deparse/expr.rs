@@ -208,7 +208,8 @@ impl<'t> Printer<'t> {
             first = sides.first()?.strip_implicit();
         }
         let var = first.as_var().filter(|_| first.location == expr.location)?;
-        let (level, mut local) = (self.level(var.levels_up).ok()?, expr.clone());
+        let level = self.level(var.levels_up).ok()?;
+        let mut local = expr.clone();
         local.lower(var.levels_up);
         let joins = level.joins.iter().rev().filter(|(join, _)| level.is_closed(join));
         let holders = joins
@@ -275,7 +276,8 @@ impl<'t> Printer<'t> {
     }
 
     fn operation(&mut self, expr: &Expr, operator: u32, operands: &'t [Expr]) -> Result<()> {
-        let (name, precedence) = (self.names.operator_name(operator)?, self.precedence(expr));
+        let name = self.names.operator_name(operator)?;
+        let precedence = self.precedence(expr);
         let parent = |is_left| precedence.map_or(Parent::Other, |own| Parent::Arithmetic(own, is_left));
         let (right, left) = operands.split_last().ok_or_else(|| malformed("an operator without operands"))?;
         self.parenthesized_if(!self.names.is_pretty(), |own| {
@@ -312,10 +314,8 @@ impl<'t> Printer<'t> {
                 (&**operand, Casts::Hidden, format!(" IS {words}"))
             }
             ExprKind::IsJson(test) => {
-                let (item, unique) = (
-                    ["", " OBJECT", " ARRAY", " SCALAR"][test.item as usize],
-                    if test.unique { " WITH UNIQUE KEYS" } else { "" },
-                );
+                let item = ["", " OBJECT", " ARRAY", " SCALAR"][test.item as usize];
+                let unique = if test.unique { " WITH UNIQUE KEYS" } else { "" };
                 (&test.expr, Casts::Shown, format!(" IS JSON{item}{unique}"))
             }
             ExprKind::Collate(operand, collation) => {

@@ -90,7 +90,8 @@ impl<'a> Deparser<'a> {
 
     /// Writes text as `pg_get_expr` and its kin do for this session.
     pub fn display(catalog: &'a Arc<dyn Catalog>, session: &'a SessionSnapshot, pretty: bool) -> Self {
-        let (path, style) = (catalog.search_path(&session.schemas), if pretty { Style::Pretty } else { Style::Plain });
+        let path = catalog.search_path(&session.schemas);
+        let style = if pretty { Style::Pretty } else { Style::Plain };
         Deparser {
             catalog,
             old: catalog,

@@ -62,7 +62,8 @@ pub(super) struct Namespace<'t> {
 }
 
 fn unique_name(wanted: &str, is_taken: impl Fn(&str) -> bool) -> String {
-    let (mut name, mut number) = (wanted.to_owned(), 0);
+    let mut name = wanted.to_owned();
+    let mut number = 0;
     while is_taken(&name) {
         number += 1;
         let suffix = format!("_{number}");
@@ -95,7 +96,8 @@ impl<'t> Namespace<'t> {
         query.from.iter().for_each(|item| own.name_merged_columns(item, BTreeMap::new(), Vec::new()));
         own.name_items(names, outer)?;
         for (at, relation) in query.relations.iter().enumerate() {
-            let (columns, aliases) = (names.relation_columns(relation)?, relation.alias.as_deref().unwrap_or_default());
+            let columns = names.relation_columns(relation)?;
+            let aliases = relation.alias.as_deref().unwrap_or_default();
             // The target of a write takes no column aliases, and neither do its copies such as EXCLUDED.
             let is_target =
                 query.modify.is_some() && (at == 0 || !query.from.iter().any(|item| item.relations().contains(&at)));
@@ -105,7 +107,8 @@ impl<'t> Namespace<'t> {
             own.relations[at].has_column_aliases |= is_call || (relation.oid == 0 && !aliases.is_empty());
         }
         for at in 0..own.joins.len() {
-            let (join, columns) = (own.joins[at].0, own.join_columns(own.joins[at].0));
+            let join = own.joins[at].0;
+            let columns = own.join_columns(own.joins[at].0);
             match join.alias {
                 Some(_) => name_columns(
                     &mut own.joins[at].1,
@@ -165,8 +168,8 @@ impl<'t> Namespace<'t> {
             item.has_alias = relation.alias.is_some() || item.name != own_name || !is_named;
         }
         for (join, item) in &mut self.joins {
-            (item.name, item.has_alias) =
-                (join.alias.as_deref().map(&mut choose).unwrap_or_default(), join.alias.is_some());
+            item.name = join.alias.as_deref().map(&mut choose).unwrap_or_default();
+            item.has_alias = join.alias.is_some();
         }
         Ok(())
     }
@@ -262,8 +265,8 @@ impl Deparser<'_> {
 
     /// Returns the columns of a table, a view or a composite type.
     pub(super) fn table_columns(&self, oid: u32) -> Result<Vec<Slot>> {
-        let (old, new) =
-            (found(self.old.relation(oid), "relation", oid)?, found(self.catalog.relation(oid), "relation", oid)?);
+        let old = found(self.old.relation(oid), "relation", oid)?;
+        let new = found(self.catalog.relation(oid), "relation", oid)?;
         let slots = new.columns.iter().enumerate().map(|(at, column)| {
             let by_number = || old.columns.iter().position(|before| before.number == column.number);
             Slot { position: if Arc::ptr_eq(&old, &new) { Some(at) } else { by_number() }, name: column.name.clone() }
@@ -282,7 +285,8 @@ impl Deparser<'_> {
             return self.table_columns(relation.oid);
         }
         let own = |at: usize| Slot { position: Some(at), name: relation.columns[at].name.clone() };
-        let (mut slots, mut next) = (Vec::new(), 0);
+        let mut slots = Vec::new();
+        let mut next = 0;
         for (call, count) in relation.function.iter().flat_map(|function| &function.calls) {
             match self.type_columns(call.ty)? {
                 Some(fields) => {

@@ -193,7 +193,8 @@ impl<'t> Printer<'t> {
 
     /// Writes a select list or the list of RETURNING.
     pub(super) fn select_list(&mut self, query: &'t Query) -> Result<()> {
-        let (Output { names, is_named }, mut follows_lines) = (self.state.output, false);
+        let Output { names, is_named } = self.state.output;
+        let mut follows_lines = false;
         let casts = if self.names.is_stored() { Casts::Hidden } else { Casts::Shown };
         for (at, target) in query.outputs().enumerate() {
             let own_name = match self.column_name(&target.expr)? {

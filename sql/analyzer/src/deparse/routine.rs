@@ -31,7 +31,10 @@ pub enum ArgumentList {
 
 /// Splits a list of names, some of them in double quotes, and removes the quotes.
 fn split_names(list: &str) -> Vec<String> {
-    let (mut names, mut name, mut is_quoted, mut letters) = (Vec::new(), String::new(), false, list.chars().peekable());
+    let mut names = Vec::new();
+    let mut name = String::new();
+    let mut is_quoted = false;
+    let mut letters = list.chars().peekable();
     while let Some(letter) = letters.next() {
         match letter {
             '"' if is_quoted && letters.next_if_eq(&'"').is_some() => name.push('"'),
@@ -54,7 +57,8 @@ impl Deparser<'_> {
     /// Writes the default of an argument, if it has one.
     pub fn argument_default(&self, argument: &Argument) -> Result<Option<String>> {
         let is_concrete = self.old.type_of(argument.ty).is_some_and(|row| row.category != b'P');
-        let (one_line, target) = (self.clone().on_one_line(), is_concrete.then_some((argument.ty, -1)));
+        let one_line = self.clone().on_one_line();
+        let target = is_concrete.then_some((argument.ty, -1));
         argument
             .default
             .as_ref()
@@ -83,7 +87,8 @@ impl Deparser<'_> {
         let aggregate = self.catalog.aggregate(function.oid).filter(|row| row.kind != AggregateKind::Normal);
         let Some(count) = aggregate.map(|row| row.direct_arguments.min(all.len())) else { return Ok(all.join(", ")) };
         // A variadic argument that is the last direct one stands for the aggregated ones too.
-        let (direct, ordered) = (all[..count].join(", "), all[count.min(all.len().saturating_sub(1))..].join(", "));
+        let direct = all[..count].join(", ");
+        let ordered = all[count.min(all.len().saturating_sub(1))..].join(", ");
         Ok(format!("{direct} ORDER BY {ordered}").trim_start().to_owned())
     }
 
@@ -108,7 +113,8 @@ impl Deparser<'_> {
     pub fn function_body(&self, function: &Function) -> Result<Option<String>> {
         let Some(sql) = &function.sql_body else { return Ok(None) };
         let names = Vec::from_iter(function.inputs().map(|argument| argument.name.clone()));
-        let (own, is_block) = (self.clone().in_function(&function.name, &names), matches!(sql.node()?, Node::List(_)));
+        let own = self.clone().in_function(&function.name, &names);
+        let is_block = matches!(sql.node()?, Node::List(_));
         let own = if is_block { own } else { own.on_one_line() };
         let mut statements = Vec::new();
         let queries = self.analyzer().stored(sql, |analyzer| analyzer.standard_body(function, sql.node()?))?;
@@ -158,10 +164,8 @@ impl Deparser<'_> {
             ));
         }
         let kind = if function.kind == FunctionKind::Procedure { "PROCEDURE" } else { "FUNCTION" };
-        let (name, arguments) = (
-            self.qualified_name(function.namespace, &function.name)?,
-            self.arguments(function, ArgumentList::Declaration)?,
-        );
+        let name = self.qualified_name(function.namespace, &function.name)?;
+        let arguments = self.arguments(function, ArgumentList::Declaration)?;
         let mut text = format!("CREATE OR REPLACE {kind} {name}({arguments})\n");
         text.extend(self.function_result(function)?.map(|result| format!(" RETURNS {result}\n")));
         text.extend([

@@ -94,7 +94,8 @@ impl<'t> Printer<'t> {
         let groups = assignments
             .chunk_by(|one, next| shared_subquery(one).is_some() && shared_subquery(one) == shared_subquery(next));
         self.separated(groups, ", ", |own, group| {
-            let (is_shared, value) = (shared_subquery(&group[0]).is_some(), assigned_value(&group[0]));
+            let is_shared = shared_subquery(&group[0]).is_some();
+            let value = assigned_value(&group[0]);
             own.parenthesized_if(is_shared, |own| own.separated(group, ", ", Self::assigned_column))?;
             own.between(" = ", "", |own| {
                 own.expr(if is_shared { value.strip_implicit() } else { value }, Casts::Hidden)
@@ -139,7 +140,8 @@ impl<'t> Printer<'t> {
         self.push(" ON CONFLICT");
         let qualifies = std::mem::replace(&mut self.state.qualifies, false);
         if let Some((name, table)) = &clause.constraint {
-            let (before, after) = (self.names.old.relation(*table), self.names.catalog.relation(*table));
+            let before = self.names.old.relation(*table);
+            let after = self.names.catalog.relation(*table);
             let index = before.and_then(|row| Some(row.indexes.iter().find(|index| index.name == *name)?.oid));
             let renamed = after.as_ref().and_then(|row| row.indexes.iter().find(|other| Some(other.oid) == index));
             self.name(" ON CONSTRAINT ", renamed.map_or(name, |index| &index.name));

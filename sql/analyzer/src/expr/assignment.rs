@@ -86,9 +86,12 @@ impl Analyzer<'_> {
     }
 
     fn assign_whole(&mut self, value: Expr, target: Target<'_>, part: Part, at: Option<usize>) -> Result<Expr> {
-        let (found, start) = (value.ty, value.place());
+        let found = value.ty;
+        let start = value.place();
         self.coerce(value, target.ty, target.typmod, Coercion::Assignment, None)?.ok_or_else(|| {
-            let (name, wanted, found) = (target.name, self.type_text(target.ty), self.type_text(found));
+            let name = target.name;
+            let wanted = self.type_text(target.ty);
+            let found = self.type_text(found);
             let (subject, at) = match part {
                 Part::Column => (format!("column \"{name}\" is of"), start),
                 Part::Field => (format!("subfield \"{name}\" is of"), at),
@@ -109,7 +112,8 @@ impl Analyzer<'_> {
     ) -> Result<Expr> {
         let (subscripts, rest) = split_subscripts(steps);
         let (mut subscript, ty, typmod) = self.subscript(old, &subscripts)?;
-        let (element, container) = (Target { ty, typmod, ..target }, subscript.container.ty);
+        let element = Target { ty, typmod, ..target };
+        let container = subscript.container.ty;
         if matches!(container, oid::INT2VECTOR | oid::OIDVECTOR) {
             let array = self.require_array_type(self.element_type(container).unwrap_or(ty), at)?;
             let message = format!("cannot cast type {} to {}", self.type_text(array), self.type_text(container));

@@ -89,7 +89,8 @@ enum Meaning {
 
 impl Analyzer<'_> {
     pub(super) fn function_call(&mut self, node: &FuncCall) -> Result<Expr> {
-        let (name, at) = (names(&node.funcname), position(node.location));
+        let name = names(&node.funcname);
+        let at = position(node.location);
         if node.ignore_nulls != 0 {
             // The grammar is that of PostgreSQL 19, which introduced the clause.
             return Err(error_at(SqlState::SYNTAX_ERROR, "syntax error at or near \"NULLS\"", at));
@@ -133,14 +134,17 @@ impl Analyzer<'_> {
             operand = operand.children_mut().into_iter().next().ok_or_else(malformed)?;
         }
         *operand = Expr::new(ExprKind::CaseTest, from).with_typmod(typmod);
-        let (ty, typmod) = (self.require_array_type(element.ty, None)?, element.typmod);
+        let ty = self.require_array_type(element.ty, None)?;
+        let typmod = element.typmod;
         let cast = ExprKind::ArrayCoerce { arg: Box::new(array), element: Box::new(element), form: CastForm::Explicit };
         Ok(Expr::new(cast, ty).with_typmod(typmod))
     }
 
     pub(super) fn named_argument(&mut self, node: &NamedArgExpr) -> Result<Expr> {
-        let (arg, name) = (self.operand(node.arg.as_ref())?, node.name.as_deref().unwrap_or_default().to_owned());
-        let (ty, typmod) = (arg.ty, arg.typmod);
+        let arg = self.operand(node.arg.as_ref())?;
+        let name = node.name.as_deref().unwrap_or_default().to_owned();
+        let ty = arg.ty;
+        let typmod = arg.typmod;
         let named = ExprKind::NamedArg(Box::new(NamedArg { arg, name, number: 0 }));
         Ok(Expr::new(named, ty).with_typmod(typmod).at(position(node.location)))
     }
@@ -150,7 +154,8 @@ impl Analyzer<'_> {
         if let Some(field) = self.projection(&row, name, at)? {
             return Ok(Some(field));
         }
-        let (names, syntax) = ([name], FuncCall::default());
+        let names = [name];
+        let syntax = FuncCall::default();
         let call = Call::new(&names, vec![row], &syntax, at);
         match self.meaning(&call)? {
             Meaning::Unknown(_) => Ok(None),
@@ -188,8 +193,10 @@ impl Analyzer<'_> {
             let message = format!("cannot pass more than {MAX_ARGUMENTS} arguments to a function");
             return Err(error_at(SqlState::TOO_MANY_ARGUMENTS, message, call.at));
         }
-        let (types, names) = (call.types(), call.argument_names()?);
-        let (is_exact, has_outputs) = (call.syntax.func_variadic, call.is_procedure);
+        let types = call.types();
+        let names = call.argument_names()?;
+        let is_exact = call.syntax.func_variadic;
+        let has_outputs = call.is_procedure;
         let shape = CallShape { types: &types, names: &names, is_exact, takes_defaults: true, has_outputs };
         let mut candidates = self.candidates(call.names, shape).map_err(or_at(call.at))?;
         // CREATE OR REPLACE may have made the last parameter variadic after a stored text has passed it an array.
@@ -249,7 +256,8 @@ impl Analyzer<'_> {
     /// Checks that the call's syntax suits the kind of function. `kind` is `None` for a cast.
     fn check_kind(&self, call: &Call<'_>, kind: Option<FunctionKind>) -> Result<()> {
         if (kind == Some(FunctionKind::Procedure)) != call.is_procedure {
-            let (types, names) = (call.types(), call.argument_names()?);
+            let types = call.types();
+            let names = call.argument_names()?;
             let signature =
                 self.call_signature(call.names, CallShape { types: &types, names: &names, ..CallShape::default() });
             let (verb, hint) = match call.is_procedure {
@@ -297,7 +305,8 @@ impl Analyzer<'_> {
         }
         call.args = self.convert_arguments(std::mem::take(&mut call.args), &chosen.types)?;
         let variadic = self.pack_variadic(&mut call, &chosen)?;
-        let (oid, retset) = (chosen.function.oid, chosen.function.returns_set);
+        let oid = chosen.function.oid;
+        let retset = chosen.function.returns_set;
         if retset {
             self.place_set_call(&call.args, call.at)?;
         }
@@ -315,7 +324,8 @@ impl Analyzer<'_> {
     /// Collects the variadic arguments in an array, unless they are of type "any". Returns whether the last argument
     /// is such an array.
     fn pack_variadic(&mut self, call: &mut Call<'_>, chosen: &Candidate) -> Result<bool> {
-        let (declared, is_marked) = (chosen.function.variadic, call.syntax.func_variadic);
+        let declared = chosen.function.variadic;
+        let is_marked = call.syntax.func_variadic;
         if declared == oid::ANY
             && let Some(last) =
                 call.args.last().filter(|last| is_marked && self.element_type(self.base_type(last.ty)).is_none())
@@ -326,7 +336,8 @@ impl Analyzer<'_> {
             return Ok(is_marked && declared != 0);
         }
         let elements = call.args.split_off(call.args.len() - chosen.variadic_count);
-        let (element, at) = (elements[0].ty, elements[0].place());
+        let element = elements[0].ty;
+        let at = elements[0].place();
         let ty = self.require_array_type(element, at)?;
         call.args.push(Expr::new(ExprKind::Array { element, multidims: false, elements }, ty).at(at));
         Ok(true)
@@ -342,12 +353,14 @@ impl Analyzer<'_> {
             (false, false) => return Err(call.misuse("WITHIN GROUP is required for ordered-set aggregate {}")),
             (false, true) => {}
         }
-        let (name, declared) = (call.names.join("."), aggregate.direct_arguments);
+        let name = call.names.join(".");
+        let declared = aggregate.direct_arguments;
         if call.syntax.over.is_some() {
             let message = format!("OVER is not supported for ordered-set aggregate {name}");
             return Err(error_at(SqlState::FEATURE_NOT_SUPPORTED, message, call.at));
         }
-        let (sorted, is_hypothetical) = (call.syntax.agg_order.len(), aggregate.kind == AggregateKind::Hypothetical);
+        let sorted = call.syntax.agg_order.len();
+        let is_hypothetical = aggregate.kind == AggregateKind::Hypothetical;
         let direct = call.args.len() - sorted;
         let plural = if declared == 1 { "" } else { "s" };
         // A variadic parameter that is declared among the direct ones takes the sorted arguments too.

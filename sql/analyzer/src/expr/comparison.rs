@@ -40,7 +40,9 @@ fn operator_of(call: &Expr) -> u32 {
 
 impl Analyzer<'_> {
     pub(super) fn operation(&mut self, node: &A_Expr) -> Result<Expr> {
-        let (name, at, right) = (names(&node.name), position(node.location), required(node.rexpr.as_ref())?);
+        let name = names(&node.name);
+        let at = position(node.location);
+        let right = required(node.rexpr.as_ref())?;
         let Some(left) = &node.lexpr else {
             let operand = self.subexpr(right)?;
             return self.operator(&name, None, operand, at);
@@ -58,7 +60,8 @@ impl Analyzer<'_> {
     }
 
     fn quantified(&mut self, node: &A_Expr, left: &Node, right: &Node) -> Result<Expr> {
-        let (value, array) = (self.subexpr(left)?, self.subexpr(right)?);
+        let value = self.subexpr(left)?;
+        let array = self.subexpr(right)?;
         self.array_operator(&names(&node.name), node.kind == Kind::AEXPR_OP_ANY, value, array, position(node.location))
     }
 
@@ -68,11 +71,13 @@ impl Analyzer<'_> {
                 self.row_with_subquery(name, left, link, at)
             }
             (Node::RowExpr(_), Node::RowExpr(_)) => {
-                let (left, right) = (self.subexpr(left)?, self.subexpr(right)?);
+                let left = self.subexpr(left)?;
+                let right = self.subexpr(right)?;
                 self.compare(name, left, right, at)
             }
             _ => {
-                let (left, right) = (self.subexpr(left)?, self.subexpr(right)?);
+                let left = self.subexpr(left)?;
+                let right = self.subexpr(right)?;
                 self.operator(name, Some(left), right, at)
             }
         }
@@ -174,7 +179,8 @@ impl Analyzer<'_> {
 
     fn between(&mut self, node: &A_Expr, value: &Node, bounds: &Node) -> Result<Expr> {
         let Node::List(bounds) = bounds else { return Err(Error::internal("BETWEEN has no bounds")) };
-        let (low, high) = (required(nodes(bounds).next())?, required(nodes(bounds).next_back())?);
+        let low = required(nodes(bounds).next())?;
+        let high = required(nodes(bounds).next_back())?;
         let (operators, inner, outer) = match node.kind {
             Kind::AEXPR_BETWEEN | Kind::AEXPR_BETWEEN_SYM => ([">=", "<="], (BoolOp::And, "AND"), BoolOp::Or),
             _ => (["<", ">"], (BoolOp::Or, "OR"), BoolOp::And),
@@ -196,8 +202,11 @@ impl Analyzer<'_> {
     /// Analyses IN. The items that read no column become one array, if they have a common type with the value.
     fn in_list(&mut self, node: &A_Expr, value: &Node, items: &Node) -> Result<Expr> {
         let Node::List(items) = items else { return Err(Error::internal("IN has no list")) };
-        let (name, at) = (names(&node.name), position(node.location));
-        let (any, value, mut items) = (name != ["<>"], self.subexpr(value)?, self.operands(items)?);
+        let name = names(&node.name);
+        let at = position(node.location);
+        let any = name != ["<>"];
+        let value = self.subexpr(value)?;
+        let mut items = self.operands(items)?;
         // OLD and NEW of a rule lie one level outside of its action, but count as the action's own columns.
         let own_levels = usize::from(self.depth() == 1);
         let is_constant = |item: &Expr| {
@@ -226,7 +235,9 @@ impl Analyzer<'_> {
     }
 
     fn distinct_from(&mut self, node: &A_Expr, left: &Node, right: &Node) -> Result<Expr> {
-        let (name, at, not) = (names(&node.name), position(node.location), node.kind == Kind::AEXPR_NOT_DISTINCT);
+        let name = names(&node.name);
+        let at = position(node.location);
+        let not = node.kind == Kind::AEXPR_NOT_DISTINCT;
         if is_null_literal(right) || is_null_literal(left) {
             let operand = self.subexpr(if is_null_literal(right) { left } else { right })?;
             if !self.is_row_type(operand.ty) {
@@ -236,7 +247,8 @@ impl Analyzer<'_> {
             let null = Expr::null(operand.ty);
             return self.distinct_values(&name, [operand, null], not, at);
         }
-        let (mut left, mut right) = (self.subexpr(left)?, self.subexpr(right)?);
+        let mut left = self.subexpr(left)?;
+        let mut right = self.subexpr(right)?;
         let (ExprKind::Row(ones, _), ExprKind::Row(others, _)) = (&mut left.kind, &mut right.kind) else {
             return self.distinct_values(&name, [left, right], not, at);
         };
@@ -254,9 +266,11 @@ impl Analyzer<'_> {
     }
 
     fn null_if(&mut self, node: &A_Expr, left: &Node, right: &Node) -> Result<Expr> {
-        let (operands, at) = ([self.subexpr(left)?, self.subexpr(right)?], position(node.location));
+        let operands = [self.subexpr(left)?, self.subexpr(right)?];
+        let at = position(node.location);
         let (operator, Func { oid: equal, args, .. }) = self.equality(&names(&node.name), operands, "NULLIF", at)?;
-        let (ty, typmod) = (args[0].ty, args[0].typmod);
+        let ty = args[0].ty;
+        let typmod = args[0].typmod;
         Ok(Expr::new(ExprKind::NullIf { operator, equal, args }, ty).with_typmod(typmod).at(at))
     }
 
@@ -269,7 +283,8 @@ impl Analyzer<'_> {
         at: Option<usize>,
     ) -> Result<(u32, Func)> {
         let call = self.operator(name, Some(left), right, at)?;
-        let (operator, ty) = (operator_of(&call), call.ty);
+        let operator = operator_of(&call);
+        let ty = call.ty;
         let demand = match call.kind {
             ExprKind::Func(call) if ty == oid::BOOL && !call.retset => return Ok((operator, call)),
             _ if ty == oid::BOOL => "must not return a set",

@@ -21,7 +21,8 @@ impl Analyzer<'_> {
             *operand = self.resolve_unknown(operand.take())?;
             self.assign_collations(operand)?;
         }
-        let (mut conditions, mut results) = (Vec::new(), Vec::new());
+        let mut conditions = Vec::new();
+        let mut results = Vec::new();
         for branch in nodes(&node.args) {
             let Node::CaseWhen(branch) = branch else { return Err(Error::internal("CASE has no WHEN")) };
             let mut condition = self.operand(branch.expr.as_ref())?;
@@ -58,7 +59,8 @@ impl Analyzer<'_> {
     }
 
     pub(super) fn greatest_or_least(&mut self, node: &MinMaxExpr) -> Result<Expr> {
-        let (greatest, args) = (node.op == MinMaxOp::IS_GREATEST, self.operands(&node.args)?);
+        let greatest = node.op == MinMaxOp::IS_GREATEST;
+        let args = self.operands(&node.args)?;
         let (args, ty, typmod) = self.unify(args, if greatest { "GREATEST" } else { "LEAST" })?;
         let Some(less) = self.catalog.operator(self.sort_operators(ty).less).map(|operator| operator.function) else {
             let message = format!("could not identify a comparison function for type {}", self.type_text(ty));

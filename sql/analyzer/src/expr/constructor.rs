@@ -68,7 +68,8 @@ impl Analyzer<'_> {
     }
 
     pub(super) fn row_constructor(&mut self, node: &RowExpr) -> Result<Expr> {
-        let (fields, at) = (self.expression_list(&node.args, self.level().place)?, position(node.location));
+        let fields = self.expression_list(&node.args, self.level().place)?;
+        let at = position(node.location);
         if let Some(default) = fields.iter().find(|field| matches!(field.kind, ExprKind::Default)) {
             return Err(error_at(SqlState::SYNTAX_ERROR, "DEFAULT is not allowed in this context", default.location));
         }

@@ -73,7 +73,8 @@ impl Analyzer<'_> {
 
     /// Resolves `(row).name` as a field, or else as the call `name(row)`.
     pub(crate) fn field(&mut self, row: Expr, name: &str, at: Option<usize>) -> Result<Expr> {
-        let (ty, relation) = (row.ty, row.as_var().filter(|var| var.attnum == 0));
+        let ty = row.ty;
+        let relation = row.as_var().filter(|var| var.attnum == 0);
         if let Some(found) = self.field_or_call(row, name, at)? {
             return Ok(found);
         }
@@ -97,7 +98,8 @@ impl Analyzer<'_> {
         subscripts: &[&A_Indices],
     ) -> Result<(Subscript, u32, i32)> {
         let (ty, typmod) = self.base_type_and_typmod(container.ty, container.typmod);
-        let (row, at) = (self.type_row(ty)?, container.place());
+        let row = self.type_row(ty)?;
+        let at = container.place();
         let is_hstore = row.name == "hstore" && pg::types::is_of_extension(ty);
         if ty != oid::JSONB && !is_hstore && row.element == 0 {
             let message =
@@ -108,7 +110,8 @@ impl Analyzer<'_> {
             container = self.convert_implicitly(container, ty)?.with_typmod(typmod);
         }
         let is_slice = subscripts.iter().any(|subscript| subscript.is_slice);
-        let (mut lower, mut upper) = (Vec::new(), Vec::new());
+        let mut lower = Vec::new();
+        let mut upper = Vec::new();
         if ty == oid::JSONB {
             upper = subscripts.iter().map(|key| self.jsonb_key(key, is_slice).map(Some)).collect::<Result<_>>()?;
             return Ok((Subscript { container, upper, lower: None, assign: None }, ty, -1));

@@ -133,7 +133,8 @@ impl Analyzer<'_> {
     }
 
     fn null_test(&mut self, test: &ast::NullTest) -> Result<Expr> {
-        let (operand, is_null) = (self.operand(test.arg.as_ref())?, test.nulltesttype == NullTestType::IS_NULL);
+        let operand = self.operand(test.arg.as_ref())?;
+        let is_null = test.nulltesttype == NullTestType::IS_NULL;
         Ok(Expr::new(ExprKind::NullTest(Box::new(operand), is_null), oid::BOOL).at(position(test.location)))
     }
 
@@ -167,8 +168,10 @@ impl Analyzer<'_> {
     }
 
     fn collate_clause(&mut self, clause: &ast::CollateClause) -> Result<Expr> {
-        let (operand, at) = (self.operand(clause.arg.as_ref())?, position(clause.location));
-        let (ty, typmod) = (operand.ty, operand.typmod);
+        let operand = self.operand(clause.arg.as_ref())?;
+        let at = position(clause.location);
+        let ty = operand.ty;
+        let typmod = operand.typmod;
         if ty != oid::UNKNOWN && self.type_collation(ty) == 0 {
             let message = format!("collations are not supported by type {}", self.type_text(ty));
             return Err(error_at(SqlState::DATATYPE_MISMATCH, message, at));

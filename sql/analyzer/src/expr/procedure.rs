@@ -24,7 +24,8 @@ impl Analyzer<'_> {
             this.complete_call(Call { is_procedure: true, ..Call::new(&name, args, node, position(node.location)) })
         })?;
         let ExprKind::Func(call) = &mut expr.kind else { return Err(Error::internal("CALL has no procedure")) };
-        let (procedure, mut outputs) = (self.function_by_oid(call.oid)?, Vec::new());
+        let procedure = self.function_by_oid(call.oid)?;
+        let mut outputs = Vec::new();
         let args = self.complete_arguments(&procedure, std::mem::take(&mut call.args), true)?;
         for (at, argument) in args.into_iter().enumerate() {
             let parameter = procedure.arguments.get(at);

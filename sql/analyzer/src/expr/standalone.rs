@@ -32,7 +32,8 @@ impl Analyzer<'_> {
             if let Some((ty, typmod)) = target {
                 let found = expr.ty;
                 expr = self.coerce(expr, ty, typmod, Coercion::Assignment, None)?.ok_or_else(|| {
-                    let (wanted, found) = (self.type_text(ty), self.type_text(found));
+                    let wanted = self.type_text(ty);
+                    let found = self.type_text(found);
                     let message = format!("column is of type {wanted} but expression is of type {found}");
                     Error::new(SqlState::DATATYPE_MISMATCH, message).with_hint(CAST_HINT)
                 })?;

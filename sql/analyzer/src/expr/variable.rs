@@ -23,7 +23,8 @@ fn has_star(name: &ColumnRef) -> bool {
 
 impl Analyzer<'_> {
     pub(super) fn parameter(&mut self, node: &ParamRef) -> Result<Expr> {
-        let (number, at) = (usize::try_from(node.number).unwrap_or(0), position(node.location));
+        let number = usize::try_from(node.number).unwrap_or(0);
+        let at = position(node.location);
         let missing = || error_at(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter ${}", node.number), at);
         if let Some(variables) = self.source.variables {
             return Ok(variables.numbered(number)?.ok_or_else(missing)?.at(at));

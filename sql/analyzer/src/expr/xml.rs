@@ -70,8 +70,8 @@ impl Analyzer<'_> {
         let args = nodes(&call.args)
             .enumerate()
             .map(|(at, arg)| self.xml_operand(Some(arg), (types[at.min(types.len() - 1)], -1), construct));
-        let (args, name) =
-            (args.collect::<Result<_>>()?, call.name.as_deref().map(|name| xml_name(name, false, false)));
+        let args = args.collect::<Result<_>>()?;
+        let name = call.name.as_deref().map(|name| xml_name(name, false, false));
         let document = call.xmloption == XmlOptionType::XMLOPTION_DOCUMENT;
         let node = Box::new(XmlExpr { op, name, named, args, document, indent: false, target: (oid::XML, -1) });
         Ok(Expr::new(ExprKind::Xml(node), if op == XmlOp::Document { oid::BOOL } else { oid::XML })
@@ -80,7 +80,8 @@ impl Analyzer<'_> {
 
     fn xml_serialize(&mut self, call: &ast::XmlSerialize) -> Result<Expr> {
         let args = vec![self.xml_operand(call.expr.as_ref(), (oid::XML, -1), "XMLSERIALIZE")?];
-        let (target, at) = (self.type_name(required(call.typeName.as_deref())?)?, position(call.location));
+        let target = self.type_name(required(call.typeName.as_deref())?)?;
+        let at = position(call.location);
         let document = call.xmloption == XmlOptionType::XMLOPTION_DOCUMENT;
         let node = XmlExpr {
             op: XmlOp::Serialize,
@@ -135,7 +136,8 @@ impl Analyzer<'_> {
     }
 
     fn xml_column(&mut self, column: &ast::RangeTableFuncCol, earlier: &[XmlTableColumn]) -> Result<XmlTableColumn> {
-        let (name, at) = (required(column.colname.as_ref())?.to_string(), position(column.location));
+        let name = required(column.colname.as_ref())?.to_string();
+        let at = position(column.location);
         if column.for_ordinality && earlier.iter().any(|other| other.is_ordinality) {
             return Err(error_at(SqlState::SYNTAX_ERROR, "only one FOR ORDINALITY column is allowed", at));
         }
@@ -151,8 +153,8 @@ impl Analyzer<'_> {
             None => (oid::INT4, -1),
         };
         let mut option = |node: Option<&Node>, to| node.map(|_| self.xml_operand(node, to, "XMLTABLE")).transpose();
-        let (path, default) =
-            (option(column.colexpr.as_ref(), (oid::TEXT, -1))?, option(column.coldefexpr.as_ref(), (ty, typmod))?);
+        let path = option(column.colexpr.as_ref(), (oid::TEXT, -1))?;
+        let default = option(column.coldefexpr.as_ref(), (ty, typmod))?;
         if earlier.iter().any(|other| other.name == name) {
             return Err(error_at(SqlState::SYNTAX_ERROR, format!("column name \"{name}\" is not unique"), at));
         }

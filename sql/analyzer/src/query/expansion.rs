@@ -89,7 +89,8 @@ fn wrap(query: &mut Query, name: &str) {
     query.shift_levels(1, 1);
     let relation = subquery_relation(name, mem::take(query));
     query.targets = column_targets(&relation, 0).collect();
-    (query.relations, query.from) = (vec![relation], vec![FromItem::Relation(0)]);
+    query.relations = vec![relation];
+    query.from = vec![FromItem::Relation(0)];
 }
 
 /// Returns true if the query sorts or groups by the output column at this position.
@@ -168,7 +169,8 @@ impl Analyzer<'_> {
             let mut query =
                 Query { relations: vec![view], from: vec![FromItem::Relation(0)], targets, ..Query::default() };
             self.nested(|this| this.expand_relations(&mut query, &mut Vec::new()))?;
-            (relation.function, relation.subquery) = (None, Some(Box::new(query)));
+            relation.function = None;
+            relation.subquery = Some(Box::new(query));
         }
         Ok(())
     }
@@ -234,7 +236,9 @@ impl Analyzer<'_> {
             self.add_search_and_cycle(term, cte, width)?;
             relation.columns = result_columns(term);
         }
-        (cte.query.relations, cte.search, cte.cycle) = (terms, None, None);
+        cte.query.relations = terms;
+        cte.search = None;
+        cte.cycle = None;
         let Query { set_op: Some(union), targets, .. } = &mut *cte.query else { return Ok(()) };
         for (at, column) in cte.columns.iter().enumerate().skip(width) {
             union.columns.push((column.ty, column.typmod));
@@ -270,7 +274,8 @@ impl Analyzer<'_> {
         if let Some(cycle) = &cte.cycle {
             let step = row(values(&cycle.columns));
             if let (Some(mark), Some(visited)) = (earlier.next(), earlier.next()) {
-                let (operator, func) = (RECORD_EQUAL_OPERATOR, RECORD_EQUAL_FUNCTION);
+                let operator = RECORD_EQUAL_OPERATOR;
+                let func = RECORD_EQUAL_FUNCTION;
                 let repeats =
                     ExprKind::ScalarArrayOp { operator, func, any: true, args: vec![step.clone(), visited.clone()] };
                 let whens = vec![(Expr::new(repeats, oid::BOOL), cycle.value.clone())];

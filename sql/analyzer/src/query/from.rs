@@ -104,7 +104,8 @@ impl Analyzer<'_> {
 
     /// Analyses the method of TABLESAMPLE. SYSTEM and BERNOULLI both take one percentage.
     fn table_sample(&mut self, node: &RangeTableSample) -> Result<TableSample> {
-        let (parts, at) = (names(&node.method), position(node.location));
+        let parts = names(&node.method);
+        let at = position(node.location);
         let method = parts.join(".");
         let handler = self.exact_function(&parts, &[oid::INTERNAL])?.ok_or_else(|| {
             error_at(SqlState::UNDEFINED_OBJECT, format!("tablesample method {method} does not exist"), at)

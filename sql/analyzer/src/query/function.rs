@@ -160,7 +160,8 @@ impl Analyzer<'_> {
             self.check_no_set_call_since(before)?;
         }
         let level = self.level_mut();
-        (level.set_calls, level.last_set_call) = (level.set_calls + 1, at);
+        level.set_calls = level.set_calls + 1;
+        level.last_set_call = at;
         Ok(())
     }
 
@@ -228,7 +229,8 @@ impl Analyzer<'_> {
         let (ty, typmod) = self.type_name(type_name)?;
         let mut collation = self.type_collation(ty);
         if let Some(clause) = &definition.collClause {
-            let (named, at) = (names(&clause.collname), position(clause.location));
+            let named = names(&clause.collname);
+            let at = position(clause.location);
             if std::mem::replace(&mut collation, self.collation_name(&named, at)?) == 0 {
                 let message = format!("collations are not supported by type {}", self.type_text(ty));
                 return Err(error_at(SqlState::DATATYPE_MISMATCH, message, at));

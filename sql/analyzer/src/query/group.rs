@@ -146,7 +146,8 @@ impl Analyzer<'_> {
         sort: &[SortGroup],
     ) -> Result<(Vec<SortGroup>, Vec<GroupingSet>)> {
         let mut keys = Keys { found: Vec::new(), targets, sort, matching: Matching::Outputs(Place::GroupBy) };
-        let (mut sets, mut has_sets) = (Vec::new(), false);
+        let mut sets = Vec::new();
+        let mut has_sets = false;
         for node in flatten(list) {
             has_sets |= matches!(node, Node::GroupingSet(_));
             let set = match node {

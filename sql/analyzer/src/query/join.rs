@@ -139,7 +139,8 @@ impl Analyzer<'_> {
             (true, false) => Ok(Expr::new(ExprKind::Relabel(Box::new(side.clone()), CastForm::Implicit), ty)),
             _ => self.coerce_to_common_type(side.clone(), ty, "JOIN/USING"),
         };
-        let (left, right) = (convert(pair[0])?, convert(pair[1])?);
+        let left = convert(pair[0])?;
+        let right = convert(pair[1])?;
         let mut value = match kind {
             JoinKind::Inner if left != *pair[0] && right == *pair[1] => right,
             JoinKind::Inner | JoinKind::Left => left,

@@ -87,7 +87,8 @@ fn lock_view(query: &mut Query, mark: RowMark) -> Result<()> {
 fn add_mark(query: &mut Query, mark: RowMark) {
     match query.row_marks.iter_mut().find(|earlier| earlier.relation == mark.relation) {
         Some(earlier) => {
-            (earlier.strength, earlier.wait) = (earlier.strength.max(mark.strength), earlier.wait.max(mark.wait));
+            earlier.strength = earlier.strength.max(mark.strength);
+            earlier.wait = earlier.wait.max(mark.wait);
             earlier.is_inherited &= mark.is_inherited;
         }
         None => query.row_marks.push(mark),
@@ -126,7 +127,8 @@ impl Analyzer<'_> {
 
     /// Returns the position of the relation that follows OF in a locking `clause`.
     fn locked_relation(&self, table: &RangeVar, clause: &str) -> Result<usize> {
-        let (name, at) = (table.relname.as_deref().unwrap_or_default(), position(table.location));
+        let name = table.relname.as_deref().unwrap_or_default();
+        let at = position(table.location);
         if table.schemaname.is_some() {
             return Err(error_at(
                 SqlState::SYNTAX_ERROR,

@@ -100,10 +100,14 @@ impl Analyzer<'_> {
         let has_aggregates = self.level().has_aggregates;
         let query = &mut self.level_mut().query;
         query.grouping.is_grouped = has_aggregates || query.grouping.having.is_some() || !select.groupClause.is_empty();
-        (query.targets, query.sort, query.windows) = (targets, sort, windows);
-        (query.grouping.keys, query.grouping.sets, query.grouping.is_distinct) =
-            (group, grouping_sets, select.groupDistinct);
-        (query.distinct_clause.keys, query.distinct_clause.is_on) = (distinct, distinct_on);
+        query.targets = targets;
+        query.sort = sort;
+        query.windows = windows;
+        query.grouping.keys = group;
+        query.grouping.sets = grouping_sets;
+        query.grouping.is_distinct = select.groupDistinct;
+        query.distinct_clause.keys = distinct;
+        query.distinct_clause.is_on = distinct_on;
         self.locking_clauses(&select.lockingClause)
     }
 
@@ -163,16 +167,17 @@ impl Analyzer<'_> {
             let value = node.as_ref().map(|node| self.expr(node, place)).transpose()?;
             value.map(|value| self.constant_argument(value, oid::INT8, place.name())).transpose()
         };
-        let (offset, limit) =
-            (analyze(&select.limitOffset, Place::Offset)?, analyze(&select.limitCount, Place::Limit)?);
+        let offset = analyze(&select.limitOffset, Place::Offset)?;
+        let limit = analyze(&select.limitCount, Place::Limit)?;
         let with_ties = select.limitOption == LimitOption::LIMIT_OPTION_WITH_TIES;
         if with_ties && matches!(&select.limitCount, Some(Node::A_Const(count)) if count.isnull) {
             let message = "row count cannot be null in FETCH FIRST ... WITH TIES clause";
             return Err(Error::new(SqlState::INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, message));
         }
         let query = &mut self.level_mut().query;
-        (query.limit_clause.offset, query.limit_clause.count, query.limit_clause.with_ties) =
-            (offset, limit, with_ties);
+        query.limit_clause.offset = offset;
+        query.limit_clause.count = limit;
+        query.limit_clause.with_ties = with_ties;
         Ok(())
     }
 
@@ -211,7 +216,8 @@ impl Analyzer<'_> {
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
         let query = &mut self.level_mut().query;
-        (query.targets, query.sort) = (targets, sort);
+        query.targets = targets;
+        query.sort = sort;
         Ok(())
     }
 

@@ -65,7 +65,9 @@ impl Analyzer<'_> {
         }
         self.limit_clauses(select)?;
         let query = &mut self.level_mut().query;
-        (query.targets, query.sort, query.set_op) = (targets, sort, Some(operation));
+        query.targets = targets;
+        query.sort = sort;
+        query.set_op = Some(operation);
         Ok(())
     }
 
@@ -112,7 +114,8 @@ impl Analyzer<'_> {
 
     /// Resolves the next column of an operation. Returns the position of the operand that decides its type.
     fn add_result_column(&mut self, operation: &mut SetOp, a: Expr, b: Expr, construct: &str) -> Result<Option<usize>> {
-        let (index, ty) = (operation.columns.len(), self.common_type(&[&a, &b], construct)?);
+        let index = operation.columns.len();
+        let ty = self.common_type(&[&a, &b], construct)?;
         let at = if a.ty != ty && b.ty == ty { b.place() } else { a.place() };
         let mut a = self.operand_column(&operation.left, index, a, (ty, construct))?;
         let mut b = self.operand_column(&operation.right, index, b, (ty, construct))?;

@@ -49,7 +49,8 @@ impl Analyzer<'_> {
 
     /// Returns the output column that a key names or numbers. In GROUP BY, an input column hides an output column.
     fn named_output(&self, node: &Node, targets: &[Target], place: Place) -> Result<Option<usize>> {
-        let (clause, at) = (place.name(), start_of(node));
+        let clause = place.name();
+        let at = start_of(node);
         let mut outputs = targets.iter().enumerate().filter(|(_, target)| !target.junk);
         match node {
             Node::ColumnRef(reference) => {
@@ -124,7 +125,8 @@ impl Analyzer<'_> {
             SortByNulls::SORTBY_NULLS_DEFAULT => descends,
             stated => stated == SortByNulls::SORTBY_NULLS_FIRST,
         };
-        let (sort, equal) = (self.operator_function(operator), self.operator_function(equal));
+        let sort = self.operator_function(operator);
+        let equal = self.operator_function(equal);
         Ok(SortGroup { target, operator, sort, equal, nulls_first, hashable })
     }
 
@@ -146,7 +148,8 @@ impl Analyzer<'_> {
     /// Returns the key that groups the values of a type at the position `target`.
     pub(super) fn equality_key(&self, ty: u32, target: usize, at: Option<usize>) -> Result<SortGroup> {
         let default = self.require_sort_operators(ty, false, at)?;
-        let (sort, equal) = (self.operator_function(default.less), self.operator_function(default.equal));
+        let sort = self.operator_function(default.less);
+        let equal = self.operator_function(default.equal);
         Ok(SortGroup { target, operator: default.less, sort, equal, nulls_first: false, hashable: default.hashable })
     }
 

@@ -24,7 +24,8 @@ impl Analyzer<'_> {
 
     /// Analyses EXISTS, ARRAY, a scalar subquery or a comparison with a subquery's rows.
     pub(crate) fn sublink(&mut self, link: &ast::SubLink) -> Result<Expr> {
-        let (query, at) = (self.sublink_query(link)?, position(link.location));
+        let query = self.sublink_query(link)?;
+        let at = position(link.location);
         let kind = match link.subLinkType {
             SubLinkType::EXISTS_SUBLINK => SubLinkKind::Exists,
             SubLinkType::ALL_SUBLINK => SubLinkKind::All,

@@ -105,7 +105,8 @@ impl Analyzer<'_> {
             false => items_of(clause).map(|item| (item, false)).collect(),
         };
         let level = self.level_mut();
-        (level.later_items, level.query.recursive) = (declared, clause.recursive);
+        level.later_items = declared;
+        level.query.recursive = clause.recursive;
         for (item, is_recursive) in items {
             let cte = self.with_item(item, is_recursive)?;
             let level = self.level_mut();
@@ -133,9 +134,12 @@ impl Analyzer<'_> {
         };
         *cte.query = match required(item.ctequery.as_ref())? {
             Node::SelectStmt(union) if recursive => {
-                let (name, aliases, work) = (cte.name.clone(), cte.aliases.clone(), self.scopes.work_tables);
+                let name = cte.name.clone();
+                let aliases = cte.aliases.clone();
+                let work = self.scopes.work_tables;
                 self.scopes.work_tables += 1;
-                let (columns, added_columns) = (Vec::new(), added_columns(&cte));
+                let columns = Vec::new();
+                let added_columns = added_columns(&cte);
                 self.level_mut().recursion = Some(Recursion { name, aliases, at, work, columns, added_columns });
                 self.select_as(union, Role::Recursive)?
             }

@@ -32,7 +32,8 @@ impl Analyzer<'_> {
         for (argument, ty) in args.iter_mut().zip(declared).filter(|(argument, ty)| argument.ty != **ty) {
             if let ExprKind::NamedArg(named) = &mut argument.kind {
                 named.arg = self.convert_implicitly(named.arg.take(), *ty)?;
-                (argument.ty, argument.typmod) = (named.arg.ty, named.arg.typmod);
+                argument.ty = named.arg.ty;
+                argument.typmod = named.arg.typmod;
             } else {
                 *argument = self.convert_implicitly(argument.take(), *ty)?;
             }
@@ -149,7 +150,8 @@ impl Analyzer<'_> {
         let cast = self.coerce(argument.clone(), oid::TEXT, -1, Coercion::Explicit, None)?;
         if let Some(cast) = cast.filter(|cast| cast.ty != argument.ty && matches!(cast.kind, ExprKind::Func(_))) {
             *argument = cast.with_collation(expr.collation);
-            (call.oid, call.form) = (for_text, FuncForm::Call);
+            call.oid = for_text;
+            call.form = FuncForm::Call;
         }
         Ok(())
     }

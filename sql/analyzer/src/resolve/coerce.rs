@@ -126,7 +126,8 @@ impl Analyzer<'_> {
 
     /// Like [`Analyzer::conversion`], with all casts that exist.
     fn present_conversion(&self, from: u32, to: u32, context: Coercion) -> Option<Conversion> {
-        let (from, to) = (self.base_type(from), self.base_type(to));
+        let from = self.base_type(from);
+        let to = self.base_type(to);
         if from == to {
             return Some(Conversion::Relabel);
         }
@@ -266,7 +267,9 @@ impl Analyzer<'_> {
         ty: u32,
         cast: impl FnOnce(&mut Self, Expr) -> Result<Expr>,
     ) -> Result<Expr> {
-        let (location, mut inner, mut collation) = (expr.location, expr, None);
+        let location = expr.location;
+        let mut inner = expr;
+        let mut collation = None;
         while let ExprKind::Collate(operand, named) = inner.kind {
             inner = *operand;
             collation = collation.or(Some(named));
@@ -275,7 +278,8 @@ impl Analyzer<'_> {
         let is_collatable = || self.type_collation(if is_polymorphic(ty) { result.ty } else { ty }) != 0;
         Ok(match collation.filter(|_| is_collatable()) {
             Some(collation) => {
-                let (ty, typmod) = (result.ty, result.typmod);
+                let ty = result.ty;
+                let typmod = result.typmod;
                 Expr::new(ExprKind::Collate(Box::new(result), collation), ty)
                     .with_typmod(typmod)
                     .with_collation(collation)
@@ -337,7 +341,8 @@ impl Analyzer<'_> {
                 Ok(Expr::new(ExprKind::ConvertRow(Box::new(row), request.form), ty).at(request.at))
             }
             None => {
-                let (from, to) = (self.type_text(from), self.type_text(ty));
+                let from = self.type_text(from);
+                let to = self.type_text(ty);
                 Err(Error::internal(format!("failed to find conversion function from {from} to {to}")))
             }
         }
@@ -462,7 +467,8 @@ impl Analyzer<'_> {
 
     /// Casts a row constructor or a whole row to a composite type, field by field.
     fn record_to_composite(&mut self, row: Expr, ty: u32, request: Request) -> Result<Expr> {
-        let (start, base) = (row.place(), self.base_type(ty));
+        let start = row.place();
+        let base = self.base_type(ty);
         let refuse = |this: &Self, at: Option<usize>| this.cast_error(oid::RECORD, ty, request.at.or(at));
         let values = match row.kind {
             ExprKind::Row(values, _) => values,
@@ -474,13 +480,16 @@ impl Analyzer<'_> {
             _ => return Err(refuse(self, start)),
         };
         let relation = self.fields_of(base).ok_or_else(|| refuse(self, start))?;
-        let (count, mut fields) = (values.len(), Vec::new());
+        let count = values.len();
+        let mut fields = Vec::new();
         for (value, column) in values.into_iter().zip(&relation.columns) {
-            let (from, at) = (value.ty, value.place());
+            let from = value.ty;
+            let at = value.place();
             let Some(field) =
                 self.coerce_as(value, (column.ty, column.typmod), request.context, CastForm::Implicit, None)?
             else {
-                let (from, to) = (self.type_text(from), self.type_text(column.ty));
+                let from = self.type_text(from);
+                let to = self.type_text(column.ty);
                 let detail = format!("Cannot cast type {from} to {to} in column {}.", fields.len() + 1);
                 return Err(refuse(self, at).with_detail(detail));
             };
@@ -501,7 +510,8 @@ impl Analyzer<'_> {
 
     /// Applies an explicit cast. Fails with 42846 if there is none.
     pub fn cast(&mut self, expr: Expr, ty: u32, typmod: i32, at: Option<usize>) -> Result<Expr> {
-        let (from, start) = (expr.ty, at.or_else(|| expr.place()));
+        let from = expr.ty;
+        let start = at.or_else(|| expr.place());
         self.coerce(expr, ty, typmod, Coercion::Explicit, at)?.ok_or_else(|| self.cast_error(from, ty, start))
     }
 
@@ -516,7 +526,8 @@ impl Analyzer<'_> {
             error_at(SqlState::DATATYPE_MISMATCH, format!("argument of {construct} must {what}"), at)
         };
         if expr.ty != ty {
-            let (from, at) = (expr.ty, expr.place());
+            let from = expr.ty;
+            let at = expr.place();
             expr = self.coerce(expr, ty, typmod, Coercion::Assignment, None)?.ok_or_else(|| {
                 refuse(format!("be type {}, not type {}", self.type_text(ty), self.type_text(from)), at)
             })?;

@@ -49,7 +49,8 @@ impl Analyzer<'_> {
     /// Returns the common type of the values of a construct. Fails with 42804 if they are of different categories.
     pub(crate) fn common_type(&self, exprs: &[&Expr], construct: &str) -> Result<u32> {
         self.choose_type(&Vec::from_iter(exprs.iter().map(|expr| expr.ty))).map_err(|(one, other, at)| {
-            let (one, other) = (self.type_text(one), self.type_text(other));
+            let one = self.type_text(one);
+            let other = self.type_text(other);
             let message = format!("{construct} types {one} and {other} cannot be matched");
             error_at(SqlState::DATATYPE_MISMATCH, message, exprs[at].place())
         })
@@ -60,7 +61,8 @@ impl Analyzer<'_> {
         if expr.ty == ty || self.can_coerce(expr.ty, ty, Coercion::Implicit) {
             return self.convert_implicitly(expr, ty);
         }
-        let (from, to) = (self.type_text(expr.ty), self.type_text(ty));
+        let from = self.type_text(expr.ty);
+        let to = self.type_text(ty);
         Err(error_at(
             SqlState::CANNOT_COERCE,
             format!("{construct} could not convert type {from} to {to}"),

@@ -56,7 +56,8 @@ impl Candidate {
         if function.variadic == 0 && call.types.len() > function.arguments.len() {
             return None;
         }
-        let (parameters, count) = (parameters(&function, call.has_outputs), call.types.len());
+        let parameters = parameters(&function, call.has_outputs);
+        let count = call.types.len();
         let is_list = function.variadic != 0 && !call.is_exact && count >= parameters.len();
         if !call.names.is_empty() && function.variadic != 0 && !call.is_exact {
             return None;
@@ -73,8 +74,8 @@ impl Candidate {
             return None;
         }
         let declared = |at: &usize| if is_list && *at == last { function.variadic } else { parameters[*at].ty };
-        let (types, variadic_count) =
-            (positions.iter().map(declared).collect(), if is_list { count - last } else { 0 });
+        let types = positions.iter().map(declared).collect();
+        let variadic_count = if is_list { count - last } else { 0 };
         Some(Candidate { function, types, positions, variadic_count, rank, is_ambiguous: false })
     }
 }
@@ -117,7 +118,8 @@ impl Analyzer<'_> {
     /// Returns the functions that could take a call of this shape. Of those that meet the same types, the one in the
     /// earlier schema stays, or else the one that is not variadic. If one fits exactly, others may be left out.
     pub(crate) fn candidates(&self, names: &[&str], call: CallShape<'_>) -> Result<Vec<Candidate>> {
-        let (mut all, mut overloads) = (Vec::<Candidate>::new(), self.overloads(names)?);
+        let mut all = Vec::<Candidate>::new();
+        let mut overloads = self.overloads(names)?;
         if let Some(row) = self.stored_string_type(names, call.types) {
             let own = self.catalog.functions_named(row.namespace, names[0]).into_iter();
             let own = own.filter(|function| function.input_types.contains(&row.oid) && self.is_of_extension(function));

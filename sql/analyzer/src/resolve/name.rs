@@ -121,7 +121,8 @@ impl Analyzer<'_> {
 
     /// Looks up a relation. Fails with 42P01 if there is none, and with 42501 without USAGE on its schema.
     pub fn relation(&self, name: &RangeVar) -> Result<Arc<Relation>> {
-        let (schema, at) = (name.schemaname.as_deref(), position(name.location));
+        let schema = name.schemaname.as_deref();
+        let at = position(name.location);
         let table = name.relname.as_deref().unwrap_or_default();
         let written = || schema.map_or_else(|| table.to_owned(), |schema| format!("{schema}.{table}"));
         if let Some(database) = name.catalogname.as_deref().filter(|database| *database != self.session.database) {

@@ -61,8 +61,10 @@ impl Analyzer<'_> {
             let class = class.as_ref()?;
             self.catalog.family_operator(class.family, class.input_type, class.input_type, strategy)
         };
-        let (btree, hash) = (self.default_operator_class(ty, BTREE), self.default_operator_class(ty, HASH));
-        let (hash_equal, base) = (member(&hash, HASH_EQUAL), self.base_type(ty));
+        let btree = self.default_operator_class(ty, BTREE);
+        let hash = self.default_operator_class(ty, HASH);
+        let hash_equal = member(&hash, HASH_EQUAL);
+        let base = self.base_type(ty);
         let equal = member(&btree, EQUAL).or(hash_equal);
         let mut found = SortOperators {
             less: member(&btree, LESS).unwrap_or(0),

@@ -76,7 +76,8 @@ impl Analyzer<'_> {
     }
 
     fn bind(&self, actual: &[u32], declared: &[u32]) -> Result<Binding, Mismatch> {
-        let (mut binding, mut compatible) = (Binding::default(), Vec::new());
+        let mut binding = Binding::default();
+        let mut compatible = Vec::new();
         for (&actual, &declared) in actual.iter().zip(declared).filter(|(actual, _)| **actual != UNKNOWN) {
             let Some((family, shape)) = classify(declared) else { continue };
             let actual = if shape == Shape::Element { actual } else { self.base_type(actual) };
@@ -145,7 +146,8 @@ impl Analyzer<'_> {
                 error(format!("argument declared {} is not {shape} but type {}", name(declared), name(actual)))
             }
             Mismatch::Inconsistent(declared, actual, other, known) => {
-                let (declared, other) = (name(declared), name(other));
+                let declared = name(declared);
+                let other = name(other);
                 error(format!("argument declared {declared} is not consistent with argument declared {other}"))
                     .with_detail(format!("{} versus {}", name(actual), name(known)))
             }

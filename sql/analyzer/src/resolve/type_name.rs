@@ -98,7 +98,8 @@ impl Analyzer<'_> {
     pub fn relation_named(&self, names: &[&str]) -> Result<Arc<pg::catalog::Relation>> {
         self.search_schemas(names)?;
         let (schema, name) = self.split_name(names)?;
-        let (schemaname, relname) = (schema.map(Into::into), Some(name.into()));
+        let schemaname = schema.map(Into::into);
+        let relname = Some(name.into());
         self.relation(&RangeVar { schemaname, relname, location: -1, ..RangeVar::default() })
     }
 

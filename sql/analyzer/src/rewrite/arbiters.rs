@@ -31,7 +31,8 @@ impl Analyzer<'_> {
         if conflict.keys.is_empty() {
             return Ok(None);
         }
-        let (mut arbiters, mut written) = (Vec::new(), conflict.keys.clone());
+        let mut arbiters = Vec::new();
+        let mut written = conflict.keys.clone();
         written.iter_mut().try_for_each(|key| self.normalize_key(&mut key.expr))?;
         for index in table.indexes.iter().filter(|index| index.is_unique && index.is_valid && !index.is_exclusion) {
             let keys = self.indexed_keys(index, table)?;
@@ -75,7 +76,8 @@ impl Analyzer<'_> {
             if part.as_const().is_some() || part.find_local(&varies).is_some() {
                 return false;
             }
-            let (runtime, mut lowered) = (Runtime::for_analysis(self.session, self.catalog), part.clone());
+            let runtime = Runtime::for_analysis(self.session, self.catalog);
+            let mut lowered = part.clone();
             let folded =
                 pg::lower_expr(&mut lowered, self.catalog).and_then(|_| pg::fold::expression(lowered, None, &runtime));
             // A part that fails, or that calls a function of a user, is compared as it is written.

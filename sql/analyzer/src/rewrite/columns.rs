@@ -91,7 +91,8 @@ impl Row {
             && let Some(presence) = base_var(PRESENCE_ATTNUM)
         {
             let exists = Expr::new(ExprKind::NullTest(Box::new(Expr::new(presence, oid::BOOL)), false), oid::BOOL);
-            let (ty, typmod) = (value.ty, value.typmod);
+            let ty = value.ty;
+            let typmod = value.typmod;
             let case = Case { arg: None, whens: vec![(exists, value)], default: Box::new(Expr::null(ty)) };
             value = Expr::new(ExprKind::Case(case), ty).with_typmod(typmod);
         }

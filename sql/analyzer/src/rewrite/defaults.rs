@@ -113,7 +113,9 @@ impl Analyzer<'_> {
     fn cast_to_column(&mut self, value: Expr, column: &Attribute) -> Result<Expr> {
         let from = value.ty;
         let Some(mut value) = self.coerce(value, column.ty, column.typmod, Coercion::Assignment, None)? else {
-            let (name, to, from) = (&column.name, self.type_text(column.ty), self.type_text(from));
+            let name = &column.name;
+            let to = self.type_text(column.ty);
+            let from = self.type_text(from);
             let message = format!("column \"{name}\" is of type {to} but default expression is of type {from}");
             return Err(Error::new(SqlState::DATATYPE_MISMATCH, message)
                 .with_hint("You will need to rewrite or cast the expression."));

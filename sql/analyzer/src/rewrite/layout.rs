@@ -48,7 +48,8 @@ fn old_row(table: &Table) -> impl Iterator<Item = Expr> {
 
 /// Joins a FROM item with one row of one value. Returns that value, which an outer join above makes NULL.
 fn add_marker(query: &mut Query, item: FromItem) -> (FromItem, Expr) {
-    let (relation, value) = (query.relations.len(), Expr::boolean(true));
+    let relation = query.relations.len();
+    let value = Expr::boolean(true);
     let column = Column::of("marker", &value);
     let marker = column.reference(Var { relation, attnum: 1, levels_up: 0 });
     query.relations.push(Relation {
@@ -62,14 +63,16 @@ fn add_marker(query: &mut Query, item: FromItem) -> (FromItem, Expr) {
 /// Joins the source and the target of a MERGE. Returns the markers of the source and, for a view, of the target.
 fn join_merge(query: &mut Query, modify: &mut Modify, is_view: bool) -> (Expr, Option<Expr>) {
     let has = |kind| modify.actions.iter().any(|action| action.kind == kind);
-    let (keeps_source, keeps_target) = (has(MatchKind::NotMatchedByTarget), has(MatchKind::NotMatchedBySource));
+    let keeps_source = has(MatchKind::NotMatchedByTarget);
+    let keeps_target = has(MatchKind::NotMatchedBySource);
     let kind = match (keeps_source, keeps_target) {
         (true, true) => JoinKind::Full,
         (true, false) => JoinKind::Left,
         (false, true) => JoinKind::Right,
         (false, false) => JoinKind::Inner,
     };
-    let (mut source, mut source_marker) = (query.from.remove(0), Expr::boolean(true));
+    let mut source = query.from.remove(0);
+    let mut source_marker = Expr::boolean(true);
     if keeps_target {
         (source, source_marker) = add_marker(query, source);
     }
@@ -172,7 +175,8 @@ impl Analyzer<'_> {
 
     fn lay_out_write(&mut self, query: &mut Query, mut modify: Modify) -> Result<Write> {
         let table = self.relation_by_oid(query.relations[0].oid)?;
-        let (kind, instead) = (modify.kind, table.view.is_some());
+        let kind = modify.kind;
+        let instead = table.view.is_some();
         let names = query.relations.iter().map(|relation| relation.name.clone()).collect();
         let mut clauses = Clauses { table: &table, names, carried: Vec::new() };
         let updated = self.updated_columns(&modify, &table)?;
@@ -207,7 +211,9 @@ impl Analyzer<'_> {
         let target = &query.relations[0];
         let inherit =
             kind != WriteKind::Insert && !target.only && table.kind == RelationKind::Table && table.has_children;
-        let (name, alias, width) = (table.name.clone(), target.name.clone(), table.columns.len());
+        let name = table.name.clone();
+        let alias = target.name.clone();
+        let width = table.columns.len();
         let table = table.oid;
         Ok(Write {
             kind,

@@ -51,7 +51,8 @@ fn filters(kind: Option<WriteKind>, required: u32) -> Vec<Clause> {
 
 /// Returns the checks of a write, each with its own condition and whether the row must be visible to SELECT too.
 fn checks(modify: &Modify, has_returning: bool) -> Vec<(RowCheck, Clause, bool)> {
-    let (inserted, updated) = ((RowCheck::Inserted, INSERTED, true), (RowCheck::Updated, UPDATED, true));
+    let inserted = (RowCheck::Inserted, INSERTED, true);
+    let updated = (RowCheck::Updated, UPDATED, true);
     match modify.kind {
         WriteKind::Insert if modify.on_conflict.as_ref().is_some_and(|conflict| conflict.excluded.is_some()) => {
             vec![inserted, (RowCheck::BeforeUpdate, UPDATE, true), updated]
@@ -118,7 +119,8 @@ impl Analyzer<'_> {
         let mut all = Vec::new();
         for clause in clauses {
             let (Clause::Using(command) | Clause::Check(command)) = *clause;
-            let (mut permissive, mut restrictive) = (Vec::new(), Vec::new());
+            let mut permissive = Vec::new();
+            let mut restrictive = Vec::new();
             let applying = of.policies.iter().filter(|policy| [b'*', command].contains(&policy.command));
             for policy in Vec::from_iter(applying.cloned()) {
                 let check = policy.check.filter(|_| matches!(clause, Clause::Check(_)));

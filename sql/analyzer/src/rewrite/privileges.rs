@@ -128,7 +128,9 @@ impl Analyzer<'_> {
         }
         checks.sort_by_key(|(table, needed)| table.view.is_none().then_some(needed.check_as.is_some()));
         for (table, Permissions { check_as, required, selected, inserted, updated }) in checks {
-            let (name, through, required) = (&table.name, *check_as, *required);
+            let name = &table.name;
+            let through = *check_as;
+            let required = *required;
             let used = RelationUse { relation: table.oid, name, through, required, selected, inserted, updated };
             authority.check_relation(&used)?;
         }

@@ -203,7 +203,8 @@ impl Analyzer<'_> {
         }
         self.prepare_write(&mut query, &table)?;
         let modify = modify_of(&mut query)?;
-        let (kind, has_conflict) = (modify.kind, modify.on_conflict.is_some());
+        let kind = modify.kind;
+        let has_conflict = modify.on_conflict.is_some();
         let (rules, has_update_rule) = self.matching_rules(&table, kind)?;
         let is_replaced = rules.iter().any(|rule| rule.is_instead && rule.condition.is_none());
         let is_redirected = !is_replaced && self.lacks_triggers(&table, modify);
@@ -366,7 +367,8 @@ impl Analyzer<'_> {
         firing: &Query,
         table: &Arc<Table>,
     ) -> Result<usize> {
-        let (target, mut firing) = (query.relations.len(), firing.clone());
+        let target = query.relations.len();
+        let mut firing = firing.clone();
         clear_defaults(&mut firing);
         move_references(&mut firing, &|at| at + target);
         let new = self.new_row(&firing, target, table)?;

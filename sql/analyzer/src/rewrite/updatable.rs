@@ -98,7 +98,8 @@ fn replace_target(query: &mut Query, base: Relation, rows: &Query) -> Result<()>
         let view = &mut query.relations[at];
         let mut relation = Relation { policies: std::mem::take(&mut view.policies), ..base.clone() };
         if at != 0 {
-            (relation.name, relation.permissions) = (view.name.clone(), Permissions::default());
+            relation.name = view.name.clone();
+            relation.permissions = Permissions::default();
         }
         let view = std::mem::replace(view, relation);
         query.relations.push(view);
@@ -184,7 +185,8 @@ impl Analyzer<'_> {
         let mut rows = self.stored_view_query(view)?.ok_or_else(|| Error::internal("a view has no query"))?;
         let of_view = query.relations[0].permissions.clone();
         let modify = modify_of(query)?;
-        let (kind, operations) = (modify.kind, operations(modify));
+        let kind = modify.kind;
+        let operations = operations(modify);
         let makes_rows = operations.iter().any(|operation| *operation != WriteKind::Delete);
         if let Some(reason) = self.not_updatable_reason(&rows, makes_rows)? {
             return Err(self.not_updatable_error(view, modify, reason));
@@ -224,8 +226,11 @@ impl Analyzer<'_> {
     /// Returns the result of `pg_relation_is_updatable`: the sum of 4 for UPDATE, 8 for INSERT and 16 for DELETE. With a
     /// `column`, INSERT and UPDATE count only if they can assign it.
     pub fn updatable_events(&mut self, relation: u32, include_triggers: bool, column: Option<i16>) -> Result<i32> {
-        let (mut relation, mut columns) = (relation, column.map(|column| BTreeSet::from([column])));
-        let (mut events, mut reachable, mut visited) = (0, ALL_EVENTS, BTreeSet::new());
+        let mut relation = relation;
+        let mut columns = column.map(|column| BTreeSet::from([column]));
+        let mut events = 0;
+        let mut reachable = ALL_EVENTS;
+        let mut visited = BTreeSet::new();
         while let Some(table) = self.catalog.relation(relation).filter(|_| visited.insert(relation)) {
             if matches!(table.kind, RelationKind::Table | RelationKind::Partitioned) {
                 return Ok(events | reachable);
@@ -248,7 +253,8 @@ impl Analyzer<'_> {
             if beneath.is_empty() {
                 reachable &= DELETE_EVENT;
             }
-            (relation, columns) = (rows.relations[0].oid, Some(beneath).filter(|set| !set.is_empty()));
+            relation = rows.relations[0].oid;
+            columns = Some(beneath).filter(|set| !set.is_empty());
         }
         Ok(events)
     }

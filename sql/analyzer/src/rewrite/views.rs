@@ -36,7 +36,8 @@ fn enclose_conditions(relation: &mut Relation) {
         },
         ..Query::default()
     };
-    (relation.subquery, relation.is_barrier) = (Some(Box::new(rows)), true);
+    relation.subquery = Some(Box::new(rows));
+    relation.is_barrier = true;
 }
 
 impl Analyzer<'_> {
@@ -105,7 +106,8 @@ impl Analyzer<'_> {
         self.expand_relations(&mut rows, active)?;
         active.pop();
         let relation = &mut query.relations[at];
-        (relation.subquery, relation.is_barrier) = (Some(Box::new(rows)), table.has_option("security_barrier"));
+        relation.subquery = Some(Box::new(rows));
+        relation.is_barrier = table.has_option("security_barrier");
         enclose_conditions(relation);
         Ok(())
     }

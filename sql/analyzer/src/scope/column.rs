@@ -74,7 +74,8 @@ impl Analyzer<'_> {
         if let Some(variable) = self.variable_before(reference)? {
             return Ok(variable);
         }
-        let (parts, at) = (names(&reference.fields), position(reference.location));
+        let parts = names(&reference.fields);
+        let at = position(reference.location);
         let (qualifier, column) = match parts.split_last() {
             Some((column, qualifier)) if !ends_with_star(&reference.fields) => (qualifier, Some(*column)),
             _ => (&parts[..], None),

@@ -137,7 +137,8 @@ impl Analyzer<'_> {
     }
 
     fn expand_reference(&mut self, reference: &ColumnRef) -> Result<Vec<(String, Expr)>> {
-        let (qualifier, at) = (names(&reference.fields), position(reference.location));
+        let qualifier = names(&reference.fields);
+        let at = position(reference.location);
         if qualifier.is_empty() {
             let is_expanded = |item: &&super::Item| item.visibility.has_columns() && item.lateral == Lateral::No;
             let mut items = self.level().names.iter().filter(is_expanded).peekable();

@@ -117,7 +117,8 @@ impl Analyzer<'_> {
         let Some(AssignedColumn { name, ty, typmod }) = column else { return Ok(expr) };
         let from = expr.ty;
         let Some(mut assigned) = self.coerce(expr, ty, typmod, Coercion::Assignment, None)? else {
-            let (to, from) = (self.type_text(ty), self.type_text(from));
+            let to = self.type_text(ty);
+            let from = self.type_text(from);
             let message = format!("column \"{name}\" is of type {to} but default expression is of type {from}");
             return Err(Error::new(SqlState::DATATYPE_MISMATCH, message)
                 .with_hint("You will need to rewrite or cast the expression."));

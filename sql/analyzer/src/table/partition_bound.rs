@@ -182,14 +182,16 @@ impl Analyzer<'_> {
                 (BoundConflict::Modulus(oid, old), _) => {
                     let relation =
                         if old < written.modulus.unsigned_abs().into() { "divisible by" } else { "a factor of" };
-                    let (new, other) = (written.modulus, other(oid));
+                    let new = written.modulus;
+                    let other = other(oid);
                     error("every hash partition modulus must be a factor of the next larger modulus".to_owned(), None)
                         .with_detail(format!(
                             "The new modulus {new} is not {relation} {old}, the modulus of existing partition \"{other}\"."
                         ))
                 }
                 (BoundConflict::Empty(at), PartitionBound::Range { lower, upper }) => {
-                    let (lower, upper) = (edges_text(&runtime, key, lower)?, edges_text(&runtime, key, upper)?);
+                    let lower = edges_text(&runtime, key, lower)?;
+                    let upper = edges_text(&runtime, key, upper)?;
                     error(format!("empty range bound specified for partition \"{name}\""), place(Some(at))).with_detail(
                         format!("Specified lower bound {lower} is greater than or equal to upper bound {upper}."),
                     )

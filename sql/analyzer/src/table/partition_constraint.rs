@@ -44,7 +44,8 @@ impl ConstraintBuilder<'_> {
             PartitionBound::List(values) => self.list(values),
             PartitionBound::Range { lower, upper } => Ok([self.not_null()?, self.range(lower, upper)?].concat()),
             PartitionBound::Default => {
-                let (mut values, mut ranges) = (Vec::new(), Vec::new());
+                let mut values = Vec::new();
+                let mut ranges = Vec::new();
                 for sibling in siblings {
                     match sibling {
                         PartitionBound::List(listed) => values.extend(listed.iter().cloned()),
@@ -81,13 +82,13 @@ impl ConstraintBuilder<'_> {
 
     fn list(&self, values: &[Value]) -> Result<Vec<Expr>> {
         let part = &self.key.parts[0];
-        let (has_null, values) =
-            (values.iter().any(Value::is_null), Vec::from_iter(values.iter().filter(|one| !one.is_null())));
+        let has_null = values.iter().any(Value::is_null);
+        let values = Vec::from_iter(values.iter().filter(|one| !one.is_null()));
         let element = self.constant(part, &Value::Null).ty;
         let array = self.catalog.type_of(element).filter(|row| !row.is_array()).map_or(0, |row| row.array);
         let equal = if values.len() > 1 && array != 0 {
-            let (operator, elements) =
-                (self.operator(part, EQUAL)?, values.iter().map(|value| self.constant(part, value)));
+            let operator = self.operator(part, EQUAL)?;
+            let elements = values.iter().map(|value| self.constant(part, value));
             let elements =
                 Expr::new(ExprKind::Array { element, multidims: false, elements: elements.collect() }, array);
             let args = vec![self.operand(part, &operator), elements];
@@ -139,7 +140,8 @@ impl ConstraintBuilder<'_> {
         is_inclusive: impl Fn(Option<&RangeBoundValue>) -> bool,
         strategies: [i16; 2],
     ) -> Result<Option<Expr>> {
-        let (mut equalities, mut alternatives) = (Vec::new(), Vec::new());
+        let mut equalities = Vec::new();
+        let mut alternatives = Vec::new();
         for (at, edge) in end.iter().enumerate().skip(first) {
             let RangeBoundValue::Value(value) = edge else { break };
             let last = self.comparison(at, strategies[usize::from(is_inclusive(end.get(at + 1)))], value)?;
@@ -158,7 +160,8 @@ impl ConstraintBuilder<'_> {
             return Ok(Expr::new(ExprKind::NullTest(Box::new(part.expr.clone()), is_null), oid::BOOL));
         }
         // IS NULL would test the fields of a row.
-        let (operator, args) = (self.operator(part, EQUAL)?, vec![part.expr.clone(), Expr::null(oid::UNKNOWN)]);
+        let operator = self.operator(part, EQUAL)?;
+        let args = vec![part.expr.clone(), Expr::null(oid::UNKNOWN)];
         Ok(Expr::new(
             ExprKind::Distinct { operator: operator.oid, equal: operator.function, not: is_null, args },
             oid::BOOL,
@@ -198,8 +201,8 @@ impl ConstraintBuilder<'_> {
     fn comparison(&self, at: usize, strategy: i16, value: &Value) -> Result<Expr> {
         let part = &self.key.parts[at];
         let operator = self.operator(part, strategy)?;
-        let (args, form) =
-            (vec![self.operand(part, &operator), self.constant(part, value)], FuncForm::Operator(operator.oid));
+        let args = vec![self.operand(part, &operator), self.constant(part, value)];
+        let form = FuncForm::Operator(operator.oid);
         Ok(Expr::new(
             ExprKind::Func(Func { oid: operator.function, args, form, variadic: false, retset: false }),
             oid::BOOL,

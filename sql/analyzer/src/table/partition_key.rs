@@ -182,7 +182,8 @@ impl Analyzer<'_> {
             let mut functions = self.catalog.family_functions(class.family).into_iter();
             let found = functions.find(|row| (row.left, row.right, row.number) == (ty, ty, EXTENDED_HASH));
             return found.map(|row| Some(row.function)).ok_or_else(|| {
-                let (name, ty) = (&class.name, self.type_text(ty));
+                let name = &class.name;
+let ty = self.type_text(ty);
                 invalid(format!(
                     "operator class \"{name}\" of access method hash is missing support function {EXTENDED_HASH} for type {ty}"
                 ))

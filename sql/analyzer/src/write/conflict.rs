@@ -22,7 +22,8 @@ impl Analyzer<'_> {
         clause: &ast::OnConflictClause,
         target: &WriteTarget,
     ) -> Result<ConflictClause> {
-        let (mut conflict, at) = (ConflictClause::default(), position(clause.location));
+        let mut conflict = ConflictClause::default();
+        let at = position(clause.location);
         let excluded = match clause.action {
             OnConflictAction::ONCONFLICT_NOTHING => None,
             OnConflictAction::ONCONFLICT_UPDATE => {

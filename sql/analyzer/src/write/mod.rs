@@ -52,7 +52,8 @@ fn res_targets(list: &List) -> impl Iterator<Item = &ast::ResTarget> {
 impl<'n> ColumnTarget<'n> {
     /// Finds the column that an item of a column list or of SET names.
     fn find(table: &'n Table, item: &'n ast::ResTarget) -> Result<Self> {
-        let (name, at) = (item.name.as_deref().unwrap_or_default(), position(item.location));
+        let name = item.name.as_deref().unwrap_or_default();
+        let at = position(item.location);
         let (number, column) = table.column_named(name).ok_or_else(|| {
             let message = format!("column \"{name}\" of relation \"{}\" does not exist", table.name);
             error_at(SqlState::UNDEFINED_COLUMN, message, at)

@@ -26,7 +26,8 @@ impl Analyzer<'_> {
         let visible = self.level().names.len();
         for node in nodes(&clause.options) {
             let Node::ReturningOption(option) = node else { continue };
-            let (name, at) = (option.value.as_deref().unwrap_or_default(), position(option.location));
+            let name = option.value.as_deref().unwrap_or_default();
+            let at = position(option.location);
             let is_old = option.option == ReturningOptionKind::RETURNING_OPTION_OLD;
             let (row, word) = if is_old { (&mut modify.old_row, "OLD") } else { (&mut modify.new_row, "NEW") };
             if row.is_some() {

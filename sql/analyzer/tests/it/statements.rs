@@ -18,7 +18,8 @@ fn cases() -> impl Iterator<Item = (&'static str, &'static str)> {
 
 /// Returns the result columns of a query and its text for display.
 fn describe(sql: &str) -> Result<String> {
-    let (catalog, session) = (MemoryCatalog::builtin(), SessionSnapshot::default());
+    let catalog = MemoryCatalog::builtin();
+    let session = SessionSnapshot::default();
     let mut analyzer = Analyzer::new(&catalog, &session);
     let query = analyzer.statement(pg::parse(sql)?[0].node())?;
     let column =
@@ -46,7 +47,8 @@ fn statements_are_analysed_as_in_postgresql() {
 #[test]
 fn stored_texts_analyse_to_the_same_trees() {
     let extensions = Arc::new(BTreeMap::from([("debug.check_deparser".to_owned(), "on".to_owned())]));
-    let (catalog, session) = (MemoryCatalog::builtin(), SessionSnapshot { extensions, ..SessionSnapshot::default() });
+    let catalog = MemoryCatalog::builtin();
+    let session = SessionSnapshot { extensions, ..SessionSnapshot::default() };
     for (sql, _) in cases().filter(|(_, expected)| expected.lines().count() == 2) {
         let analysis = analyze(&pg::parse(sql).unwrap()[0], &catalog, &[], false, &session);
         assert_eq!(analysis.unwrap_or_else(|error| panic!("{sql}: {error:?}")).statements.len(), 1, "{sql}");

@@ -74,7 +74,8 @@ fn database_statements_are_read() {
     let read = |text: &str| statement_of(text).unwrap();
     let create = "CREATE DATABASE \"My\" WITH OWNER = ann ENCODING 'UTF8' TEMPLATE template0 LC_COLLATE = 'C'";
     let some_text = |text: &str| Some(text.to_owned());
-    let (template, encoding) = (some_text("template0"), some_text("UTF8"));
+    let template = some_text("template0");
+    let encoding = some_text("UTF8");
 
     let Some(DatabaseStatement::Create { locale, .. }) = read(create) else { panic!("{create}") };
     let inherited = DatabaseLocale { collate: "POSIX".to_owned(), ..DatabaseLocale::default() };

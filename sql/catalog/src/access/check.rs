@@ -98,7 +98,8 @@ impl CatalogSnapshot {
             let is_own = *object.name == *self.searched().temporary;
             return HeldPrivileges { privileges: if is_own { all } else { 0 }, options: 0 };
         }
-        let (roles, protection) = (self.roles_of(role, true), self.protection(object));
+        let roles = self.roles_of(role, true);
+        let protection = self.protection(object);
         let mut held_privileges = match &protection.acl {
             Some(acl) => acl.held(&roles, protection.owner),
             None => default_acl(object.class, protection.owner).held(&roles, protection.owner),
@@ -117,7 +118,8 @@ impl CatalogSnapshot {
 
     /// Returns a role's privileges on the column with this `attnum`, from the column's ACL and the relation's ACL.
     pub fn held_on_column(&self, role: u32, relation: &Securable, column: u32) -> HeldPrivileges {
-        let (whole, protection) = (self.held(role, relation), self.protection(relation));
+        let whole = self.held(role, relation);
+        let protection = self.protection(relation);
         let column_privileges =
             protection.columns.get(&column).map(|acl| acl.held(&self.roles_of(role, true), protection.owner));
         let column_privileges = column_privileges.unwrap_or_default();
@@ -202,7 +204,8 @@ impl CatalogSnapshot {
         if !self.has_row_security(table, role) {
             return Ok(None);
         }
-        let (roles, protection) = (self.roles_of(role, true), self.protection(&Securable::table(table)));
+        let roles = self.roles_of(role, true);
+        let protection = self.protection(&Securable::table(table));
         if !self.searched().actor.row_security {
             let error =
                 denied(format!("query would be affected by row-level security policy for table \"{}\"", table.name));

@@ -30,7 +30,8 @@ use crate::{Address, CatalogSnapshot, Entity, Sequence, oids};
 /// Returns what the tables, sequences and objects with these ids depend on. Includes the dependencies of their parts,
 /// such as columns, indexes and constraints.
 pub fn of(catalog: &CatalogSnapshot, ids: impl IntoIterator<Item = u32>) -> Vec<Dependency> {
-    let (ids, mut rows) = (BTreeSet::from_iter(ids), DependencySet::default());
+    let ids = BTreeSet::from_iter(ids);
+    let mut rows = DependencySet::default();
     ids.iter()
         .filter_map(|id| catalog.by_id(*id))
         .for_each(|table| of_table::add_dependencies(&mut rows, catalog, table));
@@ -59,7 +60,8 @@ pub fn on(catalog: &CatalogSnapshot, address: Address) -> Vec<Dependency> {
 
 /// Returns `ids` and the ids of all objects that depend on them, directly or indirectly.
 pub fn with_users(ids: impl IntoIterator<Item = u32>, catalog: &CatalogSnapshot) -> BTreeSet<u32> {
-    let (mut next, mut reached) = (Vec::from_iter(ids), BTreeSet::new());
+    let mut next = Vec::from_iter(ids);
+    let mut reached = BTreeSet::new();
     while let Some(id) = next.pop() {
         if reached.insert(id) {
             next.extend(catalog.users_of(id).map(|user| user.id));
@@ -117,7 +119,8 @@ struct Graph<'a> {
 
 impl<'a> Graph<'a> {
     fn new(catalog: &'a CatalogSnapshot) -> Self {
-        let (read, searched) = (BTreeSet::new(), BTreeSet::new());
+        let read = BTreeSet::new();
+        let searched = BTreeSet::new();
         Graph {
             catalog,
             loaded_ids: read,

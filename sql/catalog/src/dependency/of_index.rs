@@ -9,7 +9,8 @@ use crate::{
 pub fn index_links(catalog: &CatalogSnapshot, table: &TableDescriptor) -> Vec<IndexLink> {
     let Some(parent) = catalog.partitioned(table.id) else { return Vec::new() };
     let mut links = table.stored_index_links().unwrap_or_else(|| match_by_definition(table, parent));
-    let (index_ids, above) = (table.index_ids(), parent.index_ids());
+    let index_ids = table.index_ids();
+    let above = parent.index_ids();
     links.retain(|link| index_ids.contains(&link.own) && above.contains(&link.above));
     links
 }

@@ -69,7 +69,8 @@ fn add_fallback_dependencies(rows: &mut DependencySet, catalog: &CatalogSnapshot
 fn add_analyzed_dependencies(rows: &mut DependencySet, catalog: &CatalogSnapshot, object: &Object, all: &[Dependency]) {
     let rule = Address::new(PG_REWRITE, oids::rule(object.id));
     for &Dependency { dependent, referenced, kind } in all {
-        let (is_query, is_inner) = (dependent.class == PG_REWRITE, object_of(referenced.oid) == Some(object.id));
+        let is_query = dependent.class == PG_REWRITE;
+        let is_inner = object_of(referenced.oid) == Some(object.id);
         // A materialized view's query and a policy's condition are each stored as a hidden view. Report the
         // dependencies of such a view's query as those of the materialized view or policy, and omit the hidden view
         // itself.

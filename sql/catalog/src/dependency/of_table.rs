@@ -35,7 +35,8 @@ fn column_addresses(table: &TableDescriptor, positions: impl IntoIterator<Item =
 
 impl DependencyCollector<'_> {
     fn add_table(&mut self) {
-        let (table, address) = (self.table, self.table.address());
+        let table = self.table;
+        let address = self.table.address();
         self.rows.add(address, Normal, [schema_address(self.catalog, &table.schema)]);
         let [row, array] = [row_type(address.oid), row_type_array(address.oid)].map(|oid| Address::new(PG_TYPE, oid));
         self.rows.add(row, Internal, [address]);
@@ -55,7 +56,9 @@ impl DependencyCollector<'_> {
     }
 
     fn add_column(&mut self, at: usize) {
-        let (table, column, column_address) = (self.table, &self.table.columns[at], self.table.column_address(at));
+        let table = self.table;
+        let column = &self.table.columns[at];
+        let column_address = self.table.column_address(at);
         let of_type = Address::new(PG_TYPE, column.column_type.pg_type.oid());
         self.rows.add(column_address, Normal, Some(of_type).filter(|of_type| is_droppable(self.catalog, *of_type)));
         self.rows.add(
@@ -99,7 +102,8 @@ impl DependencyCollector<'_> {
     }
 
     fn add_expression_index(&mut self, index: &ExpressionIndex) {
-        let (table, address) = (self.table, Address::relation(oids::of(index.id)));
+        let table = self.table;
+        let address = Address::relation(oids::of(index.id));
         let texts = || index.keys.iter().map(|key| &key.expr).chain(&index.predicate);
         let clauses = index.clauses();
         let included = clauses.included.iter().filter_map(|name| table.position(name));
@@ -121,7 +125,8 @@ impl DependencyCollector<'_> {
         }
         texts().for_each(|text| self.depend_on_expression(address, TextKind::Expression, text));
         let classes = index.keys.iter().zip(&clauses.keys).filter_map(|(key, clauses)| {
-            let (type_oid, explicit_class) = (key.column_type.pg_type.oid(), clauses.class.as_ref());
+            let type_oid = key.column_type.pg_type.oid();
+            let explicit_class = clauses.class.as_ref();
             let found = self.catalog.class_of_stored_key(index.method(), type_oid, explicit_class).ok()?;
             self.catalog.oid_of_class(found.class).filter(|_| found.schema.is_some())
         });
@@ -129,7 +134,8 @@ impl DependencyCollector<'_> {
     }
 
     fn add_constraints(&mut self) {
-        let (catalog, table) = (self.catalog, self.table);
+        let catalog = self.catalog;
+        let table = self.table;
         for constraint in table.not_nulls() {
             self.depend_on_columns(Address::new(PG_CONSTRAINT, oids::not_null(table, constraint.at)), [constraint.at]);
         }
@@ -163,7 +169,8 @@ impl DependencyCollector<'_> {
     /// Records that `part` of the table, such as a check or a default, depends on the objects that its expression
     /// `text` references. Skips the analysis if the text cannot name a user-defined object.
     fn depend_on_expression(&mut self, part: Address, kind: TextKind, text: &str) {
-        let (catalog, table) = (self.catalog, self.table);
+        let catalog = self.catalog;
+        let table = self.table;
         self.rows.add(part, Normal, catalog.collations_in(text).into_iter().map(super::collation_address));
         // A bound text qualifies user-defined types, so it has a dot if it names one or reads a field of one.
         if !table.family.is_unbound && pg::aliases::ids(text).is_empty() && !text.contains('.') {
@@ -190,7 +197,8 @@ pub struct PartitionMember {
 /// Pairs a partition's indexes and constraints with those of its parent. Empty if `table` is not a partition.
 pub fn partition_members(catalog: &CatalogSnapshot, table: &TableDescriptor) -> Vec<PartitionMember> {
     let Some(parent) = catalog.partitioned(table.id) else { return Vec::new() };
-    let (mut indexes, mut constraints) = (Vec::new(), Vec::new());
+    let mut indexes = Vec::new();
+    let mut constraints = Vec::new();
     for link in super::index_links(catalog, table) {
         indexes.push([oids::index(table, link.own), oids::index(parent, link.above)]);
         if table.is_key_index(link.own) && parent.is_key_index(link.above) {

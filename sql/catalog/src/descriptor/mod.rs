@@ -337,7 +337,9 @@ impl ExpressionIndex {
     pub fn statement(&self, table: &TableDescriptor) -> String {
         let method_and_keys =
             self.definition.split_once(" USING ").map_or("btree ()", |(_, method_and_keys)| method_and_keys);
-        let (schema, relation, name) = (quoted(&table.schema), quoted(&table.name), quoted(&self.name));
+        let schema = quoted(&table.schema);
+        let relation = quoted(&table.name);
+        let name = quoted(&self.name);
         let unique = if self.unique { "UNIQUE " } else { "" };
         format!("CREATE {unique}INDEX {name} ON {schema}.{relation} USING {method_and_keys}")
     }

@@ -20,7 +20,8 @@ pub(crate) fn merge(
     ours: &TableDescriptor,
     theirs: &TableDescriptor,
 ) -> Option<TableDescriptor> {
-    let (sides, rest) = ([base, ours, theirs], without_merged_parts(base));
+    let sides = [base, ours, theirs];
+    let rest = without_merged_parts(base);
     if [ours, theirs].into_iter().any(|side| without_merged_parts(side) != rest) {
         return None;
     }

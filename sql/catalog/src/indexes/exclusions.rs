@@ -38,7 +38,8 @@ pub fn definition(snapshot: &CatalogSnapshot, table: &TableDescriptor, oid: u32,
         shown.keys.iter().zip(operators).map(|(key, name)| format!("{}{} WITH {name}", key.value, key.clauses)),
     );
     let predicate = shown.predicate.map(|condition| format!(" WHERE ({condition})")).unwrap_or_default();
-    let (method, deferral) = (index.method(), exclusion.deferral.words());
+    let method = index.method();
+    let deferral = exclusion.deferral.words();
     Some(text(format!("EXCLUDE USING {method} ({}){}{predicate}{deferral}", keys.join(", "), shown.options)))
 }
 

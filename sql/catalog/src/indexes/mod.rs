@@ -80,7 +80,8 @@ impl Index<'_> {
     /// column, and for a property that is unknown or does not apply (manual, table 9.71).
     pub fn column_property(&self, snapshot: &CatalogSnapshot, number: i64, property: &str) -> Option<bool> {
         let column = self.columns.get(usize::try_from(number - 1).ok()?)?;
-        let (key, type_oid) = (column.key.as_ref(), column.column_type.pg_type.oid());
+        let key = column.key.as_ref();
+        let type_oid = column.column_type.pg_type.oid();
         let class =
             key.and_then(|key| snapshot.class_of_stored_key(self.method_name(), type_oid, key.class.as_ref()).ok());
         let is_method = |names: &[&str]| names.contains(&self.method_name());
@@ -134,7 +135,10 @@ pub fn of(table: &TableDescriptor) -> impl Iterator<Item = Index<'_>> {
 }
 
 fn primary_key_index(oid: u32, name: &str, columns: Vec<Column>) -> Index<'_> {
-    let (primary, unique, nulls_distinct, immediate) = (true, true, true, true);
+    let primary = true;
+    let unique = true;
+    let nulls_distinct = true;
+    let immediate = true;
     Index { oid, name, method: oids::BTREE, primary, unique, nulls_distinct, immediate, columns, on_expressions: None }
 }
 
@@ -178,7 +182,8 @@ fn from_expression_index<'a>(table: &TableDescriptor, index: &'a ExpressionIndex
     let included = clauses.included.iter().filter_map(|name| Some(column(table, table.position(name)?, None)));
     let mut columns = Vec::<Column>::new();
     for mut column in index.keys.iter().zip(clauses.keys).map(key).chain(included) {
-        let (wanted, mut count) = (column.name.clone(), 0);
+        let wanted = column.name.clone();
+        let mut count = 0;
         while column.number == 0 && columns.iter().any(|earlier| earlier.name == column.name) {
             count += 1;
             column.name = format!("{wanted}{count}");

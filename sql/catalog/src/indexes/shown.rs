@@ -57,8 +57,10 @@ impl ShownIndex {
         index: &ExpressionIndex,
         pretty: bool,
     ) -> SqlResult<Self> {
-        let (catalog, session) = (snapshot.shared(), snapshot.display_settings());
-        let (deparser, rows) = (Deparser::display(&catalog, &session, pretty), Rows::Table(oids::of(table.id)));
+        let catalog = snapshot.shared();
+        let session = snapshot.display_settings();
+        let deparser = Deparser::display(&catalog, &session, pretty);
+        let rows = Rows::Table(oids::of(table.id));
         let analyze = |text: &str| {
             let tree = snapshot.analyze_stored(table, (TextKind::Expression, text))?.pop();
             tree.ok_or_else(|| SqlError::internal("a key of an index has no expression"))

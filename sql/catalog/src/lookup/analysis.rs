@@ -14,12 +14,14 @@ use crate::CatalogSnapshot;
 fn analyze_checks(catalog: &Arc<dyn Catalog>, domain: u32) -> pg::Result<Arc<[DomainCheck]>> {
     let row = catalog.type_of(domain);
     let Some(domain) = row.as_ref().and_then(|row| row.domain()) else { return Ok(Arc::new([])) };
-    let (session, mut checks) = (SessionSnapshot::without_path(), catalog.domain_checks(domain.base)?.to_vec());
+    let session = SessionSnapshot::without_path();
+    let mut checks = catalog.domain_checks(domain.base)?.to_vec();
     let mut own = Vec::from_iter(domain.constraints.iter().filter_map(|own| Some((&own.name, own.check.as_ref()?))));
     own.sort_by_key(|(name, _)| *name);
     // As in PostgreSQL, VALUE has the collation of the base type, whatever the domain's COLLATE clause says.
-    let (ty, typmod, collation) =
-        (domain.base, domain.typmod, catalog.type_of(domain.base).map_or(0, |base| base.collation));
+    let ty = domain.base;
+    let typmod = domain.typmod;
+    let collation = catalog.type_of(domain.base).map_or(0, |base| base.collation);
     for (name, check) in own {
         let mut analyzer = Analyzer::new(catalog, &session);
         let scope = ExpressionScope::Domain { ty, typmod, collation };

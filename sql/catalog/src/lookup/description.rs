@@ -34,7 +34,8 @@ impl CatalogSnapshot {
 
     /// Describes a built-in or user-defined object that is neither a table, a part of one, nor a schema.
     pub fn described_row(&self, address: Address) -> Option<String> {
-        let (catalog, oid): (&dyn Catalog, _) = (self, address.oid);
+        let catalog: &dyn Catalog = self;
+        let oid = address.oid;
         let named = |noun: &str, reg_type: u32| Some(format!("{noun} {}", self.shown_as(reg_type, oid)?));
         let placed =
             |noun: &str, namespace: u32, name: &str| Some(format!("{noun} {}", self.shown_name(namespace, name)?));
@@ -121,8 +122,8 @@ impl CatalogSnapshot {
                 .or_else(|| catalog.user_row::<FamilyFunction>(address.oid).map(|row| *row))?;
             ("function", row.number, [row.left, row.right], row.family, self.shown_as(oid::REGPROCEDURE, row.function)?)
         };
-        let ([left, right], family) =
-            (types.map(|ty| self.shown_type(ty)), self.described_row(Address::new(PG_OPFAMILY, family))?);
+        let [left, right] = types.map(|ty| self.shown_type(ty));
+        let family = self.described_row(Address::new(PG_OPFAMILY, family))?;
         Some(format!("{noun} {number} ({left}, {right}) of {family}: {member}"))
     }
 }

@@ -152,9 +152,11 @@ impl CatalogSnapshot {
 
     /// Returns the origin of each column of the view, or the materialized view's query, with this id.
     pub fn origins_of(&self, id: u32) -> SqlResult<Arc<[ColumnOrigin]>> {
-        let (slot, definition) = (self.definitions.slot(id)?, self.definition_of(id)?);
+        let slot = self.definitions.slot(id)?;
+        let definition = self.definition_of(id)?;
         let analyze = |catalog: &Arc<dyn Catalog>| {
-            let (view, session) = (definition.first::<Relation>()?.view.as_ref()?, SessionSnapshot::without_path());
+            let view = definition.first::<Relation>()?.view.as_ref()?;
+            let session = SessionSnapshot::without_path();
             let query =
                 Analyzer::new(catalog, &session).stored(&view.query, |analyzer| analyzer.statement(view.query.node()?));
             let origin = |(oid, position): (u32, i16)| Some((oid, catalog.relation(oid)?.column(position)?.number));

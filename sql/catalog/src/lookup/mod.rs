@@ -329,7 +329,8 @@ mod tests {
 
     #[test]
     fn every_system_view_gives_its_columns() {
-        let (catalog, session) = (CatalogSnapshot::default().shared(), pg::SessionSnapshot::default());
+        let catalog = CatalogSnapshot::default().shared();
+        let session = pg::SessionSnapshot::default();
         let views = pg::relations::all().iter().filter(|relation| relation.is_view);
         let queries = Vec::from_iter(
             views.clone().filter_map(|view| Some((view, catalog.relation(view.oid)?.view.clone()?.query))),

@@ -25,7 +25,9 @@ pub fn cluster_views() -> Arc<Definition> {
             let columns = (1..).zip(view.columns()).map(|(number, (name, pg_type))| {
                 Attribute::new(name, number, pg_type.oid(), -1, oids::collation_of(*pg_type))
             });
-            let (name, kind, columns) = (name.to_owned(), RelationKind::View, columns.collect());
+            let name = name.to_owned();
+            let kind = RelationKind::View;
+            let columns = columns.collect();
             definition.push(Relation {
                 oid,
                 name,
@@ -49,7 +51,8 @@ fn new_relation(catalog: &CatalogSnapshot, oid: u32, (schema, name): (&str, &str
 
 /// Returns the definition of a relation that has a row type.
 fn with_row_type(id: u32, relation: Relation) -> Definition {
-    let (mut definition, oid) = (Definition::new(id), relation.oid);
+    let mut definition = Definition::new(id);
+    let oid = relation.oid;
     let own_type = Type::new(row_type(oid), relation.namespace, &relation.name, TypeKind::Composite(oid));
     definition.push(Relation { row_type: own_type.oid, ..relation });
     definition.push_with_array(Type { array: row_type_array(oid), ..own_type });

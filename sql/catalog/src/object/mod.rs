@@ -77,7 +77,9 @@ impl ObjectDescriptor {
     }
     /// Creates version 1 of an object that has no SQL definition, is in no schema, and refers to no other object.
     pub fn with_properties(id: u32, kind: ObjectKind, name: String, properties: Option<Properties>) -> Self {
-        let (others, tables, objects) = (Vec::new(), Vec::new(), Vec::new());
+        let others = Vec::new();
+        let tables = Vec::new();
+        let objects = Vec::new();
         let object = pg::Object { kind, schema: String::new(), name, others, rule_of: None, tables, objects };
         ObjectDescriptor { properties, ..Self::new(id, object, Vec::new(), Vec::new()) }
     }
@@ -103,8 +105,11 @@ impl ObjectDescriptor {
     }
     /// Creates the tombstone that marks the schema `public` as [dropped](Self::is_gone).
     pub fn gone_public(id: u32) -> Self {
-        let (schema, name) = (PUBLIC_SCHEMA.to_owned(), PUBLIC_SCHEMA.to_owned());
-        let (others, tables, objects) = (Vec::new(), Vec::new(), Vec::new());
+        let schema = PUBLIC_SCHEMA.to_owned();
+        let name = PUBLIC_SCHEMA.to_owned();
+        let others = Vec::new();
+        let tables = Vec::new();
+        let objects = Vec::new();
         Self::new(
             id,
             pg::Object { kind: ObjectKind::Schema, schema, name, others, rule_of: None, tables, objects },

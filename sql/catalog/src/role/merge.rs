@@ -102,7 +102,8 @@ mod tests {
     fn changes_that_contradict_each_other_do_not_merge() {
         let both = [(1, "a"), (2, "b")];
         let base = roles(&both, &[]);
-        let (grant, rename) = (roles(&both, &[(1, 2)]), roles(&[(1, "c"), (2, "b")], &[]));
+        let grant = roles(&both, &[(1, 2)]);
+        let rename = roles(&[(1, "c"), (2, "b")], &[]);
         assert!(merge(&base, &grant, &rename).is_some());
         assert!(merge(&base, &grant, &roles(&both, &[(2, 1)])).is_none(), "a cycle");
         assert!(merge(&base, &grant, &roles(&both[1..], &[])).is_none(), "a member of a dropped role");

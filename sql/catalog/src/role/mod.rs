@@ -332,7 +332,8 @@ impl Roles {
     }
     /// Like [`Roles::reached`], following the memberships that pass `test`.
     pub fn reached_through(&self, member: u32, test: impl Fn(&Membership) -> bool) -> Vec<u32> {
-        let (mut found, mut at) = (vec![member], 0);
+        let mut found = vec![member];
+        let mut at = 0;
         while let Some(&member) = found.get(at) {
             at += 1;
             for membership in self.all_memberships().filter(|candidate| candidate.member == member) {
@@ -377,7 +378,8 @@ impl Roles {
     }
     /// All privileges that a role has on a KV namespace: as a superuser, by its own grants, by inheritance or as PUBLIC.
     pub fn namespace_privileges(&self, role: u32, namespace: &str) -> NamespaceGrant {
-        let (roles, is_superuser) = (self.reached(role, true), self.is_superuser(role));
+        let roles = self.reached(role, true);
+        let is_superuser = self.is_superuser(role);
         let grants = || {
             let applies = |grant: &&NamespaceGrant| grant.role == 0 || roles.contains(&grant.role);
             self.namespace_grants.iter().filter(|grant| grant.namespace == namespace).filter(applies)

@@ -76,7 +76,8 @@ struct CalleeCollector<'a> {
 
 impl CalleeCollector<'_> {
     fn visit_text(&mut self, text: &str) {
-        let (catalog, folded) = (self.catalog, text.to_ascii_lowercase());
+        let catalog = self.catalog;
+        let folded = text.to_ascii_lowercase();
         // The empty word finds the operators.
         let names = BTreeSet::from_iter(names(text).chain(names(&folded)).chain([""]));
         let ids = BTreeSet::from_iter(names.into_iter().flat_map(|name| catalog.candidates(name)));

@@ -59,7 +59,8 @@ impl DirectoryKey {
     }
 
     pub(crate) fn of_sequence(sequence: &SequenceDescriptor) -> impl Iterator<Item = Self> {
-        let (schema, name) = (&sequence.schema, &sequence.name);
+        let schema = &sequence.schema;
+        let name = &sequence.name;
         [Self::name(name), Self::qualified(Some(schema), name)].into_iter().chain(Self::temporary(schema))
     }
 

@@ -64,7 +64,8 @@ impl CatalogSnapshot {
     /// Returns the table locks needed to modify rows of `table`. The table itself and all tables that reference it,
     /// directly or indirectly, get ROW EXCLUSIVE. The tables that any of these reference get ROW SHARE.
     pub fn reached_from(&self, table: u32) -> Vec<(u32, Mode)> {
-        let (mut reached, mut written) = (vec![table], vec![table]);
+        let mut reached = vec![table];
+        let mut written = vec![table];
         let mut at = 0;
         while let Some(table) = written.get(at).and_then(|id| self.by_id(*id)) {
             at += 1;

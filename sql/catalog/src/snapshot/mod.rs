@@ -599,7 +599,8 @@ impl CatalogSnapshot {
     /// Returns the ids of the type with this oid and of all user-defined types that it is built from. A row type has
     /// its table's id. Empty for a built-in type.
     pub fn parts_of_type(&self, oid: u32) -> BTreeSet<u32> {
-        let (mut next, mut parts) = (Vec::from_iter(pg::oids::definer_of_type(oid)), BTreeSet::new());
+        let mut next = Vec::from_iter(pg::oids::definer_of_type(oid));
+        let mut parts = BTreeSet::new();
         while let Some(id) = next.pop() {
             let columns = self.by_id(id).filter(|_| parts.insert(id)).into_iter().flat_map(|table| &table.columns);
             next.extend(columns.filter_map(|column| pg::oids::definer_of_type(column.column_type.pg_type.oid())));
@@ -631,7 +632,8 @@ impl CatalogSnapshot {
     /// statements. Applies the test of `computes_rows` to the table, and to each table that its foreign key actions
     /// modify.
     pub fn computes_changes(&self, table: u32) -> bool {
-        let (mut next, mut seen) = (vec![table], BTreeSet::new());
+        let mut next = vec![table];
+        let mut seen = BTreeSet::new();
         while let Some(id) = next.pop() {
             if !seen.insert(id) {
                 continue;
@@ -731,8 +733,8 @@ impl CatalogSnapshot {
     ) -> Vec<(u32, Change)> {
         self.timeline.known_from =
             if older.timeline.known_from == Timestamp::ZERO { ts } else { older.timeline.known_from };
-        (self.timeline.made_by, self.timeline.histories) =
-            (older.timeline.made_by.clone(), older.timeline.histories.clone());
+        self.timeline.made_by = older.timeline.made_by.clone();
+        self.timeline.histories = older.timeline.histories.clone();
         let mut changed = Vec::new();
         for id in BTreeSet::from_iter(touched) {
             let (change, is_indexed) = match (older.by_id.get(&id), self.by_id.get(&id)) {

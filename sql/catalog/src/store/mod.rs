@@ -277,7 +277,8 @@ pub async fn write(
     changes: &CatalogChanges,
     locks: Option<(SessionId, Vec<u32>)>,
 ) -> SqlResult<Version> {
-    let (mut changes, (session, tables)) = (changes.clone(), locks.unwrap_or_default());
+    let mut changes = changes.clone();
+    let (session, tables) = locks.unwrap_or_default();
     let records = tables.iter().map(|table| holders_key(*table));
     let mut others = Vec::from_iter(catalog_writes(&changes).into_iter().map(|row| row.key));
     others.push(journal::entry_key(known_catalog.version + 1));

@@ -19,7 +19,8 @@ pub fn version_range() -> KeyRange {
 /// Brings `catalog`, an older catalog of one database, to the version that `txn` sees. Returns false if none of the
 /// database's permanent tables and objects has changed. Roles and privileges are not kept up to date.
 pub async fn advance(txn: &Txn, catalog: &mut CatalogSnapshot) -> SqlResult<bool> {
-    let (update, id) = (Update::read(txn, catalog.version).await?, catalog.searched().database);
+    let update = Update::read(txn, catalog.version).await?;
+    let id = catalog.searched().database;
     if update.is_whole {
         *catalog = update.apply_to(catalog).of_database(id);
         return Ok(true);

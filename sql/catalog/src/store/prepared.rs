@@ -74,12 +74,14 @@ impl PreparedRecord {
 
     /// Stores the description of the KV transaction.
     pub fn set_txn(&mut self, txn: &PreparedTxn) {
-        (self.start_ts, self.primary, self.protects_reads) =
-            (txn.start_ts.0, txn.primary.to_vec(), txn.reads.is_some());
+        self.start_ts = txn.start_ts.0;
+        self.primary = txn.primary.to_vec();
+        self.protects_reads = txn.reads.is_some();
         self.lock_ranges = txn.lock_ranges.iter().map(Into::into).collect();
         self.reads = txn.reads.iter().flatten().map(Into::into).collect();
         for used in &mut self.table_locks {
-            (used.pid, used.transaction) = (PREPARED_PID, txn.start_ts.0);
+            used.pid = PREPARED_PID;
+            used.transaction = txn.start_ts.0;
         }
     }
 
@@ -124,7 +126,8 @@ impl PreparedRecord {
 /// Returns the records that `txn` sees, by slot.
 pub async fn read(txn: &Txn) -> SqlResult<Vec<PreparedRecord>> {
     let range = index_range(SQL_KEYSPACE, PREPARED_TRANSACTIONS, 0);
-    let (mut scan, mut records) = (txn.scan(ScanOptions { range, ..ScanOptions::default() }), Vec::new());
+    let mut scan = txn.scan(ScanOptions { range, ..ScanOptions::default() });
+    let mut records = Vec::new();
     while let Some(page) = scan.next_page().await? {
         for (_, stored) in page.rows {
             records.push(PreparedRecord::from_stored(&stored)?);

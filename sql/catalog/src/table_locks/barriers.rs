@@ -106,7 +106,8 @@ impl Barriers {
         let mut looks = self.last_polls.lock();
         let (last, count) = looks.entry(table).or_default();
         (*count == 0 || now.since(*last) >= interval).then(|| {
-            (*last, *count) = (now, *count + 1);
+            *last = now;
+            *count = *count + 1;
             *count
         })
     }

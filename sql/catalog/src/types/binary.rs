@@ -78,7 +78,10 @@ fn receive_numeric(bytes: &[u8]) -> SqlResult<Decimal> {
         return Err(invalid());
     }
     let word = |at: usize| u16::from_be_bytes([bytes[at * 2], bytes[at * 2 + 1]]);
-    let (count, weight, sign, scale) = (usize::from(word(0)), word(1) as i16, word(2), word(3));
+    let count = usize::from(word(0));
+    let weight = word(1) as i16;
+    let sign = word(2);
+    let scale = word(3);
     if bytes.len() != 8 + count * 2 {
         return Err(invalid());
     }
@@ -142,7 +145,8 @@ fn send_numeric(value: &Decimal, out: &mut BytesMut) {
     let padding = (fraction_digits * 4 - usize::from(value.scale())) as u32;
     let magnitude = value.mantissa().unsigned_abs();
     let power = 10u128.pow(u32::from(value.scale()));
-    let (mut whole, fraction) = (magnitude / power, magnitude % power);
+    let mut whole = magnitude / power;
+    let fraction = magnitude % power;
     let mut fraction = fraction;
     let mut digits: Vec<u16> = Vec::with_capacity(20);
     if fraction_digits > 0 {

@@ -35,7 +35,8 @@ fn take_field(rest: &mut &[u8], separators: &[u8], max: i64) -> Option<i64> {
 
 /// Returns days since 1970-01-01.
 fn take_date(rest: &mut &[u8]) -> Option<i64> {
-    let (year, month) = (take_digits(rest, 4)?, take_field(rest, b"-", 12)?);
+    let year = take_digits(rest, 4)?;
+    let month = take_field(rest, b"-", 12)?;
     let last_day = match month {
         2 => 28 + i64::from(year % 4 == 0 && (year % 100 != 0 || year % 400 == 0)),
         4 | 6 | 9 | 11 => 30,

@@ -502,7 +502,8 @@ impl ColumnType {
     fn round_to_precision(&self, micros: i64) -> i64 {
         let digits = u32::try_from(self.type_mod).ok().filter(|digits| *digits < 6);
         let Some(digits) = digits.filter(|_| micros != i64::MAX && micros != i64::MIN) else { return micros };
-        let (unit, epoch) = (10i64.pow(6 - digits), i64::from(datetime::POSTGRES_EPOCH_DAYS) * datetime::DAY_US);
+        let unit = 10i64.pow(6 - digits);
+        let epoch = i64::from(datetime::POSTGRES_EPOCH_DAYS) * datetime::DAY_US;
         let since = micros.saturating_sub(epoch);
         let half = if since < 0 { -unit / 2 } else { unit / 2 };
         ((since.saturating_add(half)) / unit * unit).saturating_add(epoch)

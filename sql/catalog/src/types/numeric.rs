@@ -203,7 +203,8 @@ impl Ord for Decimal {
             let power = 10i128.pow(u32::from(d.scale));
             (d.mantissa / power, d.mantissa % power)
         };
-        let ((whole_a, part_a), (whole_b, part_b)) = (split(self), split(other));
+        let (whole_a, part_a) = split(self);
+        let (whole_b, part_b) = split(other);
         let scale = self.scale.max(other.scale);
         let raise = |part: i128, from: u8| part * 10i128.pow(u32::from(scale - from));
         whole_a.cmp(&whole_b).then_with(|| raise(part_a, self.scale).cmp(&raise(part_b, other.scale)))

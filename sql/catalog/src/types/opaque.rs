@@ -29,7 +29,8 @@ pub fn session_snapshot(settings: &FormatSettings) -> pg::SessionSnapshot {
         ..pg::SessionSnapshot::default()
     };
     if let Some(schemas) = &settings.search_path {
-        (session_snapshot.schemas, session_snapshot.user.has_search_path) = (schemas.to_vec(), true);
+        session_snapshot.schemas = schemas.to_vec();
+        session_snapshot.user.has_search_path = true;
     }
     session_snapshot
 }

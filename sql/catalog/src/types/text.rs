@@ -190,7 +190,8 @@ mod tests {
     use super::*;
 
     fn round(text: &str, column_type: impl Into<ColumnType>) -> Result<String, &'static str> {
-        let (column_type, settings) = (column_type.into(), FormatSettings::default());
+        let column_type = column_type.into();
+        let settings = FormatSettings::default();
         let datum =
             parse(&Bytes::copy_from_slice(text.as_bytes()), column_type, &settings).map_err(|e| e.sqlstate.0)?;
         let mut out = String::new();

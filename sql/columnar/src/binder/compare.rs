@@ -76,7 +76,8 @@ fn float_key(encoded: &BoundExpr) -> Df {
 /// Converts the two operands of a comparison so that Arrow's comparison gives PostgreSQL's result; `None` if that is
 /// impossible. The operands stay separate expressions, so they can also serve as join keys.
 pub(super) fn comparison_operands(left: &BoundExpr, right: &BoundExpr) -> Option<(Df, Df)> {
-    let (a, b) = (comparison_class(left.form)?, comparison_class(right.form)?);
+    let a = comparison_class(left.form)?;
+    let b = comparison_class(right.form)?;
     if a != b {
         return None;
     }

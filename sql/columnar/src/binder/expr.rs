@@ -324,7 +324,8 @@ impl Binder<'_> {
             _ => return Ok(None),
         };
         let [a, b] = &call.args[..] else { return Ok(None) };
-        let (a, b) = (self.bind_scalar(a)?, self.bind_scalar(b)?);
+        let a = self.bind_scalar(a)?;
+        let b = self.bind_scalar(b)?;
         bind_arithmetic(operator, &a, &b, column_type_of(oid)?)
     }
 
@@ -426,7 +427,8 @@ fn bind_arithmetic(
             _ => return Ok(None),
         }
     };
-    let (left, right) = (data_type(a.form), data_type(b.form));
+    let left = data_type(a.form);
+    let right = data_type(b.form);
     let computed =
         arithmetic::call(operator, a.expr.clone(), b.expr.clone(), &left, &right).map_err(from_datafusion)?;
     let expr = if form.pg_type == PgType::Numeric || form.pg_type.is_integer() {

@@ -225,9 +225,12 @@ impl Binder<'_> {
     }
 
     fn bind_values(&mut self, relation: &Relation, rows: &[Vec<Expr>]) -> SqlResult<BoundFromItem> {
-        let (mut fields, mut arrays, mut columns) = (Vec::new(), Vec::new(), Vec::new());
+        let mut fields = Vec::new();
+        let mut arrays = Vec::new();
+        let mut columns = Vec::new();
         for (at, declared) in relation.columns.iter().enumerate() {
-            let (name, form) = (self.unique_name("value"), column_type_of(declared.ty)?);
+            let name = self.unique_name("value");
+            let form = column_type_of(declared.ty)?;
             let values: Option<Vec<Value>> = rows.iter().map(|row| row.get(at)?.as_const().cloned()).collect();
             arrays.push(column_of([values.ok_or_else(|| unsupported_error("VALUES that read columns"))], form)?);
             fields.push(field(&name, form));

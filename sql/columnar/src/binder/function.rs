@@ -101,8 +101,10 @@ pub(super) fn call(name: &str, kernel: Kernel, arguments: Vec<BoundExpr>, form: 
 /// Returns the expression that EXPLAIN shows for a subquery that has not run. `null` has the subquery's type.
 pub fn placeholder(null: ScalarValue) -> Df {
     let form = catalog::types::arrow::column_type_of(&null.data_type()).unwrap_or(PgType::Text.plain());
-    let (name, result_field) = ("InitPlan".to_owned(), Arc::new(Field::new("", null.data_type(), true)));
-    let (argument_types, signature) = (vec![form], Signature::any(1, Volatility::Immutable));
+    let name = "InitPlan".to_owned();
+    let result_field = Arc::new(Field::new("", null.data_type(), true));
+    let argument_types = vec![form];
+    let signature = Signature::any(1, Volatility::Immutable);
     let function =
         PgFunction { name, kernel: Kernel::Same, argument_types, result_type: form, result_field, signature };
     ScalarUDF::new_from_impl(function).call(vec![Df::Literal(null, None)])
@@ -202,7 +204,8 @@ impl ScalarUDFImpl for PgFunction {
 
 impl PgFunction {
     fn encode_keys(&self, column: ArrayRef) -> SqlResult<ArrayRef> {
-        let (mut keys, mut key) = (BinaryBuilder::with_capacity(column.len(), column.len() * 8), Vec::new());
+        let mut keys = BinaryBuilder::with_capacity(column.len(), column.len() * 8);
+        let mut key = Vec::new();
         for value in values_of(&column, self.result_type)? {
             key.clear();
             pg::keys::write(self.result_type.pg_type.oid(), &value, &mut key)?;

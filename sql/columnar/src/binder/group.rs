@@ -62,7 +62,9 @@ enum AggregatePlan {
 impl Binder<'_> {
     /// Adds the query's aggregation to `plan`. Fails with 0A000 if an aggregate has no DataFusion equivalent.
     pub(super) fn bind_grouping(&mut self, query: &Query, plan: LogicalPlanBuilder) -> SqlResult<LogicalPlanBuilder> {
-        let (mut keys, mut calls, mut done) = (Vec::new(), Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut calls = Vec::new();
+        let mut done = Vec::new();
         for item in &query.grouping.keys {
             let expr = &query.targets[item.target].expr;
             let value = self.bind_scalar(expr)?;
@@ -107,7 +109,8 @@ impl Binder<'_> {
             calls.push(expr_fn::count(lit(1_i64)).alias(name));
         }
         let level = self.level();
-        (level.computed_exprs, level.grouped) = (done, true);
+        level.computed_exprs = done;
+        level.grouped = true;
         // Work around a bug in DataFusion: it pushes a condition without columns below an ungrouped aggregate, which
         // then returns its one row even if the condition is false. A limit above the aggregate prevents that.
         let has_conditions = query.grouping.having.is_some() || (self.levels.len() > 1 && !tree::reads_outer(query));
@@ -126,7 +129,8 @@ impl Binder<'_> {
     /// Appends to `calls` the DataFusion aggregate calls that one SQL aggregate needs. Returns the expression that
     /// computes the SQL aggregate from their results.
     fn add_aggregate(&mut self, plan: AggregatePlan, calls: &mut Vec<Df>) -> SqlResult<BoundExpr> {
-        let (bigint, numeric) = (PgType::Int8.plain(), PgType::Numeric.plain());
+        let bigint = PgType::Int8.plain();
+        let numeric = PgType::Numeric.plain();
         let cast_to = |expr, form| BoundExpr { expr: cast(expr, data_type(form)), form };
         Ok(match plan {
             AggregatePlan::Call(call, form) => self.add_call(call, form, calls),

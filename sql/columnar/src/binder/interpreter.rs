@@ -81,8 +81,8 @@ impl Interpreter {
     }
 
     fn evaluate(&self, mut columns: Vec<Vec<Value>>, rows: usize) -> pg::Result<Vec<Value>> {
-        let (mut registers, runtime) =
-            (vec![Value::Null; columns.len()], Runtime::new(&self.session_snapshot, &self.catalog, &pg::NoHost));
+        let mut registers = vec![Value::Null; columns.len()];
+        let runtime = Runtime::new(&self.session_snapshot, &self.catalog, &pg::NoHost);
         let values = (0..rows).map(|at| {
             registers
                 .iter_mut()
@@ -116,7 +116,8 @@ impl Binder<'_> {
         let memo = if let [only] = &arguments[..] { memo_key(&tree, only.form) } else { None };
         let is_whole_field = tree.ty == pg::oid::NUMERIC && period_of(&tree).is_some();
         let form = if is_whole_field { numeric_type(FIELD_DIGITS, 0) } else { column_type_of(tree.ty)? };
-        let (names, session_snapshot) = (Arc::clone(&self.block.names), Arc::clone(self.session_snapshot));
+        let names = Arc::clone(&self.block.names);
+        let session_snapshot = Arc::clone(self.session_snapshot);
         let interpreter = Interpreter::new(tree, memo, names, session_snapshot);
         Ok(BoundExpr { expr: function::call(name, Kernel::Interpret(Arc::new(interpreter)), arguments, form), form })
     }

@@ -243,8 +243,8 @@ impl Binder<'_> {
             (plan, columns) = self.group_by_columns(plan, columns, is_key, Vec::new())?;
         }
         plan = self.add_sort(query, plan, &columns)?;
-        let (skip, fetch) =
-            (constant_limit(query.limit_clause.offset.as_ref())?, constant_limit(query.limit_clause.count.as_ref())?);
+        let skip = constant_limit(query.limit_clause.offset.as_ref())?;
+        let fetch = constant_limit(query.limit_clause.count.as_ref())?;
         if skip.is_some() || fetch.is_some() {
             plan = plan.limit(skip.unwrap_or(0), fetch).map_err(from_datafusion)?;
         }
@@ -279,7 +279,8 @@ impl Binder<'_> {
     fn sort_key(&mut self, query: &Query, item: &SortGroup, value: &BoundExpr) -> SqlResult<SortExpr> {
         let descends =
             pg::tree::descends(item.operator).ok_or_else(|| unsupported_error("an order by this operator"))?;
-        let (mut value, target) = (value.clone(), &query.targets[item.target].expr);
+        let mut value = value.clone();
+        let target = &query.targets[item.target].expr;
         if let Some(collator) = pg::collation::Collator::of_item(item) {
             self.install_catalog();
             let texts = pg::eval::column(pg::eval::ColumnId(0), target.ty, target.typmod);

@@ -51,8 +51,10 @@ impl Binder<'_> {
         if op.work.is_some() {
             return Err(unsupported_error("a recursive query"));
         }
-        let (left, right) = (self.bind_set_input(query, &op.left)?, self.bind_set_input(query, &op.right)?);
-        let (mut lefts, mut rights) = (Vec::new(), Vec::new());
+        let left = self.bind_set_input(query, &op.left)?;
+        let right = self.bind_set_input(query, &op.right)?;
+        let mut lefts = Vec::new();
+        let mut rights = Vec::new();
         for ((a, b), (oid, _)) in
             left.columns.into_iter().zip(right.columns).zip(&query.set_op.as_ref().unwrap_or(op).columns)
         {
@@ -74,7 +76,8 @@ impl Binder<'_> {
                 .project(aliased.map(|(encoded, name)| encoded.expr.alias(name)))
                 .map_err(from_datafusion)
         };
-        let (left, right) = (side(left.plan, lefts, false)?, side(right.plan, rights, true)?);
+        let left = side(left.plan, lefts, false)?;
+        let right = side(right.plan, rights, true)?;
         let rows = left.union(right.build().map_err(from_datafusion)?).map_err(from_datafusion)?;
         let columns: Vec<BoundExpr> =
             names.iter().zip(forms).map(|(name, form)| BoundExpr { expr: column(name), form }).collect();
@@ -84,7 +87,8 @@ impl Binder<'_> {
             (SetKind::Union, false) => self.add_distinct(rows, columns)?,
             (_, true) => return Err(unsupported_error("INTERSECT ALL and EXCEPT ALL")),
             (kind, false) => {
-                let (first, last) = (self.unique_name("side"), self.unique_name("side"));
+                let first = self.unique_name("side");
+                let last = self.unique_name("side");
                 // Each row is tagged with a boolean `side`: false if it comes from the left input, true from the right.
                 // So the `min` and `max` of `side` over equal rows tell which inputs contain that row.
                 let calls = vec![min(side.clone()).alias(&first), max(side).alias(&last)];
@@ -125,10 +129,8 @@ impl Binder<'_> {
         let bytes = |expr| BoundExpr { expr, form: PgType::Bytea.plain() };
         let parts = parts.into_iter().map(|(expr, _)| bytes(expr)).collect();
         let row = function::call("pack", Kernel::Pack(Arc::clone(&format)), parts, PgType::Bytea.plain());
-        let (keys, first) = (
-            query.distinct_clause.keys.iter().map(|key| columns[key.target].clone()).collect(),
-            self.unique_name("first"),
-        );
+        let keys = query.distinct_clause.keys.iter().map(|key| columns[key.target].clone()).collect();
+        let first = self.unique_name("first");
         let (plan, keys) = self.group_by_columns(plan, keys, |_| true, vec![min(row).alias(&first)])?;
         let unpack = |(at, part): (usize, &BoundExpr)| match query
             .distinct_clause
@@ -170,7 +172,8 @@ impl Binder<'_> {
         is_key: impl Fn(usize) -> bool,
         mut calls: Vec<Df>,
     ) -> SqlResult<(LogicalPlanBuilder, Vec<BoundExpr>)> {
-        let (mut keys, mut out) = (Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut out = Vec::new();
         for (at, encoded) in columns.into_iter().enumerate() {
             let name = self.name_for(&encoded.expr);
             if !is_key(at) {

@@ -58,7 +58,8 @@ impl Binder<'_> {
                 None::<()>
             });
         }
-        let (mut window_exprs, mut done) = (Vec::new(), Vec::new());
+        let mut window_exprs = Vec::new();
+        let mut done = Vec::new();
         for expr in calls {
             let ExprKind::Window(call) = &expr.kind else { continue };
             let clause = &query.windows[call.winref - 1];
@@ -66,7 +67,8 @@ impl Binder<'_> {
                 return Err(unsupported_error("this window function"));
             };
             let called = tree::function(call.oid).map_or("window", |function| function.name);
-            let (name, raw_name) = (self.unique_name(called), self.unique_name(called));
+            let name = self.unique_name(called);
+            let raw_name = self.unique_name(called);
             window_exprs.push((value.alias(&raw_name), raw_name, name.clone(), form));
             done.push((expr.clone(), BoundExpr { expr: column(&name), form }));
         }
@@ -77,7 +79,8 @@ impl Binder<'_> {
         let (exprs, names): (Vec<Df>, Vec<(String, String, ColumnType)>) =
             window_exprs.into_iter().map(|(expr, raw_name, name, form)| (expr, (raw_name, name, form))).unzip();
         // Build one window node per sort order. Within one node, DataFusion uses the first function's order for all.
-        let (mut plan, mut exprs) = (plan, exprs);
+        let mut plan = plan;
+        let mut exprs = exprs;
         while let Some(keys) = exprs.first().map(sort_keys) {
             let same_order = Vec::from_iter(exprs.extract_if(.., |expr| sort_keys(expr) == keys));
             plan = plan.window(same_order).map_err(from_datafusion)?;
@@ -171,7 +174,8 @@ fn frame(clause: &WindowClause) -> Option<WindowFrame> {
         }
         FrameMode::Range => WindowFrameUnits::Range,
     };
-    let (start, end) = (bound(frame.start_bound, &frame.start)?, bound(frame.end_bound, &frame.end)?);
+    let start = bound(frame.start_bound, &frame.start)?;
+    let end = bound(frame.end_bound, &frame.end)?;
     Some(WindowFrame::new_bounds(units, start, end))
 }
 

@@ -198,7 +198,8 @@ fn decode_expr(ExprMessage { kind, result: (ty, typmod), collations, operands }:
         KindMessage::Bool(operator) => ExprKind::Bool(*BOOL_OPS.get(operator)?, args),
         KindMessage::NullTest(is_null) => ExprKind::NullTest(args.pop()?.into(), is_null),
         KindMessage::Case { has_operand } => {
-            let (default, mut rest) = (args.pop()?.into(), args.into_iter());
+            let default = args.pop()?.into();
+            let mut rest = args.into_iter();
             let arg = has_operand.then(|| rest.next().map(Box::new)).flatten();
             ExprKind::Case(Case { arg, whens: std::iter::from_fn(|| rest.next().zip(rest.next())).collect(), default })
         }
@@ -213,9 +214,10 @@ fn decode_expr(ExprMessage { kind, result: (ty, typmod), collations, operands }:
 
 fn encode_settings(session: &SessionSnapshot) -> Option<SettingsMessage> {
     let SessionSnapshot { date_format, extra_float_digits, bytea_escape, transaction_start, .. } = *session;
-    let (style, order) = (position(&DATE_STYLES, &date_format.style)?, position(&DATE_ORDERS, &date_format.order)?);
-    let (zone, styles) =
-        (session.zone.name().to_owned(), [style, order, position(&INTERVAL_STYLES, &session.interval_style)?]);
+    let style = position(&DATE_STYLES, &date_format.style)?;
+    let order = position(&DATE_ORDERS, &date_format.order)?;
+    let zone = session.zone.name().to_owned();
+    let styles = [style, order, position(&INTERVAL_STYLES, &session.interval_style)?];
     Some(SettingsMessage { zone, styles, extra_float_digits, bytea_escape, transaction_start })
 }
 
@@ -270,7 +272,8 @@ fn decode_kernel(message: KernelMessage, name: &str) -> Option<Kernel> {
             at.map_or_else(|| Kernel::Pack(Arc::clone(&format)), |at| Kernel::Unpack(Arc::clone(&format), at))
         }
         KernelMessage::Interpret(expr, memo, settings) => {
-            let (expr, settings) = (decode_expr(expr)?, Arc::new(decode_settings(settings)?));
+            let expr = decode_expr(expr)?;
+            let settings = Arc::new(decode_settings(settings)?);
             Kernel::Interpret(Arc::new(Interpreter::new(expr, memo, MemoryCatalog::builtin(), settings)))
         }
     })
@@ -278,10 +281,11 @@ fn decode_kernel(message: KernelMessage, name: &str) -> Option<Kernel> {
 
 /// Encodes a scalar function; `None` if another node cannot compute it.
 pub fn encode_scalar(function: &ScalarUDF) -> Option<Vec<u8>> {
-    let (inner, encode_type) = (function.inner(), |column: &ColumnType| (column.pg_type.oid(), column.type_mod));
+    let inner = function.inner();
+    let encode_type = |column: &ColumnType| (column.pg_type.oid(), column.type_mod);
     let message = if let Some(function) = inner.downcast_ref::<PgFunction>() {
-        let (arguments, result) =
-            (function.argument_types.iter().map(encode_type).collect(), encode_type(&function.result_type));
+        let arguments = function.argument_types.iter().map(encode_type).collect();
+        let result = encode_type(&function.result_type);
         FunctionMessage::Kernel { name: function.name.clone(), kernel: encode_kernel(function)?, arguments, result }
     } else if let Some(arithmetic) = inner.downcast_ref::<Arithmetic>() {
         FunctionMessage::Arithmetic(position(&OPERATORS, &arithmetic.operator())?)

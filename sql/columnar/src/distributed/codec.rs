@@ -133,8 +133,8 @@ impl PlanCodec {
     fn encode_scan(&self, scan: &RegionScan) -> Result<ScanMessage> {
         let ScanShape { spec, schema, width, predicate, order, limit, counted_table } = &*scan.shape;
         let conditions = predicate.conditions.iter().map(|condition| {
-            let (columns, condition) =
-                (to_numbers(&condition.columns), serialize_physical_expr(&condition.expr, self)?);
+            let columns = to_numbers(&condition.columns);
+            let condition = serialize_physical_expr(&condition.expr, self)?;
             Ok(TestMessage { columns, condition: Some(condition), join_filter: None })
         });
         let join_filters = predicate.join_filters.iter().map(|(column, filter)| {
@@ -165,7 +165,8 @@ impl PlanCodec {
         let fields = rows.schema().fields().iter().zip(message.column_names);
         let schema =
             Arc::new(Schema::new(Vec::from_iter(fields.map(|(field, name)| (**field).clone().with_name(name)))));
-        let (mut conditions, mut join_filters) = (Vec::new(), Vec::new());
+        let mut conditions = Vec::new();
+        let mut join_filters = Vec::new();
         for TestMessage { columns, condition, join_filter } in message.tests {
             match (to_positions(&columns), condition, join_filter) {
                 (columns, Some(expr), _) => conditions

@@ -111,7 +111,9 @@ pub struct Coordinator {
 impl Coordinator {
     /// Creates the coordinator of a query that uses the memory of `task` on the gateway.
     pub fn new(workers: &Arc<Workers>, input: &ColumnarInput, task: &Arc<TaskContext>) -> Self {
-        let (id, reader, yields) = (uuid::Uuid::new_v4().to_string(), input.reader.clone(), input.yields);
+        let id = uuid::Uuid::new_v4().to_string();
+        let reader = input.reader.clone();
+        let yields = input.yields;
         let _admission = workers.register(&id, task);
         Coordinator { workers: Arc::clone(workers), task: Arc::clone(task), reader, id, yields, _admission }
     }
@@ -119,7 +121,9 @@ impl Coordinator {
     /// Makes `step` a plan for some of `nodes`, of which the first is the gateway. Leaves it unchanged if the other nodes
     /// cannot run it, or have nothing to contribute.
     pub async fn distribute(&self, step: &mut Step, nodes: &[Node], options: Options) -> Result<()> {
-        let (view, local_scans, mut scans) = (self.workers.view()?, scans(&step.physical)?, Vec::new());
+        let view = self.workers.view()?;
+        let local_scans = scans(&step.physical)?;
+        let mut scans = Vec::new();
         for scan in &local_scans {
             scans.push(place(view, scan, nodes, options).await);
         }
@@ -155,7 +159,8 @@ impl Coordinator {
             into_stages(replace_scans(&plan, placed.collect())?, &nodes).await?
         };
         if plan.exists(|node| Ok(node.is::<DistributedExec>()))? {
-            (step.physical, step.nodes) = (plan, nodes.iter().map(|node| node.address.clone()).collect());
+            step.physical = plan;
+            step.nodes = nodes.iter().map(|node| node.address.clone()).collect();
         }
         Ok(())
     }
@@ -168,7 +173,8 @@ impl Coordinator {
                 scan.txn.delegate_scan(&part.range).await.map_err(|error| external(error.into()))?;
             }
         }
-        let (view, mut config) = (self.workers.view()?, self.task.session_config().clone());
+        let view = self.workers.view()?;
+        let mut config = self.task.session_config().clone();
         let urls = step.nodes.iter().map(|address| Node::url_of(address)).collect::<Option<Vec<_>>>();
         let urls = urls.ok_or_else(|| exec_datafusion_err!("a node's address is malformed"))?;
         let header = |text: &str| HeaderValue::from_str(text).map_err(|error| exec_datafusion_err!("{error}"));
@@ -307,8 +313,8 @@ fn with_single_streams(plan: Plan) -> Result<Plan> {
             || node
                 .downcast_ref::<HashJoinExec>()
                 .is_some_and(|join| *join.partition_mode() == PartitionMode::CollectLeft);
-        let (is_merge, mut inputs) =
-            (node.is::<SortPreservingMergeExec>(), Vec::from_iter(node.children().into_iter().cloned()));
+        let is_merge = node.is::<SortPreservingMergeExec>();
+        let mut inputs = Vec::from_iter(node.children().into_iter().cloned());
         if !(is_merge
             || node.is::<CoalescePartitionsExec>()
             || (is_broadcast && !inputs[0].is::<CoalescePartitionsExec>()))
@@ -341,7 +347,9 @@ async fn into_stages(mut plan: Plan, nodes: &Arc<[Node]>) -> Result<Plan> {
     if plan.output_partitioning().partition_count() > 1 {
         plan = Arc::new(CoalescePartitionsExec::new(plan));
     }
-    let (mut config, node_count, nodes) = (SessionConfig::new(), nodes.len(), Arc::clone(nodes));
+    let mut config = SessionConfig::new();
+    let node_count = nodes.len();
+    let nodes = Arc::clone(nodes);
     config.options_mut().execution.target_partitions = partitions_per_task();
     config.set_distributed_option_extension(library_config(node_count));
     // A leaf for which no handler answers keeps its stage on the gateway.

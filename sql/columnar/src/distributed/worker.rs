@@ -106,8 +106,9 @@ impl Workers {
     /// Makes this node a worker of `cluster`. Call it once. The returned future frees the memory of finished tasks, and
     /// must run from then on.
     pub fn join(self: &Arc<Self>, cluster: Cluster) -> impl Future<Output = ()> + use<> {
-        let (workers, query_ends, clock) =
-            (Arc::downgrade(self), Arc::clone(&self.query_ends), Arc::clone(&cluster.clock));
+        let workers = Arc::downgrade(self);
+        let query_ends = Arc::clone(&self.query_ends);
+        let clock = Arc::clone(&cluster.clock);
         self.view.get_or_init(|| Arc::new(ClusterView::new(cluster)));
         async move {
             loop {
@@ -116,7 +117,9 @@ impl Workers {
                     let Some(worker) = workers.upgrade().map(|workers| workers.worker.clone()) else { return };
                     // No such task exists, so the call only waits.
                     let task_key = TaskKey { query_id: uuid::Uuid::nil(), stage_id: 0, task_number: 0 };
-                    let (target_partition_start, target_partition_end, producer_head) = (0, 0, ProducerHead::None);
+                    let target_partition_start = 0;
+                    let target_partition_end = 0;
+                    let producer_head = ProducerHead::None;
                     let request =
                         ExecuteTaskRequest { task_key, target_partition_start, target_partition_end, producer_head };
                     futures::future::select(Box::pin(worker.execute_task(request)), clock.sleep(CLEANUP_INTERVAL))
@@ -185,8 +188,8 @@ struct TaskSessions(Weak<Workers>);
 impl WorkerSessionBuilder for TaskSessions {
     async fn build_session_state(&self, mut query: WorkerQueryContext) -> Result<SessionState> {
         let workers = self.0.upgrade().ok_or_else(|| exec_datafusion_err!("the node has stopped"))?;
-        let (view, header) =
-            (workers.view()?, |name| query.headers.get(name).map_or(&[][..], |value| value.as_bytes()));
+        let view = workers.view()?;
+        let header = |name| query.headers.get(name).map_or(&[][..], |value| value.as_bytes());
         if header(RELEASE_HEADER) != view.cluster.release.as_bytes() {
             return Err(exec_datafusion_err!("a node of release {} cannot run the plan", view.cluster.release));
         }

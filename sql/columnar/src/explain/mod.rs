@@ -70,7 +70,8 @@ fn describe_operator(
         ..ColumnarOperator::default()
     };
     if let Some(stage) = node.as_network_boundary().map(|boundary| boundary.input_stage()) {
-        (operator.name, operator.detail) = (node.name().to_owned(), format!("Stage {}", stage.num()));
+        operator.name = node.name().to_owned();
+        operator.detail = format!("Stage {}", stage.num());
         operator.nodes = step.nodes.iter().take(stage.task_count()).cloned().collect();
         operator.bytes_sent = has_run.then(|| sum(&metrics, "bytes_transferred").unwrap_or(0));
     }

@@ -98,7 +98,8 @@ impl ScalarUDFImpl for Arithmetic {
         let [left, right] = <[ColumnarValue; 2]>::try_from(arguments.args)
             .map_err(|_| datafusion::common::DataFusionError::Internal("an operator takes two operands".into()))?;
         let scalar = matches!((&left, &right), (ColumnarValue::Scalar(_), ColumnarValue::Scalar(_)));
-        let (left, right) = (operand(left)?, operand(right)?);
+        let left = operand(left)?;
+        let right = operand(right)?;
         let result = self.compute(left.as_ref(), right.as_ref(), &result_type)?;
         Ok(if scalar {
             ColumnarValue::Scalar(ScalarValue::try_from_array(&result, 0)?)
@@ -175,7 +176,8 @@ fn apply_to_floats(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum) 
     let out_of_range = |way: &str| {
         Err(external(SqlError::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, format!("value out of range: {way}"))))
     };
-    let (l, r) = (floats(left), floats(right));
+    let l = floats(left);
+    let r = floats(right);
     let result =
         apply_arrow_kernel(op, left, right).map_err(|error| external(to_sql_error(error, &DataType::Float64)))?;
     let wide = arrow::compute::cast(&result, &DataType::Float64)?;
@@ -236,8 +238,10 @@ fn apply_to_decimals(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum
     if let Some(array) = decimal_fast_path(op, left, right, scale) {
         return Ok(Arc::new(array.with_precision_and_scale(DECIMAL128_MAX_PRECISION, scale)?));
     }
-    let (l, r) = (decimals(left), decimals(right));
-    let (ls, rs) = (scale_of(left), scale_of(right));
+    let l = decimals(left);
+    let r = decimals(right);
+    let ls = scale_of(left);
+    let rs = scale_of(right);
     let len = if l.scalar { r.array.len() } else { l.array.len() };
     let mut values = Vec::with_capacity(len);
     for row in 0..len {
@@ -264,7 +268,8 @@ fn decimal_fast_path(
             map_narrow_mantissas(left, right, |a, b| a * b)
         }
         Operator::Plus | Operator::Minus => {
-            let (of_left, of_right) = (factor(left)?, factor(right)? * if op == Operator::Plus { 1 } else { -1 });
+            let of_left = factor(left)?;
+            let of_right = factor(right)? * if op == Operator::Plus { 1 } else { -1 };
             map_narrow_mantissas(left, right, |a, b| a * of_left + b * of_right)
         }
         _ => None,
@@ -278,8 +283,10 @@ fn map_narrow_mantissas(
     right: &dyn ArrowDatum,
     compute: impl Fn(i128, i128) -> i128,
 ) -> Option<Decimal128Array> {
-    let ((left, left_is_scalar), (right, right_is_scalar)) = (left.get(), right.get());
-    let (left, right) = (left.as_primitive_opt::<Decimal128Type>()?, right.as_primitive_opt::<Decimal128Type>()?);
+    let (left, left_is_scalar) = left.get();
+    let (right, right_is_scalar) = right.get();
+    let left = left.as_primitive_opt::<Decimal128Type>()?;
+    let right = right.as_primitive_opt::<Decimal128Type>()?;
     let all_fit = Cell::new(true);
     let one = |a: i128, b: i128| {
         let narrow = (i128::from(a as i64), i128::from(b as i64));

@@ -54,7 +54,9 @@ fn field<'a>(document: &'a [u8], key: &str) -> Option<&'a [u8]> {
 
 /// Splits `text` into the JSON key or value at its start, and the rest. `text` is a suffix of a JSON object.
 fn split_value(text: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (mut at, mut depth, mut in_string) = (0, 0_usize, false);
+    let mut at = 0;
+    let mut depth = 0_usize;
+    let mut in_string = false;
     loop {
         match *text.get(at)? {
             b'"' => in_string = !in_string,

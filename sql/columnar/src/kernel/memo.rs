@@ -89,14 +89,18 @@ impl MemoKey {
 /// Converts days since 1970 to months since March of year 0 (Neri and Schneider, "Euclidean Affine Functions", 2022).
 fn days_to_months(days: i64) -> i64 {
     let quarter_days = 4 * (days + 719_468) + 3;
-    let (century, in_century) = (quarter_days.div_euclid(146_097), quarter_days.rem_euclid(146_097) | 3);
-    let (year, day_of_year) = (100 * century + in_century / 1461, in_century % 1461 / 4);
+    let century = quarter_days.div_euclid(146_097);
+    let in_century = quarter_days.rem_euclid(146_097) | 3;
+    let year = 100 * century + in_century / 1461;
+    let day_of_year = in_century % 1461 / 4;
     12 * year + (5 * day_of_year + 2) / 153
 }
 
 /// Returns the first row of each distinct key, and for each row the index of its key in that list.
 fn deduplicate_keys<Key: Copy + Eq + Hash>(keys: impl Iterator<Item = Key>) -> (UInt32Array, UInt32Array) {
-    let (mut seen, mut first_rows, mut last) = (HashMap::<Key, u32>::default(), Vec::new(), None);
+    let mut seen = HashMap::<Key, u32>::default();
+    let mut first_rows = Vec::new();
+    let mut last = None;
     let classes = Vec::from_iter(keys.zip(0_u32..).map(|(key, row)| match last {
         Some((before, class)) if before == key => class,
         _ => {

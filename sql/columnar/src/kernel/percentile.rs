@@ -46,7 +46,8 @@ impl Percentile {
     }
 
     fn select(&self, keys: &mut [i64]) -> Option<i64> {
-        let (fraction, last) = (f64::from_bits(self.fraction), keys.len().checked_sub(1)?);
+        let fraction = f64::from_bits(self.fraction);
+        let last = keys.len().checked_sub(1)?;
         let mut nth = |at: usize| *keys.select_nth_unstable(if self.descending { last - at } else { at }).1;
         if !self.interpolates {
             return Some(nth(((fraction * (last + 1) as f64).ceil() as usize).saturating_sub(1)));

@@ -84,7 +84,8 @@ pub fn attach(
 /// Returns the columns of a join's two inputs that a filter on its output column `at` can be moved to: the column
 /// itself, and the key that it is joined with.
 fn positions_in_inputs(join: &Join, at: usize) -> [Option<usize>; 2] {
-    let (schemas, mut positions) = ([join.left.schema(), join.right.schema()], [None, None]);
+    let schemas = [join.left.schema(), join.right.schema()];
+    let mut positions = [None, None];
     let (side, at) = match (join.join_type, at.checked_sub(schemas[0].fields().len())) {
         (JoinType::RightSemi | JoinType::RightAnti, _) => (1, at),
         (JoinType::Inner | JoinType::Left | JoinType::LeftSemi | JoinType::LeftAnti, None) => (0, at),

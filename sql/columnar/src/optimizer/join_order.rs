@@ -162,7 +162,8 @@ impl JoinGraph {
     fn best_pair(&self, parts: &[(LogicalPlan, Estimate)]) -> Option<(usize, usize)> {
         (0..parts.len()).flat_map(|later| (0..later).map(move |earlier| (later, earlier))).min_by_key(
             |(later, earlier)| {
-                let ((one, of_one), (other, of_other)) = (&parts[*later], &parts[*earlier]);
+                let (one, of_one) = &parts[*later];
+                let (other, of_other) = &parts[*earlier];
                 let on = self.keys(one, other);
                 (on.is_empty(), of_one.join_rows(of_other, &on) as u64)
             },
@@ -171,7 +172,8 @@ impl JoinGraph {
 
     /// Joins two inputs on all conditions that read only their columns, and keeps the columns that are still needed.
     fn join_two(&mut self, left: LogicalPlan, right: LogicalPlan, output: &[Column]) -> Result<LogicalPlan> {
-        let (on, both) = (self.keys(&left, &right), [&**left.schema(), right.schema()]);
+        let on = self.keys(&left, &right);
+        let both = [&**left.schema(), right.schema()];
         self.equalities.retain(|equality| JoinGraph::as_join_key(equality, &left, &right).is_none());
         let mixed = self.equalities.extract_if(.., |(one, other)| reads_only(one, &both) && reads_only(other, &both));
         let filter = conjunction(

@@ -162,7 +162,8 @@ impl OptimizedPlan {
 }
 
 fn filters_by_decimal(scan: &datafusion::logical_expr::TableScan) -> bool {
-    let (schema, mut columns) = (scan.source.schema(), scan.filters.iter().flat_map(Expr::column_refs));
+    let schema = scan.source.schema();
+    let mut columns = scan.filters.iter().flat_map(Expr::column_refs);
     columns.any(|column| schema.field_with_name(&column.name).is_ok_and(|field| field.data_type().is_decimal()))
 }
 

@@ -42,8 +42,9 @@ fn is_supported(node: &LogicalPlan, expr: &Expr) -> Result<bool> {
         Expr::InSubquery(list) => (&list.subquery, PullUpCorrelatedExpr::new()),
         _ => return Ok(true),
     };
-    let (plan, is_scalar, row) =
-        (&*subquery.subquery, matches!(expr, Expr::ScalarSubquery(_)), merge_schema(&node.inputs()));
+    let plan = &*subquery.subquery;
+    let is_scalar = matches!(expr, Expr::ScalarSubquery(_));
+    let row = merge_schema(&node.inputs());
     let is_of_row = |outer: &Expr| matches!(outer, Expr::OuterReferenceColumn(_, column) if row.has_column(column));
     let output = if is_scalar { Vec::new() } else { plan.schema().columns() };
     Ok((matches!(node, LogicalPlan::Filter(_)) || (is_scalar && matches!(node, LogicalPlan::Projection(_))))

@@ -75,7 +75,8 @@ impl<E> KeyBounds<E> {
         let mut bound = |bound: &Option<Bound<E>>| {
             bound.as_ref().map(|b| Ok(Bound { value: f(&b.value)?, inclusive: b.inclusive })).transpose()
         };
-        let (lower, upper): (Result<_>, Result<_>) = (bound(&self.lower), bound(&self.upper));
+        let lower: Result<_> = bound(&self.lower);
+        let upper: Result<_> = bound(&self.upper);
         Ok(KeyBounds { fixed, lower: lower?, upper: upper? })
     }
 }
@@ -211,7 +212,8 @@ impl CompiledBounds {
 
     /// Compiles the bounds that the conjunction of `filters` puts on the primary key.
     pub fn new(filters: &[Expr], table: &TableDescriptor, state: &dyn Session) -> Result<Self> {
-        let (form, schema) = (Arc::new(KeyForm::primary(table)), DFSchema::empty());
+        let form = Arc::new(KeyForm::primary(table));
+        let schema = DFSchema::empty();
         let bounds = analyse(filters, table, &form).map(|value| state.create_physical_expr(value.clone(), &schema))?;
         Ok(CompiledBounds { is_point_lookup: bounds.fixed.len() == form.columns().len(), bounds, form })
     }
@@ -253,7 +255,8 @@ impl CompiledBounds {
             let Some(bound) = bound else { return Ok(None) };
             Ok(Some((coerce_to_key_type(evaluate(&bound.value)?, column.pg_type)?, bound.inclusive)))
         };
-        let (lower, upper) = (side(&self.bounds.lower)?, side(&self.bounds.upper)?);
+        let lower = side(&self.bounds.lower)?;
+        let upper = side(&self.bounds.upper)?;
         let ranges = keys.into_iter().filter_map(|prefix| range(&prefix, &lower, &upper, *column));
         Ok(Spans::Ranges(match self.bounds.fixed.is_empty() {
             true => ranges.flat_map(|range| self.form.shards().spread(&range)).collect(),

@@ -139,7 +139,8 @@ impl RegionScan {
         let output = shape.schema.project(&Vec::from_iter(0..shape.width))?;
         output.project(&shape.order)?;
         let (round_trips, metrics) = Default::default();
-        let (properties, origin) = (properties(output, &shape.order, partitions), origin.map(Arc::new));
+        let properties = properties(output, &shape.order, partitions);
+        let origin = origin.map(Arc::new);
         let shape = Arc::new(shape);
         Ok(RegionScan { shape, txn, parts, origin, numbers_parts: false, round_trips, properties, metrics })
     }
@@ -234,9 +235,11 @@ impl ExecutionPlan for RegionScan {
     }
 
     fn execute(&self, partition: usize, task: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
-        let (metric, table) = (|| MetricBuilder::new(&self.metrics), self.shape.counted_table);
+        let metric = || MetricBuilder::new(&self.metrics);
+        let table = self.shape.counted_table;
         let labelled = table.iter().fold(metric(), |metric, oid| metric.with_new_label(TABLE_LABEL, oid.to_string()));
-        let (rows_read, rows) = (labelled.counter(ROWS_READ, partition), metric().output_rows(partition));
+        let rows_read = labelled.counter(ROWS_READ, partition);
+        let rows = metric().output_rows(partition);
         let mut counter = self.origin.as_ref().zip(table).and_then(|(origin, oid)| origin.reader.scan_counter(oid));
         let reader = Arc::new(PartitionReader::new(self)?);
         let pages = match self.points() {
@@ -287,7 +290,8 @@ pub fn decode_spec(spec: &Bytes) -> Result<(RowShape, Vec<u32>)> {
 impl PartitionReader {
     fn new(scan: &RegionScan) -> Result<Self> {
         let (row_shape, column_ids) = decode_spec(&scan.shape.spec)?;
-        let (txn, intervals) = (scan.txn.counting(&scan.round_trips), scan.shape.predicate.intervals(&column_ids));
+        let txn = scan.txn.counting(&scan.round_trips);
+        let intervals = scan.shape.predicate.intervals(&column_ids);
         Ok(PartitionReader { scan: scan.clone(), txn, row_shape: Arc::new(row_shape), intervals })
     }
 
@@ -343,7 +347,8 @@ impl PartitionReader {
         chunk: &ScanChunk,
         number: i64,
     ) -> Result<impl Iterator<Item = Result<RecordBatch>> + use<>> {
-        let (page, shape) = (page_of(chunk).map_err(|error| external(SqlError::internal(error)))?, &self.scan.shape);
+        let page = page_of(chunk).map_err(|error| external(SqlError::internal(error)))?;
+        let shape = &self.scan.shape;
         let (columns, rows) = page.select(shape.width, |columns, rows| shape.predicate.apply(columns, rows))?;
         Ok((0..rows.len()).step_by(BATCH_ROWS).map(move |start| {
             let rows = rows.slice(start..rows.len().min(start + BATCH_ROWS));

@@ -142,11 +142,14 @@ impl TableProvider for RegionTable {
         let reader = state.config().get_extension::<Reader>();
         let reader = reader.ok_or_else(|| external(SqlError::internal("a scan is planned without a transaction")))?;
         let filters = Vec::from_iter(filters.iter().cloned().map(unnormalize_col));
-        let (table, bounds) = (&self.table, bounds::CompiledBounds::new(&filters, &self.renamed_table, state)?);
+        let table = &self.table;
+        let bounds = bounds::CompiledBounds::new(&filters, &self.renamed_table, state)?;
         let mut shape = self.shape(state, projection, &filters)?;
         shape.limit = limit.filter(|_| shape.predicate.is_empty());
         shape.counted_table = bounds.is_all().then(|| oids::of(table.id));
-        let (txn, mut parts, mut points) = (reader.txn(table.storage_id).clone(), Vec::new(), None);
+        let txn = reader.txn(table.storage_id).clone();
+        let mut parts = Vec::new();
+        let mut points = None;
         match bounds.spans()? {
             Spans::Points(keys) => points = Some(keys),
             Spans::Ranges(ranges) => {
@@ -179,7 +182,8 @@ impl RegionTable {
     /// Describes a scan that returns the columns at the positions `projection`, of the rows that pass `filters`.
     fn shape(&self, state: &dyn Session, projection: Option<&Vec<usize>>, filters: &[Expr]) -> Result<ScanShape> {
         let mut columns = projection.cloned().unwrap_or_else(|| (0..self.table.columns.len()).collect());
-        let (width, order) = (columns.len(), self.key_order(&columns));
+        let width = columns.len();
+        let order = self.key_order(&columns);
         let mut place = |at: usize| {
             columns.iter().position(|column| *column == at).unwrap_or_else(|| {
                 columns.push(at);
@@ -212,7 +216,8 @@ impl RegionTable {
     /// type stored in PostgreSQL's binary format, collated text, or `character` without a length.
     fn key_order(&self, columns: &[usize]) -> Vec<usize> {
         let place = |at: &usize| {
-            let (column, column_type) = (&self.table.columns[*at], self.table.columns[*at].column_type);
+            let column = &self.table.columns[*at];
+            let column_type = self.table.columns[*at].column_type;
             let is_apart = matches!(column_type.pg_type, PgType::Float4 | PgType::Float8)
                 || column_type.is_opaque()
                 || column.collator.is_some()

@@ -176,7 +176,8 @@ pub struct PackedIntegers {
 impl PackedIntegers {
     fn new<T: ArrowPrimitiveType<Native: Into<i128>>>(array: &PrimitiveArray<T>) -> Option<Self> {
         let (least, greatest) = min_max(array)?;
-        let (least, greatest) = (i64::try_from(least).ok()?, i64::try_from(greatest).ok()?);
+        let least = i64::try_from(least).ok()?;
+        let greatest = i64::try_from(greatest).ok()?;
         // A NULL gets an arbitrary offset.
         let offsets = array.values().iter().map(|value| ((*value).into() as i64).wrapping_sub(least));
         let offsets = match greatest.abs_diff(least) {
@@ -205,7 +206,8 @@ impl PackedIntegers {
 
     /// Keeps the rows whose value lies between `least` and `greatest`, inclusive.
     pub fn retain_between(&self, rows: &mut Selection, least: i128, greatest: i128) {
-        let (least, greatest) = (least.max(self.least.into()), greatest.min(self.greatest.into()));
+        let least = least.max(self.least.into());
+        let greatest = greatest.min(self.greatest.into());
         if least > greatest {
             *rows = Selection::Range(0..0);
         } else if (least, greatest) == (self.least.into(), self.greatest.into()) {
@@ -284,7 +286,9 @@ impl Column {
 
 /// Encodes `array`, whose values are `cells`, with a dictionary; `None` if it has more than 256 distinct values.
 fn dictionary<'a>(array: &ArrayRef, cells: impl Iterator<Item = Option<&'a [u8]>>) -> Option<Column> {
-    let (mut known, mut first_rows, mut codes) = (HashMap::new(), Vec::new(), Vec::with_capacity(array.len()));
+    let mut known = HashMap::new();
+    let mut first_rows = Vec::new();
+    let mut codes = Vec::with_capacity(array.len());
     for (cell, row) in cells.zip(0_u32..) {
         let code = *known.entry(cell).or_insert_with(|| {
             first_rows.push(row);

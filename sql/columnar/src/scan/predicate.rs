@@ -65,11 +65,14 @@ impl IntegerRange {
             });
         }
         let binary = condition.downcast_ref::<BinaryExpr>()?;
-        let (left, right) = (binary.left(), binary.right());
+        let left = binary.left();
+        let right = binary.right();
         let (operator, value) = match binary.op() {
             Operator::Or => {
-                let (one, other) = (IntegerRange::of(left, data_type)?, IntegerRange::of(right, data_type)?);
-                let (least, greatest) = (one.least.min(other.least), one.greatest.max(other.greatest));
+                let one = IntegerRange::of(left, data_type)?;
+                let other = IntegerRange::of(right, data_type)?;
+                let least = one.least.min(other.least);
+                let greatest = one.greatest.max(other.greatest);
                 return Some(IntegerRange { least, greatest, is_exact: false });
             }
             Operator::And => return Some(IntegerRange::of(left, data_type)?.and(IntegerRange::of(right, data_type)?)),
@@ -89,7 +92,8 @@ impl IntegerRange {
     }
 
     fn and(self, other: IntegerRange) -> IntegerRange {
-        let (least, greatest) = (self.least.max(other.least), self.greatest.min(other.greatest));
+        let least = self.least.max(other.least);
+        let greatest = self.greatest.min(other.greatest);
         IntegerRange { least, greatest, is_exact: self.is_exact && other.is_exact }
     }
 }

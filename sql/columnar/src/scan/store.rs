@@ -86,7 +86,8 @@ impl StoreScan for RowScan {
     }
 
     fn widen(&self, held_spec: &Bytes, wanted_spec: &Bytes) -> Result<Option<Bytes>, String> {
-        let (old, new) = (self.decode_spec(held_spec)?.0, self.decode_spec(wanted_spec)?.0);
+        let old = self.decode_spec(held_spec)?.0;
+        let new = self.decode_spec(wanted_spec)?.0;
         if !old.has_same_table(&new) {
             return Ok(Some(wanted_spec.clone()));
         }
@@ -99,7 +100,8 @@ impl StoreScan for RowScan {
     }
 
     fn project(&self, chunk: &ScanChunk, held_spec: &Bytes, wanted_spec: &Bytes) -> Result<ScanChunk, String> {
-        let (held_spec, wanted_spec) = (self.decode_spec(held_spec)?.0, self.decode_spec(wanted_spec)?.0);
+        let held_spec = self.decode_spec(held_spec)?.0;
+        let wanted_spec = self.decode_spec(wanted_spec)?.0;
         let place = |at: &u32| {
             held_spec.wanted.iter().position(|candidate| candidate == at).ok_or("a column block lacks a column")
         };
@@ -189,7 +191,8 @@ mod tests {
 
     #[test]
     fn rows_become_batches_here_and_over_the_wire() {
-        let (table, scan) = (table(), RowScan::default());
+        let table = table();
+        let scan = RowScan::default();
         let codec = TableCodec::new(&table);
         let mut sink = scan.start(&ScanSpec::encode(&table, &[1])).unwrap();
         for (key, text) in [(1, Datum::text("one")), (2, Datum::Null)] {

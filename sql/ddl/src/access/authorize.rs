@@ -199,7 +199,8 @@ fn check_trusted(catalog: &CatalogSnapshot, function: &Function, aggregate: Opti
 
 /// Checks that the user may use the objects that a new or changed object refers to.
 fn check_referenced_objects(catalog: &CatalogSnapshot, definition: &Definition, object: &pg::Object) -> SqlResult<()> {
-    let (id, aggregate) = (definition.id, definition.first::<Aggregate>().map(|aggregate| &**aggregate));
+    let id = definition.id;
+    let aggregate = definition.first::<Aggregate>().map(|aggregate| &**aggregate);
     let relation = |oid: u32| catalog.securable(oid).ok_or_else(|| denied("permission denied for this relation"));
     match object.kind {
         ObjectKind::Trigger => definition.all::<Trigger>().try_for_each(|trigger| {

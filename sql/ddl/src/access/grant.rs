@@ -207,9 +207,11 @@ pub fn on_large_object(
     metadata: &mut Metadata,
 ) -> SqlResult<Vec<SqlError>> {
     check_grantor(catalog, change)?;
-    let (mut granting, all) = (GrantExecution::new(catalog, change, true)?, all_privileges(Class::LargeObject));
-    let (requested, mut acl, owner) =
-        (RequestedPrivileges::parse(change, all)?.object_level, metadata.effective_acl(), metadata.owner);
+    let mut granting = GrantExecution::new(catalog, change, true)?;
+    let all = all_privileges(Class::LargeObject);
+    let requested = RequestedPrivileges::parse(change, all)?.object_level;
+    let mut acl = metadata.effective_acl();
+    let owner = metadata.owner;
     let roles = catalog.roles_of(catalog.user(), true);
     if !catalog.is_superuser() && acl.held(&roles, owner) == HeldPrivileges::default() {
         return Err(denied(format!("permission denied for large object {oid}")));
@@ -240,7 +242,9 @@ impl<'a> GrantExecution<'a> {
         wanted_privileges: &RequestedPrivileges,
         protection: &mut Protection,
     ) -> SqlResult<()> {
-        let (all, name, owner) = (all_privileges(object.class), &object.name, protection.owner);
+        let all = all_privileges(object.class);
+        let name = &object.name;
+        let owner = protection.owner;
         let whole = wanted_privileges.object_level.unwrap_or(all & self.all);
         match object.class {
             Class::Index => return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is an index"))),
@@ -378,7 +382,8 @@ pub fn alter_defaults(
     has_maintain: bool,
 ) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
-    let (granting, all) = (GrantExecution::new(&catalog, change, has_maintain)?, all_privileges(change.class));
+    let granting = GrantExecution::new(&catalog, change, has_maintain)?;
+    let all = all_privileges(change.class);
     let privileges = RequestedPrivileges::parse(change, all)?;
     if !privileges.column_level.is_empty() {
         return Err(invalid_grant_error("default privileges cannot be set for columns"));

@@ -47,7 +47,8 @@ impl Administrator<'_> {
     /// Applies a GRANT or REVOKE of roles to `roles`, and returns the notices. Fails with 42501 if the user lacks the
     /// privilege, with 0LP01 for a cycle, and with 2BP01 if other grants depend on a revoked one.
     pub fn change(self, roles: &mut Roles, change: &MembershipChange) -> SqlResult<Vec<SqlError>> {
-        let (actor, mut notices) = (self.catalog.searched().actor, Vec::new());
+        let actor = self.catalog.searched().actor;
+        let mut notices = Vec::new();
         let named_grantor = change.grantor.as_ref().map(|name| roles::oid_of(roles, actor, name)).transpose()?;
         let members =
             change.members.iter().map(|name| roles::oid_of(roles, actor, name)).collect::<SqlResult<Vec<u32>>>()?;
@@ -73,7 +74,8 @@ impl Administrator<'_> {
 
     /// Returns the role in whose name the user grants or revokes `role`. `named` is the role after GRANTED BY.
     fn grantor(self, roles: &Roles, role: u32, named: Option<u32>, grants: bool) -> SqlResult<u32> {
-        let (user, verb) = (self.catalog.user(), if grants { "grant" } else { "revoke" });
+        let user = self.catalog.user();
+        let verb = if grants { "grant" } else { "revoke" };
         let name = roles.name_of(role);
         let refusal = || {
             let detail = match roles.is_superuser(role) {
@@ -135,7 +137,8 @@ fn with_options(grant: Membership, options: MembershipOptions) -> Membership {
 
 /// Adds the membership with this role, member and grantor, or changes its options. Checks no privilege.
 pub(super) fn grant(roles: &mut Roles, key: [u32; 3], options: MembershipOptions) -> SqlResult<Option<SqlError>> {
-    let ([role, member, grantor], [role_name, member_name, grantor_name]) = (key, key.map(|oid| roles.name_of(oid)));
+    let [role, member, grantor] = key;
+    let [role_name, member_name, grantor_name] = key.map(|oid| roles.name_of(oid));
     if member == DATABASE_OWNER {
         let message = format!("role \"{member_name}\" cannot be a member of any role");
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));

@@ -21,7 +21,8 @@ use crate::PendingDdl;
 /// Gives the objects that a statement has created their owner and default privileges, and removes the ACLs of the
 /// objects that it has dropped. Fails with 42501 if the user lacks CREATE on the schema of a new or moved object.
 pub fn settle(before: &CatalogSnapshot, pending: &mut PendingDdl) -> SqlResult<()> {
-    let (now, changes) = (Arc::clone(&pending.catalog), &pending.changes);
+    let now = Arc::clone(&pending.catalog);
+    let changes = &pending.changes;
     let tables = pending.tables_since(before).map(|table| Securable::table(table));
     let sequences = changes
         .put_sequences
@@ -148,7 +149,8 @@ pub fn table_of_sequence(catalog: &CatalogSnapshot, object: &Securable) -> Optio
 
 /// Runs ALTER … OWNER TO. For an index it only returns a warning.
 pub fn alter(pending: &mut PendingDdl, object: &Securable, to: u32) -> SqlResult<Option<SqlError>> {
-    let (catalog, name) = (Arc::clone(&pending.catalog), &object.name);
+    let catalog = Arc::clone(&pending.catalog);
+    let name = &object.name;
     if catalog.protection(object).owner == to && object.class == Class::Schema {
         return Ok(None);
     }

@@ -143,7 +143,8 @@ async fn store_condition(
     session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<u32> {
     let name = format!("{CONDITION}{}_", gateway.new_ids(1).await?);
-    let (schema, table_name) = (quoted(&table.schema), quoted(&table.name));
+    let schema = quoted(&table.schema);
+    let table_name = quoted(&table.name);
     let view =
         format!("CREATE VIEW {INFORMATION_SCHEMA}.{name} AS SELECT FROM ONLY {schema}.{table_name} WHERE {text}");
     pending.catalog.analyze_clause(

@@ -59,7 +59,8 @@ pub async fn run(
 ) -> SqlResult<(&'static str, Vec<SqlError>)> {
     let catalog = Arc::clone(&pending.catalog);
     let before = catalog.roles().clone();
-    let (mut roles, mut notices) = ((*before).clone(), Vec::new());
+    let mut roles = (*before).clone();
+    let mut notices = Vec::new();
     let admin = Administrator { catalog: &catalog, has_options: settings.has_membership_options };
     let tag = match statement {
         RoleStatement::Create { name, options } => {
@@ -72,7 +73,8 @@ pub async fn run(
             let role = role_to_alter(&catalog, &mut roles, role)?;
             check_alter(admin, role, options)?;
             apply_options(role, options, settings, &mut notices)?;
-            let (member, inherit) = (role.oid, role.inherit);
+            let member = role.oid;
+            let inherit = role.inherit;
             let following = roles.memberships.iter_mut().filter(|grant| !admin.has_options && grant.member == member);
             following.for_each(|grant| grant.inherit = inherit);
             "ALTER ROLE"
@@ -132,7 +134,8 @@ fn grant_initial_memberships(
     options: &RoleOptions,
     self_grant: &str,
 ) -> SqlResult<Vec<SqlError>> {
-    let (role, creator) = (roles.last_oid, admin.catalog.user());
+    let role = roles.last_oid;
+    let creator = admin.catalog.user();
     if admin.has_options && !admin.catalog.is_superuser() {
         let only_admin = MembershipOptions { admin: Some(true), inherit: Some(false), set: Some(false) };
         membership::grant(roles, [role, creator, POSTGRES_OID], only_admin)?;
@@ -146,7 +149,8 @@ fn grant_initial_memberships(
     for (granted, members, is_admin) in
         [(&options.member_of, &new, None), (&new, &options.members, None), (&new, &options.admins, Some(true))]
     {
-        let (granted, members) = (granted.clone(), members.clone());
+        let granted = granted.clone();
+        let members = members.clone();
         let options = MembershipOptions { admin: is_admin, ..MembershipOptions::default() };
         let change = MembershipChange { grants: true, roles: granted, members, options, cascade: false, grantor: None };
         notices.extend(admin.change(roles, &change)?);
@@ -467,7 +471,8 @@ fn session_usage(catalog: &CatalogSnapshot, role: u32) -> Option<&'static str> {
 }
 
 fn rename(admin: Administrator<'_>, roles: &mut Roles, name: &str, to: &str) -> SqlResult<Option<SqlError>> {
-    let (catalog, role) = (admin.catalog, find_role_mut(roles, name)?.clone());
+    let catalog = admin.catalog;
+    let role = find_role_mut(roles, name)?.clone();
     if let Some(user) = session_usage(catalog, role.oid) {
         let user = if role.oid == catalog.searched().actor.session_user { "session user" } else { user };
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("{user} cannot be renamed")));

@@ -20,7 +20,8 @@ pub fn described(
     taken_names: &[String],
 ) -> SqlResult<CheckDescriptor> {
     let condition = Clause { at: clause.at, ..Clause::new(Place::Check) };
-    let (catalog, expr) = (&pending.catalog, pending.bind(table, condition, &clause.expr)?);
+    let catalog = &pending.catalog;
+    let expr = pending.bind(table, condition, &clause.expr)?;
     let columns = columns_of(&expr);
     if columns.iter().any(|name| table.position(name).is_none() && name != "tableoid") {
         return Err(SqlError::unsupported("a whole row in a check constraint"));

@@ -457,7 +457,8 @@ pub(crate) async fn alter(
         let Some(own) = alike.min_by_key(|own| own.name != name) else { continue };
         own.deferral = change.deferral.unwrap_or(own.deferral);
         if let Some(enforced) = change.enforced.filter(|enforced| *enforced != own.enforced) {
-            (own.enforced, own.validated) = (enforced, enforced);
+            own.enforced = enforced;
+            own.validated = enforced;
             if enforced {
                 validate::foreign_key(gateway, transaction, &catalog, member, own).await?;
             }

@@ -104,7 +104,9 @@ async fn add_using_index(
     old: &str,
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
-    let (name, primary, deferral) = (key.name.as_deref().unwrap_or(old).to_owned(), key.primary, key.deferral);
+    let name = key.name.as_deref().unwrap_or(old).to_owned();
+    let primary = key.primary;
+    let deferral = key.deferral;
     let unfit = |message: String| {
         Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message)
             .with_detail("Cannot create a primary key or unique constraint using such an index."))
@@ -159,8 +161,11 @@ async fn add_using_index(
     let hints = Vec::from_iter(hints.map(str::to_owned));
     index::remove(pending, table, found.id);
     let table = pending.catalog.by_id(table.id).cloned().unwrap_or_else(|| Arc::clone(table));
-    let (name, columns) = (Some(name), found.columns.iter().map(|column| column.at).collect());
-    let (included, nulls_distinct, hash_shards) = (found.included.clone(), found.nulls_distinct, found.hash_shards);
+    let name = Some(name);
+    let columns = found.columns.iter().map(|column| column.at).collect();
+    let included = found.included.clone();
+    let nulls_distinct = found.nulls_distinct;
+    let hash_shards = found.hash_shards;
     if primary {
         let key = Key { name, columns, deferral, hash_shards, included, hints };
         return primary_key::add_key(gateway, pending, &table, key, transaction).await;

@@ -127,7 +127,8 @@ pub(crate) fn mark_local(pending: &mut PendingDdl, id: u32, columns: &[&str], is
 /// its own is weaker.
 pub(crate) fn check_can_inherit(child: &TableDescriptor, parent: &TableDescriptor) -> SqlResult<()> {
     for inherited in parent.not_nulls().filter(|constraint| !constraint.no_inherit) {
-        let (column, table) = (&parent.columns[inherited.at].name, &child.name);
+        let column = &parent.columns[inherited.at].name;
+        let table = &child.name;
         let Some(own) = child.not_null_on(column) else {
             let message = format!("column \"{column}\" in child table \"{table}\" must be marked NOT NULL");
             return Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
@@ -278,7 +279,8 @@ pub(crate) async fn pass_down(
         check_compatible(&heir, column, false, !inherited.not_valid)?;
         if heir.not_null_on(column).is_none() {
             let name = Some(inherited.name.clone()).filter(|name| !heir.has_constraint(name));
-            let (at, clause) = (heir.place_of(column)?, NotNullClause { name, no_inherit: false });
+            let at = heir.place_of(column)?;
+            let clause = NotNullClause { name, no_inherit: false };
             create(scope, pending, &heir, at, &clause, inherited.not_valid).await?;
         } else if old.not_null_on(column).is_some() && before.parents_with_not_null(old, column) == 0 {
             mark_local(pending, heir.id, &[column], true)?;
@@ -294,7 +296,8 @@ async fn set(scope: &AlterScope<'_>, pending: &mut PendingDdl, table: &Table, co
         return add(scope, pending, table, column, &NotNullClause { name: None, no_inherit }, false).await;
     };
     if existing.no_inherit && !scope.only {
-        let (name, table) = (existing.name, &table.name);
+        let name = existing.name;
+        let table = &table.name;
         let message =
             format!("cannot change NO INHERIT status of NOT NULL constraint \"{name}\" on relation \"{table}\"");
         return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
@@ -345,7 +348,8 @@ pub(crate) async fn add_for_primary_key(
         return Ok(());
     }
     for column in columns {
-        let (before, table) = (Arc::clone(&pending.catalog), current_table(pending, table.id)?);
+        let before = Arc::clone(&pending.catalog);
+        let table = current_table(pending, table.id)?;
         check_key_column(&table, column)?;
         if table.not_null_on(column).is_some() {
             continue;

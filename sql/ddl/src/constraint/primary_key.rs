@@ -45,7 +45,8 @@ pub async fn add_key(
     let mut new = foreign_key::next(table).with_columns(&kept_positions);
     new.key = key.columns.into_iter().map(place).collect();
     new.key.clone().into_iter().for_each(|at| new.columns[at].nullable = false);
-    (new.primary_key, new.hash_shards) = (Some(constraint), key.hash_shards);
+    new.primary_key = Some(constraint);
+    new.hash_shards = key.hash_shards;
     let included = Vec::from_iter(key.included.iter().map(|at| table.columns[*at].id));
     crate::table::hint::of_primary_key(&mut new, &included, &key.hints);
     crate::table::alter::remap_referenced_columns(pending, table, &kept_positions);
@@ -63,7 +64,9 @@ pub async fn drop(
     let mut new = foreign_key::next(table);
     let mut sources: Vec<Source> = (0..new.columns.len()).map(Source::Column).collect();
     new.columns.push(create_table::row_id());
-    (new.key, new.primary_key, new.hash_shards) = (vec![new.columns.len() - 1], None, 0);
+    new.key = vec![new.columns.len() - 1];
+    new.primary_key = None;
+    new.hash_shards = 0;
     sources.push(Source::RowId);
     crate::table::hint::of_primary_key(&mut new, &[], &[]);
     new.unlink_primary_index();

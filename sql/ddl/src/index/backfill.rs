@@ -48,7 +48,8 @@ pub async fn load(
     index: IndexCodec,
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<bool> {
-    let (unique, garbage) = (index.descriptor.unique, Garbage::Index(table.storage_id, index.descriptor.id));
+    let unique = index.descriptor.unique;
+    let garbage = Garbage::Index(table.storage_id, index.descriptor.id);
     let mut loader = Loader::new(
         gateway.client().clone(),
         Arc::new(Target::new(Arc::clone(table))),
@@ -56,12 +57,15 @@ pub async fn load(
         unique,
         CHUNK_BYTES,
     );
-    let (mut scan, mut has_entries) = (FullScan::new(reader, table, &index.input_columns(), true), false);
+    let mut scan = FullScan::new(reader, table, &index.input_columns(), true);
+    let mut has_entries = false;
     let mut job = ScanJob::new(gateway, table, JobKind::IndexBuild);
     while let Some(rows) = scan.next_batch().await? {
-        let (had_entries, mut is_full) = (has_entries, false);
+        let had_entries = has_entries;
+        let mut is_full = false;
         scan.for_each_entry(&index, &transaction.evaluator, &mut |key, value| {
-            (has_entries, is_full) = (true, loader.push(key, value));
+            has_entries = true;
+            is_full = loader.push(key, value);
         })?;
         if has_entries && !had_entries {
             gateway.note_garbage(garbage).await?;
@@ -122,10 +126,11 @@ pub async fn beside_writers(
 ) -> SqlResult<()> {
     let target = Target::new(Arc::clone(table));
     let Some(codec) = target.indexes.iter().find(|candidate| candidate.descriptor.id == index) else { return Ok(()) };
-    let (rebuild, mut rest) =
-        (Rebuild { target: &target, index: codec, evaluator: transaction.evaluator }, table.rows());
+    let rebuild = Rebuild { target: &target, index: codec, evaluator: transaction.evaluator };
+    let mut rest = table.rows();
     let clock = &gateway.config().clock;
-    let (mut rows, mut since) = (BATCH_ROWS, clock.now());
+    let mut rows = BATCH_ROWS;
+    let mut since = clock.now();
     let mut job = ScanJob::new(gateway, table, JobKind::IndexBuild);
     loop {
         match fill_batch(gateway, rebuild, &rest, rows).await {
@@ -143,7 +148,8 @@ pub async fn beside_writers(
                 job.advance(count).await?;
                 // Continue after the row `last`. No row key is a prefix of another, so `prefix_end` skips no other row.
                 rest = KeyRange::new(prefix_end(&last), rest.end);
-                (rows, since) = ((rows * 2).min(BATCH_ROWS), clock.now());
+                rows = (rows * 2).min(BATCH_ROWS);
+                since = clock.now();
             }
             Err(error) if error.is_retryable() && clock.now().since(since) < PATIENCE => {
                 rows = (rows / 2).max(1);

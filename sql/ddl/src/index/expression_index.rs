@@ -108,7 +108,8 @@ fn immutable_result_type(
 
 /// Rechecks a table's expression and partial indexes after a column's type has changed, and updates their key types.
 pub(crate) fn update_key_types(catalog: &CatalogSnapshot, table: &mut TableDescriptor) -> SqlResult<()> {
-    let (mut catalog, bare) = (catalog.clone(), table.without_expressions());
+    let mut catalog = catalog.clone();
+    let bare = table.without_expressions();
     catalog.put(bare.clone().into());
     for index in &mut table.expression_indexes {
         index.predicate.as_deref().map(|text| immutable_result_type(&catalog, &bare, text, "predicate")).transpose()?;
@@ -129,7 +130,8 @@ fn build_descriptor(
     let method = access_method(catalog, create)?;
     crate::table::hint::check_method(create)?;
     let immutable = |text: &str, part: &str| immutable_result_type(catalog, table, text, part);
-    let (mut keys, mut parts) = (Vec::new(), Vec::new());
+    let mut keys = Vec::new();
+    let mut parts = Vec::new();
     for key in &create.keys {
         let text = match key.column() {
             Some(name) => {
@@ -173,8 +175,8 @@ fn build_descriptor(
     });
     let definition = create.definition(&name, &RelationName::qualified(&table.schema, &table.name));
     let nulls_distinct = !create.nulls_not_distinct;
-    let (unique, entries) =
-        (create.unique, if create.unique { IndexEntryKind::Values } else { entry_kind(&method, &keys) });
+    let unique = create.unique;
+    let entries = if create.unique { IndexEntryKind::Values } else { entry_kind(&method, &keys) };
     Ok(ExpressionIndex {
         id: 0,
         name,

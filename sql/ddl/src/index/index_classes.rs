@@ -20,7 +20,8 @@ pub(crate) fn resolve_operator_classes(
     table: &TableDescriptor,
     create: &CreateIndex,
 ) -> SqlResult<CreateIndex> {
-    let (catalog, mut resolved) = (&pending.catalog, create.clone());
+    let catalog = &pending.catalog;
+    let mut resolved = create.clone();
     let method = expression_index::access_method(catalog, create)?;
     if method != "btree" {
         crate::table::hint::check_method(create)?;

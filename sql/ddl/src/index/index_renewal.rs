@@ -41,7 +41,8 @@ pub(crate) async fn run(
         AlterAction::AlterColumn(name, ColumnAction::SetType { .. }) => Some(name.as_str()),
         _ => None,
     }));
-    let (before, mut roots) = (Arc::clone(&pending.catalog), Vec::new());
+    let before = Arc::clone(&pending.catalog);
+    let mut roots = Vec::new();
     let members = before.descendants(id);
     for table in members.iter().copied() {
         let links = index_links(&before, table);
@@ -108,7 +109,8 @@ fn reset_partition_index(
     above: u32,
     is_orphan: bool,
 ) -> SqlResult<bool> {
-    let (catalog, table) = (Arc::clone(&pending.catalog), current_table(pending, partition)?);
+    let catalog = Arc::clone(&pending.catalog);
+    let table = current_table(pending, partition)?;
     let Some(name) = find_index(&table, index_id).map(|index| index.name.to_owned()) else { return Ok(false) };
     let oid = oids::index(&table, index_id);
     for subject in [oid, oids::key_constraint(&table, index_id)] {

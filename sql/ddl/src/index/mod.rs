@@ -338,7 +338,8 @@ pub async fn fill_in(
     codec: IndexCodec,
     transaction: &DdlTransaction<'_>,
 ) -> SqlResult<()> {
-    let (new, index) = (Arc::new(new), codec.descriptor.clone());
+    let new = Arc::new(new);
+    let index = codec.descriptor.clone();
     let unpublished = pending.unpublished.contains(&table.storage_id);
     if unpublished {
         pending.fill(table.storage_id);
@@ -495,7 +496,8 @@ pub fn not_created(error: SqlError) -> SqlError {
     let name = error.object.constraint.clone().unwrap_or_default();
     let detail =
         error.detail.as_deref().unwrap_or("Duplicate keys exist.").replace(" already exists.", " is duplicated.");
-    let (schema, table) = (error.object.schema.clone(), error.object.table.clone());
+    let schema = error.object.schema.clone();
+    let table = error.object.table.clone();
     SqlError::new(SqlState::UNIQUE_VIOLATION, format!("could not create unique index \"{name}\""))
         .with_detail(detail)
         .with_table(&schema.unwrap_or_default(), &table.unwrap_or_default())

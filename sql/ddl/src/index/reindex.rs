@@ -66,7 +66,8 @@ impl Rebuild<'_> {
 
     /// Rebuilds the index while others write, and makes it valid. `holder` has the table's SHARE UPDATE EXCLUSIVE lock.
     pub async fn concurrently(self, gateway: &Gateway, holder: &Txn, request: &TableLockRequest) -> SqlResult<()> {
-        let (table, index) = (self.target.table.id, &self.index.descriptor);
+        let table = self.target.table.id;
+        let index = &self.index.descriptor;
         if index.public {
             return self.beside_writers(gateway).await;
         }
@@ -114,7 +115,8 @@ impl Rebuild<'_> {
     }
 
     async fn digest(self, txn: &Txn) -> SqlResult<IndexDigest> {
-        let (comparison, mut digest) = (self.comparison(txn), IndexDigest::default());
+        let comparison = self.comparison(txn);
+        let mut digest = IndexDigest::default();
         let mut batches = Batches::new(txn, self.target.table.rows());
         while let Some(batch) = batches.next().await? {
             for (key, value) in batch {
@@ -135,7 +137,8 @@ impl Rebuild<'_> {
         digest: &IndexDigest,
         destination: RepairTransactions<'_>,
     ) -> SqlResult<bool> {
-        let (mut batches, mut has_repairs) = (Batches::new(&txn.as_statement(), range), false);
+        let mut batches = Batches::new(&txn.as_statement(), range);
+        let mut has_repairs = false;
         while let Some(batch) = batches.next().await? {
             let keys = Vec::from_iter(batch.iter().map(|(key, _)| key.clone()));
             let writes = self.repair_writes(txn, batch, |key| digest.may_differ(key)).await?;
@@ -169,7 +172,8 @@ impl Rebuild<'_> {
             expected.extend(comparison.entries_of(key, row)?);
         }
         expected.retain(|expected| may_differ(&expected.entry.key));
-        let (mut keys, mut writes) = (BTreeSet::new(), Vec::new());
+        let mut keys = BTreeSet::new();
+        let mut writes = Vec::new();
         for (ExpectedEntry { entry, row }, is_duplicate) in comparison.missing(expected).await? {
             if is_duplicate || !keys.insert(entry.key.clone()) {
                 return Err(not_created(self.target.duplicate_in(self.index, &entry.key, row)));
@@ -183,7 +187,8 @@ impl Rebuild<'_> {
     /// batch size is halved after a write conflict.
     async fn commit_batches(self, gateway: &Gateway, mut keys: &[Bytes]) -> SqlResult<()> {
         let clock = &gateway.config().clock;
-        let (mut size, mut since) = (keys.len(), clock.now());
+        let mut size = keys.len();
+        let mut since = clock.now();
         while !keys.is_empty() {
             let (batch, rest) = keys.split_at(size.min(keys.len()));
             match self.commit_batch(gateway, batch).await {

@@ -131,7 +131,8 @@ impl IndexComparison<'_> {
     /// occupies its key, which means a unique violation.
     pub async fn missing<'r>(&self, expected: Vec<ExpectedEntry<'r>>) -> SqlResult<Vec<(ExpectedEntry<'r>, bool)>> {
         let keys = Vec::from_iter(expected.iter().map(|expected| expected.entry.key.clone()));
-        let (mut stored, mut missing) = (Vec::with_capacity(keys.len()), Vec::new());
+        let mut stored = Vec::with_capacity(keys.len());
+        let mut missing = Vec::new();
         for keys in keys.chunks(BATCH_KEYS) {
             stored.extend(self.txn.get_many(keys).await?);
         }
@@ -149,7 +150,9 @@ impl IndexComparison<'_> {
     /// Returns the keys of the dangling index entries in `stored`: those that do not decode, whose row is gone, or
     /// whose row does not produce them.
     pub async fn dangling(&self, stored: Vec<(Bytes, Bytes)>) -> SqlResult<Vec<Bytes>> {
-        let (mut dangling, mut entries, mut row_keys) = (Vec::new(), Vec::new(), Vec::new());
+        let mut dangling = Vec::new();
+        let mut entries = Vec::new();
+        let mut row_keys = Vec::new();
         for (key, value) in stored {
             match self.index.row_key(&key, &value) {
                 Ok(row_key) => {

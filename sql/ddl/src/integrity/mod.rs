@@ -107,7 +107,8 @@ pub async fn check(
     let mut faults = Vec::new();
     for member in catalog.with_partitions(table) {
         let target = Target::new(Table::clone(member));
-        let (target, txn) = (&target, reader.txn(member.storage_id));
+        let target = &target;
+        let txn = reader.txn(member.storage_id);
         TableCheck { catalog, reader, txn, target, settings, evaluator, faults: &mut faults }.run().await?;
     }
     Ok(faults)
@@ -178,7 +179,8 @@ impl<'a> TableCheck<'a> {
 
     /// Decodes a batch into keys and rows. Corrupt rows are reported and left out.
     fn decode(&mut self, batch: Vec<(Bytes, Bytes)>) -> (Vec<Bytes>, Vec<Vec<Datum>>) {
-        let (mut keys, mut rows) = (Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut rows = Vec::new();
         for (key, value) in batch {
             match decode_row(self.target, &key, &value) {
                 Ok(row) => {
@@ -192,7 +194,9 @@ impl<'a> TableCheck<'a> {
     }
 
     fn check_row(&mut self, row: &[Datum]) {
-        let (target, table, evaluator) = (self.target, &self.target.table, self.evaluator);
+        let target = self.target;
+        let table = &self.target.table;
+        let evaluator = self.evaluator;
         for (violation, error) in target.violations(row, &evaluator) {
             let (kind, part) = match violation {
                 Violation::NotNull(at) if table.columns[at].nullable => continue,
@@ -208,10 +212,12 @@ impl<'a> TableCheck<'a> {
     }
 
     fn check_domains(&mut self, rows: &[Vec<Datum>]) {
-        let (target, catalog, session_snapshot) =
-            (self.target, self.catalog, values::session_snapshot(self.settings, self.settings.now_us));
+        let target = self.target;
+        let catalog = self.catalog;
+        let session_snapshot = values::session_snapshot(self.settings, self.settings.now_us);
         for (at, column) in target.table.visible() {
-            let (column_type, oid) = (column.column_type, column.column_type.pg_type.oid());
+            let column_type = column.column_type;
+            let oid = column.column_type.pg_type.oid();
             if !catalog.has_domain(oid) {
                 continue;
             }
@@ -253,7 +259,8 @@ impl<'a> TableCheck<'a> {
 
     /// Reports the rows whose entries an index lacks. It skips corrupt rows, which the first scan has reported.
     async fn find_missing_entries(&mut self, index: &IndexCodec, digest: &IndexDigest) -> SqlResult<()> {
-        let (target, comparison) = (self.target, self.comparison(index));
+        let target = self.target;
+        let comparison = self.comparison(index);
         let mut batches = Batches::new(self.txn, target.table.rows());
         while !self.is_full()
             && let Some(batch) = batches.next().await?
@@ -287,7 +294,9 @@ impl<'a> TableCheck<'a> {
 
     /// Checks an index against `digest`, which has the entries of the table's rows, and then checks its constraint.
     async fn check_index(&mut self, index: &IndexCodec, mut digest: IndexDigest) -> SqlResult<()> {
-        let (txn, target, name) = (self.txn, self.target, Some(index.descriptor.name.as_str()));
+        let txn = self.txn;
+        let target = self.target;
+        let name = Some(index.descriptor.name.as_str());
         self.comparison(index).subtract_stored(&mut digest).await?;
         if !digest.is_match() {
             self.find_missing_entries(index, &digest).await?;
@@ -316,7 +325,9 @@ impl<'a> TableCheck<'a> {
     }
 
     async fn check_foreign_keys(&mut self, rows: &[Vec<Datum>]) -> SqlResult<()> {
-        let (catalog, reader, child) = (self.catalog, self.reader, &self.target.table);
+        let catalog = self.catalog;
+        let reader = self.reader;
+        let child = &self.target.table;
         for key in &child.foreign_keys {
             let Some(parent) = catalog.by_id(key.parent).filter(|_| key.validated) else { continue };
             for values in orphans(|storage_id| reader.txn(storage_id), catalog, child, parent, key, rows).await? {

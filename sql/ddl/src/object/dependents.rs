@@ -25,7 +25,8 @@ pub fn check_changed(before: &CatalogSnapshot, pending: &PendingDdl) -> SqlResul
 
 /// Fails with 42710 if a table has got the name of a type, which its row type would share.
 fn check_type_name(before: &CatalogSnapshot, catalog: &CatalogSnapshot, table: &Table) -> SqlResult<()> {
-    let (name, old) = (&table.name, before.by_id(table.id));
+    let name = &table.name;
+    let old = before.by_id(table.id);
     if old.is_some_and(|old| (&old.schema, &old.name) == (&table.schema, name))
         || catalog.named(ObjectKind::Type, &table.schema, name).is_none()
     {

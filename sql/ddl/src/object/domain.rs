@@ -57,7 +57,8 @@ pub async fn alter(place: DdlScope<'_>, pending: &mut PendingDdl, alter: &AlterD
     let before = Arc::clone(&pending.catalog);
     let notice = object::apply(pending, &alter.parsed, 0, place.session_snapshot)?.pop();
     let Some(object) = find(&before, alter).filter(|_| alter.validates) else { return Ok(notice) };
-    let (old, new) = (before.definition_of(object.id)?, pending.catalog.definition_of(object.id)?);
+    let old = before.definition_of(object.id)?;
+    let new = pending.catalog.definition_of(object.id)?;
     let [Some(old), Some(new)] = [&old, &new].map(|definition| definition.first::<Type>()?.domain()) else {
         return Ok(notice);
     };

@@ -21,7 +21,8 @@ pub async fn run(
     pending: &mut PendingDdl,
     statement: &EventTriggerStatement,
 ) -> SqlResult<&'static str> {
-    let (catalog, name) = (Arc::clone(&pending.catalog), &statement.name);
+    let catalog = Arc::clone(&pending.catalog);
+    let name = &statement.name;
     if let EventTriggerAction::Create { event, tags, function } = &statement.action {
         if !catalog.is_superuser() {
             return Err(denied(format!("permission denied to create event trigger \"{name}\""))
@@ -29,7 +30,8 @@ pub async fn run(
         }
         check_name_unused(&catalog, Class::EventTrigger, name)?;
         let objects = vec![trigger_function(&catalog, function)?];
-        let (event, tags) = (event.name().to_owned(), tags.clone());
+        let event = event.name().to_owned();
+        let tags = tags.clone();
         let properties =
             Properties::EventTrigger(EventTrigger { event, tags, enabled: b'O'.into(), comment: String::new() });
         let id = gateway.new_ids(1).await?;
@@ -39,7 +41,8 @@ pub async fn run(
     }
     let object = catalog.unqualified(Class::EventTrigger, name)?;
     Securable::object(object).iter().try_for_each(|found| catalog.check_owner(found))?;
-    let (mut trigger, mut name) = (object.event_trigger().cloned().unwrap_or_default(), name.clone());
+    let mut trigger = object.event_trigger().cloned().unwrap_or_default();
+    let mut name = name.clone();
     match &statement.action {
         EventTriggerAction::Create { .. } => {}
         EventTriggerAction::Enable(letter) => trigger.enabled = u32::from(*letter),

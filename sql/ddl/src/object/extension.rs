@@ -230,9 +230,11 @@ fn add_members(
     let required = pg::extensions::named(&extension.name).and_then(|known| pending.catalog.extension(known.requires?));
     let mut schemas = vec![extension.schema.clone()];
     schemas.extend(required.map(|required| required.schema.clone()).filter(|schema| *schema != extension.schema));
-    let (mut catalog, mut created) = (CatalogSnapshot::clone(&pending.catalog), Vec::new());
+    let mut catalog = CatalogSnapshot::clone(&pending.catalog);
+    let mut created = Vec::new();
     for (id, statement) in (first_id..).zip(statements) {
-        let (shared, statements) = (catalog.shared(), vec![statement.text().to_owned()]);
+        let shared = catalog.shared();
+        let statements = vec![statement.text().to_owned()];
         let kind = if matches!(statement.node(), Node::ViewStmt(_)) { ObjectKind::View } else { ObjectKind::Function };
         let script = StoredObject {
             id,
@@ -247,7 +249,8 @@ fn add_members(
         let with_member = super::overlay(&shared, [&definition]);
         let pg::Object { kind, name, objects, others, .. } =
             super::stored_form(&definition, &with_member, &with_member)?.object;
-        let (path, extension_id) = (schemas.clone(), Some(extension.id));
+        let path = schemas.clone();
+        let extension_id = Some(extension.id);
         let member = ObjectDescriptor {
             id,
             kind,

@@ -97,7 +97,9 @@ pub(crate) fn apply(
     id: u32,
     session: &SessionSnapshot,
 ) -> SqlResult<Vec<SqlError>> {
-    let (before, old, sql) = (Arc::clone(&pending.catalog), pending.catalog.shared(), parsed.source().0);
+    let before = Arc::clone(&pending.catalog);
+    let old = pending.catalog.shared();
+    let sql = parsed.source().0;
     let outcome = with_current(&old, || define::run(&old, session, parsed, id));
     let define::Outcome { definitions, mut notices } = outcome.map_err(|error| SqlError::located(error, sql))?;
     let new = overlay(&old, &definitions);
@@ -159,7 +161,8 @@ fn restated(object: &ObjectDescriptor, stored: Stored) -> ObjectDescriptor {
 
 /// Stores a changed definition of an object whose expressions keep their meaning.
 pub(crate) fn store(pending: &mut PendingDdl, definition: &Definition) -> SqlResult<()> {
-    let (before, old) = (Arc::clone(&pending.catalog), pending.catalog.shared());
+    let before = Arc::clone(&pending.catalog);
+    let old = pending.catalog.shared();
     let Some(object) = before.object(definition.id) else { return Ok(()) };
     let mut stored = stored_form(definition, &old, &overlay(&old, [definition]))?;
     stored.object.kind = object.kind;
@@ -200,7 +203,8 @@ fn settle(
 ) -> SqlResult<()> {
     let mut reshaped = Vec::new();
     for definition in definitions.iter().filter(|definition| before.object(definition.id).is_some()) {
-        let (id, old) = (definition.id, before.definition_of(definition.id)?);
+        let id = definition.id;
+        let old = before.definition_of(definition.id)?;
         check_apart(&pending.catalog, id)?;
         stored_type::check_attributes(before, &old, definition, parsed)?;
         reshaped.extend((parsed.renames() || columns(&old) != columns(definition)).then_some(id));
@@ -244,7 +248,9 @@ pub(crate) fn remove_parts(
     parts: &[Address],
     is_dropped: impl Fn(u32) -> bool,
 ) -> SqlResult<Vec<u32>> {
-    let (before, old, mut changed) = (Arc::clone(&pending.catalog), pending.catalog.shared(), BTreeMap::new());
+    let before = Arc::clone(&pending.catalog);
+    let old = pending.catalog.shared();
+    let mut changed = BTreeMap::new();
     for part in parts {
         let now = overlay(&old, changed.values());
         let definitions = match part.class {
@@ -275,7 +281,8 @@ fn restore_public_schema(pending: &mut PendingDdl) {
 /// Fails with 0A000 if an object depends on itself, because it could not be created again from its statements.
 fn check_apart(catalog: &CatalogSnapshot, id: u32) -> SqlResult<()> {
     let Some(object) = catalog.object(id) else { return Ok(()) };
-    let (mut next, mut seen) = (object.objects.clone(), BTreeSet::new());
+    let mut next = object.objects.clone();
+    let mut seen = BTreeSet::new();
     while let Some(used) = next.pop() {
         if used == id {
             return Err(SqlError::unsupported(format!("{}, which is made of itself,", object.name)));
@@ -289,7 +296,8 @@ fn check_apart(catalog: &CatalogSnapshot, id: u32) -> SqlResult<()> {
 
 pub(crate) fn notice(error: pg::Error) -> SqlError {
     let severity = if error.is_notice() { Severity::Notice } else { Severity::Warning };
-    let (detail, hint) = (error.detail().map(ToOwned::to_owned), error.hint().map(ToOwned::to_owned));
+    let detail = error.detail().map(ToOwned::to_owned);
+    let hint = error.hint().map(ToOwned::to_owned);
     let sql_error = SqlError::from(error);
     let mut notice = SqlError::notice(severity, sql_error.sqlstate, sql_error.message.clone());
     if let Some(detail) = detail {

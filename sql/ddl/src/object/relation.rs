@@ -20,7 +20,8 @@ pub(crate) fn settle(pending: &mut PendingDdl, definition: &Definition, replaces
         return Ok(());
     };
     let catalog = Arc::clone(&pending.catalog);
-    let (shared, partitions) = (catalog.shared(), Vec::from_iter(catalog.with_partitions(table).into_iter().skip(1)));
+    let shared = catalog.shared();
+    let partitions = Vec::from_iter(catalog.with_partitions(table).into_iter().skip(1));
     if replaces && trigger.has(Trigger::ROW) {
         let own = partitions.iter().flat_map(|partition| shared.triggers(oid_of(partition.id)));
         let namesakes = own.filter(|own| own.name == trigger.name && own.constraint.is_none());

@@ -14,7 +14,8 @@ use crate::PendingDdl;
 
 /// Stores a schema under its new name. `names` is the catalog in which it already has that name.
 pub(super) fn rename(pending: &mut PendingDdl, schema: &Object, names: &Arc<dyn Catalog>) -> SqlResult<()> {
-    let (before, analysed) = (Arc::clone(&pending.catalog), pending.catalog.shared());
+    let before = Arc::clone(&pending.catalog);
+    let analysed = pending.catalog.shared();
     let old = &before.object(schema.id).ok_or_else(|| SqlError::internal("a renamed schema has gone"))?.name;
     let renamed = |name: &String| if name == old { schema.name.clone() } else { name.clone() };
     let mut members = BTreeSet::from_iter(before.members_of(old).into_iter().chain([schema.id]));

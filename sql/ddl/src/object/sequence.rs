@@ -32,7 +32,8 @@ pub async fn create(
         return Ok(Some(SqlError::notice(Severity::Notice, SqlState::DUPLICATE_TABLE, message)));
     }
     let mut sequence = described(&statement.options, PgType::Int8, &pending.catalog)?;
-    (sequence.schema, sequence.name) = (schema, name.name.clone());
+    sequence.schema = schema;
+    sequence.name = name.name.clone();
     if let Some(Some(column)) = &statement.options.owner {
         sequence.owner = Some(resolve_owned_by(&pending.catalog, column, &sequence.schema)?);
     }
@@ -50,7 +51,8 @@ pub fn described(
     catalog: &CatalogSnapshot,
 ) -> SqlResult<SequenceDescriptor> {
     let unlogged = options.unlogged;
-    let (pg_type, restart) = (type_of(options, catalog)?.unwrap_or(pg_type), options.restart.flatten());
+    let pg_type = type_of(options, catalog)?.unwrap_or(pg_type);
+    let restart = options.restart.flatten();
     let increment = options.increment.unwrap_or(1);
     let (low, high) = type_bounds(pg_type);
     let (min, max) = if increment < 0 { (low, -1) } else { (1, high) };
@@ -244,7 +246,8 @@ pub fn move_to(pending: &mut PendingDdl, old: &Sequence, schema: &str) -> SqlRes
 
 /// Sets a sequence's new descriptor. After a rename or move, rewrites the definitions that refer to it.
 pub(crate) fn store_descriptor(pending: &mut PendingDdl, old: &Sequence, new: SequenceDescriptor) -> SqlResult<()> {
-    let (before, is_moved) = (Arc::clone(&pending.catalog), (&old.schema, &old.name) != (&new.schema, &new.name));
+    let before = Arc::clone(&pending.catalog);
+    let is_moved = (&old.schema, &old.name) != (&new.schema, &new.name);
     pending.put_sequence(old, Arc::new(new));
     if is_moved { crate::expressions::follow_sequence(pending, &before, old) } else { Ok(()) }
 }
@@ -260,7 +263,8 @@ pub fn apply_alter_options(
     new.pg_type = type_of(bound, catalog)?.unwrap_or(old.pg_type);
     let options = &mut new.options;
     options.increment = bound.increment.unwrap_or(options.increment);
-    let ((old_low, old_high), (low, high)) = (type_bounds(old.pg_type), type_bounds(new.pg_type));
+    let (old_low, old_high) = type_bounds(old.pg_type);
+    let (low, high) = type_bounds(new.pg_type);
     // If the data type changes, a MINVALUE or MAXVALUE that was the old type's limit becomes the new type's limit.
     let (min, max) = if options.increment < 0 { (low, -1) } else { (1, high) };
     let follows = new.pg_type != old.pg_type;

@@ -113,7 +113,8 @@ impl AlterStoredType {
             Some(label) => ValueChange::Label(label.clone()),
             None => {
                 let [old, new] = [before, &pending.catalog].map(|catalog| catalog.definition_of(changed.id));
-                let (old, new) = (attributes(&*old?), attributes(&*new?));
+                let old = attributes(&*old?);
+                let new = attributes(&*new?);
                 if old == new {
                     return Ok(());
                 }
@@ -155,7 +156,8 @@ pub(super) fn check_attributes(
             Some(_) => {
                 let id = definer_of_type(old.row_type).unwrap_or_default();
                 if let Some((table, at)) = domain::columns(catalog, id).next() {
-                    let (name, column) = (&old.name, &table.columns[at].name);
+                    let name = &old.name;
+                    let column = &table.columns[at].name;
                     return Err(refusal(format!(
                         "cannot alter type \"{name}\" because column \"{}.{column}\" uses it",
                         table.name
@@ -246,12 +248,13 @@ impl ValueConverter {
     }
 
     fn plan_rewrite(&self, table: &Table, columns: &[usize]) -> SqlResult<Rewrite> {
-        let (mut new, mut sources) =
-            (foreign_key::next(table), Vec::from_iter((0..table.columns.len()).map(Source::Column)));
+        let mut new = foreign_key::next(table);
+        let mut sources = Vec::from_iter((0..table.columns.len()).map(Source::Column));
         let bound = table.family.partition.as_ref().map_or("", |partition| &partition.constraint);
         for at in columns {
             let column = &table.columns[*at];
-            let (this, oid) = (self.clone(), column.column_type.pg_type.oid());
+            let this = self.clone();
+            let oid = column.column_type.pg_type.oid();
             if matches!(self.change, ValueChange::Attributes(_)) && table.read_by(bound).contains(at) {
                 return Err(SqlError::unsupported(format!(
                     "this change of the partition key \"{}.{}\"",
@@ -273,7 +276,9 @@ impl ValueConverter {
         if !self.catalog.parts_of_type(oid).contains(&self.type_id) {
             return Ok(bytes.to_vec());
         }
-        let (oid, mut rest, mut out) = (self.catalog.base_type(oid, -1).0, bytes, Vec::new());
+        let oid = self.catalog.base_type(oid, -1).0;
+        let mut rest = bytes;
+        let mut out = Vec::new();
         let is_changed = definer_of_type(oid) == Some(self.type_id);
         let row = self.catalog.type_of(oid);
         match (row.as_ref().map(|row| row.kind_code()), &self.change) {

@@ -54,7 +54,8 @@ pub async fn run(
 }
 
 fn check_state(catalog: &CatalogSnapshot, table: &Table, partition: &Table, mode: DetachMode) -> SqlResult<()> {
-    let (name, is_pending) = (&partition.name, catalog.is_detach_pending(partition.id));
+    let name = &partition.name;
+    let is_pending = catalog.is_detach_pending(partition.id);
     let has_default =
         table.family.children.iter().filter_map(|id| catalog.by_id(*id)).any(|child| partition::is_default(child));
     Err(match (mode, table.family.detach_pending.and_then(|id| catalog.by_id(id))) {
@@ -62,7 +63,9 @@ fn check_state(catalog: &CatalogSnapshot, table: &Table, partition: &Table, mode
             wrong_state_error("cannot detach partitions concurrently when a default partition exists".to_owned())
         }
         (DetachMode::Concurrently, Some(other)) => {
-            let (other, schema, table) = (&other.name, &table.schema, &table.name);
+            let other = &other.name;
+            let schema = &table.schema;
+            let table = &table.name;
             wrong_state_error(format!(
                 "partition \"{other}\" already pending detach in partitioned table \"{schema}.{table}\""
             ))

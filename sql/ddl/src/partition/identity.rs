@@ -120,7 +120,9 @@ fn copy(pending: &mut PendingDdl, column: &ColumnDescriptor, first: u32) -> SqlR
         if sequence_owner(&catalog, own) != Some(member.id) && own.identity.or(column.identity).is_some() {
             update_descriptor(pending, member, |new| {
                 let own = &mut new.columns[at];
-                (own.identity, own.sequence, own.default) = (column.identity, column.sequence, None);
+                own.identity = column.identity;
+                own.sequence = column.sequence;
+                own.default = None;
             });
         }
     }

@@ -328,7 +328,8 @@ pub fn merge(
         }
     };
     if had(heir.id) && inherited == 0 {
-        let (names, none) = (std::slice::from_ref(&name), &[][..]);
+        let names = std::slice::from_ref(&name);
+        let none = &[][..];
         keep_local(pending, heir, if is_column { names } else { none }, if is_column { none } else { names });
     }
     let sources = heir.family.parents.iter().filter(|id| changed.contains(id) && !had(**id));

@@ -40,7 +40,8 @@ pub fn check(catalog: &CatalogSnapshot, child: &TableDescriptor, parent: &TableD
     let mismatch = |message: String| Err(SqlError::new(SqlState::DATATYPE_MISMATCH, message));
     let differs = |child_column: &str, inherited: &str| differ(catalog, (child, child_column), (parent, inherited));
     for inherited in parent.checks.iter().filter(|check| !check.no_inherit) {
-        let (name, table) = (&inherited.name, &child.name);
+        let name = &inherited.name;
+        let table = &child.name;
         let Some(child_check) = child.checks.iter().find(|candidate| candidate.name == *name) else {
             return mismatch(format!("child table is missing constraint \"{name}\""));
         };
@@ -162,7 +163,8 @@ fn defaults_conflict(
     match [column, other].map(|column| column.generated.as_deref().or(column.default.as_deref())) {
         [Some(_), Some(_)] if column.sequence.or(other.sequence).is_some() => Ok(column.sequence != other.sequence),
         [Some(text), Some(other_text)] => {
-            let (kind, session) = (column.assignment(), pg::SessionSnapshot::without_path());
+            let kind = column.assignment();
+            let session = pg::SessionSnapshot::without_path();
             Ok(catalog.bind(table, (kind, text), &session)?
                 != catalog.bind(other_table, (kind, other_text), &session)?)
         }

@@ -72,7 +72,8 @@ fn check_unique(table: &TableDescriptor, key: &PartitionKey, kind: &str, columns
                 .with_detail(format!("{kind} constraints cannot be used when partition keys include expressions.")));
         };
         if !columns.iter().any(|(own, collation)| *own == at && [0, *collation].contains(&part.collation)) {
-            let (table, column) = (&table.name, &column.name);
+            let table = &table.name;
+            let column = &column.name;
             let message = "unique constraint on partitioned table must include all partitioning columns";
             return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_detail(format!(
                 "{kind} constraint on table \"{table}\" lacks column \"{column}\" which is part of the partition key."

@@ -122,7 +122,8 @@ async fn create_indexes(
 
 fn check_parents(create: &CreateTable, parents: &[Table]) -> SqlResult<()> {
     for (at, parent) in parents.iter().enumerate() {
-        let (name, is_partitioned) = (&parent.name, parent.family.partitioned_by.is_some());
+        let name = &parent.name;
+        let is_partitioned = parent.family.partitioned_by.is_some();
         if parents[..at].iter().any(|earlier| earlier.id == parent.id) {
             let message = format!("relation \"{name}\" would be inherited from more than once");
             return Err(SqlError::new(SqlState::DUPLICATE_TABLE, message));
@@ -152,7 +153,8 @@ fn merge_inherited(
     parents: &[Table],
     notices: &mut Vec<SqlError>,
 ) -> SqlResult<(definition::Definitions, Vec<SqlError>)> {
-    let (mut all, is_partition) = (definition::Definitions::default(), create.bound.is_some());
+    let mut all = definition::Definitions::default();
+    let is_partition = create.bound.is_some();
     for parent in parents {
         let mut inherited = definition::of_table(catalog, parent, &definition::inheritance(is_partition), new)?;
         for column in &inherited.columns {
@@ -249,7 +251,8 @@ fn merge_column(
     check_generation(existing, column, description == "column")?;
     existing.compression = existing.compression.take().or_else(|| column.compression.clone());
     if column.value.is_some() {
-        (existing.value, existing.value_at) = (column.value.clone(), column.value_at);
+        existing.value = column.value.clone();
+        existing.value_at = column.value_at;
     }
     Ok(())
 }
@@ -285,7 +288,8 @@ fn check_generation(known_column: &ColumnDefinition, new: &ColumnDefinition, is_
             ColumnValue::Default(_) | ColumnValue::Serial => Err("default"),
         })
     };
-    let (name, invalid) = (&new.name, |message| SqlError::new(SqlState("42611"), message));
+    let name = &new.name;
+    let invalid = |message| SqlError::new(SqlState("42611"), message);
     Err(match (value(known_column), value(new), is_own) {
         (Some(Ok(inherited)), Some(Ok(other)), _) if inherited == other => return Ok(()),
         (Some(Ok(is_virtual)), Some(Ok(_)), true) => {
@@ -314,7 +318,8 @@ async fn attach_to_parents(
     bound: Option<(&str, Position)>,
 ) -> SqlResult<()> {
     for parent in parents {
-        let (name, verb) = (&parent.name, if is_new { "create" } else { "attach" });
+        let name = &parent.name;
+        let verb = if is_new { "create" } else { "attach" };
         match (table.is_temporary(), parent.is_temporary(), bound) {
             (true, false, Some(_)) => {
                 return wrong_kind_error(format!(
@@ -382,7 +387,8 @@ fn default_partition(catalog: &CatalogSnapshot, table: u32) -> Option<u32> {
 /// Recomputes the partition constraints of the tables `roots` and of their partitions. Returns the ids of the partitions
 /// whose constraint changed.
 fn update_partition_constraints(pending: &mut PendingDdl, roots: Vec<u32>) -> SqlResult<Vec<u32>> {
-    let (mut changed, catalog) = (Vec::new(), Arc::clone(&pending.catalog));
+    let mut changed = Vec::new();
+    let catalog = Arc::clone(&pending.catalog);
     for id in roots.into_iter().flat_map(|root| catalog.with_partitions(root)).map(|table| table.id) {
         let constraint = catalog.partition_constraint_text(id)?;
         let existing = pending.catalog.by_id(id).and_then(|table| table.family.partition.as_ref());
@@ -512,7 +518,8 @@ pub async fn attach(
 /// Like [`check_can_inherit`], for a new partition of `table`. Also fails with 42804 if it has further columns, and with
 /// 0A000 if it would inherit a foreign key to itself.
 fn check_attachable(pending: &PendingDdl, partition: &Table, table: &Table) -> SqlResult<()> {
-    let (name, members) = (&partition.name, pending.catalog.descendants(partition.id));
+    let name = &partition.name;
+    let members = pending.catalog.descendants(partition.id);
     if let Some((_, extra)) = partition.visible().find(|(_, column)| table.position(&column.name).is_none()) {
         let message =
             format!("table \"{name}\" contains column \"{}\" not found in parent \"{}\"", extra.name, table.name);
@@ -606,7 +613,8 @@ fn check_can_inherit(pending: &PendingDdl, table: &TableDescriptor, parent: &Tab
             return wrong(format!("child table is missing column \"{}\"", column.name));
         };
         if child_column.column_type != column.column_type {
-            let (table, name) = (&table.name, &column.name);
+            let table = &table.name;
+            let name = &column.name;
             return wrong(format!("child table \"{table}\" has different type for column \"{name}\""));
         }
         if table.declared_collation(child_column) != parent.declared_collation(column) {

@@ -89,7 +89,8 @@ fn store_constraint_name(pending: &mut PendingDdl, partition: u32, key: u32, con
 /// Returns the ids of a table and its partitions, depth first and in the order of their bounds. PostgreSQL numbers the
 /// constraints in that order. Partitions whose bounds cannot be evaluated are left out.
 fn in_bound_order(catalog: &CatalogSnapshot, table: u32) -> Vec<u32> {
-    let (mut next, mut order) = (vec![table], Vec::new());
+    let mut next = vec![table];
+    let mut order = Vec::new();
     while let Some(id) = next.pop() {
         order.push(id);
         let bounds = catalog.bounds_of(oids::of(id)).ok().flatten();

@@ -64,7 +64,8 @@ fn has_same_definition(index: &Index<'_>, above: &Index<'_>) -> bool {
             computed.chain(index.on_expressions.and_then(|expression_index| expression_index.predicate.clone())),
         )
     };
-    let (ours, theirs) = (expressions(index), expressions(above));
+    let ours = expressions(index);
+    let theirs = expressions(above);
     shape(index) == shape(above)
         && index.on_expressions.and_then(|own| own.exclusion.as_ref())
             == above.on_expressions.and_then(|own| own.exclusion.as_ref())
@@ -147,7 +148,8 @@ pub(crate) fn propagate_new_indexes<'a>(
     only: bool,
 ) -> BoxFuture<'a, SqlResult<()>> {
     Box::pin(async move {
-        let (old, mut added) = (before.index_ids(), current_table(pending, before.id)?.index_ids());
+        let old = before.index_ids();
+        let mut added = current_table(pending, before.id)?.index_ids();
         added.retain(|id| !old.contains(id));
         if added.is_empty() || before.family.partitioned_by.is_none() {
             return Ok(());
@@ -214,7 +216,8 @@ async fn attach_or_create_index(
     above: u32,
     occasion: IndexCloneReason,
 ) -> SqlResult<bool> {
-    let (table, parent) = (current_table(pending, table)?, current_table(pending, parent)?);
+    let table = current_table(pending, table)?;
+    let parent = current_table(pending, parent)?;
     let links = index_links(&pending.catalog, &table);
     let found = table.index_ids().into_iter().find(|&index_id| {
         links.iter().all(|link| link.own != index_id || link.above == above)
@@ -229,7 +232,8 @@ async fn attach_or_create_index(
     };
     let is_copy = found.is_none() || occasion == IndexCloneReason::NewPartition;
     if let Some(names) = parent.annotation(AnnotationKind::IndexColumnNames, above).filter(|_| is_copy) {
-        let (now, names) = (current_table(pending, table.id)?, Some(names.to_owned()));
+        let now = current_table(pending, table.id)?;
+        let names = Some(names.to_owned());
         update_descriptor(pending, &now, |new| new.annotate(AnnotationKind::IndexColumnNames, index_id, names));
     }
     if found.is_none() {
@@ -248,7 +252,8 @@ pub(crate) fn name_of_copy(
     parent: &TableDescriptor,
     above: u32,
 ) -> Option<String> {
-    let (original, mut parts) = (find_index(parent, above)?, Vec::new());
+    let original = find_index(parent, above)?;
+    let mut parts = Vec::new();
     for (at, name) in original.attribute_names(parent).into_iter().enumerate() {
         let is_computed = original.columns.get(at).is_some_and(|column| column.number == 0);
         let key =
@@ -306,11 +311,15 @@ fn resolve_index(catalog: &CatalogSnapshot, name: &RelationName) -> SqlResult<(T
 /// 42P17 if their definitions differ.
 pub fn attach(pending: &mut PendingDdl, above: &RelationName, name: &RelationName) -> SqlResult<()> {
     let catalog = Arc::clone(&pending.catalog);
-    let ((parent, above_id), (table, own_id)) = (resolve_index(&catalog, above)?, resolve_index(&catalog, name)?);
-    let (link, links) = (IndexLink { own: own_id, above: above_id }, index_links(&catalog, &table));
+    let (parent, above_id) = resolve_index(&catalog, above)?;
+    let (table, own_id) = resolve_index(&catalog, name)?;
+    let link = IndexLink { own: own_id, above: above_id };
+    let links = index_links(&catalog, &table);
     let is_partition = catalog.partitioned(table.id).is_some_and(|current_parent| current_parent.id == parent.id);
-    let (own_name, above) = (&name.name, &above.name);
-    let (in_use, different) = (SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, SqlState("42P17"));
+    let own_name = &name.name;
+    let above = &above.name;
+    let in_use = SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE;
+    let different = SqlState("42P17");
     let (state, detail) = if !is_partition {
         (in_use, format!("Index \"{own_name}\" is not an index on any partition of table \"{}\".", parent.name))
     } else if links.contains(&link) {
@@ -337,7 +346,8 @@ pub fn attach(pending: &mut PendingDdl, above: &RelationName, name: &RelationNam
 /// Makes an index of a partitioned table valid if each partition has a valid index attached to it. Then does the same
 /// for the index above.
 fn validate_partitioned_index(pending: &mut PendingDdl, table: u32, index: u32) -> SqlResult<()> {
-    let (catalog, table) = (Arc::clone(&pending.catalog), current_table(pending, table)?);
+    let catalog = Arc::clone(&pending.catalog);
+    let table = current_table(pending, table)?;
     let is_covered = |partition: &Table| {
         index_links(&catalog, partition).iter().any(|link| link.above == index && partition.is_valid_index(link.own))
     };

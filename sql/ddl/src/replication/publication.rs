@@ -100,7 +100,8 @@ async fn create(
         &mut properties,
         PublicationParameters { publish: parameters.publish.or(Some([true; 4])), ..parameters },
     );
-    let (id, properties) = (gateway.new_ids(1).await?, Some(Properties::Publication(properties)));
+    let id = gateway.new_ids(1).await?;
+    let properties = Some(Properties::Publication(properties));
     let object =
         Arc::new(ObjectDescriptor::with_properties(id, ObjectKind::Publication, statement.name.clone(), properties));
     pending.put_object(Arc::clone(&object));
@@ -253,7 +254,8 @@ async fn put_members(
     statement: &PublicationStatement,
 ) -> SqlResult<()> {
     let replaces = matches!(statement.action, PublicationAction::Set(_));
-    let (catalog, mut new) = (Arc::clone(&pending.catalog), new_members(pending, publication, members, statement)?);
+    let catalog = Arc::clone(&pending.catalog);
+    let mut new = new_members(pending, publication, members, statement)?;
     for old in catalog.users_of(publication.id) {
         let is_same = |object: &ObjectDescriptor| (&object.tables, &object.schema) == (&old.tables, &old.schema);
         match new.iter().position(is_same) {
@@ -289,7 +291,8 @@ fn new_members(
     members: &MemberList,
     statement: &PublicationStatement,
 ) -> SqlResult<Vec<ObjectDescriptor>> {
-    let (catalog, mut new) = (&*pending.catalog, Vec::new());
+    let catalog = &*pending.catalog;
+    let mut new = Vec::new();
     let member = |kind, properties| ObjectDescriptor {
         objects: vec![publication.id],
         ..ObjectDescriptor::with_properties(0, kind, String::new(), properties)
@@ -340,7 +343,8 @@ fn check_clauses(publication: &Object, table: &Table, clause: &TableClause, has_
         (_, true) => "for partitioned tables when publish_via_partition_root is false",
         _ => return Ok(()),
     };
-    let (schema, name) = (&table.schema, &table.name);
+    let schema = &table.schema;
+    let name = &table.name;
     let message =
         format!("cannot use column list for relation \"{schema}.{name}\" in publication \"{}\"", publication.name);
     Err(invalid_parameter_error(message, format!("Column lists cannot be specified {place}.")))

@@ -69,7 +69,8 @@ pub(crate) fn drop_identity(
         Err(error) => return error_or_skip_notice(error, if_exists),
     }
     let mut new = foreign_key::next(table);
-    (new.columns[at].identity, new.columns[at].sequence) = (None, None);
+    new.columns[at].identity = None;
+    new.columns[at].sequence = None;
     pending.put(Arc::new(new));
     Ok(None)
 }

@@ -70,9 +70,10 @@ impl AlterScope<'_> {
         operation: &AlterAction,
     ) -> SqlResult<Vec<SqlError>> {
         use analyzer::ddl::AlterAction as A;
-        let (&AlterScope { gateway, transaction, session_snapshot, only, .. }, catalog) =
-            (self, Arc::clone(&pending.catalog));
-        let (place, mut notices) = (DdlScope { gateway, transaction, session_snapshot }, Vec::new());
+        let &AlterScope { gateway, transaction, session_snapshot, only, .. } = self;
+        let catalog = Arc::clone(&pending.catalog);
+        let place = DdlScope { gateway, transaction, session_snapshot };
+        let mut notices = Vec::new();
         match operation {
             A::DropColumn { .. } | A::DropConstraint { .. } => {
                 notices =
@@ -334,7 +335,8 @@ impl AlterScope<'_> {
                 return Err(SqlError::internal("NOT NULL of a table is changed apart from its children"));
             }
             ColumnAction::DropDefault => {
-                (column.default, column.sequence) = (None, None);
+                column.default = None;
+                column.sequence = None;
             }
             ColumnAction::SetDefault(value) => {
                 if let Some(draws) = column::set_default(column, value) {
@@ -378,7 +380,8 @@ impl AlterScope<'_> {
         collate: Option<&catalog::name::RelationName>,
         using: Option<&analyzer::ddl::Expression>,
     ) -> SqlResult<()> {
-        let (from, to) = (table.columns[at].column_type, type_name::resolve(data_type, &pending.catalog)?);
+        let from = table.columns[at].column_type;
+        let to = type_name::resolve(data_type, &pending.catalog)?;
         column::storable(&table.columns[at].name, to)?;
         super::row_type::check_not_recursive(table, to, &pending.catalog)?;
         super::row_type::check_unused(table, &pending.catalog)?;
@@ -434,7 +437,9 @@ impl AlterScope<'_> {
         at: usize,
         using: Option<&analyzer::ddl::Expression>,
     ) -> SqlResult<()> {
-        let (column, from, to) = (&table.columns[at], table.columns[at].column_type, new.columns[at].column_type);
+        let column = &table.columns[at];
+        let from = table.columns[at].column_type;
+        let to = new.columns[at].column_type;
         let indexed = table.key.contains(&at)
             || table.indexes.iter().any(|index| index.columns.iter().any(|column| column.at == at));
         if indexed {
@@ -506,7 +511,8 @@ fn compile_conversion(
     at: usize,
     using: Option<&analyzer::ddl::Expression>,
 ) -> SqlResult<Expression> {
-    let (column, to) = (&table.columns[at], new.columns[at].column_type);
+    let column = &table.columns[at];
+    let to = new.columns[at].column_type;
     let text = using.map_or_else(|| quoted(&column.name), |using| using.text.clone());
     let clause =
         Clause { at: using.map(|using| using.at).unwrap_or_default(), ..Clause::of_kind(new.columns[at].assignment()) };
@@ -614,7 +620,8 @@ fn identity_column_error(table: &TableDescriptor, column: &str) -> SqlError {
 
 /// Returns error 55000 with the reason why the column cannot become an identity column.
 fn cannot_add_identity_error(table: &TableDescriptor, column: &ColumnDescriptor) -> SqlError {
-    let (name, relation) = (&column.name, &table.name);
+    let name = &column.name;
+    let relation = &table.name;
     let message = match (column.identity.is_some(), column.default.is_some()) {
         (true, _) => format!("column \"{name}\" of relation \"{relation}\" is already an identity column"),
         (_, true) => format!("column \"{name}\" of relation \"{relation}\" already has a default value"),

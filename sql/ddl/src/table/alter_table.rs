@@ -202,8 +202,10 @@ pub(crate) async fn run_subcommands(
     let DdlScope { gateway, transaction, session_snapshot } = place;
     let altering = &AlterScope { gateway, transaction, session_snapshot, only, conversions: Conversions::default() };
     let actions = &without_superseded(&pending.catalog, table, actions)?;
-    let (before, converted) = (Arc::clone(&pending.catalog), using_clause_columns(table, actions));
-    let (mut passes, mut notices) = (BTreeMap::<AlterTablePass, VecDeque<AlterAction>>::new(), Vec::new());
+    let before = Arc::clone(&pending.catalog);
+    let converted = using_clause_columns(table, actions);
+    let mut passes = BTreeMap::<AlterTablePass, VecDeque<AlterAction>>::new();
+    let mut notices = Vec::new();
     for action in actions {
         passes.entry(AlterTablePass::for_action(action, table, &converted)).or_default().push_back(action.clone());
     }
@@ -310,7 +312,8 @@ fn existing_column_notice(table: &Table, action: &AlterAction) -> SqlResult<Opti
 /// Returns the notice for ADD CONSTRAINT … USING INDEX, if the constraint has another name than the index.
 fn index_rename_notice(action: &AlterAction) -> Option<SqlError> {
     let AlterAction::AddConstraint { constraint: Constraint::Key(key), .. } = action else { return None };
-    let (old, new) = (key.using_index.as_ref()?, key.name.as_ref()?);
+    let old = key.using_index.as_ref()?;
+    let new = key.name.as_ref()?;
     let message = format!("ALTER TABLE / ADD CONSTRAINT USING INDEX will rename index \"{old}\" to \"{new}\"");
     (old != new).then(|| SqlError::notice(Severity::Notice, SqlState::SUCCESS, message))
 }
@@ -362,7 +365,8 @@ async fn change_with_children(
     let members: Vec<u32> = pending.catalog.descendants(table.id).iter().map(|member| member.id).collect();
     let below = if altering.only { Vec::new() } else { Vec::from_iter(members.iter().skip(1).copied()) };
     for heir in below {
-        let (now, heir) = (pending.catalog.by_id(table.id).cloned(), pending.catalog.by_id(heir).cloned());
+        let now = pending.catalog.by_id(table.id).cloned();
+        let heir = pending.catalog.by_id(heir).cloned();
         let (Some(now), Some(heir)) = (now, heir) else { continue };
         crate::partition::inherited_constraints::check_added(&pending.catalog, &heir, table, &now)?;
         notices.extend(inheritance::merge(pending, &before, &members, action, &heir));

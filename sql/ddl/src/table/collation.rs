@@ -28,9 +28,11 @@ fn resolve_collation(
     column_type: ColumnType,
     clause: Option<&RelationName>,
 ) -> SqlResult<Option<Collation>> {
-    let (ty, shared) = (column_type.pg_type.oid(), catalog.shared());
+    let ty = column_type.pg_type.oid();
+    let shared = catalog.shared();
     let session = pg::SessionSnapshot { schemas: catalog.searched().lookup_order(), ..pg::SessionSnapshot::default() };
-    let (analyzer, of_type) = (Analyzer::new(&shared, &session), shared.type_of(ty).map_or(0, |row| row.collation));
+    let analyzer = Analyzer::new(&shared, &session);
+    let of_type = shared.type_of(ty).map_or(0, |row| row.collation);
     let parts = clause.map(|name| Vec::from_iter(name.schema.iter().chain([&name.name]).map(String::as_str)));
     let named = parts.map(|parts| analyzer.collation_name(&parts, None)).transpose()?;
     if named.is_some() && of_type == 0 {
@@ -48,7 +50,8 @@ pub fn set(
     at: usize,
     clause: Option<&RelationName>,
 ) -> SqlResult<()> {
-    let (id, column_type) = (table.columns[at].id, table.columns[at].column_type);
+    let id = table.columns[at].id;
+    let column_type = table.columns[at].column_type;
     let is_built_in = object_of(column_type.pg_type.oid()).is_none();
     let is_bytewise = clause.is_none() && is_built_in && catalog.default_collation_rules().collator.is_none();
     let found = if is_bytewise { None } else { resolve_collation(catalog, column_type, clause)? };
@@ -111,7 +114,8 @@ pub fn of_result(catalog: &CatalogSnapshot, statement: &pg::Statement) -> SqlRes
     let mut clauses = Vec::new();
     for (at, column) in statement.columns().iter().enumerate() {
         if statement.has_collation_conflict(at) {
-            let (name, type_name) = (&column.name, pg::types::shown(column.oid));
+            let name = &column.name;
+            let type_name = pg::types::shown(column.oid);
             let message = format!("no collation was derived for column \"{name}\" with collatable type {type_name}");
             return Err(SqlError::new(SqlState("42P22"), message)
                 .with_hint("Use the COLLATE clause to set the collation explicitly."));

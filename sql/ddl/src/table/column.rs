@@ -60,7 +60,8 @@ pub fn read(
         Some(ColumnValue::Default(expr)) => set_default(&mut column, expr),
         Some(ColumnValue::Identity(identity)) => Some(set_identity(&mut column, identity)?),
         Some(ColumnValue::Generated { text, is_virtual }) => {
-            (column.generated, column.is_virtual) = (Some(text.clone()), *is_virtual);
+            column.generated = Some(text.clone());
+            column.is_virtual = *is_virtual;
             None
         }
     };
@@ -104,7 +105,8 @@ pub fn set_default(column: &mut ColumnDescriptor, expr: &Expression) -> Option<D
     // in PostgreSQL, it is also stored for a type with a modifier, such as `varchar(10)`.
     let ColumnType { pg_type, type_mod } = column.column_type;
     let is_kept = expr.form != ExpressionForm::Null || pg::types::is_domain(pg_type.oid()) || type_mod != NO_TYPE_MOD;
-    (column.default, column.sequence) = (is_kept.then(|| expr.text.clone()), None);
+    column.default = is_kept.then(|| expr.text.clone());
+    column.sequence = None;
     match &expr.form {
         ExpressionForm::NextValue(sequence) if pg_type.is_integer() => Some(DefaultSequence::Named(sequence.clone())),
         _ => None,

@@ -217,7 +217,8 @@ pub(crate) fn owned_sequence(
         }
         Some(explicit_name) => explicit_name.name,
     };
-    (sequence.id, sequence.value_id) = (id, id);
+    sequence.id = id;
+    sequence.value_id = id;
     sequence.owner = Some(Owner { table: table.id, column: column.id });
     Ok(sequence)
 }
@@ -264,7 +265,9 @@ fn build_definition(
     check_width(create)?;
     let mut columns: Vec<ColumnDescriptor> = Vec::with_capacity(create.columns.len() + 1);
     let mut key: Option<Key> = None;
-    let (mut draws, mut uniques, mut checks) = (Vec::new(), Vec::new(), Vec::new());
+    let mut draws = Vec::new();
+    let mut uniques = Vec::new();
+    let mut checks = Vec::new();
     let mut references = Vec::new();
     for definition in &create.columns {
         let at = columns.len();

@@ -44,7 +44,8 @@ pub fn of_like(catalog: &Arc<CatalogSnapshot>, like: &LikeClause, new: &Relation
         return Ok(Definitions { columns, ..Definitions::default() });
     }
     let found = catalog.securable_relation(&like.table.pair()).map_err(|error| error.at(like.at))?;
-    let (schema, name) = (found.schema.as_deref(), &found.name);
+    let schema = found.schema.as_deref();
+    let name = &found.name;
     if matches!(found.class, Class::Sequence | Class::Index) {
         let kinds = if found.class == Class::Index { "indexes" } else { "sequences" };
         return Err(SqlError::new(
@@ -111,7 +112,8 @@ pub fn of_table(
         .collect::<SqlResult<_>>()?;
     let mut all = Definitions { columns, ..Definitions::default() };
     for check in table.checks.iter().filter(|_| like.constraints) {
-        let (name, expr) = (Some(check.name.clone()), copied(&check.expr));
+        let name = Some(check.name.clone());
+        let expr = copied(&check.expr);
         all.constraints.push(Constraint::Check(CheckClause {
             name,
             expr,
@@ -137,7 +139,8 @@ pub fn of_table(
             let Some((_, column)) = table.visible().find(|(_, column)| column.id == comment.subject.column) else {
                 continue;
             };
-            let (name, text) = (quoted(&column.name), comment.text.replace('\'', "''"));
+            let name = quoted(&column.name);
+            let text = comment.text.replace('\'', "''");
             all.comments.push(format!("COMMENT ON COLUMN {new}.{name} IS '{text}'"));
         }
     }
@@ -156,7 +159,8 @@ fn name_by_original_columns(
     let Some(schema) = new.schema.as_deref().filter(|_| table.member_ids().any(is_renamed)) else { return };
     let mut taken_names = Vec::new();
     let mut name = |id: u32, label: &str| {
-        let (index, mut parts) = (catalog::indexes::of(table).find(|index| index.part() == id)?, Vec::new());
+        let index = catalog::indexes::of(table).find(|index| index.part() == id)?;
+        let mut parts = Vec::new();
         index.attribute_names(table).into_iter().for_each(|column| crate::index::push_name_part(&mut parts, column));
         let name = catalog.free_name(schema, [&new.name, &parts.join("_")], label, &taken_names);
         taken_names.push(name.clone());
@@ -229,11 +233,8 @@ fn copy_statistics_statements(
         let stored = catalog.definition_of(object.id)?;
         let Some(row) = stored.first::<Statistics>() else { continue };
         let words = row.columns.iter().map(String::as_str).chain(row.expressions.iter().map(|_| "expr"));
-        let (words, label) =
-            (
-                Vec::from_iter(words).join("_"),
-                |number| if number == 0 { "stat".to_owned() } else { format!("stat{number}") },
-            );
+        let words = Vec::from_iter(words).join("_");
+        let label = |number| if number == 0 { "stat".to_owned() } else { format!("stat{number}") };
         let mut names = (0..).map(|number: usize| analyzer::ddl::make_object_name([&new.name, &words], &label(number)));
         let name = names.find(|name| !taken_names.contains(name)).unwrap_or_default();
         let kinds = [(b'd', "ndistinct"), (b'f', "dependencies"), (b'm', "mcv")];

@@ -22,7 +22,8 @@ fn invalid_parameter_error(message: String) -> SqlError {
 /// Sets and resets storage parameters of the table or of an index, among them those of [placement](catalog::snapshot::placement).
 /// Fails with 22023 for an unknown parameter or an invalid value.
 pub fn set_parameters(table: &mut TableDescriptor, part: u32, parameters: &[Parameter]) -> SqlResult<()> {
-    let (mut hints, mut of_toast) = (Vec::new(), Vec::new());
+    let mut hints = Vec::new();
+    let mut of_toast = Vec::new();
     for (name, value) in parameters {
         if let Some(name) = name.strip_prefix("toast.").filter(|_| part == WHOLE) {
             of_toast.push((name.to_owned(), value.clone()));
@@ -222,7 +223,8 @@ fn set_index_statistics(table: &mut TableDescriptor, name: &str, number: i16, ta
         (_, 0) => {}
         _ => return Err(of_kind("non-expression").with_hint("Alter statistics on table column instead.")),
     }
-    let (oid, count) = (index.oid, index.columns.len());
+    let oid = index.oid;
+    let count = index.columns.len();
     let mut targets = Vec::from_iter((0..count).map(|at| table.index_statistics_target(oid, at).to_string()));
     targets[number as usize - 1] = MAX_TARGET.min(target).to_string();
     table.annotate_list(AnnotationKind::IndexStatistics, oid, &targets);
@@ -235,7 +237,8 @@ pub fn check_class_parameters(key: &analyzer::ddl::IndexKey, method: &str) -> Sq
     const MAX_SIGNATURE: u32 = 2024;
     let Some(class) = key.class.as_ref().map(|class| class.name.as_str()) else { return Ok(()) };
     for (at, (name, value)) in key.class_parameters.iter().enumerate() {
-        let (value, step) = (value.as_deref().unwrap_or_default(), if class == "gist_ltree_ops" { 4 } else { 1 });
+        let value = value.as_deref().unwrap_or_default();
+        let step = if class == "gist_ltree_ops" { 4 } else { 1 };
         return Err(match (method, value.parse::<u32>()) {
             ("btree", _) => invalid_parameter_error(format!("operator class {class} has no options")),
             _ if key.class_parameters[..at].iter().any(|(earlier, _)| earlier == name) => {

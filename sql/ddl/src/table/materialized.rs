@@ -98,7 +98,8 @@ async fn store_query(
     query: &str,
     session_snapshot: &pg::SessionSnapshot,
 ) -> SqlResult<Vec<SqlError>> {
-    let (schema, name) = (INFORMATION_SCHEMA, format!("{QUERY}{}", table.id));
+    let schema = INFORMATION_SCHEMA;
+    let name = format!("{QUERY}{}", table.id);
     let text = format!("CREATE VIEW {}.{name} {query}", quoted(schema));
     let notices =
         object::define(gateway, pending, &text, session_snapshot).await.map_err(SqlError::without_position)?;

@@ -33,7 +33,8 @@ pub async fn check(gateway: &Gateway, before: &CatalogSnapshot, pending: &Pendin
         let message = format!("the placement rules of all tables would take more than {RULES_BYTES_MAX} bytes");
         return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
     }
-    let (old_default, default) = (before.default_policy()?, all.default_policy()?);
+    let old_default = before.default_policy()?;
+    let default = all.default_policy()?;
     // The policies to check, as (what the policy applies to, old policy, new policy).
     let mut policies =
         Vec::from_iter(is_new_default.then(|| ("the cluster".to_owned(), old_default.clone(), default.clone())));

@@ -220,7 +220,8 @@ impl<'a> RowCopier<'a> {
     ) -> Self {
         let keeps_visibility = rewrite.keeps_visibility();
         let Rewrite { new, sources, checks } = rewrite;
-        let (from, target) = (TableCodec::new(old), Target::for_rewrite(Arc::new(new), checks));
+        let from = TableCodec::new(old);
+        let target = Target::for_rewrite(Arc::new(new), checks);
         let drawn = vec![Vec::new(); sources.len()];
         RowCopier {
             gateway,
@@ -332,7 +333,8 @@ impl<'a> RowCopier<'a> {
     /// with the current snapshot. Returns the number of changed keys.
     async fn catch_up(&mut self, copied: &mut Txn) -> SqlResult<usize> {
         let client = self.gateway.client();
-        let (now, mut keys) = (client.begin().await?, Vec::new());
+        let now = client.begin().await?;
+        let mut keys = Vec::new();
         let mut scan = now.changed_since(copied, self.old.rows()).await?;
         while let Some(page) = scan.next_page().await? {
             keys.extend(page.rows.into_iter().map(|(key, _)| key));
@@ -346,7 +348,8 @@ impl<'a> RowCopier<'a> {
         for keys in keys.chunks(CATCH_UP_ROWS) {
             let before = keys.iter().zip(copied.get_many(keys).await?).filter_map(|(key, value)| value.map(|_| key));
             let copies = before.map(|key| self.new_key(key)).collect::<SqlResult<Vec<Bytes>>>()?;
-            let (txn, mut deleted_keys) = (client.begin().await?, Vec::new());
+            let txn = client.begin().await?;
+            let mut deleted_keys = Vec::new();
             for (key, value) in copies.iter().zip(txn.get_many(&copies).await?) {
                 let value = value.ok_or_else(|| SqlError::internal("a copied row is missing"))?;
                 deleted_keys.push(Change {

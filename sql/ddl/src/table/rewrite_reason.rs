@@ -70,8 +70,8 @@ fn needs_per_row_value(
 
 /// Returns true for a domain whose default is volatile.
 fn has_volatile_default(column_type: ColumnType, catalog: &CatalogSnapshot) -> bool {
-    let (column, callable) =
-        (catalog::ColumnDescriptor::new(1, "value", column_type), catalog.callable(["DEFAULT"].into_iter()));
+    let column = catalog::ColumnDescriptor::new(1, "value", column_type);
+    let callable = catalog.callable(["DEFAULT"].into_iter());
     pg::types::is_domain(column_type.pg_type.oid())
         && table::expression::Expression::default("DEFAULT", &column, &callable)
             .is_ok_and(|default| default.is_volatile())
@@ -89,8 +89,9 @@ fn converts_values(catalog: &CatalogSnapshot, table: &Table, name: &str, change:
 /// Returns true if every value of the type `from` is a value of the type `to` in PostgreSQL's stored form.
 pub(crate) fn is_binary_compatible(from: ColumnType, to: ColumnType, is_utc: bool) -> bool {
     const MAX_PRECISION: i32 = 6;
-    let ((old, old_mod), new, new_mod) =
-        (pg::types::below_domains(from.pg_type.oid(), from.type_mod), to.pg_type.oid(), to.type_mod);
+    let (old, old_mod) = pg::types::below_domains(from.pg_type.oid(), from.type_mod);
+    let new = to.pg_type.oid();
+    let new_mod = to.type_mod;
     let is_coercible = match (old, new) {
         (oid::VARCHAR | oid::TEXT | oid::XML, oid::VARCHAR | oid::TEXT)
         | (oid::CIDR, oid::INET)

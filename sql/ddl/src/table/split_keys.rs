@@ -51,7 +51,8 @@ impl SplitIndex {
     /// Looks up the table's secondary index `name`. If there is none, returns the primary key.
     fn resolve(table: &TableDescriptor, name: Option<&str>) -> SqlResult<SplitIndex> {
         let secondary = |columns, codec: IndexCodec| {
-            let (range, shard_starts) = (codec.form().range(), shard_starts(codec.form()));
+            let range = codec.form().range();
+            let shard_starts = shard_starts(codec.form());
             codec.check().map(|()| SplitIndex { columns, range, shard_starts, encoding: KeyEncoding::Entries(codec) })
         };
         if let Some(index) = table.indexes.iter().find(|index| Some(&*index.name) == name) {
@@ -128,7 +129,8 @@ fn keys_at_values(index: &SplitIndex, rows: &[Vec<Expr>], env: &Env<'_>) -> SqlR
     let columns = &index.columns;
     let key = |row: &Vec<Expr>| {
         if row.len() > columns.len() {
-            let (values, columns) = (row.len(), columns.len());
+            let values = row.len();
+            let columns = columns.len();
             return Err(SqlError::syntax(format!("a border of {values} values for a key of {columns} columns")));
         }
         let values = row.iter().zip(columns).map(|(expr, column)| eval_split_value(expr, column, env));

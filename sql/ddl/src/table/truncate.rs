@@ -81,7 +81,8 @@ fn add_referencing_tables(
             }
             if !cascade {
                 let message = "cannot truncate a table referenced in a foreign key constraint";
-                let (child, parent) = (&child.name, &table.name);
+                let child = &child.name;
+                let parent = &table.name;
                 return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message)
                     .with_detail(format!("Table \"{child}\" references \"{parent}\"."))
                     .with_hint(format!("Truncate table \"{child}\" at the same time, or use TRUNCATE ... CASCADE.")));

@@ -94,7 +94,8 @@ pub(crate) fn check_column_unused(table: &TableDescriptor, at: usize, state: Sql
     if table.ttl_expression().is_none_or(|text| !table.read_by(text).contains(&at)) {
         return Ok(());
     }
-    let (column, name) = (&table.columns[at].name, &table.name);
+    let column = &table.columns[at].name;
+    let name = &table.name;
     Err(SqlError::new(state, format!("cannot {action} a column used by {EXPIRATION_EXPRESSION}"))
         .with_detail(format!("The row-level TTL of table \"{name}\" depends on column \"{column}\"."))
         .with_hint("Change the expression first, or remove it with ALTER TABLE ... RESET (ttl)."))

@@ -44,7 +44,8 @@ fn resolve_composite_type(name: &RelationName, catalog: &CatalogSnapshot) -> Sql
 
 /// Returns the attributes of the composite type with this object id. Fails with 0A000 if one has a collation of its own.
 fn attributes_of(id: u32, catalog: &CatalogSnapshot) -> SqlResult<Vec<Attribute>> {
-    let (shared, definition) = (catalog.shared(), catalog.definition_of(id)?);
+    let shared = catalog.shared();
+    let definition = catalog.definition_of(id)?;
     let attributes = definition.first::<Relation>().map(|fields| fields.columns.clone()).unwrap_or_default();
     if attributes.iter().any(|one| shared.type_of(one.ty).is_some_and(|row| row.collation != one.collation)) {
         return Err(SqlError::unsupported("a typed table whose type has an attribute with COLLATE"));
@@ -212,7 +213,8 @@ pub(crate) fn alter_actions_for_diff(versions: [&CatalogSnapshot; 2], type_id: u
             .map(|one| (one.number, (one.name, one.ty, one.typmod)))
             .collect())
     });
-    let (old, new) = (old?, new?);
+    let old = old?;
+    let new = new?;
     let dropped = old.iter().filter(|(number, _)| !new.contains_key(*number));
     let mut actions = Vec::from_iter(dropped.map(|(_, (name, ..))| AlterAction::DropColumn {
         name: name.clone(),

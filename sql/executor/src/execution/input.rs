@@ -138,7 +138,8 @@ impl Input {
 
     #[cold]
     fn advance_measured(&mut self, node: &Node, execution: &mut Execution) -> SqlResult<bool> {
-        let (starts, before) = (matches!(self.phase, Phase::Start(_)), execution.backend.elapsed());
+        let starts = matches!(self.phase, Phase::Start(_));
+        let before = execution.backend.elapsed();
         let has_row = self.advance(node, execution)?;
         let time = execution.backend.elapsed().saturating_sub(before);
         execution.record(node, |measured| {

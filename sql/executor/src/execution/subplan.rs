@@ -24,7 +24,8 @@ pub(super) struct SubplanState {
 
 impl Execution<'_> {
     pub(super) fn evaluate_subplan(&mut self, id: SubplanId) -> SqlResult<Value> {
-        let (plan, at) = (self.plan, id.0 as usize);
+        let plan = self.plan;
+        let at = id.0 as usize;
         let mut state = self.state.subplans[at].take().unwrap_or_default();
         let value = state.evaluate(&plan.subplans[at], self)?;
         self.state.subplans[at] = Some(state);
@@ -35,7 +36,9 @@ impl Execution<'_> {
 impl SubplanState {
     fn evaluate(&mut self, plan: &Subplan, execution: &mut Execution) -> SqlResult<Value> {
         if self.outer.update(&plan.root, &plan.outer_columns, execution) || plan.reruns {
-            (self.value, self.rows, self.keys) = (None, None, None);
+            self.value = None;
+            self.rows = None;
+            self.keys = None;
             self.input.rescan(match plan.kind {
                 SubplanKind::Exists => Demand::AtMost(1),
                 SubplanKind::Scalar | SubplanKind::Row | SubplanKind::RowCompare(_) => Demand::AtMost(2),
@@ -73,7 +76,9 @@ impl SubplanState {
     /// there is memory for twice their size.
     fn collect_array(&mut self, plan: &Subplan, execution: &mut Execution) -> SqlResult<Vec<Value>> {
         const CHECK_INTERVAL_BYTES: usize = 1 << 20;
-        let (mut values, mut bytes, mut checked) = (Vec::new(), 0, 0);
+        let mut values = Vec::new();
+        let mut bytes = 0;
+        let mut checked = 0;
         while self.input.next(&plan.root, execution)? {
             let value = execution.get(plan.output[0]);
             bytes += size_of::<Value>() + eval::value_bytes(value);
@@ -126,7 +131,8 @@ impl SubplanState {
         decisive: bool,
         execution: &mut Execution,
     ) -> SqlResult<Value> {
-        let (mut result, mut position) = (Value::Bool(!decisive), RecordCursor::default());
+        let mut result = Value::Bool(!decisive);
+        let mut position = RecordCursor::default();
         while self.load_row(plan, &mut position, execution)? {
             match execution.eval(test)? {
                 Value::Bool(outcome) if outcome == decisive => return Ok(Value::Bool(decisive)),

@@ -154,7 +154,8 @@ impl Execution<'_> {
         if self.state.writes.unchecked_keys.is_empty() {
             return Ok(());
         }
-        let (session, pending) = (self.write_session()?, std::mem::take(&mut self.state.writes.unchecked_keys));
+        let session = self.write_session()?;
+        let pending = std::mem::take(&mut self.state.writes.unchecked_keys);
         self.wait(session.verify_unique_keys(pending, at_commit))
     }
 
@@ -170,7 +171,8 @@ impl Execution<'_> {
     }
 
     fn check_exclusions(&mut self, events: Vec<Event>) -> SqlResult<()> {
-        let (session, settings) = (self.write_session()?, self.backend.settings());
+        let session = self.write_session()?;
+        let settings = self.backend.settings();
         let checked = self.backend.wait(session.integrity().check_exclusions(events, &settings, self.runtime))?;
         // A duplicate key whose check was left to the commit takes precedence over this error.
         if checked.as_ref().is_err_and(|error| error.sqlstate == SqlState::EXCLUSION_VIOLATION) {
@@ -185,7 +187,9 @@ impl Execution<'_> {
         if self.state.writes.queue.as_ref().is_none_or(|queue| queue.events.is_empty()) {
             return Ok(());
         }
-        let (backend, runtime, settings) = (self.backend, self.runtime, self.backend.settings());
+        let backend = self.backend;
+        let runtime = self.runtime;
+        let settings = self.backend.settings();
         loop {
             self.tick()?;
             let session = self.write_session()?;

@@ -41,11 +41,13 @@ pub(crate) fn open(
     let Ok(arguments) = scan.arguments.iter().map(|argument| execution.eval(argument)).collect() else {
         return execution.backend.check_interrupts().map(|()| None);
     };
-    let (reader, space) = (execution.state.reader.clone(), execution.state.spill.clone());
+    let reader = execution.state.reader.clone();
+    let space = execution.state.spill.clone();
     // A transaction that has written rows keeps its normal priority, because others may be waiting for its locks.
     let yields = reader.main().write_count() == 0 && execution.backend.has_busy_neighbours();
     let session_snapshot = Arc::new(pg::SessionSnapshot::clone(execution.runtime.session_snapshot));
-    let (distribution, is_explained) = (execution.backend.distribution(), !execution.state.instrumentation.is_empty());
+    let distribution = execution.backend.distribution();
+    let is_explained = !execution.state.instrumentation.is_empty();
     let input =
         ColumnarInput { arguments, reader, session_snapshot, space, yields, distribution, is_explained, export };
     execution.backend.wait(scan.plan.open(input))
@@ -55,7 +57,9 @@ impl Operator for ColumnarState {
     type Node = ColumnarScan;
 
     fn rescan(&mut self, node: NodeRef<ColumnarScan>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
-        (self.run, self.remaining_batch, self.chunk_rows) = (None, None, 0);
+        self.run = None;
+        self.remaining_batch = None;
+        self.chunk_rows = 0;
         if !self.has_given_up
             && let Some(mut run) = open(&node, execution, None)?
         {
@@ -84,8 +88,8 @@ impl Operator for ColumnarState {
             self.chunk = columns
                 .map(|(column, column_type)| values_of(&column.slice(0, rows), *column_type).map(Vec::into_iter))
                 .collect::<SqlResult<_>>()?;
-            (self.chunk_rows, self.remaining_batch) =
-                (rows, (rows < batch.num_rows()).then(|| batch.slice(rows, batch.num_rows() - rows)));
+            self.chunk_rows = rows;
+            self.remaining_batch = (rows < batch.num_rows()).then(|| batch.slice(rows, batch.num_rows() - rows));
         }
         self.chunk_rows -= 1;
         execution.assign(&node.columns, self.chunk.iter_mut().filter_map(Iterator::next));

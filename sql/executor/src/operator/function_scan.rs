@@ -107,7 +107,8 @@ impl CallRows {
     /// its rows. `row` is a scratch buffer.
     fn start(call: &SetCall, stores: bool, row: &mut Vec<Value>, execution: &mut Execution) -> SqlResult<Self> {
         let rows = call.start(execution).map_err(|error| execution.error(error))?;
-        let (must_be_stored, mut rows) = (stores || rows.must_be_stored, CallRows::Computed(rows));
+        let must_be_stored = stores || rows.must_be_stored;
+        let mut rows = CallRows::Computed(rows);
         if !must_be_stored {
             return Ok(rows);
         }

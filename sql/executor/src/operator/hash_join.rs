@@ -91,7 +91,8 @@ impl Operator for HashJoinState {
                         execution.record(node.header, |measured| measured.removed_rows += 1);
                         continue;
                     }
-                    (self.has_match, self.table.rows[row].has_match) = (true, true);
+                    self.has_match = true;
+                    self.table.rows[row].has_match = true;
                     if stops_at_match(&node) {
                         self.phase = Phase::Probe(None);
                     }
@@ -156,7 +157,9 @@ impl HashJoinState {
     /// Spills the hash table and the rest of both inputs to partition files on disk.
     fn spill(&mut self, node: &HashJoin, execution: &mut Execution) -> SqlResult<()> {
         let files = || (0..PARTITIONS).map(|_| RecordStore::on_disk(&execution.state.spill)).collect::<Vec<_>>();
-        let (mut inner, mut outer, mut record) = (files(), files(), Vec::new());
+        let mut inner = files();
+        let mut outer = files();
+        let mut record = Vec::new();
         let mut write = |files: &mut [RecordStore], key: &[u8], side: &[ColumnId], execution: &Execution| {
             let mut hasher = DefaultHasher::new();
             hasher.write(key);
@@ -275,7 +278,8 @@ struct JoinTable {
 impl JoinTable {
     /// Adds the current row. Returns `false` if the table has thereby exceeded its memory.
     fn insert(&mut self, key: &[u8], columns: &[ColumnId], execution: &Execution) -> bool {
-        let (row, (key, is_new)) = (self.rows.len(), self.keys.insert(key));
+        let row = self.rows.len();
+        let (key, is_new) = self.keys.insert(key);
         match is_new {
             true => self.chains.push((row, row)),
             false => self.rows[std::mem::replace(&mut self.chains[key].1, row)].next = Some(row),

@@ -125,7 +125,9 @@ impl LockRowsState {
     fn lock_batch(&mut self, node: &LockRows, session: &WriteSession, execution: &mut Execution) -> SqlResult<()> {
         let count = self.rows_wanted.min(self.batch_size as u64) as usize;
         self.rows.fill(&node.input, execution, count);
-        let (txn, mut requests, mut places) = (session.reader.main(), Vec::new(), Vec::new());
+        let txn = session.reader.main();
+        let mut requests = Vec::new();
+        let mut places = Vec::new();
         let parts = self.rows.len().min(count) * node.tables.len();
         for (place, table) in (0..parts).zip(node.tables.iter().cycle()) {
             if let Some(key) = self.batch_key(node, table, place / node.tables.len(), session) {
@@ -203,8 +205,9 @@ async fn lock_row(
     mut answer: Option<LockedRow>,
     has_waited: &mut bool,
 ) -> SqlResult<RowVersion> {
-    let (txn, locking, keys) =
-        (session.reader.txn(table.storage_id), &session.constraints.locking, std::slice::from_ref(key));
+    let txn = session.reader.txn(table.storage_id);
+    let locking = &session.constraints.locking;
+    let keys = std::slice::from_ref(key);
     if answer.is_none()
         && lock.mode == RowLockMode::KeyShare
         && lock.on_locked != OnLocked::Skip
@@ -231,7 +234,8 @@ async fn has_changed_since(txn: &Txn, key: &Bytes) -> SqlResult<bool> {
     if txn.has_spilled() || txn.own(key).is_some() {
         return Ok(txn.own_change(key).is_some_and(|change| change != OwnChange::None));
     }
-    let (now, range) = (txn.at_fresh_snapshot(), KeyRange::new(key.clone(), prefix_end(key)));
+    let now = txn.at_fresh_snapshot();
+    let range = KeyRange::new(key.clone(), prefix_end(key));
     let mut changes = now.changed_since(txn, range).await?;
     while let Some(page) = changes.next_page().await? {
         if !page.rows.is_empty() {

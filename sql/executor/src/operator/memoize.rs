@@ -57,7 +57,8 @@ impl Operator for MemoizeState {
     }
 
     fn next(&mut self, node: NodeRef<Memoize>, execution: &mut Execution) -> SqlResult<bool> {
-        let (columns, cache) = (&node.input.output, &mut self.cache);
+        let columns = &node.input.output;
+        let cache = &mut self.cache;
         if let CacheMode::Replay(rows) = &mut self.mode {
             let Some(row) = rows.next() else { return Ok(false) };
             execution.assign(columns, cache.values[row * columns.len()..].iter().cloned());
@@ -80,7 +81,8 @@ impl Operator for MemoizeState {
             + cache.values.capacity() * size_of::<Value>()
             + cache.entries.capacity() * size_of::<Range<usize>>();
         if !cache.reservation.get_or_insert_with(|| execution.state.spill.reservation()).try_resize(bytes) {
-            (self.cache, self.mode) = (Cache::default(), CacheMode::Bypass);
+            self.cache = Cache::default();
+            self.mode = CacheMode::Bypass;
         }
         Ok(has_row)
     }

@@ -45,7 +45,9 @@ impl Operator for NestedLoopState {
             _ => demand.loose(),
         };
         self.batch.clear();
-        (self.has_match, self.batch_rows, self.outer_error) = (None, 0, None);
+        self.has_match = None;
+        self.batch_rows = 0;
+        self.outer_error = None;
         self.next_batch_rows = demand.rows().unwrap_or(FIRST_BATCH_ROWS).clamp(1, MAX_BATCH_ROWS);
         Ok(())
     }

@@ -28,7 +28,9 @@ impl Operator for RecursiveUnionState {
     type Node = RecursiveUnion;
 
     fn rescan(&mut self, _: NodeRef<RecursiveUnion>, _: &mut Execution, demand: Demand) -> SqlResult<()> {
-        (self.is_recursing, self.new_rows, self.distinct_rows) = (false, None, None);
+        self.is_recursing = false;
+        self.new_rows = None;
+        self.distinct_rows = None;
         self.initial.rescan(demand.loose());
         Ok(())
     }
@@ -43,7 +45,8 @@ impl Operator for RecursiveUnionState {
                 execution.state.work_tables.retain(|(name, _)| *name != node.work_table);
                 let Some(rows) = self.new_rows.take() else { return Ok(false) };
                 execution.state.work_tables.push((node.work_table, rows));
-                (self.is_recursing, self.iteration) = (true, self.iteration + 1);
+                self.is_recursing = true;
+                self.iteration = self.iteration + 1;
                 execution.set(node.work_table, Value::Int8(self.iteration));
                 self.recursive.rescan(Demand::All);
                 continue;

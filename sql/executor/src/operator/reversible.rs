@@ -71,7 +71,8 @@ impl ReversibleNode {
             NodeKind::Columnar(scan) => reversible(&scan.row_plan),
             NodeKind::Values(values) => Self::Values { values: values.clone(), position: 0 },
             NodeKind::Filter(filter) => {
-                let (input, conditions) = (Box::new(reversible(&filter.input)), filter.conditions.clone());
+                let input = Box::new(reversible(&filter.input));
+                let conditions = filter.conditions.clone();
                 match filter.is_one_time {
                     true => Self::OneTimeFilter { input, conditions, passes: None },
                     false => Self::Filter { input, conditions },
@@ -159,7 +160,9 @@ impl ReversibleNode {
                 input.rewind();
             }
             Self::Limit(limit) => {
-                (limit.bounds, limit.position, limit.edge) = (None, 0, None);
+                limit.bounds = None;
+                limit.position = 0;
+                limit.edge = None;
                 limit.input.rewind();
             }
             Self::Append(append) => {
@@ -257,7 +260,8 @@ impl MaterializedNode {
             return Ok(false);
         }
         if self.kept_bytes.is_some_and(|most| self.newer_bytes > most) {
-            (self.discarded_rows, self.newer_bytes) = (self.discarded_rows + self.older_rows.len(), 0);
+            self.discarded_rows = self.discarded_rows + self.older_rows.len();
+            self.newer_bytes = 0;
             self.older_rows.clear();
             mem::swap(&mut self.older_rows, &mut self.newer_rows);
         }
@@ -294,7 +298,8 @@ pub(crate) struct ReversibleLimit {
 impl ReversibleLimit {
     fn new(node: &Limit, input: ReversibleNode) -> Self {
         let has_volatile_bounds = node.offset.iter().chain(&node.count).any(|bound| is_volatile(bound.expr()));
-        let (node, last_key) = (node.clone(), Vec::new());
+        let node = node.clone();
+        let last_key = Vec::new();
         ReversibleLimit { node, input, has_volatile_bounds, bounds: None, position: 0, edge: None, last_key }
     }
 
@@ -335,7 +340,8 @@ impl ReversibleLimit {
         if !has_ties && count == Some(self.position) {
             return Ok(self.stop_on_row(Direction::Forward, execution));
         }
-        let (skipped, mut has_row) = (if self.position == 0 { offset } else { 0 }, true);
+        let skipped = if self.position == 0 { offset } else { 0 };
+        let mut has_row = true;
         for _ in 0..=skipped {
             has_row = self.input.step(Direction::Forward, demand, execution)?;
             if !has_row {

@@ -40,7 +40,9 @@ impl RowBuffer {
     pub fn rescan(&mut self, demand: Demand) {
         self.input.rescan(demand);
         self.values.clear();
-        (self.row_count, self.error, self.last) = (0, None, None);
+        self.row_count = 0;
+        self.error = None;
+        self.last = None;
     }
 
     /// Returns the number of buffered rows.
@@ -134,7 +136,8 @@ impl RowBuffer {
         self.last.get_or_insert_with(|| execution.values(&input.output).cloned().collect());
         let target = Target::of(member);
         let row = target.codec.decode(key, value)?;
-        let (mut keeps_ctid, mut has_changed) = (false, false);
+        let mut keeps_ctid = false;
+        let mut has_changed = false;
         for (register, column) in identity.columns.iter().filter(|(register, _)| input.output.contains(register)) {
             let value = match column {
                 ScanColumn::Column(at) => {

@@ -33,7 +33,8 @@ impl Operator for SetOpState {
 
     fn rescan(&mut self, node: NodeRef<SetOp>, execution: &mut Execution, _: Demand) -> SqlResult<()> {
         self.last_key = None;
-        let (sorter, mut key) = (self.sorter.insert(Sorter::new(&execution.state.spill, None)), Vec::new());
+        let sorter = self.sorter.insert(Sorter::new(&execution.state.spill, None));
+        let mut key = Vec::new();
         let mut incomparable = IncomparableKeys::default();
         for (input, branch, side) in [(&mut self.left, &node.left, LEFT), (&mut self.right, &node.right, RIGHT)] {
             input.rescan(Demand::All);
@@ -55,7 +56,8 @@ impl Operator for SetOpState {
         while let Some(([key @ .., side], row)) = sorter.read()? {
             execution.tick()?;
             if starts_group(&mut self.last_key, key) {
-                (self.left_rows, self.right_rows) = (0, 0);
+                self.left_rows = 0;
+                self.right_rows = 0;
             }
             if *side == RIGHT {
                 self.right_rows += 1;

@@ -31,7 +31,8 @@ impl Operator for SortState {
 
     fn rescan(&mut self, node: NodeRef<Sort>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
         self.bound = if let Demand::AtMost(rows) = demand { Some(rows) } else { None };
-        (self.sorter, self.lookahead) = (None, None);
+        self.sorter = None;
+        self.lookahead = None;
         self.input.rescan(input_demand(&node, demand));
         self.sort_batch(node, execution)
     }
@@ -70,7 +71,8 @@ impl SortState {
 
     fn fill(&mut self, sorter: &mut Sorter, node: NodeRef<Sort>, execution: &mut Execution) -> SqlResult<()> {
         let enough = self.bound.unwrap_or(u64::MAX).clamp(1, INCREMENTAL_ROWS);
-        let (mut key, mut last_group) = (Vec::new(), Vec::new());
+        let mut key = Vec::new();
+        let mut last_group = Vec::new();
         let mut incomparable = IncomparableKeys::default();
         for count in 1.. {
             match self.lookahead.take() {

@@ -76,7 +76,8 @@ pub struct CachedPlan {
 impl CachedPlan {
     /// Wraps a plan of `query`. The list of statistics that it depends on starts empty.
     pub fn new(plan: Plan, query: &CachedQuery) -> Self {
-        let (mut scanned, mut reads_by_unique_keys) = (BTreeMap::new(), true);
+        let mut scanned = BTreeMap::new();
+        let mut reads_by_unique_keys = true;
         let mut scanned_enums = BTreeSet::new();
         for node in plan.nodes() {
             // Function scans and system scans may return many rows, so they do not count as unique key lookups.

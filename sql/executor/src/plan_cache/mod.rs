@@ -74,7 +74,9 @@ impl CachedQuery {
         let parts = query.ctes.iter().filter(|cte| cte.write.is_some()).map(|cte| &*cte.query).chain([query]);
         let written = Vec::from_iter(parts.filter_map(|part| Some(part.write.as_ref()?.table)));
         let locked = statement.locked_tables();
-        let (mut locks, mut tables, mut unpopulated) = (Vec::new(), BTreeMap::new(), None);
+        let mut locks = Vec::new();
+        let mut tables = BTreeMap::new();
+        let mut unpopulated = None;
         for oid in statement.named_objects() {
             if let Some(id) = oids::object_of(oid) {
                 if catalog.object(id).is_some_and(|object| object.kind == ObjectKind::View) {

@@ -93,7 +93,8 @@ impl<'a> CallFrame<'a> {
 
     /// Sends the notices of an analysis to the client, and returns the rest of it.
     pub(super) fn report(&self, analysis: Result<Analysis>) -> Result<Analysis> {
-        let (runtime, mut analysis) = (self.runtime(), analysis?);
+        let runtime = self.runtime();
+        let mut analysis = analysis?;
         runtime.activate();
         analysis.notices.drain(..).for_each(|notice| runtime.host().notice(notice.with_position(None)));
         Ok(analysis)
@@ -134,7 +135,8 @@ impl<'a> CallFrame<'a> {
         limit: Option<u64>,
         sink: &mut RowSink<'_>,
     ) -> Result<u64> {
-        let (runtime, statement) = (self.runtime(), &prepared.nested.statement);
+        let runtime = self.runtime();
+        let statement = &prepared.nested.statement;
         let atomic = prepared.nested.is_dynamic.then(|| runtime.call_scope().to_atomic());
         let scope = atomic.as_ref().unwrap_or(runtime.call_scope());
         let count = if let Some(expressions) = &prepared.expressions {

@@ -53,7 +53,8 @@ pub fn code_statement(
     let Node::DoStmt(statement) = parsed.node() else { return Err(Error::internal("a statement is not DO")) };
     let code = plpgsql::syntax::inline_code(statement)?;
     plpgsql::validate_inline(code, parsed.source().0, catalog, session)?;
-    let (oid, mut definition) = (oids::oid_of_relation(INLINE_CODE), Definition::new(INLINE_CODE));
+    let oid = oids::oid_of_relation(INLINE_CODE);
+    let mut definition = Definition::new(INLINE_CODE);
     definition.push(Function {
         oid,
         name: plpgsql::INLINE_NAME.to_owned(),
@@ -84,12 +85,14 @@ impl<'a> Invocation<'a> {
             (arguments.len() > declared).then(|| column_definitions::from_call(function.oid, arguments)).flatten();
         let types = &types[..types.len().saturating_sub(usize::from(columns.is_some()))];
         let (types, collation) = pg::split_routine_collation(declared, types);
-        let (types, arguments) = (&types[..declared.min(types.len())], &arguments[..declared.min(arguments.len())]);
+        let types = &types[..declared.min(types.len())];
+        let arguments = &arguments[..declared.min(arguments.len())];
         Invocation { function, types, arguments, collation, result, columns }
     }
 
     fn call(&self) -> FunctionCall<'_> {
-        let (collation, columns) = (self.collation.unwrap_or(0), self.columns.as_deref());
+        let collation = self.collation.unwrap_or(0);
+        let columns = self.columns.as_deref();
         FunctionCall { function: &self.function, argument_types: self.types, collation, result: self.result, columns }
     }
 

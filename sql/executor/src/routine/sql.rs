@@ -181,7 +181,8 @@ impl SqlFunction {
     }
 
     fn analyze(&self, frame: &CallFrame<'_>, at: usize) -> Result<(analyzer::Analysis, Option<ResultShape>)> {
-        let (view, session) = (frame.view(), body_session(frame, &self.function));
+        let view = frame.view();
+        let session = body_session(frame, &self.function);
         let mut analyzer = frame.analyzer(&view, &session);
         let mut query = analyzer.function_statement(self.call(), self.node(at)?)?;
         let is_result = at + 1 == self.statements.len() && self.result != VOID;
@@ -255,11 +256,14 @@ pub(super) fn start(
         let error = super::plpgsql::syntax::with_internal_query(error, &call.function.source);
         error.with_context(format!("SQL function \"{}\" during startup", call.function.name))
     };
-    let (function, mut result) = (SqlFunction::cached(frame, call).map_err(at_startup)?, ResultRows::default());
-    let (count, generation) = (function.statements.len(), frame.generation());
+    let function = SqlFunction::cached(frame, call).map_err(at_startup)?;
+    let mut result = ResultRows::default();
+    let count = function.statements.len();
+    let generation = frame.generation();
     let is_query = |at: usize| function.parsed.get(at).is_none_or(|parsed| parsed.kind() == Kind::Rows);
     if call.result != VOID && !count.checked_sub(1).is_some_and(is_query) {
-        let (view, session) = (frame.view(), frame.session_snapshot());
+        let view = frame.view();
+        let session = frame.session_snapshot();
         frame.analyzer(&view, &session).cast_result(call, None).map_err(at_startup)?;
     }
     for at in 0..count {

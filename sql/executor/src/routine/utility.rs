@@ -26,7 +26,8 @@ pub(super) fn parse_one(text: &str) -> Result<ParsedStatement> {
 /// Returns the query within a utility statement, and its byte range in the statement's source.
 fn inner_query(parsed: &ParsedStatement, database: &str) -> Result<Option<(ParsedStatement, Range<usize>)>> {
     let (source, own) = parsed.source();
-    let (start, text) = (own.start, &source[own]);
+    let start = own.start;
+    let text = &source[own];
     let (start, characters, inner) = match parsed.node() {
         Node::ExplainStmt(_) => Explain::of(parsed, text).map(|it| (start, it.statement.at, it.statement.text))?,
         Node::DeclareCursorStmt(_) => DeclareCursor::of(parsed, text).map(|it| (start, it.query_at, it.query))?,
@@ -53,7 +54,8 @@ pub(super) fn with_values(
     outer: &ParsedStatement,
     analyze: impl FnOnce(Analyzer<'_>, &Node) -> Result<(Query, Vec<Value>)>,
 ) -> Result<String> {
-    let (view, session) = (frame.view(), frame.session_snapshot());
+    let view = frame.view();
+    let session = frame.session_snapshot();
     let Some((parsed, range)) = inner_query(outer, &session.database)? else { return Ok(outer.text().to_owned()) };
     let (mut query, values) = analyze(frame.analyzer(&view, &session), parsed.node()).map_err(|error| {
         let at = error.position().map(|at| at + range.start);
@@ -77,6 +79,7 @@ pub(super) fn with_values(
     let written = Deparser::stored(&view.catalog).statement(&query, Rows::None);
     frame.runtime().activate();
     let (source, own) = outer.source();
-    let (head, tail) = (&source[own.start..range.start], source.get(range.end..own.end).unwrap_or_default());
+    let head = &source[own.start..range.start];
+    let tail = source.get(range.end..own.end).unwrap_or_default();
     Ok(format!("{} {} {tail}", head.trim_start(), written?))
 }

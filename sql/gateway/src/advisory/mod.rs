@@ -301,7 +301,8 @@ impl SessionAdvisoryLocks {
     /// Adds this session to the lock's stored list of holders, after waiting until no live holder conflicts with it.
     /// Returns `false` if it would have to wait and `request.wait` is false.
     async fn add_holder(&self, request: &AdvisoryRequest) -> SqlResult<bool> {
-        let (me, key) = (self.own_holder(request.shared), request.name.holders(self.namespace));
+        let me = self.own_holder(request.shared);
+        let key = request.name.holders(self.namespace);
         let until = self.state.lock().lock_timeout.map(|limit| self.config.clock.now() + limit);
         let mut pause = FIRST_PAUSE;
         loop {
@@ -360,7 +361,8 @@ impl SessionAdvisoryLocks {
             return;
         }
         let mut state = self.state.lock();
-        let (before, this) = (state.release_task.take(), Arc::clone(self));
+        let before = state.release_task.take();
+        let this = Arc::clone(self);
         let freeing = async move {
             if let Some(before) = before {
                 before.await;
@@ -406,7 +408,8 @@ impl SessionAdvisoryLocks {
     }
 
     async fn try_remove_holder(&self, names: &[Name], shared: &[Name]) -> SqlResult<bool> {
-        let (txn, me) = (self.config.client.begin().await?, self.own_holder(true));
+        let txn = self.config.client.begin().await?;
+        let me = self.own_holder(true);
         let mut left = Vec::new();
         for name in names {
             let mut holders = read_holders(&txn, &name.holders(self.namespace)).await?;

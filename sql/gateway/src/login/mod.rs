@@ -133,7 +133,8 @@ mod tests {
 
     #[test]
     fn an_md5_hash_counts_only_under_the_method_md5() {
-        let (mut roles, hash) = (Roles::default(), Md5Hash::of("pencil", "postgres"));
+        let mut roles = Roles::default();
+        let hash = Md5Hash::of("pencil", "postgres");
         roles.all[0].verifier = Some(hash.clone().into_text());
         assert_eq!(
             password_credential(&roles, "postgres", Method::Md5, 0),

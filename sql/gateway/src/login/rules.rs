@@ -102,7 +102,10 @@ pub fn parse(text: &str) -> Result<Vec<Rule>, (usize, BadRule)> {
 
 /// Cuts a line at blanks into fields, and fields at commas into words.
 fn split_fields(line: &str) -> Result<Vec<Vec<Word>>, BadRule> {
-    let (mut fields, mut list, mut word, mut in_quotes) = (Vec::new(), Vec::new(), None::<Word>, false);
+    let mut fields = Vec::new();
+    let mut list = Vec::new();
+    let mut word = None::<Word>;
+    let mut in_quotes = false;
     for letter in line.chars() {
         match letter {
             '"' => (in_quotes, word.get_or_insert_default().quoted) = (!in_quotes, true),
@@ -146,7 +149,8 @@ impl Rule {
             }
             other => return Err(invalid_rule(format!("invalid connection type \"{other}\""))),
         };
-        let (databases, users) = (next("database specification")?.clone(), next("role specification")?.clone());
+        let databases = next("database specification")?.clone();
+        let users = next("role specification")?.clone();
         if databases.iter().chain(&users).any(|word| word.keyword().starts_with(['@', '/'])) {
             return Err(BadRule::Unsupported("a file or a regular expression in a login rule".into()));
         }

@@ -54,8 +54,10 @@ mod tests {
 
     #[test]
     fn parallel_guesses_queue_up_and_other_clients_do_not() {
-        let (mut throttle, now) = (Throttle::default(), Instant::default());
-        let (here, there) = (IpAddr::from([10, 0, 0, 1]), IpAddr::from([10, 0, 0, 2]));
+        let mut throttle = Throttle::default();
+        let now = Instant::default();
+        let here = IpAddr::from([10, 0, 0, 1]);
+        let there = IpAddr::from([10, 0, 0, 2]);
         let waits = (0..20).map_while(|_| throttle.attempt(now, here, "ann", false));
         assert_eq!(Vec::from_iter(waits.map(|wait| wait.as_millis())), [0, 50, 150, 350, 750, 1550, 3150, 6350]);
         assert_eq!(throttle.attempt(now, here, "ann", true), None, "the right password tells nothing either");

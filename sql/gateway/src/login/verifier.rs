@@ -45,7 +45,8 @@ impl Verifier {
                 .map(|mac| mac.chain_update(data).finalize().into_bytes().to_vec())
                 .unwrap_or_default()
         };
-        let (mut block, mut salted) = ([&self.salt[..], &1_u32.to_be_bytes()[..]].concat(), [0_u8; HASH_BYTES]);
+        let mut block = [&self.salt[..], &1_u32.to_be_bytes()[..]].concat();
+        let mut salted = [0_u8; HASH_BYTES];
         for _ in 0..self.iterations.min(MAX_CHECKED_ITERATIONS) {
             block = mac(b"", &block);
             salted.iter_mut().zip(&block).for_each(|(sum, byte)| *sum ^= byte);
@@ -71,9 +72,11 @@ impl FromStr for Verifier {
         let parts = || {
             let (method, rest) = text.split_once('$')?;
             let (round, keys) = rest.split_once('$')?;
-            let ((iterations, salt), (stored_key, server_key)) = (round.split_once(':')?, keys.split_once(':')?);
+            let (iterations, salt) = round.split_once(':')?;
+            let (stored_key, server_key) = keys.split_once(':')?;
             let bytes = |text: &str| STANDARD.decode(text).ok();
-            let (stored_key, server_key) = (bytes(stored_key)?, bytes(server_key)?);
+            let stored_key = bytes(stored_key)?;
+            let server_key = bytes(server_key)?;
             let iterations = iterations.parse().ok().filter(|n| *n > 0)?;
             let fits = method == METHOD && [&stored_key, &server_key].iter().all(|k| k.len() == HASH_BYTES);
             fits.then_some(Verifier { iterations, salt: bytes(salt)?, stored_key, server_key })

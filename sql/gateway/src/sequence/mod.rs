@@ -315,7 +315,8 @@ impl Sequences {
             }
         }
         let draws = Vec::from_iter(counts.values().map(|(sequence, count)| self.next_values(sequence, *count)));
-        let (results, mut values) = (join_all(draws).await, BTreeMap::new());
+        let results = join_all(draws).await;
+        let mut values = BTreeMap::new();
         for (id, result) in counts.keys().zip(results) {
             values.insert(*id, result?.into_iter());
         }

@@ -57,7 +57,8 @@ impl PreparedTransactions<'_> {
 
     /// Releases all locks of an ended transaction, and deletes its record. Several nodes may do so at once.
     pub(crate) async fn clean_up(&self, record: &PreparedRecord, outcome: Option<Timestamp>) -> SqlResult<()> {
-        let (client, ended) = (&self.config.client, record.txn());
+        let client = &self.config.client;
+        let ended = record.txn();
         client.resolve_prepared(&ended, outcome).await?;
         let tables = Vec::from_iter(strong_locks(record).into_iter().map(|(table, _)| table));
         TableLocks::of_prepared(self.config, self.catalog, record.start_ts).release_for_good(tables).await;

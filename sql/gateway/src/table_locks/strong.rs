@@ -92,7 +92,8 @@ impl TableLocks {
                         .with_hint(format!("A transaction has at most {MAX_LOCKS} strong table locks.")));
                 }
             }
-            let (until, place) = (request.deadline(&*self.config.clock), txn.lock_place());
+            let until = request.deadline(&*self.config.clock);
+            let place = txn.lock_place();
             let mut yields: BTreeMap<Timestamp, usize> = BTreeMap::new();
             loop {
                 let deadlock = match self.try_acquire(txn, entering, fence, table, mode, (request, until)).await? {
@@ -152,7 +153,8 @@ impl TableLocks {
             other => return Ok(other),
         }
         let conflicts = |used: &TableUse| used.table == table && Modes::from_bits(used.modes as u8).exclude(mode);
-        let (prepared, until) = (self.prepared(), if request.wait { until } else { Some(self.config.clock.now()) });
+        let prepared = self.prepared();
+        let until = if request.wait { until } else { Some(self.config.clock.now()) };
         match prepared.wait_for_holders(&conflicts, until).await {
             Err(error) if !request.wait && error.sqlstate == SqlState::LOCK_NOT_AVAILABLE => {
                 return Ok(AttemptOutcome::Unavailable);
@@ -270,7 +272,8 @@ impl TableLocks {
     ) -> SqlResult<AttemptOutcome> {
         let clock = &self.config.clock;
         let mut acknowledged = BTreeSet::new();
-        let (mut poll_interval, mut in_the_way) = (FIRST_LOOK, Vec::new());
+        let mut poll_interval = FIRST_LOOK;
+        let mut in_the_way = Vec::new();
         loop {
             let began = clock.now();
             let call_back = self.request_acks(table, me, Modes::of([mode]), poll_interval, &mut acknowledged);
@@ -286,7 +289,8 @@ impl TableLocks {
                 // Some gateway has not answered, so pause and ask again. It cannot be ignored until its lease expires.
                 clock.sleep(MAX_PAUSE).await;
             }
-            (poll_interval, in_the_way) = (LOOK, round.in_the_way);
+            poll_interval = LOOK;
+            in_the_way = round.in_the_way;
         }
     }
 
@@ -301,7 +305,8 @@ impl TableLocks {
         request: &TableLockRequest,
         until: Option<Instant>,
     ) -> Result<SqlResult<AckRoundResult>, kv::Error> {
-        let (clock, key) = (&self.config.clock, record::queue_key(table));
+        let clock = &self.config.clock;
+        let key = record::queue_key(table);
         let behind = async {
             match in_the_way.is_empty() {
                 true => std::future::pending().await,
@@ -314,7 +319,8 @@ impl TableLocks {
                 None => std::future::pending().await,
             }
         };
-        let (behind, late) = (pin!(behind), pin!(late));
+        let behind = pin!(behind);
+        let late = pin!(late);
         match select(pin!(round), select(behind, late)).await {
             Either::Left((round, _)) => Ok(round),
             Either::Right((Either::Left((error, _)), _)) => Err(error),
@@ -371,7 +377,8 @@ impl TableLocks {
                 break;
             }
         }
-        let (mut acknowledged, no_wait) = (BTreeSet::new(), std::time::Duration::ZERO);
+        let mut acknowledged = BTreeSet::new();
+        let no_wait = std::time::Duration::ZERO;
         while !self.request_acks(table, me, Modes::default(), no_wait, &mut acknowledged).await?.all_acknowledged {
             self.config.clock.sleep(MAX_PAUSE).await;
         }
@@ -439,7 +446,8 @@ impl TableLocks {
             return;
         }
         let mut state = self.state.lock();
-        let (before, this) = (state.release_task.take(), Arc::clone(self));
+        let before = state.release_task.take();
+        let this = Arc::clone(self);
         let left: Vec<(u32, Holder)> = tables
             .into_iter()
             .map(|table| {

@@ -65,7 +65,8 @@ impl TableLocks {
     /// in case the release message was lost.
     async fn wait_for_barrier(&self, request: WeakLockRequest, lock_options: &TableLockRequest) -> SqlResult<()> {
         let until = lock_options.deadline(&*self.config.clock);
-        let (clock, barriers) = (&self.config.clock, self.catalog.barriers());
+        let clock = &self.config.clock;
+        let barriers = self.catalog.barriers();
         let mut pause = MAX_PAUSE;
         loop {
             let lowered = pin!(barriers.lowered());

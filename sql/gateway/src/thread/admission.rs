@@ -64,7 +64,8 @@ impl Admission {
     /// Waits for a CPU slot, which permits the thread to compute.
     pub(super) async fn acquire(&'static self, priority: Priority) -> CpuSlot {
         let mut granted = {
-            let (now, mut queue) = (self.clock.now(), self.queue.lock());
+            let now = self.clock.now();
+            let mut queue = self.queue.lock();
             if let Some(number) = queue.try_acquire(priority, now) {
                 return CpuSlot { admission: self, number };
             }
@@ -85,7 +86,8 @@ impl Admission {
     /// Releases the CPU slot `freed`, if given, and then grants all free slots to waiting threads.
     fn dispatch(&'static self, mut freed: Option<u64>) {
         loop {
-            let (now, mut queue) = (self.clock.now(), self.queue.lock());
+            let now = self.clock.now();
+            let mut queue = self.queue.lock();
             freed.take().into_iter().for_each(|number| queue.release(number));
             let Some((waiter, number)) = queue.pop(now) else { return };
             drop(queue);
@@ -159,7 +161,8 @@ impl CpuUsage {
         let total = SchedTimes { ran: now, waited: (self.admission.threads.run_delay)() };
         if let Some(before) = self.last_slice_times.replace(total) {
             let times = SchedTimes { ran: total.ran - before.ran, waited: total.waited.saturating_sub(before.waited) };
-            let (saw_short, now) = (SAW_SHORT.swap(false, Relaxed), self.admission.clock.now());
+            let saw_short = SAW_SHORT.swap(false, Relaxed);
+            let now = self.admission.clock.now();
             self.throttle_pause = self.admission.queue.lock().end_long_slice(times, saw_short, now);
         }
         Priority::Expired(self.extra_slices)

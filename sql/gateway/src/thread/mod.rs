@@ -100,7 +100,8 @@ impl SessionThread {
         let future = kv::critical_path::measure(self.sequential_round_trips, future.boxed());
         let mut job = AssertUnwindSafe(future).catch_unwind().map(|result| drop(sender.send(result))).boxed();
         async move {
-            let (mut offer, mut ended_threads) = (ThreadHandoff::Open, 0_u32);
+            let mut offer = ThreadHandoff::Open;
+            let mut ended_threads = 0_u32;
             loop {
                 let needs_thread = poll_fn(|context| {
                     let outer = OFFER.replace(std::mem::replace(&mut offer, ThreadHandoff::Open));
@@ -120,7 +121,8 @@ impl SessionThread {
                     self.worker = Some(worker);
                     break;
                 };
-                (job, ended_threads) = (returned, ended_threads.saturating_add(1));
+                job = returned;
+                ended_threads = ended_threads.saturating_add(1);
             }
             let result = output.await.expect("a finished job has sent its output");
             let (value, round_trips) = result.unwrap_or_else(|panic| resume_unwind(panic));

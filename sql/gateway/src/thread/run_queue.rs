@@ -94,7 +94,9 @@ impl<W> RunQueue<W> {
     /// Creates a queue for `cores` cores, which must be at least 1.
     pub fn new(cores: usize) -> Self {
         let (holders, levels, extra_turn_at, recent, has_short_until) = Default::default();
-        let (takes_oldest, takes_newest, is_yielding) = (false, false, false);
+        let takes_oldest = false;
+        let takes_newest = false;
+        let is_yielding = false;
         RunQueue {
             cores,
             holders,
@@ -162,7 +164,8 @@ impl<W> RunQueue<W> {
             false => *eligible.next()?.0,
         };
         if is_due {
-            (self.extra_turn_at, self.takes_oldest) = (now, !is_by_age);
+            self.extra_turn_at = now;
+            self.takes_oldest = !is_by_age;
         }
         let alternates = !is_by_age && (Priority::Start..Priority::Expired(MAX_COUNTED_SLICES)).contains(&priority);
         let level = self.waiters_by_priority.get_mut(&priority)?;
@@ -175,7 +178,8 @@ impl<W> RunQueue<W> {
     }
 
     fn has_free_slot(&self, priority: Priority, is_extra_turn: bool) -> bool {
-        let (slots, used) = (SLOTS_PER_CORE * self.cores, self.holders.len());
+        let slots = SLOTS_PER_CORE * self.cores;
+        let used = self.holders.len();
         let long = || self.holders.iter().filter(|holder| holder.is_long).count();
         match priority {
             Priority::Resume | Priority::Start => used < slots,
@@ -205,7 +209,8 @@ mod tests {
     /// Queues threads with these priorities, in list order, and returns the order in which they get a CPU slot. `step`
     /// is the time between two grants.
     fn order(waiters: &[Priority], step: Duration) -> Vec<usize> {
-        let (mut queue, mut now) = (RunQueue::new(1), ZERO);
+        let mut queue = RunQueue::new(1);
+        let mut now = ZERO;
         for (number, priority) in waiters.iter().enumerate() {
             now = now + Duration::from_micros(1);
             queue.push(*priority, number, now);
@@ -250,7 +255,8 @@ mod tests {
 
     #[test]
     fn on_a_starved_machine_long_statements_yield_while_there_are_short_ones() {
-        let (ms, mut queue) = (Duration::from_millis, RunQueue::new(1));
+        let ms = Duration::from_millis;
+        let mut queue = RunQueue::new(1);
         let times = |waited| SchedTimes { ran: ms(3), waited: ms(waited) };
         assert_eq!(queue.end_long_slice(times(9), true, ZERO), ms(0), "the process's own threads");
         assert_eq!(queue.end_long_slice(times(60), false, ZERO), ms(60));

@@ -27,7 +27,8 @@ impl Worker {
         let runtime = Handle::try_current().ok();
         let is_lockstep = is_lockstep || runtime.is_none();
         let waiter = Arc::new(ThreadChannel { is_lockstep, predecessors, ..ThreadChannel::default() });
-        let (shared, subscriber) = (Arc::clone(&waiter), tracing::dispatcher::get_default(Clone::clone));
+        let shared = Arc::clone(&waiter);
+        let subscriber = tracing::dispatcher::get_default(Clone::clone);
         let thread =
             Builder::new().name("session".to_owned()).stack_size(FUNCTION_THREAD_STACK_BYTES).spawn(move || {
                 let _runtime = runtime.as_ref().map(Handle::enter);
@@ -42,7 +43,8 @@ impl Worker {
     /// Runs the future `job` on the dedicated thread. Returns the unfinished future if it stops needing the thread, and
     /// `None` once it has completed.
     pub async fn run(&self, job: Job) -> Option<Job> {
-        let (waiter, mut job) = (&self.waiter, Some(job));
+        let waiter = &self.waiter;
+        let mut job = Some(job);
         poll_fn(|context| {
             waiter.task.register(context.waker());
             let mut stage = waiter.stage.lock();

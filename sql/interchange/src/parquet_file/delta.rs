@@ -23,13 +23,16 @@ pub(super) fn expansion_bytes(encoding: Encoding, mut values: &[u8], max_count: 
 
 /// Takes a run in the encoding DELTA_BINARY_PACKED, and returns its sum. Returns `None` for a negative length too.
 fn sum_lengths(input: &mut &[u8], max_count: u64) -> Option<u64> {
-    let (block_values, miniblocks) = (read_varint(input).ok()?, read_varint(input).ok()?);
-    let (count, mut length) = (read_varint(input).ok()?, i32::try_from(read_zigzag(input).ok()?).ok()?);
+    let block_values = read_varint(input).ok()?;
+    let miniblocks = read_varint(input).ok()?;
+    let count = read_varint(input).ok()?;
+    let mut length = i32::try_from(read_zigzag(input).ok()?).ok()?;
     let miniblock_values = block_values.checked_div(miniblocks).filter(|values| *values > 0 && *values % 32 == 0)?;
     if count > max_count || block_values > MAX_BLOCK_VALUES {
         return None;
     }
-    let (mut sum, mut left) = (if count == 0 { 0 } else { u64::try_from(length).ok()? }, count.saturating_sub(1));
+    let mut sum = if count == 0 { 0 } else { u64::try_from(length).ok()? };
+    let mut left = count.saturating_sub(1);
     while left > 0 {
         let min_delta = i32::try_from(read_zigzag(input).ok()?).ok()?;
         for width in take(input, miniblocks as usize)?.iter().map(|width| usize::from(*width)) {

@@ -72,7 +72,8 @@ pub(super) struct CheckedFile {
 impl CheckedFile {
     fn open_chunk(&self, group: usize, column: usize) -> Result<Box<dyn PageReader>, ParquetError> {
         let group = self.metadata.row_group(group);
-        let (chunk, rows) = (group.column(column), usize::try_from(group.num_rows())?);
+        let chunk = group.column(column);
+        let rows = usize::try_from(group.num_rows())?;
         if chunk.dictionary_page_offset().unwrap_or(chunk.data_page_offset()) < 0 || chunk.compressed_size() < 0 {
             return Err(ParquetError::General("a column has a negative position or size".to_owned()));
         }
@@ -86,7 +87,8 @@ impl CheckedFile {
         let codec = if own_codec.is_some() { Compression::UNCOMPRESSED } else { chunk.compression() };
         let chunk = chunk.clone().into_builder().set_compression(codec).build()?;
         let pages = SerializedPageReader::new_with_properties(source, &chunk, rows, None, properties)?;
-        let (column, budget) = (chunk.column_descr_ptr(), Arc::clone(&self.budget));
+        let column = chunk.column_descr_ptr();
+        let budget = Arc::clone(&self.budget);
         Ok(Box::new(ChunkPages {
             pages,
             own_codec,
@@ -217,7 +219,8 @@ fn decompress(page: &mut Page, codec: Compression, size: u64) -> io::Result<()> 
 /// Estimates the memory for a page and for those of its values that one batch can hold. Returns `None` if the page is
 /// malformed.
 fn memory_bytes(page: &Page, column: &ColumnDescriptor) -> Option<u64> {
-    let (count, values) = (u64::from(page.num_values()), values_of(page, column)?);
+    let count = u64::from(page.num_values());
+    let values = values_of(page, column)?;
     // Each value also has two levels of two bytes.
     let value_bytes: u64 = match column.physical_type() {
         Type::BOOLEAN | Type::INT32 | Type::FLOAT => 8,

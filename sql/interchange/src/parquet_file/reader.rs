@@ -86,7 +86,8 @@ impl FileReader {
             let levels =
                 parquet_to_arrow_field_levels(metadata.parquet_schema(), mask, Some(metadata.schema().fields()));
             let file = CheckedFile { file, metadata: Arc::clone(metadata.metadata()), budget: Arc::default() };
-            let (levels, batch_rows) = (levels.map_err(damage)?, batch_rows as usize);
+            let levels = levels.map_err(damage)?;
+            let batch_rows = batch_rows as usize;
             let batches = ParquetRecordBatchReader::try_new_with_row_groups(&levels, &file, batch_rows, None);
             let order = roots.iter().map(|root| roots.iter().filter(|other| *other < root).count()).collect();
             Ok(FileReader { batches: batches.map_err(damage)?, budget: file.budget, order, rows_left })
@@ -166,11 +167,13 @@ fn verify_checksum(metadata: &FileMetaData, file: &FileCursor, mut tail: Vec<u8>
     let entry = metadata.key_value_metadata().into_iter().flatten().find(|entry| entry.key == CHECKSUM_KEY);
     let is_own = metadata.created_by().is_some_and(|creator| creator.starts_with(CREATOR));
     let Some(stored) = entry.and_then(|entry| entry.value.as_deref()).filter(|_| is_own) else { return Ok(()) };
-    let (blank, mismatch) = (checksum_text(0), || damage("Its checksum is wrong."));
+    let blank = checksum_text(0);
+    let mismatch = || damage("Its checksum is wrong.");
     let place = last_occurrence(&mut tail, stored).filter(|place| place.len() == blank.len());
     place.ok_or_else(mismatch)?.copy_from_slice(blank.as_bytes());
     let mut body = file.clone().take(file.len() - tail.len() as u64);
-    let (mut checksum, mut buffer) = (crc32fast::Hasher::new(), vec![0; 64 << 10]);
+    let mut checksum = crc32fast::Hasher::new();
+    let mut buffer = vec![0; 64 << 10];
     while let count @ 1.. = body.read(&mut buffer).map_err(damage)? {
         checksum.update(&buffer[..count]);
     }
@@ -234,7 +237,8 @@ fn compact_type(data_type: &DataType) -> DataType {
 
 /// Chooses the Arrow types for the columns at `roots`, where the library's choice would change values or need much memory.
 fn choose_types(metadata: &ArrowReaderMetadata, roots: &[usize]) -> SqlResult<ArrowReaderMetadata> {
-    let (schema, mut fields) = (metadata.parquet_schema(), metadata.schema().fields().to_vec());
+    let schema = metadata.parquet_schema();
+    let mut fields = metadata.schema().fields().to_vec();
     for (leaf, column) in schema.columns().iter().enumerate() {
         let root = schema.get_column_root_idx(leaf);
         if !roots.contains(&root) {

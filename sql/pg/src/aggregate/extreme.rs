@@ -48,7 +48,8 @@ impl MovingMinMax {
         {
             // The new value is at least as good a minimum (or maximum) as this candidate. It is thus also better than
             // any input that was dropped for lack of memory, so the queue is no longer truncated.
-            (self.bytes, self.is_truncated) = (self.bytes - bytes_of(&beaten), false);
+            self.bytes = self.bytes - bytes_of(&beaten);
+            self.is_truncated = false;
         }
         if !self.is_truncated {
             let value = value.clone();

@@ -57,7 +57,8 @@ impl AggregateCall {
         calls: impl Iterator<Item = &'a AggregateCall>,
         runtime: &Runtime<'_>,
     ) -> Result<Vec<(usize, usize)>> {
-        let (mut owners, mut shared) = (Vec::<(usize, &Aggref, &transition::TransitionState)>::new(), Vec::new());
+        let mut owners = Vec::<(usize, &Aggref, &transition::TransitionState)>::new();
+        let mut shared = Vec::new();
         for (at, call) in calls.enumerate() {
             let (AggregateState::Transition(state), ExprKind::Agg(aggregate)) =
                 (&call.function(runtime)?.initial_state, &call.expr().kind)

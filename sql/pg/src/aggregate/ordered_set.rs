@@ -136,7 +136,8 @@ impl OrderedSetState {
     }
 
     pub fn result(&self) -> Result<Value> {
-        let (before, count) = (self.position as f64, self.count as f64);
+        let before = self.position as f64;
+        let count = self.count as f64;
         Ok(match self.method {
             OrderedSetKind::Rank | OrderedSetKind::DenseRank => Value::Int8(self.position as i64 + 1),
             OrderedSetKind::PercentRank => Value::Float8(before / count.max(1.0)),

@@ -131,7 +131,8 @@ impl AggregateState {
             (AggregateState::OrderedSet(set), _) => set.add(arguments, runtime)?,
             (_, [] | [Value::Null, ..]) => {}
             (AggregateState::IntegerSum { count, sum }, [value, ..]) => {
-                (*count, *sum) = (*count + 1, sum.wrapping_add(value.as_i64().unwrap_or_default()));
+                *count = *count + 1;
+                *sum = sum.wrapping_add(value.as_i64().unwrap_or_default());
             }
             (AggregateState::Sum(sum) | AggregateState::Average(sum), [value, ..]) => sum.add(value)?,
             (AggregateState::Variance(sums, _), [value, ..]) => sums.add(value)?,
@@ -180,7 +181,8 @@ impl Accumulator {
             _ if arguments.iter().any(Value::is_null) => {}
             (AggregateState::Count(count), _) => *count -= 1,
             (AggregateState::IntegerSum { count, sum }, [value]) => {
-                (*count, *sum) = (*count - 1, sum.wrapping_sub(value.as_i64().unwrap_or_default()));
+                *count = *count - 1;
+                *sum = sum.wrapping_sub(value.as_i64().unwrap_or_default());
             }
             (AggregateState::Sum(sum) | AggregateState::Average(sum), [value]) => return Ok(sum.remove(value)),
             (AggregateState::Variance(sums, _), [value]) => return sums.remove(value),

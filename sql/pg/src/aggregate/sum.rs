@@ -26,7 +26,8 @@ impl ExactSum {
             && let Some(sum) = self.small_sum.checked_add(number)
         {
             let earlier = if sum.scale == self.small_sum.scale { self.at_scale } else { 0 };
-            (self.small_sum, self.at_scale) = (sum, earlier + i64::from(number.scale == sum.scale));
+            self.small_sum = sum;
+            self.at_scale = earlier + i64::from(number.scale == sum.scale);
             return Ok(());
         }
         let number = value_to_numeric(value)?;
@@ -43,7 +44,8 @@ impl ExactSum {
         let Some(number) = Decimal::of(value).filter(|_| self.overflow_sum.is_none()) else { return false };
         let Some(rest) = self.small_sum.checked_sub(number) else { return false };
         self.at_scale -= i64::from(number.scale == rest.scale);
-        (self.small_sum, self.count) = (rest, self.count - 1);
+        self.small_sum = rest;
+        self.count = self.count - 1;
         self.at_scale > 0 || rest.scale == 0
     }
 
@@ -145,8 +147,10 @@ impl ExactVariance {
         if let Value::Numeric(number) = value
             && (number.dscale() > MAX_SCALE / 2 || number.weight() > MAX_SQUARED_WEIGHT)
         {
-            let (wide, input) = (self.wide_sums.get_or_insert_default(), to_big_decimal(number)?);
-            (wide.count, wide.scale) = (wide.count + 1, wide.scale.max(number.dscale()));
+            let wide = self.wide_sums.get_or_insert_default();
+            let input = to_big_decimal(number)?;
+            wide.count = wide.count + 1;
+            wide.scale = wide.scale.max(number.dscale());
             wide.squares += &input * &input;
             wide.value_sum += input;
             return Ok(());
@@ -197,7 +201,8 @@ pub(super) struct FloatMoments {
 impl FloatMoments {
     /// Adds an input. Fails with 22003 if finite inputs overflow.
     pub fn add(&mut self, value: f64) -> Result<()> {
-        let (count, sum) = (self.count + 1.0, self.sum + value);
+        let count = self.count + 1.0;
+        let sum = self.sum + value;
         let distance = value * count - sum;
         let deviations = self.squared_deviations + distance * distance / (count * self.count).max(1.0);
         if (sum.is_infinite() || deviations.is_infinite()) && self.sum.is_finite() && value.is_finite() {

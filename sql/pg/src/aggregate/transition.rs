@@ -107,7 +107,8 @@ impl TransitionState {
 
     /// Returns true if the same inputs give both aggregates the same state, and both may share it.
     pub fn is_like(&self, other: &Self) -> bool {
-        let (forward, others) = (&self.functions.transition, &other.functions.transition);
+        let forward = &self.functions.transition;
+        let others = &other.functions.transition;
         self.is_shareable()
             && other.is_shareable()
             && (forward.row.oid, forward.result) == (others.row.oid, others.result)
@@ -116,7 +117,8 @@ impl TransitionState {
 
     /// Takes over the inputs of an aggregate that [is like](Transition::is_like) this one.
     pub fn copy_state(&mut self, other: &Self) {
-        (self.state, self.count) = (other.state.clone(), other.count);
+        self.state = other.state.clone();
+        self.count = other.count;
     }
 
     pub fn is_invertible(&self) -> bool {

@@ -23,7 +23,9 @@ pub fn value_list(type_oid: u32, values: Vec<Value>, session_snapshot: &SessionS
     if let Some(array_type) = array_type {
         return Ok(any_array::wrap(array_type, array(values)));
     }
-    let (runtime, mut texts, mut documents) = (Runtime::for_type(session_snapshot, type_oid), Vec::new(), Vec::new());
+    let runtime = Runtime::for_type(session_snapshot, type_oid);
+    let mut texts = Vec::new();
+    let mut documents = Vec::new();
     for value in values {
         let mut json = String::new();
         texts.push(Value::Text(runtime.output(type_oid, &value)?));

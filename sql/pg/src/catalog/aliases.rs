@@ -64,7 +64,9 @@ struct AliasOccurrence {
 
 /// Returns all occurrences of `pg_object_<id>` outside string literals, in text order.
 fn occurrences(text: &str) -> Vec<AliasOccurrence> {
-    let (mut lexer, mut token, mut found) = (rupg_sql::Lexer::new(text), 0..0, Vec::new());
+    let mut lexer = rupg_sql::Lexer::new(text);
+    let mut token = 0..0;
+    let mut found = Vec::new();
     for (start, _) in text.match_indices(PREFIX) {
         while token.end <= start {
             let next = lexer.next_token().ok().filter(|next| next.kind != 0);

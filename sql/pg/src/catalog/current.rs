@@ -114,7 +114,8 @@ pub fn base_type(mut oid: u32, mut typmod: i32) -> (u32, i32) {
     while let Some(row) = type_of(oid)
         && let Some(domain) = row.domain()
     {
-        (oid, typmod) = (domain.base, domain.typmod);
+        oid = domain.base;
+        typmod = domain.typmod;
     }
     (oid, typmod)
 }

@@ -153,7 +153,8 @@ pub fn operators(row: &Type) -> Vec<Operator> {
         let partner = |wanted: u32| {
             all.iter().find(|other| (other.1.oid, other.2) == (wanted, *right)).map_or(0, |other| other.0)
         };
-        let (commutator, negator) = (partner(like.commutator), partner(like.negator));
+        let commutator = partner(like.commutator);
+        let negator = partner(like.negator);
         Operator {
             oid: *oid,
             namespace: row.namespace,
@@ -196,8 +197,10 @@ pub fn listed_type_functions(catalog: &dyn Catalog, row: &Type) -> TypeFunctions
         names.iter().find_map(|name| catalog.functions_named(row.namespace, name).pop()).map_or(fallback, |own| own.oid)
     };
     let TypeFunctions { input, output, receive, send, .. } = row.functions;
-    let (input, output, receive, send) =
-        (find("in", input), find("out", output), find("recv", receive), find("send", send));
+    let input = find("in", input);
+    let output = find("out", output);
+    let receive = find("recv", receive);
+    let send = find("send", send);
     TypeFunctions { input, output, receive, send, ..row.functions }
 }
 
@@ -232,7 +235,8 @@ pub fn listed_casts(catalog: &dyn Catalog, row: &Type) -> Vec<Cast> {
     let listed = |(from, to, ..): &(&str, &str, u8, &str)| {
         let find =
             |name: &str| builtin::type_named(PG_CATALOG, name).or_else(|| catalog.type_named(row.namespace, name));
-        let (source, target) = (find(from)?, find(to)?);
+        let source = find(from)?;
+        let target = find(to)?;
         let (cast, name) =
             named_cast(&source, &target).filter(|(cast, _)| oids::object_of(cast.oid) == oids::object_of(row.oid))?;
         let is_own = |function: &Arc<Function>| {

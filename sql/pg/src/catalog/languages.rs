@@ -83,7 +83,8 @@ pub fn named(text: &str) -> Option<&'static str> {
 
 /// Adds the Snowball template, and the dictionary and the configuration of each language with their comments.
 pub(crate) fn add_to(definition: &mut Definition) {
-    let (template, namespace) = (FIRST + 2, PG_CATALOG);
+    let template = FIRST + 2;
+    let namespace = PG_CATALOG;
     definition.push(TextSearchTemplate {
         oid: template,
         name: "snowball".into(),
@@ -107,7 +108,9 @@ pub(crate) fn add_to(definition: &mut Definition) {
         let groups = [(&KEPT[..], SIMPLE), (&ASCII_WORDS, ascii), (&WORDS, stems)].into_iter();
         let mappings =
             groups.flat_map(|(tokens, dictionary)| tokens.iter().map(move |token| (*token, vec![dictionary])));
-        let (oid, name, mappings) = (stems + 1, language.to_owned(), mappings.collect());
+        let oid = stems + 1;
+        let name = language.to_owned();
+        let mappings = mappings.collect();
         definition.push(TextSearchConfiguration { oid, name, namespace, parser: PARSER, mappings });
         for (class, oid, noun) in [(PG_TS_DICT, stems, "snowball stemmer"), (PG_TS_CONFIG, oid, "configuration")] {
             definition

@@ -137,7 +137,8 @@ pub trait Catalog: Analysis + fmt::Debug + Send + Sync {
         while let Some(row) = self.type_of(oid)
             && let Some(domain) = row.domain()
         {
-            (oid, typmod) = (domain.base, domain.typmod);
+            oid = domain.base;
+            typmod = domain.typmod;
         }
         (oid, typmod)
     }

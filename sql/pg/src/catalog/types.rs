@@ -51,7 +51,8 @@ const FORMAT_TYPE: u32 = 1081;
 
 /// Returns a type's name with its modifier, such as `numeric(50,2)` or `interval(3)`.
 pub(crate) fn format_with_typmod(oid: u32, type_mod: i32, session: &dyn Session) -> String {
-    let (args, ret) = (&[rupg_types::oid::OID, rupg_types::oid::INT4], rupg_types::oid::TEXT);
+    let args = &[rupg_types::oid::OID, rupg_types::oid::INT4];
+    let ret = rupg_types::oid::TEXT;
     let call = rupg_func::Call { session, args, ret, variadic: false, want: None };
     let arguments = [Value::Oid(oid), Value::Int4(type_mod)];
     let format_type = rupg_func::kernel(FORMAT_TYPE).filter(|_| oid < oids::FIRST_USER);

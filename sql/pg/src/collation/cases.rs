@@ -87,7 +87,9 @@ impl Collator {
     /// Implements `initcap`. For ICU, a word goes on across an underscore, and across an apostrophe or a period between
     /// two letters or two digits (Unicode Standard Annex 29).
     pub(crate) fn initcap(self, text: &str) -> Result<String> {
-        let (letters, mut result, mut at) = (Vec::from_iter(text.chars()), String::new(), 0);
+        let letters = Vec::from_iter(text.chars());
+        let mut result = String::new();
+        let mut at = 0;
         let is_alphanumeric = |letter: char| match self.is_simple_builtin() {
             true => letter.is_alphabetic() || letter.is_ascii_digit(),
             false => letter.is_alphanumeric(),
@@ -112,7 +114,8 @@ impl Collator {
                 None if self.language() == "el" => first.to_uppercase().collect(),
                 None => self.upper(&first.to_string())?,
             };
-            let (mut initial, word) = (initial.chars(), self.lower(&String::from_iter(&letters[at..end]))?);
+            let mut initial = initial.chars();
+            let word = self.lower(&String::from_iter(&letters[at..end]))?;
             result.extend(initial.next().into_iter().chain(initial.flat_map(char::to_lowercase)));
             let rest = word.get(self.lower(&first.to_string())?.len()..).unwrap_or_default();
             match rest.strip_prefix('j').filter(|_| self.language() == "nl" && matches!(first, 'i' | 'I')) {

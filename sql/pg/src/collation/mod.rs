@@ -100,7 +100,8 @@ impl Collation {
     /// the collator lacks.
     pub fn new(oid: u32, definition: &CollationDefinition) -> Result<Self> {
         let collator = (!definition.is_bytewise()).then(|| Collator::new(definition)).transpose()?;
-        let (is_ascii, is_builtin) = (definition.has_ascii_ctype(), definition.provider == LocaleProvider::Builtin);
+        let is_ascii = definition.has_ascii_ctype();
+        let is_builtin = definition.provider == LocaleProvider::Builtin;
         Ok(Collation { oid, collator, is_ascii, is_builtin, ..Collation::default() })
     }
 

@@ -78,7 +78,8 @@ pub fn predefined() -> &'static [PredefinedCollation] {
         for tag in TAGS.split(' ') {
             all.push((format!("{tag}-x-icu"), CollationDefinition::new(LocaleProvider::Icu, tag)));
             if let Some((language, region)) = tag.split_once('-').filter(|(_, region)| region.len() == 2) {
-                let (name, locale) = (format!("{language}_{region}"), format!("{language}_{region}.utf8"));
+                let name = format!("{language}_{region}");
+                let locale = format!("{language}_{region}.utf8");
                 all.extend([libc(&locale, &locale), libc(&name, &locale)]);
             }
         }

@@ -106,7 +106,8 @@ fn uuidv7<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value>
     /// The time of the last value, in 4,096ths of a millisecond since 1970 (RFC 9562, 6.2, method 3).
     static LAST_TICKS: AtomicI64 = AtomicI64::new(0);
     let Value::Uuid(mut uuid) = call_original(OID, call, arguments)? else { return Ok(Value::Null) };
-    let (now, to_ticks) = (call.session.clock(), |micros: i64| (i128::from(micros) * 4096 / 1000) as i64);
+    let now = call.session.clock();
+    let to_ticks = |micros: i64| (i128::from(micros) * 4096 / 1000) as i64;
     let mut shift = 0;
     if let [interval] = arguments {
         let sum = Call { args: &[oid::TIMESTAMPTZ, oid::INTERVAL], ret: oid::TIMESTAMPTZ, ..*call };
@@ -204,7 +205,8 @@ fn to_regtypemod(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 
 fn oidvectortypes(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let [Value::Array(types)] = arguments else { return Ok(Value::Null) };
-    let (catalog, schemas) = (catalog::current(), call.session.schemas());
+    let catalog = catalog::current();
+    let schemas = call.session.schemas();
     let oids = types.values.iter().flatten().filter_map(Value::as_oid);
     Ok(Value::Text(Vec::from_iter(oids.map(|oid| kernel::format_type(&*catalog, &schemas, oid, None))).join(", ")))
 }

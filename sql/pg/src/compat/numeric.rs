@@ -16,9 +16,11 @@ pub(crate) fn round_or_trunc(arguments: &[Value], rounds: bool) -> Result<Option
     let (true, Ok(number)) = (places.unsigned_abs() > THEIR_PLACES.unsigned_abs(), digits.parse::<BigInt>()) else {
         return Ok(None);
     };
-    let (places, before) = ((*places).clamp(PLACES.0, PLACES.1), i32::from(value.dscale()));
+    let places = (*places).clamp(PLACES.0, PLACES.1);
+    let before = i32::from(value.dscale());
     let ten = |places: i32| BigInt::from(10).pow(places.unsigned_abs());
-    let (negative, number) = (number.is_negative(), number.abs());
+    let negative = number.is_negative();
+    let number = number.abs();
     let rounded = match before - places {
         dropped if dropped <= 0 => number * ten(dropped),
         dropped if rounds => (number * 2 + ten(dropped)) / (ten(dropped) * 2),

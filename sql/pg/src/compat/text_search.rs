@@ -99,7 +99,8 @@ pub(crate) fn call_with_folded_case(
     if rules == LetterRules::Ascii {
         return body(arguments);
     }
-    let (mut folded, mut is_changed) = (arguments.to_vec(), false);
+    let mut folded = arguments.to_vec();
+    let mut is_changed = false;
     for (value, argument_type) in folded.iter_mut().zip(call.args) {
         let Value::Text(text) = value else { continue };
         if *argument_type == oid::JSON {

@@ -157,8 +157,8 @@ impl Encoding {
 
     /// Counts the characters of text in this encoding, which must be multibyte. Fails with 22021 for malformed bytes.
     pub(crate) fn count_characters(self, mut rest: &[u8]) -> Result<usize> {
-        let (form, mut count) =
-            (if let EncodingKind::Converted(at) = self.0 { CONVERTED[at].2 } else { ByteLayout::Single }, 0);
+        let form = if let EncodingKind::Converted(at) = self.0 { CONVERTED[at].2 } else { ByteLayout::Single };
+        let mut count = 0;
         while !rest.is_empty() {
             let code = rest.split_off(..form.length(rest).min(rest.len())).unwrap_or_default();
             if !matches!(code, [1..=0x7f]) && !form.is_valid(code) {

@@ -90,7 +90,8 @@ fn difference_pairs(name: &str, kind: &str) -> Vec<(u32, char)> {
 impl ConversionTable {
     /// Builds the table of the encoding that PostgreSQL calls `name`.
     pub fn new(name: &str, form: ByteLayout, standard: &'static encoding_rs::Encoding) -> Self {
-        let (mut characters, mut bytes) = (BTreeMap::new(), Vec::new());
+        let mut characters = BTreeMap::new();
+        let mut bytes = Vec::new();
         let longer =
             [0x8100..=0xfefe, 0x8f_a1a1..=0x8f_fefe].into_iter().filter(|_| form != ByteLayout::Single).flatten();
         for code in (0x80..=0xff).chain(longer) {

@@ -81,7 +81,8 @@ impl Compiler<'_> {
         let operator = Function::new(operator, vec![operand.ty, element], oid::BOOL, self.runtime)?;
         let is_membership =
             matches!(operator.fast_path, Some(FastPath::Comparison(accepts)) if accepts == [!is_any, is_any, !is_any]);
-        let (test, operand) = (ScalarArrayOp { operator, is_any, is_membership }, self.compile(operand)?);
+        let test = ScalarArrayOp { operator, is_any, is_membership };
+        let operand = self.compile(operand)?;
         let (array, key) = self.compile_with_key(array)?;
         if let CompiledExpr::Constant(array) = array {
             let shared = SharedArray::new(array);

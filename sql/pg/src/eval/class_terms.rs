@@ -91,7 +91,8 @@ pub fn search_trigrams(operator: &str, operand: &Value, runtime: &Runtime<'_>) -
         return terms::search(oid::TEXT, operator, operand);
     };
     let rules = Some(LetterRules::of_session(runtime)).filter(|rules| *rules != LetterRules::Turkic)?;
-    let (threshold, trigrams) = (pg_trgm::session_threshold(runtime, setting).ok()?, pg_trgm::index_terms(text, rules));
+    let threshold = pg_trgm::session_threshold(runtime, setting).ok()?;
+    let trigrams = pg_trgm::index_terms(text, rules);
     // With a given number of common trigrams, a text is most similar if it has no others.
     match (0..=trigrams.len()).find(|common| pg_trgm::jaccard_index(*common, trigrams.len(), *common) >= threshold) {
         Some(0) => None,

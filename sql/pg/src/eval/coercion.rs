@@ -35,7 +35,8 @@ fn reinterpret(value: &mut Value, is_signed: bool) {
 
 impl Compiler<'_> {
     pub fn cast_via_text(self, operand: &Expr, to: u32) -> Result<CompiledExpr> {
-        let (from, operand) = (operand.ty, self.compile(operand)?);
+        let from = operand.ty;
+        let operand = self.compile(operand)?;
         let gives_text = matches!(to, oid::TEXT | oid::VARCHAR);
         if gives_text && matches!(from, oid::JSON | oid::JSONB) {
             return Ok(operand);
@@ -60,7 +61,8 @@ impl Compiler<'_> {
     }
 
     pub fn cast_elements(self, array: &Expr, cast: &Expr) -> Result<CompiledExpr> {
-        let (array, cast) = (self.compile(array)?, self.compile(cast)?);
+        let array = self.compile(array)?;
+        let cast = self.compile(cast)?;
         if matches!(cast, CompiledExpr::Placeholder) {
             return Ok(array);
         }
@@ -75,7 +77,8 @@ impl Compiler<'_> {
     }
 
     pub fn cast_to_domain(self, operand: &Expr, domain: u32) -> Result<CompiledExpr> {
-        let (operand, constraints) = (relabel(self.compile(operand)?, operand.ty, domain), Constraints::of(domain)?);
+        let operand = relabel(self.compile(operand)?, operand.ty, domain);
+        let constraints = Constraints::of(domain)?;
         if constraints.is_empty() {
             return Ok(operand);
         }

@@ -32,7 +32,8 @@ pub(super) fn three_valued_and_or(
 impl Compiler<'_> {
     pub fn logical(self, operator: BoolOp, operands: &[Expr]) -> Result<CompiledExpr> {
         let operands = self.compile_all(operands)?;
-        let (is_or, negates) = (operator == BoolOp::Or, operator == BoolOp::Not);
+        let is_or = operator == BoolOp::Or;
+        let negates = operator == BoolOp::Not;
         Ok(CompiledExpr::predicate(move |scope| {
             Ok(three_valued_and_or(is_or, operands.iter().map(|operand| operand.truth(scope)))?
                 .map(|truth| truth != negates))
@@ -124,7 +125,8 @@ impl Compiler<'_> {
 
     /// Compiles a row comparison. The first pair of fields that is unequal or has a NULL decides the result.
     pub fn row_comparison(self, comparison: &RowCompare) -> Result<CompiledExpr> {
-        let (mut fields, kind) = (Vec::new(), comparison.kind);
+        let mut fields = Vec::new();
+        let kind = comparison.kind;
         for (operator, compare) in comparison.ops.iter().zip(&comparison.compares) {
             let ExprKind::Func(call) = &operator.kind else {
                 return Err(malformed_expr_error("a row comparison without operators"));

@@ -87,7 +87,8 @@ impl Compiler<'_> {
     }
 
     pub fn row(self, fields: &[Expr], names: Option<Arc<[String]>>) -> Result<CompiledExpr> {
-        let (types, fields) = (Vec::from_iter(fields.iter().map(|field| field.ty)), self.compile_all(fields)?);
+        let types = Vec::from_iter(fields.iter().map(|field| field.ty));
+        let fields = self.compile_all(fields)?;
         Ok(CompiledExpr::computation(move |scope| {
             // The type `record` does not lead a kernel to the types of these fields.
             types.iter().filter(|ty| **ty >= FIRST_USER).for_each(|ty| kernel::register_type(*ty));
@@ -112,7 +113,8 @@ impl Compiler<'_> {
     /// Compiles an assignment to fields of a composite value, as in `SET row.field = …`. The assigned expression can
     /// read the field's old value through the placeholder node `CaseTest`.
     pub fn field_store(self, store: &FieldStore) -> Result<CompiledExpr> {
-        let (row, types) = (self.compile(&store.arg)?, store.types.clone());
+        let row = self.compile(&store.arg)?;
+        let types = store.types.clone();
         let positions = Vec::from_iter(store.fields.iter().map(|(at, _)| *at));
         let sources = self.compile_all(store.fields.iter().map(|(_, source)| source))?;
         Ok(CompiledExpr::computation(move |scope| {
@@ -136,7 +138,8 @@ impl Compiler<'_> {
         };
         let position = |name: &str| source.columns.iter().position(|column| column.name == name);
         let positions = Vec::from_iter(target.columns.iter().map(|column| position(&column.name)));
-        let (row, types) = (self.compile(row)?, Vec::from_iter(target.columns.iter().map(|column| column.ty)));
+        let row = self.compile(row)?;
+        let types = Vec::from_iter(target.columns.iter().map(|column| column.ty));
         Ok(CompiledExpr::computation(move |scope| {
             let Value::Record(row) = row.value(scope)? else { return Ok(Value::Null) };
             let field = |at: &Option<usize>| at.and_then(|at| row.values.get(at).cloned()).unwrap_or(Value::Null);

@@ -103,7 +103,8 @@ fn array_sort(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     }
     let is_descending = options.first() == Some(&Value::Bool(true));
     let has_nulls_first = options.get(1).and_then(Value::as_bool).unwrap_or(is_descending);
-    let (encoding, mut items) = (KeyEncoding::of(element_type), Vec::with_capacity(count));
+    let encoding = KeyEncoding::of(element_type);
+    let mut items = Vec::with_capacity(count);
     for item in array.values.chunks((array.values.len() / count).max(1)) {
         let is_null = array.dims.len() == 1 && item[0].is_none();
         let key = sort_key(encoding, item.iter().map(|value| value.as_ref().unwrap_or(&Value::Null)))?;

@@ -241,7 +241,8 @@ impl Function {
                 check_memory_for_copies(&value, runtime).map(|()| value)
             }
             Implementation::Comparison(kernel) => {
-                let (call, mut arguments) = (self.call_info(runtime), arguments.to_vec());
+                let call = self.call_info(runtime);
+                let mut arguments = arguments.to_vec();
                 for (argument_type, argument) in self.argument_types.iter().zip(&mut arguments) {
                     container::replace_with_sort_keys(*argument_type, argument)?;
                 }

@@ -26,7 +26,8 @@ pub fn implies(premises: &[&Expr], claim: &Expr, reads_row: &dyn Fn(&Expr) -> bo
 }
 
 fn implies_by_constants(premise: &Expr, claim: &Expr, reads_row: &dyn Fn(&Expr) -> bool) -> Option<bool> {
-    let (premise, claim) = (Predicate::of(premise, reads_row)?, Predicate::of(claim, reads_row)?);
+    let premise = Predicate::of(premise, reads_row)?;
+    let claim = Predicate::of(claim, reads_row)?;
     let holds = |left: &Value, strategy: Strategy, right: &Value| {
         compare(claim.class, left, right).is_some_and(|order| strategy.accepts(order))
     };

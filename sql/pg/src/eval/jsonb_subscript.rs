@@ -15,11 +15,13 @@ const EXTRACT_PATH: u32 = 3217;
 
 impl Compiler<'_> {
     pub fn jsonb_subscript(self, subscript: &Subscript) -> Result<CompiledExpr> {
-        let (container, keys) = (self.compile(&subscript.container)?, self.compile_all(subscript.bounds())?);
+        let container = self.compile(&subscript.container)?;
+        let keys = self.compile_all(subscript.bounds())?;
         let source = subscript.assign.as_ref().map(|source| self.compile(source)).transpose()?;
         let extract = Function::new(EXTRACT_PATH, vec![oid::JSONB, oid::TEXT_ARRAY], oid::JSONB, self.runtime)?;
         Ok(CompiledExpr::computation(move |scope| {
-            let (container, keys) = (container.value(scope)?, eval_all(&keys, scope)?);
+            let container = container.value(scope)?;
+            let keys = eval_all(&keys, scope)?;
             let text = |key: &Value| key.as_i64().map(|at| at.to_string()).or_else(|| key.as_str().map(str::to_owned));
             match (keys.iter().map(text).collect::<Option<Vec<_>>>(), &source) {
                 (None, None) => Ok(Value::Null),

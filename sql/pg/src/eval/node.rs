@@ -134,7 +134,8 @@ pub(super) fn with_evaluated_pair<T>(
     scope: &mut EvalScope<'_>,
     body: impl FnOnce(&Value, &Value, &EvalScope<'_>) -> Result<T>,
 ) -> Result<T> {
-    let (first, second) = (left.compute(scope)?, right.compute(scope)?);
+    let first = left.compute(scope)?;
+    let second = right.compute(scope)?;
     body(left.read(&first, scope)?, right.read(&second, scope)?, scope)
 }
 

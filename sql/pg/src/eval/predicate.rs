@@ -155,7 +155,8 @@ impl<'a> Predicate<'a> {
 
     /// Converts an OR of equalities on one subject, such as `a = 1 OR a IN (2, 3)`, to one list test.
     fn from_equalities(arms: &'a [Expr], reads_row: &dyn Fn(&Expr) -> bool) -> Option<Self> {
-        let (mut first, mut values) = (None, Vec::new());
+        let mut first = None;
+        let mut values = Vec::new();
         for arm in arms {
             let Predicate { subject, class, test } = Self::of(arm, reads_row)?;
             let first_subject = *first.get_or_insert((subject, class));

@@ -168,7 +168,8 @@ impl SortOrder {
         {
             return Ok(if self.descending { order.reverse() } else { order });
         }
-        let (mut first, mut second) = (Vec::new(), Vec::new());
+        let mut first = Vec::new();
+        let mut second = Vec::new();
         self.encode(left, runtime, &mut first)?;
         self.encode(right, runtime, &mut second)?;
         Ok(first.cmp(&second))

@@ -113,7 +113,8 @@ fn slice(array: &Array<Value>, lower: &[Option<i32>], upper: &[Option<i32>]) -> 
     if upper.len() > array.dims.len() {
         return Array::empty();
     }
-    let (mut dims, mut offsets) = (Vec::new(), vec![0]);
+    let mut dims = Vec::new();
+    let mut offsets = vec![0];
     for (at, dimension) in array.dims.iter().enumerate() {
         let length = i64::from(dimension.len);
         let step = |bounds: &[Option<i32>]| Some(i64::from((*bounds.get(at)?)?) - i64::from(dimension.lower));
@@ -167,7 +168,8 @@ impl Compiler<'_> {
             crate::tree::base_type(subscript.container.ty),
             oid::NAME | oid::POINT | oid::LSEG | oid::BOX | oid::LINE
         );
-        let (reads_old, source) = (reads_old_value(source), self.compile(source)?);
+        let reads_old = reads_old_value(source);
+        let source = self.compile(source)?;
         Ok(CompiledExpr::computation(move |scope| {
             let container = container.value(scope)?;
             let Some(bounds) = bounds.evaluate(scope)? else {

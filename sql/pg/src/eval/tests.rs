@@ -88,12 +88,14 @@ fn keys_compare_as_the_operators_do() {
             let is_less = !left.is_null() && less.test(left, right, runtime).unwrap().unwrap_or(true);
             let mut order = SortOrder::ascending(type_oid);
             for (first, second) in [(left, right), (right, left)] {
-                let (mut low, mut high) = (Vec::new(), Vec::new());
+                let mut low = Vec::new();
+                let mut high = Vec::new();
                 order.encode(first, runtime, &mut low).and(order.encode(second, runtime, &mut high)).unwrap();
                 assert_eq!(low < high, is_less, "{first:?} and {second:?} by {order:?}");
                 assert_eq!(high.starts_with(&low), low == high, "{first:?} is a prefix of {second:?}");
                 assert_eq!(order.compare(first, second, runtime).unwrap(), low.cmp(&high));
-                (order.descending, order.nulls_first) = (true, true);
+                order.descending = true;
+                order.nulls_first = true;
             }
         }
     });

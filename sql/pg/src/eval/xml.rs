@@ -24,9 +24,11 @@ const STANDALONE: [XmlStandalone; 3] = [XmlStandalone::Yes, XmlStandalone::No, X
 impl Compiler<'_> {
     pub fn xml(self, call: &XmlExpr) -> Result<CompiledExpr> {
         let named = self.compile_all(call.named.iter().map(|(_, value)| value))?;
-        let (others, call) = (self.compile_all(&call.args)?, call.clone());
+        let others = self.compile_all(&call.args)?;
+        let call = call.clone();
         Ok(CompiledExpr::computation(move |scope| {
-            let (named, others) = (eval_all(&named, scope)?, eval_all(&others, scope)?);
+            let named = eval_all(&named, scope)?;
+            let others = eval_all(&others, scope)?;
             scope.runtime().activate();
             match call.op {
                 XmlOp::Element | XmlOp::Forest => build_elements(&call, &named, &others, scope.runtime()),
@@ -81,7 +83,8 @@ fn apply_to_texts(call: &XmlExpr, operands: &[Value], runtime: &Runtime<'_>) -> 
             Value::text(rupg_types::xml_concat(&Vec::from_iter(operands.iter().filter_map(Value::as_str))))
         }
         (XmlOp::Pi, text) => {
-            let (target, is_null) = (call.name.as_deref().unwrap_or_default(), operands.iter().any(Value::is_null));
+            let target = call.name.as_deref().unwrap_or_default();
+            let is_null = operands.iter().any(Value::is_null);
             rupg_types::xml_pi(target, text, is_null).map_err(type_error)?.map_or(Value::Null, Value::text)
         }
         (_, None) => Value::Null,
@@ -122,7 +125,8 @@ impl CompiledXmlTable {
             _ => Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, format!("{description} must not be null"))),
         };
         let uris = self.uris.iter().map(|uri| text(uri, "namespace URI")).collect::<Result<Vec<_>>>()?;
-        let (row_path, mut paths) = (text(&self.row_path, "row filter expression")?, Vec::new());
+        let row_path = text(&self.row_path, "row filter expression")?;
+        let mut paths = Vec::new();
         for (column, (path, _)) in self.table.columns.iter().zip(&self.columns) {
             paths.push(match path {
                 _ if column.is_ordinality => "1".to_owned(),

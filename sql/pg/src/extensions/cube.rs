@@ -244,7 +244,8 @@ impl Cube {
         let count = self.sides.len().max(if radius > 0.0 { dimensions.min(MAX_DIMENSIONS) } else { 0 });
         Cube::new((0..count).map(|at| {
             let [low, high] = self.bounds_at(at);
-            let (low, high) = (low - radius, high + radius);
+            let low = low - radius;
+            let high = high + radius;
             if low > high { [(low + high) / 2.0; 2] } else { [low, high] }
         }))
     }
@@ -325,7 +326,8 @@ fn bound(arguments: &[Value], end: usize) -> Result<Value> {
 
 /// Implements `->`, which numbers the coordinates of the first corner, and then those of the second.
 fn corner_coordinate(arguments: &[Value]) -> Result<Value> {
-    let (sides, number) = (cube_argument(arguments, 0)?.sides, int_argument(arguments, 1));
+    let sides = cube_argument(arguments, 0)?.sides;
+    let number = int_argument(arguments, 1);
     match usize::try_from(i64::from(number) - 1) {
         Ok(at) if at < 2 * sides.len() => Ok(Value::Float8(sides[at % sides.len()][at / sides.len()])),
         _ => Err(element_error(format!("cube index {number} is out of bounds"))),
@@ -343,7 +345,8 @@ fn ordered_coordinate(arguments: &[Value]) -> Result<Value> {
 
 /// Returns the bounds of two cubes in each dimension that either has.
 fn paired_bounds(arguments: &[Value]) -> Result<Vec<[Side; 2]>> {
-    let (left, right) = (cube_argument(arguments, 0)?, cube_argument(arguments, 1)?);
+    let left = cube_argument(arguments, 0)?;
+    let right = cube_argument(arguments, 1)?;
     Ok((0..left.sides.len().max(right.sides.len())).map(|at| [left.bounds_at(at), right.bounds_at(at)]).collect())
 }
 

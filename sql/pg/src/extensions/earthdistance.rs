@@ -67,7 +67,8 @@ fn place(latitude: f64, longitude: f64) -> Result<Value> {
         let message = "value for domain earth violates check constraint \"on_surface\"";
         return Err(Error::new(SqlState::CHECK_VIOLATION, message));
     }
-    let (latitude, longitude) = (latitude * RADIANS_PER_DEGREE, longitude * RADIANS_PER_DEGREE);
+    let latitude = latitude * RADIANS_PER_DEGREE;
+    let longitude = longitude * RADIANS_PER_DEGREE;
     let from_axis = RADIUS_METRES * latitude.cos();
     Cube::point(vec![from_axis * longitude.cos(), from_axis * longitude.sin(), RADIUS_METRES * latitude.sin()])
         .into_value()

@@ -56,7 +56,8 @@ fn levenshtein(arguments: &[Value], [insertion, deletion, substitution]: [i32; 3
         for (place, other) in (1..).zip(&to) {
             let substituted = if letter == other { diagonal } else { diagonal.saturating_add(substitution) };
             diagonal = row[place];
-            let (deleted, inserted) = (diagonal.saturating_add(deletion), row[place - 1].saturating_add(insertion));
+            let deleted = diagonal.saturating_add(deletion);
+            let inserted = row[place - 1].saturating_add(insertion);
             row[place] = substituted.min(deleted).min(inserted);
         }
     }

@@ -134,8 +134,8 @@ impl Hstore {
 
     /// Parses `key => value, …`. Fails with 42601 for a syntax error.
     fn parse(text: &str) -> Result<Self> {
-        let (mut reader, mut pairs) =
-            (HstoreParser { rest: text.chars().peekable(), length: text.len() }, Hstore::default());
+        let mut reader = HstoreParser { rest: text.chars().peekable(), length: text.len() };
+        let mut pairs = Hstore::default();
         while let Some(first) = reader.skip_blanks() {
             if first == '=' {
                 return Err(reader.syntax_error());
@@ -186,7 +186,8 @@ impl HstoreParser<'_> {
 
     /// Reads a key or a value. It is either double-quoted, or ends before whitespace or the character `end`.
     fn read_key_or_value(&mut self, end: char) -> Result<String> {
-        let (is_quoted, mut word) = (self.rest.next_if_eq(&'"').is_some(), String::new());
+        let is_quoted = self.rest.next_if_eq(&'"').is_some();
+        let mut word = String::new();
         loop {
             let ends = self.rest.peek().is_none_or(|next| *next == end || next.is_ascii_whitespace());
             if ends && !is_quoted && !word.is_empty() {
@@ -209,7 +210,8 @@ fn null_key_error() -> Error {
 /// Decodes the binary format: the number of pairs, then each key and value prefixed with its length. NULL has the
 /// length -1.
 fn receive(bytes: &mut Recv<'_>) -> Result<String> {
-    let (count, mut pairs) = (bytes.u32()?, Hstore::default());
+    let count = bytes.u32()?;
+    let mut pairs = Hstore::default();
     let mut next = || -> Result<Option<String>> {
         let Ok(length) = usize::try_from(bytes.i32()?) else { return Ok(None) };
         Ok(Some(Recv::new(bytes.bytes(length)?).text()?.to_owned()))
@@ -376,10 +378,11 @@ fn record_argument(call: &Call<'_>, arguments: &[Value]) -> Result<(Record, Vec<
 }
 
 fn from_record(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let ((record, fields), mut pairs) = (record_argument(call, arguments)?, Hstore::default());
+    let (record, fields) = record_argument(call, arguments)?;
+    let mut pairs = Hstore::default();
     for ((field_type, value), (name, _)) in record.types.iter().zip(&record.values).zip(fields) {
-        let (mut out, (field_type, value)) =
-            (Vec::new(), crate::kernel::to_printable(*field_type, value, call.session));
+        let mut out = Vec::new();
+        let (field_type, value) = crate::kernel::to_printable(*field_type, value, call.session);
         let output =
             (!value.is_null()).then(|| rupg_func::output(field_type, &value, call.session, &mut out)).transpose()?;
         pairs.add(name, output.map(|()| String::from_utf8_lossy(&out).into_owned()));
@@ -388,7 +391,8 @@ fn from_record(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 fn populate_record(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let ((mut record, fields), pairs) = (record_argument(call, arguments)?, hstore_argument(arguments, 1)?);
+    let (mut record, fields) = record_argument(call, arguments)?;
+    let pairs = hstore_argument(arguments, 1)?;
     if arguments.iter().all(Value::is_null) {
         return Ok(Value::Null);
     }

@@ -124,7 +124,8 @@ fn input(path: &str) -> Result<String> {
 
 /// Compares two paths. As in PostgreSQL, the magnitude grows with the number of labels that follow the difference.
 fn compare(arguments: &[Value]) -> i32 {
-    let (left, right) = (labels(text_argument(arguments, 0)), labels(text_argument(arguments, 1)));
+    let left = labels(text_argument(arguments, 0));
+    let right = labels(text_argument(arguments, 1));
     let common = left.iter().zip(&right).take_while(|(one, other)| one == other).count();
     let difference = match left.get(common).zip(right.get(common)) {
         Some((one, other)) if one.starts_with(*other) || other.starts_with(*one) => {
@@ -140,7 +141,8 @@ fn compare(arguments: &[Value]) -> i32 {
 fn hash(call: &Call<'_>, arguments: &[Value], function: &str) -> Result<i64> {
     let kernel = rupg_pgcatalog::builtin::procs_named(function).find_map(|row| rupg_func::kernel(row.oid));
     let kernel = kernel.ok_or_else(|| Error::internal(format!("there is no function {function}")))?;
-    let (path, seed) = (text_argument(arguments, 0), arguments.get(1));
+    let path = text_argument(arguments, 0);
+    let seed = arguments.get(1);
     if path.is_empty() {
         return Ok(seed.and_then(Value::as_i64).unwrap_or(0).wrapping_add(1));
     }
@@ -173,8 +175,9 @@ fn subpath(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 fn index(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (whole, part, offset) =
-        (labels(text_argument(arguments, 0)), labels(text_argument(arguments, 1)), int_argument(arguments, 2));
+    let whole = labels(text_argument(arguments, 0));
+    let part = labels(text_argument(arguments, 1));
+    let offset = int_argument(arguments, 2);
     let distance = offset.unsigned_abs() as usize;
     let start = if offset < 0 { whole.len().saturating_sub(distance) } else { distance };
     let found = (start..whole.len()).find(|at| !part.is_empty() && whole[*at..].starts_with(&part));
@@ -198,7 +201,8 @@ fn common_ancestor(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 
 /// Implements `||`. Either operand may be a text, so both are validated.
 fn concatenate(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (left, right) = (input(text_argument(arguments, 0))?, input(text_argument(arguments, 1))?);
+    let left = input(text_argument(arguments, 0))?;
+    let right = input(text_argument(arguments, 1))?;
     let all = [labels(&left), labels(&right)].concat();
     check_length(all.len(), "levels").map(|()| Value::Text(all.join(".")))
 }

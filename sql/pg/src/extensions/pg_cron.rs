@@ -155,10 +155,12 @@ impl CronExpression {
     /// Returns whether the expression matches a local time, given in minutes since 1970.
     fn matches(&self, local_minute: i64) -> bool {
         let has = |set: u64, member: i64| set & (1 << member) != 0;
-        let (day_number, minute) = (local_minute.div_euclid(MINUTES_PER_DAY), local_minute.rem_euclid(MINUTES_PER_DAY));
+        let day_number = local_minute.div_euclid(MINUTES_PER_DAY);
+        let minute = local_minute.rem_euclid(MINUTES_PER_DAY);
         let date = |day_number: i64| rupg_types::j2date(rupg_types::UNIX_EPOCH_JDATE + day_number as i32);
         // 1970 began on a Thursday.
-        let ((_, month, day), weekday) = (date(day_number), (day_number + 4).rem_euclid(7));
+        let (_, month, day) = date(day_number);
+        let weekday = (day_number + 4).rem_euclid(7);
         let is_day = has(self.days, day.into()) || (has(self.days, 0) && date(day_number + 1).2 == 1);
         let is_weekday = has(self.weekdays, weekday) || (weekday == 0 && has(self.weekdays, 7));
         let is_date = if self.needs_both_days { is_day && is_weekday } else { is_day || is_weekday };
@@ -215,10 +217,12 @@ mod tests {
 
     /// Returns the firings in the `days` days from a date, as day of the run, hour and minute in UTC.
     fn firings(text: &str, zone: &str, (year, month, day): (i32, u32, u32), days: i64) -> Vec<(i64, i64, i64)> {
-        let (schedule, zone) = (Schedule::parse(text).unwrap(), crate::Zone::named(zone).unwrap());
+        let schedule = Schedule::parse(text).unwrap();
+        let zone = crate::Zone::named(zone).unwrap();
         let is_first = |number: &i32| rupg_types::j2date(rupg_types::UNIX_EPOCH_JDATE + number) == (year, month, day);
         let start = i64::from((0..30_000).find(is_first).unwrap()) * 86_400;
-        let (mut fired_at, mut all) = (start - 1, Vec::new());
+        let mut fired_at = start - 1;
+        let mut all = Vec::new();
         for minute in 0..days * MINUTES_PER_DAY {
             let now = start + minute * 60;
             if schedule.is_due(fired_at, fired_at.max(now - 300), now, |time| zone.offset_at(time)) {

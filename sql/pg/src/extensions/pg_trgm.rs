@@ -108,7 +108,8 @@ fn positioned_trigrams(text: &str, rules: LetterRules) -> Vec<PositionedTrigram>
     let mut all = Vec::new();
     for word in lower.split(|letter: char| !is_letter(letter)).filter(|word| !word.is_empty()) {
         let padded: Vec<char> = "  ".chars().chain(word.chars()).chain([' ']).collect();
-        let (begin, count) = (all.len(), padded.len() - 2);
+        let begin = all.len();
+        let count = padded.len() - 2;
         let one = |(at, letters): (usize, &[char])| PositionedTrigram {
             trigram: trigram(letters),
             starts_word: at == 0,
@@ -202,7 +203,8 @@ impl<'a> TrigramWindow<'a> {
             text.iter().position(|other| other.trigram == placed.trigram).unwrap_or_default()
         };
         let begin = strict.then_some(0);
-        let (inside, same) = (vec![None; text.len()], text.iter().map(first).collect());
+        let inside = vec![None; text.len()];
+        let same = text.iter().map(first).collect();
         TrigramWindow { word, text, strict, start: begin, last_positions: inside, trigram_ids: same, counts: (0, 0) }
     }
 
@@ -238,7 +240,8 @@ impl<'a> TrigramWindow<'a> {
     fn shrink(&mut self, end: usize) -> f32 {
         let before = self.start.unwrap_or_default();
         let alike = |(all, common): (usize, usize)| jaccard_index(common, self.word.len(), all);
-        let (mut counts, mut best) = (self.counts, (alike(self.counts), before, self.counts));
+        let mut counts = self.counts;
+        let mut best = (alike(self.counts), before, self.counts);
         for begin in before..=end {
             if !self.strict || self.text[begin].starts_word {
                 let now = alike(counts);
@@ -258,7 +261,8 @@ impl<'a> TrigramWindow<'a> {
                 *last = None;
             }
         }
-        (self.start, self.counts) = (Some(begin), counts);
+        self.start = Some(begin);
+        self.counts = counts;
         alike
     }
 }
@@ -270,7 +274,8 @@ mod tests {
     #[test]
     fn texts_are_as_alike_as_in_postgresql() {
         let similarity_of = |one: &str, other: &str| {
-            let (arguments, rules) = ([Value::text(one), Value::text(other)], LetterRules::Unicode);
+            let arguments = [Value::text(one), Value::text(other)];
+            let rules = LetterRules::Unicode;
             [
                 similarity(rules, &arguments),
                 word_similarity(rules, &arguments, false, false),

@@ -79,7 +79,8 @@ pub(super) const EXTENSION: Extension = Extension {
         ("vector_mul", |call, given| combine_elementwise(call, given, |a, b| (a * b, a != 0.0 && b != 0.0))),
         ("vector_concat", |call, given| result_value(call, elements(given, 0)?.into_iter().chain(elements(given, 1)?))),
         ("subvector", |call, given| {
-            let (start, count) = (i64::from(int_argument(given, 1)), i64::from(int_argument(given, 2)));
+            let start = i64::from(int_argument(given, 1));
+            let count = i64::from(int_argument(given, 2));
             let all = (1..).zip(elements(given, 0)?);
             result_value(
                 call,
@@ -241,7 +242,8 @@ impl Precision {
 
     /// Decodes a vector's binary format: the number of elements and a zero, of 16 bits each, followed by the elements.
     fn receive(self, bytes: &mut Recv<'_>) -> Result<Vec<f32>> {
-        let (count, unused) = (usize::try_from(bytes.i16()?).unwrap_or_default(), bytes.i16()?);
+        let count = usize::try_from(bytes.i16()?).unwrap_or_default();
+        let unused = bytes.i16()?;
         if unused != 0 {
             return Err(data_error(format!("expected unused to be 0, not {unused}")));
         }
@@ -404,7 +406,8 @@ fn read_avg_state(arguments: &[Value]) -> Vec<f64> {
 }
 
 fn accumulate(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (mut state, new) = (read_avg_state(arguments), elements(arguments, 1)?);
+    let mut state = read_avg_state(arguments);
+    let new = elements(arguments, 1)?;
     if state.len() <= 1 {
         state.resize(1 + new.len(), 0.0);
     }
@@ -422,7 +425,8 @@ mod tests {
         let spread = (5e-5_f32.to_bits()..2e6_f32.to_bits()).step_by(9973).map(f32::from_bits);
         let ties = (0..4096).map(|step| 262_144.0 + step as f32 / 32.0);
         for element in spread.chain(ties).chain([1e-4, 1e6, -1.0, 100_000.0, -0.0]) {
-            let (mut actual, mut expected) = (Vec::new(), Vec::new());
+            let mut actual = Vec::new();
+            let mut expected = Vec::new();
             push_element(element, &mut actual);
             rupg_types::float4_out(element, 1, &mut expected);
             assert_eq!(actual, expected, "{element}");

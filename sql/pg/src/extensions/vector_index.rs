@@ -177,7 +177,8 @@ impl VectorIndex {
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let words = <[[u8; 4]; 6]>::try_from(bytes.as_chunks::<4>().0).ok()?;
         let [vector_type, metric, dimensions, links, build_breadth, lists] = words.map(u32::from_be_bytes);
-        let (vector_type, metric) = (*TYPES.get(vector_type as usize)?, *METRICS.get(metric as usize)?);
+        let vector_type = *TYPES.get(vector_type as usize)?;
+        let metric = *METRICS.get(metric as usize)?;
         let is_valid = (1..=vector_type.max_dimensions()).contains(&dimensions)
             && LINKS.contains(&links)
             && BUILD_BREADTHS.contains(&build_breadth);

@@ -23,7 +23,9 @@ fn operands_of(op: BoolOp, expr: Expr) -> Vec<Expr> {
 
 /// Joins `operands` with AND or OR. Flattens nested operations of the same kind, and simplifies constant operands.
 pub(super) fn make_and_or(op: BoolOp, operands: Vec<Expr>) -> Expr {
-    let (decisive, mut remaining, mut null) = (op == BoolOp::Or, Vec::new(), None);
+    let decisive = op == BoolOp::Or;
+    let mut remaining = Vec::new();
+    let mut null = None;
     for operand in operands.into_iter().flat_map(|operand| operands_of(op, operand)) {
         match operand.as_const().map(Value::as_bool) {
             Some(Some(value)) if value == decisive => return operand,
@@ -60,12 +62,15 @@ pub(super) fn negate(mut expr: Expr) -> Expr {
         ExprKind::Func(Func { oid, form: FuncForm::Operator(operator), .. })
             if let Some(row) = builtin::operator_by_oid(*operator).and_then(|row| negator(row, *oid)) =>
         {
-            (*oid, *operator) = (row.code, row.oid);
+            *oid = row.code;
+            *operator = row.oid;
         }
         ExprKind::ScalarArrayOp { operator, func, any, .. }
             if let Some(row) = builtin::operator_by_oid(*operator).and_then(|row| negator(row, *func)) =>
         {
-            (*operator, *func, *any) = (row.oid, row.code, !*any);
+            *operator = row.oid;
+            *func = row.code;
+            *any = !*any;
         }
         ExprKind::NullTest(operand, wants_null) if !crate::tree::is_row_type(operand.ty) => *wants_null = !*wants_null,
         ExprKind::Distinct { not, .. } => *not = !*not,

@@ -136,7 +136,8 @@ impl ConstantFolder<'_> {
         {
             *other = cast;
             self.fold(other)?;
-            (call.oid, call.form) = (TEXT_CONCAT.0, FuncForm::Operator(TEXT_CONCAT.1));
+            call.oid = TEXT_CONCAT.0;
+            call.form = FuncForm::Operator(TEXT_CONCAT.1);
             return if self.is_computable(expr) { self.evaluate(expr) } else { Ok(()) };
         }
         let may_nest = self.inline_stack.len() < MAX_DEPTH && !self.inline_stack.contains(&call.oid);

@@ -15,7 +15,8 @@ fn parse_record(line: &str) -> Option<Value> {
     let [table, columns, referenced, keys, is_array, is_optional] = fields[..] else { return None };
     let names =
         |list: &str| Value::Array(Box::new(Array::one(list.split(' ').map(|name| Some(Value::text(name))).collect())));
-    let (table, referenced) = (Value::Oid(table.parse().ok()?), Value::Oid(referenced.parse().ok()?));
+    let table = Value::Oid(table.parse().ok()?);
+    let referenced = Value::Oid(referenced.parse().ok()?);
     let flags = [is_array, is_optional].map(|flag| Value::Bool(flag == "t"));
     let values = [table, names(columns), referenced, names(keys)].into_iter().chain(flags).collect();
     let types = vec![oid::REGCLASS, oid::TEXT_ARRAY, oid::REGCLASS, oid::TEXT_ARRAY, oid::BOOL, oid::BOOL];

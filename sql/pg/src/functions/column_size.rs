@@ -161,7 +161,10 @@ fn numeric_size(value: &Value) -> Result<usize> {
     rupg_func::send(oid::NUMERIC, value, &mut sent)?;
     let word =
         |at: usize| sent.get(2 * at..).and_then(<[u8]>::first_chunk).map_or(0, |bytes| i16::from_be_bytes(*bytes));
-    let (digits, weight, is_special, scale) = (sent.len().saturating_sub(8), word(1), word(2) < 0, word(3));
+    let digits = sent.len().saturating_sub(8);
+    let weight = word(1);
+    let is_special = word(2) < 0;
+    let scale = word(3);
     let is_short = is_special || ((-64..64).contains(&weight) && scale < 64);
     Ok(HEADER + if is_short { 2 } else { 4 } + digits)
 }
@@ -195,7 +198,9 @@ fn container_size(items: &[JsonItemSize], is_object: bool) -> usize {
 
 /// Returns the size of the `jsonb` value with this normalised text. A lone scalar is stored as an array of one item.
 fn jsonb_size(text: &str) -> Result<usize> {
-    let (mut rest, mut outer, mut items) = (text.as_bytes(), Vec::new(), Vec::<JsonItemSize>::new());
+    let mut rest = text.as_bytes();
+    let mut outer = Vec::new();
+    let mut items = Vec::<JsonItemSize>::new();
     while let Some((first, after)) = rest.split_first() {
         let before = std::mem::replace(&mut rest, after);
         let word = || before.iter().position(|byte| b",]}".contains(byte)).unwrap_or(before.len());

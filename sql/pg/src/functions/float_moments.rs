@@ -20,13 +20,15 @@ fn decode_state(state: Option<&Value>) -> Result<[f64; 3]> {
 
 /// Merges two states by the formula of Chan, Golub and LeVeque. Fails with 22003 on overflow.
 pub(crate) fn combine(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (one, other) = (decode_state(arguments.first())?, decode_state(arguments.get(1))?);
+    let one = decode_state(arguments.first())?;
+    let other = decode_state(arguments.get(1))?;
     let merged = if one[0] == 0.0 {
         other
     } else if other[0] == 0.0 {
         one
     } else {
-        let (count, distance) = (one[0] + other[0], one[1] / one[0] - other[1] / other[0]);
+        let count = one[0] + other[0];
+        let distance = one[1] / one[0] - other[1] / other[0];
         [count, one[1] + other[1], one[2] + other[2] + one[0] * other[0] * distance * distance / count]
     };
     if (1..3).any(|at| merged[at].is_infinite() && !one[at].is_infinite() && !other[at].is_infinite()) {

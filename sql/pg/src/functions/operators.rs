@@ -288,7 +288,8 @@ pub fn without_relabeling(mut expr: &Expr) -> &Expr {
 
 /// Returns whether two expressions are equal, ignoring source positions, call syntax and binary-compatible casts.
 pub fn is_same(left: &Expr, right: &Expr) -> bool {
-    let (left, right) = (without_relabeling(left), without_relabeling(right));
+    let left = without_relabeling(left);
+    let right = without_relabeling(right);
     match (&left.kind, &right.kind) {
         (ExprKind::Var(left), ExprKind::Var(right)) => left == right,
         (ExprKind::Func(left), ExprKind::Func(right)) if left.oid != right.oid => false,

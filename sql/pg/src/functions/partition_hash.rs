@@ -75,7 +75,8 @@ pub(crate) fn satisfies_checked(call: &Call<'_>, arguments: &[Value], is_variadi
     if let Some((_, message)) = problems.into_iter().find(|(applies, _)| *applies) {
         return invalid(message.to_owned());
     }
-    let (oid, current) = (table, catalog::current());
+    let oid = table;
+    let current = catalog::current();
     let table =
         current.relation(oid).ok_or_else(|| Error::internal(format!("could not open relation with OID {oid}")))?;
     let Some(bounds) = current.partition_bounds(oid)?.filter(|bounds| bounds.is_hashed) else {
@@ -88,7 +89,8 @@ pub(crate) fn satisfies_checked(call: &Call<'_>, arguments: &[Value], is_variadi
     }
     let columns = &bounds.keys;
     if columns.len() != key_values.len() {
-        let (columns, value_count) = (columns.len(), key_values.len());
+        let columns = columns.len();
+        let value_count = key_values.len();
         return invalid(format!(
             "number of partitioning columns ({columns}) does not match number of partition keys provided ({value_count})"
         ));
@@ -119,7 +121,8 @@ pub(crate) fn satisfies_checked(call: &Call<'_>, arguments: &[Value], is_variadi
 /// Hashes a non-NULL value of the type `type_oid` with the `function` of a user-defined class, or else by its type.
 fn hash_by_class(call: &Call<'_>, function: Option<u32>, type_oid: u32, value: Value) -> Result<u64> {
     let Some(function) = function else { return hash_of_value(type_oid, value) };
-    let (args, arguments) = ([type_oid, oid::INT8], [value, Value::Int8(HASH_PARTITION_SEED.cast_signed())]);
+    let args = [type_oid, oid::INT8];
+    let arguments = [value, Value::Int8(HASH_PARTITION_SEED.cast_signed())];
     let hash = match rupg_func::kernel(function).filter(|_| object_of(function).is_none()) {
         Some(kernel) => kernel(
             &Call { session: call.session, args: &args, ret: oid::INT8, variadic: false, want: None },

@@ -26,7 +26,8 @@ fn call_host(host: &dyn Host, name: &str, arguments: &[u32]) -> Result<Option<u3
 /// Returns the table, followed by its ancestors up to the root.
 pub(crate) fn ancestors(arguments: &[Value], host: &dyn Host) -> Result<Vec<Value>> {
     let [Value::Oid(first)] = arguments else { return Ok(Vec::new()) };
-    let (mut table, mut found) = (*first, Vec::new());
+    let mut table = *first;
+    let mut found = Vec::new();
     while let Some(parent) = call_host(host, PARENT, &[table])? {
         found.push(Value::Oid(table));
         table = parent;

@@ -98,7 +98,8 @@ fn split_size(arguments: &[Value], _: TrialCall<'_>) -> Option<f64> {
 }
 
 fn replace_size(arguments: &[Value], trial: TrialCall<'_>) -> Option<f64> {
-    let (text, replacement) = (heap_bytes(arguments.first()?), arguments.get(2)?.as_str()?);
+    let text = heap_bytes(arguments.first()?);
+    let replacement = arguments.get(2)?.as_str()?;
     let bound = text * replacement.len() as f64;
     if bound < SMALL_BYTES {
         return Some(bound);
@@ -109,7 +110,8 @@ fn replace_size(arguments: &[Value], trial: TrialCall<'_>) -> Option<f64> {
         trial(&arguments).ok().as_ref().map(heap_bytes)
     };
     let unmatched = length_with("")?;
-    let (matches, references) = (length_with("x")? - unmatched, replacement.matches('\\').count() as f64);
+    let matches = length_with("x")? - unmatched;
+    let references = replacement.matches('\\').count() as f64;
     Some(unmatched + matches * replacement.len() as f64 + references * (text - unmatched))
 }
 

@@ -121,11 +121,14 @@ pub(crate) fn restore_attribute_stats(call: &Call<'_>, arguments: &[Value], host
 /// Implements `pg_mcv_list_items`.
 pub(crate) fn mcv_list_items(arguments: &[Value]) -> Result<Vec<Value>> {
     let [Value::Bytea(bytes)] = arguments else { return Ok(Vec::new()) };
-    let (mut bytes, mut rows) = (Recv::new(bytes), Vec::new());
+    let mut bytes = Recv::new(bytes);
+    let mut rows = Vec::new();
     let types = vec![oid::INT4, oid::TEXT_ARRAY, oid::BOOL_ARRAY, oid::FLOAT8, oid::FLOAT8];
     let array = |values: Vec<Option<Value>>| Value::Array(Box::new(Array::one(values)));
     while bytes.remaining() > 0 {
-        let (frequency, base_frequency, mut values) = (read_float8(&mut bytes)?, read_float8(&mut bytes)?, Vec::new());
+        let frequency = read_float8(&mut bytes)?;
+        let base_frequency = read_float8(&mut bytes)?;
+        let mut values = Vec::new();
         for _ in 0..bytes.u32()? {
             values.push(match usize::try_from(bytes.i32()?) {
                 Ok(length) => Some(Value::Text(String::from_utf8_lossy(bytes.bytes(length)?).into_owned())),

@@ -95,7 +95,8 @@ pub(crate) fn input(type_oid: u32, text: &str, type_mod: i32, session: &dyn Sess
 /// text is malformed.
 fn split_row(text: &str) -> Option<Vec<Option<String>>> {
     let mut rest = text.trim_ascii().strip_prefix('(')?.chars().peekable();
-    let (mut fields, mut is_quoted) = (vec![None::<String>], false);
+    let mut fields = vec![None::<String>];
+    let mut is_quoted = false;
     loop {
         match rest.next()? {
             ')' if !is_quoted => return rest.next().is_none().then_some(fields),

@@ -36,7 +36,8 @@ pub(crate) struct KernelContext(OnceCell<Box<(Version, Rc<KernelCatalog>, Kernel
 impl KernelContext {
     /// Returns the kernels' view of `catalog`.
     pub(crate) fn get(&self, catalog: &dyn Catalog) -> &KernelCatalog {
-        let (version, mut link) = ((catalog.generation(), relations_version()), self);
+        let version = (catalog.generation(), relations_version());
+        let mut link = self;
         loop {
             let entry = link.0.get_or_init(|| Box::new((version, latest(version, catalog), KernelContext::default())));
             if entry.0 == version {
@@ -52,7 +53,8 @@ fn latest(version: Version, catalog: &dyn Catalog) -> Rc<KernelCatalog> {
         return cached;
     }
     static LANGUAGES: LazyLock<KernelCatalog> = LazyLock::new(|| {
-        let (mut target, rows) = (KernelCatalog::new(), builtin::text_search());
+        let mut target = KernelCatalog::new();
+        let rows = builtin::text_search();
         rows.all::<TextSearchTemplate>().for_each(|row| _ = add_template(&mut target, row));
         rows.all::<TextSearchDictionary>().for_each(|row| _ = add_dictionary(&mut target, row));
         rows.all::<TextSearchConfiguration>().for_each(|row| _ = add_configuration(&mut target, row));
@@ -140,7 +142,9 @@ fn add_configuration(target: &mut KernelCatalog, row: &TextSearchConfiguration) 
     if is_kernels_own(row.oid) {
         return Ok(());
     }
-    let (name, namespace, parser) = (row.name.clone(), row.namespace, row.parser);
+    let name = row.name.clone();
+    let namespace = row.namespace;
+    let parser = row.parser;
     target.set_next_oid(row.oid);
     target.create_ts_config(TsConfig { oid: 0, name, namespace, owner: OWNER, parser }, &[])?;
     row.mappings
@@ -152,8 +156,10 @@ fn add_configuration(target: &mut KernelCatalog, row: &TextSearchConfiguration) 
 /// Adds the fields of a composite type. They become the columns of a sequence, the one relation without a row type.
 fn add_fields(target: &mut KernelCatalog, relation: &Relation) -> Result<()> {
     let columns = relation.columns.iter().map(|field| Column::new(field.name.as_str(), field.ty, field.typmod, 0));
-    let (name, file) = (relation.oid.to_string(), relation.oid);
-    let (ty, data) = (oid::INT8, SequenceData::new(1));
+    let name = relation.oid.to_string();
+    let file = relation.oid;
+    let ty = oid::INT8;
+    let data = SequenceData::new(1);
     target.set_next_oid(relation.oid);
     target.create_sequence(
         NewRelation { namespace: oids::PUBLIC, name, owner: OWNER, columns: columns.collect() },

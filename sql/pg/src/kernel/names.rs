@@ -48,7 +48,8 @@ fn in_schema(catalog: &dyn Catalog, kind: RegKind, namespace: u32, name: &str) -
 fn on_path(catalog: &dyn Catalog, schemas: &[String], kind: RegKind, name: &str) -> Vec<Candidate> {
     let finds_temporary = matches!(kind, RegKind::Class | RegKind::Type);
     let schemas = schemas.iter().filter(|schema| finds_temporary || !schema.starts_with("pg_temp_"));
-    let (mut schemas, mut found) = (Vec::from_iter(schemas.cloned()), Vec::<Candidate>::new());
+    let mut schemas = Vec::from_iter(schemas.cloned());
+    let mut found = Vec::<Candidate>::new();
     if !schemas.iter().any(|schema| schema == "pg_catalog") {
         let temporary = schemas.iter().take_while(|schema| schema.starts_with("pg_temp_")).count();
         schemas.insert(temporary, "pg_catalog".to_owned());
@@ -138,7 +139,8 @@ pub(crate) struct NameResolver {
 
 impl NameResolver {
     pub(crate) fn new(session: &dyn Session) -> Self {
-        let (schemas, database) = (session.schemas(), session.database().to_owned());
+        let schemas = session.schemas();
+        let database = session.database().to_owned();
         NameResolver {
             catalog: catalog::current(),
             session: SessionSnapshot { schemas, database, ..Default::default() },
@@ -161,7 +163,8 @@ impl NameResolver {
         };
         let parts = rupg_types::qualified_name_list(name).map_err(rupg_func::type_error)?;
         let parts = Vec::from_iter(parts.iter().map(|part| &**part));
-        let (dotted, catalog) = (parts.join("."), &*self.catalog);
+        let dotted = parts.join(".");
+        let catalog = &*self.catalog;
         let mut found = match parts[..] {
             [name] if kind == RegKind::Namespace => return self.schema(name),
             _ if kind == RegKind::Namespace => return Err(Error::new(SqlState::INVALID_NAME, "invalid name syntax")),
@@ -209,7 +212,8 @@ impl NameResolver {
         };
         let (name, rest) = text.split_once(opens).ok_or_else(|| invalid("expected a left parenthesis"))?;
         let list = rest.trim_ascii_end().strip_suffix(')').ok_or_else(|| invalid("expected a right parenthesis"))?;
-        let (mut depth, mut is_quoted) = (0, false);
+        let mut depth = 0;
+        let mut is_quoted = false;
         let separates = |sign: char| {
             is_quoted ^= sign == '"';
             depth +=

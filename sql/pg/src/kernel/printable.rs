@@ -45,7 +45,8 @@ pub(crate) fn to_printable<'v>(type_oid: u32, value: &'v Value, session: &dyn Se
     if !needs_replacement(type_oid, value) {
         return (type_oid, Cow::Borrowed(value));
     }
-    let (mut value, scope) = (value.clone(), LazyCell::new(|| (catalog::current(), session.schemas())));
+    let mut value = value.clone();
+    let scope = LazyCell::new(|| (catalog::current(), session.schemas()));
     let name_of = |kind, object| {
         let (catalog, schemas): &(Arc<dyn Catalog>, Vec<String>) = &scope;
         names::output(kind, object, &**catalog, schemas)

@@ -155,10 +155,15 @@ fn add_with_parts(type_oid: u32) {
 
 /// Describes a type to the kernels. Returns `None` for an array or a multirange, which come with their element or range.
 fn entry_of(row: &Type) -> Option<SessionType> {
-    let (oid, name, namespace, array) = (row.oid, row.name.clone(), row.namespace, row.array);
+    let oid = row.oid;
+    let name = row.name.clone();
+    let namespace = row.namespace;
+    let array = row.array;
     let array_name = format!("_{name}");
     let domain = |base, typmod| {
-        let (name, array_name, collation) = (name.clone(), array_name.clone(), row.collation);
+        let name = name.clone();
+        let array_name = array_name.clone();
+        let collation = row.collation;
         let rows = NewDomainRows { oid, name, array, array_name, namespace, base, typmod, collation };
         SessionType::Domain(SessionDomain { rows, not_null: false, checks: Vec::new() })
     };
@@ -213,7 +218,8 @@ pub fn register_value(type_oid: u32, value: &Value) {
 /// Returns the user-defined types of a query's expressions and of the columns of its relations.
 pub fn user_types(query: &Query) -> Arc<[u32]> {
     let is_user_type = |type_oid: &u32| *type_oid >= FIRST_OTHER_TYPE;
-    let (mut types, mut of_exprs) = (Vec::new(), BTreeSet::new());
+    let mut types = Vec::new();
+    let mut of_exprs = BTreeSet::new();
     let mut add_columns = |query: &Query| {
         let columns = query.relations.iter().flat_map(|relation| &relation.columns);
         types.extend(columns.map(|column| column.ty).filter(is_user_type));

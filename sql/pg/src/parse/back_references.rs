@@ -41,14 +41,17 @@ pub(crate) fn check(arguments: &[Value]) -> Result<()> {
 }
 
 fn is_unsupported(mut rest: &[u8]) -> bool {
-    let (mut groups, mut outer, mut open) = (Vec::<CaptureGroup>::new(), Vec::new(), OpenGroup::default());
+    let mut groups = Vec::<CaptureGroup>::new();
+    let mut outer = Vec::new();
+    let mut open = OpenGroup::default();
     while let Some(first) = rest.split_off_first() {
         // The position in `groups` of the first group inside this atom, and the group to which the atom refers.
-        let (mut inside, mut referenced) = (groups.len(), None);
+        let mut inside = groups.len();
+        let mut referenced = None;
         let can_be_empty = match first {
             b'(' => {
-                let (captures, is_lookaround) =
-                    (!rest.starts_with(b"?"), matches!(rest, [b'?', b'=' | b'!' | b'<', ..]));
+                let captures = !rest.starts_with(b"?");
+                let is_lookaround = matches!(rest, [b'?', b'=' | b'!' | b'<', ..]);
                 rest = if captures { rest } else { rest.get(2..).unwrap_or_default() };
                 let inner = OpenGroup { earlier_groups: inside, captures, is_lookaround, ..OpenGroup::default() };
                 groups.extend(captures.then(CaptureGroup::default));

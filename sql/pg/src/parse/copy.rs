@@ -86,8 +86,12 @@ impl Copy {
 /// Extracts the text of the parenthesised query and of the WHERE condition, which the parse tree does not keep.
 fn query_and_where_text(text: &str, copy: &CopyStmt) -> Result<((String, usize), Option<String>)> {
     let mut lexer = Lexer::new(text);
-    let (open, close) = (character(b'('), character(b')'));
-    let (mut depth, mut begun, mut query, mut condition) = (0usize, None, (String::new(), 0), None);
+    let open = character(b'(');
+    let close = character(b')');
+    let mut depth = 0usize;
+    let mut begun = None;
+    let mut query = (String::new(), 0);
+    let mut condition = None;
     loop {
         let token = lexer.next_token()?;
         let kind = Some(token.kind);

@@ -59,7 +59,8 @@ impl Inner {
 /// Reads up to the `)` that matches an already consumed `(`. Returns the start and end offsets of the `)`, and the
 /// offsets of the top-level commas between the two.
 fn skip_to_closing_paren(lexer: &mut Lexer<'_>) -> Result<(usize, usize, Vec<usize>)> {
-    let (mut depth, mut commas) = (1usize, Vec::new());
+    let mut depth = 1usize;
+    let mut commas = Vec::new();
     loop {
         let token = lexer.next_token()?;
         let kind = Some(token.kind);
@@ -128,7 +129,8 @@ impl Prepare {
     /// Converts a parsed PREPARE, whose text is `text`.
     pub fn of(parsed: &ParsedStatement, text: &str) -> Result<Self> {
         let Node::PrepareStmt(prepare) = &parsed.node else { return Err(Error::internal("no PREPARE")) };
-        let (mut lexer, mut types) = (Lexer::new(text), Vec::new());
+        let mut lexer = Lexer::new(text);
+        let mut types = Vec::new();
         let end = loop {
             let token = lexer.next_token()?;
             if token.kind == 0 || token.kind == token::AS {

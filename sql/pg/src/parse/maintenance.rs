@@ -204,7 +204,8 @@ impl Maintenance {
             })
         };
         let analyzes = has_option("analyze") || vacuum.is_some_and(|vacuum| !vacuum.is_vacuumcmd);
-        let (full, skip_locked) = (has_option("full"), has_option("skip_locked"));
+        let full = has_option("full");
+        let skip_locked = has_option("skip_locked");
         vacuum.map_or(Ok(()), |vacuum| check_options(vacuum, analyzes, full))?;
         let index = if let Node::RepackStmt(cluster) = &statement.node { cluster.indexname.as_deref() } else { None };
         let maintenance = |tag, alone, targets| {

@@ -15,7 +15,10 @@ pub fn without_passwords(text: &str) -> &str {
         return text;
     }
     let mut lexer = Lexer::new(text);
-    let (mut last, mut end, mut about_role, mut about_subscription) = (0, 0, false, false);
+    let mut last = 0;
+    let mut end = 0;
+    let mut about_role = false;
+    let mut about_subscription = false;
     while let Ok(token) = lexer.next_token() {
         if token.kind == 0 {
             return text;
@@ -25,7 +28,8 @@ pub fn without_passwords(text: &str) -> &str {
         }
         about_role |= matches!(last, token::CREATE | token::ALTER) && is_role(token.kind);
         about_subscription |= matches!(last, token::CREATE | token::ALTER) && token.kind == token::SUBSCRIPTION;
-        (last, end) = (token.kind, token.end);
+        last = token.kind;
+        end = token.end;
         if (about_role && last == token::PASSWORD) || (about_subscription && last == token::CONNECTION) {
             break;
         }

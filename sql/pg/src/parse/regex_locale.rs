@@ -145,7 +145,8 @@ pub(crate) fn each_path_item(chain: &mut [PathItem], see: &mut impl FnMut(&mut P
 /// characters. The characters considered are those in the document, the variables and the path's own strings.
 pub(crate) fn expand_jsonpath_arguments(arguments: &[Value]) -> Result<Cow<'_, [Value]>> {
     let Some(Value::JsonPath(mut path)) = arguments.get(1).cloned() else { return Ok(Cow::Borrowed(arguments)) };
-    let (mut subject, mut has_pattern) = (String::new(), false);
+    let mut subject = String::new();
+    let mut has_pattern = false;
     each_path_item(&mut path.expr, &mut |item| {
         has_pattern |= matches!(item, PathItem::LikeRegex { .. });
         if let PathItem::String(text) = item {
@@ -172,13 +173,16 @@ pub(crate) fn expand_jsonpath_arguments(arguments: &[Value]) -> Result<Cow<'_, [
 }
 
 fn expand_pattern(pattern: &str, mut flags: String, subject: &str, is_icu: bool) -> Result<String> {
-    let (mut written, mut rest) = (String::new(), pattern);
+    let mut written = String::new();
+    let mut rest = pattern;
     if !flags.contains('q') {
         if let Some(literal) = rest.strip_prefix("***=") {
-            (rest, flags) = (literal, flags + "q");
+            rest = literal;
+            flags = flags + "q";
         } else if let Some((options, behind)) = embedded_options(rest) {
             written = format!("***:(?{})", options.replace('q', "t"));
-            (rest, flags) = (behind, flags + options);
+            rest = behind;
+            flags = flags + options;
         }
     }
     let expander = PatternExpander {
@@ -349,7 +353,8 @@ impl PatternExpander {
     /// characters of the searched string. Returns the new expression, and the old one's length in bytes.
     fn expand_bracket(&self, pattern: &str) -> (String, usize) {
         let start = 1 + usize::from(pattern.starts_with("[^"));
-        let (mut written, mut at) = (pattern[..start].to_owned(), start);
+        let mut written = pattern[..start].to_owned();
+        let mut at = start;
         while at < pattern.len() {
             let rest = &pattern[at..];
             if at > start && rest.starts_with(']') {

@@ -25,7 +25,8 @@ impl<'a> Tokens<'a> {
     /// Returns whether token `at` is one of these keywords or symbols. A word after a dot or AS counts as a name, not a
     /// keyword.
     pub(crate) fn is_any_of(&self, at: usize, words: &[&str]) -> bool {
-        let (word, before) = (self.word(at), self.word(at.wrapping_sub(1)));
+        let word = self.word(at);
+        let before = self.word(at.wrapping_sub(1));
         words.iter().any(|candidate| word.eq_ignore_ascii_case(candidate))
             && !(word.starts_with(char::is_alphabetic) && (before == "." || before.eq_ignore_ascii_case("as")))
     }
@@ -84,7 +85,8 @@ impl Edits {
 
     /// The edited text; `None` without edits.
     pub(crate) fn apply(&self, text: &str) -> Option<String> {
-        let (mut edited, mut done) = (String::new(), 0);
+        let mut edited = String::new();
+        let mut done = 0;
         for (range, replacement) in &self.0 {
             edited.extend([&text[done..range.start], replacement]);
             done = range.end;

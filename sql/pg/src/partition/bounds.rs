@@ -63,7 +63,8 @@ impl PartitionBounds {
         (keys, label): (Vec<Expr>, String),
         partitions: &[(u32, Bound)],
     ) -> Result<Self> {
-        let (is_hashed, mut collators) = (key.strategy == 'h', Vec::new());
+        let is_hashed = key.strategy == 'h';
+        let mut collators = Vec::new();
         for part in &key.parts {
             let collator = catalog.collation(part.collation).and_then(|collation| collation.rules.collator);
             if is_hashed && collator.is_some_and(|collator| !collator.is_deterministic()) {

@@ -27,7 +27,8 @@ impl OnConflict {
             return Err(not_yet("a generic plan for a parameter in the index condition of ON CONFLICT"));
         }
         let condition = fold::condition(condition, parameters, runtime)?;
-        let (premises, predicate) = (conjuncts(&condition), fold::condition(predicate.clone(), None, runtime)?);
+        let premises = conjuncts(&condition);
+        let predicate = fold::condition(predicate.clone(), None, runtime)?;
         let reads_row = |expr: &Expr| expr.first_var().is_some();
         Ok(conjuncts(&predicate)
             .into_iter()

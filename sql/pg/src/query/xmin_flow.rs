@@ -247,7 +247,8 @@ impl TaintAnalysis<'_> {
         let function = self.catalog.function(call.oid).filter(|candidate| candidate.language == oids::SQL)?;
         let arguments = &call.args;
         let taints = Vec::from_iter(arguments.iter().map(|argument| self.visit_expr(argument)));
-        let (key, mut result) = ((call.oid, taints.clone()), vec![taints.contains(&true)]);
+        let key = (call.oid, taints.clone());
+        let mut result = vec![taints.contains(&true)];
         if self.call_results.contains_key(&key)
             || self.depth == MAX_CALL_DEPTH
             || !(oids::object_of(call.oid).is_some() || result[0])

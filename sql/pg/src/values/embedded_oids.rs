@@ -12,7 +12,8 @@ const DIMENSION_BYTES: usize = 8;
 /// copied. `type_oid` is the value's type in the copy; the original's types need not exist any more. Returns `None` for
 /// malformed bytes. Domain constraints are not checked.
 pub fn renumber(type_oid: u32, mut bytes: &mut [u8], new_oid: &dyn Fn(u32) -> u32) -> Option<()> {
-    let (row, rest) = (crate::kernel::type_row(type_oid)?, &mut bytes);
+    let row = crate::kernel::type_row(type_oid)?;
+    let rest = &mut bytes;
     let element = match row.kind {
         _ if base_type::find_by_oid(type_oid).is_some() => return Some(()),
         b'd' => return renumber(row.base, rest, new_oid),
@@ -26,7 +27,8 @@ pub fn renumber(type_oid: u32, mut bytes: &mut [u8], new_oid: &dyn Fn(u32) -> u3
         b'r' => rest.split_off_first_mut().and(builtin::range_subtype(type_oid))?,
         b'm' => map_oid(rest, &|count| count).and(builtin::multirange_range(type_oid))?,
         _ if row.category == b'A' => {
-            let (dimensions, _flags) = (map_oid(rest, &|count| count)?, map_oid(rest, &|flags| flags)?);
+            let dimensions = map_oid(rest, &|count| count)?;
+            let _flags = map_oid(rest, &|flags| flags)?;
             map_oid(rest, new_oid)?;
             rest.split_off_mut(..DIMENSION_BYTES * dimensions as usize)?;
             row.elem

@@ -153,7 +153,8 @@ mod tests {
         let latin1 = Encoding::named("latin1").unwrap().unwrap();
         let array = Value::Array(Box::new(Array::one(vec![Some(Value::text("é")), None])));
         let sent = crate::io::send(oid::TEXT_ARRAY, &array).unwrap();
-        let (mut there, mut back) = (Vec::new(), Vec::new());
+        let mut there = Vec::new();
+        let mut back = Vec::new();
         Conversion::To(latin1).value(oid::TEXT_ARRAY, &sent, &mut there).unwrap();
         assert!(there.ends_with(b"\0\0\0\x01\xe9\xff\xff\xff\xff"));
         Conversion::From(latin1).value(oid::TEXT_ARRAY, &there, &mut back).unwrap();

@@ -50,7 +50,8 @@ impl Operator {
         let kernel =
             rupg_func::kernel(self.row.code).ok_or_else(|| not_yet(&format!("operator {}", self.signature_text())))?;
         DEFAULT_SNAPSHOT.with(|session_snapshot| {
-            let (session, args) = (&Runtime::for_type_io(session_snapshot, self.operand_type), &[self.operand_type; 2]);
+            let session = &Runtime::for_type_io(session_snapshot, self.operand_type);
+            let args = &[self.operand_type; 2];
             let call = Call { session, args, ret: result_type, variadic: false, want: None };
             kernel(&call, operands)
         })
@@ -131,7 +132,8 @@ impl Element<'_> {
     /// Fails with 42883 for an unknown operator, and with 42809 for one that is not commutative or not in the class.
     /// Fails with 0A000 for an extension's operator other than an equality.
     pub fn check(&self) -> Result<()> {
-        let (class, name) = (self.class, &self.operator.1);
+        let class = self.class;
+        let name = &self.operator.1;
         let has_trigrams = is_trigram_class(&class.name);
         if has_trigrams || types::is_of_extension(self.of) {
             let is_ordered = matches!(class.method.as_str(), "btree" | "hash") && keys::is_ordered(self.of);

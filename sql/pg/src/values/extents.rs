@@ -134,7 +134,8 @@ fn numeric_ordinals(number: &Numeric) -> [u64; 3] {
     const DIGITS: usize = 4;
     const LEAST_WEIGHT: i16 = -64;
     const GREATEST_WEIGHT: i16 = 63;
-    let (sign, digits) = (number.sign(), number.digits());
+    let sign = number.sign();
+    let digits = number.digits();
     let (magnitude, is_exact) = match number.weight() {
         _ if matches!(sign, NumericSign::NaN | NumericSign::Infinity | NumericSign::NegativeInfinity) => {
             (SPACED_LIMIT, false)
@@ -196,7 +197,8 @@ pub fn term([start, end]: Extent) -> Vec<u8> {
 /// Returns whether the extent with this index term intersects `extent`. True for bytes that are no such term.
 pub fn intersects(term: &[u8], [start, end]: Extent) -> bool {
     let (_, [first, second]) = term.as_rchunks::<8>() else { return true };
-    let (first, second) = (u64::from_be_bytes(*first), u64::from_be_bytes(*second));
+    let first = u64::from_be_bytes(*first);
+    let second = u64::from_be_bytes(*second);
     first.min(second) <= end && start <= first.max(second)
 }
 

@@ -114,7 +114,8 @@ impl IndexClass {
     }
 
     fn from_declaration(create: &CreateOpClassStmt, extension: &'static str) -> Option<Self> {
-        let (type_name, method) = (create.datatype.as_ref()?, create.amname.as_deref()?);
+        let type_name = create.datatype.as_ref()?;
+        let method = create.amname.as_deref()?;
         let name = name_of(&type_name.names).1;
         let orders = |item: &Node| matches!(item, Node::CreateOpClassItem(item) if !item.order_family.is_empty());
         Some(IndexClass {
@@ -144,7 +145,8 @@ impl IndexClass {
 
     /// Returns whether the class has another equality than the type `type_oid` itself, as `text_ops` has for `citext`.
     pub fn changes_equality(&self, type_oid: u32) -> bool {
-        let (input, padded) = (candidate_input_types(type_oid).into_iter().next(), InputType::Builtin(oid::BPCHAR));
+        let input = candidate_input_types(type_oid).into_iter().next();
+        let padded = InputType::Builtin(oid::BPCHAR);
         self.name == "record_image_ops"
             || (input.as_ref() != Some(&self.input)
                 && (self.input == padded || matches!(input, Some(InputType::Extension(_)))))

@@ -71,7 +71,8 @@ pub fn builtin_parts(oid: u32) -> Vec<u32> {
     if oid < FIRST_USER {
         return vec![oid];
     }
-    let (mut next, mut found) = (vec![oid], Vec::new());
+    let mut next = vec![oid];
+    let mut found = Vec::new();
     while let Some(part) = next.pop().map(crate::tree::base_type) {
         match part < FIRST_USER {
             true => found.push(part),
@@ -197,7 +198,8 @@ fn receive_large_zone_timetz(bytes: &[u8]) -> Option<Value> {
     const HOUR_S: u32 = 3600;
     const DAY_US: i64 = 86_400_000_000;
     let (time, zone) = bytes.split_first_chunk()?;
-    let (time, zone) = (i64::from_be_bytes(*time), i32::from_be_bytes(zone.try_into().ok()?));
+    let time = i64::from_be_bytes(*time);
+    let zone = i32::from_be_bytes(zone.try_into().ok()?);
     let is_far = (16 * HOUR_S..=168 * HOUR_S).contains(&zone.unsigned_abs());
     (is_far && (0..=DAY_US).contains(&time)).then_some(Value::TimeTz(time, zone))
 }
@@ -215,7 +217,8 @@ fn receive_range(oid: u32, bytes: &[u8], session_snapshot: &SessionSnapshot) -> 
 /// bytes of each field.
 fn receive_row(bytes: &mut Recv<'_>, session_snapshot: &SessionSnapshot) -> Result<Value> {
     let count = usize::try_from(bytes.i32()?).unwrap_or(0);
-    let (mut types, mut values) = (Vec::new(), Vec::new());
+    let mut types = Vec::new();
+    let mut values = Vec::new();
     for _ in 0..count {
         let oid = bytes.u32()?;
         types.push(oid);

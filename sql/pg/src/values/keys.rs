@@ -117,7 +117,9 @@ fn make_canonical(type_oid: u32, value: &mut Value) -> Result<()> {
 
 /// Removes trailing fractional zeros from the text of a numeric or a `jsonb` value.
 pub(crate) fn trim_trailing_zeros(text: &str) -> String {
-    let (mut out, mut rest, mut in_string) = (String::new(), text.chars().peekable(), false);
+    let mut out = String::new();
+    let mut rest = text.chars().peekable();
+    let mut in_string = false;
     while let Some(letter) = rest.next() {
         out.push(letter);
         match letter {
@@ -211,7 +213,8 @@ mod tests {
         };
         for a in texts {
             for b in texts {
-                let (left, right) = (value(a), value(b));
+                let left = value(a);
+                let right = value(b);
                 let ordering: Ordering = rupg_func::compare(oid, &left, oid, &right).unwrap();
                 assert_eq!(key(&left).cmp(&key(&right)), ordering, "{a} and {b}");
             }

@@ -131,7 +131,8 @@ fn top_level_key_term(key: &str) -> Vec<u8> {
 /// Returns the inverted-index terms of a JSON document: each scalar with the path of keys that leads to it, and each
 /// top-level key. Paths omit array positions, because `@>` ignores them.
 fn json_terms(tree: &JsonTree<'_>) -> BTreeSet<Vec<u8>> {
-    let (mut terms, mut next) = (BTreeSet::new(), vec![(0, Vec::new())]);
+    let mut terms = BTreeSet::new();
+    let mut next = vec![(0, Vec::new())];
     while let Some((at, path)) = next.pop() {
         let scalar = match tree.item(at) {
             JsonItem::Array(elements) => {

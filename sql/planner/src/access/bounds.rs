@@ -202,7 +202,8 @@ impl<'a> IndexMatch<'a> {
     }
 
     fn add_bound(&mut self, keys: &[IndexKey], clause: &IndexClause<'a>) {
-        let (key_type, before) = (keys[0].key_type, self.range.len());
+        let key_type = keys[0].key_type;
+        let before = self.range.len();
         let mut is_exact = false;
         match clause
             .predicate

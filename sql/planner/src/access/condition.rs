@@ -39,8 +39,9 @@ pub(crate) struct PathRequest<'a> {
 
 impl Condition {
     pub fn new(expr: Expr, estimator: &Estimator) -> Rc<Self> {
-        let (columns, is_volatile, cost) =
-            (estimator.columns(&expr), estimator.is_volatile(&expr), estimator.cost(&expr));
+        let columns = estimator.columns(&expr);
+        let is_volatile = estimator.is_volatile(&expr);
+        let cost = estimator.cost(&expr);
         Rc::new(Condition { scalar: Scalar::new(expr), columns, is_volatile, cost })
     }
 

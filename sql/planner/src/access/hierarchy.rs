@@ -127,7 +127,8 @@ impl SharedScanProperties {
     /// Prepares a partition or inheritance child for planning. Its columns are matched to the parent's by name, because
     /// their positions may differ.
     fn prepare_member(&self, catalog: &mut dyn AccessCatalog, table: Table) -> SqlResult<InheritanceNode> {
-        let (named_table, mut columns) = (&self.relation.table, self.relation.columns.clone());
+        let named_table = &self.relation.table;
+        let mut columns = self.relation.columns.clone();
         for (_, source) in columns.iter_mut().filter(|_| table.id != named_table.id) {
             if let ScanColumn::Column(at) = source {
                 let lacks = || SqlError::internal("a table lacks a column of its parent");
@@ -250,7 +251,8 @@ impl SharedScanProperties {
         let share = pruning.as_ref().map_or(1.0, unpruned_fraction);
         let sum =
             |part: fn(&Estimate) -> f64| share * branches.iter().map(|branch| part(&branch.node.estimate)).sum::<f64>();
-        let (first, total) = (branches[0].node.estimate, sum(|estimate| estimate.total));
+        let first = branches[0].node.estimate;
+        let total = sum(|estimate| estimate.total);
         let startup = if merge_keys.is_empty() { first.startup.min(total) } else { sum(|estimate| estimate.startup) };
         let estimate =
             Estimate { rows: cost::clamp_rows(sum(|estimate| estimate.rows)), width: first.width, startup, total };
@@ -266,7 +268,8 @@ impl SharedScanProperties {
 fn add_distance_key(paths: &mut [Path]) -> Option<SortKey> {
     let distance = paths.iter().find_map(|path| path.node.distance_key())?.clone();
     for path in paths.iter_mut().filter(|path| path.node.distance_key().is_none_or(|own| !own.is_assigned)) {
-        let (input, columns) = (path.node.clone(), vec![(distance.column, Scalar::new(distance.expr.clone()))]);
+        let input = path.node.clone();
+        let columns = vec![(distance.column, Scalar::new(distance.expr.clone()))];
         path.node = Node::new(NodeKind::Project(Project { input, columns }), path.node.estimate);
     }
     Some(SortKey { column: distance.column, order: eval::SortOrder::ascending(pg::oid::FLOAT8) })

@@ -153,7 +153,8 @@ pub(super) fn usable_indexes(
     runtime: &Runtime,
 ) -> (Vec<Index>, Vec<InvertedIndex>) {
     let bind_key = |&(at, encoding, key_type): &(usize, KeyColumn, Option<KeyType>)| {
-        let (column_type, is_nullable) = (table.columns[at].column_type, table.columns[at].nullable);
+        let column_type = table.columns[at].column_type;
+        let is_nullable = table.columns[at].nullable;
         IndexKey {
             expr: eval::column(register(columns, at), column_type.pg_type.oid(), column_type.type_mod),
             key_type: key_type.unwrap_or_else(|| KeyType::new(column_type, encoding, None, runtime)),
@@ -287,7 +288,8 @@ impl Index {
         // The first `distinct_keys` index keys identify a row. Rows sorted by them have no ties, so further sort keys
         // do not matter.
         let is_distinct = self.is_unique && (self.has_dead_rows || !self.keys[..self.own_keys].iter().any(has_nulls));
-        let (distinct_keys, mut at) = (if is_distinct { self.own_keys } else { self.keys.len() }, 0);
+        let distinct_keys = if is_distinct { self.own_keys } else { self.keys.len() };
+        let mut at = 0;
         for (sorted, (expr, ordering)) in order.iter().enumerate() {
             while at < distinct_keys && is_decided(at) {
                 at += 1;

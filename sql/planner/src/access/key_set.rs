@@ -89,12 +89,15 @@ impl<'a> ScanPlanner<'a> {
         if !matches!(clause.expr.kind, ExprKind::Bool(BoolOp::Or, _)) || clause.predicate.is_some() {
             return None;
         }
-        let (mut sets, mut rows, mut cost) = (Vec::new(), 0.0, 0.0);
+        let mut sets = Vec::new();
+        let mut rows = 0.0;
+        let mut cost = 0.0;
         for arm in operands(BoolOp::Or, clause.expr) {
             let clauses =
                 operands(BoolOp::And, arm).into_iter().map(|part| IndexClause::new(part, &|expr| self.reads_row(expr)));
             let part = self.intersection(&Vec::from_iter(clauses), around)?;
-            (rows, cost) = (rows + part.rows, cost + part.cost);
+            rows = rows + part.rows;
+            cost = cost + part.cost;
             sets.push(part.set);
         }
         Some(KeySetPath {
@@ -110,7 +113,8 @@ impl<'a> ScanPlanner<'a> {
         if found.used.is_empty() || !self.has_all_rows(index.predicate.as_ref(), clauses) {
             return None;
         }
-        let ((rows, cost), used) = (self.entries(index, &found), found.used.clone());
+        let (rows, cost) = self.entries(index, &found);
+        let used = found.used.clone();
         Some(KeySetPath {
             set: KeySet::Index(found.into_bounds(index)),
             rows,

@@ -40,7 +40,8 @@ impl ScanPlanner<'_> {
         if let Some(found) = self.spatial_scan(distance, call.oid, [key, query], rows, test_cost) {
             return Some(found);
         }
-        let (metric, columns) = (Metric::of_function(call.oid)?, &self.table.columns);
+        let metric = Metric::of_function(call.oid)?;
+        let columns = &self.table.columns;
         let searches = expression_indexes::of(&self.table.table).into_iter().filter_map(|index| {
             let definition =
                 index.vector().filter(|vector_index| vector_index.metric == metric && vector_index.serves(query.ty))?;
@@ -56,7 +57,8 @@ impl ScanPlanner<'_> {
             let per_entry = f64::from(definition.dimensions) * CANDIDATE_DIMENSION + self.fetch_cost() + test_cost;
             let startup = 2.0 * ROUND_TRIP + entries.log2() * SEARCH_STEP;
             let estimate = Estimate { rows, width: 0.0, startup, total: startup + entries * per_entry };
-            let (query, distance) = (Scalar::new(query.clone()), distance.clone());
+            let query = Scalar::new(query.clone());
+            let distance = distance.clone();
             let definition = NearestIndex::Vector(definition);
             Some((NearestScan { index, definition, query, distance, bounds: Vec::new() }, estimate))
         });

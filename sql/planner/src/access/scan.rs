@@ -182,7 +182,8 @@ fn add_text_prefix_sort(
         let column = catalog.new_column(expr.ty);
         ((column, Scalar::new(expr)), SortKey { column, order })
     });
-    let ((columns, keys), estimate) = (computed.unzip(), input.estimate);
+    let (columns, keys) = computed.unzip();
+    let estimate = input.estimate;
     let input = Node::new(NodeKind::Project(Project { input, columns }), estimate);
     Node::new(NodeKind::Sort(Sort { input, keys, presorted: order.len() }), cost::incremental_sort(estimate))
 }
@@ -195,7 +196,8 @@ impl<'a> ScanPlanner<'a> {
         request: PathRequest<'a>,
     ) -> Self {
         let reads_row = |expr: &Expr| table.estimate.is_read_by(expr, catalog.estimator());
-        let (mut ranked, mut clauses) = (Vec::new(), Vec::new());
+        let mut ranked = Vec::new();
+        let mut clauses = Vec::new();
         for (level, conditions) in security.iter().map(Vec::as_slice).chain([request.conditions]).enumerate() {
             for condition in conditions {
                 let is_safe = level == 0 || (!condition.is_volatile && condition.is_leakproof(&reads_row));
@@ -207,7 +209,9 @@ impl<'a> ScanPlanner<'a> {
         }
         ranked.sort_by_key(|(level, condition)| (*level, condition.calls()));
         let conditions = Vec::from_iter(ranked.into_iter().map(|(_, condition)| condition));
-        let (rows, rows_for_all, may_sample) = (1.0, None, false);
+        let rows = 1.0;
+        let rows_for_all = None;
+        let may_sample = false;
         let mut this = ScanPlanner { table, catalog, request, conditions, clauses, rows, rows_for_all, may_sample };
         if !table.is_unique_for(&this.predicates()) {
             this.may_sample = security.is_empty();
@@ -232,7 +236,8 @@ impl<'a> ScanPlanner<'a> {
         if let Some(rows) = self.rows_for_all.filter(|_| is_all) {
             return rows;
         }
-        let (estimate, runtime) = (&self.table.estimate, self.may_sample.then(|| self.catalog.runtime()));
+        let estimate = &self.table.estimate;
+        let runtime = self.may_sample.then(|| self.catalog.runtime());
         cost::clamp_rows(estimate.rows * estimate.selectivity(conditions, self.catalog.estimator(), runtime))
     }
 
@@ -271,7 +276,8 @@ impl<'a> ScanPlanner<'a> {
         if set.rows < MANY_ROWS {
             return self.fetch_cost();
         }
-        let (estimate, cost) = (&self.table.estimate, self.fetch_cost() * SORTED_FETCH_SHARE);
+        let estimate = &self.table.estimate;
+        let cost = self.fetch_cost() * SORTED_FETCH_SHARE;
         let density = (self.may_sample && KeySet::may_read_ranges(&self.table.table))
             .then(|| estimate.density(&set.used_conditions, self.catalog.estimator(), self.catalog.runtime()));
         match density.flatten().filter(|density| density * KeySet::MAX_ROWS_PER_KEY as f64 >= 1.0) {
@@ -338,7 +344,8 @@ impl<'a> ScanPlanner<'a> {
 
     /// Returns the search of a vector index if that is cheaper than `exact` with a sort, and otherwise `exact`.
     fn try_vector_scan(&self, exact: ScanCandidate<'a>) -> ScanCandidate<'a> {
-        let (goal, estimator) = (self.request.goal, self.catalog.estimator());
+        let goal = self.request.goal;
+        let estimator = self.catalog.estimator();
         let test_cost = self.conditions.iter().map(|condition| condition.cost).sum();
         let Some((scan, estimate)) = self.nearest_scan(goal, self.rows, test_cost) else { return exact };
         let exact_cost = goal.cost(exact.estimate, exact.order.keys, estimator) + nearest::saved_cost(&scan, self.rows);
@@ -421,7 +428,8 @@ impl<'a> ScanPlanner<'a> {
         let [forward, backward] = if order.is_empty() {
             [IndexOrder::default(); 2]
         } else {
-            let (predicates, listed_keys) = (self.predicates(), found.listed_keys(index));
+            let predicates = self.predicates();
+            let listed_keys = found.listed_keys(index);
             [false, true].map(|is_backward| index.presorted(order, &predicates, listed_keys, is_backward))
         };
         let is_backward = backward.keys > forward.keys;
@@ -443,7 +451,8 @@ impl<'a> ScanPlanner<'a> {
         };
         let mut startup = ROUND_TRIP;
         if index.codec.is_some() && !is_index_only {
-            (startup, run) = (2.0 * ROUND_TRIP, run + passed.max(self.rows) * self.fetch_cost());
+            startup = 2.0 * ROUND_TRIP;
+            run = run + passed.max(self.rows) * self.fetch_cost();
         }
         run += entries * filter.iter().map(|condition| condition.cost).sum::<f64>();
         if found.is_unbounded() && index.predicate.is_none() && skip.is_none() {
@@ -452,7 +461,8 @@ impl<'a> ScanPlanner<'a> {
         let before_first = run * CLUSTERING * (1.0 - self.rows / entries.max(self.rows));
         let estimate = Estimate { rows: self.rows, width: 0.0, startup: startup + before_first, total: startup + run };
         let later_bounds = later.into_iter().map(|(at, bounds)| (at, bounds.into_later_bounds(index, at))).collect();
-        let (bounds, is_ordered) = (found.into_bounds(index), forward.keys.max(backward.keys) > 0);
+        let bounds = found.into_bounds(index);
+        let is_ordered = forward.keys.max(backward.keys) > 0;
         let skip_prefixes = skip.map(|skip| skip.prefixes).unwrap_or_default();
         let scan = IndexScan { bounds, later_bounds, skip_prefixes, is_ordered, is_backward, is_index_only };
         ScanCandidate {
@@ -464,8 +474,8 @@ impl<'a> ScanPlanner<'a> {
     }
 
     fn key_set_scan(&self) -> Option<ScanCandidate<'a>> {
-        let (set, tests) =
-            (self.cheapest_key_set()?, self.conditions.iter().map(|condition| condition.cost).sum::<f64>());
+        let set = self.cheapest_key_set()?;
+        let tests = self.conditions.iter().map(|condition| condition.cost).sum::<f64>();
         let startup = 2.0 * ROUND_TRIP + set.cost;
         let total = startup + set.rows.max(self.rows) * (self.sorted_fetch_cost(&set) + tests);
         let estimate = Estimate { rows: self.rows, width: 0.0, startup, total };

@@ -43,7 +43,8 @@ impl ScanPlanner<'_> {
         if *at >= index.own_keys {
             return None;
         }
-        let (rows, skipped) = (self.table.estimate.rows, &index.keys[found.equality_count()..*at]);
+        let rows = self.table.estimate.rows;
+        let skipped = &index.keys[found.equality_count()..*at];
         let (all_entries, all_cost) = self.entries(index, found);
         let is_varied = |key: &IndexKey| {
             as_column(&key.expr)

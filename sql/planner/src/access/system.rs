@@ -55,7 +55,8 @@ pub(crate) fn register_estimates(scan: &SystemScan, estimator: &Estimator) {
 
 /// Plans a scan of a system table, using its most selective equality as the lookup key.
 pub(crate) fn plan(scan: &SystemScan, request: PathRequest, estimator: &Estimator) -> Path {
-    let (all, is_own) = (table_rows(&scan.relation), |id: ColumnId| scan.columns.iter().any(|column| column.0 == id));
+    let all = table_rows(&scan.relation);
+    let is_own = |id: ColumnId| scan.columns.iter().any(|column| column.0 == id);
     let rows_for = |conditions: &[&Expr]| cost::clamp_rows(all * estimator.selectivity_for(conditions, &is_own));
     let keys = request.conditions.iter().filter(|condition| !condition.is_volatile).filter_map(|condition| {
         let predicate = Predicate::of(condition.expr(), &|expr| estimator.reads(expr, is_own))?;
@@ -73,7 +74,9 @@ pub(crate) fn plan(scan: &SystemScan, request: PathRequest, estimator: &Estimato
         total: cost::HASH_PROBE
             + read.unwrap_or(all) * request.conditions.iter().fold(SYSTEM_ROW, |sum, condition| sum + condition.cost),
     };
-    let (relation, alias, filter) = (scan.relation.clone(), scan.alias.clone(), sort_by_cost(request.conditions));
+    let relation = scan.relation.clone();
+    let alias = scan.alias.clone();
+    let filter = sort_by_cost(request.conditions);
     let scan = SystemScan { relation, is_through_view: scan.is_through_view, alias, columns, key, filter };
     Path { node: Node::new(NodeKind::SystemScan(scan), estimate), presorted: 0 }
 }

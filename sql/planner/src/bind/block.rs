@@ -31,8 +31,8 @@ impl Binder<'_, '_> {
             None => self.bind_join_tree(query)?,
         };
         let mut block = QueryBlock::new(tree, Vec::new());
-        let (offset, count) =
-            (self.bind_optional(&query.limit_clause.offset)?, self.bind_optional(&query.limit_clause.count)?);
+        let offset = self.bind_optional(&query.limit_clause.offset)?;
+        let count = self.bind_optional(&query.limit_clause.count)?;
         block.limit = LimitClause { offset, count, with_ties: query.limit_clause.with_ties };
         let mut grouping = Grouping::default();
         let mut targets = self.bind_targets(query, &mut grouping)?;
@@ -172,11 +172,10 @@ impl Binder<'_, '_> {
                 let detail = "Window partitioning columns must be of sortable datatypes.";
                 return Err(cannot_implement_error("window PARTITION BY", detail));
             }
-            let (start, end) = (self.bind_optional(&source.frame.start)?, self.bind_optional(&source.frame.end)?);
-            let (partition, order) = (
-                self.bind_sort_keys(&source.partition, targets, keys),
-                self.bind_sort_keys(&source.order, targets, keys),
-            );
+            let start = self.bind_optional(&source.frame.start)?;
+            let end = self.bind_optional(&source.frame.end)?;
+            let partition = self.bind_sort_keys(&source.partition, targets, keys);
+            let order = self.bind_sort_keys(&source.order, targets, keys);
             windows.push(WindowClause { partition, order, frame: Frame { start, end, ..source.frame }, calls });
         }
         Ok(windows)

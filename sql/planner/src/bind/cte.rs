@@ -44,7 +44,8 @@ impl Binder<'_, '_> {
             let is_shared = count_references_in(query, later, &cte.name) > 1;
             let may_inline = !cte.recursive && !cte.materialized.unwrap_or(is_shared);
             let visible = first + if query.recursive { query.ctes.len() } else { at };
-            let (name, body) = (cte.name.clone(), cte.is_large.then(|| Rc::new(Query::clone(&cte.query))));
+            let name = cte.name.clone();
+            let body = cte.is_large.then(|| Rc::new(Query::clone(&cte.query)));
             self.ctes.push(CteScope { name, may_inline, visible_ctes: visible, plan_index: None, body });
         }
         for (at, cte) in query.ctes.iter().enumerate().filter(|(_, cte)| cte.write.is_some()) {
@@ -66,7 +67,8 @@ impl Binder<'_, '_> {
 
     fn add_cte(&mut self, at: usize, mut rows: Branch, writes: bool) -> usize {
         finalize::resolve_columns(self.state, &mut rows.node, &rows.columns);
-        let (name, outer_columns) = (self.ctes[at].name.clone(), rows.node.outer_columns.clone());
+        let name = self.ctes[at].name.clone();
+        let outer_columns = rows.node.outer_columns.clone();
         self.state.ctes.push(CtePlan { name, root: rows.node, output: rows.columns, outer_columns, writes });
         *self.ctes[at].plan_index.insert(self.state.ctes.len() - 1)
     }

@@ -71,7 +71,8 @@ impl Binder<'_, '_> {
     /// Binds the whole row of a join. It is NULL if an outer join has NULL-extended all of the join's relations.
     fn bind_join_row(&mut self, row: &JoinRow, source: &Expr) -> SqlResult<Expr> {
         let value = eval::named_row(row.names.clone(), self.bind_exprs(&row.fields)?, source.ty);
-        let (mut columns, mut tests) = (Vec::new(), Vec::new());
+        let mut columns = Vec::new();
+        let mut tests = Vec::new();
         source.each(0, &mut |part, _| columns.extend(part.as_var()));
         columns.dedup_by_key(|column| column.relation);
         for column in columns {
@@ -117,7 +118,8 @@ impl Binder<'_, '_> {
         let column = self.call_register(Expr::new(ExprKind::Agg(call), source.ty), &mut calls);
         self.outer_aggregates.extend((levels_up > 0).then_some(column));
         let level = self.level_at(levels_up)?;
-        (level.group_keys, level.aggregates) = (keys, calls);
+        level.group_keys = keys;
+        level.aggregates = calls;
         Ok(column)
     }
 

@@ -121,7 +121,8 @@ impl Binder<'_, '_> {
         if let Some(body) = pg::fold::inline_set_function(relation, self.state.request.runtime)? {
             return self.bind_query(&body).map(NonTableSource::Block);
         }
-        let (mut calls, mut definitions) = (Vec::new(), relation.columns.iter());
+        let mut calls = Vec::new();
+        let mut definitions = relation.columns.iter();
         for (call, width) in &function.calls {
             calls.push((self.bind_expr(call)?, definitions.by_ref().take(*width).cloned().collect()));
         }
@@ -164,8 +165,8 @@ impl Binder<'_, '_> {
         let [percentage] = &sample.args[..] else {
             return Err(SqlError::unsupported("a method of TABLESAMPLE other than SYSTEM and BERNOULLI"));
         };
-        let (percentage, seed) =
-            (Scalar::new(self.bind_expr(percentage)?), self.bind_optional(&sample.repeatable)?.map(Scalar::new));
+        let percentage = Scalar::new(self.bind_expr(percentage)?);
+        let seed = self.bind_optional(&sample.repeatable)?.map(Scalar::new);
         Ok(TableSample { handler: sample.handler, percentage, seed })
     }
 
@@ -197,7 +198,8 @@ impl Binder<'_, '_> {
             registers.push(register);
             names.push(name.to_owned());
         }
-        let (alias, columns) = (relation.name.clone(), registers.into_iter().zip(names).collect());
+        let alias = relation.name.clone();
+        let columns = registers.into_iter().zip(names).collect();
         let is_through_view = relation.permissions.check_as.is_some();
         let scan = SystemScan { relation: system, is_through_view, alias, columns, key: None, filter: Vec::new() };
         Ok((JoinTree::System(scan), scope))

@@ -31,7 +31,8 @@ impl Binder<'_, '_> {
     fn bind_set_operation(&mut self, query: &Query, operation: &SetOp) -> SqlResult<QueryBlock> {
         let work_tables = self.work_tables.len();
         let kind = self.set_operator(operation)?;
-        let (mut inputs, mut pending) = (Vec::new(), vec![&operation.right, &operation.left]);
+        let mut inputs = Vec::new();
+        let mut pending = vec![&operation.right, &operation.left];
         while let Some(input) = pending.pop() {
             match input {
                 SetTree::Op(inner)

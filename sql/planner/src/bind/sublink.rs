@@ -59,7 +59,8 @@ impl Binder<'_, '_> {
     /// must all end up in the join condition, and may read only the join's left side, whose columns are `left`.
     fn can_pull_up_sublink(&self, SubQuery { block, test, .. }: &SubQuery, left: &Columns) -> bool {
         let (items, conditions) = items_of(&block.tree);
-        let (mut right, mut on) = (self.usage(), self.usage());
+        let mut right = self.usage();
+        let mut on = self.usage();
         match test {
             Some(test) => (right.block(block), on.exprs([test])),
             None if block.is_plain() && block.output.is_empty() && block.row_marks.is_empty() => {

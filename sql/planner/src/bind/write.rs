@@ -29,7 +29,8 @@ impl<'a> QueryPlanner<'a> for Binder<'_, 'a> {
 
     fn plan_source(&mut self, query: &Query, target: usize) -> SqlResult<WriteSource> {
         let (tree, targets, table) = self.with_level(query, |binder| {
-            let (tree, targets) = (binder.bind_join_tree(query)?, binder.folded_targets(query)?);
+            let tree = binder.bind_join_tree(query)?;
+            let targets = binder.folded_targets(query)?;
             Ok((tree, targets, binder.level.relations.get_mut(target).and_then(|relation| relation.table.take())))
         })?;
         let table = table.ok_or_else(|| SqlError::unsupported("a change of a system table"))?;

@@ -31,8 +31,8 @@ pub(super) fn prepare(
     state.request.runtime.activate();
     // The WITH list is not needed: each reference to a WITH query holds its own copy of that query.
     tree::visit_queries_mut(&mut query, &mut |query| query.ctes.clear());
-    let (mut tables, mut refusal) =
-        (BTreeMap::new(), tree::reads_outer(&query).then_some("the block reads an outer query"));
+    let mut tables = BTreeMap::new();
+    let mut refusal = tree::reads_outer(&query).then_some("the block reads an outer query");
     tree::visit_queries(&query, &mut |query| {
         refusal = refusal.or_else(|| {
             Some(if query.relations.len() > MAX_RELATIONS {
@@ -88,8 +88,8 @@ fn add_relation(
     };
     // Include only the partitions that the row-at-a-time plan scans. The pruned ones have no matching rows, and the
     // statement takes no table lock on them. Both engines read them in the same order.
-    let (family, mut members) =
-        (BTreeSet::from_iter(state.request.statement.catalog().family(relation.oid)), Vec::new());
+    let family = BTreeSet::from_iter(state.request.statement.catalog().family(relation.oid));
+    let mut members = Vec::new();
     for scan in scans.iter().filter(|_| table.family.has_others_rows()) {
         let oid = oids::oid_of(scan.table.id);
         if family.contains(&oid) && !members.contains(&oid) {

@@ -73,7 +73,8 @@ pub(crate) fn choose_engine(
     let (engine, mode) = state.request.columnar.filter(|(_, mode)| *mode != ColumnarMode::Off)?;
     let rows = row_plan.estimate;
     let share = offer.wanted_rows.map_or(1.0, |wanted_rows| (wanted_rows / rows.rows).min(1.0));
-    let (row_cost, is_forced) = (rows.startup + share * (rows.total - rows.startup), mode == ColumnarMode::Force);
+    let row_cost = rows.startup + share * (rows.total - rows.startup);
+    let is_forced = mode == ColumnarMode::Force;
     // A result that stays in batches is never converted to rows, so its size does not count.
     let stays_in_batches = mode == ColumnarMode::AutoForBatches && offer.is_plain_result;
     if !is_forced && (row_cost < STARTUP + SCAN_STARTUP || (offer.only_projects && !stays_in_batches)) {
@@ -137,8 +138,12 @@ fn row_plan_risk_factor(state: &PlannerState, scans: &[&Scan]) -> f64 {
 /// Returns the scans of a plan, including its subplans and the WITH queries that it reads. Also returns the cost of the
 /// subplans that run once, which the plan's own estimate leaves out.
 fn scans_below<'p>(state: &'p PlannerState, root: &'p Node) -> (Vec<&'p Scan>, f64) {
-    let (mut nodes, mut exprs, mut scans) = (vec![root], Vec::<&Expr>::new(), Vec::new());
-    let (mut ctes, mut subplans, mut init_cost) = (BTreeSet::new(), BTreeSet::new(), 0.0);
+    let mut nodes = vec![root];
+    let mut exprs = Vec::<&Expr>::new();
+    let mut scans = Vec::new();
+    let mut ctes = BTreeSet::new();
+    let mut subplans = BTreeSet::new();
+    let mut init_cost = 0.0;
     while let Some(node) = nodes.pop() {
         match &*node.kind {
             NodeKind::Scan(scan) => scans.push(scan),

@@ -123,7 +123,8 @@ impl Estimator {
 
     /// Returns the table column that `column` is or is computed from, with its statistics.
     fn table_column(&self, column: ColumnId) -> Option<(ColumnId, ColumnEstimate)> {
-        let (columns, sources) = (self.columns.borrow(), self.source_columns.borrow());
+        let columns = self.columns.borrow();
+        let sources = self.source_columns.borrow();
         let chain = std::iter::successors(Some(column), |column| sources.get(column).copied());
         chain.take(sources.len() + 1).find_map(|column| Some((column, (*columns.get(column.index())?)?)))
     }
@@ -193,7 +194,9 @@ impl Estimator {
     /// Returns the estimated number of distinct values of `keys` among `rows` rows. Each key is a register, with the
     /// expression that computes it.
     pub fn groups(&self, keys: &[(ColumnId, Expr)], rows: f64) -> f64 {
-        let (mut count, mut unmeasured, extended) = (1.0, Columns::new(), self.extended_statistics.borrow());
+        let mut count = 1.0;
+        let mut unmeasured = Columns::new();
+        let extended = self.extended_statistics.borrow();
         // For each analysed table: its rows, and its group keys, each with its register unless it is an expression.
         let mut tables = BTreeMap::<ColumnId, (f64, Vec<(Option<ColumnId>, GroupKey)>)>::new();
         let mut add = |table: ColumnId, rows: f64, key: (Option<ColumnId>, GroupKey)| {

@@ -63,7 +63,8 @@ impl PlanShape {
 
 /// Returns whether running `generic` is about as fast as planning and running `custom`, for the parameters of `custom`.
 pub fn is_generic_as_good(generic: &Plan, custom: &Plan) -> bool {
-    let (generic_shape, custom_shape) = (PlanShape::from_plan(generic), PlanShape::from_plan(custom));
+    let generic_shape = PlanShape::from_plan(generic);
+    let custom_shape = PlanShape::from_plan(custom);
     let planning = PLANNING * (custom_shape.indexes.len() + 1) as f64;
     let depends_on_values = |node: &Node| matches!(&*node.kind, NodeKind::Scan(scan) if scan.depends_on_values);
     if generic.root.estimate.total > LONG_RUN * planning || generic.nodes().into_iter().any(depends_on_values) {

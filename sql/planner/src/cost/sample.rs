@@ -89,7 +89,8 @@ impl TableEstimate {
         }));
         columns.sort_by_key(|(id, _)| *id);
         columns.iter().for_each(|(id, (_, estimate))| estimator.add_column(*id, *estimate));
-        let (table, matches) = (Arc::clone(table), RefCell::default());
+        let table = Arc::clone(table);
+        let matches = RefCell::default();
         TableEstimate { rows, row_bytes, extended: None, table, statistics, columns, match_cache: matches }
     }
 
@@ -123,7 +124,9 @@ impl TableEstimate {
             reads_row: &|expr| self.is_read_by(expr, estimator),
             origin: &|expr| Some(self.column(estimator.only_column(expr)?)?.1),
         };
-        let (mut sampled, mut matches, mut others) = (Vec::new(), Vec::new(), Vec::new());
+        let mut sampled = Vec::new();
+        let mut matches = Vec::new();
+        let mut others = Vec::new();
         for condition in conditions.iter().copied() {
             match runtime.and_then(|runtime| self.sample_matches(condition, estimator, runtime)) {
                 Some(found) => {
@@ -221,7 +224,8 @@ impl TableEstimate {
         estimator: &Estimator,
         runtime: &Runtime,
     ) -> Option<SampleMatches> {
-        let (mut columns, mut rows) = (Vec::new(), statistics.drawn);
+        let mut columns = Vec::new();
+        let mut rows = statistics.drawn;
         for id in estimator.columns(condition) {
             let (at, estimate) = self.column(id)?;
             let pg_type = self.table.columns[at?].column_type.pg_type;
@@ -242,7 +246,8 @@ impl TableEstimate {
         }
         let mut test = condition.clone();
         search.fold_arguments(&mut test);
-        let (test, mut registers) = (Scalar::new(test), vec![Value::Null; last_register + 1]);
+        let test = Scalar::new(test);
+        let mut registers = vec![Value::Null; last_register + 1];
         let mut found = RowSet::new(statistics.drawn);
         for row in scattered_rows(statistics.drawn).take(rows) {
             for (id, column) in &columns {

@@ -42,7 +42,8 @@ impl SelectivityModel<'_> {
     /// expression.
     pub fn all(&self, conditions: &[&Expr]) -> f64 {
         // `ranges` holds each compared expression, and whether it has a lower and an upper bound.
-        let (mut share, mut ranges) = (1.0, Vec::<(&Expr, [bool; 2])>::new());
+        let mut share = 1.0;
+        let mut ranges = Vec::<(&Expr, [bool; 2])>::new();
         for condition in conditions.iter().flat_map(|condition| operands(BoolOp::And, condition)) {
             match Predicate::of(condition, self.reads_row) {
                 Some(Predicate {

@@ -34,7 +34,9 @@ pub(super) struct ExprWriter<'a> {
 
 impl<'a> ExprWriter<'a> {
     pub fn new(plan: &'a Plan, deparser: Deparser<'a>, is_verbose: bool) -> Self {
-        let (mut exprs, mut copies, mut leaves) = (Vec::new(), Vec::new(), 0);
+        let mut exprs = Vec::new();
+        let mut copies = Vec::new();
+        let mut leaves = 0;
         for node in plan.nodes() {
             leaves += usize::from(node.inputs().is_empty());
             match &*node.kind {

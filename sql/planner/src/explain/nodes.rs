@@ -13,7 +13,8 @@ use crate::plan::{Aggregate, Append, FunctionScan, JoinType, ModifyTable, Node, 
 impl TreeBuilder<'_> {
     /// Returns a node's title and properties, without its children, estimates and metrics.
     pub(super) fn describe(&self, node: &Node) -> ExplainNode {
-        let (new, writer) = (ExplainNode::new, &self.writer);
+        let new = ExplainNode::new;
+        let writer = &self.writer;
         match &*node.kind {
             NodeKind::Scan(scan) => self.scan(scan),
             NodeKind::SystemScan(scan) => self.system_scan(scan),
@@ -114,7 +115,8 @@ impl TreeBuilder<'_> {
     }
 
     fn modify_table(&self, modify: &ModifyTable) -> ExplainNode {
-        let (operation, relation) = (format!("{:?}", modify.kind), &modify.relation);
+        let operation = format!("{:?}", modify.kind);
+        let relation = &modify.relation;
         let explain_node = ExplainNode::new("ModifyTable").titled(operation.clone(), "Operation", &operation);
         let explain_node = self.on_relation(explain_node, &relation.schema, &relation.name, &relation.alias);
         let (resolution, condition) = match &modify.on_conflict {

@@ -73,7 +73,8 @@ impl TreeBuilder<'_> {
         let IndexScan { bounds, is_backward, is_index_only, .. } = index;
         if let Some(sample) = &scan.sample {
             let seed = sample.seed.as_ref().map(|seed| format!(" REPEATABLE ({})", self.writer.expr(seed.expr())));
-            let (method, share) = (function_name(sample.handler), self.writer.expr(sample.percentage.expr()));
+            let method = function_name(sample.handler);
+            let share = self.writer.expr(sample.percentage.expr());
             let sampling = format!("{method} ({share}){}", seed.unwrap_or_default());
             return ExplainNode::new("Sample Scan").with_property("Sampling", Property::Text(sampling));
         } else if bounds.index.is_none() && index.is_unbounded() && !is_backward {
@@ -140,7 +141,8 @@ impl TreeBuilder<'_> {
     /// Explains a columnar node. Its fallback row plan is shown too if it ran, or if the engine has no operators to
     /// show.
     pub(super) fn describe_columnar(&mut self, node: &Node, scan: &ColumnarScan) -> ExplainNode {
-        let (mut explain_node, measured) = (self.describe(node), self.input.instrumentation);
+        let mut explain_node = self.describe(node);
+        let measured = self.input.instrumentation;
         let operators = measured.get(node.id).and_then(|instrumentation| instrumentation.columnar.as_ref());
         explain_node.children.extend(operators.map(|top| ("Outer", self.columnar_operator(top))));
         if operators.is_none()

@@ -77,8 +77,8 @@ impl TreeBuilder<'_> {
                 explain_node
             }
         };
-        (explain_node.estimate, explain_node.actual) =
-            (Some(node.estimate), self.input.instrumentation.get(node.id).cloned());
+        explain_node.estimate = Some(node.estimate);
+        explain_node.actual = self.input.instrumentation.get(node.id).cloned();
         if let Some(actual) = self.input.instrumentation.get(node.id) {
             let is_join = matches!(*node.kind, NodeKind::NestedLoop(_) | NodeKind::HashJoin(_));
             let key = if is_join { "Rows Removed by Join Filter" } else { "Rows Removed by Filter" };
@@ -129,7 +129,8 @@ impl TreeBuilder<'_> {
         expr.children().into_iter().for_each(|child| self.add_subplans(child, parent));
         let ExprKind::SubColumn(id) = expr.kind else { return };
         let Some(subplan) = self.input.plan.subplans.get(id).filter(|_| self.shown_subplans.insert(id)) else { return };
-        let (kind, subplan_name) = (self.writer.subplan_kind(id), Some(self.writer.subplan_name(id)));
+        let kind = self.writer.subplan_kind(id);
+        let subplan_name = Some(self.writer.subplan_name(id));
         let at = parent.children.iter().take_while(|(child_kind, _)| kind == "SubPlan" || *child_kind == kind).count();
         parent.children.insert(at, (kind, ExplainNode { subplan_name, ..self.node(&subplan.root, &subplan.output) }));
         subplan.kind.scalars().into_iter().for_each(|test| self.add_subplans(test.expr(), parent));

@@ -30,7 +30,8 @@ fn join_key(condition: &Condition, inner: usize) -> Option<JoinKey> {
 
 impl JoinSearch<'_> {
     pub(super) fn build(&self, candidate: &JoinCandidate) -> Node {
-        let (input, inner_estimate) = (Node::clone(&candidate.inner), candidate.inner.estimate);
+        let input = Node::clone(&candidate.inner);
+        let inner_estimate = candidate.inner.estimate;
         let Some((outer, step, method)) = &candidate.join else { return input };
         let outer = self.build(outer);
         let nested_loop = |outer, inner, pushed: &[usize], is_batched| {
@@ -62,7 +63,8 @@ impl JoinSearch<'_> {
     /// Builds a hash join. With `is_swapped`, the newly joined relation is the `outer` (probe) side instead of the
     /// hashed side.
     fn build_hash_join(&self, step: &JoinStep, outer: Node, inner: Node, is_swapped: bool) -> NodeKind {
-        let (mut keys, mut rest) = (Vec::new(), Vec::new());
+        let mut keys = Vec::new();
+        let mut rest = Vec::new();
         for clause in step.on.iter().map(|at| &self.graph.clauses[*at]) {
             match clause.side_of(step.item).and_then(|side| join_key(&clause.condition, side ^ usize::from(is_swapped)))
             {
@@ -76,11 +78,14 @@ impl JoinSearch<'_> {
 
     /// Deduplicates the right side of a semi join by its join keys. All its clauses must be hashable equalities.
     pub(super) fn deduplicate_inner(&mut self, item: usize) -> Node {
-        let (mut input, clauses) = (Node::clone(&self.bases[item].plans[0].0), &self.graph.vertices[item].clauses);
+        let mut input = Node::clone(&self.bases[item].plans[0].0);
+        let clauses = &self.graph.vertices[item].clauses;
         if self.is_unique(item, clauses) {
             return input;
         }
-        let (mut keys, mut columns, mut read) = (Vec::new(), Vec::new(), Columns::new());
+        let mut keys = Vec::new();
+        let mut columns = Vec::new();
+        let mut read = Columns::new();
         let clauses = clauses.iter().map(|at| &self.graph.clauses[*at]);
         for JoinKey { inner, order, .. } in
             clauses.filter_map(|clause| join_key(&clause.condition, clause.side_of(item)?))
@@ -117,7 +122,8 @@ pub(super) fn plan_full_join(
     let mut inputs = [sides[0].plan(host, request)?.node, sides[1].plan(host, request)?.node];
     let hashed = usize::from(inputs[1].estimate.rows <= inputs[0].estimate.rows);
     inputs.swap(hashed, 1);
-    let (mut keys, mut rest) = (Vec::new(), Vec::new());
+    let mut keys = Vec::new();
+    let mut rest = Vec::new();
     for condition in on {
         let reads = |expr: &Expr, side: usize| host.estimator().reads(expr, |id| sides[side].columns.contains(&id));
         let inner = hash_equality(condition)
@@ -128,7 +134,8 @@ pub(super) fn plan_full_join(
         }
     }
     let [outer, inner] = inputs;
-    let (probed, built) = (outer.estimate.rows, inner.estimate.rows);
+    let probed = outer.estimate.rows;
+    let built = inner.estimate.rows;
     let rows = cost::clamp_rows(if keys.is_empty() { probed * built } else { probed.max(built) });
     let estimate =
         cost::per_row(Estimate { rows, ..estimate_hash_join(outer.estimate, inner.estimate) }, cost::ROW, rows);

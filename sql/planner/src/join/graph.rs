@@ -87,7 +87,8 @@ impl JoinGraph {
                 clauses: Vec::new(),
             });
         }
-        let (mut conditions, mut implied) = ([&list.conditions[..], request.conditions].concat(), Vec::new());
+        let mut conditions = [&list.conditions[..], request.conditions].concat();
+        let mut implied = Vec::new();
         let is_inner = |id: ColumnId| Some(list.items[graph.owner_of(id)?].join_type == JoinType::Inner);
         // A lone condition on a lone relation implies no other, and matters only for the sort order.
         if list.items.len() > 1 || conditions.len() > 1 || !request.goal.order.is_empty() {
@@ -176,7 +177,9 @@ impl JoinGraph {
     /// The returned vector maps back to `goal`: rows sorted by the first `n` reduced keys are sorted by `vector[n]`
     /// keys of `goal`.
     pub fn goal_for(&self, item: usize, goal: &PathGoal, estimator: &Estimator) -> (PathGoal, Vec<usize>) {
-        let (mut order, mut reach, mut end) = (Vec::new(), Vec::new(), 0);
+        let mut order = Vec::new();
+        let mut reach = Vec::new();
+        let mut end = 0;
         for (expr, ordering) in goal.order.iter().take_while(|(expr, _)| !estimator.is_volatile(expr)) {
             let class = self.equivalences.iter().find(|class| class.contains(expr) && ordering.is_encodable());
             let items = |expr: &Expr| self.items_of(&estimator.columns(expr));

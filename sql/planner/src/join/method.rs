@@ -85,7 +85,8 @@ impl JoinSearch<'_> {
     /// `outer`.
     pub(super) fn join_candidates(&mut self, outer: &CandidateSet, step: Rc<JoinStep>) -> SqlResult<CandidateSet> {
         let sorted = if outer.is_single { self.plan_sorted_lookup(&step)? } else { None };
-        let (lookup, base) = (self.plan_lookup(&step)?, &self.bases[step.item]);
+        let lookup = self.plan_lookup(&step)?;
+        let base = &self.bases[step.item];
         let clauses = || step.on.iter().chain(&step.after).map(|at| &self.graph.clauses[*at]);
         let rows = cost::clamp_rows(outer.rows * self.fanout(&step, lookup.is_unique));
         let test_cost = clauses().fold(ROW, |sum, clause| sum + clause.condition.cost);
@@ -100,7 +101,8 @@ impl JoinSearch<'_> {
                 let join = Some((Rc::clone(left), Rc::clone(&step), method));
                 candidates.push(Rc::new(JoinCandidate { join, inner: Rc::clone(inner), estimate, presorted }));
             };
-            let (known_estimate, cheapest) = (left.estimate, &base.plans[0].0);
+            let known_estimate = left.estimate;
+            let cheapest = &base.plans[0].0;
             if let Some(inner) = &lookup.plan {
                 let (method, run) = self.lookup_join(outer, &step, &lookup, inner);
                 add(
@@ -113,8 +115,8 @@ impl JoinSearch<'_> {
             }
             if let Some(SortedInnerPlan { plan, pushed_clauses: pushed, presorted }) = &sorted {
                 let method = JoinMethod::Loop { pushed: Rc::clone(pushed), is_batched: false, is_memoized: false };
-                let (startup, total) =
-                    (known_estimate.total + plan.estimate.startup, known_estimate.total + plan.estimate.total);
+                let startup = known_estimate.total + plan.estimate.startup;
+                let total = known_estimate.total + plan.estimate.total;
                 add(method, plan, startup, total, left.presorted.max(*presorted));
             }
             if outer.is_single {
@@ -196,11 +198,13 @@ impl JoinSearch<'_> {
     }
 
     fn plan_lookup(&mut self, step: &JoinStep) -> SqlResult<Rc<ParameterizedPlan>> {
-        let (item, key) = (step.item, (step.item, step.on.clone()));
+        let item = step.item;
+        let key = (step.item, step.on.clone());
         if let Some(cached) = self.lookups.get(&key) {
             return Ok(Rc::clone(cached));
         }
-        let (relation, whole) = (&self.list.items[item].relation, Rc::clone(&self.bases[item].plans[0].0));
+        let relation = &self.list.items[item].relation;
+        let whole = Rc::clone(&self.bases[item].plans[0].0);
         let mut pushed = step.on.clone();
         pushed.retain(|at| relation.can_use(&self.graph.clauses[*at].condition));
         let mut plan = None;

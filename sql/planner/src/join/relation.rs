@@ -92,7 +92,8 @@ impl JoinTreeFlattener<'_> {
                 return Ok(());
             }
             JoinTree::Outer { join_type: JoinType::Full, left, right, conditions } => {
-                let (sides, on) = ([self.relation(*left)?, self.relation(*right)?], self.split_conditions(conditions));
+                let sides = [self.relation(*left)?, self.relation(*right)?];
+                let on = self.split_conditions(conditions);
                 ColumnFootprint::from_parts(&sides, &on).into_relation(RelationSource::Full(Box::new(sides), on))
             }
             JoinTree::Outer { join_type, left, right, conditions } => {

@@ -102,7 +102,8 @@ pub(super) fn plan(host: &mut dyn JoinHost, list: &mut JoinList, request: PathRe
     let mut search = JoinSearch { host, list, graph, goal: request.goal, bases, clause_estimates: statistics, lookups };
     let mut path = if search.list.items.len() == 1 { search.plan_single_relation()? } else { search.plan_joins()? };
     if !conditions.is_empty() {
-        let (estimate, input) = (path.node.estimate, path.node);
+        let estimate = path.node.estimate;
+        let input = path.node;
         path.node = Node::new(NodeKind::Filter(Filter { input, conditions, is_one_time: true }), estimate);
     }
     Ok(path)
@@ -179,7 +180,8 @@ impl JoinSearch<'_> {
 
     fn base_paths(&mut self, item: usize) -> SqlResult<BaseRelationPaths> {
         let (goal, reach) = self.graph.goal_for(item, self.goal, self.host.estimator());
-        let (relation, vertex) = (&self.list.items[item].relation, &self.graph.vertices[item]);
+        let relation = &self.list.items[item].relation;
+        let vertex = &self.graph.vertices[item];
         let is_volatile = relation.is_volatile || vertex.restrictions.iter().any(|condition| condition.is_volatile);
         let is_single = self.is_unique(item, &[]);
         let has_goal = vertex.join_type == JoinType::Inner && (goal.rows.is_some() || !goal.order.is_empty());
@@ -192,7 +194,8 @@ impl JoinSearch<'_> {
             // With a LIMIT, also try sorting this relation before the joins. They can then stop after the first rows.
             let keys = goal.sort_keys(&self.graph.needed);
             if presorted == 0 && goal.rows.is_some() && !keys.is_empty() {
-                let (input, sorted) = (Node::clone(&plans[0].0), reach[keys.len()]);
+                let input = Node::clone(&plans[0].0);
+                let sorted = reach[keys.len()];
                 let estimate = cost::sort(input.estimate, None);
                 plans.push((Rc::new(Node::new(NodeKind::Sort(Sort { input, keys, presorted }), estimate)), sorted));
             }
@@ -206,7 +209,8 @@ impl JoinSearch<'_> {
 
     /// Estimates a join clause's selectivity. An operand without statistics is assumed to be unique in its relation.
     fn clause_estimate(&self, clause: &JoinClause) -> ClauseEstimate {
-        let (estimator, expr) = (self.host.estimator(), clause.condition.expr());
+        let estimator = self.host.estimator();
+        let expr = clause.condition.expr();
         let Some(sides) = clause.sides.as_ref().filter(|sides| sides.iter().all(|side| !side.is_empty())) else {
             // A condition such as `b.x IS NULL` after a left join also matches the NULL-extended rows, which the column
             // statistics do not count. So keep a minimum selectivity.
@@ -230,8 +234,8 @@ impl JoinSearch<'_> {
     /// Returns the plans whose join order starts with the relation `item`; `None` if it cannot come first. The right
     /// side of a semi join can come first if it is deduplicated.
     fn initial_candidates(&mut self, item: usize) -> Option<CandidateSet> {
-        let (vertex, BaseRelationPaths { is_single, is_volatile, .. }) =
-            (&self.graph.vertices[item], &self.bases[item]);
+        let vertex = &self.graph.vertices[item];
+        let BaseRelationPaths { is_single, is_volatile, .. } = &self.bases[item];
         let mut set =
             CandidateSet { rows: 1.0, is_single: *is_single, is_volatile: *is_volatile, candidates: Vec::new() };
         let is_key = |at: &usize| {
@@ -258,7 +262,8 @@ impl JoinSearch<'_> {
     /// Describes the join of the relation `item` to the already joined relations `outer`. Returns `None` if `item` is
     /// among them, or if it depends on a relation that is not joined yet.
     fn step(&self, outer: &ItemSet, item: usize) -> Option<JoinStep> {
-        let (vertex, all) = (&self.graph.vertices[item], outer.clone().with(item));
+        let vertex = &self.graph.vertices[item];
+        let all = outer.clone().with(item);
         if outer.contains(item) || !vertex.lateral.is_subset(outer) {
             return None;
         }
@@ -289,10 +294,14 @@ impl JoinSearch<'_> {
             steps.retain(is_linked);
         }
         for step in steps {
-            let (items, mut joined) = (items.clone().with(step.item), self.join_candidates(outer, Rc::new(step))?);
-            let (candidates, rows, is_single) = (std::mem::take(&mut joined.candidates), joined.rows, joined.is_single);
+            let items = items.clone().with(step.item);
+            let mut joined = self.join_candidates(outer, Rc::new(step))?;
+            let candidates = std::mem::take(&mut joined.candidates);
+            let rows = joined.rows;
+            let is_single = joined.is_single;
             let set = next.entry(items).or_insert(joined);
-            (set.rows, set.is_single) = (set.rows.min(rows), set.is_single || is_single);
+            set.rows = set.rows.min(rows);
+            set.is_single = set.is_single || is_single;
             candidates.into_iter().for_each(|candidate| set.add(candidate, self.goal));
         }
         Ok(())
@@ -300,15 +309,19 @@ impl JoinSearch<'_> {
 
     /// Returns the estimated number of rows that the join `step` produces per outer row.
     pub fn fanout(&self, step: &JoinStep, is_unique: bool) -> f64 {
-        let (mut of_keys, mut of_others, mut matched) = (1.0_f64, 1.0_f64, 1.0_f64);
-        let (mut rarest, mut table_rows) = (1.0_f64, f64::INFINITY);
+        let mut of_keys = 1.0_f64;
+        let mut of_others = 1.0_f64;
+        let mut matched = 1.0_f64;
+        let mut rarest = 1.0_f64;
+        let mut table_rows = f64::INFINITY;
         for (clause, statistics) in step.on.iter().map(|at| (&self.graph.clauses[*at], &self.clause_estimates[*at])) {
             let Some(side) = clause.side_of(step.item) else {
                 of_others *= statistics.selectivity;
                 continue;
             };
             of_keys *= statistics.selectivity;
-            (rarest, table_rows) = (rarest.min(statistics.selectivity), table_rows.min(statistics.table_rows));
+            rarest = rarest.min(statistics.selectivity);
+            table_rows = table_rows.min(statistics.table_rows);
             matched = matched.min(statistics.distinct[side] / statistics.distinct[1 - side]);
         }
         // Several join equalities usually form one multi-column foreign key, so they are not independent. Assume that

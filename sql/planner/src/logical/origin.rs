@@ -106,7 +106,8 @@ fn result_columns(query: &Query) -> Vec<tree::Column> {
 
 /// Returns a reference to column number `place` of relation number `at`, both counted from 0.
 fn variable(relation: &Relation, at: usize, place: usize) -> Option<Expr> {
-    let (column, attnum) = (relation.columns.get(place)?, i16::try_from(place + 1).ok()?);
+    let column = relation.columns.get(place)?;
+    let attnum = i16::try_from(place + 1).ok()?;
     Some(Expr {
         typmod: column.typmod,
         ..Expr::new(ExprKind::Var(Var { relation: at, attnum, levels_up: 0 }), column.ty)

@@ -30,7 +30,8 @@ pub(crate) fn reduce_outer_joins(tree: JoinTree) -> JoinTree {
 fn reduce(tree: JoinTree, strict: &[&Expr], exact: &[&Expr]) -> JoinTree {
     match tree {
         JoinTree::Inner { items, mut conditions } => {
-            let (strict, exact) = (concat_conditions(strict, &conditions), concat_conditions(exact, &conditions));
+            let strict = concat_conditions(strict, &conditions);
+            let exact = concat_conditions(exact, &conditions);
             let items: Vec<_> = items.into_iter().map(|item| reduce(item, &strict, &exact)).collect();
             let always_null = anti_joined_columns(&items);
             conditions

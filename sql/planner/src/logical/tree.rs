@@ -11,11 +11,13 @@ use crate::{
 
 /// Builds an inner join of `parts`, flattening nested inner joins. Their conditions come before `exprs`.
 pub(crate) fn inner_join(parts: impl IntoIterator<Item = JoinTree>, exprs: Vec<Expr>) -> JoinTree {
-    let (mut items, mut conditions) = (Vec::<JoinTree>::new(), Vec::<Expr>::new());
+    let mut items = Vec::<JoinTree>::new();
+    let mut conditions = Vec::<Expr>::new();
     for part in parts {
         match part {
             JoinTree::Inner { items: first_items, conditions: first } if items.is_empty() && conditions.is_empty() => {
-                (items, conditions) = (first_items, first);
+                items = first_items;
+                conditions = first;
             }
             JoinTree::Inner { items: more_items, conditions: more } => {
                 items.extend(more_items);

@@ -35,7 +35,8 @@ impl WritePlanner<'_, '_> {
     /// Allocates registers (value slots) for the columns that `clause` reads from its relation number `relation`.
     /// Returns the registers, and an expression that reads each one, keyed by attribute number.
     fn allocate_row_registers(&mut self, clause: &Query, relation: usize) -> (RowRegisters, BTreeMap<i16, Expr>) {
-        let (read, columns) = (attributes_read(clause, relation), &clause.relations[relation].columns);
+        let read = attributes_read(clause, relation);
+        let columns = &clause.relations[relation].columns;
         let user_columns = (1..).zip(columns).map(|(attnum, column)| {
             (attnum, RowColumn::Column(attnum as usize - 1), column.name.as_str(), column.ty, column.typmod)
         });
@@ -47,7 +48,8 @@ impl WritePlanner<'_, '_> {
         ];
         let alias = if relation == 0 { &self.relation.alias } else { &clause.relations[relation].name };
         let reads_virtual = self.planner.state().reads_virtual_column(clause, relation);
-        let (mut registers, mut exprs) = (Vec::new(), BTreeMap::new());
+        let mut registers = Vec::new();
+        let mut exprs = BTreeMap::new();
         for (attnum, column, name, type_oid, typmod) in user_columns.chain(system) {
             let is_input = match column {
                 RowColumn::Column(_) => reads_virtual || read.contains(&0),

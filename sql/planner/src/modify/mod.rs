@@ -87,7 +87,9 @@ impl WritePlanner<'_, '_> {
     /// the input plan can compute all new values itself.
     fn plan_computed_input(&mut self, query: &Query) -> SqlResult<WriteInput> {
         let Branch { node, mut columns } = self.planner.plan_rows(query)?;
-        let (kind, width, state) = (self.write.kind, self.write.width, self.planner.state());
+        let kind = self.write.kind;
+        let width = self.write.width;
+        let state = self.planner.state();
         let old_row = match kind {
             WriteKind::Insert => OldRow::None,
             _ => OldRow::View { columns: columns.split_off(columns.len().saturating_sub(width)), marker: None },
@@ -107,10 +109,13 @@ impl WritePlanner<'_, '_> {
 
     /// Plans the input of a MERGE whose actions go to the INSTEAD OF triggers of a view.
     fn plan_view_merge_input(&mut self, query: &Query) -> SqlResult<WriteInput> {
-        let (Branch { node, mut columns }, width) = (self.planner.plan_rows(query)?, self.write.width);
-        let (target_marker, state) = (columns.pop(), self.planner.state());
+        let Branch { node, mut columns } = self.planner.plan_rows(query)?;
+        let width = self.write.width;
+        let target_marker = columns.pop();
+        let state = self.planner.state();
         let mut old = Vec::from_iter(columns.iter().map(|column| state.column_expr(*column)));
-        let (source, marker) = (old.split_off(width + 1), old.swap_remove(width));
+        let source = old.split_off(width + 1);
+        let marker = old.swap_remove(width);
         let actions = self.merge_actions((1..).zip(old).collect(), &source, &marker)?;
         columns.truncate(width);
         let old_row = OldRow::View { columns, marker: target_marker };
@@ -120,7 +125,8 @@ impl WritePlanner<'_, '_> {
     fn plan_table_input(&mut self, query: &Query) -> SqlResult<WriteInput> {
         let WriteSource { node, mut targets, table, mut recheck } = self.planner.plan_source(query, 0)?;
         let width = if self.write.kind == WriteKind::Delete { 0 } else { self.write.width };
-        let (mut carried, mut source_marker) = (targets.split_off(width), None);
+        let mut carried = targets.split_off(width);
+        let mut source_marker = None;
         let actions = if self.write.kind == WriteKind::Merge {
             let marker = carried.remove(0);
             source_marker = pg::eval::as_column(&marker);
@@ -141,7 +147,8 @@ impl WritePlanner<'_, '_> {
             };
             vec![WriteAction { is_matched: true, condition: None, command }]
         };
-        let (value, may_repeat) = (register(&table, ScanColumn::RowValue)?, query.relations.len() > 1);
+        let value = register(&table, ScanColumn::RowValue)?;
+        let may_repeat = query.relations.len() > 1;
         Ok(WriteInput {
             node,
             old_row: OldRow::Stored { row: row_identity(table)?, value, may_repeat },
@@ -160,7 +167,8 @@ impl WritePlanner<'_, '_> {
         source: &[Expr],
         marker: &Expr,
     ) -> SqlResult<Vec<WriteAction>> {
-        let (write, mut actions) = (self.write, Vec::new());
+        let write = self.write;
+        let mut actions = Vec::new();
         let rows = [old, (1..).zip(source.iter().cloned()).collect()];
         for when in &write.merge {
             let query = &*when.query;
@@ -250,7 +258,8 @@ fn read_ahead_of(state: &PlannerState<'_>, node: &Node) -> LockReadAhead {
 }
 
 fn row_identity(table: TableRelation) -> SqlResult<RowIdentity> {
-    let (key, table_oid) = (register(&table, ScanColumn::RowKey)?, register(&table, ScanColumn::TableOid)?);
+    let key = register(&table, ScanColumn::RowKey)?;
+    let table_oid = register(&table, ScanColumn::TableOid)?;
     Ok(RowIdentity { table: table.table, key, table_oid, columns: table.columns })
 }
 

@@ -115,7 +115,8 @@ pub(super) fn function_effects(state: &PlannerState<'_>) -> Effects {
     for oid in state.request.statement.function_oids() {
         let (volatility, asks) =
             tree::function(*oid).map_or((Volatility::Volatile, true), |function| (function.volatility, function.asks));
-        let (is_volatile, is_users) = (volatility == Volatility::Volatile, asks && object_of(*oid).is_some());
+        let is_volatile = volatility == Volatility::Volatile;
+        let is_users = asks && object_of(*oid).is_some();
         effects.is_volatile |= is_volatile;
         effects.calls_users |= is_users;
         effects.is_observed |= is_volatile && is_users;

@@ -93,7 +93,8 @@ fn has_one_row(node: &Node) -> bool {
 
 /// Returns the argument of each `nextval` in `row`; `None` if a call has a condition, or its argument is no constant.
 fn sequences_of<'a>(row: impl Iterator<Item = &'a Scalar>) -> Option<Vec<&'a Value>> {
-    let (mut pending, mut sequences) = (Vec::from_iter(row.map(Scalar::expr)), Vec::new());
+    let mut pending = Vec::from_iter(row.map(Scalar::expr));
+    let mut sequences = Vec::new();
     while let Some(expr) = pending.pop() {
         match &expr.kind {
             ExprKind::Func(call) if original_oid(call.oid) == NEXTVAL => {

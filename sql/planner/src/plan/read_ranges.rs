@@ -8,7 +8,8 @@ use super::{Access, KeySet, NodeKind, Plan, Scan};
 impl Plan {
     /// Computes [`Plan::read_ranges`].
     pub(crate) fn collect_read_ranges(&self) -> Vec<KeyRange> {
-        let (nodes, mut ranges) = (self.nodes(), Vec::new());
+        let nodes = self.nodes();
+        let mut ranges = Vec::new();
         let has_limit = nodes.iter().any(|node| matches!(*node.kind, NodeKind::Limit(_)));
         for node in nodes {
             let NodeKind::Scan(scan) = &*node.kind else { continue };

@@ -100,7 +100,8 @@ fn simplify_derived(
     if !relation.is_volatile {
         relation.outer_columns = usage.outer_columns();
     }
-    (relation.columns, relation.unique_keys) = (derived.columns().to_vec(), derived_unique_keys(&derived));
+    relation.columns = derived.columns().to_vec();
+    relation.unique_keys = derived_unique_keys(&derived);
     relation.source = match derived {
         DerivedTable::Values(columns, rows) => DerivedSource::Node(upper::plan_values(state, columns, rows)),
         DerivedTable::Functions(functions) => DerivedSource::Node(upper::plan_functions(state, functions)),

@@ -36,7 +36,8 @@ pub(super) fn join_subqueries(state: &mut PlannerState, mut input: Node, assignm
         if !can_become_lookup_join(plan, &own_columns) {
             continue;
         }
-        let (root, is_exists) = (plan.root.clone(), matches!(plan.kind, SubplanKind::Exists));
+        let root = plan.root.clone();
+        let is_exists = matches!(plan.kind, SubplanKind::Exists);
         let (inner, result) = if is_exists { limit_to_first_row(state, root) } else { (root, plan.output[0]) };
         for (_, expr) in assignments.iter_mut() {
             expr.each_mut(0, &mut |part, _| {
@@ -50,7 +51,8 @@ pub(super) fn join_subqueries(state: &mut PlannerState, mut input: Node, assignm
         let shared = cost::batchable_cost(&inner);
         let mut estimate =
             cost::per_row(input.estimate, (inner.estimate.total - shared).max(cost::GET), input.estimate.rows);
-        (estimate.startup, estimate.total) = (estimate.startup + shared, estimate.total + shared);
+        estimate.startup = estimate.startup + shared;
+        estimate.total = estimate.total + shared;
         let join =
             NestedLoop { join_type: JoinType::Left, outer: input, inner, conditions: Vec::new(), is_batched: true };
         input = Node::new(NodeKind::NestedLoop(join), estimate);
@@ -63,7 +65,8 @@ pub(super) fn join_subqueries(state: &mut PlannerState, mut input: Node, assignm
 fn limit_to_first_row(state: &mut PlannerState, root: Node) -> (Node, ColumnId) {
     let count = Some(Expr::new(ExprKind::Const(Value::Int8(1)), oid::INT8));
     let input = OrderedPlan::unordered(root).limit(&LimitClause { count, ..LimitClause::default() }, &[]).node;
-    let (marker, estimate) = (state.new_column(oid::BOOL), input.estimate);
+    let marker = state.new_column(oid::BOOL);
+    let estimate = input.estimate;
     let columns = vec![(marker, Scalar::new(boolean(true)))];
     (Node::new(NodeKind::Project(Project { input, columns }), estimate), marker)
 }

@@ -36,7 +36,8 @@ pub(super) fn plan_aggregate(
     if sorts && sets.is_none() && !input.is_grouped_by(keys) {
         input = input.sort(&group_order(block, grouping), None);
     }
-    let (is_sorted, below) = (sets.is_none() && input.is_grouped_by(keys), input.node.estimate);
+    let is_sorted = sets.is_none() && input.is_grouped_by(keys);
+    let below = input.node.estimate;
     let mut per_row = calls_cost(state, &grouping.calls) + keys.len() as f64 * cost::OPERATOR;
     per_row += if is_sorted { 0.0 } else { cost::HASH_BUILD };
     let estimate = match sets {

@@ -77,13 +77,15 @@ impl RecheckBuilder<'_> {
             JoinTree::Outer { join_type: JoinType::Full, left, right, conditions }
                 if !tree_columns(right).is_disjoint(&self.changeable_columns) =>
             {
-                let (below, on) = (self.visit(right), self.add_affected_conditions(Vec::new(), conditions));
+                let below = self.visit(right);
+                let on = self.add_affected_conditions(Vec::new(), conditions);
                 let columns = Vec::from_iter(tree_columns(left));
                 self.steps.push(RecheckStep::OuterJoin(Scalar::new(conjunction(on)), columns));
                 below
             }
             JoinTree::Outer { join_type, left, right, conditions } => {
-                let (mut below, of_right) = (self.visit(left), self.visit(right));
+                let mut below = self.visit(left);
+                let of_right = self.visit(right);
                 let on = self.add_affected_conditions(of_right, conditions);
                 if *join_type == JoinType::Semi {
                     below.extend(on);

@@ -67,7 +67,9 @@ fn plan_call(state: &mut PlannerState, tree: &JoinTree, column: ColumnId, call: 
         Collator::of_prefixed(argument).map_or((argument, None), |(inner, by)| (inner, Some(by)));
     for nulls_first in [descending, !descending] {
         let mut order = SortOrder::ascending(argument.ty);
-        (order.descending, order.nulls_first, order.collator) = (descending, nulls_first, collator);
+        order.descending = descending;
+        order.nulls_first = nulls_first;
+        order.collator = collator;
         let problem = JoinProblem {
             tree: inner_join([tree.clone()], vec![is_not_null(argument.clone())]),
             needed: state.estimator.columns(argument),

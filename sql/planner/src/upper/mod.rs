@@ -150,7 +150,9 @@ fn plan_from(
     let (mut goal, mut order) = goal::join_goal(state, block, demand, &usage.assigned);
     goal.distance = nearest::distance_key(state, block, &goal);
     let locked: Columns = block.row_marks.iter().flat_map(|mark| table_columns(&mark.table)).collect();
-    let (wanted_rows, can_hash, is_ordered) = (goal.rows, goal.can_hash, !goal.order.is_empty());
+    let wanted_rows = goal.rows;
+    let can_hash = goal.can_hash;
+    let is_ordered = !goal.order.is_empty();
     let (path, recheck) = plan_joins(state, tree, columns.iter().copied().collect(), goal, locked)?;
     let offer = BlockRequirements {
         columns: &columns,

@@ -30,7 +30,8 @@ pub(super) fn push_into_block(
     block: &mut Cow<QueryBlock>,
     conditions: Vec<Expr>,
 ) -> SqlResult<Vec<Expr>> {
-    let (mut above, mut below) = (Vec::new(), Vec::new());
+    let mut above = Vec::new();
+    let mut below = Vec::new();
     for condition in conditions {
         match push_below_targets(state, block, &condition) {
             Some(moved) if moved == condition => below.push(moved),
@@ -67,7 +68,8 @@ pub(super) fn inline_assignments(state: &PlannerState, assignments: &Assignments
         substitute(&mut value, assignments);
         state.estimator.is_volatile(&value)
     };
-    let (size, read) = (node_count(&expr), state.estimator.columns(&expr));
+    let size = node_count(&expr);
+    let read = state.estimator.columns(&expr);
     if assignments.iter().filter(|(column, _)| read.contains(column)).any(is_volatile) {
         return None;
     }

@@ -112,14 +112,16 @@ fn append(set: &SetOperation, branches: Vec<Branch>, order: Vec<SortKey>) -> Ord
 fn plan_binary_set_op(set: &SetOperation, branches: Vec<Branch>) -> SqlResult<Node> {
     let [left, right]: [Branch; 2] =
         branches.try_into().map_err(|_| SqlError::internal("a set operation needs two inputs"))?;
-    let (first, second) = (left.node.estimate, right.node.estimate);
+    let first = left.node.estimate;
+    let second = right.node.estimate;
     let both = |rounds: f64| Estimate {
         rows: first.rows + rounds * second.rows,
         total: first.total + rounds * second.total,
         ..first
     };
     if let SetOperator::Recursive(work_table) = set.kind {
-        let (columns, distinct) = (set.columns.clone(), (!set.all).then(|| set.keys.clone()));
+        let columns = set.columns.clone();
+        let distinct = (!set.all).then(|| set.keys.clone());
         let union = RecursiveUnion { work_table, initial: left, recursive: right, columns, distinct };
         return Ok(Node::new(NodeKind::RecursiveUnion(union), both(RECURSION_ROUNDS)));
     }

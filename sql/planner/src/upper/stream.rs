@@ -84,7 +84,8 @@ impl OrderedPlan {
         if has_record_key(state, keys) && !self.is_grouped_by(keys) {
             self = self.sort(keys, None);
         }
-        let (is_sorted, input) = (self.is_grouped_by(keys), self.node.estimate);
+        let is_sorted = self.is_grouped_by(keys);
+        let input = self.node.estimate;
         let per_row = keys.len() as f64 * cost::OPERATOR + if is_sorted { 0.0 } else { cost::HASH_BUILD };
         let estimate = cost::per_row(input, per_row, group_count(state, keys, &self.node));
         let node =
@@ -96,7 +97,8 @@ impl OrderedPlan {
     pub fn limit(self, clause: &LimitClause, sort: &[SortKey]) -> Self {
         let scalar = |bound: &Option<Expr>| bound.clone().map(Scalar::new);
         let is_zero = |offset: &Scalar| offset.expr().as_const().is_some_and(|rows| rows.as_i64() == Some(0));
-        let (offset, count) = (scalar(&clause.offset).filter(|offset| !is_zero(offset)), scalar(&clause.count));
+        let offset = scalar(&clause.offset).filter(|offset| !is_zero(offset));
+        let count = scalar(&clause.count);
         if offset.is_none() && count.is_none() {
             return self;
         }

@@ -52,7 +52,9 @@ fn a_dependency_makes_an_equality_redundant() {
 
 #[test]
 fn common_combinations_answer_ranges_and_alternatives() {
-    let (common, five, six) = (StatisticsKinds { common: true, ..NONE }, [Value::Int4(5)], [Value::Int4(6)]);
+    let common = StatisticsKinds { common: true, ..NONE };
+    let five = [Value::Int4(5)];
+    let six = [Value::Int4(6)];
     assert_eq!(rows(common, &[test(0, Strategy::Less, &five), test(1, Strategy::Less, &five)]), 250.0);
     assert_eq!(rows(common, &[test(0, Strategy::Equal, &five), test(1, Strategy::Equal, &six)]), 0.0);
     let either = StatisticsClause::Or(vec![test(0, Strategy::Equal, &five), test(1, Strategy::Equal, &five)]);
@@ -61,7 +63,8 @@ fn common_combinations_answer_ranges_and_alternatives() {
 
 #[test]
 fn two_bounds_are_one_range() {
-    let (low, high) = ([Value::Int4(10)], [Value::Int4(20)]);
+    let low = [Value::Int4(10)];
+    let high = [Value::Int4(20)];
     assert_eq!(rows(NONE, &[test(0, Strategy::GreaterOrEqual, &low), test(0, Strategy::Less, &high)]), 500.0);
 }
 

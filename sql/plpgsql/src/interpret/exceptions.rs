@@ -49,7 +49,8 @@ impl<H: Host> Interpreter<'_, H> {
             }
             Err(error) => error,
         };
-        let (report, place) = (H::report(&error), self.activation.place.get());
+        let report = H::report(&error);
+        let place = self.activation.place.get();
         let [code, message] = [Item::SqlState, Item::Message].map(|item| report.get(item).unwrap_or("").to_owned());
         let handler = exceptions.handlers.iter().find(|handler| !self.is_broken && handler.catches(&code));
         let undone = self.host.end_subtransaction(handle, false);
@@ -85,9 +86,11 @@ impl<H: Host> Interpreter<'_, H> {
     }
 
     fn raised_report(&mut self, raise: &Raise) -> Result<Report, H::Error> {
-        let (mut report, mut condition) = (Report::default(), None);
+        let mut report = Report::default();
+        let mut condition = None;
         if let Some((name, code)) = &raise.condition {
-            (report, condition) = (report.with(Item::SqlState, code.as_str()), Some(name.clone()));
+            report = report.with(Item::SqlState, code.as_str());
+            condition = Some(name.clone());
         }
         if let Some((first, rest)) = raise.format.split_first() {
             let mut message = first.clone();

@@ -111,7 +111,8 @@ impl<H: Host> Interpreter<'_, H> {
     fn run_block(&mut self, block: &Block) -> Result<ControlFlow, H::Error> {
         let program = self.program;
         for &id in &block.variables {
-            let (variable, target) = (&program.variables[id], Target::whole_variable(id));
+            let variable = &program.variables[id];
+            let target = Target::whole_variable(id);
             self.set_position(variable.line, "during statement block local variable initialization");
             match (&variable.default, &variable.cursor) {
                 (Some(default), _) => self.host.assign_expression(&target, default)?,

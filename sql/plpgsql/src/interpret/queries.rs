@@ -44,7 +44,8 @@ impl<H: Host> Interpreter<'_, H> {
 
     /// Runs an SQL statement or EXECUTE. Only the former stops early for INTO and sets FOUND.
     pub(super) fn execute(&mut self, query: &Query, into: Option<&IntoClause>) -> Result<(), H::Error> {
-        let (command, is_static) = (self.eval_command(query)?, matches!(query, Query::Static(_)));
+        let command = self.eval_command(query)?;
+        let is_static = matches!(query, Query::Static(_));
         let check = into.filter(|_| is_static).and_then(|_| self.host.extra_check("too_many_rows"));
         let limit = into.filter(|_| is_static).map(|into| 1 + u64::from(into.is_strict || check.is_some()));
         let Outcome { kind, count, first } = self.host.execute(&command, limit)?;
@@ -106,7 +107,8 @@ impl<H: Host> Interpreter<'_, H> {
     }
 
     pub(super) fn open(&mut self, cursor: VariableId, scroll: Option<bool>, query: &Query) -> Result<(), H::Error> {
-        let (name, command) = (self.new_cursor_name(cursor)?, self.eval_command(query)?);
+        let name = self.new_cursor_name(cursor)?;
+        let command = self.eval_command(query)?;
         let name = self.host.open_cursor(name, &command, scroll)?;
         self.host.set(cursor, Constant::Text(name));
         Ok(())
@@ -114,7 +116,8 @@ impl<H: Host> Interpreter<'_, H> {
 
     /// Opens a cursor that was declared with its query. Returns the cursor's name.
     pub(super) fn open_bound_cursor(&mut self, cursor: VariableId, arguments: &[Sql]) -> Result<String, H::Error> {
-        let (program, name) = (self.program, self.new_cursor_name(cursor)?);
+        let program = self.program;
+        let name = self.new_cursor_name(cursor)?;
         let unbound = || Self::error(state::SYNTAX_ERROR, "the cursor has no query");
         let bound = program.variables[cursor].cursor.as_ref().ok_or_else(unbound)?;
         for (parameter, argument) in bound.parameters.iter().zip(arguments) {

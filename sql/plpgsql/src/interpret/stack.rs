@@ -29,7 +29,8 @@ pub(super) struct ActiveCall {
 impl ActiveCall {
     /// Returns the call's line in the CONTEXT of an error.
     pub fn describe(&self) -> String {
-        let (SourcePosition { line, activity }, name) = (self.place.get(), &self.name);
+        let SourcePosition { line, activity } = self.place.get();
+        let name = &self.name;
         match (line, activity) {
             (_, "") => format!("PL/pgSQL function {name}"),
             (0, _) => format!("PL/pgSQL function {name} {activity}"),

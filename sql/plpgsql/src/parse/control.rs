@@ -24,7 +24,9 @@ impl Parser<'_> {
 
     /// Parses CASE. An operand is assigned to a hidden variable, which each arm compares with its values by IN.
     pub(super) fn case_statement(&mut self) -> Result<StatementKind> {
-        let (outer, mut operand, mut arms) = (self.scope, None, Vec::new());
+        let outer = self.scope;
+        let mut operand = None;
+        let mut arms = Vec::new();
         let hidden = format!("__Case__Variable_{}__", self.program.variables.len());
         if self.peek() != "when" {
             let value = self.expression(&["when"])?;
@@ -102,7 +104,8 @@ impl Parser<'_> {
         while self.eat(",") || self.eat(".") {
             self.name()?;
         }
-        let (name, is_single) = (self.token(first).text.as_str(), self.position == first + 1);
+        let name = self.token(first).text.as_str();
+        let is_single = self.position == first + 1;
         self.expect("in")?;
         let only_one = |parser: &Self, kind: &str| {
             let message = format!("{kind} FOR loop must have only one target variable");
@@ -124,10 +127,12 @@ impl Parser<'_> {
             let arguments = self.cursor_arguments(cursor)?;
             return Ok(LoopHead::Cursor { record: self.declare(name, Type::RECORD), cursor, arguments });
         }
-        let (reverse, is_reverse) = (self.position, self.eat("reverse"));
+        let reverse = self.position;
+        let is_reverse = self.eat("reverse");
         let tokens = self.tokens_until(&["..", "loop"], SqlMode::Statement)?;
         if self.eat("..") {
-            let (low, last) = (self.sql_of(tokens, SqlMode::Expression)?, self.expression(&["by", "loop"])?);
+            let low = self.sql_of(tokens, SqlMode::Expression)?;
+            let last = self.expression(&["by", "loop"])?;
             let step = self.optional_expression("by", &["loop"])?;
             only_one(self, "integer")?;
             let variable = self.declare(name, Type::INTEGER);
@@ -157,7 +162,8 @@ impl Parser<'_> {
             let message = "loop variable of FOREACH must be a known variable or list of variables";
             return Err(Report::new(state::SYNTAX_ERROR, message).at(self.token(self.position).span.start));
         }
-        let (into, mut slice) = (self.destination()?, 0);
+        let into = self.destination()?;
+        let mut slice = 0;
         if self.eat("slice") {
             slice = self.peek().parse::<usize>().map_err(|_| self.syntax_error())?;
             self.position += 1;

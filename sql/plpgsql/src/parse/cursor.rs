@@ -50,7 +50,8 @@ impl Parser<'_> {
         }
         let mut arguments: Vec<Option<Sql>> = vec![None; names.len()];
         for number in 0..names.len() {
-            let (start, mut position) = (self.position, number);
+            let start = self.position;
+            let mut position = number;
             if self.is_name(start) && matches!(self.keyword(start + 1), ":=" | "=>") {
                 if self.keyword(start + 1) == "=>" {
                     self.resolver.check_newer_syntax("=> in a cursor's arguments")?;

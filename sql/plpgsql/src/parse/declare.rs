@@ -35,7 +35,8 @@ impl<'a> Parser<'a> {
     }
 
     pub(super) fn block(&mut self, label: &str) -> Result<Block> {
-        let (label, mut variables) = (self.enter_scope(label, NameTarget::Block), Vec::new());
+        let label = self.enter_scope(label, NameTarget::Block);
+        let mut variables = Vec::new();
         let has_declarations = self.eat("declare");
         while has_declarations && self.peek() != "begin" {
             if self.peek() == "<<" {
@@ -70,7 +71,8 @@ impl<'a> Parser<'a> {
 
     /// Parses one declaration without its semicolon. Returns `None` for an alias.
     fn declaration(&mut self) -> Result<Option<VariableId>> {
-        let (line, name) = (self.line_of(self.position), self.new_name()?);
+        let line = self.line_of(self.position);
+        let name = self.new_name()?;
         if self.eat("alias") {
             self.expect("for")?;
             let parts = self.dotted_name(self.position);
@@ -93,12 +95,14 @@ impl<'a> Parser<'a> {
         let is_constant = self.eat("constant");
         let mut data_type = self.data_type(name)?;
         if self.eat("collate") {
-            let (keyword, parts) = (self.token(self.position - 1), self.dotted_name(self.position));
+            let keyword = self.token(self.position - 1);
+            let parts = self.dotted_name(self.position);
             self.position += (2 * parts.len()).checked_sub(1).ok_or_else(|| self.syntax_error())?;
             data_type.collation =
                 self.resolver.collation(&parts, data_type).map_err(|error| error.at(keyword.span.start))?;
         }
-        let (constraint, is_not_null) = (self.position, self.eat("not"));
+        let constraint = self.position;
+        let is_not_null = self.eat("not");
         if is_not_null {
             self.expect("null")?;
         }
@@ -110,7 +114,9 @@ impl<'a> Parser<'a> {
         }
         let id = self.declare(name, data_type);
         let variable = &mut self.program.variables[id];
-        (variable.is_constant, variable.is_not_null, variable.default) = (is_constant, is_not_null, default);
+        variable.is_constant = is_constant;
+        variable.is_not_null = is_not_null;
+        variable.default = default;
         Ok(id)
     }
 
@@ -126,7 +132,8 @@ impl<'a> Parser<'a> {
     fn cursor_declaration(&mut self, name: &str) -> Result<VariableId> {
         let scroll = self.scroll_option()?;
         self.expect("cursor")?;
-        let (label, mut parameters) = (self.enter_scope(name, NameTarget::Block), Vec::new());
+        let label = self.enter_scope(name, NameTarget::Block);
+        let mut parameters = Vec::new();
         while self.eat(if parameters.is_empty() { "(" } else { "," }) {
             let parameter = self.new_name()?;
             let data_type = self.data_type(parameter)?;
@@ -193,7 +200,8 @@ impl<'a> Parser<'a> {
     }
 
     fn explicit_type(&mut self) -> Result<Type> {
-        let (start, mut depth) = (self.position, 0_usize);
+        let start = self.position;
+        let mut depth = 0_usize;
         while !BEHIND_TYPE.contains(&self.peek()) && (depth > 0 || !matches!(self.peek(), "," | ")")) {
             match self.peek() {
                 _ if self.is_end() => return Err(self.error_near(self.position, "incomplete data type declaration")),
@@ -206,7 +214,8 @@ impl<'a> Parser<'a> {
         if self.position == start {
             return Err(self.error_near(self.position, "missing data type declaration"));
         }
-        let (text, offset) = (self.text(start..self.position), self.token(start).span.start);
+        let text = self.text(start..self.position);
+        let offset = self.token(start).span.start;
         match self.resolver.data_type(&TypeName::Written(text.to_owned())) {
             Ok(found) => found.ok_or_else(|| self.error_near(start, "syntax error")),
             Err(error) => {

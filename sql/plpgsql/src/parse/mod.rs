@@ -233,7 +233,8 @@ impl<'a> Parser<'a> {
 
     /// Returns the text of a keyword or a symbol, and otherwise an empty string. A word behind a dot is no keyword.
     fn keyword(&self, at: usize) -> &'a str {
-        let (token, before) = (self.token(at), self.token(at.wrapping_sub(1)));
+        let token = self.token(at);
+        let before = self.token(at.wrapping_sub(1));
         match token.kind {
             TokenKind::Word if before.kind == TokenKind::Symbol && before.text == "." => "",
             TokenKind::Word | TokenKind::Symbol => &token.text,
@@ -284,7 +285,8 @@ impl<'a> Parser<'a> {
     }
 
     fn text(&self, tokens: Range<usize>) -> &'a str {
-        let (start, end) = (self.token(tokens.start).span.start, self.token(tokens.end.wrapping_sub(1)).span.end);
+        let start = self.token(tokens.start).span.start;
+        let end = self.token(tokens.end.wrapping_sub(1)).span.end;
         self.source.get(start..end).unwrap_or_default()
     }
 

@@ -46,7 +46,9 @@ const DIAGNOSTICS: [(&str, Diagnostic); 13] = [
 
 /// Splits a format at each `%`. `%%` stands for the character itself.
 fn split_format(format: &str) -> Vec<String> {
-    let (mut parts, mut part, mut letters) = (Vec::new(), String::new(), format.chars().peekable());
+    let mut parts = Vec::new();
+    let mut part = String::new();
+    let mut letters = format.chars().peekable();
     while let Some(letter) = letters.next() {
         if letter == '%' && letters.next_if_eq(&'%').is_none() {
             parts.push(std::mem::take(&mut part));
@@ -102,7 +104,8 @@ impl Parser<'_> {
 
     /// Parses the rest of GET DIAGNOSTICS.
     pub(super) fn diagnostics_statement(&mut self) -> Result<StatementKind> {
-        let (start, mut items) = (self.position - 1, Vec::new());
+        let start = self.position - 1;
+        let mut items = Vec::new();
         let is_stacked = !self.eat("current") && self.eat("stacked");
         self.expect("diagnostics")?;
         while items.is_empty() || self.eat(",") {

@@ -12,7 +12,8 @@ impl Parser<'_> {
     /// Advances to the first of `ends` outside of brackets, and returns the tokens before it. The last of `ends` is
     /// the one that an error asks for.
     pub(super) fn tokens_until(&mut self, ends: &[&str], mode: SqlMode) -> Result<Range<usize>> {
-        let (start, mut depth) = (self.position, 0_usize);
+        let start = self.position;
+        let mut depth = 0_usize;
         let (noun, missing) = match mode {
             SqlMode::Statement => ("statement", "missing SQL statement"),
             SqlMode::Expression | SqlMode::Assignment => ("expression", "missing expression"),
@@ -57,7 +58,8 @@ impl Parser<'_> {
     fn sql_from(&mut self, tokens: Range<usize>, value: usize, mode: SqlMode) -> Result<Sql> {
         let start = self.token(tokens.start).span.start;
         let variable = self.variable_at(value).filter(|(_, end)| *end == tokens.end && mode != SqlMode::Statement);
-        let (text, value_start) = (self.text(tokens), self.token(value).span.start - start);
+        let text = self.text(tokens);
+        let value_start = self.token(value).span.start - start;
         let sql = Sql { variable: variable.map(|(id, _)| id), value_start, ..self.new_sql(text, mode) };
         self.check_sql_syntax(sql, start)
     }
@@ -117,11 +119,14 @@ impl Parser<'_> {
 
     /// Parses an SQL statement that stands alone, and takes PL/pgSQL's INTO clause out of it.
     pub(super) fn plain_statement(&mut self) -> Result<StatementKind> {
-        let (first, mut into, mut blanks) = (self.position, None, 0..0);
+        let first = self.position;
+        let mut into = None;
+        let mut blanks = 0..0;
         let kind = self.keyword(first + if self.keyword(first + 1) == "or" { 3 } else { 1 });
         let is_routine = self.peek() == "create" && matches!(kind, "function" | "procedure");
         // A semicolon does not end the statement within a rule's actions or a BEGIN ATOMIC body.
-        let (mut brackets, mut blocks) = (0_usize, 0_usize);
+        let mut brackets = 0_usize;
+        let mut blocks = 0_usize;
         while self.peek() != ";" || brackets + blocks > 0 {
             let names_table = self.position > first && matches!(self.keyword(self.position - 1), "insert" | "merge");
             match self.peek() {
@@ -145,7 +150,8 @@ impl Parser<'_> {
             }
             self.position += 1;
         }
-        let (start, end) = (self.token(first).span.start, self.token(self.position).span.start);
+        let start = self.token(first).span.start;
+        let end = self.token(self.position).span.start;
         let text = match into {
             Some(_) => {
                 [&self.source[start..blanks.start], &" ".repeat(blanks.len()), &self.source[blanks.end..end]].concat()

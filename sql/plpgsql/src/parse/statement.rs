@@ -81,7 +81,8 @@ impl Parser<'_> {
     }
 
     fn return_statement(&mut self) -> Result<StatementKind> {
-        let (start, returns) = (self.position - 1, self.signature.returns);
+        let start = self.position - 1;
+        let returns = self.signature.returns;
         let form = self.peek();
         if matches!(form, "next" | "query") {
             self.position += 1;

@@ -68,7 +68,8 @@ fn inner_names_hide_outer_ones_unless_a_label_qualifies_them() {
     let (LoopHead::Integers(range), StatementKind::Perform(sql)) = (&repeated.head, &repeated.body[0].kind) else {
         panic!()
     };
-    let (record, find) = (program.body.variables[0], |parts: &[&str]| program.lookup(sql.scope, parts));
+    let record = program.body.variables[0];
+    let find = |parts: &[&str]| program.lookup(sql.scope, parts);
     assert_eq!(program.variables[record].data_type.class, TypeClass::Record);
     assert_eq!([find(&["n"]), find(&["f", "n"])], [Some((range.variable, 1)), Some((0, 2))]);
     assert_eq!([find(&["n", "field"]), find(&["b", "n", "field"])], [Some((record, 1)), Some((record, 2))]);

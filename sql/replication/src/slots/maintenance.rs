@@ -41,7 +41,8 @@ async fn maintain_slots_once(client: &Client, catalog: &CatalogSnapshot) -> SqlR
     if points.is_empty() {
         return Ok(());
     }
-    let (now, slots) = (client.timestamp().await?, purge(client, catalog).await?);
+    let now = client.timestamp().await?;
+    let slots = purge(client, catalog).await?;
     let limits = limits(client, catalog.roles()).await?;
     for slot in &slots {
         if slot.invalidated_ms != 0 {
@@ -89,7 +90,8 @@ async fn advance_safe_point(client: &Client, slot: &Slot) -> SqlResult<()> {
 /// others.
 pub async fn purge(client: &Client, catalog: &CatalogSnapshot) -> SqlResult<Vec<Slot>> {
     let txn = client.begin().await?;
-    let (slots, mut others) = (read_all(&txn).await?, Vec::new());
+    let slots = read_all(&txn).await?;
+    let mut others = Vec::new();
     let has_temporary = slots.iter().any(|slot| slot.is_temporary);
     let sessions = if has_temporary { Sessions::fetch(client).await? } else { Sessions::default() };
     for slot in slots {

@@ -86,7 +86,8 @@ pub async fn read(txn: &Txn, name: &str) -> SqlResult<Option<Slot>> {
 }
 
 async fn read_all(txn: &Txn) -> SqlResult<Vec<Slot>> {
-    let (mut slots, mut scan) = (Vec::new(), txn.scan(ScanOptions { range: record::range(), ..Default::default() }));
+    let mut slots = Vec::new();
+    let mut scan = txn.scan(ScanOptions { range: record::range(), ..Default::default() });
     while let Some(page) = scan.next_page().await? {
         for (_, stored) in page.rows {
             slots.push(Slot::from_record(&stored)?);
@@ -98,11 +99,13 @@ async fn read_all(txn: &Txn) -> SqlResult<Vec<Slot>> {
 /// Returns the slots of all databases in `catalog`, sorted by name.
 pub async fn statuses(client: &Client, catalog: &CatalogSnapshot) -> SqlResult<Vec<SlotStatus>> {
     let txn = client.begin().await?;
-    let (slots, now) = (read_all(&txn).await?, txn.start_ts());
+    let slots = read_all(&txn).await?;
+    let now = txn.start_ts();
     if slots.is_empty() {
         return Ok(Vec::new());
     }
-    let (sessions, limits) = (Sessions::fetch(client).await?, limits(client, catalog.roles()).await?);
+    let sessions = Sessions::fetch(client).await?;
+    let limits = limits(client, catalog.roles()).await?;
     let status = |slot: Slot| {
         let database = catalog.databases().find(|database| database.id == slot.database)?.name;
         let (active_pid, sender) = match sessions.presence(&slot) {
@@ -112,7 +115,8 @@ pub async fn statuses(client: &Client, catalog: &CatalogSnapshot) -> SqlResult<V
             Presence::Present(session) => (Some(session.pid), session.sender.as_ref()),
         };
         let lag = record::age(slot.start().max(sender.and_then(record::idle_position).unwrap_or_default()), now);
-        let (name, is_lost) = (slot.name.clone(), slot.is_lost(now, limits));
+        let name = slot.name.clone();
+        let is_lost = slot.is_lost(now, limits);
         Some(SlotStatus { name, database, active_pid, is_lost, lag, record: slot })
     };
     Ok(slots.into_iter().filter_map(status).collect())

@@ -170,7 +170,8 @@ impl Slot {
         let Some(other) = self.idle_selection.as_ref().filter(|other| has_skipped && *other != selection) else {
             return Ok(());
         };
-        let (end, publications) = (Lsn(self.idle_until), other.publications.join(", "));
+        let end = Lsn(self.idle_until);
+        let publications = other.publications.join(", ");
         let message = format!("cannot read from logical replication slot \"{}\" with other options", self.name);
         Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
             .with_detail(format!("The slot has skipped to {end}, because its reader of {publications} was idle."))

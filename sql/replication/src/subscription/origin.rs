@@ -215,7 +215,8 @@ impl Origin {
             return Err(SqlError::new(SqlState::OBJECT_IN_USE, message));
         }
         if remote.0 > progress.remote_lsn {
-            (progress.remote_lsn, progress.local_lsn) = (remote.0, Lsn::at(txn.start_ts()).0);
+            progress.remote_lsn = remote.0;
+            progress.local_lsn = Lsn::at(txn.start_ts()).0;
         }
         records::put(txn, self.key(PROGRESS), &progress)
     }

@@ -211,7 +211,8 @@ impl Publisher {
         start: Lsn,
         subscription: &catalog::object::properties::Subscription,
     ) -> SqlResult<()> {
-        let (slot, names) = (identifier(slot), quote_literal(&list(&subscription.publications, identifier)));
+        let slot = identifier(slot);
+        let names = quote_literal(&list(&subscription.publications, identifier));
         let origin = if subscription.only_local { ", origin 'none'" } else { "" };
         let sql = format!(
             "START_REPLICATION SLOT {slot} LOGICAL {start} (proto_version '1', publication_names {names}{origin})"
@@ -247,7 +248,8 @@ fn copy_statement(
     let condition = if filters.contains(&"") { String::new() } else { format!(" WHERE ({})", filters.join(") OR (")) };
     let is_partitioned = rows.iter().any(|row| field_text(row, 2) == "p");
     let is_plain = !is_partitioned && !columns.is_empty() && rows.iter().all(|row| field_text(row, 4).is_empty());
-    let (table, names) = (format!("{}.{}", identifier(schema), identifier(name)), list(columns, identifier));
+    let table = format!("{}.{}", identifier(schema), identifier(name));
+    let names = list(columns, identifier);
     let sql = match is_plain && condition.is_empty() {
         true => format!("COPY {table} ({names}) TO STDOUT"),
         false => format!(
@@ -269,7 +271,9 @@ mod tests {
 
     #[test]
     fn a_row_is_copied_if_any_publication_includes_it() {
-        let (low, high, all) = (["l", "a < 1", "r", "a", ""], ["m", "a > 9", "r", "a", ""], ["n", "", "r", "a", ""]);
+        let low = ["l", "a < 1", "r", "a", ""];
+        let high = ["m", "a > 9", "r", "a", ""];
+        let all = ["n", "", "r", "a", ""];
         let filtered = r#"COPY (SELECT "a" FROM ONLY "s"."t" WHERE (a < 1) OR (a > 9)) TO STDOUT"#;
         assert_eq!(statement(&[low, high], false).unwrap(), filtered);
         assert_eq!(statement(&[low, all], false).unwrap(), r#"COPY "s"."t" ("a") TO STDOUT"#);

@@ -154,7 +154,9 @@ impl Stream {
         use pg_walstream::LogicalReplicationMessage as Message;
         let change = match message {
             Message::Begin { final_lsn, timestamp, xid } if self.open_txn.is_none() => {
-                let (commit_lsn, commit_us, changes) = (Lsn(final_lsn), unix_us(timestamp), Vec::new());
+                let commit_lsn = Lsn(final_lsn);
+                let commit_us = unix_us(timestamp);
+                let changes = Vec::new();
                 let begun =
                     RemoteTransaction { xid, commit_lsn, commit_us, changes, is_continued: false, end_lsn: None };
                 self.open_txn = Some((begun, ITEM_BYTES));
@@ -169,7 +171,8 @@ impl Stream {
                 return Ok(());
             }
             Message::Relation { relation_id: id, namespace, relation_name, replica_identity, columns } => {
-                let (schema, name) = (namespace.to_string(), relation_name.to_string());
+                let schema = namespace.to_string();
+                let name = relation_name.to_string();
                 let new = RemoteRelation { id, schema, name, has_full_identity: replica_identity == b'f', columns };
                 if self.relations.get(&id).is_none_or(|relation| **relation != new) {
                     self.relations.insert(id, Arc::new(new));
@@ -236,7 +239,8 @@ impl Stream {
         if let Some((open, bytes)) = self.open_txn.as_mut().filter(|(_, bytes)| *bytes >= MAX_BYTES) {
             let changes = std::mem::take(&mut open.changes);
             taken.push(RemoteTransaction { changes, ..*open });
-            (open.is_continued, *bytes) = (true, 0);
+            open.is_continued = true;
+            *bytes = 0;
         }
         taken
     }

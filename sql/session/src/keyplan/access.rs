@@ -337,7 +337,8 @@ fn column_comparison(
     if table.columns[column].column_type.is_opaque() {
         return Err(CompileError::Unknown);
     }
-    let (from, to) = (operator.takes[constant].pg_type, table.columns[column].column_type.pg_type);
+    let from = operator.takes[constant].pg_type;
+    let to = table.columns[column].column_type.pg_type;
     let cast = match (from, to) {
         _ if from == to => None,
         (PgType::Text, PgType::Varchar) => None,

@@ -80,8 +80,8 @@ impl ExecutionState<'_> {
         change: impl Fn(usize) -> RowChange<'r>,
     ) -> SqlResult<()> {
         let Some(state) = &self.links else { return Ok(()) };
-        let (integrity, mut queue) =
-            (ConstraintEnforcer { reader: &self.reader, state }, Box::new(EventQueue::new(&state.spill)));
+        let integrity = ConstraintEnforcer { reader: &self.reader, state };
+        let mut queue = Box::new(EventQueue::new(&state.spill));
         (0..count).try_for_each(|at| integrity.queue_row(&mut queue, table, change(at)))?;
         Box::pin(integrity.enforce(&mut queue, self.settings)).await
     }

@@ -71,7 +71,8 @@ impl<'a> HintedLookup<'a> {
     ) -> SqlResult<Option<(Bytes, Vec<Datum>)>> {
         let Some((key, hint)) = self.hint().await else { return Ok(None) };
         let (Some(locking), Some(mode)) = (&self.work.locking, mode_of(&key, &hint)) else { return Ok(None) };
-        let (place, request) = (self.txn.lock_place(), locking.request(mode, OnLocked::Skip));
+        let place = self.txn.lock_place();
+        let request = locking.request(mode, OnLocked::Skip);
         let row = self.txn.lock_rows(std::slice::from_ref(&key), &request).await?.pop();
         let value = row.filter(|row| !row.skipped && row.fate == RowStatus::Same).and_then(|row| row.value);
         let row =

@@ -134,7 +134,8 @@ pub fn project<'r>(
     env: &Env<'_>,
     out: &mut Rows,
 ) -> SqlResult<()> {
-    let (stored, mut row) = (stored.into_iter(), vec![Datum::Null; plan.needed_columns.len()]);
+    let stored = stored.into_iter();
+    let mut row = vec![Datum::Null; plan.needed_columns.len()];
     out.datums.reserve(stored.size_hint().0 * plan.projection.fields.len());
     for (key, value) in stored {
         row.fill(Datum::Null);
@@ -356,7 +357,8 @@ fn changes_of(plan: &ModifyPlan, work: &ExecutionState<'_>, rows: Vec<(Bytes, Ve
     let txn = work.reader.txn(plan.target.table.storage_id);
     let change = |(old_key, mut row): (Bytes, Vec<Datum>)| {
         let Some(assignments) = &plan.assignments else { return Ok(Change { old_key, old: Vec::new(), row }) };
-        let (old, env) = (plan.target.kept(txn, &row), work.env(&row));
+        let old = plan.target.kept(txn, &row);
+        let env = work.env(&row);
         let values: Vec<Datum> = assignments.iter().map(|(_, scalar)| scalar.eval(&env)).collect::<SqlResult<_>>()?;
         for ((at, _), value) in assignments.iter().zip(values) {
             row[*at] = value;
@@ -529,7 +531,8 @@ where
         txn.read_ts().await?;
     }
     let place = txn.lock_place();
-    let (mut rows, mut unwanted) = (Vec::<(Bytes, _)>::with_capacity(keys.len()), Vec::new());
+    let mut rows = Vec::<(Bytes, _)>::with_capacity(keys.len());
+    let mut unwanted = Vec::new();
     for (asked, mut locked) in lock(keys).await? {
         let mut key = asked.clone();
         if let Some(locking) = work.locking.as_ref().filter(|_| locked.fate != RowStatus::Same) {

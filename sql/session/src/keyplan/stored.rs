@@ -55,7 +55,8 @@ impl StoredRows {
 
     /// The values of a row, in the order of the result. Fails with XX001 when the row does not decode.
     pub fn values(&self, row: usize) -> SqlResult<Vec<Value<'_>>> {
-        let ((key, stored), target) = (&self.rows[row], self.plan.target());
+        let (key, stored) = &self.rows[row];
+        let target = self.plan.target();
         let mut values = Vec::from_iter(self.columns.iter().map(|_| Value::Datum(Datum::Null)));
         let place =
             |at: usize| if self.columns.get(at) == Some(&at) { Ok(at) } else { self.columns.binary_search(&at) };
@@ -78,8 +79,10 @@ impl StoredRows {
 
     /// Decodes the value at this row and result column.
     pub fn datum(&self, row: usize, column: usize) -> SqlResult<Datum> {
-        let ((key, stored), target) = (&self.rows[row], self.plan.target());
-        let (position, mut found) = (self.columns[column], Datum::Null);
+        let (key, stored) = &self.rows[row];
+        let target = self.plan.target();
+        let position = self.columns[column];
+        let mut found = Datum::Null;
         target.codec.cells(
             key,
             StoredValue::Shared(stored),

@@ -58,7 +58,8 @@ impl CacheScope<'_> {
     /// Returns the cache key; `None` if the text is too long or the catalog is private to the session.
     fn key(&self, text: impl Into<String> + AsRef<str>, is_shape: bool, types: Vec<PgType>) -> Option<CacheKey> {
         (!self.catalog.private && text.as_ref().len() <= normalise::MAX_SHAPE_BYTES).then(|| {
-            let (searched, settings) = (self.catalog.searched().clone(), Arc::clone(self.settings_key));
+            let searched = self.catalog.searched().clone();
+            let settings = Arc::clone(self.settings_key);
             let is_postgres15 = pg::dialect::is_postgres15();
             CacheKey { text: text.into(), is_shape, types, path_and_role: searched, settings, is_postgres15 }
         })
@@ -279,7 +280,8 @@ impl StatementPlanner {
         analysis: &Analysis,
         scope: CacheScope<'_>,
     ) {
-        let (valid_plan, version) = (cached.valid_plan(scope.catalog), Some(scope.catalog.version));
+        let valid_plan = cached.valid_plan(scope.catalog);
+        let version = Some(scope.catalog.version);
         if valid_plan.as_ref().is_some_and(|valid_plan| matches!(valid_plan.kind, PlanKind::Key(_))) {
             return;
         }
@@ -377,7 +379,8 @@ fn has_plain_input(pg_type: PgType) -> bool {
 
 /// Returns `sql` with `$n` in place of these literals.
 fn template_text(sql: &str, literals: &[Literal]) -> String {
-    let (mut text, mut copied) = (String::new(), 0);
+    let mut text = String::new();
+    let mut copied = 0;
     for (number, literal) in (1..).zip(literals) {
         text.extend([&sql[copied..literal.start], &format!(" ${number} ")]);
         copied = literal.end;

@@ -87,7 +87,8 @@ impl QueryStatement {
         };
         let analyzer::Analysis { statements, main, parameter_types: types, copy_error, notices, lookups } =
             analysis.map_err(located)?;
-        let (write_kind, no_copy) = (parsed.write_kind(), copy_error.map(SqlError::from));
+        let write_kind = parsed.write_kind();
+        let no_copy = copy_error.map(SqlError::from);
         let tag = parsed.is_call().then_some("CALL");
         let mut analyzed = QueryStatement { main, tag, write_kind, no_copy, notices, lookups, ..Self::default() };
         for statement in statements {

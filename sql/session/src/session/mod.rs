@@ -267,7 +267,8 @@ impl Session {
     /// The statement may have stopped anywhere, so the whole transaction is rolled back, with its savepoints.
     pub fn recover_from_panic(&mut self) -> SqlError {
         let modes = self.transaction.modes().filter(|_| self.transaction.in_block());
-        (self.active, self.copy_in) = (ActiveWork::Nothing, None);
+        self.active = ActiveWork::Nothing;
+        self.copy_in = None;
         (self.transaction.active_queries, self.transaction.fills) = Default::default();
         self.settings.leave_frames(0);
         self.portals.close_unheld();
@@ -280,7 +281,8 @@ impl Session {
 
     /// Ends whatever the session is doing, and rolls back its transaction.
     pub fn abort(&mut self) {
-        (self.active, self.copy_in) = (ActiveWork::Nothing, None);
+        self.active = ActiveWork::Nothing;
+        self.copy_in = None;
         self.rollback();
     }
 
@@ -362,7 +364,8 @@ impl Session {
     /// the `Session` rolls back too, but leaves the temporary objects.
     pub fn close(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            (self.active, self.copy_in) = (ActiveWork::Nothing, None);
+            self.active = ActiveWork::Nothing;
+            self.copy_in = None;
             self.portals.clear();
             self.rollback();
             self.backend.cancel.begin_closing();

@@ -56,7 +56,9 @@ impl SessionView<'_> {
     pub(crate) fn search_path_and_role(&self, catalog: &CatalogSnapshot, creating: bool) -> SearchPathAndRole {
         let actor = self.settings.session_roles();
         let user = catalog.roles().name_of(actor.user);
-        let (mut path, mut temporary_at, mut builtins_at) = (Vec::new(), 0, None);
+        let mut path = Vec::new();
+        let mut temporary_at = 0;
+        let mut builtins_at = None;
         let mut begins_with_temporary = false;
         for name in self.settings.search_path().iter().map(|name| if name == "$user" { &user } else { name }) {
             let is_usable = |schema| catalog.held(actor.user, &schema).privileges & acl::USAGE != 0;
@@ -74,7 +76,8 @@ impl SessionView<'_> {
         let begins_with_builtins = builtins_at == Some(0) && !begins_with_temporary;
         let has_temporary = creating || self.names.has_temporary || begins_with_temporary;
         let temporary = if has_temporary { self.temporary_schema().into() } else { "".into() };
-        let (database, builtins_at) = (self.backend.database.id, builtins_at.unwrap_or(0));
+        let database = self.backend.database.id;
+        let builtins_at = builtins_at.unwrap_or(0);
         let snapshot_partitions = self.transaction.catalog_at_snapshot(catalog).map_or_else(Vec::new, |older| {
             let pending = catalog.tables().filter_map(|table| table.family.detach_pending);
             pending.filter(|id| !older.is_detach_pending(*id)).collect()
@@ -109,8 +112,10 @@ impl SessionView<'_> {
     /// Returns the session state for analysis and evaluation, like [`Self::session_snapshot`], but with the search path
     /// and the user of `catalog`.
     pub(crate) fn session_snapshot_in(&self, catalog: Arc<CatalogSnapshot>) -> pg::SessionSnapshot {
-        let (schemas, user) = (pg::authority::Authority::schemas(&*catalog), pg::User::of(catalog));
-        let (database, pid) = (self.backend.database.name.clone(), self.backend.pid as i32);
+        let schemas = pg::authority::Authority::schemas(&*catalog);
+        let user = pg::User::of(catalog);
+        let database = self.backend.database.name.clone();
+        let pid = self.backend.pid as i32;
         pg::SessionSnapshot {
             schemas,
             user,
@@ -128,7 +133,8 @@ impl SessionView<'_> {
 
     /// Like [`Self::shared_session_snapshot`], for a catalog that [`Self::snapshot`] has returned.
     pub(crate) fn shared_session_snapshot_in(&self, catalog: Arc<CatalogSnapshot>) -> Arc<pg::SessionSnapshot> {
-        let (generation, start) = (self.settings.generation, values::to_epoch(self.now_us()));
+        let generation = self.settings.generation;
+        let start = values::to_epoch(self.now_us());
         let mut views = self.names.views.lock();
         let latest = views.first_mut().filter(|cached| Arc::ptr_eq(&cached.view, &catalog));
         let Some(CachedCatalogView { session_snapshot, .. }) = latest else {
@@ -145,8 +151,8 @@ impl SessionView<'_> {
 
     fn catalog_view(&self, catalog: Arc<CatalogSnapshot>) -> Arc<CatalogSnapshot> {
         let older = self.transaction.catalog_at_snapshot(&catalog).map(|older| older.version);
-        let (path, session) =
-            (self.settings.search_path(), (self.settings.session_roles(), self.names.has_temporary, older));
+        let path = self.settings.search_path();
+        let session = (self.settings.session_roles(), self.names.has_temporary, older);
         let mut views = self.names.views.lock();
         views.retain(|cached| Arc::ptr_eq(&cached.catalog, &catalog));
         let is_same = |cached: &CachedCatalogView| {
@@ -200,7 +206,8 @@ impl SessionView<'_> {
 
     /// Returns the guard that interrupts the running statement.
     pub fn guard(&self) -> StatementGuard {
-        let (cancel, clock) = (self.backend.cancel.clone(), Arc::clone(&self.gateway.config().clock));
+        let cancel = self.backend.cancel.clone();
+        let clock = Arc::clone(&self.gateway.config().clock);
         StatementGuard { cancel, clock, deadline: self.deadline }
     }
 

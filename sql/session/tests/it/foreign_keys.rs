@@ -111,7 +111,8 @@ async fn a_constraint_comes_under_writers() {
         let mut session = connect(&node);
         let mut written = 0;
         while !done.get() {
-            let (p, c) = ((written * 7 + offset) % 10, (written * 3 + offset) % 40);
+            let p = (written * 7 + offset) % 10;
+            let c = (written * 3 + offset) % 40;
             let sql = match written % 4 {
                 0 => format!("INSERT INTO c VALUES ({c}, {p})"),
                 1 => format!("DELETE FROM p WHERE id = {p}"),

@@ -253,7 +253,8 @@ async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
 async fn a_build_that_ends_early_leaves_nothing() {
     let local = local();
     let node = node(&local).await;
-    let (mut maker, mut other) = (connect(&node), connect(&node));
+    let mut maker = connect(&node);
+    let mut other = connect(&node);
     run(&mut maker, "CREATE TABLE t (k int PRIMARY KEY, v int, s text)").await.expect("a table");
     let rows = "INSERT INTO t SELECT g, g, repeat('x', 200) || g FROM generate_series(1, 200000) AS g";
     run(&mut maker, rows).await.expect("rows");

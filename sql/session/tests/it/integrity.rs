@@ -132,7 +132,8 @@ async fn damage_to_each_kind_of_index_is_found_and_repaired() {
     for (round, scope) in
         (1..).zip(["TABLE t", "TABLE CONCURRENTLY whole", "SCHEMA public", "DATABASE CONCURRENTLY postgres"])
     {
-        let (reindex, new) = (format!("REINDEX {scope}"), 10 * round);
+        let reindex = format!("REINDEX {scope}");
+        let new = 10 * round;
         for (row, stored, faults) in [
             ([new, new, new, 1, 1, 1], 0..1, all("missing_entry")),
             ([new + 1, new + 1, new + 1, 1, 1, 1], 1..6, all("dangling_entry")),
@@ -179,7 +180,8 @@ async fn rebuilds_and_checks_run_beside_a_writer() {
     let mut database = Database::with(COUNTERS).await;
     database.invalidate().await;
     database.run(FILL).await;
-    let (done, Database { session, other, .. }) = (Cell::new(false), &mut database);
+    let done = Cell::new(false);
+    let Database { session, other, .. } = &mut database;
     let write = async {
         let mut count = 0;
         while !done.get() {

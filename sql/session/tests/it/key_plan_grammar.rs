@@ -133,7 +133,8 @@ async fn has_key_plan(session: &mut LocalSession, sql: &str) -> bool {
 #[tokio::test]
 async fn key_plans_read_statements_as_the_executor_does() {
     let node = node(&local()).await;
-    let (by_key, general) = (&mut connect(&node), &mut connect(&node));
+    let by_key = &mut connect(&node);
+    let general = &mut connect(&node);
     rows(by_key, SETUP).await.expect("the tables");
     rows(general, WITHOUT_KEY_PLANS).await.expect("the search path");
     for seed in SEEDS {
@@ -143,7 +144,8 @@ async fn key_plans_read_statements_as_the_executor_does() {
     let mut runner = TestRunner::new_with_rng(Default::default(), TestRng::deterministic_rng(RngAlgorithm::ChaCha));
     let strategy = mutant();
     let mutants = (0..count).map(|_| strategy.new_tree(&mut runner).expect("a statement").current());
-    let (mut differences, mut successes) = (Vec::new(), 0);
+    let mut differences = Vec::new();
+    let mut successes = 0;
     for sql in SEEDS.into_iter().chain(LISTED).map(str::to_owned).chain(mutants) {
         let expected = outcome(general, &sql).await;
         successes += usize::from(expected.is_ok());

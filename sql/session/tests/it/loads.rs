@@ -57,7 +57,8 @@ async fn copy_in_a_block_locks_parents_and_names_the_line_of_a_duplicate() {
 
 async fn check_copy_in_a_block(local: &kv::local::LocalKv) {
     let node = node(local).await;
-    let (session, other) = (&mut connect(&node), &mut connect(&node));
+    let session = &mut connect(&node);
+    let other = &mut connect(&node);
     run(session, PARENT).await;
     run(session, "CREATE TABLE c (id serial PRIMARY KEY, u int UNIQUE, p int REFERENCES p)").await;
     run(session, "INSERT INTO c (u) VALUES (7000); BEGIN").await;
@@ -103,7 +104,8 @@ async fn partitions_with_and_without_a_writer_get_their_rows_and_leave_no_gap() 
 async fn a_small_load_leaves_no_lock_after_a_rollback_to_a_savepoint() {
     let local = local();
     let node = node(&local).await;
-    let (session, other) = (&mut connect(&node), &mut connect(&node));
+    let session = &mut connect(&node);
+    let other = &mut connect(&node);
     run(session, PARENT).await;
     run(session, "BEGIN; SAVEPOINT s; INSERT INTO p SELECT generate_series(10, 4200)").await;
     copy(session, "COPY p FROM STDIN", String::from_iter((5000..9200).map(|id| format!("{id}\n")))).await.unwrap();

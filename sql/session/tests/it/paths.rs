@@ -68,7 +68,8 @@ const MAX_GENERAL: usize = 100;
 #[tokio::test(flavor = "current_thread")]
 async fn listed_expressions_agree() {
     let (_gateway, mut session) = start().await;
-    let (mut differ, mut general) = (Vec::new(), 0);
+    let mut differ = Vec::new();
+    let mut general = 0;
     let expressions: Vec<&str> = LISTED.split([';', '\n']).map(str::trim).filter(|expr| !expr.is_empty()).collect();
     for zone in ZONES {
         ask(&mut session, &format!("SET timezone = '{zone}'")).await.expect("a zone");

@@ -24,7 +24,8 @@ pub struct Observation {
 impl Observation {
     /// Starts the interval now.
     pub async fn begin(local: &kv::local::LocalKv, node: &SqlNode) -> Self {
-        let (client, catalog) = (local.client.clone(), node.gateway().known_catalog().of_database(0));
+        let client = local.client.clone();
+        let catalog = node.gateway().known_catalog().of_database(0);
         let since = client.timestamp().await.expect("a timestamp");
         Observation { client, catalog, since }
     }

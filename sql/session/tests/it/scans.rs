@@ -42,7 +42,8 @@ const STATEMENTS: [(&str, u32); 20] = [
 /// Returns how many rows the scans of the table `job` read, including filtered ones, according to EXPLAIN ANALYZE.
 fn rows_read(plan: &[String]) -> u32 {
     let number = |line: &str, label: &str| line.split_once(label)?.1.split([' ', ')']).next()?.parse::<u32>().ok();
-    let (mut read, mut loops) = (0, 0);
+    let mut read = 0;
+    let mut loops = 0;
     for line in plan {
         if let Some(runs) = number(line, " loops=") {
             loops = if line.contains("Scan") && line.contains(" on job") { runs } else { 0 };

@@ -86,7 +86,8 @@ impl<'a> Sessions<'a> {
                     Some(Slot::Idle(session)) => session,
                     _ => Box::new(support::connect(&self.node).in_lockstep()),
                 };
-                let (sql, data) = (sql.to_owned(), data.map(str::to_owned));
+                let sql = sql.to_owned();
+                let data = data.map(str::to_owned);
                 let task = self.runtime.spawn(async move {
                     let output = simple(&mut session, &sql, data.as_deref()).await;
                     (session, output)

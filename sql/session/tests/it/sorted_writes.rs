@@ -113,7 +113,8 @@ impl Database {
 
 /// Compares both ways on the table `t` of `schema`, for each script with its SQLSTATEs and its rival.
 async fn compare_with_rivals(schema: &str, cases: Vec<(String, &str, Option<&str>)>) {
-    let (mut databases, mut faults) = (Vec::new(), Vec::new());
+    let mut databases = Vec::new();
+    let mut faults = Vec::new();
     for config in [ClientConfig { run_keys: 2, flush_keys: 20, ..ClientConfig::default() }, ClientConfig::default()] {
         let local = local_with(config);
         let node = node(&local).await;
@@ -264,7 +265,8 @@ async fn a_second_session_at_serializable() {
 async fn a_waiting_update_holds_no_later_row() {
     let local = local_with(ClientConfig { run_keys: 2, ..ClientConfig::default() });
     let node = node(&local).await;
-    let (mut session, mut other) = (connect(&node), connect(&node));
+    let mut session = connect(&node);
+    let mut other = connect(&node);
     run_without_error(&mut session, &format!("{SETUP}; CREATE TABLE t ({COLUMNS}, PRIMARY KEY (id)); {FILL}")).await;
     run_without_error(&mut other, "BEGIN; SELECT 1 FROM t WHERE id = 30 FOR UPDATE").await;
     let requests = local.sorted_requests();

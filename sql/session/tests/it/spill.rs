@@ -56,7 +56,8 @@ const STATEMENTS: &[(&str, &str)] = &[
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_does_not_fit_goes_to_disk() {
-    let (local, spill) = (local(), SpillSpace::with_quota(MEMORY_BYTES, DISK_BYTES));
+    let local = local();
+    let spill = SpillSpace::with_quota(MEMORY_BYTES, DISK_BYTES);
     let mut session = connect(&start(Gateway::new(GatewayConfig { spill: spill.clone(), ..config(&local) })).await);
     rows(&mut session, WIDE).await.unwrap();
     for &(sql, value) in STATEMENTS {
@@ -80,7 +81,8 @@ const DAMAGES: [fn(&mut Vec<u8>); 3] = [
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_file_fails_its_statement() {
     for (number, damage) in DAMAGES.into_iter().enumerate() {
-        let (local, spill) = (local(), SpillSpace::with_damage(MEMORY_BYTES, damage));
+        let local = local();
+        let spill = SpillSpace::with_damage(MEMORY_BYTES, damage);
         let mut session = connect(&start(Gateway::new(GatewayConfig { spill, ..config(&local) })).await);
         rows(&mut session, WIDE).await.unwrap();
         for &(sql, _) in STATEMENTS.iter().skip(number).step_by(DAMAGES.len()) {
@@ -94,7 +96,8 @@ async fn a_damaged_file_fails_its_statement() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_columnar_engine_checks_its_files() {
     const SORT: &str = "SELECT g::text FROM (SELECT g FROM generate_series(1, 200000) g ORDER BY -g OFFSET 199999) s";
-    let (local, intact) = (local(), SpillSpace::new(4 * MEMORY_BYTES, None));
+    let local = local();
+    let intact = SpillSpace::new(4 * MEMORY_BYTES, None);
     let open = async |spill| {
         let mut session = connect(&start(Gateway::new(GatewayConfig { spill, ..config(&local) })).await);
         rows(&mut session, "SET flaredb.columnar = force").await.unwrap();
@@ -122,7 +125,8 @@ async fn the_columnar_engine_spills_joins() {
         // The table has no statistics, so the first attempt runs out of memory.
         "SELECT count(*), max(a.t), min(b.t) FROM fresh a JOIN fresh b USING (k)",
     ];
-    let (local, spill) = (local(), SpillSpace::new(8 * MEMORY_BYTES, None));
+    let local = local();
+    let spill = SpillSpace::new(8 * MEMORY_BYTES, None);
     let mut session = connect(&start(Gateway::new(GatewayConfig { spill, ..config(&local) })).await);
     let table = "CREATE TABLE a AS SELECT g AS id, nullif(g % 20000, 7) AS k, lpad((g % 20000)::text, 150) AS t \
                  FROM generate_series(1, 40000) g; ANALYZE a; CREATE TABLE fresh AS TABLE a";

@@ -29,10 +29,12 @@ async fn write_old_catalog(local: &LocalKv, node: &Arc<SqlNode>) {
     for statement in table.into_iter().chain(OBJECTS.map(|(_, text)| text)) {
         rows(&mut session, statement).await.expect(statement);
     }
-    let (catalog, mut changes) = (load(local).await, CatalogChanges::default());
+    let catalog = load(local).await;
+    let mut changes = CatalogChanges::default();
     let mut table = TableDescriptor::clone(catalog.table("app", "t").expect("the table"));
     (table.family.is_unbound, table.version) = (true, table.version + 1);
-    (table.columns[1].default, table.checks[0].expr) = (Some("label(1)".into()), "s = label(n)".into());
+    table.columns[1].default = Some("label(1)".into());
+    table.checks[0].expr = "s = label(n)".into();
     changes.put.push(Arc::new(table));
     for (name, text) in OBJECTS {
         let old = ObjectDescriptor::clone(catalog.objects().find(|object| object.name == name).expect(name));

@@ -155,7 +155,8 @@ impl WritePath {
 
     /// Tests this way of writing against one constraint, and returns the faults found.
     async fn faults(self, session: &mut LocalSession, constraint: Constraint, paths: &PathLog) -> Vec<String> {
-        let ((table, type_name, bad, state, _), mut faults) = (constraint, Vec::new());
+        let (table, type_name, bad, state, _) = constraint;
+        let mut faults = Vec::new();
         let Some(path) = self.path_for(constraint) else { return faults };
         self.prepare(session, constraint).await;
         // PostgreSQL also fails with 0A000 here: "invalid ON UPDATE specification".
@@ -185,7 +186,8 @@ impl WritePath {
         let mut replica = BTreeSet::from_iter(rows(session, all).await.expect(all).concat());
         let observation = Observation::begin(local, node).await;
         self.write(session, "int", Some(if self.path == "rewrite" { "2" } else { "-1" })).await.expect("a good value");
-        let (changes, mut is_applicable) = (observation.changes().await, true);
+        let changes = observation.changes().await;
+        let mut is_applicable = true;
         for word in changes.iter().flat_map(|change| change.split(' ')) {
             match word.split_at(1) {
                 ("+", row) => is_applicable &= replica.insert(row.to_owned()),
@@ -199,7 +201,8 @@ impl WritePath {
     }
 
     async fn test(self) {
-        let (paths, local) = (PathLog::default(), local());
+        let paths = PathLog::default();
+        let local = local();
         let _subscribed = tracing::subscriber::set_default(paths.clone());
         let node = node(&local).await;
         let mut session = connect(&node);

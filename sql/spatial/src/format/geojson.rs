@@ -32,7 +32,10 @@ pub fn parse(text: &str, default_srid: i32) -> Result<Geometry> {
 /// Turns each number of a JSON text into a string. `serde_json` may miss the nearest double by one bit, and
 /// [`str::parse`] does not.
 fn quote_numbers(text: &str) -> String {
-    let (mut quoted, mut is_in_string, mut is_escaped, mut is_in_number) = (String::new(), false, false, false);
+    let mut quoted = String::new();
+    let mut is_in_string = false;
+    let mut is_escaped = false;
+    let mut is_in_number = false;
     for letter in text.chars() {
         let is_number =
             !is_in_string && (letter.is_ascii_digit() || letter == '-' || (is_in_number && "+.eE".contains(letter)));
@@ -105,7 +108,8 @@ pub fn write(geometry: &Geometry, decimals: i32, options: i32) -> Result<String>
         header += &format!(r#""crs":{{"type":"name","properties":{{"name":"{authority}{}"}}}},"#, geometry.srid);
     }
     if options & BOX != 0 {
-        let (bounds, places) = (geometry.shape.bounds().unwrap_or_default(), decimals.clamp(0, 20) as usize);
+        let bounds = geometry.shape.bounds().unwrap_or_default();
+        let places = decimals.clamp(0, 20) as usize;
         let corners = bounds.min[..axes.count()].iter().chain(&bounds.max[..axes.count()]);
         header += &format!(r#""bbox":[{}],"#, join(corners, ",", |number| format!("{number:.places$}")));
     }

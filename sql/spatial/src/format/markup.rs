@@ -89,7 +89,8 @@ pub fn svg(shape: &Shape, is_relative: bool, decimals: i32) -> String {
     let path = |path: &[Position]| {
         let step = |at: usize| {
             let origin = if is_relative && at > 0 { path[at - 1] } else { Position::default() };
-            let (x, y) = (snap(path[at].x) - snap(origin.x), snap(origin.y) - snap(path[at].y));
+            let x = snap(path[at].x) - snap(origin.x);
+            let y = snap(origin.y) - snap(path[at].y);
             let command = ["M ", if is_relative { "l " } else { "L " }, ""][at.min(2)];
             format!("{command}{} {}", number(x, decimals), number(y, decimals))
         };

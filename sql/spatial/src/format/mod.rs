@@ -76,7 +76,8 @@ pub fn parse_box(text: &str, has_z: bool) -> Result<Bounds> {
             _ => None,
         }
     };
-    let (upper, start) = (text.trim_ascii().to_ascii_uppercase(), if has_z { "BOX3D(" } else { "BOX(" });
+    let upper = text.trim_ascii().to_ascii_uppercase();
+    let start = if has_z { "BOX3D(" } else { "BOX(" };
     let corners = upper.strip_prefix(start).and_then(|rest| rest.strip_suffix(')')?.split_once(','));
     let bounds = corners.and_then(|(one, other)| Some(corner(one)?.union(corner(other)?)));
     bounds.ok_or_else(|| invalid(format!("invalid box: \"{text}\"")))
@@ -99,7 +100,8 @@ pub fn geohash(shape: &Shape, characters: i32) -> Result<Option<String>> {
     if !cell.contains(bounds) {
         return Err(invalid("Geohash requires inputs in decimal degrees"));
     }
-    let (wanted, mut hash) = (usize::try_from(characters).ok().filter(|count| *count > 0), String::new());
+    let wanted = usize::try_from(characters).ok().filter(|count| *count > 0);
+    let mut hash = String::new();
     for place in 0..wanted.unwrap_or(MAX_GEOHASH).min(MAX_CHARACTERS) {
         let mut code = 0;
         for axis in (5 * place..5 * place + 5).map(|bit| bit % 2) {

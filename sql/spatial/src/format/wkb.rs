@@ -68,7 +68,8 @@ impl Reader<'_> {
         };
         let code = u32::from_le_bytes(self.take()?);
         let srid = if code & HAS_SRID != 0 { i32::from_le_bytes(self.take()?) } else { 0 };
-        let (thousands, base) = ((code & 0xffff) / 1000, (code & 0xffff) % 1000);
+        let thousands = (code & 0xffff) / 1000;
+        let base = (code & 0xffff) % 1000;
         let axes =
             Axes { has_z: code & HAS_Z != 0 || thousands & 1 != 0, has_m: code & HAS_M != 0 || thousands & 2 != 0 };
         let path = |reader: &mut Self| reader.list(|reader| reader.position(axes));

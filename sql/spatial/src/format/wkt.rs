@@ -147,7 +147,8 @@ fn list<T>(items: &[T], item: impl Fn(&T) -> String) -> String {
 
 impl Writer {
     fn tagged(&self, shape: &Shape) -> String {
-        let (name, body) = (shape.kind().name().to_ascii_uppercase(), self.body(shape));
+        let name = shape.kind().name().to_ascii_uppercase();
+        let body = self.body(shape);
         let blank = if body.starts_with('(') { "" } else { " " };
         match self.axes {
             Axes::XYM if self.is_extended => format!("{name}M{blank}{body}"),

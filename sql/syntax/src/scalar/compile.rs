@@ -355,7 +355,8 @@ impl<'a> Compiler<'a> {
 
     fn compile_binary(&mut self, left: &Expr, op: &BinaryOperator, right: &Expr) -> CompileResult {
         use sqlparser::ast::BinaryOperator as B;
-        let (left, right) = (self.compile_operand(left)?, self.compile_operand(right)?);
+        let left = self.compile_operand(left)?;
+        let right = self.compile_operand(right)?;
         // If one operand is NULL, PostgreSQL's constant folding may skip the other operand and so never raise its
         // errors. Leave such an expression to the executor.
         let drops = |null: &TypedScalar, other: &TypedScalar| {
@@ -469,7 +470,8 @@ pub fn assignment(input: TypedScalar, to: ColumnType, column: &str) -> Result<Sc
     }
     let converted = cast(input, to.pg_type.plain(), CastContext::Assignment).map_err(|refusal| match refusal {
         CompileError::Unknown => {
-            let (to, from) = (to.pg_type.sql_name(), from.sql_name());
+            let to = to.pg_type.sql_name();
+            let from = from.sql_name();
             let message = format!("column \"{column}\" is of type {to} but expression is of type {from}");
             let error = SqlError::new(SqlState::DATATYPE_MISMATCH, message);
             CompileError::Error(error.with_hint("You will need to rewrite or cast the expression."))
@@ -502,7 +504,8 @@ fn cast(input: TypedScalar, to: ColumnType, context: CastContext) -> CompileResu
 fn build_call(function: Function, arguments: Vec<Scalar>) -> CompileResult {
     let is_constant =
         function.is_immutable() && arguments.iter().all(|argument| matches!(argument, Scalar::Literal(_)));
-    let (gives, scalar) = (function.gives, Scalar::Call(Box::new(function), arguments));
+    let gives = function.gives;
+    let scalar = Scalar::Call(Box::new(function), arguments);
     Ok(typed(if is_constant { Scalar::Literal(scalar.eval(&Env::of_row(&[]))?) } else { scalar }, gives))
 }
 

@@ -107,7 +107,8 @@ fn has_role(catalog: &CatalogSnapshot, arguments: &[Datum]) -> SqlResult<bool> {
     const MEMBER: Privileges = acl::CREATE;
     const SET: Privileges = acl::UPDATE;
     let (member, rest) = arguments.split_at(arguments.len() - 2);
-    let (member, role) = (resolve_role(catalog, member.first())?, resolve_role(catalog, rest.first())?);
+    let member = resolve_role(catalog, member.first())?;
+    let role = resolve_role(catalog, rest.first())?;
     let requested = parse_privileges(&rest[1], |word| {
         [("MEMBER", MEMBER), ("USAGE", acl::USAGE), ("SET", SET)]
             .iter()

@@ -48,15 +48,20 @@ pub fn shown(snapshot: &CatalogSnapshot, acl: Option<&Acl>) -> Value {
 pub fn fill(snapshot: &CatalogSnapshot, name: &str, table: &mut SystemTable) -> Option<()> {
     let scope = if name == "pg_database" { SHARED } else { snapshot.searched().database };
     if name == "pg_attribute" {
-        let (relation, number, acl) = (table.place("attrelid")?, table.place("attnum")?, table.place("attacl")?);
+        let relation = table.place("attrelid")?;
+        let number = table.place("attnum")?;
+        let acl = table.place("attacl")?;
         for row in table.rows_mut() {
             let Some(protection) = snapshot.protections().get(&(scope, row[relation].as_oid()?)) else { continue };
             row[acl] = shown(snapshot, protection.columns.get(&(row[number].as_i64()? as u32)));
         }
     }
     let (_, owner, acl) = OWNED.iter().find(|(candidate, ..)| *candidate == name)?;
-    let (oid_position, owner, acl) = (table.place("oid")?, table.place(owner)?, table.place(acl));
-    let (element, forced) = (table.place("typelem"), table.place("relforcerowsecurity"));
+    let oid_position = table.place("oid")?;
+    let owner = table.place(owner)?;
+    let acl = table.place(acl);
+    let element = table.place("typelem");
+    let forced = table.place("relforcerowsecurity");
     for row in table.rows_mut() {
         let oid = row[oid_position].as_oid()?;
         let object = match scope {

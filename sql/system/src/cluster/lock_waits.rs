@@ -24,7 +24,8 @@ pub struct LockWait {
 
 /// Asks all nodes for their sessions and locks. Returns the waits by process id.
 pub async fn fetch(client: &kv::Client) -> SqlResult<BTreeMap<u32, LockWait>> {
-    let (gateways, locks) = (client.gateways().await?, client.row_locks().await?);
+    let gateways = client.gateways().await?;
+    let locks = client.row_locks().await?;
     let prepared = super::prepared::table_locks(client).await?;
     let sessions = gateways.iter().flat_map(|(_, gateway)| &gateway.sessions);
     let uses = Vec::from_iter(gateways.iter().flat_map(|(_, gateway)| &gateway.uses).chain(&prepared));

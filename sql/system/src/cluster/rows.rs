@@ -99,8 +99,10 @@ async fn add_session_rows(
     catalog: &CatalogSnapshot,
     tables: &[Table],
 ) -> Result<(), SqlError> {
-    let (gateways, locks) = (client.gateways().await?, client.row_locks().await?);
-    let (mut sessions, mut uses) = (Vec::new(), Vec::new());
+    let gateways = client.gateways().await?;
+    let locks = client.row_locks().await?;
+    let mut sessions = Vec::new();
+    let mut uses = Vec::new();
     for (store, gateway) in gateways {
         sessions.extend(gateway.sessions.into_iter().map(|session| (store, session)));
         uses.extend(gateway.uses);
@@ -169,7 +171,8 @@ fn add_namespace_grant_rows(rows: &mut SystemTable, roles: &catalog::Roles) {
 }
 
 async fn all_regions(pd: &dyn kv::Pd) -> Result<Vec<RegionStatus>, SqlError> {
-    let (mut all, mut range) = (Vec::new(), KeyRange::default());
+    let mut all = Vec::new();
+    let mut range = KeyRange::default();
     loop {
         let page = pd.regions(&range, PAGE).await?;
         let full = page.len() == PAGE as usize;
@@ -191,7 +194,8 @@ pub(super) fn table_containing_key<'a>(tables: &'a [Table], key: &[u8]) -> Optio
     let head: [u8; 8] = key.get(..8)?.try_into().ok()?;
     let (space, storage) = head.split_at(4);
     let word = |bytes: &[u8]| u32::from_be_bytes(bytes.try_into().unwrap_or_default());
-    let (space, storage) = (word(space), word(storage));
+    let space = word(space);
+    let storage = word(storage);
     tables.iter().find(|t| space == keyspace::SQL_KEYSPACE && t.storage_id == storage)
 }
 
@@ -213,7 +217,8 @@ fn add_region_row(
     busy: &BTreeMap<u64, u64>,
 ) {
     let region = status.region.clone().unwrap_or_default();
-    let (range, epoch) = (region.range.unwrap_or_default(), region.epoch.unwrap_or_default());
+    let range = region.range.unwrap_or_default();
+    let epoch = region.epoch.unwrap_or_default();
     let load = status.load.unwrap_or_default();
     let table = table_containing_key(tables, &range.start_key);
     // The names of all tables that overlap the region, in key order.

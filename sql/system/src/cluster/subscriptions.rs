@@ -78,7 +78,8 @@ impl<'a> SubscriptionOverview<'a> {
         let origins = if subscriptions.is_empty() { Vec::new() } else { origin::all(txn).await? };
         let mut all = Vec::new();
         for (object, subscription) in subscriptions {
-            let (mut report, mut tables) = (state::report(txn, object.id).await?, state::tables(txn, object.id).await?);
+            let mut report = state::report(txn, object.id).await?;
+            let mut tables = state::tables(txn, object.id).await?;
             tables.retain(|state| catalog.by_id(state.table).is_some());
             let name = origin_name(object.id);
             let found = origins.iter().find(|origin| origin.name == name);
@@ -207,10 +208,8 @@ fn add_table_rows(rows: &mut SystemTable, overview: &SubscriptionOverview<'_>) {
 
 /// Adds a subscription's row of `pg_stat_subscription`, and another one for the table that its worker is copying.
 fn add_worker_rows(rows: &mut SystemTable, overview: &SubscriptionOverview<'_>, pid: Option<u32>) {
-    let (activity, names) = (
-        &overview.report.activity,
-        [("subid", oid(oids::view(overview.object.id))), ("subname", text(&overview.object.name))],
-    );
+    let activity = &overview.report.activity;
+    let names = [("subid", oid(oids::view(overview.object.id))), ("subname", text(&overview.object.name))];
     rows.push(&names);
     let Some(pid) = pid.map(|pid| Datum::Int4(pid.cast_signed())) else { return };
     let position =

@@ -140,8 +140,8 @@ impl FunctionCatalog {
     ) -> SqlResult<Datum> {
         let function = match oid {
             Datum::Text(name) => {
-                let (name, path) =
-                    (oids::split_name(name.as_str()).pop().unwrap_or_default(), self.0.display_settings().schemas);
+                let name = oids::split_name(name.as_str()).pop().unwrap_or_default();
+                let path = self.0.display_settings().schemas;
                 self.rows()
                     .search_path(&path)
                     .into_iter()
@@ -249,8 +249,8 @@ impl FunctionCatalog {
     /// Implements `pg_get_expr`. A text that is no placeholder, such as the bound of a partition, is shown as it is.
     fn expand(&self, stored: &str, pretty: bool) -> SqlResult<Option<String>> {
         let mut words = stored.splitn(4, ' ');
-        let (kind, oid) =
-            (words.next(), words.next().filter(|word| *word == "of").and_then(|_| words.next()?.parse().ok()));
+        let kind = words.next();
+        let oid = words.next().filter(|word| *word == "of").and_then(|_| words.next()?.parse().ok());
         match (kind, oid, words.next()) {
             (Some("expression"), Some(oid), None) => self.expressions_of(oid, pretty),
             (Some("condition"), Some(oid), None) => self.condition_of(oid, pretty),
@@ -275,7 +275,8 @@ impl FunctionCatalog {
         } else if let Some((condition, _)) = self.check_definition(datum, pretty)? {
             vec![condition]
         } else if let Some(object) = self.rows().user_row::<Statistics>(oid) {
-            let (place, rows) = (Place::StatisticsExpression, Rows::Table(object.relation));
+            let place = Place::StatisticsExpression;
+            let rows = Rows::Table(object.relation);
             self.deparse(pretty, |deparser| {
                 object.expressions.iter().map(|sql| deparser.stored_expression(sql, place, rows, None)).collect()
             })?

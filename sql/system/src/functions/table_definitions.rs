@@ -53,7 +53,8 @@ impl FunctionCatalog {
         if let Some(table) = self.owning_table(datum)
             && let Some(found) = table.not_nulls().find(|found| Some(oids::not_null(table, found.at)) == as_oid(datum))
         {
-            let (column, validity) = (quoted(&table.columns[found.at].name), validity_words(true, !found.not_valid));
+            let column = quoted(&table.columns[found.at].name);
+            let validity = validity_words(true, !found.not_valid);
             return Datum::text(format!("NOT NULL {column}{}{validity}", inheritance_words(found.no_inherit)));
         }
         if let Some((table, oid)) = self.owning_table(datum).zip(as_oid(datum))
@@ -118,7 +119,8 @@ impl FunctionCatalog {
         } else if let Some(index) = as_oid(datum).and_then(crate::relations::system_indexes::find) {
             (index.column_names(), index.definition())
         } else if let Some(toast) = self.toast_of(datum).filter(|toast| Some(toast.index()) == as_oid(datum)) {
-            let ([(_, table), (_, index)], schema) = (toast.relations(), toast.schema());
+            let [(_, table), (_, index)] = toast.relations();
+            let schema = toast.schema();
             let columns = Vec::from_iter(
                 crate::relations::pg_attribute::TOAST_COLUMNS[..2].iter().map(|column| column.0.to_owned()),
             );
@@ -187,7 +189,8 @@ fn include_clause(table: &TableDescriptor, positions: &[usize]) -> String {
 /// Returns the CREATE INDEX statement for the index of the table's primary key.
 fn primary_index_definition(table: &TableDescriptor, table_name: &str) -> String {
     let parameters = with_clause(&index_parameters(table, oids::primary_index(table)));
-    let (name, end) = (table.primary_key.as_deref().unwrap_or_default(), include_clause(table, &table.key_included()));
+    let name = table.primary_key.as_deref().unwrap_or_default();
+    let end = include_clause(table, &table.key_included());
     format_create_index(
         (table, table_name),
         true,
@@ -207,7 +210,8 @@ pub fn index_parameters(table: &TableDescriptor, oid: u32) -> Vec<String> {
         }
         None => return Vec::new(),
     };
-    let (hints, shards) = (hints.map(str::to_owned), Some(shards).filter(|count| *count > 0));
+    let hints = hints.map(str::to_owned);
+    let shards = Some(shards).filter(|count| *count > 0);
     hints.chain(shards.map(|count| format!("{}={count}", catalog::descriptor::HASH_SHARDS))).collect()
 }
 

@@ -254,14 +254,16 @@ impl IdentityReader<'_> {
 
     fn operator(&self, row: &Row) -> IdentityResult {
         let Some(found) = self.named_identity(row, "oprname", "oprnamespace")? else { return Ok(None) };
-        let (left, right) = (self.type_text(row.oid("oprleft"))?, self.type_text(row.oid("oprright"))?);
+        let left = self.type_text(row.oid("oprleft"))?;
+        let right = self.type_text(row.oid("oprright"))?;
         let text = format!("{}.{}({left},{right})", quoted(&found.names[0]), row.text("oprname"));
         let arguments = if row.oid("oprleft") == 0 { vec![right] } else { vec![left, right] };
         Ok(Some(ObjectIdentity { name: None, text, arguments, ..found }))
     }
 
     fn cast(&self, row: &Row) -> IdentityResult {
-        let (source, target) = (self.type_text(row.oid("castsource"))?, self.type_text(row.oid("casttarget"))?);
+        let source = self.type_text(row.oid("castsource"))?;
+        let target = self.type_text(row.oid("casttarget"))?;
         Ok(Some(ObjectIdentity {
             text: format!("({source} AS {target})"),
             arguments: vec![target],
@@ -282,8 +284,10 @@ impl IdentityReader<'_> {
     fn family_member(&self, row: &Row, is_operator: bool) -> IdentityResult {
         let (noun, prefix, number) =
             if is_operator { ("operator", "amop", "amopstrategy") } else { ("function", "amproc", "amprocnum") };
-        let (number, column) = (row.number(number), |name: &str| row.oid(&format!("{prefix}{name}")));
-        let (left, right) = (self.type_text(column("lefttype"))?, self.type_text(column("righttype"))?);
+        let number = row.number(number);
+        let column = |name: &str| row.oid(&format!("{prefix}{name}"));
+        let left = self.type_text(column("lefttype"))?;
+        let right = self.type_text(column("righttype"))?;
         Ok(self.with_row("pg_opfamily", column("family"), |row| self.opclass_or_family(row, "opf"))?.map(|family| {
             ObjectIdentity {
                 text: format!("{noun} {number} ({left}, {right}) of {}", family.text),
@@ -300,8 +304,8 @@ impl IdentityReader<'_> {
     }
 
     fn default_acl(&self, row: &Row) -> IdentityResult {
-        let (letter, mut found) =
-            (row.letter("defaclobjtype"), unquoted_identity(self.0.roles().name_of(row.oid("defaclrole"))));
+        let letter = row.letter("defaclobjtype");
+        let mut found = unquoted_identity(self.0.roles().name_of(row.oid("defaclrole")));
         found.text = format!("for role {}", quoted(&found.text));
         if row.oid("defaclnamespace") != 0 {
             let schema = self.schema(row.oid("defaclnamespace"))?;
@@ -310,7 +314,8 @@ impl IdentityReader<'_> {
         }
         let objects =
             DEFAULT_ACL_KINDS.iter().find(|(candidate, _)| *candidate == letter).map_or("", |(_, objects)| objects);
-        let (text, arguments) = (format!("{} on {objects}", found.text), vec![char::from(letter).to_string()]);
+        let text = format!("{} on {objects}", found.text);
+        let arguments = vec![char::from(letter).to_string()];
         Ok(Some(ObjectIdentity { text, arguments, ..found }))
     }
 

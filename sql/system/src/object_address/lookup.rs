@@ -53,7 +53,8 @@ pub(super) fn check_kind(kind: &str) -> SqlResult<()> {
 /// Fails with 22023 if a reference has too few or too many names or arguments for its kind.
 pub(super) fn check_lengths(reference: &ObjectReference) -> SqlResult<()> {
     let kind = reference.kind.as_str();
-    let (names, arguments) = (reference.names.len(), reference.arguments.as_ref().map_or(0, Vec::len));
+    let names = reference.names.len();
+    let arguments = reference.arguments.as_ref().map_or(0, Vec::len);
     let is_typed = matches!(kind, "type" | "cast" | "transform" | "domain constraint" | "large object");
     let is_member = kind.ends_with("of access method");
     let has_one_name = is_typed
@@ -78,7 +79,9 @@ pub(super) fn check_lengths(reference: &ObjectReference) -> SqlResult<()> {
 /// Returns the address of the object that `reference` names under the catalog's search path. Fails with 3F000 for an
 /// unknown schema, with 42704, 42P01, 42703 or 42883 for an unknown object, and with 42809 for one of another kind.
 pub fn resolve(catalog: &Arc<CatalogSnapshot>, reference: &ObjectReference) -> SqlResult<Address> {
-    let (lookup, kind, names) = (NameResolver(catalog), reference.kind.as_str(), &reference.names[..]);
+    let lookup = NameResolver(catalog);
+    let kind = reference.kind.as_str();
+    let names = &reference.names[..];
     let arguments = reference.arguments.as_deref().unwrap_or_default();
     let [first, argument] = [names, arguments].map(|list| list.first().map_or("", String::as_str));
     if let Some(kind) = NAMED_KINDS.iter().find(|named_kind| named_kind.noun == kind) {
@@ -139,7 +142,8 @@ impl NameResolver<'_> {
 
     /// Returns the oids of the schemas in which to search for a name, in order, and the name's last part.
     fn search_path<'n>(&self, names: &'n [String], is_relation: bool) -> SqlResult<(Vec<u32>, &'n str)> {
-        let (catalog, whole) = (self.0, names.join("."));
+        let catalog = self.0;
+        let whole = names.join(".");
         match names {
             [name] => {
                 let mut schemas = catalog.schemas();
@@ -220,7 +224,8 @@ impl NameResolver<'_> {
         let Some((name, table)) = names.split_last().filter(|(_, table)| !table.is_empty()) else {
             return Err(SqlError::syntax("column name must be qualified"));
         };
-        let (relation, text) = (self.resolve_relation(table)?.oid("oid"), table.join("."));
+        let relation = self.resolve_relation(table)?.oid("oid");
+        let text = table.join(".");
         let columns = self.rows("pg_attribute", "attrelid", relation)?;
         let number = columns.iter().find(|row| row.text("attname") == name).map(|row| row.number("attnum"));
         let (found, noun) = match kind {
@@ -296,7 +301,8 @@ impl NameResolver<'_> {
     /// Resolves the name of an operator. A prefix operator has one argument.
     fn resolve_operator(&self, names: &[String], arguments: &[String]) -> SqlResult<Address> {
         let mut types = self.resolve_types(arguments)?;
-        let (right, left) = (types.pop().unwrap_or(0), types.pop());
+        let right = types.pop().unwrap_or(0);
+        let left = types.pop();
         let candidates = self.visible_rows("pg_operator", ["oprname", "oprnamespace"], names)?;
         let found =
             candidates.iter().find(|row| (row.oid("oprleft"), row.oid("oprright")) == (left.unwrap_or(0), right));
@@ -352,8 +358,9 @@ impl NameResolver<'_> {
         let (number, names) =
             names.split_last().ok_or_else(|| invalid_parameter_error("name list length must be at least 3"))?;
         let family = self.resolve_opclass_or_family("operator family", "pg_opfamily", "opf", names)?.oid;
-        let (number, operand_types, table) =
-            (number.parse::<i64>().unwrap_or(0), self.resolve_types(types)?, format!("pg_{prefix}"));
+        let number = number.parse::<i64>().unwrap_or(0);
+        let operand_types = self.resolve_types(types)?;
+        let table = format!("pg_{prefix}");
         let is_it = |row: &Row| {
             let row_types = ["lefttype", "righttype"].map(|column| row.oid(&format!("{prefix}{column}")));
             row.number(numbers) == number && operand_types == row_types
@@ -374,7 +381,8 @@ impl NameResolver<'_> {
             return Err(invalid_parameter_error(format!("unrecognized default ACL object type \"{written}\""))
                 .with_hint("Valid object types are \"r\", \"S\", \"f\", \"T\", \"n\", \"L\"."));
         };
-        let (role, schema) = (names.first().map_or("", String::as_str), names.get(1));
+        let role = names.first().map_or("", String::as_str);
+        let schema = names.get(1);
         let namespace = schema.map_or(0, |name| oids::schema_of(self.0, name));
         let rows =
             self.rows("pg_default_acl", "defaclrole", self.0.roles().named(role).map_or(0, |role_row| role_row.oid))?;

@@ -43,8 +43,8 @@ fn implied_dependencies(snapshot: &CatalogSnapshot) -> SqlResult<BTreeSet<Depend
         }
     }
     for function in user_objects::rows::<Function>(snapshot)? {
-        let (own, object) =
-            (Address::new(PG_PROC, function.oid), object_of(function.oid).and_then(|id| snapshot.object(id)));
+        let own = Address::new(PG_PROC, function.oid);
+        let object = object_of(function.oid).and_then(|id| snapshot.object(id));
         if function.language == PLPGSQL {
             add(own, Normal, Address::new(PG_LANGUAGE, PLPGSQL));
         } else if object.is_some_and(|object| object.kind == ObjectKind::Type && object.extension.is_none()) {
@@ -56,7 +56,8 @@ fn implied_dependencies(snapshot: &CatalogSnapshot) -> SqlResult<BTreeSet<Depend
     for (trigger, parent) in
         user_objects::rows::<Trigger>(snapshot)?.iter().flat_map(|own| snapshot.with_trigger_copies(own))
     {
-        let (own, table) = (Address::new(PG_TRIGGER, trigger.oid), Address::relation(trigger.relation));
+        let own = Address::new(PG_TRIGGER, trigger.oid);
+        let table = Address::relation(trigger.relation);
         let constraint = trigger.constraint.map(|constraint| Address::new(PG_CONSTRAINT, constraint.oid));
         constraint.into_iter().for_each(|constraint| add(constraint, Auto, table));
         if parent != 0 {

@@ -29,7 +29,8 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
 }
 
 pub(crate) fn function_row(function: &Function) -> Vec<Value> {
-    let (options, arguments) = (&function.options, || function.arguments.iter());
+    let options = &function.options;
+    let arguments = || function.arguments.iter();
     let has_modes = arguments().any(|argument| argument.mode != ArgumentMode::In);
     let has_names = arguments().any(|argument| !argument.name.is_empty());
     row![
@@ -104,7 +105,8 @@ fn aggregate_row(aggregate: &Aggregate) -> Vec<Value> {
 }
 
 pub fn languages(_: &CatalogSnapshot) -> SqlResult<SystemTable> {
-    let (mut table, [handler, inline, validator]) = (builtin::table("pg_language"), PLPGSQL_FUNCTIONS);
+    let mut table = builtin::table("pg_language");
+    let [handler, inline, validator] = PLPGSQL_FUNCTIONS;
     table.extend(vec![row![pg::oids::PLPGSQL, "plpgsql", OWNER, true, true, handler, inline, validator, Value::Null]]);
     Ok(table)
 }

@@ -88,14 +88,16 @@ pub fn tables(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
 /// Returns the rows of `pg_get_publication_tables` for the publications with these names. A partition is left out if
 /// one of them publishes it as an ancestor. Fails with 42704 for an unknown publication.
 pub fn tables_of(snapshot: &CatalogSnapshot, names: &[&str]) -> SqlResult<pg::Rows> {
-    let (mut rows, mut published) = (Vec::new(), BTreeSet::new());
+    let mut rows = Vec::new();
+    let mut published = BTreeSet::new();
     for name in names {
         let object = snapshot.unqualified(Class::Publication, name)?;
         let Some(publication) = object.publication() else { continue };
         for (table, listed) in snapshot.published_tables(object) {
             let columns = table.visible().filter(|(_, column)| publication.sends(column, listed));
             let columns = column_numbers(&Vec::from_iter(columns.map(|(_, column)| column.id)));
-            let (publication_oid, table_oid) = (Value::Oid(oids::view(object.id)), Value::Oid(oids::of(table.id)));
+            let publication_oid = Value::Oid(oids::view(object.id));
+            let table_oid = Value::Oid(oids::of(table.id));
             rows.push((
                 table.id,
                 vec![publication_oid, table_oid, columns, filter_tree(table, listed).map_or(Value::Null, Value::Text)],

@@ -64,7 +64,8 @@ fn name_arrays(types: &mut [Arc<Type>]) {
 
 /// Builds a row of `pg_type`. `default` is the text of a domain's default.
 pub(crate) fn type_row(own: &Type, functions: TypeFunctions, default: Option<String>) -> Vec<Value> {
-    let (layout, domain) = (own.layout, own.domain());
+    let layout = own.layout;
+    let domain = own.domain();
     row![
         own.oid,
         &own.name,

@@ -12,7 +12,8 @@ fn table<R: CatalogRow>(
     name: &str,
     convert: impl Fn(&R) -> pg::Rows,
 ) -> SqlResult<SystemTable> {
-    let (mut table, own) = (SystemTable::of(PG_CATALOG, name), user_objects::rows::<R>(snapshot)?);
+    let mut table = SystemTable::of(PG_CATALOG, name);
+    let own = user_objects::rows::<R>(snapshot)?;
     table.extend(builtin::text_search().all::<R>().chain(&own).flat_map(|row| convert(row)).collect());
     Ok(table)
 }

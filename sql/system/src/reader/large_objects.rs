@@ -34,7 +34,8 @@ pub async fn metadata(objects: &LargeObjects, snapshot: &CatalogSnapshot) -> Sql
 
 /// Returns `pg_largeobject`, whose column `data` is NULL unless `with_data` is set. Fails with 54000 if too large.
 pub async fn pages(objects: &LargeObjects, with_data: bool) -> SqlResult<SystemTable> {
-    let (mut rows, mut bytes) = (Vec::new(), 0);
+    let mut rows = Vec::new();
+    let mut bytes = 0;
     let listing = objects.each_page(|oid, page, data| {
         bytes += ROW_BYTES + if with_data { data.len() } else { 0 };
         if bytes > MAX_PAGE_TABLE_BYTES {

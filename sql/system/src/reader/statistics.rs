@@ -22,7 +22,8 @@ pub async fn with_sizes(
     snapshot: &CatalogSnapshot,
     client: &kv::Client,
 ) -> SqlResult<SystemTable> {
-    let (summaries, mut sized) = (statistics::summaries(client).await?, pg_class.clone());
+    let summaries = statistics::summaries(client).await?;
+    let mut sized = pg_class.clone();
     let partitioned_rows = statistics::partitioned::row_counts(client).await?;
     let size = |table: &Table| {
         if table.family.partitioned_by.is_some() {
@@ -103,7 +104,8 @@ impl DistributionColumns {
         // As in PostgreSQL, if over 10% of the values are distinct, show that fraction negated instead of a count.
         let share = distribution.distinct / rows;
         let distinct = if share > 0.1 { -share } else { distribution.distinct };
-        let (null_share, width) = (distribution.null_share as f32, distribution.width as i32);
+        let null_share = distribution.null_share as f32;
+        let width = distribution.width as i32;
         Ok(DistributionColumns {
             scalar_stats: [Value::Float4(null_share), Value::Int4(width), Value::Float4(distinct as f32)],
             most_common_vals: listed(&distribution.common)?,

@@ -132,9 +132,11 @@ impl StatisticsObjectData<'_> {
 
     /// Returns the distribution of each key that is an expression.
     fn expression_distributions(&self) -> SqlResult<Vec<DistributionColumns>> {
-        let (data, mut all) = (&self.statistics.data, Vec::new());
+        let data = &self.statistics.data;
+        let mut all = Vec::new();
         for (at, key) in self.definition.keys.iter().enumerate().skip(self.definition.columns.len()) {
-            let (pg_type, value) = (key.gives().pg_type, |number: u32| self.statistics.value(at, number).clone());
+            let pg_type = key.gives().pg_type;
+            let value = |number: u32| self.statistics.value(at, number).clone();
             let type_and_collation = (pg_type.oid(), oids::collation_of(pg_type));
             all.push(DistributionColumns::new(
                 &data.keys[at],
@@ -148,7 +150,8 @@ impl StatisticsObjectData<'_> {
     }
 
     fn data_row(&self) -> SqlResult<Vec<Value>> {
-        let ([counts, dependencies], items) = (self.ndistinct_and_dependencies(), self.mcv_items()?);
+        let [counts, dependencies] = self.ndistinct_and_dependencies();
+        let items = self.mcv_items()?;
         let types = Vec::from_iter(
             SystemTable::of(PG_CATALOG, "pg_statistic").columns().iter().map(|(_, column_type)| *column_type),
         );
@@ -166,7 +169,8 @@ impl StatisticsObjectData<'_> {
 
     /// Returns the first columns of both views: the names of the table, the object and its owner.
     fn name_columns(&self, snapshot: &CatalogSnapshot) -> Vec<Value> {
-        let (table, object) = (self.table, self.object);
+        let table = self.table;
+        let object = self.object;
         let owner =
             Securable::object(object).map(|securable| snapshot.roles().name_of(snapshot.protection(&securable).owner));
         let names = [&table.schema, &table.name, &object.schema, &object.name].map(|name| Value::Text(name.clone()));
@@ -174,7 +178,8 @@ impl StatisticsObjectData<'_> {
     }
 
     fn view_row(&self, definition: &StatisticsDefinition, snapshot: &CatalogSnapshot) -> SqlResult<Vec<Value>> {
-        let (mut row, items) = (self.name_columns(snapshot), self.mcv_items()?);
+        let mut row = self.name_columns(snapshot);
+        let items = self.mcv_items()?;
         let matrix = |cell: fn(&Option<String>) -> Option<Value>| {
             let dims = [items.len(), self.definition.keys.len()].map(|len| ArrayDim { len: len as i32, lower: 1 });
             let values = Vec::from_iter(items.iter().flat_map(|item| &item.values).map(cell));

@@ -55,7 +55,8 @@ pub(crate) fn description(catalog: &CatalogSnapshot, address: Address) -> Option
         return Some(text);
     }
     let toast = ToastTable::with_oid(catalog, address.oid).filter(|_| address.class == PG_CLASS)?;
-    let ([(_, table), (_, index)], schema) = (toast.relations(), toast.schema());
+    let [(_, table), (_, index)] = toast.relations();
+    let schema = toast.schema();
     let whole = match address.oid == toast.oid {
         true => format!("toast table {schema}.{table}"),
         false => format!("index {schema}.{index}"),

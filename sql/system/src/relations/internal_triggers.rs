@@ -79,7 +79,9 @@ impl InternalTrigger<'_> {
             Deferral::Immediate => "DEFERRABLE INITIALLY IMMEDIATE",
             Deferral::Deferred => "DEFERRABLE INITIALLY DEFERRED",
         };
-        let (name, events, function) = (quoted(&self.name()), self.events.1, quoted(self.function.1));
+        let name = quoted(&self.name());
+        let events = self.events.1;
+        let function = quoted(self.function.1);
         let call = format!("FOR EACH ROW EXECUTE FUNCTION {function}()");
         format!("CREATE CONSTRAINT TRIGGER {name} AFTER {events} ON {table}{from} {timing} {call}")
     }

@@ -46,7 +46,8 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
 pub(crate) fn push_columns_of(rows: &mut SystemTable, relation: &pg::catalog::Relation) {
     let mut next = 1;
     for own in &relation.columns {
-        let (number, pg_type) = (own.number as u32, PgType::of_column(own.ty).unwrap_or(PgType::Other(own.ty)));
+        let number = own.number as u32;
+        let pg_type = PgType::of_column(own.ty).unwrap_or(PgType::Other(own.ty));
         (next..number).for_each(|number| push_dropped(rows, relation.oid, number));
         let column = ColumnDescriptor::new(number, &own.name, ColumnType { pg_type, type_mod: own.typmod });
         push_attribute(rows, relation.oid, number, &column);

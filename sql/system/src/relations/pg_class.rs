@@ -27,7 +27,8 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     snapshot.tables().for_each(|table| push_table(&mut rows, snapshot, table));
     for sequence in snapshot.sequences() {
         let namespace = oids::schema_of(snapshot, &sequence.schema);
-        let (oid, name) = (oids::of(sequence.id), &sequence.name);
+        let oid = oids::of(sequence.id);
+        let name = &sequence.name;
         let owner = sequence.owner.and_then(|owner| snapshot.by_id(owner.table));
         let persistence = match sequence.unlogged {
             Some(unlogged) => persistence(&sequence.schema, None).or(unlogged.then_some("u")),
@@ -38,7 +39,8 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         push_relation(&mut rows, &PgClassRow { persistence, ..relation });
     }
     for own in user_objects::relations(snapshot)? {
-        let (is_view, options) = (own.view.is_some(), own.options.join(","));
+        let is_view = own.view.is_some();
+        let options = own.options.join(",");
         let object = pg::oids::object_of(own.oid).and_then(|id| snapshot.object(id));
         let mut users = object.iter().flat_map(|object| snapshot.users_of(object.id));
         push_relation(
@@ -194,7 +196,9 @@ static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
         }
     }
     for index in super::system_indexes::ALL.iter() {
-        let (oid, name, columns) = (index.oid, index.name, index.columns().count());
+        let oid = index.oid;
+        let name = index.name;
+        let columns = index.columns().count();
         let namespace = oids::namespace(PG_CATALOG).unwrap_or(0);
         push_relation(
             &mut rows,
@@ -214,7 +218,8 @@ static SYSTEM: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
 
 /// Returns the table's expiration expression as an element of the array literal of `reloptions`.
 fn ttl_option(snapshot: &CatalogSnapshot, table: &TableDescriptor) -> Option<String> {
-    let (text, schemas) = (table.ttl_expression()?, Vec::from_iter(snapshot.searched().schemas().map(str::to_owned)));
+    let text = table.ttl_expression()?;
+    let schemas = Vec::from_iter(snapshot.searched().schemas().map(str::to_owned));
     let shown = snapshot.shown_expression(table, (pg::binding::TextKind::Expression, text), &schemas, false);
     let expression = shown.as_deref().unwrap_or(text).replace('\\', "\\\\").replace('"', "\\\"");
     Some(format!("\"{}={expression}\"", catalog::descriptor::ttl::EXPIRATION_EXPRESSION))
@@ -232,7 +237,8 @@ fn stored_options(table: &TableDescriptor) -> Vec<String> {
 }
 
 fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableDescriptor) {
-    let (namespace, persistence) = (oids::schema_of(snapshot, &table.schema), persistence(&table.schema, Some(table)));
+    let namespace = oids::schema_of(snapshot, &table.schema);
+    let persistence = persistence(&table.schema, Some(table));
     let partitioned = table.family.partitioned_by.is_some();
     let placement = table.placement_parameters().map(|(name, value)| match value.contains(',') {
         true => format!("\"{name}={value}\""),
@@ -279,8 +285,12 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
         let plain = || crate::functions::index_parameters(table, index.oid).join(",");
         let options = with.map_or_else(plain, |on_expressions| on_expressions.clauses().parameters.join(","));
         let options = Some(options.as_str()).filter(|options| !options.is_empty());
-        let (oid, name, method, columns) = (index.oid, index.name, index.method, index.columns.len());
-        let (kind, family) = (if partitioned { "I" } else { "i" }, Some(&table.family));
+        let oid = index.oid;
+        let name = index.name;
+        let method = index.method;
+        let columns = index.columns.len();
+        let kind = if partitioned { "I" } else { "i" };
+        let family = Some(&table.family);
         let relation = PgClassRow {
             oid,
             name,

@@ -21,7 +21,8 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
     for table in snapshot.tables() {
         push_index_constraints(&mut rows, snapshot, table);
         for check in &table.checks {
-            let (id, parents) = (oids::of(check.id), snapshot.parents_with_check(table, &check.name));
+            let id = oids::of(check.id);
+            let parents = snapshot.parents_with_check(table, &check.name);
             push_constraint(&mut rows, snapshot, table, (id, &check.name), "c");
             rows.amend(&[
                 ("convalidated", truth(!check.not_valid)),

@@ -20,7 +20,8 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
         let mut keys = user_objects::column_numbers(snapshot, own.relation, &own.columns);
         keys.sort_unstable();
         let expressions = (!own.expressions.is_empty()).then(|| crate::functions::expression_placeholder(own.oid));
-        let (target, kinds) = (own.target.or(default_target), array(own.kinds.iter().copied()));
+        let target = own.target.or(default_target);
+        let kinds = array(own.kinds.iter().copied());
         table.extend(vec![row![
             own.oid,
             own.relation,
@@ -38,7 +39,8 @@ pub fn rows(snapshot: &CatalogSnapshot) -> SqlResult<SystemTable> {
 
 /// Returns the texts of a statistics object's expressions.
 pub(crate) fn expressions(snapshot: &CatalogSnapshot, own: &Statistics) -> SqlResult<Vec<String>> {
-    let (catalog, session) = (snapshot.shared(), snapshot.display_settings());
+    let catalog = snapshot.shared();
+    let session = snapshot.display_settings();
     let deparser = Deparser::display(&catalog, &session, false);
     let shown =
         |sql| Ok(deparser.stored_expression(sql, Place::StatisticsExpression, Rows::Table(own.relation), None)?);

@@ -36,7 +36,8 @@ fn parse_line(line: &'static str) -> Option<SystemIndex> {
         return None;
     };
     let table = relations::all().iter().find(|relation| table.parse() == Ok(relation.oid))?;
-    let (oid, constraint) = (oid.parse().ok()?, constraint.parse().ok()?);
+    let oid = oid.parse().ok()?;
+    let constraint = constraint.parse().ok()?;
     Some(SystemIndex { oid, name, table, kind, constraint, key_vectors: [keys, classes, collations, types] })
 }
 
@@ -55,7 +56,8 @@ impl SystemIndex {
 
     /// Returns the statement that `pg_get_indexdef` shows.
     pub fn definition(&self) -> String {
-        let (unique, columns) = (if self.kind == "i" { "" } else { "UNIQUE " }, self.column_names().join(", "));
+        let unique = if self.kind == "i" { "" } else { "UNIQUE " };
+        let columns = self.column_names().join(", ");
         format!("CREATE {unique}INDEX {} ON {PG_CATALOG}.{} USING btree ({columns})", self.name, self.table.name)
     }
 }
@@ -75,7 +77,8 @@ pub(crate) fn constraint_definition(oid: u32) -> Option<String> {
 pub(crate) static INDEXES: LazyLock<Vec<Vec<Value>>> = LazyLock::new(|| {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_index");
     for index in ALL.iter() {
-        let (count, [keys, classes, collations, _]) = (index.columns().count(), index.key_vectors);
+        let count = index.columns().count();
+        let [keys, classes, collations, _] = index.key_vectors;
         rows.push(&[
             ("indexrelid", oid(index.oid)),
             ("indrelid", oid(index.table.oid)),

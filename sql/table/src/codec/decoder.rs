@@ -61,7 +61,8 @@ impl KeyDecoder {
     /// Decodes the wanted columns of a complete key into their slots in `out`. Fails with XX001 if the key is corrupt.
     #[inline]
     pub fn decode(&self, key: &[u8], out: &mut [Value]) -> SqlResult<()> {
-        let (mut rest, mut place) = (self.shards.values_in(key), 0);
+        let mut rest = self.shards.values_in(key);
+        let mut place = 0;
         for target in &self.targets {
             while place < target.key_position {
                 key::skip(&mut rest, self.columns[place])?;
@@ -109,11 +110,13 @@ impl RowDecoder {
         key.shards = Shards::new(table.hash_shards);
         key.columns.extend(table.key.iter().map(|at| KeyColumn::of(&table.columns[*at])));
         for (at, slot) in wanted_columns {
-            let (column, column_type) = (&table.columns[at], table.columns[at].column_type);
+            let column = &table.columns[at];
+            let column_type = table.columns[at].column_type;
             match table.key.iter().position(|candidate| *candidate == at).filter(|_| is_decodable_from_key(column)) {
                 Some(place) => key.targets.push(KeyTarget { key_position: place, slot, column_type }),
                 None => {
-                    let (is_opaque, missing) = (column_type.is_opaque(), column.missing.clone());
+                    let is_opaque = column_type.is_opaque();
+                    let missing = column.missing.clone();
                     fields.push(FieldTarget {
                         id: column.id,
                         slot,
@@ -244,13 +247,15 @@ mod tests {
             ("{\"a\": 1.0}", plain(pg::oid::JSONB)),
             ("{1,NULL}", PgType::Int4Array.plain()),
         ] {
-            let (oid, session_snapshot) = (type_oid.pg_type.oid(), Default::default());
+            let oid = type_oid.pg_type.oid();
+            let session_snapshot = Default::default();
             let datum =
                 values::datum(pg::io::input(oid, type_oid.type_mod, text, &session_snapshot).unwrap(), type_oid)
                     .unwrap();
             let columns = (1..=4).map(|id| ColumnDescriptor::new(id, format!("c{id}"), type_oid)).collect();
             let table = TableDescriptor::new(100, "t", columns, vec![1, 0]);
-            let (codec, row) = (TableCodec::new(&table), [datum.clone(), datum.clone(), Datum::Null, datum]);
+            let codec = TableCodec::new(&table);
+            let row = [datum.clone(), datum.clone(), Datum::Null, datum];
             let mut out = vec![Value::Text("before".into()); 4];
             let decoder = RowDecoder::new(&table, [(3, 0), (0, 1), (3, 2), (2, 3)]);
             decoder.decode(&codec.key(&row).unwrap(), &codec.value(&row).unwrap(), &mut out).unwrap();

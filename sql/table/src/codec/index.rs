@@ -75,7 +75,8 @@ impl KeyForm {
     /// Returns the layout of the table's row keys: the primary key, or the hidden row id.
     pub fn primary(table: &TableDescriptor) -> Self {
         let column = |at: &usize| (*at, KeyColumn::of(&table.columns[*at]));
-        let (columns, shards) = (table.key.iter().map(column).collect(), Shards::new(table.hash_shards));
+        let columns = table.key.iter().map(column).collect();
+        let shards = Shards::new(table.hash_shards);
         KeyForm { storage_id: table.storage_id, index: PRIMARY_INDEX, columns, shards }
     }
 
@@ -86,7 +87,8 @@ impl KeyForm {
             // Always encode as nullable: NOT NULL may be added or dropped later, and the stored keys must stay valid.
             (at, KeyColumn { nullable: true, descending, nulls_first, ..KeyColumn::of(&table.columns[at]) })
         };
-        let (columns, shards) = (index.columns.iter().map(column).collect(), Shards::new(index.hash_shards));
+        let columns = index.columns.iter().map(column).collect();
+        let shards = Shards::new(index.hash_shards);
         KeyForm { storage_id: table.storage_id, index: index.id, columns, shards }
     }
 
@@ -372,7 +374,8 @@ fn row_shards(table: &TableDescriptor) -> Option<(Shards, KeyColumn)> {
 impl IndexCodec {
     /// Creates the codec of a plain secondary index.
     pub fn new(table: &TableDescriptor, index: &IndexDescriptor) -> Self {
-        let (form, row_shards) = (KeyForm::secondary(table, index), row_shards(table));
+        let form = KeyForm::secondary(table, index);
+        let row_shards = row_shards(table);
         IndexCodec { form, row_shards, descriptor: index.clone(), expressions: None, vector: None }
     }
 
@@ -477,7 +480,8 @@ impl IndexCodec {
                 && definition.predicate.iter().all(|test| only_excludes_nulls(test, columns))
         });
         let has_same_equality = |place: usize, at: usize| {
-            let (key, column) = (self.form.columns[place].1, KeyColumn::of(&table.columns[at]));
+            let key = self.form.columns[place].1;
+            let column = KeyColumn::of(&table.columns[at]);
             key.collator == column.collator || !(key.merges_texts() || column.merges_texts())
         };
         let position = |place| match self.expressions {
@@ -521,7 +525,8 @@ impl IndexCodec {
 
     /// Returns the term in the key of an inverted index's entry. Fails with XX001 if the entry is corrupt.
     pub fn term_in(&self, entry_key: &[u8]) -> SqlResult<Bytes> {
-        let (mut rest, mut last) = (entry_key.get(PREFIX_LEN..).unwrap_or_default(), Datum::Null);
+        let mut rest = entry_key.get(PREFIX_LEN..).unwrap_or_default();
+        let mut last = Datum::Null;
         for (_, column) in &self.form.columns {
             last = key::decode(&mut rest, *column)?;
         }
@@ -732,10 +737,12 @@ impl IndexCodec {
 /// outside `public` are schema-qualified.
 fn label(text: &str, table: &TableDescriptor) -> String {
     let shown = || {
-        let (clause, stored) = (Clause::of_kind(TextKind::Expression), SessionSnapshot::without_path());
+        let clause = Clause::of_kind(TextKind::Expression);
+        let stored = SessionSnapshot::without_path();
         let (catalog, exprs) = table.family.callable.catalog().analyze_clause(table, clause, text, &stored).ok()?;
-        let (expr, rows, reader) =
-            (exprs.first()?, Rows::Table(pg::oids::oid_of(table.id)), SessionSnapshot::default());
+        let expr = exprs.first()?;
+        let rows = Rows::Table(pg::oids::oid_of(table.id));
+        let reader = SessionSnapshot::default();
         let deparser = Deparser::display(&catalog, &reader, true);
         if expr.as_var().is_some() { deparser.expression(expr, rows) } else { deparser.key(expr, rows) }.ok()
     };
@@ -778,7 +785,8 @@ mod tests {
     fn entries_lead_to_their_rows() {
         for unique in [false, true] {
             let table = table(unique);
-            let (rows, index) = (TableCodec::new(&table), IndexCodec::new(&table, &table.indexes[0]));
+            let rows = TableCodec::new(&table);
+            let index = IndexCodec::new(&table, &table.indexes[0]);
             for values in [[Datum::Int4(5), Datum::text("x")], [Datum::Null, Datum::text("")]] {
                 let row = [vec![Datum::Int8(-3)], values.to_vec()].concat();
                 let key = rows.key(&row).unwrap();

@@ -156,7 +156,8 @@ fn decode_collated(key: Vec<u8>, column: KeyColumn) -> SqlResult<Datum> {
 /// Encodes a value of an opaque type (one kept in PostgreSQL's binary form) canonically, so that equal values get equal
 /// bytes.
 fn encode_opaque(datum: &Datum, column: KeyColumn, out: &mut impl ByteBuffer) {
-    let (oid, mut bytes) = (column.pg_type.oid(), BytesMut::new());
+    let oid = column.pg_type.oid();
+    let mut bytes = BytesMut::new();
     binary::send(datum, column.pg_type.plain(), &FormatSettings::default(), &mut bytes);
     if column.has_prefix() {
         encode_bytes(&pg::eval::key_prefix(oid, &bytes), out);

@@ -78,8 +78,10 @@ impl Locator {
 
     /// Decodes the binary form of a `tid`. Returns `None` for a value that no row can have.
     pub fn decode(tid: &[u8]) -> Option<Self> {
-        let (block, offset) = (u32::from_be_bytes(*tid.first_chunk()?), u16::from_be_bytes(*tid.last_chunk()?));
-        let (block, within) = (u64::from(block).checked_sub(FIRST_BLOCK)?, u64::from(offset.checked_sub(1)?));
+        let block = u32::from_be_bytes(*tid.first_chunk()?);
+        let offset = u16::from_be_bytes(*tid.last_chunk()?);
+        let block = u64::from(block).checked_sub(FIRST_BLOCK)?;
+        let within = u64::from(offset.checked_sub(1)?);
         (within < OFFSETS).then(|| Locator(block * OFFSETS + within))
     }
 

@@ -51,7 +51,8 @@ impl Shards {
         if !self.is_sharded() {
             return;
         }
-        let (values, mut rest) = (&key[PREFIX_LEN..], &key[PREFIX_LEN..]);
+        let values = &key[PREFIX_LEN..];
+        let mut rest = &key[PREFIX_LEN..];
         if !values.is_empty() && key::skip(&mut rest, first).is_ok() {
             let shard = crc32fast::hash(&values[..values.len() - rest.len()]) % u32::from(self.0);
             key.put_u8(FIRST_SHARD + shard as u8);
@@ -128,7 +129,8 @@ mod tests {
     #[test]
     fn the_spread_of_a_range_holds_exactly_its_keys() {
         let whole = index_range(1, 100, 0);
-        let (low, high) = (unsharded(10, 5).freeze(), unsharded(30, 5).freeze());
+        let low = unsharded(10, 5).freeze();
+        let high = unsharded(30, 5).freeze();
         for range in [
             KeyRange::new(low.clone(), high.clone()),
             KeyRange::new(low, whole.end.clone()),

@@ -63,7 +63,8 @@ impl TableCodec {
         let column = |(at, column): (usize, &catalog::ColumnDescriptor)| {
             let in_key = table.key.contains(&at) && is_decodable_from_key(column);
             let scale = column.column_type.precision_scale().map(|(_, scale)| scale);
-            let (column_type, opaque) = (column.column_type, column.column_type.is_opaque());
+            let column_type = column.column_type;
+            let opaque = column.column_type.is_opaque();
             let missing = column.missing.as_ref().map_or(Ok(Datum::Null), |row| value_of(row, column_type));
             debug_assert!(missing.is_ok(), "it was written by the same codec");
             let missing = missing.unwrap_or_default();

@@ -79,7 +79,8 @@ mod tests {
     fn a_row_keeps_its_xmin_beside_its_columns() {
         let columns = (1..=2).map(|id| ColumnDescriptor::new(id, format!("c{id}"), PgType::Float4.plain())).collect();
         let codec = TableCodec::new(&TableDescriptor::new(100, "t", columns, vec![0]));
-        let (row, xmin) = ([Datum::Float4(1.0), Datum::Float4(2.0)], Xmin::hashed(1 << 58));
+        let row = [Datum::Float4(1.0), Datum::Float4(2.0)];
+        let xmin = Xmin::hashed(1 << 58);
         let value = codec.stamped_value(&row, xmin).unwrap();
         assert_eq!(Xmin::of_row(&value).unwrap(), xmin);
         assert_eq!(codec.decode(&codec.key(&row).unwrap(), &value).unwrap(), row);

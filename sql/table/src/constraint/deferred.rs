@@ -161,7 +161,8 @@ impl DeferredEvents {
     pub fn unique_values(&mut self, is_wanted: impl Fn(u32) -> bool) -> SqlResult<UniqueValues> {
         /// Maximum number of values of one index to collect. Beyond it, the whole index is checked.
         const MAX_VALUES: usize = 10_000;
-        let (mut pending, mut found) = (self.current.pending.clone(), UniqueValues::new());
+        let mut pending = self.current.pending.clone();
+        let mut found = UniqueValues::new();
         pending.retain(|(_, table), events| events.source == Source::Unique && is_wanted(*table));
         self.for_each(&pending, |event| {
             match (found.entry((event.table, event.constraint)).or_insert(Some(Vec::new())), event.kind) {

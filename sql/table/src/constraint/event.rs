@@ -125,7 +125,8 @@ impl Event {
 
 fn take_event(bytes: &mut &[u8]) -> Option<Event> {
     let [tag, deferral] = take(bytes)?;
-    let (table, constraint) = (bytes.try_get_u32().ok()?, bytes.try_get_u32().ok()?);
+    let table = bytes.try_get_u32().ok()?;
+    let constraint = bytes.try_get_u32().ok()?;
     let kind = match tag {
         REFERENCE => EventKind::Reference { row_key: take_bytes(bytes)?, values: take_datums(bytes)? },
         REMOVAL => EventKind::Removal {
@@ -137,8 +138,8 @@ fn take_event(bytes: &mut &[u8]) -> Option<Event> {
         UNIQUE => EventKind::Unique(take_datums(bytes)?),
         EXCLUSION => EventKind::Exclusion(take_bytes(bytes)?),
         _ => {
-            let (operation, slot) =
-                (*OPERATIONS.get(usize::from(bytes.try_get_u8().ok()?))?, bytes.try_get_u32().ok()?);
+            let operation = *OPERATIONS.get(usize::from(bytes.try_get_u8().ok()?))?;
+            let slot = bytes.try_get_u32().ok()?;
             let role = bytes.try_get_u32().ok()?;
             let mut row = || {
                 let Some(width) = bytes.try_get_u16().ok()?.checked_sub(1) else { return Some(None) };
@@ -241,8 +242,8 @@ mod tests {
             EventKind::Exclusion(Bytes::from_static(b"key")),
             EventKind::Trigger(trigger),
         ] {
-            let (event, mut record) =
-                (Event { table: 1, constraint: 2, deferral: Deferral::Immediate, kind }, Vec::new());
+            let event = Event { table: 1, constraint: 2, deferral: Deferral::Immediate, kind };
+            let mut record = Vec::new();
             event.encode(&mut record);
             assert_eq!(format!("{:?}", Event::decode(&record).unwrap()), format!("{event:?}"));
             assert!((0..record.len()).all(|length| Event::decode(&record[..length]).is_err()));

@@ -98,7 +98,8 @@ impl<E: Evaluator> ExclusionSearch<'_, E> {
         probes: &[Probe],
         positions: &BTreeMap<Bytes, usize>,
     ) -> SqlResult<Option<Conflict>> {
-        let (mut open, mut first) = (VecDeque::new(), None::<Conflict>);
+        let mut open = VecDeque::new();
+        let mut first = None::<Conflict>;
         for (at, probe) in probes.iter().enumerate() {
             open.extend(self.index.conflict_spans(&probe.key)?.into_iter().map(|span| (at, span)));
         }
@@ -106,7 +107,8 @@ impl<E: Evaluator> ExclusionSearch<'_, E> {
             let (probed, spans): (Vec<usize>, Vec<KeyRange>) = open.drain(..open.len().min(SPANS_AT_ONCE)).unzip();
             let options = SpanOptions { limit: ENTRIES_AT_ONCE / spans.len(), reverse: false };
             let pages = txn.scan_spans(&spans, options).await?;
-            let (mut finders, mut row_keys) = (Vec::new(), Vec::new());
+            let mut finders = Vec::new();
+            let mut row_keys = Vec::new();
             for (at, page) in probed.into_iter().zip(pages) {
                 for (entry, value) in page.rows.iter() {
                     let row_key = self.index.row_key(entry, value)?;
@@ -147,7 +149,8 @@ impl<E: Evaluator> ExclusionSearch<'_, E> {
                 open.drain(..open.len().min(SPANS_AT_ONCE)).unzip();
             let options = SpanOptions { limit: ENTRIES_AT_ONCE / spans.len(), reverse: false };
             let pages = txn.scan_spans(&spans, options).await?;
-            let (mut finders, mut row_keys) = (Vec::new(), Vec::new());
+            let mut finders = Vec::new();
+            let mut row_keys = Vec::new();
             for ((at, key), page) in probes.into_iter().zip(pages) {
                 for (entry, value) in page.rows.iter() {
                     if self.index.may_conflict(key, entry)? {
@@ -176,7 +179,8 @@ impl<E: Evaluator> ExclusionSearch<'_, E> {
         let mut scan = txn.scan(ScanOptions { range: self.target.table.rows(), ..Default::default() });
         while let Some(page) = scan.next_page().await? {
             for rows in page.rows.chunks(ROWS_AT_ONCE) {
-                let (mut probes, mut positions) = (Vec::new(), BTreeMap::new());
+                let mut probes = Vec::new();
+                let mut positions = BTreeMap::new();
                 for (position, (row_key, value)) in rows.iter().enumerate() {
                     probes.extend(self.key_of(row_key, value)?.map(|key| Probe { position, key }));
                     positions.insert(row_key.clone(), position);
@@ -209,7 +213,8 @@ impl<E: Evaluator> ExclusionSearch<'_, E> {
         catalog: &CatalogSnapshot,
         settings: &FormatSettings,
     ) -> SqlError {
-        let (table, index) = (&self.target.table, &self.index.descriptor);
+        let table = &self.target.table;
+        let index = &self.index.descriptor;
         let format_key = |(at, value): (usize, &Datum)| {
             if value.is_null() {
                 return "null".to_owned();
@@ -266,7 +271,8 @@ impl ConstraintEnforcer<'_> {
         mut row_keys: Vec<Bytes>,
         settings: &FormatSettings,
     ) -> SqlResult<()> {
-        let (table, fresh) = (&search.target.table, self.reader.at_fresh_snapshot());
+        let table = &search.target.table;
+        let fresh = self.reader.at_fresh_snapshot();
         // A key outside of the table's range predates a rewrite, which has validated all rows.
         let range = table.rows();
         row_keys.retain(|row_key| range.contains(row_key));
@@ -276,7 +282,8 @@ impl ConstraintEnforcer<'_> {
         for some in row_keys.chunks(ROWS_AT_ONCE) {
             let row_keys = Vec::from_iter(some.iter().map(|(_, row_key)| row_key.clone()));
             self.mark_as_written(self.reader.txn(table.storage_id), &row_keys).await?;
-            let (values, mut probes) = (fresh.txn(table.storage_id).get_many(&row_keys).await?, Vec::new());
+            let values = fresh.txn(table.storage_id).get_many(&row_keys).await?;
+            let mut probes = Vec::new();
             for ((position, row_key), value) in some.iter().zip(values) {
                 let Some(value) = value else { continue };
                 probes.extend(search.key_of(row_key, &value)?.map(|key| Probe { position: *position, key }));
@@ -357,7 +364,8 @@ impl ConstraintEnforcer<'_> {
             return Ok(Vec::new());
         }
         let request = |mode, on_locked| RowLock { absent: true, ..self.state.locking.request(mode, on_locked) };
-        let (mut groups, mut whole) = (index.guard_groups(probes.iter().map(|probe| &probe.key))?, Vec::new());
+        let mut groups = index.guard_groups(probes.iter().map(|probe| &probe.key))?;
+        let mut whole = Vec::new();
         groups.retain(|root, _| !txn.holds_row(root, RowLockMode::Update));
         if txn.write_count() > ESCALATION_WRITES {
             let roots = Vec::from_iter(groups.keys().cloned());

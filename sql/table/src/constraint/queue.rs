@@ -99,7 +99,8 @@ impl EventQueue {
     /// Creates an empty queue, which takes its memory and temporary files from `spill`.
     pub fn new(spill: &SpillSpace) -> Self {
         let (groups, actions, tables, locks) = Default::default();
-        let (records, exclusions) = (RecordStore::new(spill), None);
+        let records = RecordStore::new(spill);
+        let exclusions = None;
         EventQueue {
             records,
             position: 0,
@@ -215,7 +216,8 @@ impl ConstraintEnforcer<'_> {
         let Some((ancestor, root)) = between.find(|table| table.id == key.parent).zip(catalog.by_id(target)) else {
             return Ok(());
         };
-        let (ancestor, root) = (&ancestor.name, &root.name);
+        let ancestor = &ancestor.name;
+        let root = &root.name;
         let message = "cannot move tuple across partitions when a non-root ancestor of the source partition is \
                        directly referenced in a foreign key";
         Err(SqlError::new(catalog::error::SqlState::FEATURE_NOT_SUPPORTED, message)
@@ -345,7 +347,8 @@ impl ConstraintEnforcer<'_> {
     /// call. Events of deferred constraints are saved for COMMIT instead. Returns the table locks that the caller must
     /// still take for the batch.
     fn next_batch(&self, queue: &mut EventQueue) -> SqlResult<Vec<(u32, Mode)>> {
-        let (mut batch, mut trigger) = (Vec::new(), None);
+        let mut batch = Vec::new();
+        let mut trigger = None;
         let limit = if self.reader.main().has_spilled() { LARGE_BATCH_EVENTS } else { BATCH_EVENTS };
         while batch.len() < limit
             && trigger.is_none()
@@ -360,7 +363,8 @@ impl ConstraintEnforcer<'_> {
                 _ => batch.push(event),
             }
         }
-        let (lock_count, mut kinds) = (queue.requested_locks.len(), Vec::<&Event>::new());
+        let lock_count = queue.requested_locks.len();
+        let mut kinds = Vec::<&Event>::new();
         for event in &batch {
             if !kinds.iter().any(|kind| are_alike(kind, event)) {
                 kinds.push(event);

@@ -50,7 +50,8 @@ type IndexEntry = (Bytes, Bytes);
 /// Returns a written row's values in the columns of a deferrable unique index. Returns `None` if they need no check:
 /// they are unchanged, or a NULL exempts them.
 pub(super) fn new_values(index: &IndexCodec, old: Option<&[Datum]>, new: &[Datum]) -> SqlResult<Option<Vec<Datum>>> {
-    let (form, values) = (index.form(), values_of(&index.descriptor, new));
+    let form = index.form();
+    let values = values_of(&index.descriptor, new);
     if index.descriptor.nulls_distinct && values.iter().any(Datum::is_null) {
         return Ok(None);
     }
@@ -143,8 +144,9 @@ impl ConstraintEnforcer<'_> {
     /// Runs the queued checks of one deferrable unique constraint. Fails with 23505 if several rows share one of the
     /// checked values.
     pub(super) async fn check_unique(&self, table: &Table, index: &IndexDescriptor, events: &[Event]) -> SqlResult<()> {
-        let (codec, txn, mut keys) =
-            (IndexCodec::new(table, index), self.reader.txn(table.storage_id), BTreeSet::new());
+        let codec = IndexCodec::new(table, index);
+        let txn = self.reader.txn(table.storage_id);
+        let mut keys = BTreeSet::new();
         for event in events {
             match &event.kind {
                 EventKind::Unique(values) if !values.is_empty() => _ = keys.insert(codec.form().key_of(values)?),

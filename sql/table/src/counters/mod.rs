@@ -120,8 +120,8 @@ impl Counters {
     /// Resets the counters of one database, or `only` those of one of its objects. `now_us` is the time, in
     /// microseconds since 1970.
     pub fn reset(&self, database: &CatalogSnapshot, only: Option<u32>, now_us: u64) {
-        let (database_oid, is_meant) =
-            (oids::database(database.searched().database), |oid: u32| only.is_none_or(|only_oid| only_oid == oid));
+        let database_oid = oids::database(database.searched().database);
+        let is_meant = |oid: u32| only.is_none_or(|only_oid| only_oid == oid);
         let tables = database.tables().filter(|table| is_meant(oids::of(table.id)));
         let contents = BTreeSet::from_iter(tables.map(|table| table.contents_id()));
         self.0.retain(|&(counter, oid), value| match is_meant(oid) {
@@ -180,8 +180,8 @@ pub struct Totals(BTreeMap<(u32, u32), u64>);
 impl Totals {
     /// Fetches the counters of all gateways and sums them.
     pub async fn fetch(client: &kv::Client) -> SqlResult<Self> {
-        let (answers, mut sums) =
-            (client.ask_gateways(Body::Counters(CountersRequest::default())).await?, BTreeMap::new());
+        let answers = client.ask_gateways(Body::Counters(CountersRequest::default())).await?;
+        let mut sums = BTreeMap::new();
         for status in answers.iter().flat_map(|answer| &answer.counters) {
             let sum: &mut u64 = sums.entry((status.counter, status.oid)).or_default();
             let is_time = status.counter == Counter::ResetTime as u32;

@@ -264,8 +264,10 @@ mod tests {
 
     #[test]
     fn counts_follow_savepoints_and_truncation() {
-        let (node, table) = (Arc::new(Counters::default()), TableDescriptor::new(100, "t", Vec::new(), Vec::new()));
-        let (session, oid) = (SessionCounters::new(Arc::clone(&node), 5), oids::of(100));
+        let node = Arc::new(Counters::default());
+        let table = TableDescriptor::new(100, "t", Vec::new(), Vec::new());
+        let session = SessionCounters::new(Arc::clone(&node), 5);
+        let oid = oids::of(100);
         session.wrote(Counter::Inserted, &table, 2);
         session.begin_subtransaction(1);
         session.wrote(Counter::Inserted, &table, 3);

@@ -133,7 +133,8 @@ impl Expression {
         let session = SessionSnapshot::without_path();
         let _current = Runtime::for_analysis(&session, &catalog);
         let result_type = column.map_or_else(|| result_type(&written), |column| Ok(column.column_type))?;
-        let (declared, collation) = (volatility(&*catalog, &written)?, catalog.collation(written.collation));
+        let declared = volatility(&*catalog, &written)?;
+        let collation = catalog.collation(written.collation);
         let has_collation_conflict =
             written.collation == 0 && catalog.type_of(written.ty).is_some_and(|row| row.collation != 0);
         let mut expr = Analyzer::new(&catalog, &session).finish_expression(written)?;
@@ -149,7 +150,8 @@ impl Expression {
             |function: u32| pg::oids::object_of(function).is_some() && !pg::extensions::is_native(function);
         let calls_users = expr.find_local(&|part| called_function(part).is_some_and(is_of_user)).is_some();
         let checks_domain = expr.find_local(&|part| matches!(part.kind, ExprKind::CoerceToDomain(..))).is_some();
-        let (mut bound, mut reads) = (Ok(()), BTreeMap::new());
+        let mut bound = Ok(());
+        let mut reads = BTreeMap::new();
         expr.each_mut(0, &mut |part, _| {
             bind_column(part, table, &mut reads).map_err(|error| bound = Err(error)).unwrap_or(true)
         });
@@ -186,8 +188,10 @@ impl Expression {
         column: &ColumnDescriptor,
         callable: &ReferencedRoutines,
     ) -> SqlResult<Self> {
-        let (catalog, session) = (catalog.shared(), SessionSnapshot::without_path());
-        let (ty, typmod) = (column.column_type.pg_type.oid(), column.column_type.type_mod);
+        let catalog = catalog.shared();
+        let session = SessionSnapshot::without_path();
+        let ty = column.column_type.pg_type.oid();
+        let typmod = column.column_type.type_mod;
         let default = (text != "DEFAULT").then(|| StoredSql::expression(text));
         let attribute = Attribute::new(&column.name, 1, ty, typmod, catalog.type_of(ty).map_or(0, |row| row.collation));
         let table = Relation { columns: vec![Attribute { default, ..attribute }], ..Relation::default() };
@@ -209,13 +213,15 @@ impl Expression {
 
     /// Compiles an expression of any type over a table's rows.
     pub fn computed(text: &str, table: &TableDescriptor) -> SqlResult<Self> {
-        let (callable, clause) = (&table.family.callable, Clause::of_kind(TextKind::Expression));
+        let callable = &table.family.callable;
+        let clause = Clause::of_kind(TextKind::Expression);
         Self::new(analyze(&callable.catalog(), table, clause, text)?, callable, Some(table), None)
     }
 
     /// Compiles a stored expression over a table's rows, which may use any object of `catalog`.
     pub fn in_catalog(sql: &StoredSql, table: &TableDescriptor, catalog: &CatalogSnapshot) -> SqlResult<Self> {
-        let ((shared, relation), session) = (catalog.with_table(table)?, SessionSnapshot::without_path());
+        let (shared, relation) = catalog.with_table(table)?;
+        let session = SessionSnapshot::without_path();
         let analyze = |analyzer: &mut Analyzer<'_>| {
             analyzer.table_expression(&relation, sql.node()?, Place::ColumnTransform, None)
         };
@@ -258,8 +264,8 @@ impl Expression {
         &self,
         fold: impl Fn(Expr, Option<&[Value]>, &Runtime<'_>) -> pg::Result<Expr>,
     ) -> Expr {
-        let (expr, session_snapshot) =
-            (self.scalar.expr(), SessionSnapshot { schemas: self.body_path.clone(), ..SessionSnapshot::default() });
+        let expr = self.scalar.expr();
+        let session_snapshot = SessionSnapshot { schemas: self.body_path.clone(), ..SessionSnapshot::default() };
         fold(expr.clone(), None, &Runtime::new(&session_snapshot, &self.catalog, &NoHost))
             .unwrap_or_else(|_| expr.clone())
     }

@@ -26,7 +26,8 @@ pub type VirtualColumns = BTreeMap<i16, Expr>;
 
 /// Analyses the expression of a virtual column, with the cast to the column's type.
 fn analyze(table: &TableDescriptor, column: &ColumnDescriptor) -> SqlResult<Expr> {
-    let (text, session) = (column.generated.as_deref().unwrap_or("NULL"), pg::SessionSnapshot::without_path());
+    let text = column.generated.as_deref().unwrap_or("NULL");
+    let session = pg::SessionSnapshot::without_path();
     let (catalog, written) = super::analyze(&table.family.callable.catalog(), table, assignment(column), text)?;
     let mut value = analyzer::Analyzer::new(&catalog, &session).finish_expression(written)?;
     value.each_mut(0, &mut |part, _| {
@@ -55,7 +56,8 @@ pub(crate) fn expand(expr: &mut Expr, table: &TableDescriptor) -> SqlResult<()> 
         let stored = || Expr::new(ExprKind::Var(var), column.column_type.pg_type.oid());
         if column.is_virtual { analyze(table, column) } else { Ok(stored()) }
     };
-    let (columns, mut result) = (Vec::from_iter((1_i16..).zip(table.visible().map(|(_, column)| column))), Ok(()));
+    let columns = Vec::from_iter((1_i16..).zip(table.visible().map(|(_, column)| column)));
+    let mut result = Ok(());
     expr.each_mut(0, &mut |part, _| {
         let ExprKind::Var(Var { attnum, .. }) = part.kind else { return false };
         let expanded = match columns.iter().find(|(number, column)| *number == attnum && column.is_virtual) {

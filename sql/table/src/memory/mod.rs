@@ -129,7 +129,8 @@ impl ThreadUsage {
 /// Runs `compute` on this thread, and checks for memory and cancellation wherever the crate `pg` checks for interrupts.
 /// Fails with 53200 if the process would exceed its memory limit, and with 57014 once `stopped` is set.
 pub fn bounded<T>(stopped: Option<Arc<AtomicBool>>, compute: impl FnOnce() -> pg::Result<T>) -> pg::Result<T> {
-    let (account, mut usage) = (Account::default(), ThreadUsage::now());
+    let account = Account::default();
+    let mut usage = ThreadUsage::now();
     let check = move |more: usize| {
         let now = ThreadUsage::now();
         let grown = now.growth_since(std::mem::replace(&mut usage, now));
@@ -224,7 +225,8 @@ impl Account {
             }
             self.queue_number.store(NUMBERS.fetch_add(1, Relaxed), Relaxed);
         }
-        let (number, pressure) = (self.queue_number.load(Relaxed), meter.pressure(more));
+        let number = self.queue_number.load(Relaxed);
+        let pressure = meter.pressure(more);
         if !QUEUE.lock().admits(number, pressure, now) {
             return Ok(false);
         }

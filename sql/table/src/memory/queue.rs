@@ -149,7 +149,8 @@ mod tests {
 
     #[test]
     fn at_the_limit_a_statement_waits_only_while_others_may_end() {
-        let (mut queue, at) = (MemoryQueue::new(), Duration::from_secs);
+        let mut queue = MemoryQueue::new();
+        let at = Duration::from_secs;
         assert!(queue.admits(1, (Critical, 0), at(0)) && !queue.waits_at_limit(1, at(0)));
         assert_eq!(admitted(&mut queue, Critical, 0, 1), [1]);
         assert_eq!([1, 10, 11].map(|second| queue.waits_at_limit(1, at(second))), [true, true, false]);

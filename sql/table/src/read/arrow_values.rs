@@ -39,7 +39,8 @@ pub fn values_of(column: &ArrayRef, column_type: ColumnType) -> SqlResult<Vec<Va
 }
 
 fn opaque_values(column: &ArrayRef, pg_type: PgType) -> SqlResult<Vec<Value>> {
-    let (mut labels, is_enum) = (Vec::<(&[u8], Value)>::new(), pg_type.row().category == 'E');
+    let mut labels = Vec::<(&[u8], Value)>::new();
+    let is_enum = pg_type.row().category == 'E';
     let each = column.as_binary::<i32>().iter().map(|cell| {
         let Some(bytes) = cell else { return Ok(Value::Null) };
         if let Some(text) = values::stored_text(bytes, pg_type) {

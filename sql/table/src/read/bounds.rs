@@ -108,7 +108,8 @@ mod tests {
             key.freeze()
         };
         for flags in 0..4 {
-            let (descending, nulls_first) = (flags & 1 == 1, flags & 2 == 2);
+            let descending = flags & 1 == 1;
+            let nulls_first = flags & 2 == 2;
             let column = KeyColumn { nullable: true, descending, nulls_first, ..KeyColumn::primary(PgType::Int4) };
             let bound = |value: i32, inclusive: bool| Some((FittedValue::Value(Datum::Int4(value)), inclusive));
             let holds = |lower: &Option<(FittedValue, bool)>, upper: &Option<(FittedValue, bool)>| {

@@ -254,14 +254,16 @@ impl IndexRead<'_> {
         if first.filters.is_empty() || batch.cursor_indexes.first() == Some(&0) {
             first.batch_rows = MAX_BATCH_ROWS.min(first.batch_rows * BATCH_GROWTH);
         }
-        (first.filtered_page_rows, first.returned_count) =
-            (MAX_BATCH_ROWS.min(first.filtered_page_rows * BATCH_GROWTH), 0);
+        first.filtered_page_rows = MAX_BATCH_ROWS.min(first.filtered_page_rows * BATCH_GROWTH);
+        first.returned_count = 0;
         first.rows.clear();
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         for ((owner, key), value) in batch.get(self.txn).await? {
             match (value, self.rows_of) {
                 (Some(value), _) => {
-                    (count, bytes) = (count + 1, bytes + key.len() + value.len());
+                    count = count + 1;
+                    bytes = bytes + key.len() + value.len();
                     cursors[owner].rows.push((key, value));
                 }
                 // The index entry has no row. That is corruption only if this transaction has written nothing: it may
@@ -307,7 +309,8 @@ impl IndexRead<'_> {
             first.push_pages(pages.into_iter());
             return Ok(());
         }
-        let (mut spans, mut counts) = (SmallVec::<[KeyRange; 1]>::new(), SmallVec::<[usize; 2]>::new());
+        let mut spans = SmallVec::<[KeyRange; 1]>::new();
+        let mut counts = SmallVec::<[usize; 2]>::new();
         for cursor in cursors.iter_mut() {
             let room = if cursor.pages.is_empty() { MAX_KEYS - spans.len() } else { 0 };
             let count = cursor.ranges.len().min(cursor.page_rows()).min(room);

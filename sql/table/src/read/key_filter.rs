@@ -60,7 +60,8 @@ impl KeyFilter {
     /// encodes values for the further columns before the filtered one.
     pub fn cut_out_rejected(&self, range: KeyRange, fixed_columns: usize, prefixes: &[Bytes]) -> Vec<KeyRange> {
         let Some(fixed_len) = self.prefix_len(&range.start, fixed_columns) else { return vec![range] };
-        let (mut parts, mut start) = (Vec::new(), range.start.clone());
+        let mut parts = Vec::new();
+        let mut start = range.start.clone();
         for prefix in prefixes {
             let head = Bytes::from([&range.start[..fixed_len], &prefix[..]].concat());
             let end = prefix_end(&head);

@@ -43,7 +43,8 @@ pub struct RowShape {
 impl RowShape {
     /// Prepares the decoding of the table's columns at the positions `columns` into Arrow batches.
     pub fn new(table: &TableDescriptor, columns: Vec<usize>) -> Self {
-        let (mut places, mut types) = (vec![None; table.columns.len()], Vec::new());
+        let mut places = vec![None; table.columns.len()];
+        let mut types = Vec::new();
         let place = |at: &usize| {
             *places[*at].get_or_insert_with(|| {
                 types.push(table.columns[*at].column_type);

@@ -28,7 +28,9 @@ fn pivot<T>(items: &[T], compare: &impl Fn(&T, &T) -> Ordering) -> usize {
         (rises, _) if rises == order(first, third).is_lt() => third,
         _ => first,
     };
-    let (middle, last, step) = (items.len() / 2, items.len() - 1, items.len() / 8);
+    let middle = items.len() / 2;
+    let last = items.len() - 1;
+    let step = items.len() / 8;
     match items.len() {
         INSERTION_ITEMS => middle,
         count if count <= MEDIAN_OF_THREE_ITEMS => median([0, middle, last]),
@@ -40,13 +42,17 @@ fn pivot<T>(items: &[T], compare: &impl Fn(&T, &T) -> Ordering) -> usize {
 fn partition<T>(items: &mut [T], compare: &impl Fn(&T, &T) -> Ordering) -> (usize, usize) {
     // Items equal to the pivot collect before `front` and from `back` on. The items `low..high` are not compared yet.
     let count = items.len();
-    let (mut front, mut low, mut high, mut back) = (1, 1, count, count);
+    let mut front = 1;
+    let mut low = 1;
+    let mut high = count;
+    let mut back = count;
     while low < high {
         match compare(&items[low], &items[0]) {
             Ordering::Less => low += 1,
             Ordering::Equal => {
                 items.swap(front, low);
-                (front, low) = (front + 1, low + 1);
+                front = front + 1;
+                low = low + 1;
             }
             Ordering::Greater => {
                 high -= 1;
@@ -61,7 +67,8 @@ fn partition<T>(items: &mut [T], compare: &impl Fn(&T, &T) -> Ordering) -> (usiz
             }
         }
     }
-    let (less, greater) = (low - front, back - high);
+    let less = low - front;
+    let greater = back - high;
     let mut swap_ends =
         |start: usize, end: usize, length: usize| (0..length).for_each(|at| items.swap(start + at, end - length + at));
     swap_ends(0, low, front.min(less));

@@ -127,7 +127,8 @@ impl RecordStore {
 
     fn end_block(&mut self) -> SqlResult<()> {
         let content = [&self.tail.0[..], &self.tail.1].concat();
-        let (records, bytes) = (self.tail_start()..self.len, content.len());
+        let records = self.tail_start()..self.len;
+        let bytes = content.len();
         let block = match &mut self.file {
             Some(file) => Block { records, extent: file.append(&content)?, content: Vec::new(), bytes },
             None => Block { records, extent: Extent::default(), content, bytes },
@@ -174,7 +175,10 @@ impl RecordStore {
         self.cached_blocks.clear();
         self.tail.0.clear();
         self.tail.1.clear();
-        (self.len, self.block_bytes, self.current_block, self.file) = (0, 0, 0, None);
+        self.len = 0;
+        self.block_bytes = 0;
+        self.current_block = 0;
+        self.file = None;
         self.reservation.try_resize(0);
         self.update_buffer_memory();
     }

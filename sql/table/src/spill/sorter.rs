@@ -70,7 +70,8 @@ impl Sorter {
         if self.cutoff.as_deref().is_some_and(|cutoff| key >= cutoff) {
             return Ok(());
         }
-        let (start, mut prefix) = (self.buffer.len(), [0; 16]);
+        let start = self.buffer.len();
+        let mut prefix = [0; 16];
         let length = key.len().min(prefix.len());
         prefix[..length].copy_from_slice(&key[..length]);
         pack(key, &mut self.buffer);
@@ -129,7 +130,8 @@ impl Sorter {
         for entry in &mut self.entries {
             let start = self.buffer.len();
             self.buffer.extend_from_slice(&old[entry.start..entry.end]);
-            (entry.start, entry.end) = (start, self.buffer.len());
+            entry.start = start;
+            entry.end = self.buffer.len();
         }
         self.cutoff = self.entries.last().and_then(|last| Some(unpack(&self.buffer[last.start..]).ok()?.0.to_vec()));
     }
@@ -137,7 +139,8 @@ impl Sorter {
     /// Sorts the records in memory, and moves them to a temporary file.
     pub(crate) fn write_run(&mut self) -> SqlResult<()> {
         self.sort();
-        let (mut run, buffer) = (RecordStore::on_disk(&self.space), std::mem::take(&mut self.buffer));
+        let mut run = RecordStore::on_disk(&self.space);
+        let buffer = std::mem::take(&mut self.buffer);
         std::mem::take(&mut self.entries).iter().try_for_each(|entry| run.push(&buffer[entry.start..entry.end]))?;
         drop(buffer);
         self.reservation.try_resize(0);
@@ -147,7 +150,9 @@ impl Sorter {
         while let Some(first) = self.runs.len().checked_sub(MERGE_ORDER)
             && self.runs[first].0 == self.runs[self.runs.len() - 1].0
         {
-            let (level, mut run, mut record) = (self.runs[first].0 + 1, RecordStore::on_disk(&self.space), Vec::new());
+            let level = self.runs[first].0 + 1;
+            let mut run = RecordStore::on_disk(&self.space);
+            let mut record = Vec::new();
             let mut merge = RunMerger::new(self.runs.drain(first..))?;
             while let Some((key, payload)) = merge.next()? {
                 record.clear();

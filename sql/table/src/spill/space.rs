@@ -255,7 +255,9 @@ impl SpillFile {
     /// Appends `bytes`. Fails with 53100 if the disk is full or the quota is exhausted, and with 58030 on another I/O
     /// error.
     pub fn append(&mut self, bytes: &[u8]) -> SqlResult<Extent> {
-        let (pool, offset, length) = (&self.space.0, self.bytes, bytes.len() as u64);
+        let pool = &self.space.0;
+        let offset = self.bytes;
+        let length = bytes.len() as u64;
         let written = pool.written_bytes.fetch_add(length, Relaxed);
         if written / DISK_CHECK_BYTES != (written + length) / DISK_CHECK_BYTES
             && self.file.free_bytes().map_err(write_error)? < DISK_RESERVE_BYTES + length
@@ -331,7 +333,8 @@ mod tests {
     #[test]
     fn a_holder_gets_half_of_what_is_left_and_always_its_floor() {
         let space = SpillSpace::in_memory(1600);
-        let (mut first, mut second) = (space.reservation(), space.reservation());
+        let mut first = space.reservation();
+        let mut second = space.reservation();
         assert!(first.try_resize(900) && !first.try_resize(901) && !first.try_resize(usize::MAX));
         assert!(second.try_resize(500) && !second.try_resize(501) && space.reservation().try_resize(100));
         drop(first);
@@ -350,7 +353,9 @@ mod tests {
     #[test]
     fn files_share_the_quota_until_they_are_dropped() {
         let space = SpillSpace::with_quota(0, 5);
-        let (mut first, mut second, mut read) = (space.file().unwrap(), space.file().unwrap(), Vec::new());
+        let mut first = space.file().unwrap();
+        let mut second = space.file().unwrap();
+        let mut read = Vec::new();
         first.append(b"abc").unwrap();
         assert!(second.append(b"def").is_err());
         drop(first);

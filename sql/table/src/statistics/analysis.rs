@@ -67,7 +67,8 @@ impl AutomaticEvaluator {
 
 impl Evaluator for AutomaticEvaluator {
     fn evaluate(&self, expression: &Expression, registers: &[Value]) -> SqlResult<Value> {
-        let (clock, start) = (Arc::clone(&self.clock), *self.first_call.get_or_init(|| self.clock.now()));
+        let clock = Arc::clone(&self.clock);
+        let start = *self.first_call.get_or_init(|| self.clock.now());
         let check = move |bytes: usize| {
             if clock.now().since(start) < AUTOMATIC_FUNCTION_TIME && bytes <= AUTOMATIC_FUNCTION_BYTES {
                 return Ok(());
@@ -89,9 +90,11 @@ impl RowSample {
     /// Decodes what `sampler` has drawn from the tables `members`, as rows of `table`, which each of them is or
     /// inherits from. Returns `None` if they are empty.
     pub fn new(sampler: &Sampler, table: &Table, members: &[Table]) -> SqlResult<Option<Self>> {
-        let (drawn, mut rows) = (sampler.rows(), Vec::new());
+        let drawn = sampler.rows();
+        let mut rows = Vec::new();
         for member in members {
-            let (codec, range) = (TableCodec::new(member), member.rows());
+            let codec = TableCodec::new(member);
+            let range = member.rows();
             let positions = Vec::from_iter(table.columns.iter().map(|column| member.position(&column.name)));
             let first = drawn.partition_point(|(key, _)| **key < range.start[..]);
             for &(key, value) in drawn[first..].iter().take_while(|(key, _)| range.contains(key)) {
@@ -108,9 +111,11 @@ impl RowSample {
         let members = Vec::from_iter(members.iter().copied().filter(|(_, _, sample)| sample.rows().count() > 0));
         let total: u64 = members.iter().map(|(_, summary, _)| summary.rows).sum();
         let shares = members.iter().map(|&(_, summary, sample)| share_of(summary, sample));
-        let (share, mut rows) = (shares.fold(MAX_INHERITED_ROWS / total as f64, f64::min), Vec::new());
+        let share = shares.fold(MAX_INHERITED_ROWS / total as f64, f64::min);
+        let mut rows = Vec::new();
         for (member, summary, sample) in members {
-            let (codec, kept_share) = (TableCodec::new(member), share / share_of(summary, sample));
+            let codec = TableCodec::new(member);
+            let kept_share = share / share_of(summary, sample);
             let positions = Vec::from_iter(table.columns.iter().map(|column| member.position(&column.name)));
             let is_kept = |at: usize| ((at + 1) as f64 * kept_share).ceil() > (at as f64 * kept_share).ceil();
             for (_, (key, value)) in sample.rows().enumerate().filter(|(at, _)| is_kept(*at)) {

@@ -219,7 +219,8 @@ impl IndexAnalysis {
 
     /// Describes the index's expressions over the sampled rows that it contains. Fails if an expression does.
     pub fn run(&self, table: &Table, sample: &RowSample, evaluator: &dyn Evaluator) -> SqlResult<Vec<ColumnRecord>> {
-        let (mut computed, mut contained) = (vec![Vec::new(); self.keys.len()], 0.0_f64);
+        let mut computed = vec![Vec::new(); self.keys.len()];
+        let mut contained = 0.0_f64;
         for row in &sample.rows {
             if let Some(predicate) = &self.predicate
                 && predicate.eval(row, evaluator)? != Datum::Bool(true)
@@ -231,7 +232,8 @@ impl IndexAnalysis {
                 all.push(values::value(&key.eval(row, evaluator)?, key.gives())?);
             }
         }
-        let (rows, mut all) = ((contained * sample.total as f64 / sample.rows.len() as f64).ceil(), Vec::new());
+        let rows = (contained * sample.total as f64 / sample.rows.len() as f64).ceil();
+        let mut all = Vec::new();
         for ((key, number, target), computed) in self.keys.iter().zip(&computed) {
             let order = (key.gives().pg_type.oid(), key.collator());
             if *target > 0
@@ -324,7 +326,8 @@ pub async fn convert(client: &Client, old: &Table, new: u32, conversions: &[(u32
 pub fn renumbered(stored: &[u8], new_oid: &dyn Fn(u32) -> u32) -> SqlResult<Bytes> {
     let TableRecord { mut columns } = record::record_of(stored)?;
     columns.retain_mut(|column| {
-        (column.index, column.type_oid) = (new_oid(column.index), new_oid(column.type_oid));
+        column.index = new_oid(column.index);
+        column.type_oid = new_oid(column.type_oid);
         column.type_versions.iter_mut().step_by(2).for_each(|oid| *oid = new_oid(*oid as u32).into());
         column.distribution.renumber_oids(column.type_oid, new_oid).is_some()
     });

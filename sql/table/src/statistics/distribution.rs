@@ -93,7 +93,8 @@ impl RankedValues {
         sorted.sort_by_key(|(_, rank)| **rank);
         let count = sorted.len() as f64;
         let products: f64 = sorted.iter().enumerate().map(|(by_value, (by_row, _))| (by_value * by_row) as f64).sum();
-        let (sum, squares) = ((count - 1.0) * count / 2.0, (count - 1.0) * count * (2.0 * count - 1.0) / 6.0);
+        let sum = (count - 1.0) * count / 2.0;
+        let squares = (count - 1.0) * count * (2.0 * count - 1.0) / 6.0;
         (count > 1.0).then(|| ((count * products - sum * sum) / (count * squares - sum * sum)) as f32)
     }
 }
@@ -102,9 +103,13 @@ impl RankedValues {
 /// Population" (1998). `counts` says how often each sampled value occurs, and `share` is the sampled fraction of the
 /// table.
 pub(super) fn estimate_ndistinct(counts: impl Iterator<Item = usize>, share: f64) -> f64 {
-    let (mut kinds, mut once, mut values) = (0.0_f64, 0.0_f64, 0.0_f64);
+    let mut kinds = 0.0_f64;
+    let mut once = 0.0_f64;
+    let mut values = 0.0_f64;
     for count in counts {
-        (kinds, once, values) = (kinds + 1.0, once + f64::from(count == 1), values + count as f64);
+        kinds = kinds + 1.0;
+        once = once + f64::from(count == 1);
+        values = values + count as f64;
     }
     (kinds / (1.0 - (1.0 - share.min(1.0)) * once / values.max(1.0))).round()
 }
@@ -170,7 +175,8 @@ impl Distribution {
     /// Describes a sample from a table with `rows` rows and `distinct` values, in lists of about `target` values at
     /// most. Leaves `width` and `values` to the caller.
     pub fn new(sample: &RankedValues, rows: f64, distinct: f64, target: u32) -> Self {
-        let (drawn, target) = (sample.ranks.len().max(1) as f64, sample.cap_target(target));
+        let drawn = sample.ranks.len().max(1) as f64;
+        let target = sample.cap_target(target);
         let null_share = f64::from(sample.count(NULL)) / drawn;
         let listable = || (0..sample.counts.len() as u32).filter(|rank| sample.is_short_enough(*rank));
         let mut common = Vec::from_iter(listable().filter(|rank| sample.count(*rank) > 1));

@@ -47,7 +47,8 @@ impl ElementCounter {
 
     /// Counts the elements of one row. Each comes with its sort key.
     fn add_row(&mut self, elements: Vec<(Vec<u8>, Value)>) {
-        let (row, before) = (self.row_counts.len() + 1, self.total);
+        let row = self.row_counts.len() + 1;
+        let before = self.total;
         for (key, value) in elements {
             let error = self.total / self.bucket_width;
             let tally = self.tallies.entry(key).or_insert(ElementCount { value, rows: 0, error, last_row: 0 });
@@ -65,7 +66,8 @@ impl ElementCounter {
 
     /// Returns the `target_count` most common elements at most, in the order of their sort keys.
     fn most_common(&self, target_count: usize) -> Vec<&ElementCount> {
-        let (cutoff, mut bytes) = (MIN_COUNT_PER_ERROR * self.total / self.bucket_width, 0);
+        let cutoff = MIN_COUNT_PER_ERROR * self.total / self.bucket_width;
+        let mut bytes = 0;
         let listable = self.tallies.iter().filter(|(key, tally)| tally.rows > cutoff && key.len() <= MAX_VALUE_BYTES);
         let mut common = Vec::from_iter(listable);
         common.sort_by_key(|(_, tally)| Reverse(tally.rows));
@@ -99,7 +101,9 @@ impl ElementDistribution {
     ) -> SqlResult<Option<Self>> {
         let Some(element) = element_type(type_oid) else { return Ok(None) };
         let target_count = target as usize * ELEMENTS_PER_TARGET;
-        let (mut counter, mut with_nulls, mut are_arrays) = (ElementCounter::new(target_count), 0, false);
+        let mut counter = ElementCounter::new(target_count);
+        let mut with_nulls = 0;
+        let mut are_arrays = false;
         for value in values {
             let mut elements = Vec::new();
             match value {

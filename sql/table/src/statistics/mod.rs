@@ -126,7 +126,8 @@ pub struct TableStatistics {
 
 impl TableStatistics {
     fn new(summary: Summary, sample: SortedRun, objects: Arc<[CachedObject]>) -> Self {
-        let (parts, drawn) = ((summary.rows / PART_ROWS).clamp(1, PARTS) as usize, sample.rows().count());
+        let parts = (summary.rows / PART_ROWS).clamp(1, PARTS) as usize;
+        let drawn = sample.rows().count();
         let borders = sample.rows().step_by(drawn.div_ceil(parts).max(1)).skip(1);
         let borders = borders.map(|(key, _)| Bytes::copy_from_slice(key)).collect();
         TableStatistics {
@@ -157,7 +158,8 @@ impl TableStatistics {
         if let Some(cached) = self.decoded_columns.lock().get(&(id, column_type)) {
             return Some(Arc::clone(cached));
         }
-        let (codec, mut row) = (TableCodec::new(table), vec![Datum::Null; table.columns.len()]);
+        let codec = TableCodec::new(table);
+        let mut row = vec![Datum::Null; table.columns.len()];
         let wanted_columns = Vec::from_iter((0..row.len()).map(|position| position == at));
         let column = self.sample.rows().map(|(key, value)| {
             codec.decode_into(key, StoredValue::Lent(value), Some(&wanted_columns), &mut row).ok()?;
@@ -263,7 +265,8 @@ async fn cached_objects(client: &Client, ids: &[u32]) -> SqlResult<Arc<[CachedOb
 
 /// Returns the row counts, sizes and column estimates of all analysed tables, by storage id.
 pub async fn summaries(client: &Client) -> SqlResult<BTreeMap<u32, Summary>> {
-    let (txn, mut all) = (client.begin().await?, BTreeMap::new());
+    let txn = client.begin().await?;
+    let mut all = BTreeMap::new();
     let mut scan =
         txn.scan(ScanOptions { range: index_range(SQL_KEYSPACE, store::STATISTICS, SUMMARIES), ..Default::default() });
     while let Some(page) = scan.next_page().await? {
@@ -359,7 +362,8 @@ impl Statistics {
     /// Returns a table's statistics like [`Statistics::of_table`], but only from the cache. Returns `None` on a cache
     /// miss, and `Some(None)` if the table has no statistics.
     pub fn cached(&self, table: &Table) -> Option<Option<Arc<TableStatistics>>> {
-        let (now, changes) = (self.clock.now(), self.counters.get(Counter::Unanalysed, pg::oids::oid_of(table.id)));
+        let now = self.clock.now();
+        let changes = self.counters.get(Counter::Unanalysed, pg::oids::oid_of(table.id));
         let mut cache = self.cache.lock();
         let entry = cache.entries.get_mut(&table.storage_id).filter(|entry| now.since(entry.read_at) < CACHED_FOR)?;
         let rows = entry.statistics.as_ref().map_or(0, |statistics| statistics.summary.rows);
@@ -369,7 +373,8 @@ impl Statistics {
             if added >= rows.max(LEAST_ROWS)
                 && let Some(grown) = TableStatistics::extrapolate(entry.statistics.as_deref(), rows + added)
             {
-                (entry.statistics, entry.net_rows) = (Some(Arc::new(grown)), net_rows);
+                entry.statistics = Some(Arc::new(grown));
+                entry.net_rows = net_rows;
                 if added >= URGENT_ROWS {
                     self.analyze_requested.notify_one();
                 }
@@ -393,7 +398,8 @@ impl Statistics {
     }
 
     fn cache_statistics(&self, table: &Table, stored: Option<TableStatistics>) {
-        let (read_at, net_rows) = (self.clock.now(), stored.as_ref().map_or(0, |_| self.net_rows(table)));
+        let read_at = self.clock.now();
+        let net_rows = stored.as_ref().map_or(0, |_| self.net_rows(table));
         let analysed_us =
             |statistics: Option<&TableStatistics>| statistics.map_or(0, |statistics| statistics.summary.analysed_us);
         let cache = &mut *self.cache.lock();
@@ -460,7 +466,8 @@ impl Statistics {
 
     /// Describes the columns of a table together with its descendants, from their stored samples.
     pub async fn analyze_hierarchy(&self, table: &Table, options: &AnalyzeOptions) -> SqlResult<()> {
-        let (members, mut summaries) = (options.catalog.visible_descendants(table.id), Vec::new());
+        let members = options.catalog.visible_descendants(table.id);
+        let mut summaries = Vec::new();
         if members.len() <= 1 {
             return Ok(());
         }
@@ -480,10 +487,12 @@ impl Statistics {
     /// Counts the committed rows of a table for VACUUM, and stores the result in its summary. Does nothing for a table
     /// that was never analysed. An analysis that ends meanwhile takes precedence.
     pub async fn refresh_size(&self, table: &Table) -> SqlResult<()> {
-        let (txn, key) = (self.client.begin().await?, statistics_key(SUMMARIES, table.storage_id));
+        let txn = self.client.begin().await?;
+        let key = statistics_key(SUMMARIES, table.storage_id);
         let Some(stored) = txn.get(&key).await? else { return Ok(()) };
         let mut summary: Summary = record::record_of(&stored)?;
-        let (mut rows, mut bytes) = (0, 0);
+        let mut rows = 0;
+        let mut bytes = 0;
         let mut scan = txn.scan(ScanOptions { range: table.rows(), page_bytes: PAGE_BYTES, ..Default::default() });
         while let Some(page) = scan.next_page().await? {
             for (row_key, value) in page.rows {
@@ -491,7 +500,8 @@ impl Statistics {
                 bytes += (row_key.len() + value.len()) as u64;
             }
         }
-        (summary.vacuum_rows, summary.vacuum_bytes) = (Some(rows), Some(bytes));
+        summary.vacuum_rows = Some(rows);
+        summary.vacuum_bytes = Some(bytes);
         txn.put(key, record::versioned(&summary))?;
         column::commit(&txn).await
     }
@@ -514,7 +524,8 @@ impl Statistics {
 
     /// Draws one sample from the rows of all `tables`.
     async fn sample_tables(&self, tables: &[Table], job: Option<&Job>) -> SqlResult<Sampler> {
-        let (reader, mut sampler) = (self.client.begin().await?, Sampler::default());
+        let reader = self.client.begin().await?;
+        let mut sampler = Sampler::default();
         for table in tables {
             let options = ScanOptions { range: table.rows(), page_bytes: PAGE_BYTES, ..Default::default() };
             let mut scan = reader.scan(ScanOptions { on_demand: job.is_some(), ..options });
@@ -567,7 +578,8 @@ impl Statistics {
             false => self.analyze_objects(table, &sampler, options, job).await?,
         };
         let (summary, sample) = sampler.finish(table)?;
-        let (analysed_us, target) = (self.clock.wall_us(), Some(options.target));
+        let analysed_us = self.clock.wall_us();
+        let target = Some(options.target);
         let summary = Summary { analysed_us, automatic: options.automatic, objects, target, ..summary };
         let narrow = narrow_columns(table, &summary);
         if let Some(stored) = RowSample::of_stored(table, &[(table, &summary, &sample)])? {
@@ -593,7 +605,8 @@ impl Statistics {
     }
 
     async fn build_columnar_cache(&self, table: &Table, columns: &[usize], job: Option<&Job>) -> Result<(), kv::Error> {
-        let (reader, pushdown) = (self.client.begin().await?, Some(ScanSpec::encode(table, columns)));
+        let reader = self.client.begin().await?;
+        let pushdown = Some(ScanSpec::encode(table, columns));
         let options = ScanOptions { range: table.rows(), pushdown, keys_only: true, ..Default::default() };
         let mut scan = reader.scan(ScanOptions { on_demand: job.is_some(), ..options });
         while next_page(&mut scan, job, |_| 1).await?.is_some() {}
@@ -635,7 +648,8 @@ impl Statistics {
         let interval = if changes >= (rows / 2).max(URGENT_ROWS) { Duration::ZERO } else { NAP };
         let job = self.client.start_exclusive_job(JobKind::Statistics, table.rows().start, interval).await;
         let Some(job) = job else { return Ok(()) };
-        let (statistics, database) = (Arc::clone(self), home.searched().database);
+        let statistics = Arc::clone(self);
+        let database = home.searched().database;
         let options = AnalyzeOptions::for_auto_analyze(home);
         let evaluator = AutomaticEvaluator::new(Arc::clone(&self.clock));
         let analysis = async move {

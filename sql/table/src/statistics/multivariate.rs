@@ -151,7 +151,8 @@ impl MultivariateStatistics {
     fn add_supersets(&mut self, sample: &[RankedValues], kinds: StatisticsKinds, keys: &[u32], groups: &SampleGroups) {
         let all = 0..sample.len() as u32;
         for added in all.clone().filter(|added| keys.last().is_none_or(|last| added > last)) {
-            let (keys, groups) = ([keys, &[added][..]].concat(), groups.split(&sample[added as usize]));
+            let keys = [keys, &[added][..]].concat();
+            let groups = groups.split(&sample[added as usize]);
             if kinds.distinct && keys.len() > 1 {
                 let share = groups.of_row.len() as f64 / self.rows.max(1) as f64;
                 let count = distribution::estimate_ndistinct(groups.sizes.iter().copied(), share);
@@ -171,7 +172,8 @@ impl MultivariateStatistics {
 
     /// Numbers the listed values of a key from 0, in place of their ranks. Returns the rank of each number.
     pub fn renumber(&mut self, key: usize) -> Vec<u32> {
-        let (mut numbers, mut ranks) = (BTreeMap::new(), Vec::new());
+        let mut numbers = BTreeMap::new();
+        let mut ranks = Vec::new();
         let Distribution { common, bounds, .. } = &mut self.keys[key];
         let combined = self.common.iter_mut().map(|combination| &mut combination.values[key]);
         for value in common.iter_mut().chain(bounds).chain(combined).filter(|value| **value != NULL) {

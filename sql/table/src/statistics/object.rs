@@ -156,7 +156,8 @@ impl Definition {
         target: u32,
         evaluator: &dyn Evaluator,
     ) -> SqlResult<MultivariateStatistics> {
-        let (mut all_values, mut all_ranks) = (Vec::new(), Vec::new());
+        let mut all_values = Vec::new();
+        let mut all_ranks = Vec::new();
         for key in &self.keys {
             let computed = sample.iter().map(|row| values::value(&key.eval(row, evaluator)?, key.gives()));
             let computed = computed.collect::<SqlResult<Vec<_>>>()?;

@@ -42,7 +42,8 @@ pub async fn store_row_counts(client: &Client, catalog: &CatalogSnapshot, tables
 
 /// Returns the row counts of all analysed partitioned tables, by table id.
 pub async fn row_counts(client: &Client) -> SqlResult<BTreeMap<u32, u64>> {
-    let (txn, mut all) = (client.begin().await?, BTreeMap::new());
+    let txn = client.begin().await?;
+    let mut all = BTreeMap::new();
     let range = index_range(SQL_KEYSPACE, store::STATISTICS, PARTITIONED_ROWS);
     let mut scan = txn.scan(ScanOptions { range, ..Default::default() });
     while let Some(page) = scan.next_page().await? {

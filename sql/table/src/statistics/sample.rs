@@ -95,7 +95,8 @@ fn hash(bytes: &[u8]) -> u64 {
 
 impl Sampler {
     pub(crate) fn consider_row(&mut self, key: &[u8], value: &[u8]) {
-        let (hash, bytes) = (hash(key), key.len() + value.len());
+        let hash = hash(key);
+        let bytes = key.len() + value.len();
         self.summary.rows += 1;
         self.summary.bytes += bytes as u64;
         if self.hash_cutoff.is_some_and(|bound| hash >= bound) {

@@ -73,7 +73,8 @@ impl Target {
                 Box::pin(locking.lock(txn, &keys, RowLockMode::KeyWrite, false)).await?;
             }
         }
-        let (mut versions, mut order) = (std::collections::VecDeque::with_capacity(changes.len()), Vec::new());
+        let mut versions = std::collections::VecDeque::with_capacity(changes.len());
+        let mut order = Vec::new();
         let mut published = Vec::new();
         // Two passes: all rows give up their old keys before any row writes its new ones.
         let update = |writer: &mut RowWriter<'_>, step: usize| {
@@ -114,7 +115,8 @@ impl Target {
         WriteOptions { conflict_check, settings, plant }: WriteOptions<'_>,
         mut write: impl FnMut(&mut RowWriter<'_>, usize) -> SqlResult<usize>,
     ) -> SqlResult<()> {
-        let (mut pending, mut bytes) = (PendingKeys::new(matches!(conflict_check, ConflictCheck::Read)), 0);
+        let mut pending = PendingKeys::new(matches!(conflict_check, ConflictCheck::Read));
+        let mut bytes = 0;
         for step in 1..=steps {
             let written = write(
                 &mut RowWriter { target: self, txn, pending: &mut pending, evaluator: settings, plant },

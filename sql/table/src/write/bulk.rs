@@ -48,7 +48,8 @@ struct ColumnarCacheWarmer {
 
 impl ColumnarCacheWarmer {
     fn new(table: &Table) -> Self {
-        let (built_to, sample) = (table.rows().start, (0, vec![0; table.columns.len()]));
+        let built_to = table.rows().start;
+        let sample = (0, vec![0; table.columns.len()]);
         ColumnarCacheWarmer { built_to, loading_to: None, step_bytes: 0, width_sample: sample, pending_build: None }
     }
 
@@ -106,8 +107,8 @@ impl BulkWriter {
         };
         let share = CHUNK_BYTES.min(ENTRY_BYTES / target.indexes.len().max(1));
         let indexes = target.indexes.iter().map(|index| loader(index.descriptor.unique, share)).collect();
-        let (rows, blocks) =
-            (loader(target.table.primary_key.is_some(), CHUNK_BYTES), ColumnarCacheWarmer::new(&target.table));
+        let rows = loader(target.table.primary_key.is_some(), CHUNK_BYTES);
+        let blocks = ColumnarCacheWarmer::new(&target.table);
         let (recorder, sampler, buffers) = Default::default();
         BulkWriter { client, rows, indexes, cache_warmer: blocks, target, xmin, recorder, sampler, buffers }
     }

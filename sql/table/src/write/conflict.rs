@@ -152,7 +152,8 @@ impl ConflictSearch<'_> {
         let probed = Vec::from_iter(indirect.flat_map(|(_, keys)| keys).cloned());
         let answers = self.txn.lock_rows(&probed, &self.lock_request(RowLockMode::Probe, OnLocked::Skip)).await?;
         let probes = BTreeMap::from_iter(probed.into_iter().zip(answers));
-        let (mut lookups, mut entries) = (Vec::new(), Vec::new());
+        let mut lookups = Vec::new();
+        let mut entries = Vec::new();
         for (target, keys) in rows {
             let mut answers = keys.iter().filter_map(|key| Some((key, probes.get(key)?)));
             match answers.find(|(_, row)| row.skipped || row.value.is_some()) {
@@ -214,7 +215,8 @@ impl ConflictSearch<'_> {
     /// This may wait for other writers, so the caller must check that the returned row still has the key. At REPEATABLE
     /// READ and above, fails with 40001 if the row is newer than the snapshot.
     pub async fn find(&self, target: &Target, keys: &[Bytes]) -> SqlResult<Option<ConflictingRow>> {
-        let (txn, is_direct) = (self.txn, self.is_primary_key_upsert(target, keys));
+        let txn = self.txn;
+        let is_direct = self.is_primary_key_upsert(target, keys);
         let mut vanished = None;
         loop {
             let probed = if is_direct { &[] } else { keys };

@@ -66,7 +66,8 @@ impl Loader {
     /// Creates a loader that sorts keys in chunks of `chunk_bytes`, and uses about five times that much memory. With
     /// `distinct`, duplicate keys are detected across all chunks, not only among keys that are sorted together.
     pub fn new(client: Client, target: Arc<Target>, space: SpillSpace, distinct: bool, chunk_bytes: usize) -> Self {
-        let (chunk, last_key) = (SortedRunBuilder::default(), Some(Vec::new()));
+        let chunk = SortedRunBuilder::default();
+        let last_key = Some(Vec::new());
         Loader {
             client,
             target,
@@ -224,7 +225,8 @@ impl Runs {
         while let Some(first_key) = run.first_key().map(Bytes::copy_from_slice) {
             let (piece, rest) = run.split(|_, bytes| bytes <= piece_bytes);
             self.segments.push(RunSegment { first_key, extent: self.file.append(piece.bytes())? });
-            (largest, run) = (largest.max(piece.bytes().len()), rest);
+            largest = largest.max(piece.bytes().len());
+            run = rest;
         }
         self.merge_bytes += largest;
         Ok(())
@@ -295,7 +297,9 @@ mod tests {
             run.iter().for_each(|key| rows.push(&key.to_be_bytes(), &key.to_le_bytes()));
             file.add(rows.sort()?, piece_bytes)?;
         }
-        let (most_held, mut merge, mut keys) = (file.merge_bytes, file.merge(), Vec::new());
+        let most_held = file.merge_bytes;
+        let mut merge = file.merge();
+        let mut keys = Vec::new();
         while let Some(chunk) = merge.next(chunk_bytes, SqlError::from)? {
             assert!(merge.buffered_rows.bytes() <= most_held);
             keys.extend(chunk.sort()?.rows().map(|(_, value)| u16::from_le_bytes(value.try_into().unwrap())));

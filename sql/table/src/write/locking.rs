@@ -136,7 +136,8 @@ impl RowLocking {
         absent: bool,
     ) -> SqlResult<Vec<LockedRow>> {
         loop {
-            let (place, mut rows) = (txn.lock_place(), vec![LockedRow::default(); requests.len()]);
+            let place = txn.lock_place();
+            let mut rows = vec![LockedRow::default(); requests.len()];
             for mode in BTreeSet::from_iter(requests.iter().map(|(_, mode)| *mode)) {
                 let positions = || (0..requests.len()).filter(move |at| requests[*at].1 == mode);
                 let keys = Vec::from_iter(positions().map(|at| requests[at].0.clone()));
@@ -162,7 +163,8 @@ impl RowLocking {
         {
             return Ok(None);
         }
-        let (place, lock) = (txn.lock_place(), self.request(mode, OnLocked::Skip));
+        let place = txn.lock_place();
+        let lock = self.request(mode, OnLocked::Skip);
         let row = txn.lock_rows(std::slice::from_ref(key), &lock).await?.pop().unwrap_or_default();
         if matches!(known_version(txn.read_ts_taken().unwrap_or(Timestamp::MAX), &row), Some(RowVersion::Unchanged)) {
             return Ok(row.value);
@@ -364,7 +366,8 @@ pub fn unique_values_differ(table: &TableDescriptor, old: &[Datum], new: &[Datum
 pub async fn check_uncontended(txn: &Txn, keys: &[Bytes]) -> SqlResult<()> {
     let lock =
         RowLock { mode: RowLockMode::NoKeyUpdate, on_locked: OnLocked::Skip, absent: false, label: Bytes::new() };
-    let (locked, snapshot) = (txn.lock_rows(keys, &lock).await?, txn.read_ts().await?);
+    let locked = txn.lock_rows(keys, &lock).await?;
+    let snapshot = txn.read_ts().await?;
     if locked.iter().any(|row| row.skipped || row.commit_ts > snapshot) {
         return Err(restless());
     }

@@ -63,7 +63,8 @@ enum VisitState {
 pub fn applicable_steps(updates: &[&KeyChanges]) -> SqlResult<Vec<Step>> {
     let freed = updates.iter().enumerate().flat_map(|(at, update)| update.freed.iter().map(move |key| (&key[..], at)));
     let mut holders = BTreeMap::from_iter(freed);
-    let (mut states, mut steps) = (vec![VisitState::Unvisited; updates.len()], Vec::with_capacity(updates.len()));
+    let mut states = vec![VisitState::Unvisited; updates.len()];
+    let mut steps = Vec::with_capacity(updates.len());
     let mut stack = Vec::from_iter((0..updates.len()).rev());
     while let Some(at) = stack.pop() {
         match states[at] {
@@ -166,7 +167,8 @@ mod tests {
     #[test]
     fn only_a_cycle_needs_a_delete() {
         let rows = |ids: [u8; 3]| ids.map(|id| [Bytes::from(vec![0, id]), Bytes::from(vec![1, id])]);
-        let (update, old) = (Step::Update, rows([1, 2, 3]));
+        let update = Step::Update;
+        let old = rows([1, 2, 3]);
         assert_eq!(steps(&old, &old), [update(0), update(1), update(2)]);
         assert_eq!(steps(&old, &rows([2, 3, 4])), [update(2), update(1), update(0)]);
         assert_eq!(steps(&old, &rows([2, 1, 4])), [Step::Delete(0), update(1), Step::Insert(0), update(2)]);

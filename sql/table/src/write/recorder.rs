@@ -135,7 +135,8 @@ impl ChangeRecorder {
             && state.next_sequence == FIRST_SEQUENCE
             && txn.write_count() == 0
         {
-            (state.initial_catalog, state.destinations) = (Arc::clone(committed), BTreeMap::new());
+            state.initial_catalog = Arc::clone(committed);
+            state.destinations = BTreeMap::new();
         } else if Arc::ptr_eq(&state.catalog, catalog) {
             return;
         }
@@ -146,7 +147,9 @@ impl ChangeRecorder {
             let members = state.initial_catalog.of_kind(ObjectKind::PublishedTable);
             changed.extend(members.filter(|member| catalog.object(member.id) != Some(member)).map(|member| member.id));
         }
-        (state.catalog, state.changed_definitions, state.is_noted) = (Arc::clone(catalog), changed, false);
+        state.catalog = Arc::clone(catalog);
+        state.changed_definitions = changed;
+        state.is_noted = false;
         state.destinations.retain(|_, place| *place == Some(ChangeDestination::History));
     }
 
@@ -183,7 +186,8 @@ impl ChangeRecorder {
     /// Goes back to an earlier result of [`Self::noted_catalog`], after a rollback to a savepoint.
     pub fn roll_back_to(&self, noted: NotedCatalog) {
         let mut state = self.state.lock();
-        (state.noted_catalog, state.is_noted) = (noted, false);
+        state.noted_catalog = noted;
+        state.is_noted = false;
     }
 
     /// Stops recording the changes of the table with this id.
@@ -248,7 +252,8 @@ impl<'a> TableRecorder<'a> {
 
     fn record_update(self, update: &RowUpdate) -> SqlResult<()> {
         let sequence = self.recorder.next_sequence(self.txn)?;
-        let (mut old, new) = (Some(update.old_value.clone()), Some(update.value.clone()));
+        let mut old = Some(update.old_value.clone());
+        let new = Some(update.value.clone());
         if update.key != update.old_key {
             self.store_write(RowWrite { sequence, key: update.old_key.clone(), old: old.take(), new: None })?;
         }
@@ -319,7 +324,8 @@ impl State {
         if self.changed_definitions.is_empty() && self.noted_catalog.0.is_none() {
             return Ok(());
         }
-        let (catalog, (before, noted)) = (Arc::clone(&self.catalog), self.noted_catalog.0.clone().unwrap_or_default());
+        let catalog = Arc::clone(&self.catalog);
+        let (before, noted) = self.noted_catalog.0.clone().unwrap_or_default();
         let entry = |catalog: &CatalogSnapshot, id: u32| {
             (catalog.by_id(id).map(Arc::as_ptr), catalog.object(id).map(Arc::as_ptr))
         };

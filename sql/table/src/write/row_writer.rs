@@ -88,7 +88,8 @@ impl<'a> RowWriter<'a> {
     /// protected, so they need no check. Fails with 23505 if the transaction's write buffer holds a duplicate.
     pub fn insert(&mut self, row: &[Datum], reserved: &[Bytes]) -> SqlResult<Bytes> {
         let target = self.target;
-        let (key, value) = (target.codec.key(row)?, self.encode_value(row)?);
+        let key = target.codec.key(row)?;
+        let value = self.encode_value(row)?;
         // A hidden row id is always unique, so it needs no check.
         if target.table.primary_key.is_some() && !reserved.contains(&key) {
             self.pending.add_new(self.txn, &key, &key);
@@ -129,8 +130,10 @@ impl<'a> RowWriter<'a> {
     /// Performs the first half of an update: removes the row key and index entries that the row no longer has. Call
     /// this for all rows before calling `finish_update` for any, so that rows can take over each other's keys.
     pub fn begin_update(&mut self, change: &Change) -> SqlResult<NewVersion> {
-        let (target, Change { old_key, old, row }) = (self.target, change);
-        let (key, value) = (target.codec.key(row)?, self.encode_value(row)?);
+        let target = self.target;
+        let Change { old_key, old, row } = change;
+        let key = target.codec.key(row)?;
+        let value = self.encode_value(row)?;
         let mut new =
             NewVersion { key: key.clone(), value: None, entries: Vec::new(), freed_keys: Vec::new(), update: None };
         if target.is_recorded(self.txn) {
@@ -208,7 +211,8 @@ impl<'a> RowWriter<'a> {
         for (at, index) in self.target.indexes.iter().enumerate() {
             if index.exclusion() == Some(Deferral::Never) && index.is_affected(old, row) {
                 keys.freed.extend(self.entries(index, old, old_key)?.into_iter().map(|entry| entry.key));
-                let (old, new) = (index.exclusion_key(old, self.evaluator)?, index.exclusion_key(row, self.evaluator)?);
+                let old = index.exclusion_key(old, self.evaluator)?;
+                let new = index.exclusion_key(row, self.evaluator)?;
                 keys.exclusions.push(ExclusionChange { table: self.target.table.clone(), index: at, old, new });
             }
         }
@@ -269,7 +273,8 @@ pub fn sequential_order(updates: &[(&Target, &NewVersion)]) -> SqlResult<Vec<usi
     let referenced = updates.iter().enumerate().filter(|(_, (target, _))| !target.table.family.referrers.is_empty());
     let holders =
         BTreeMap::from_iter(referenced.flat_map(|(at, (_, new))| new.freed_keys.iter().map(move |key| (key, at))));
-    let (mut visits, mut order) = (vec![Visit::New; updates.len()], Vec::with_capacity(updates.len()));
+    let mut visits = vec![Visit::New; updates.len()];
+    let mut order = Vec::with_capacity(updates.len());
     let mut stack = Vec::from_iter((0..updates.len()).rev());
     while let Some(at) = stack.pop() {
         if visits[at] == Visit::Done {

@@ -183,7 +183,8 @@ impl RunWriter {
     /// with 23505, at the latest in [`RunWriter::finish`].
     pub async fn insert(&mut self, row: &[Datum], row_number: u64, evaluator: &impl Evaluator) -> SqlResult<()> {
         self.target.check_row(row, evaluator)?;
-        let (key, value) = (self.target.codec.key(row)?, self.encode_value(row)?);
+        let key = self.target.codec.key(row)?;
+        let value = self.encode_value(row)?;
         let write = SortedWrite { kind: MutationKind::Insert, tag: row_number, value: &value };
         // The first row can become the transaction's primary lock.
         if !std::mem::replace(&mut self.has_rows, true) || value.len() > MAX_ROW_BYTES {
@@ -285,11 +286,13 @@ impl RunWriter {
         let are_rows_ordered = !self.sorters[0].is_unordered;
         for at in 0..self.sorters.len() {
             self.sorters[at].is_unordered |= !are_rows_ordered;
-            let (limit, sorter) = (self.chunk_bytes(&self.sorters[at]), &mut self.sorters[at]);
+            let limit = self.chunk_bytes(&self.sorters[at]);
+            let sorter = &mut self.sorters[at];
             if !is_last && sorter.chunk.bytes() < limit && !(at == 0 && are_rows_ordered) {
                 continue;
             }
-            let (run, has_tagged_keys) = (std::mem::take(&mut sorter.chunk).sort()?, sorter.has_tagged_keys);
+            let run = std::mem::take(&mut sorter.chunk).sort()?;
+            let has_tagged_keys = sorter.has_tagged_keys;
             if !sorter.is_unordered || (is_last && sorter.spilled_runs.is_none()) {
                 self.send(run, has_tagged_keys).await?;
                 continue;
@@ -329,7 +332,8 @@ impl RunWriter {
 
     /// Removes the tags from the keys of `run`. Fails with 23505 if two keys are then equal.
     fn without_tags(&mut self, run: &SortedRun) -> SqlResult<SortedRun> {
-        let (mut rows, mut last_key) = (SortedRunBuilder::default(), &[][..]);
+        let mut rows = SortedRunBuilder::default();
+        let mut last_key = &[][..];
         for (key, write) in run.rows().map(|(key, write)| (&key[..key.len() - TAG_LEN], write)) {
             if std::mem::replace(&mut last_key, key) == key {
                 return Err(self.duplicate(key, SortedWrite::decode(write).map_or(0, |write| write.tag)));
@@ -361,7 +365,9 @@ impl RunWriter {
 
     /// Buffers `writes`, and locks and checks their unique keys.
     async fn write_with_locks(&mut self, writes: &[(&[u8], SortedWrite<'_>)]) -> SqlResult<()> {
-        let (mut new_keys, mut row_numbers, mut freed_keys) = (Vec::new(), Vec::new(), Vec::new());
+        let mut new_keys = Vec::new();
+        let mut row_numbers = Vec::new();
+        let mut freed_keys = Vec::new();
         for (key, write) in writes {
             let [key, value] = [*key, write.value].map(Bytes::copy_from_slice);
             match write.kind {

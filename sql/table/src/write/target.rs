@@ -76,8 +76,8 @@ impl Target {
         let on_expressions = expression_indexes::of(&table).into_iter().map(Arc::unwrap_or_clone);
         let indexes = table.indexes.iter().map(|index| IndexCodec::new(&table, index)).chain(on_expressions).collect();
         let (checks, partition) = compile_checks(&table);
-        let (not_valid_not_nulls, virtual_not_null) =
-            (table.not_valid_not_nulls(), crate::virtual_columns::not_null_checks(&table));
+        let not_valid_not_nulls = table.not_valid_not_nulls();
+        let virtual_not_null = crate::virtual_columns::not_null_checks(&table);
         Target {
             codec: TableCodec::new(&table),
             indexes,

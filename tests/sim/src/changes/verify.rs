@@ -41,7 +41,8 @@ impl RegionChanger {
             if led_regions.is_empty() {
                 continue;
             }
-            let (led_region, id) = (&led_regions[rng.random_range(0..led_regions.len())], rng.random());
+            let led_region = &led_regions[rng.random_range(0..led_regions.len())];
+            let id = rng.random();
             let hashes = self.hash_replicas(led_region, id).await;
             if hashes.len() > 1 {
                 self.world.count("replicas compared", hashes.len() as u64);
@@ -67,7 +68,8 @@ impl RegionChanger {
 
     /// Proposes a Raft log entry that makes each replica of a region hash its data, and returns the hashes by store.
     async fn hash_replicas(&self, led_region: &LedRegion, id: u64) -> BTreeMap<StoreId, HashedReplica> {
-        let (store, target): (StoreHandle, _) = (led_region.store.clone(), led_region.target());
+        let store: StoreHandle = led_region.store.clone();
+        let target = led_region.target();
         let marking = async move { drop(store.mark(&target, id).await) };
         // Ignore the result of proposing the entry. Even after an error, the replicas may have applied it and hashed
         // their data.
@@ -91,7 +93,8 @@ fn first_difference(hashes: &BTreeMap<StoreId, HashedReplica>) -> Option<String>
     for (store, other) in hashes {
         let id = first.region.id;
         if other.index != first.index || other.region != first.region {
-            let (a, b) = ((first.index, &first.region), (other.index, &other.region));
+            let a = (first.index, &first.region);
+            let b = (other.index, &other.region);
             return Some(format!("{id}: one mark is {a:?} on {first_store} and {b:?} on {store}"));
         }
         let (Ok(a), Ok(b)) = (&first.tree, &other.tree) else { continue };

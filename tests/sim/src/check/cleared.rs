@@ -87,7 +87,9 @@ pub fn check(history: &History) -> Result<(), String> {
     let lives: BTreeMap<u64, ElementLifetime> =
         history.added.iter().map(|(element, span)| (*element, element_lifetime(history, *element, *span))).collect();
     for observation in &history.looks {
-        let (span, seen, answered) = (observation.span, &observation.seen, observation.answered_at());
+        let span = observation.span;
+        let seen = &observation.seen;
+        let answered = observation.answered_at();
         for element in seen.union(&observation.journal) {
             if history.refused.contains(element) {
                 return Err(format!("a look at {:?} saw {element}, whose adding was refused", span.called));

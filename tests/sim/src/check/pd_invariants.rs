@@ -77,7 +77,8 @@ impl Observations {
         if step.epoch.map(Epoch::from) != Some(region.epoch) {
             return Ok(());
         }
-        let (mut up, mut down) = (BTreeSet::new(), BTreeSet::new());
+        let mut up = BTreeSet::new();
+        let mut down = BTreeSet::new();
         for change in &change.changes {
             match change.kind {
                 Some(Change::Promote(id)) => up.insert(PeerId(id)),
@@ -97,7 +98,8 @@ impl Observations {
             p.store == pd || heartbeat.is_some_and(|at| now.saturating_sub(*at) <= HEARD_WITHIN)
         };
         let voters: Vec<_> = region.peers.iter().filter(votes).collect();
-        let (alive, quorum) = (voters.iter().filter(|p| lives(p)).count(), voters.len() / 2 + 1);
+        let alive = voters.iter().filter(|p| lives(p)).count();
+        let quorum = voters.len() / 2 + 1;
         match alive < quorum {
             true => Err(format!(
                 "PD on {pd} removes below quorum: {} would have {} voters, {alive} of them alive as far as it can know",

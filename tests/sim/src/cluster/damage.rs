@@ -91,7 +91,8 @@ impl FileDamage {
     /// node with the only copy is cut off, so that the two that lack them could form a quorum.
     async fn truncate_log(&mut self, victim: NodeIndex) {
         let nodes = self.cluster.machines.len();
-        let (absent, holder) = ((victim + 1) % nodes, (victim + 2) % nodes);
+        let absent = (victim + 1) % nodes;
+        let holder = (victim + 2) % nodes;
         let image = self.cluster.machines.image(victim);
         self.isolate(absent).await;
         let Some(identity) = self.identity(victim) else { return };

@@ -193,10 +193,14 @@ impl<T: Application> SystemUnderTest for Nodes<T> {
     type Client = T::Client;
 
     fn boot(cluster: &Arc<Cluster<Self>>, machine: Machine) -> NodeIncarnation {
-        let (from, owner, clock) = (machine.node, machine.owner, machine.clock.clone());
+        let from = machine.node;
+        let owner = machine.owner;
+        let clock = machine.clock.clone();
         let mut rng = cluster.world.rng(&format!("node {owner:?}"));
         let config = Self::config(cluster, from, &mut rng);
-        let (world, weak, disk) = (cluster.world.clone(), Arc::downgrade(cluster), machine.disk.clone());
+        let world = cluster.world.clone();
+        let weak = Arc::downgrade(cluster);
+        let disk = machine.disk.clone();
         let runner = SimStoreRunner {
             world: world.clone(),
             raft_checker: cluster.raft_checker.clone(),
@@ -231,7 +235,8 @@ impl<T: Application> SystemUnderTest for Nodes<T> {
         Box::pin(async move {
             let NodeIncarnation { node, clock } = incarnation;
             node.start().await.map_err(|error| error.to_string())?;
-            let (world, bug) = (cluster.world.clone(), cluster.settings.bug);
+            let world = cluster.world.clone();
+            let bug = cluster.settings.bug;
             spawn_coverage_counter(&world, &node, owner);
             cluster.software.application.move_in(StartedNode { node, world, owner, clock, bug }).await
         })
@@ -345,7 +350,8 @@ impl<T: Application> NodeRpc for SimRpc<T> {
         let serve = move |node: Arc<Node>| async move {
             let answer = node.heartbeat(request.clone()).await;
             if let (Some(cluster), Some(pd)) = (cluster.upgrade(), node.store()) {
-                let (world, pd_checker) = (&cluster.world, &cluster.software.pd_checker);
+                let world = &cluster.world;
+                let pd_checker = &cluster.software.pd_checker;
                 if let Err(reason) = pd_checker.exchange(world, pd, &request, &answer) {
                     world.fail(reason);
                 }
@@ -375,7 +381,8 @@ impl<T: Application> LinkDriver for SimRpc<T> {
     async fn ping(&self, address: &str, request: PingRequest) -> Result<PingResponse, CallError> {
         let lost = || CallError::Lost(format!("no answer from {address}"));
         let (cluster, to) = self.cluster.upgrade().zip(index_of(address)).ok_or_else(lost)?;
-        let (network, callee) = (cluster.network().direct(), self.cluster.clone());
+        let network = cluster.network().direct();
+        let callee = self.cluster.clone();
         let serve = move || async move { Some(callee.upgrade()?.incarnation(to)?.node.ping(&request)) };
         network.call(self.from, to, "ping", serve).await.ok().flatten().ok_or_else(lost)
     }
@@ -400,7 +407,8 @@ fn spawn_coverage_counter(world: &World, node: &Arc<Node>, owner: Owner) {
             world.sleep(owner, COUNT_EVERY).await;
             let Some(node) = node.upgrade() else { return };
             let Some(service) = node.kv_service() else { return };
-            let (past, cached) = (service.past_reads(), service.cached_reads());
+            let past = service.past_reads();
+            let cached = service.cached_reads();
             let counters = [
                 ("versions collected", &counts.records),
                 ("past reads served", &past.served),

@@ -99,7 +99,8 @@ impl SystemUnderTest for Stores {
         let (core, handle) =
             StoreCore::open(config, engine, machine.log.clone(), clock).expect("a store opens what it left");
         let transport = Arc::new(SimTransport { from: node, cluster: Arc::downgrade(cluster) });
-        let (world, raft_checker) = (cluster.world.clone(), cluster.raft_checker.clone());
+        let world = cluster.world.clone();
+        let raft_checker = cluster.raft_checker.clone();
         StoreHost::start(core, handle, StoreDrivers { world, machine, transport, raft_checker, rng })
     }
 
@@ -135,7 +136,8 @@ impl Transport for SimTransport {
 
     fn send_snapshot(&self, snapshot: OutgoingSnapshot) {
         let Some(cluster) = self.cluster.upgrade() else { return };
-        let (to, message) = (node_of(snapshot.to()), snapshot.message().clone());
+        let to = node_of(snapshot.to());
+        let message = snapshot.message().clone();
         cluster.send_snapshot(self.from, to, snapshot, move |host| host.handle().receive_snapshot(message));
     }
 }

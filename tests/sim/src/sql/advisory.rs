@@ -72,7 +72,8 @@ impl AdvisoryLocks {
         if inside.iter().filter(against).any(LockHolder::may_hold_lock) {
             world.fail(format!("two sessions have advisory lock {name}"));
         }
-        let (locks, liveness) = (Arc::clone(locks), Arc::downgrade(liveness));
+        let locks = Arc::clone(locks);
+        let liveness = Arc::downgrade(liveness);
         inside.push(LockHolder { name, shared: request.shared, locks, liveness });
     }
 
@@ -90,7 +91,8 @@ impl AdvisoryLocks {
         locks.check()?;
         locks.set_timeout(Some(PATIENCE));
         let name = environment.rng.random_range(0..NAMES);
-        let (shared, wait) = (environment.rng.random_bool(0.3), environment.rng.random_bool(0.7));
+        let shared = environment.rng.random_bool(0.3);
+        let wait = environment.rng.random_bool(0.7);
         let request =
             AdvisoryRequest { name: Name::One(name), shared, scope: Scope::Session, wait, label: Bytes::new() };
         if !locks.take(request.clone()).await? {
@@ -157,7 +159,8 @@ impl SessionActions for AdvisoryLocks {
         // Check that no advisory lock has leaked. Every lock must be available again, even one that a crashed session
         // held.
         for name in 0..NAMES {
-            let (name, scope) = (Name::One(name), Scope::Session);
+            let name = Name::One(name);
+            let scope = Scope::Session;
             locks.take(AdvisoryRequest { name, shared: false, scope, wait: true, label: Bytes::new() }).await?;
         }
         locks.unlock_all().await;

@@ -80,7 +80,8 @@ impl SqlClient {
         if self.connection.is_none() {
             let startup = Startup { user: "postgres".into(), database: "postgres".into(), ..Startup::default() };
             let session = self.sql_node.connect_local(startup)?;
-            let (client, world) = (self.client.clone(), self.world.clone());
+            let client = self.client.clone();
+            let world = self.world.clone();
             let prepared = BTreeMap::new();
             self.connection = Some(Box::new(Connection { session, client, world, prepared, had_warning: false }));
         }

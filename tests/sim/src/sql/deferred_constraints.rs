@@ -116,7 +116,8 @@ async fn run_action(
     environment: &mut SessionEnvironment,
     deed: Action,
 ) -> Result<&'static str, SqlError> {
-    let (thought, put_off) = (environment.rng.random_range(Duration::ZERO..THOUGHT_MAX), environment.rng.random());
+    let thought = environment.rng.random_range(Duration::ZERO..THOUGHT_MAX);
+    let put_off = environment.rng.random();
     match deed {
         Action::One(description, (statement, params)) => {
             client.connection()?.run(statement, &params).await?;

@@ -68,8 +68,8 @@ impl SessionActions for ExclusionWorkload {
         let statement = [ADD, ADD_IF_FREE, MOVE][environment.rng.random_range(0..3)];
         let begin = ["BEGIN", "BEGIN ISOLATION LEVEL REPEATABLE READ", "BEGIN ISOLATION LEVEL SERIALIZABLE"];
         let begin = begin[environment.rng.random_range(0..3)];
-        let (action, thought) =
-            (environment.rng.random_range(0..10), environment.rng.random_range(Duration::ZERO..THOUGHT_MAX));
+        let action = environment.rng.random_range(0..10);
+        let thought = environment.rng.random_range(Duration::ZERO..THOUGHT_MAX);
         match action {
             0..2 => client.connection()?.run(statement, &row).await.map(|_| "bookings written"),
             2..4 => client.connection()?.run(REMOVE, &[id]).await.map(|_| "bookings removed"),

@@ -79,7 +79,8 @@ enum Action {
 }
 
 fn random_action(rng: &mut impl Rng) -> Action {
-    let (parent, other) = (rng.random_range(0..PARENTS), rng.random_range(0..PARENTS));
+    let parent = rng.random_range(0..PARENTS);
+    let other = rng.random_range(0..PARENTS);
     // For half of the parent rows, put most children into the table with ON DELETE CASCADE. Deleting such a parent
     // usually succeeds, and so can race with the insert of a new child.
     let prefers_heirs = parent >= PARENTS / 2 && rng.random_bool(0.9);

@@ -153,8 +153,10 @@ impl Connection {
 async fn check_index(client: &mut SqlClient, world: &World) -> Result<(), SqlError> {
     match client.connection()?.read_by_key_and_index().await {
         Ok([by_key, by_index]) if by_key != by_index => {
-            let (missing, wrong) = (by_key.difference(&by_index), by_index.difference(&by_key));
-            let (missing, wrong): (Vec<_>, Vec<_>) = (missing.collect(), wrong.collect());
+            let missing = by_key.difference(&by_index);
+            let wrong = by_index.difference(&by_key);
+            let missing: Vec<_> = missing.collect();
+            let wrong: Vec<_> = wrong.collect();
             world.fail(format!("items {missing:?} are not found by the index, and {wrong:?} only by it"));
             Ok(())
         }

@@ -90,7 +90,8 @@ impl SessionActions for LargeWriteWorkload {
         client: &mut SqlClient,
         environment: &mut SessionEnvironment,
     ) -> Result<&'static str, SqlError> {
-        let (connection, SessionEnvironment { world, owner, rng }) = (client.connection()?, environment);
+        let connection = client.connection()?;
+        let SessionEnvironment { world, owner, rng } = environment;
         if rng.random_bool(0.4) {
             check_totals(connection).await?.unwrap_or_else(|fault| world.fail(fault));
             return Ok("totals checked");

@@ -204,8 +204,10 @@ impl SessionActions for Placement {
         environment: &mut SessionEnvironment,
     ) -> Result<&'static str, SqlError> {
         let _running = Arc::clone(&self.running_operations);
-        let (connection, rng) = (client.connection()?, &mut environment.rng);
-        let (table, commits) = (rng.random_range(0..TABLES), rng.random_bool(0.7));
+        let connection = client.connection()?;
+        let rng = &mut environment.rng;
+        let table = rng.random_range(0..TABLES);
+        let commits = rng.random_bool(0.7);
         match rng.random_range(0..60) {
             0 => connection.set_policy(CLUSTER, rng.random_range(0..CLUSTER_POLICIES), commits).await,
             1..4 => connection.set_policy(table, rng.random_range(0..POLICIES.len()), commits).await,

@@ -122,7 +122,8 @@ impl SessionActions for PreparedWorkload {
 
     async fn judge(&self, client: &mut SqlClient, world: &World) -> Result<Result<(), String>, SqlError> {
         // A session's last action may still prepare a transaction. A wait for it fails, and the next attempt finishes it.
-        let (connection, acknowledged) = (client.connection()?, self.acknowledged.lock().clone());
+        let connection = client.connection()?;
+        let acknowledged = self.acknowledged.lock().clone();
         connection.query("SET lock_timeout = '1s'").await?;
         connection.finish_prepared().await?;
         connection.check_bookings(world).await?;

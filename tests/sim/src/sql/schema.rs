@@ -191,7 +191,8 @@ impl Schema {
     }
 
     async fn add(&self, connection: &mut Connection, environment: &mut SessionEnvironment) {
-        let (element, world) = (self.next_element(), &environment.world);
+        let element = self.next_element();
+        let world = &environment.world;
         // Half of the transactions commit almost at once, and the others pause for a while first.
         let think = if environment.rng.random_bool(0.5) { THINK_MAX } else { Duration::from_millis(1) };
         let think = world.sleep(environment.owner, environment.rng.random_range(Duration::ZERO..think));

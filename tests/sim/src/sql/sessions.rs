@@ -69,7 +69,8 @@ impl<D: SessionActions> Workload<SqlClient> for Sessions<D> {
         Box::pin(async move {
             while !self.stopped.load(Ordering::Relaxed) {
                 let done = self.actions.perform(&mut client, &mut environment).await;
-                let (now, owner) = (environment.world.now(), environment.owner);
+                let now = environment.world.now();
+                let owner = environment.owner;
                 let description = match &done {
                     Ok(description) => {
                         tracing::debug!(?now, ?owner, what = description, "done");

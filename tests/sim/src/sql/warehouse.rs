@@ -98,8 +98,8 @@ impl Connection {
 }
 
 async fn write(connection: &mut Connection, environment: &mut SessionEnvironment) -> Result<&'static str, SqlError> {
-    let ((name, statement), source) =
-        (WRITES[environment.rng.random_range(0..WRITES.len())], environment.rng.random_range(0..BINS));
+    let (name, statement) = WRITES[environment.rng.random_range(0..WRITES.len())];
+    let source = environment.rng.random_range(0..BINS);
     let parameters =
         [source, (source + environment.rng.random_range(1..BINS)) % BINS, environment.rng.random_range(1..8)];
     let begin = match environment.rng.random_range(0..10) {
@@ -141,7 +141,8 @@ impl SessionActions for Warehouse {
             });
         }
         let space = client.gateway().config().spill.clone();
-        let (before, invariant) = (space.written_bytes(), INVARIANTS[usize::from(environment.rng.random_bool(0.2))]);
+        let before = space.written_bytes();
+        let invariant = INVARIANTS[usize::from(environment.rng.random_bool(0.2))];
         client.connection()?.check_stock(invariant).await?.unwrap_or_else(|fault| environment.world.fail(fault));
         Ok(if space.written_bytes() > before { "stock checked with spills" } else { "stock checked" })
     }

@@ -237,7 +237,8 @@ impl Append {
         let (list, _) = self.pick_list(&mut environment.rng, false);
         client.track_latest_read(&key(list));
         let operations = vec![Operation::List(list, decode_list(client.get_latest(&key(list)).await?))];
-        let (returned_ns, outcome) = (now_ns(&environment.world), Outcome::Ok);
+        let returned_ns = now_ns(&environment.world);
+        let outcome = Outcome::Ok;
         self.state.lock().transactions.push(Transaction { session, invoked_ns, returned_ns, outcome, operations });
         environment.world.count("newest versions read", 1);
         Ok(())
@@ -266,15 +267,18 @@ impl Append {
     }
 
     async fn read(&self, txn: &Txn, list: u64, by_scan: bool, done: &mut Vec<Operation>) -> Result<(), Error> {
-        let (txn, key) = (self.txn_handle(txn), key(list));
+        let txn = self.txn_handle(txn);
+        let key = key(list);
         let value = match by_scan {
             false => txn.get(&key).await?,
             true if !list.is_multiple_of(3) => {
                 let options = kv::SpanOptions { limit: 0, reverse: list % 3 == 1 };
-                let (mut rest, mut found) = (Some(KeyRange::new(key, self::key(list + LISTS as u64))), None);
+                let mut rest = Some(KeyRange::new(key, self::key(list + LISTS as u64)));
+                let mut found = None;
                 while let Some(span) = rest {
                     let page = txn.scan_spans(&[span], options).await?.remove(0);
-                    (rest, found) = (page.rest, found.or(page.rows.into_pairs().next().map(|(_, value)| value)));
+                    rest = page.rest;
+                    found = found.or(page.rows.into_pairs().next().map(|(_, value)| value));
                 }
                 found
             }
@@ -342,7 +346,8 @@ fn now_ns(world: &World) -> u64 {
 
 /// Returns the key of a list. A list and the lists that later replace it have adjacent keys.
 fn key(list: u64) -> Bytes {
-    let (place, generation) = (list % LISTS as u64, list / LISTS as u64);
+    let place = list % LISTS as u64;
+    let generation = list / LISTS as u64;
     let table = keyspace::FIRST_USER_TABLE + (place % TABLES) as u32;
     let mut key = keyspace::index_prefix(keyspace::SQL_KEYSPACE, table, 1).to_vec();
     key.extend(place.to_be_bytes());
@@ -416,7 +421,8 @@ impl Workload<Client> for Append {
             let found = txn.get_many(&keys).await.map_err(|error| error.to_string())?;
             let operations =
                 lists.into_iter().zip(found).map(|(list, value)| Operation::List(list, decode_list(value))).collect();
-            let (session, returned_ns) = (self.new_session(), now_ns(&world));
+            let session = self.new_session();
+            let returned_ns = now_ns(&world);
             let final_read = Transaction { session, invoked_ns, returned_ns, outcome: Outcome::Ok, operations };
             self.state.lock().transactions.push(final_read);
             Ok(self.check_history(&world))

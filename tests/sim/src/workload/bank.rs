@@ -216,7 +216,8 @@ impl<C: Accounts> Workload<C> for Bank {
 
     fn judge(self: Arc<Self>, mut client: C, world: World) -> BoxFuture<'static, Result<Result<(), String>, String>> {
         Box::pin(async move {
-            let (requested_at, acknowledged) = (world.now(), self.0.lock().ledger.acknowledged.clone());
+            let requested_at = world.now();
+            let acknowledged = self.0.lock().ledger.acknowledged.clone();
             let books = client.books().await?;
             world.count("operations judged", books.1.len() as u64);
             // Transfers that were acknowledged during the final read need not be in its snapshot.

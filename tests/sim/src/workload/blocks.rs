@@ -133,7 +133,8 @@ async fn scan(txn: &Txn, numbers: &Range<u64>, pushdown: Option<Bytes>) -> Resul
 
 async fn scan_with(txn: &Txn, numbers: &Range<u64>, options: ScanOptions) -> Result<Vec<KeyValue>, Error> {
     let range = KeyRange::new(key(numbers.start), key(numbers.end));
-    let (mut scan, mut rows) = (txn.scan(ScanOptions { range, ..options }), Vec::new());
+    let mut scan = txn.scan(ScanOptions { range, ..options });
+    let mut rows = Vec::new();
     while let Some(page) = scan.next_page().await? {
         rows.extend(page.chunk.iter().flat_map(chunk_pairs).cloned());
         rows.extend(page.rows.into_iter().map(|(key, value)| KeyValue { key, value }));

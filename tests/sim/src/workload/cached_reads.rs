@@ -42,7 +42,8 @@ pub(super) async fn get_many(txn: &Txn, keys: &[Bytes]) -> Result<Vec<Option<Byt
 /// Returns all rows of `range`. Half of all transactions scan backwards.
 pub(super) async fn scan(txn: &Txn, range: KeyRange) -> Result<Vec<(Bytes, Bytes)>, Error> {
     let options = SpanOptions { limit: PAGE_ROWS, reverse: txn_random(txn).is_multiple_of(2) };
-    let (mut rows, mut rest) = (Vec::new(), Some(range));
+    let mut rows = Vec::new();
+    let mut rest = Some(range);
     while let Some(span) = rest {
         let page = match txn.scan_cached(&span, options) {
             Some(page) => page,

@@ -94,7 +94,9 @@ async fn scan(txn: &Txn, range: KeyRange, rows: &mut Rows) -> Result<(), Error> 
 
 /// Reads the visible rows at `ts`. Those of the quiet index are read only if `with_quiet` is set.
 async fn read_snapshot(client: &kv::Client, ts: Timestamp, with_quiet: bool) -> Result<Rows, Error> {
-    let (txn, mut rows, mut loaded) = (client.begin_at(ts), Rows::new(), Rows::new());
+    let txn = client.begin_at(ts);
+    let mut rows = Rows::new();
+    let mut loaded = Rows::new();
     for index in &[BUSY[0], BUSY[1], DIRECTORY, QUIET][..3 + usize::from(with_quiet)] {
         scan(&txn, range(*index), &mut rows).await?;
     }
@@ -105,7 +107,8 @@ async fn read_snapshot(client: &kv::Client, ts: Timestamp, with_quiet: bool) -> 
 }
 
 async fn read_feed(client: &kv::Client, options: FeedOptions) -> Result<Vec<Change>, Error> {
-    let (mut scan, mut changes) = (client.changes(options), Vec::new());
+    let mut scan = client.changes(options);
+    let mut changes = Vec::new();
     while let Some(page) = scan.next_page().await? {
         changes.extend(page);
     }
@@ -153,10 +156,12 @@ impl FeedConsumer {
 
     /// Fails the run unless the consumer equals a snapshot at its resolved timestamp.
     async fn check_against_snapshot(&self, client: &kv::Client, with_quiet: bool, world: &World) -> Result<(), Error> {
-        let (stored, quiet) = (read_snapshot(client, self.resolved_ts, with_quiet).await?, range(QUIET));
+        let stored = read_snapshot(client, self.resolved_ts, with_quiet).await?;
+        let quiet = range(QUIET);
         let mut keys = stored.keys().chain(self.rows.keys().filter(|key| with_quiet || !quiet.contains(key)));
         if let Some(key) = keys.find(|key| stored.get(*key) != self.rows.get(*key)) {
-            let (stored, replayed) = (stored.get(key), self.rows.get(key));
+            let stored = stored.get(key);
+            let replayed = self.rows.get(key);
             world.fail(format!("at {}, {key:?} is {stored:?}, and the feed has given {replayed:?}", self.resolved_ts));
         }
         Ok(())
@@ -203,9 +208,11 @@ impl FeedWorkload {
 
     /// Commits a small transaction. It takes one phase or an async commit, or two phases if it has locked a row.
     async fn write(&self, client: &kv::Client, environment: &mut SessionEnvironment) -> Result<&'static str, Error> {
-        let (variant, other) = (environment.rng.random_range(0..6), self.random_key(environment));
+        let variant = environment.rng.random_range(0..6);
+        let other = self.random_key(environment);
         let txn = if variant == 0 { client.begin_serializable().await? } else { client.begin().await? };
-        let (mode, on_locked) = (RowLockMode::Share, OnLocked::Refuse);
+        let mode = RowLockMode::Share;
+        let on_locked = OnLocked::Refuse;
         match variant {
             0 => drop(txn.get(&other).await?),
             1 => drop(txn.lock_rows(&[other], &RowLock { mode, on_locked, absent: true, label: Bytes::new() }).await?),
@@ -233,8 +240,8 @@ impl FeedWorkload {
         }
         if environment.rng.random_bool(0.5) {
             // Few keys that lie far apart cause few conflicts, and make a run that most splits cut.
-            let (index, first) =
-                (BUSY[environment.rng.random_range(0..BUSY.len())], environment.rng.random_range(0..8));
+            let index = BUSY[environment.rng.random_range(0..BUSY.len())];
+            let first = environment.rng.random_range(0..8);
             let keys = (first..KEYS).step_by(8).map(|number| key(index, number)).collect();
             super::large::put_sorted(&txn, keys, &txn.start_ts().0.to_be_bytes()).await?;
         }
@@ -302,8 +309,8 @@ impl Workload<kv::Client> for FeedWorkload {
     fn session(self: Arc<Self>, client: kv::Client, mut environment: SessionEnvironment) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             while !self.0.lock().stopped {
-                let (action, consumer) =
-                    (environment.rng.random_range(0..100), environment.rng.random_range(1..CONSUMERS));
+                let action = environment.rng.random_range(0..100);
+                let consumer = environment.rng.random_range(1..CONSUMERS);
                 let done = match action {
                     0 => self.advance_consumer(&client, 0, &environment.world).await,
                     1..25 => self.advance_consumer(&client, consumer, &environment.world).await,

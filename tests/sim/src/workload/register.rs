@@ -87,7 +87,8 @@ impl Register {
         let (value, at) = {
             let mut notes = self.0.lock();
             notes.next_value += 1;
-            let (value, history) = (notes.next_value, &mut notes.histories[register]);
+            let value = notes.next_value;
+            let history = &mut notes.histories[register];
             // Record the outcome as unknown first, because the session may crash at any point from here on.
             history.push(Operation { called: world.now(), returned: None, action: Action::Write(value) });
             (value, history.len() - 1)

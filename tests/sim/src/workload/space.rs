@@ -79,7 +79,8 @@ fn write_outcome(result: Result<(), SpaceError>) -> WriteOutcome {
 #[async_trait]
 impl Registers for PublicKvClient {
     async fn write(&mut self, register: usize, value: u64) -> WriteOutcome {
-        let (key, value) = (key(register), Bytes::copy_from_slice(&value.to_be_bytes()));
+        let key = key(register);
+        let value = Bytes::copy_from_slice(&value.to_be_bytes());
         if value.last().is_some_and(|last| last % 2 == 0) {
             return write_outcome(self.service.write(NAME, &[(key, Some(value))]).await);
         }

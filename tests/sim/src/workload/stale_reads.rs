@@ -190,7 +190,8 @@ impl StaleReadWorkload {
 
     /// Takes a current timestamp and records it for later reads.
     async fn record_snapshot(&self, client: &kv::Client, environment: &SessionEnvironment) {
-        let (acknowledged, taken) = (self.0.lock().acknowledged_transfers.len(), environment.world.now());
+        let acknowledged = self.0.lock().acknowledged_transfers.len();
+        let taken = environment.world.now();
         let Ok(ts) = client.timestamp().await else { return };
         let mut notes = self.0.lock();
         notes.past_snapshots.retain(|moment| taken.saturating_sub(moment.taken_at) < AGE_MAX);
@@ -204,7 +205,8 @@ impl StaleReadWorkload {
 
     /// Picks a previously recorded snapshot timestamp, and some bank transfers that a read at that timestamp must see.
     fn pick_snapshot(&self, environment: &mut SessionEnvironment) -> Option<(PastSnapshot, Vec<(u64, u64)>)> {
-        let (now, young) = (environment.world.now(), environment.rng.random_bool(0.5));
+        let now = environment.world.now();
+        let young = environment.rng.random_bool(0.5);
         let age = if young { YOUNG } else { AGE_MAX };
         let notes = self.0.lock();
         let fit = || notes.past_snapshots.iter().filter(|moment| now.saturating_sub(moment.taken_at) < age);

@@ -39,7 +39,8 @@ pub fn simulate<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
     let cluster = Nodes::cluster_with(world.clone(), NODES, Settings { bug }, Gateways::Production, rules);
     (0..NODES).for_each(|node| cluster.boot(node));
     let result = Arc::new(Mutex::new(None::<T>));
-    let (slot, fixture) = (Arc::clone(&result), Fixture { world: world.clone(), cluster: cluster.clone() });
+    let slot = Arc::clone(&result);
+    let fixture = Fixture { world: world.clone(), cluster: cluster.clone() };
     world.spawn(Owner::Harness, async move {
         while (0..NODES).any(|node| fixture.cluster.client(node).is_none()) {
             fixture.sleep(POLL_INTERVAL).await;

@@ -6,7 +6,8 @@ use super::fixture::{CATCH_UP, Fixture, run, simulate};
 
 /// Returns whether a prepared child still protects its parent under a new leader.
 async fn parent_stays_locked(fixture: Fixture) -> bool {
-    let (mut first, mut second) = (fixture.client(0), fixture.client(1));
+    let mut first = fixture.client(0);
+    let mut second = fixture.client(1);
     let schema = "CREATE TABLE parent (id bigint PRIMARY KEY); INSERT INTO parent VALUES (1);
         CREATE TABLE child (id bigint PRIMARY KEY REFERENCES parent)";
     run(&mut first, schema).await;

@@ -27,7 +27,8 @@ fn statements(script: &str) -> impl Iterator<Item = &str> {
 
 /// Replaces each variable by a parameter of its own, as pgbench does. Returns the text and the parameters' values.
 fn with_parameters(statement: &str, run: i64, key: i64) -> (&'static str, Vec<i64>) {
-    let (mut text, mut values) = (statement.to_owned(), Vec::new());
+    let mut text = statement.to_owned();
+    let mut values = Vec::new();
     for (variable, value) in [(":run", run), (":key", key)] {
         while text.contains(variable) {
             values.push(value);
@@ -47,7 +48,8 @@ struct Zones {
 impl Zones {
     /// Loads the tables, and makes a region for the rows of each and one for its indexes. Returns their first keys.
     async fn load(&mut self) -> Vec<Bytes> {
-        let (client, mut borders) = (&mut self.clients[0], Vec::new());
+        let client = &mut self.clients[0];
+        let mut borders = Vec::new();
         for statement in statements(SCHEMA) {
             client.connection().unwrap().query(&statement.replace(":n", &ROWS.to_string())).await.expect(statement);
         }
@@ -67,9 +69,11 @@ impl Zones {
         self.fixture.sleep(PAUSE).await;
         self.last_key += 1;
         let connection = self.clients[node].connection().unwrap();
-        let (mut delays, before) = (0, connection.session().sequential_round_trips());
+        let mut delays = 0;
+        let before = connection.session().sequential_round_trips();
         for statement in Vec::from_iter(statements(section)) {
-            let ((text, values), began) = (with_parameters(statement, run, self.last_key), self.fixture.world.now());
+            let (text, values) = with_parameters(statement, run, self.last_key);
+            let began = self.fixture.world.now();
             let rows = connection.run(text, &values).await.expect(statement).changed();
             assert!(rows > 0 || matches!(statement, "BEGIN" | "COMMIT"), "run {run} finds no row: {statement}");
             delays += (self.fixture.world.now() - began).as_micros() / DELAY.as_micros();

@@ -27,7 +27,9 @@ fn chatter(seed: u64) -> (u64, u64) {
     let heard = Arc::new(AtomicU64::new(0));
     for node in 0..3 {
         let owner = world.boot(node);
-        let (world, network, heard) = (world.clone(), network.clone(), heard.clone());
+        let world = world.clone();
+        let network = network.clone();
+        let heard = heard.clone();
         world.clone().spawn(owner, async move {
             loop {
                 world.sleep(owner, ms(5)).await;
@@ -89,7 +91,8 @@ fn a_crash_ends_tasks_and_events_of_that_life_only() {
     let beats = Arc::new([AtomicU64::new(0), AtomicU64::new(0)]);
     for node in 0..2 {
         let owner = world.boot(node);
-        let (world, beats) = (world.clone(), beats.clone());
+        let world = world.clone();
+        let beats = beats.clone();
         world.clone().spawn(owner, async move {
             loop {
                 world.sleep(owner, ms(10)).await;
@@ -110,7 +113,8 @@ fn a_paused_node_goes_on_later() {
     let world = World::new(1, 1);
     let owner = world.boot(0);
     world.pause(0, ms(500));
-    let (at, waker) = (Arc::new(AtomicU64::new(0)), world.clone());
+    let at = Arc::new(AtomicU64::new(0));
+    let waker = world.clone();
     let noted = at.clone();
     world.spawn(owner, async move {
         waker.sleep(owner, ms(10)).await;
@@ -127,7 +131,9 @@ fn calls_end_when_the_callee_dies_or_is_not_there() {
     let network = Network::new(world.clone());
     let caller = world.boot(0);
     let ends = Arc::new(parking_lot::Mutex::new(Vec::new()));
-    let (noted, calling, life) = (ends.clone(), network.clone(), world.clone());
+    let noted = ends.clone();
+    let calling = network.clone();
+    let life = world.clone();
     world.spawn(caller, async move {
         let nobody = calling.call(0, 1, "call", || async { 1 }).await;
         noted.lock().push(nobody);

@@ -22,7 +22,8 @@ fn through_each_node<F: Future<Output = ()> + Send + 'static>(schema: &'static s
 
 /// Returns the round trips of `statement` in a block that `begin` opens, and that is rolled back.
 async fn round_trips(client: &mut SqlClient, begin: &str, statement: &'static str) -> u64 {
-    let (world, mut fewest) = (client.world().clone(), u64::MAX);
+    let world = client.world().clone();
+    let mut fewest = u64::MAX;
     for _ in 0..RUNS {
         run(client, begin).await;
         let connection = client.connection().unwrap();
@@ -45,7 +46,8 @@ const NEW_ORDER: &str = "BEGIN; INSERT INTO orders VALUES (1)";
 #[test]
 fn children_of_a_new_row_need_no_request() {
     through_each_node(ORDERS, |mut client| async move {
-        let (mut other, insert) = (client.clone(), "INSERT INTO item VALUES (1, 1, 10), (1, 2, 20), (1, 3, 30)");
+        let mut other = client.clone();
+        let insert = "INSERT INTO item VALUES (1, 1, 10), (1, 2, 20), (1, 3, 30)";
         assert_eq!(round_trips(&mut client, NEW_ORDER, insert).await, 0);
         run(&mut client, NEW_ORDER).await;
         run(&mut client, insert).await;
@@ -73,7 +75,8 @@ fn further_jobs_of_other_workers_cost_no_round_trip() {
     let schema = "DROP TABLE IF EXISTS job; CREATE TABLE job (id bigint PRIMARY KEY);
         INSERT INTO job SELECT generate_series(1, 100)";
     through_each_node(schema, |mut client| async move {
-        let (mut other, take) = (client.clone(), "SELECT id FROM job ORDER BY id DESC LIMIT 2 FOR UPDATE SKIP LOCKED");
+        let mut other = client.clone();
+        let take = "SELECT id FROM job ORDER BY id DESC LIMIT 2 FOR UPDATE SKIP LOCKED";
         run(&mut other, "BEGIN; SELECT id FROM job WHERE id = 100 FOR UPDATE").await;
         let behind_one_job = round_trips(&mut client, "BEGIN", take).await;
         assert!(behind_one_job <= 3, "a snapshot, a scan and the locks: {behind_one_job}");

@@ -268,10 +268,13 @@ fn dequeues_without_a_pause_take_three_round_trips() {
         fixture.place_system_leaders(PD, PD).await;
         fixture.cluster.network().set_quality(fixed_delay(DELAY));
         fixture.sleep(CATCH_UP).await;
-        let (mut client, mut counts, mut times) = (fixture.client(GATEWAY), Vec::new(), Vec::new());
+        let mut client = fixture.client(GATEWAY);
+        let mut counts = Vec::new();
+        let mut times = Vec::new();
         let connection = client.connection().unwrap();
         for first in (1_i64..).step_by(10).take(WARM_UP_RUNS + RUNS) {
-            let (before, began) = (connection.session().sequential_round_trips(), fixture.world.now());
+            let before = connection.session().sequential_round_trips();
+            let began = fixture.world.now();
             let mut jobs = connection.run(dequeue, &[]).await.unwrap().rows.concat();
             counts.push(connection.session().sequential_round_trips() - before);
             times.push(fixture.world.now() - began);

@@ -26,9 +26,11 @@ fn a_rotten_key_in_one_replica_is_named() {
     let world = World::new(3, NODES);
     let cluster = Stores::cluster(world.clone(), NODES, Settings::default());
     (0..NODES).for_each(|node| cluster.boot(node));
-    let (changes, done) =
-        (RegionChanger::new(world.clone(), Arc::new(cluster.clone())), Arc::new(AtomicBool::new(false)));
-    let (noted, outer, rotting) = (done.clone(), world.clone(), cluster.clone());
+    let changes = RegionChanger::new(world.clone(), Arc::new(cluster.clone()));
+    let done = Arc::new(AtomicBool::new(false));
+    let noted = done.clone();
+    let outer = world.clone();
+    let rotting = cluster.clone();
     world.spawn(Owner::Harness, async move {
         while changes.verify_all().await.compared < 3 {
             outer.sleep(Owner::Harness, Duration::from_millis(100)).await;

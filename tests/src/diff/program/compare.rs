@@ -204,7 +204,8 @@ impl Comparison {
     /// Returns whether a step's statement names one partition while another session's open transaction has detached a
     /// different partition.
     fn names_sibling_of_detached(&self, step: usize) -> bool {
-        let (own_effects, others) = (self.flaredb.steps[step].tree.effects(), self.effects_of_open_blocks(step));
+        let own_effects = self.flaredb.steps[step].tree.effects();
+        let others = self.effects_of_open_blocks(step);
         own_effects.contains(&&Effect::NamesPartition)
             && others
                 .iter()
@@ -214,7 +215,8 @@ impl Comparison {
     /// Returns whether one session runs REINDEX on a table that a concurrent session does not write. One of the two is
     /// the statement at `step`, and the other is any open transaction of another session.
     fn is_reader_during_reindex(&self, step: usize) -> bool {
-        let (own_effects, others) = (self.flaredb.steps[step].tree.effects(), self.effects_of_open_blocks(step));
+        let own_effects = self.flaredb.steps[step].tree.effects();
+        let others = self.effects_of_open_blocks(step);
         [(&own_effects, &others), (&others, &own_effects)].into_iter().any(|(rebuilder, reader)| {
             rebuilder
                 .iter()
@@ -253,7 +255,8 @@ impl Comparison {
         let mut text = String::new();
         let mut line = |line: String| writeln!(text, "{line}").expect("a String takes everything");
         for (at, step) in self.flaredb.steps.iter().enumerate() {
-            let (theirs, ours) = (&self.postgres, &self.flaredb);
+            let theirs = &self.postgres;
+            let ours = &self.flaredb;
             let is_same_error = theirs.error(at).is_some() && theirs.error(at) == ours.error(at);
             let is_same_answer = is_same_error || theirs.answer(at) == ours.answer(at);
             let differs = !is_same_answer || theirs.has_waited(at) != ours.has_waited(at);

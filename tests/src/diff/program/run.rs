@@ -116,9 +116,12 @@ pub async fn compare_programs(
     found: &(dyn Fn(&str) + Sync),
 ) -> Result<Summary> {
     let run = ProgramRunner { options, summary: Mutex::default(), on_finding: found };
-    let (postgres, seeds) = (start_postgres().await?, Mutex::new(seeds));
+    let postgres = start_postgres().await?;
+    let seeds = Mutex::new(seeds);
     let next_seed = || seeds.lock().next();
-    let (postgres, shared, next_seed) = (&postgres, &run, &next_seed);
+    let postgres = &postgres;
+    let shared = &run;
+    let next_seed = &next_seed;
     let work = |worker| async move {
         let mut tester = Tester::new(postgres, worker).await?;
         while let Some(seed) = next_seed() {
@@ -192,7 +195,9 @@ impl ProgramRunner<'_> {
             shrinker.simplify().await?;
             cause = shrinker.cached_plan_cause();
         }
-        let (program, origins, comparison) = (shrinker.program, shrinker.origins, shrinker.comparison);
+        let program = shrinker.program;
+        let origins = shrinker.origins;
+        let comparison = shrinker.comparison;
         if cause.is_some() {
             self.record_known_difference(
                 seed,

@@ -229,7 +229,8 @@ impl StepScheduler<'_> {
                 if let Some(variant) = variant {
                     self.sort_rows(step, variant).await;
                 }
-                let (session, Step { tree, action, .. }) = (Arc::clone(self.session(step)), steps[step].clone());
+                let session = Arc::clone(self.session(step));
+                let Step { tree, action, .. } = steps[step].clone();
                 let task = async move { session.send(&tree.sql(0), &action).await };
                 self.running_steps.push((step, tokio::runtime::Handle::current().spawn(task)));
             }
@@ -258,7 +259,9 @@ impl StepScheduler<'_> {
     /// started. It is `None` if no step could start because of a deadlock; this then waits for at least one step to
     /// end.
     async fn wait_until_done_or_blocked(&mut self, new_step: Option<usize>) -> Result<Vec<Event>> {
-        let (mut events, mut sightings, watch) = (Vec::new(), 0, Stopwatch::start());
+        let mut events = Vec::new();
+        let mut sightings = 0;
+        let watch = Stopwatch::start();
         while !self.running_steps.is_empty() {
             let (interval, needed) = if self.expects_waits(new_step) { EAGER_POLL } else { LAZY_POLL };
             let first = select_all(self.running_steps.iter_mut().map(|(_, task)| task));

@@ -34,8 +34,8 @@ impl Session {
         stream.set_nodelay(true)?;
         let mut connection =
             Connection { stream, input: BytesMut::new(), output: BytesMut::new(), pid: 0, prepared: Vec::new() };
-        let (database, options) =
-            (config.get_dbname().context("a database")?, config.get_options().unwrap_or_default());
+        let database = config.get_dbname().context("a database")?;
+        let options = config.get_options().unwrap_or_default();
         frontend::startup_message(
             [("user", "postgres"), ("database", database), ("options", options)],
             &mut connection.output,
@@ -104,7 +104,9 @@ impl Connection {
 
     /// Sends the buffered messages, and reads up to ReadyForQuery.
     async fn exchange(&mut self, copy_data: &str) -> Result<Answer> {
-        let (mut header, mut rows, mut error) = (Vec::new(), Vec::<Vec<_>>::new(), None);
+        let mut header = Vec::new();
+        let mut rows = Vec::<Vec<_>>::new();
+        let mut error = None;
         loop {
             self.stream.write_all_buf(&mut self.output).await?;
             match Message::parse(&mut self.input)? {

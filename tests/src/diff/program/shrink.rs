@@ -80,7 +80,8 @@ impl<'a> Shrinker<'a> {
     /// Tries to remove `width` steps at a time, and returns whether any were removed. It works backwards, so that the
     /// uses of an object are removed before its definition.
     async fn remove_steps(&mut self, width: usize) -> Result<bool> {
-        let (mut end, mut progress) = (self.program.len(), false);
+        let mut end = self.program.len();
+        let mut progress = false;
         while end > 0 {
             let start = end.saturating_sub(width);
             progress |= self.try_remove(|at| (start..end).contains(&at)).await?;
@@ -155,7 +156,8 @@ impl<'a> Shrinker<'a> {
             _ => false,
         };
         if is_kept {
-            (self.program, self.comparison) = (candidate, comparison);
+            self.program = candidate;
+            self.comparison = comparison;
         }
         Ok(is_kept)
     }

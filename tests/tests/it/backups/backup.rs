@@ -51,9 +51,13 @@ fn files(place: &Path) -> Vec<std::path::PathBuf> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_whole_cluster_comes_back_or_nothing_does() {
-    let (source, target) = (Cluster::start_ready(1).await, Cluster::start_ready(1).await);
-    let (from, to, place) = (&source.nodes()[0], &target.nodes()[0], source.dir().join("backups"));
-    let (old, new) = (from.connect().await.unwrap(), to.connect().await.unwrap());
+    let source = Cluster::start_ready(1).await;
+    let target = Cluster::start_ready(1).await;
+    let from = &source.nodes()[0];
+    let to = &target.nodes()[0];
+    let place = source.dir().join("backups");
+    let old = from.connect().await.unwrap();
+    let new = to.connect().await.unwrap();
     for sql in [
         SCHEMA,
         "INSERT INTO people (name, mood) VALUES ('Ada', 'glad'), ('Bob', 'sad')",
@@ -137,7 +141,8 @@ async fn a_bank_under_load_is_restored_whole_though_nodes_die() {
     let borders = Vec::from_iter((1..35).map(|part| format!("({})", part * 2000))).join(", ");
     rows(&client, &format!("ALTER TABLE accounts SPLIT AT VALUES {borders}")).await;
 
-    let (ended, transfers) = (Cell::new(false), Cell::new(0u32));
+    let ended = Cell::new(false);
+    let transfers = Cell::new(0u32);
     let load = async {
         while !ended.get() {
             let payer = transfers.get() * 97 % 35_000;

@@ -73,9 +73,12 @@ fn files(place: &Path, folder: &str) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_delete_is_undone_from_an_encrypted_log() {
-    let (source, target) = (Cluster::start_ready(1).await, Cluster::start_ready(1).await);
-    let (from, to) = (&source.nodes()[0], &target.nodes()[0]);
-    let (place, key) = (source.dir().join("backups"), source.dir().join("key"));
+    let source = Cluster::start_ready(1).await;
+    let target = Cluster::start_ready(1).await;
+    let from = &source.nodes()[0];
+    let to = &target.nodes()[0];
+    let place = source.dir().join("backups");
+    let key = source.dir().join("key");
     fs::write(&key, "0123456789abcdef".repeat(4) + "\n").unwrap();
     let old = from.connect().await.unwrap();
     rows(&old, BEFORE_BACKUP).await;
@@ -94,7 +97,8 @@ async fn a_wrong_delete_is_undone_from_an_encrypted_log() {
     public_kv::write(&mut store, "cache", &[("k", Some("v"))]).await.unwrap();
     next_restorable_time(from).await;
     let changes = files(&place, "changes").pop().unwrap();
-    let (expected, time) = (rows(&old, CONTENTS).await, next_restorable_time(from).await);
+    let expected = rows(&old, CONTENTS).await;
+    let time = next_restorable_time(from).await;
     rows(&old, "DELETE FROM people; DROP TABLE loaded").await;
     next_restorable_time(from).await;
 
@@ -144,7 +148,8 @@ pub(crate) fn verify(place: &Path, time: &str) -> Result<String> {
 /// Hides the location until that is reported, and with `is_long` until the GC safe point has passed the log. Returns a
 /// time during the outage.
 async fn outage(node: &Node, place: &Path, is_long: bool) -> String {
-    let (logged, away) = (next_restorable_time(node).await, place.with_extension("away"));
+    let logged = next_restorable_time(node).await;
+    let away = place.with_extension("away");
     fs::rename(place, &away).unwrap();
     status_when(node, "the outage is reported", |status| status["error"].is_string()).await;
     let client = node.connect().await.unwrap();
@@ -164,7 +169,8 @@ async fn outage(node: &Node, place: &Path, is_long: bool) -> String {
 async fn an_outage_is_caught_up_or_shown_as_a_gap_and_old_backups_expire() {
     let mut cluster = Cluster::launch_with(1, &["--gc-retention", "1s"], false);
     cluster.wait_ready().await;
-    let (node, place) = (&cluster.nodes()[0], cluster.dir().join("backups"));
+    let node = &cluster.nodes()[0];
+    let place = cluster.dir().join("backups");
     rows(&node.connect().await.unwrap(), "CREATE TABLE t (v int)").await;
     set_schedule(node, &place, &[]);
     next_restorable_time(node).await;

@@ -76,8 +76,11 @@ fn restore(node: &Node, place: &Path, database: &str, name: &str) -> Result<Stri
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_database_comes_back_beside_its_original_and_in_another_cluster() {
-    let (first, second) = (Cluster::start_ready(1).await, Cluster::start_ready(1).await);
-    let (home, away, place) = (&first.nodes()[0], &second.nodes()[0], first.dir().join("backups"));
+    let first = Cluster::start_ready(1).await;
+    let second = Cluster::start_ready(1).await;
+    let home = &first.nodes()[0];
+    let away = &second.nodes()[0];
+    let place = first.dir().join("backups");
     let admin = open(home, "postgres").await;
     for sql in ["CREATE ROLE ann; CREATE ROLE bob; CREATE ROLE cy", "CREATE DATABASE shop LOCALE 'en_US.UTF-8'"] {
         rows(&admin, sql).await;
@@ -118,8 +121,11 @@ async fn a_database_comes_back_beside_its_original_and_in_another_cluster() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn values_are_renumbered_although_their_type_keeps_its_oid() {
-    let (first, second) = (Cluster::start_ready(1).await, Cluster::start_ready(1).await);
-    let (home, away, place) = (&first.nodes()[0], &second.nodes()[0], first.dir().join("backups"));
+    let first = Cluster::start_ready(1).await;
+    let second = Cluster::start_ready(1).await;
+    let home = &first.nodes()[0];
+    let away = &second.nodes()[0];
+    let place = first.dir().join("backups");
     rows(&open(home, "postgres").await, "CREATE DATABASE shop").await;
     let shop = open(home, "shop").await;
     let schema = "CREATE TYPE mood AS ENUM ('sad'); CREATE SEQUENCE gap; DROP SEQUENCE gap;

@@ -51,7 +51,9 @@ async fn each_firing_runs_once_and_jobs_outlive_their_node() {
 #[ignore = "needs PostgreSQL 18: ./dev compat tests"]
 async fn dumps_and_backups_carry_the_jobs() {
     let cluster = Cluster::start_ready(1).await;
-    let (node, dump, backup) = (&cluster.nodes()[0], cluster.dir().join("dump.sql"), cluster.dir().join("backup"));
+    let node = &cluster.nodes()[0];
+    let dump = cluster.dir().join("dump.sql");
+    let backup = cluster.dir().join("backup");
     let client = node.connect().await.expect("the cluster is ready");
     rows(&client, "CREATE EXTENSION pg_cron; SELECT cron.schedule('often', '1 second', 'SELECT 1')").await;
     output(node.command("backup").arg("--to").arg(&backup)).unwrap();

@@ -65,7 +65,8 @@ async fn a_dead_founder_neither_holds_up_wait_ready_nor_warns() {
 async fn a_draining_node_ends_sessions_between_transactions() {
     let mut cluster = Cluster::start_ready(3).await;
     let node = &cluster.nodes()[0];
-    let (writer, sleeper) = (node.connect().await.unwrap(), node.connect().await.unwrap());
+    let writer = node.connect().await.unwrap();
+    let sleeper = node.connect().await.unwrap();
     rows(&writer, "CREATE TABLE t (id int)").await;
     rows(&writer, "BEGIN; INSERT INTO t VALUES (1)").await;
     rows(&sleeper, "BEGIN").await;

@@ -90,7 +90,8 @@ async fn a_wiped_founder_comes_back_as_a_new_store() {
     cluster.kill(2);
     fs::remove_dir_all(cluster.nodes()[2].data_dir()).expect("its disk is lost");
     cluster.start(2);
-    let (first, wiped) = (&cluster.nodes()[0], &cluster.nodes()[2]);
+    let first = &cluster.nodes()[0];
+    let wiped = &cluster.nodes()[2];
     let registered = wait::until("it is registered again", READY_LIMIT, || async {
         let known_stores = stores(first)?;
         ensure!(known_stores.len() == 4, "{known_stores:?}");
@@ -111,8 +112,10 @@ async fn a_wiped_founder_comes_back_as_a_new_store() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn founders_with_unequal_lists_say_so() {
-    let (a, b) = (StandaloneNode::new(), StandaloneNode::new());
-    let (a_address, b_address) = (a.listen.address(), b.listen.address());
+    let a = StandaloneNode::new();
+    let b = StandaloneNode::new();
+    let a_address = a.listen.address();
+    let b_address = b.listen.address();
     let _first = a.spawn(&[a_address.clone(), b_address.clone(), "127.0.0.1:1".into()]);
     let mut command = b.command(&[a_address, b_address]);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
@@ -132,7 +135,8 @@ async fn founders_with_unequal_lists_say_so() {
 async fn a_node_outside_the_list_joins_and_answers() {
     let cluster = Cluster::launch(1);
     founded(&cluster).await;
-    let (newcomer, first) = (StandaloneNode::new(), &cluster.nodes()[0]);
+    let newcomer = StandaloneNode::new();
+    let first = &cluster.nodes()[0];
     let _process = newcomer.spawn(&[first.address()]);
     wait::until("both say that it is there", READY_LIMIT, || async {
         let known_stores = stores(first)?;
@@ -152,7 +156,8 @@ async fn a_node_outside_the_list_joins_and_answers() {
 async fn a_node_joins_while_pd_is_on_no_founder() {
     let cluster = Cluster::launch(1);
     founded(&cluster).await;
-    let (founder, [second, third]) = (&cluster.nodes()[0], std::array::from_fn(|_| StandaloneNode::new()));
+    let founder = &cluster.nodes()[0];
+    let [second, third] = std::array::from_fn(|_| StandaloneNode::new());
     let store_at = |node: &StandaloneNode| -> Result<u64> {
         let is_up = |(address, state): &(String, String)| *address == node.listen.address() && state == "up";
         stores(founder)?.into_iter().find(|(_, store)| is_up(store)).map(|(id, _)| id).context("it has not joined")

@@ -70,7 +70,8 @@ pub(crate) async fn whole(node: &Node, without: Option<u64>) {
 /// Starts a fourth node and waits until its store is registered. Returns the node's index and the store id.
 async fn fourth(cluster: &mut Cluster) -> (usize, u64) {
     let index = cluster.join();
-    let (first, new) = (&cluster.nodes()[0], &cluster.nodes()[index]);
+    let first = &cluster.nodes()[0];
+    let new = &cluster.nodes()[index];
     let id = wait::until("it is registered", CHANGE_LIMIT, || async { store_of(first, new) }).await;
     (index, id)
 }
@@ -86,8 +87,10 @@ impl Writer {
     async fn start(node: &Node) -> Writer {
         let client = node.connect().await.expect("the cluster is ready");
         client.batch_execute("CREATE TABLE written (id bigint PRIMARY KEY)").await.expect("a table");
-        let (stop, written) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-        let (stopped, counted) = (stop.clone(), written.clone());
+        let stop = Arc::new(AtomicBool::new(false));
+        let written = Arc::new(AtomicU64::new(0));
+        let stopped = stop.clone();
+        let counted = written.clone();
         let task = tokio::spawn(async move {
             let insert = client.prepare("INSERT INTO written VALUES ($1)").await?;
             while !stopped.load(Ordering::Relaxed) {
@@ -164,7 +167,8 @@ async fn regions_are_split_and_led_by_hand() {
     assert!(done.as_array().is_some_and(|l| l.iter().any(|op| op["state"] == "done")), "{done}");
     wait::until("leaders are even", CHANGE_LIMIT, || async {
         let led = leaders(node)?;
-        let (most, least) = (led.values().max().unwrap_or(&0), led.values().min().unwrap_or(&0));
+        let most = led.values().max().unwrap_or(&0);
+        let least = led.values().min().unwrap_or(&0);
         ensure!(led.len() == 3 && most - least <= 2, "{led:?}");
         Ok(())
     })
@@ -207,7 +211,8 @@ async fn regions_are_merged_by_hand_under_load_and_over_a_kill() {
     node.ctl(&["region", "merge", &right, &left, "--no-wait"]).expect("is planned");
     cluster.kill(2);
     cluster.start(2);
-    let (node, back) = (&cluster.nodes()[0], &cluster.nodes()[2]);
+    let node = &cluster.nodes()[0];
+    let back = &cluster.nodes()[2];
     wait::until("it is merged all the same", MOVE_LIMIT, || async {
         // Request the merge again, whatever became of the first attempt.
         let _ = node.ctl(&["region", "merge", &right, &left]);
@@ -261,7 +266,8 @@ async fn stores_that_are_down_get_nothing() {
     let dead = store_of(&cluster.nodes()[0], &cluster.nodes()[2]).expect("it is there").to_string();
     // Kill the fourth node first, so that PD has no store to repair replicas onto.
     cluster.kill(index);
-    let (node, to) = (&cluster.nodes()[0], id.to_string());
+    let node = &cluster.nodes()[0];
+    let to = id.to_string();
     wait::until("its silence is noticed", CHANGE_LIMIT, || async {
         let output = node.ctl(&["store", "show", &to])?;
         ensure!(output["state"] != "up", "{output}");
@@ -302,7 +308,8 @@ async fn a_fourth_node_gets_replicas_and_leaderships() {
     fill(&cluster.nodes()[0], 500).await;
     let writer = Writer::start(&cluster.nodes()[1]).await;
     let (index, id) = fourth(&mut cluster).await;
-    let (first, new) = (&cluster.nodes()[0], &cluster.nodes()[index]);
+    let first = &cluster.nodes()[0];
+    let new = &cluster.nodes()[index];
     wait::until("it has its share", MOVE_LIMIT, || async {
         let on_it = voters(first)?.iter().filter(|on| on.contains(&id)).count();
         let led = leaders(first)?.get(&id).copied().unwrap_or(0);
@@ -344,7 +351,8 @@ async fn a_store_is_drained_and_removed_under_load() {
     fill(&cluster.nodes()[0], 500).await;
     fourth(&mut cluster).await;
     let writer = Writer::start(&cluster.nodes()[0]).await;
-    let (first, leaver) = (&cluster.nodes()[0], &cluster.nodes()[2]);
+    let first = &cluster.nodes()[0];
+    let leaver = &cluster.nodes()[2];
     let id = store_of(first, leaver).expect("it is there");
     let gone = first.ctl(&["store", "remove", &id.to_string()]).expect("its replicas go elsewhere");
     assert_eq!(gone["state"], "removed");
@@ -402,7 +410,8 @@ async fn leaders_follow_the_gateway_that_uses_them_and_spare_row_locks() {
     let holder = first.connect().await.unwrap();
     let is_follower = |node: &&Node| region().unwrap()["leader_store"] != store_of(first, node).unwrap();
     let node = cluster.nodes().iter().find(is_follower).unwrap();
-    let (client, store) = (node.connect().await.unwrap(), store_of(first, node).unwrap());
+    let client = node.connect().await.unwrap();
+    let store = store_of(first, node).unwrap();
     // Each of these transactions only locks a row, without writing it. Its COMMIT fails if the lock was lost meanwhile.
     let load = async || {
         for id in 2..100 {

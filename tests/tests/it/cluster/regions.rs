@@ -44,7 +44,9 @@ async fn regions_keep_their_size_under_a_large_transaction() {
     let cluster = Cluster::launch_with(1, &["--split-size", "4MiB"], false);
     cluster.wait_ready().await;
     let connect = async || cluster.nodes()[0].connect().await.expect("the cluster is ready");
-    let (writer, watcher, is_written) = (connect().await, connect().await, Cell::new(false));
+    let writer = connect().await;
+    let watcher = connect().await;
+    let is_written = Cell::new(false);
     rows(&writer, "CREATE TABLE t (k int PRIMARY KEY, v text)").await;
     rows(&writer, "INSERT INTO t VALUES (0, '')").await;
     let sizes = async || {

@@ -122,7 +122,8 @@ async fn a_later_overload_does_not_change_the_expression() {
 
 #[tokio::test]
 async fn subscribed_tables_and_partitions_of_other_owners_keep_their_rows() {
-    let ((publisher, source), (_cluster, client)) = (start(1).await, start(1).await);
+    let (publisher, source) = start(1).await;
+    let (_cluster, client) = start(1).await;
     rows(&source, "CREATE TABLE t (e timestamptz); CREATE PUBLICATION p FOR TABLE t").await;
     let setup = format!(
         "CREATE TABLE t (e timestamptz); CREATE TABLE p (e timestamptz) PARTITION BY RANGE (e) WITH ({TTL});
@@ -130,7 +131,8 @@ async fn subscribed_tables_and_partitions_of_other_owners_keep_their_rows() {
         INSERT INTO t VALUES (now()); INSERT INTO p VALUES (now())"
     );
     rows(&client, &setup).await;
-    let (address, with) = (publisher.nodes()[0].connection(), "enabled = false, create_slot = false, slot_name = NONE");
+    let address = publisher.nodes()[0].connection();
+    let with = "enabled = false, create_slot = false, slot_name = NONE";
     rows(&client, &format!("CREATE SUBSCRIPTION s CONNECTION '{address}' PUBLICATION p WITH ({with})")).await;
     rows(&client, &format!("ALTER TABLE t SET ({TTL})")).await;
     wait_for(&client, &format!("SELECT count(DISTINCT last_error) FROM {JOBS} AND failures > 0"), "2").await;
@@ -154,8 +156,10 @@ async fn create_tables_with_options(client: &Client) -> String {
 
 #[tokio::test]
 async fn a_restore_pauses_the_parameters() {
-    let ((cluster, client), (other, other_client)) = (start(1).await, start(1).await);
-    let (node, backup) = (&cluster.nodes()[0], cluster.dir().join("backup"));
+    let (cluster, client) = start(1).await;
+    let (other, other_client) = start(1).await;
+    let node = &cluster.nodes()[0];
+    let backup = cluster.dir().join("backup");
     let expected = create_tables_with_options(&client).await;
 
     let address = |database: &str| format!("{} dbname={database}", node.connection());
@@ -173,7 +177,8 @@ async fn a_restore_pauses_the_parameters() {
 #[ignore = "needs PostgreSQL 18: ./dev compat tests"]
 async fn a_dump_keeps_the_parameters() {
     let (cluster, client) = start(1).await;
-    let (node, dump) = (&cluster.nodes()[0], cluster.dir().join("dump.sql"));
+    let node = &cluster.nodes()[0];
+    let dump = cluster.dir().join("dump.sql");
     let address = |database: &str| format!("{} dbname={database}", node.connection());
     let expected = create_tables_with_options(&client).await;
     rows(&client, "CREATE DATABASE twin").await;

@@ -38,11 +38,15 @@ async fn console_with(address: &str, stores_up: usize) -> Client {
 async fn the_console_stops_and_starts_nodes() {
     // The demo uses several ports at fixed offsets from the first. To keep them free, give it its own loopback IP
     // address.
-    let ([_, a, b, c], port, dir) = (std::process::id().to_be_bytes(), Port::reserve(), tempfile::tempdir().unwrap());
+    let [_, a, b, c] = std::process::id().to_be_bytes();
+    let port = Port::reserve();
+    let dir = tempfile::tempdir().unwrap();
     let at = |offset: u16| format!("127.{}.{b}.{c}:{}", a | 128, port.number() + offset);
     let mut command = Command::new(binary());
     command.args(["demo", "--sql-listen", &at(0), "--data-dir"]).arg(dir.path()).stdout(Stdio::null());
-    let (demo, console, first) = (Demo(command.spawn().unwrap()), at(200), json!({ "node": 1 }));
+    let demo = Demo(command.spawn().unwrap());
+    let console = at(200);
+    let first = json!({ "node": 1 });
 
     let client = console_with(&console, 3).await;
     let anonymous = request(&console, "/api/demo/stop", &["X-FlareDB-Token: none"], Some(&first.to_string()));

@@ -27,7 +27,8 @@ const READS: [&str; 12] = [
 /// One node, its HTTP address, and a session of `postgres`. The role `watcher` has `pg_monitor`, and the role `app` does not.
 async fn with_roles() -> (Cluster, String, tokio_postgres::Client) {
     let cluster = Cluster::start_ready(1).await;
-    let (address, sql) = (cluster.nodes()[0].http_address(), cluster.nodes()[0].connect().await.unwrap());
+    let address = cluster.nodes()[0].http_address();
+    let sql = cluster.nodes()[0].connect().await.unwrap();
     let roles = "ALTER ROLE postgres PASSWORD 'p'; CREATE USER watcher PASSWORD 'w' IN ROLE pg_monitor; CREATE USER app PASSWORD 'a'";
     sql.batch_execute(roles).await.unwrap();
     (cluster, address, sql)
@@ -41,7 +42,8 @@ async fn requests_from_other_sites_are_refused() {
         assert!(page.status == 200 && page.head.contains(header), "{header}: {page:?}");
     }
     let admin = Client::log_in(&address, "postgres", "p").unwrap();
-    let (cookie, token) = (admin.cookie.as_str(), admin.token.as_str());
+    let cookie = admin.cookie.as_str();
+    let token = admin.token.as_str();
     let own_origin = format!("Origin: http://{address}");
     for (headers, status) in [
         (&[cookie, token, &own_origin][..], 200),
@@ -98,8 +100,8 @@ async fn logins_follow_the_roles_and_the_login_rules() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn monitors_read_and_only_superusers_change_the_cluster() {
     let (_cluster, address, sql) = with_roles().await;
-    let (watcher, admin) =
-        (Client::log_in(&address, "watcher", "w").unwrap(), Client::log_in(&address, "postgres", "p").unwrap());
+    let watcher = Client::log_in(&address, "watcher", "w").unwrap();
+    let admin = Client::log_in(&address, "postgres", "p").unwrap();
     for path in READS {
         let reply = watcher.get(path);
         assert_eq!(reply.status, 200, "{path}: {reply:?}");
@@ -149,8 +151,8 @@ async fn a_plan_executes_nothing_and_borrows_no_privileges() {
     ] {
         sql.batch_execute(statement).await.unwrap();
     }
-    let (watcher, admin) =
-        (Client::log_in(&address, "watcher", "w").unwrap(), Client::log_in(&address, "postgres", "p").unwrap());
+    let watcher = Client::log_in(&address, "watcher", "w").unwrap();
+    let admin = Client::log_in(&address, "postgres", "p").unwrap();
     let statements = admin.get("/api/statements").body["statements"].take();
     let recorded = |start: &str| {
         let starts = |row: &&Value| row["query"].as_str().is_some_and(|query| query.starts_with(start));
@@ -211,8 +213,8 @@ async fn only_superusers_see_the_tables_of_other_databases() {
     rows(&sql, "CREATE DATABASE other").await;
     let other = connect(&(cluster.nodes()[0].connection() + " password=p dbname=other")).await.unwrap();
     rows(&other, "CREATE TABLE elsewhere (a int)").await;
-    let (watcher, admin) =
-        (Client::log_in(&address, "watcher", "w").unwrap(), Client::log_in(&address, "postgres", "p").unwrap());
+    let watcher = Client::log_in(&address, "watcher", "w").unwrap();
+    let admin = Client::log_in(&address, "postgres", "p").unwrap();
     assert_eq!(admin.get("/api/tables?database=other").body["tables"][0]["name"], "elsewhere");
     assert_eq!(watcher.get("/api/tables?database=postgres").body["tables"], json!([]));
     for path in ["/api/tables?database=other", "/api/sizes?database=other"] {

@@ -12,7 +12,8 @@ fn pgbench(node: &Node, arguments: &[&str]) -> String {
         .arg("postgres")
         .output()
         .expect("pgbench is installed (apt-get install postgresql)");
-    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let out = String::from_utf8_lossy(&output.stdout);
+    let err = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "pgbench {}: {err}", arguments.join(" "));
     assert!(!err.contains("aborted"), "{err}");
     out.into_owned()

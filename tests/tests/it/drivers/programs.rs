@@ -15,7 +15,8 @@ pub(super) fn psql(node: &Node, arguments: &[&str]) -> Output {
 }
 
 pub(super) fn stdout_of(output: Output) -> String {
-    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    let out = String::from_utf8_lossy(&output.stdout);
+    let err = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "psql failed:\n{out}{err}");
     out.into_owned()
 }
@@ -71,7 +72,8 @@ fn foreign_keys(node: &Node) {
     let script = "CREATE TABLE pets (id int PRIMARY KEY, owner int REFERENCES people ON DELETE CASCADE,
         vet int CONSTRAINT vet REFERENCES people DEFERRABLE INITIALLY DEFERRED)";
     stdout_of(psql(node, &["-c", script]));
-    let (child, parent) = (stdout_of(psql(node, &["-c", r"\d pets"])), stdout_of(psql(node, &["-c", r"\d people"])));
+    let child = stdout_of(psql(node, &["-c", r"\d pets"]));
+    let parent = stdout_of(psql(node, &["-c", r"\d people"]));
     for part in [
         "Foreign-key constraints:",
         "\"pets_owner_fkey\" FOREIGN KEY (owner) REFERENCES people(id) ON DELETE CASCADE",

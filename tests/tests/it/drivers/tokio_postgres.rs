@@ -27,7 +27,8 @@ async fn values_of_every_type_come_back() {
         .prepare("INSERT INTO v VALUES ($1,$2,$3,$4,$5,$6,$7,$8,$9,$10::text::date,$11::text::timestamp,$12::text::timestamptz)")
         .await
         .expect("prepared");
-    let (at, tz) = ("2026-11-23 10:11:12.5", "2026-11-23 10:11:12+02");
+    let at = "2026-11-23 10:11:12.5";
+    let tz = "2026-11-23 10:11:12+02";
     let bytes = vec![0u8, 255, 7];
     let inserted = client
         .execute(&insert, &[&1i64, &2i16, &-3i32, &1.5f32, &-2.25f64, &"grün", &"kurz", &true, &bytes, &day, &at, &tz])

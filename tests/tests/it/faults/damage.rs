@@ -121,7 +121,8 @@ async fn a_bad_block_is_read_from_another_replica() {
     fs::write(&path, bytes).expect("our own file");
     cluster.start(2);
 
-    let (reader, victim) = (&cluster.nodes()[0], &cluster.nodes()[2]);
+    let reader = &cluster.nodes()[0];
+    let victim = &cluster.nodes()[2];
     let client = reader.connect().await.expect("a session");
     wait::until("a scan meets the bad block", LIMIT, || async {
         let stores = reader.ctl(&["store", "list"])?;

@@ -38,7 +38,9 @@ struct Fixture {
 /// Writes repeatedly until `stop` is set. Returns the longest pause between two successful writes.
 async fn write(connection: String, stop: Arc<AtomicBool>) -> Result<Duration> {
     let client = tests::cluster::connect(&connection).await?;
-    let (mut pace, mut longest, mut last) = (Pacer::start(), Duration::ZERO, Stopwatch::start());
+    let mut pace = Pacer::start();
+    let mut longest = Duration::ZERO;
+    let mut last = Stopwatch::start();
     while !stop.load(Ordering::Relaxed) {
         if client.execute("UPDATE disks SET n = n + 1 WHERE id = 1", &[]).await.is_ok() {
             longest = longest.max(last.elapsed());
@@ -70,7 +72,8 @@ impl Fixture {
     }
 
     fn leads_nothing(&self) -> Result<()> {
-        let (store, pd) = (self.store()?, self.ask(&["pd", "leader"])?);
+        let store = self.store()?;
+        let pd = self.ask(&["pd", "leader"])?;
         ensure!(pd["address"] != store["address"], "it is PD");
         ensure!(store["leaders"] == 0, "it leads {}", store["leaders"]);
         Ok(())

@@ -29,8 +29,10 @@ fn text(path: &Path) -> &str {
 /// invalid commands are refused.
 fn recover(cluster: &mut Cluster, lost: &str, one_of_them: &str) {
     let dir = cluster.dir().to_owned();
-    let (survey, plan) = (dir.join("survey"), dir.join("plan"));
-    let (survey, plan) = (text(&survey), text(&plan));
+    let survey = dir.join("survey");
+    let plan = dir.join("plan");
+    let survey = text(&survey);
+    let plan = text(&plan);
     let data = cluster.nodes()[0].data_dir().to_owned();
     let data = text(&data);
     let take = ["unsafe-recover", "survey", "--data-dir", data, "--out", survey];
@@ -127,7 +129,8 @@ async fn restored_ids(node: &Node, place: &Path, time: &str, name: &str) -> Stri
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_recovery_begins_a_new_timeline_and_the_old_one_stays_restorable() {
     let mut cluster = Cluster::start_ready(3).await;
-    let (place, node) = (cluster.dir().join("backups"), &cluster.nodes()[0]);
+    let place = cluster.dir().join("backups");
+    let node = &cluster.nodes()[0];
     let lost = [1, 2].map(|n| store_of(node, &cluster.nodes()[n]).expect("it is there").to_string()).join(",");
     let client = node.connect().await.expect("it serves");
     cluster::rows(&client, "SELECT pg_create_logical_replication_slot('feed', 'pgoutput')").await;
@@ -145,8 +148,12 @@ async fn a_recovery_begins_a_new_timeline_and_the_old_one_stays_restorable() {
     .await;
     let before = time_after_commits(node).await;
     cluster.kill_all(&[1, 2]);
-    let (survey, plan, node) = (cluster.dir().join("survey"), cluster.dir().join("plan"), &cluster.nodes()[0]);
-    let (survey, plan, data) = (text(&survey), text(&plan), text(node.data_dir()));
+    let survey = cluster.dir().join("survey");
+    let plan = cluster.dir().join("plan");
+    let node = &cluster.nodes()[0];
+    let survey = text(&survey);
+    let plan = text(&plan);
+    let data = text(node.data_dir());
     node.ctl(&["unsafe-recover", "survey", "--data-dir", data, "--out", survey]).expect("a survey");
     node.ctl(&["unsafe-recover", "plan", "--lost", &lost, "--out", plan, survey]).expect("a plan");
     node.ctl(&["unsafe-recover", "apply", "--data-dir", data, "--plan", plan, "--yes"]).expect("a recovery");

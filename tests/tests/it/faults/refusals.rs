@@ -17,7 +17,8 @@ use tests::{
 
 /// Runs `flaredb start`, which must fail. Returns the last line of its stderr.
 fn refused(data_dir: &Path, listen: &str, join: &str, more: &[&str]) -> String {
-    let (sql, http) = (Port::reserve(), Port::reserve());
+    let sql = Port::reserve();
+    let http = Port::reserve();
     let Output { status, stderr, .. } = Command::new(binary())
         .args(["start", "--log", "error", "--data-dir"])
         .arg(data_dir)
@@ -63,7 +64,8 @@ fn a_directory_that_cannot_be_written() {
 
 #[test]
 fn a_port_in_use() {
-    let (dir, port) = (tempfile::tempdir().expect("a folder"), Port::reserve());
+    let dir = tempfile::tempdir().expect("a folder");
+    let port = Port::reserve();
     let _taken = TcpListener::bind(port.address()).expect("free until now");
     let message = refused(dir.path(), &port.address(), &port.address(), &[]);
     assert!(message.contains("--listen") && message.contains(&port.address()), "{message}");
@@ -71,7 +73,8 @@ fn a_port_in_use() {
 
 #[test]
 fn settings_that_make_no_sense() {
-    let (dir, port) = (tempfile::tempdir().expect("a folder"), Port::reserve());
+    let dir = tempfile::tempdir().expect("a folder");
+    let port = Port::reserve();
     let config = dir.path().join("flaredb.toml");
     std::fs::write(&config, "data-dri = 'typo'\n").expect("a file");
     let config = config.to_str().expect("UTF-8").to_owned();

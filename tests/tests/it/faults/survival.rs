@@ -77,7 +77,8 @@ impl RunningLoad {
 
     /// Waits for `more` further acknowledged writes. Returns how long that took.
     async fn progress(&self, description: &str, more: usize, limit: Duration) -> Duration {
-        let (watch, before) = (Stopwatch::start(), self.load.acknowledged());
+        let watch = Stopwatch::start();
+        let before = self.load.acknowledged();
         wait::until(description, limit, || async {
             let now = self.load.acknowledged();
             ensure!(now >= before + more, "{} of {more} writes acknowledged", now - before);
@@ -187,7 +188,8 @@ async fn a_power_failure_of_all_loses_nothing_acknowledged() {
 async fn a_paused_leader_reads_fresh_when_it_goes_on() {
     let cluster = Cluster::start_ready(3).await;
     create_table(&cluster).await;
-    let (victim, other) = (pd_leader(&cluster), (pd_leader(&cluster) + 1) % 3);
+    let victim = pd_leader(&cluster);
+    let other = (pd_leader(&cluster) + 1) % 3;
     let paused = cluster.nodes()[victim].connect().await.expect("a session on the leader");
     let read = paused.prepare("SELECT count(*) FROM survival").await.expect("a statement");
     paused.query_one(&read, &[]).await.expect("a read before the pause");

@@ -87,7 +87,8 @@ async fn a_record_that_rots_on_one_disk_is_named() {
 #[tokio::test]
 async fn ctl_check_fails_for_a_row_without_its_parent() {
     let cluster = Cluster::start_ready(1).await;
-    let (node, none) = (&cluster.nodes()[0], serde_json::json!([]));
+    let node = &cluster.nodes()[0];
+    let none = serde_json::json!([]);
     let client = node.connect().await.expect("the cluster is ready");
     client
         .batch_execute("CREATE TABLE p (id int PRIMARY KEY); CREATE TABLE c (p int REFERENCES p)")

@@ -244,7 +244,8 @@ fn named_modules(text: &str, modules: &BTreeSet<String>, shown: &BTreeMap<String
             names.push(rest);
             continue;
         };
-        let (mut depth, mut begins) = (1, 0);
+        let mut depth = 1;
+        let mut begins = 0;
         for (at, letter) in list.char_indices() {
             match letter {
                 '{' => depth += 1,
@@ -286,7 +287,8 @@ fn circle(arrows: &BTreeMap<String, BTreeSet<String>>) -> Option<Vec<String>> {
         way.pop();
         false
     }
-    let (mut way, mut done) = (Vec::new(), BTreeSet::new());
+    let mut way = Vec::new();
+    let mut done = BTreeSet::new();
     let found = arrows.keys().any(|from| walk(from, arrows, &mut way, &mut done));
     found.then(|| way.into_iter().map(str::to_owned).collect())
 }
@@ -294,7 +296,8 @@ fn circle(arrows: &BTreeMap<String, BTreeSet<String>>) -> Option<Vec<String>> {
 /// Returns, for each top-level module of the crate `sql/NAME`, the other modules that it imports. A folder counts as
 /// one module.
 fn module_arrows(name: &str) -> BTreeMap<String, BTreeSet<String>> {
-    let (place, mut texts) = (format!("sql/{name}/src/"), BTreeMap::<String, String>::new());
+    let place = format!("sql/{name}/src/");
+    let mut texts = BTreeMap::<String, String>::new();
     for file in source::rust_files().iter().filter(|file| !file.path.ends_with("/tests.rs")) {
         if let Some(module) = file.path.strip_prefix(&place).and_then(|path| path.split(['/', '.']).next()) {
             texts.entry(module.to_owned()).or_default().push_str(&(file.without_inline_tests() + "\n"));

@@ -345,8 +345,9 @@ impl Txn {
             none => none.insert(SpillState::begin(self, &mutations[0].key)),
         };
         spilled.locks_guard.add_keys(mutations.iter().map(|mutation| &mutation.key[..]));
-        let (trusting, mut locked, mut guarded) =
-            (self.inner.client.has_planted_bug(Planted::TrustRowLocks), Vec::new(), Vec::new());
+        let trusting = self.inner.client.has_planted_bug(Planted::TrustRowLocks);
+        let mut locked = Vec::new();
+        let mut guarded = Vec::new();
         for Mutation { key, seen_ts, .. } in &mut mutations {
             let Some(seen) = state.locks.commit_ts_at_lock(key) else { continue };
             *seen_ts = if trusting { u64::MAX } else { seen.0.max(1) };
@@ -360,7 +361,8 @@ impl Txn {
             let unchanged = |mutation: &&Mutation| mutation.seen_ts <= self.inner.start_ts.0;
             mutations.iter().filter(unchanged).for_each(|mutation| reads.forget(&mutation.key));
         }
-        let (generation, live_generations) = (buffer.next_generation(), buffer.live_generations());
+        let generation = buffer.next_generation();
+        let live_generations = buffer.live_generations();
         let batch = SpillBatch {
             buffer,
             mutations,
@@ -389,7 +391,8 @@ impl Txn {
         let released = {
             let mut state = self.state()?;
             if let Some(spilled) = &mut state.spill_state {
-                (spilled.batch_in_flight, spilled.flush) = (None, None);
+                spilled.batch_in_flight = None;
+                spilled.flush = None;
             }
             state.locks.take_keys(&part.locked_keys)
         };
@@ -431,7 +434,8 @@ impl Txn {
         options: CommitOptions,
     ) -> BoxFuture<'a, Result<Timestamp, Error>> {
         Box::pin(async move {
-            let (hold, floor) = (&spilled.locks_guard, self.inner.client.timestamp().await?);
+            let hold = &spilled.locks_guard;
+            let floor = self.inner.client.timestamp().await?;
             let newest = spilled.max_locked_commit_ts;
             if let Some(tracked) = &mut tracked {
                 for (first, last) in hold.extents.lock().values() {
@@ -455,13 +459,15 @@ impl Txn {
 impl SpillState {
     /// Numbers `batch`, whose writes have at most this `generation`, and makes it the batch in flight.
     fn begin_batch(&mut self, generation: u64, batch: SpillBatch) -> InFlightSpill {
-        (self.last_batch_number, self.generation) = (self.last_batch_number + 1, generation);
+        self.last_batch_number = self.last_batch_number + 1;
+        self.generation = generation;
         let batch = Arc::new(SpillBatch { number: self.last_batch_number, ..batch });
         (self.batch_in_flight.insert(batch).clone(), self.locks_guard.clone())
     }
 
     fn begin(txn: &Txn, primary: &Bytes) -> Self {
-        let (client, start_ts) = (txn.inner.client.clone(), txn.inner.start_ts);
+        let client = txn.inner.client.clone();
+        let start_ts = txn.inner.start_ts;
         let hold = Arc::new(SpilledLocksGuard {
             client: client.clone(),
             start_ts,
@@ -475,7 +481,8 @@ impl SpillState {
             is_paced: AtomicBool::new(false),
         });
         let weak = Arc::downgrade(&hold);
-        let (clock, pause) = (client.inner.clock.clone(), client.inner.config.lock_ttl / 3);
+        let clock = client.inner.clock.clone();
+        let pause = client.inner.config.lock_ttl / 3;
         let keep = async move {
             loop {
                 clock.sleep(pause).await;
@@ -501,14 +508,17 @@ impl SpilledLocksGuard {
         fn index_of(key: &[u8]) -> Option<&[u8; keyspace::PREFIX_LEN]> {
             key.first_chunk()
         }
-        let (mut extents, mut keys, mut count) = (self.extents.lock(), keys.peekable(), 0);
+        let mut extents = self.extents.lock();
+        let mut keys = keys.peekable();
+        let mut count = 0;
         while let Some(&low) = keys.peek() {
             let same_index = std::iter::from_fn(|| keys.next_if(|key| index_of(key) == index_of(low)));
             let high = same_index.inspect(|_| count += 1).last().unwrap_or(low);
             let [index, low, high] =
                 [index_of(low).map_or(&[][..], |index| index), low, high].map(Bytes::copy_from_slice);
             let (first, last) = extents.entry(index).or_insert_with(|| (low.clone(), high.clone()));
-            (*first, *last) = (low.min(first.clone()), high.max(last.clone()));
+            *first = low.min(first.clone());
+            *last = high.max(last.clone());
         }
         self.spilled_key_count.fetch_add(count, Ordering::Relaxed);
     }
@@ -560,7 +570,8 @@ impl SpilledLocksGuard {
     /// Prewrites `mutations`, a sorted slice of the batch `part`, with one request for each region.
     async fn prewrite(&self, part: &SpillBatch, mut mutations: &[Mutation]) -> Result<(), Error> {
         let client = &self.client;
-        let (mut backoff, mut wait) = (Backoff::ROUTING, LockResolveState::for_bulk_write());
+        let mut backoff = Backoff::ROUTING;
+        let mut wait = LockResolveState::for_bulk_write();
         let mut deadline = client.deadline();
         while let Some(first) = mutations.first() {
             let route = client.locate(&first.key, deadline).await?;
@@ -571,7 +582,8 @@ impl SpilledLocksGuard {
             match response.errors.into_iter().next().map(KeyErrorClass::from) {
                 None => {
                     mutations = &mutations[inside.saturating_sub(response.unwritten as usize)..];
-                    (backoff, deadline) = (Backoff::ROUTING, client.deadline());
+                    backoff = Backoff::ROUTING;
+                    deadline = client.deadline();
                 }
                 Some(KeyErrorClass::Locked(lock)) => client.resolve_or_wait(&lock, &mut wait, deadline).await?,
                 // Another transaction holds the row lock: this transaction never took it, or has lost it. Report a
@@ -592,7 +604,8 @@ impl SpilledLocksGuard {
         backoff: &mut Backoff,
         deadline: &mut Deadline,
     ) -> Result<PrewriteAttempt, Error> {
-        let (client, timeout) = (&self.client, write_timeout(key_count, backoff.attempt_timeout()));
+        let client = &self.client;
+        let timeout = write_timeout(key_count, backoff.attempt_timeout());
         let attempt = client.send_once(route, Body::Prewrite(request), timeout, *deadline).await;
         let is_lost = matches!(attempt, AttemptOutcome::Lost(_));
         if key_count >= MANY_KEYS {
@@ -610,7 +623,8 @@ impl SpilledLocksGuard {
 
     async fn drop_generations(&self, keep: u64, spill: u64) -> Result<(), Error> {
         let request = |range| {
-            let (start_ts, range) = (self.start_ts.0, Some(range));
+            let start_ts = self.start_ts.0;
+            let range = Some(range);
             Body::DropGenerations(DropGenerationsRequest { start_ts, keep, spill, range })
         };
         self.client
@@ -639,7 +653,8 @@ impl SpilledLocksGuard {
 
     /// Extends the TTL of the primary lock. If another transaction has removed that lock, records this in `self.lost`.
     async fn heartbeat(&self) {
-        let (client, stood) = (&self.client, self.is_primary_written.load(Ordering::SeqCst));
+        let client = &self.client;
+        let stood = self.is_primary_written.load(Ordering::SeqCst);
         let Ok(now) = client.timestamp().await else { return };
         let age_ms = now.physical_ms().saturating_sub(self.start_ts.physical_ms());
         let request = || {
@@ -674,7 +689,9 @@ impl Client {
         commit_ts: Timestamp,
     ) -> Result<(), Error> {
         let request = |range| {
-            let (start_ts, commit_ts, range) = (start_ts.0, commit_ts.0, Some(range));
+            let start_ts = start_ts.0;
+            let commit_ts = commit_ts.0;
+            let range = Some(range);
             Body::Resolve(ResolveRequest { start_ts, commit_ts, range, ..ResolveRequest::default() })
         };
         self.send_for_each_range(ranges, request, |reply| match reply.response.body {
@@ -692,7 +709,8 @@ impl Client {
         request: impl Fn(proto::wire::KeyRange) -> Body + Sync,
         answer: impl Fn(Reply) -> Result<(Option<KeyError>, Bytes), Error> + Sync,
     ) -> Result<(), Error> {
-        let (request, answer) = (&request, &answer);
+        let request = &request;
+        let answer = &answer;
         let send = |mut rest: KeyRange| async move {
             loop {
                 let deadline = self.deadline();
@@ -755,12 +773,15 @@ fn split_into_requests(mutations: &[Mutation]) -> Vec<&[Mutation]> {
         let earlier: usize = mutation.earlier.iter().map(|earlier| earlier.value.len()).sum();
         mutation.key.len() + mutation.value.len() + mutation.history.len() + earlier
     };
-    let (mut groups, mut start, mut bytes) = (Vec::new(), 0, 0);
+    let mut groups = Vec::new();
+    let mut start = 0;
+    let mut bytes = 0;
     for (at, mutation) in mutations.iter().enumerate() {
         bytes += size(mutation);
         if at > start && (bytes > MAX_REQUEST_BYTES || at - start >= MAX_REQUEST_KEYS) {
             groups.push(&mutations[start..at]);
-            (start, bytes) = (at, size(mutation));
+            start = at;
+            bytes = size(mutation);
         }
     }
     if start < mutations.len() {

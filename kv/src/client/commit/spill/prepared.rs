@@ -140,7 +140,8 @@ impl Txn {
     /// the regions between them are left alone.
     async fn lock_ranges(&self) -> Result<Vec<KeyRange>, Error> {
         let (mut keys, mut ranges) = {
-            let (state, everything) = (self.state()?, KeyRange::default());
+            let state = self.state()?;
+            let everything = KeyRange::default();
             let written = state.buffer.range(&everything, NEWEST).map(|(key, _)| key);
             let keys = Vec::from_iter(written.chain(state.locks.locked_keys().cloned()));
             (keys, Vec::from_iter(state.spill_state.iter().flat_map(|spilled| spilled.locks_guard.ranges())))
@@ -187,16 +188,20 @@ impl PreparingTxn {
     /// prepared, and after any other error it is not.
     pub fn finish(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            let (guard, start_ts) = (&self.spilled.locks_guard, self.prepared.start_ts);
-            let (client, primary) = (&guard.client, &guard.primary);
+            let guard = &self.spilled.locks_guard;
+            let start_ts = self.prepared.start_ts;
+            let client = &guard.client;
+            let primary = &guard.primary;
             if !self.reads.spans.is_empty() {
-                let (snapshot, commit_ts) = (self.reads.snapshot, client.timestamp().await?);
+                let snapshot = self.reads.snapshot;
+                let commit_ts = client.timestamp().await?;
                 let validation =
                     ValidationParams { start_ts, snapshot, commit_ts, holds_locks: true, passes_prepared: false };
                 client.validate_reads(&self.reads.spans, validation, client.deadline()).await?;
             }
             let request = || {
-                let (primary, start_ts) = (primary.clone(), start_ts.0);
+                let primary = primary.clone();
+                let start_ts = start_ts.0;
                 Body::HeartbeatTxn(HeartbeatTxnRequest { primary, start_ts, ttl_ms: PREPARED_TTL_MS })
             };
             let sent = client.call(primary, client.deadline(), request).await;

@@ -70,7 +70,8 @@ impl Txn {
         order: LockOrder,
     ) -> Result<Arc<SortedPart>, Error> {
         self.spill().await?;
-        let (_one, mut generation) = (self.inner.spill_mutex.lock().await, 0);
+        let _one = self.inner.spill_mutex.lock().await;
+        let mut generation = 0;
         self.write_to_buffer(|buffer| {
             generation = buffer.next_generation();
             Ok(())
@@ -97,7 +98,8 @@ impl Txn {
 impl SpilledLocksGuard {
     pub(super) async fn prewrite_sorted(&self, batch: &SpillBatch, part: &SortedPart) -> Result<(), Error> {
         let skipped = Mutex::default();
-        let (mut requests, mut rest) = (Vec::new(), part.rows.clone());
+        let mut requests = Vec::new();
+        let mut rest = part.rows.clone();
         while rest.first_key().is_some() {
             let rows;
             (rows, rest) = match part.order {
@@ -120,7 +122,8 @@ impl SpilledLocksGuard {
         skipped: &Mutex<SortedRunBuilder>,
     ) -> Result<(), Error> {
         let client = &self.client;
-        let (mut backoff, mut deadline) = (Backoff::ROUTING, client.deadline());
+        let mut backoff = Backoff::ROUTING;
+        let mut deadline = client.deadline();
         // The highest key of the requests whose replies were lost.
         let mut max_lost_key = Vec::new();
         let mut writes = SortedWrites {
@@ -171,7 +174,8 @@ impl SpilledLocksGuard {
                 },
                 Some(refusal) => return Err(unexpected_key_error(refusal)),
             }
-            (backoff, deadline) = (Backoff::ROUTING, client.deadline());
+            backoff = Backoff::ROUTING;
+            deadline = client.deadline();
         }
         Ok(())
     }

@@ -34,7 +34,9 @@ impl Bank {
             amount: chance.random_range(1..=AMOUNT_MAX),
         };
         attempt.operations.push(Operation::Transfer(transfer));
-        let (id, source, target) = (transfer.id as i64, from as i64, to as i64);
+        let id = transfer.id as i64;
+        let source = from as i64;
+        let target = to as i64;
         attempt.begin(false).await?;
         let mut halves = [(TAKE, source), (GIVE, target)];
         if !chance.random_ratio(1, DISORDERLY) {
@@ -100,7 +102,10 @@ impl Load for Bank {
         let mut ledger = Vec::new();
         for row in attempt.query(LEDGER, &[]).await? {
             let number = |at: usize| row.try_get::<_, i64>(at);
-            let (id, from, to, amount) = (number(0)?, number(1)?, number(2)?, number(3)?);
+            let id = number(0)?;
+            let from = number(1)?;
+            let to = number(2)?;
+            let amount = number(3)?;
             ledger.push(Transfer { id: id as u64, from: from as u64, to: to as u64, amount });
         }
         attempt.operations.push(Operation::Ledger(ledger));

@@ -63,7 +63,8 @@ impl Load for WriteSkew {
     async fn look(&self, attempt: &mut TransactionAttempt<'_>) -> Result<(), Error> {
         let mut pairs = [[false; 2]; PAIRS as usize];
         for row in attempt.run_autocommit(LOOK_AT_ALL, &[]).await? {
-            let (pair, who): (i64, i64) = (row.try_get(0)?, row.try_get(1)?);
+            let pair: i64 = row.try_get(0)?;
+            let who: i64 = row.try_get(1)?;
             if let Some(on) = pairs.get_mut(pair as usize) {
                 on[usize::from(who == 1)] = row.try_get(2)?;
             }

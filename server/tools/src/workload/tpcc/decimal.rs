@@ -27,7 +27,9 @@ impl ToSql for Cents {
     fn to_sql(&self, _: &Type, out: &mut BytesMut) -> Result<IsNull, Box<dyn Error + Sync + Send>> {
         let whole = self.0 / 100;
         let weight = (1..WHOLE_DIGITS).take_while(|power| whole >= BASE.pow(*power)).count() as u16;
-        let (digits, sign, scale) = (weight + 2, 0, 2);
+        let digits = weight + 2;
+        let sign = 0;
+        let scale = 2;
         [digits, weight, sign, scale].into_iter().for_each(|field| out.put_u16(field));
         (0..=weight).rev().for_each(|power| out.put_u16((whole / BASE.pow(power.into()) % BASE) as u16));
         out.put_u16((self.0 % 100 * CENT) as u16);
@@ -47,8 +49,10 @@ impl FromSql<'_> for Cents {
 }
 
 fn decode(mut raw: &[u8]) -> Option<Cents> {
-    let (digits, weight) = (raw.try_get_u16().ok()?, raw.try_get_i16().ok()?);
-    let (sign, _scale) = (raw.try_get_u16().ok()?, raw.try_get_u16().ok()?);
+    let digits = raw.try_get_u16().ok()?;
+    let weight = raw.try_get_i16().ok()?;
+    let sign = raw.try_get_u16().ok()?;
+    let _scale = raw.try_get_u16().ok()?;
     let mut ten_thousandths = 0_u64;
     for at in 0..digits {
         let power = u32::try_from(i32::from(weight) + 1 - i32::from(at)).ok()?;

@@ -103,8 +103,8 @@ impl InputGenerator {
     /// then to districts.
     pub(super) fn new(size: Scale, seed: u64, terminal_number: u64) -> InputGenerator {
         let warehouses = size.warehouses as u64;
-        let (warehouse, district) =
-            ((terminal_number % warehouses) as i32 + 1, (terminal_number / warehouses) as i32 % DISTRICTS + 1);
+        let warehouse = (terminal_number % warehouses) as i32 + 1;
+        let district = (terminal_number / warehouses) as i32 % DISTRICTS + 1;
         // Terminals number their random streams down from `u64::MAX`, to avoid those of the initial data, which count
         // up from 0.
         InputGenerator { random: Random::new(seed, u64::MAX - terminal_number), warehouse, district, size }
@@ -189,7 +189,8 @@ mod tests {
         {
             near(kind.name(), inputs.iter().map(|input| input.kind() == kind).collect(), percent, 0.7);
         }
-        let (mut orders, mut payers) = (Vec::new(), Vec::new());
+        let mut orders = Vec::new();
+        let mut payers = Vec::new();
         for input in &inputs {
             match input {
                 Input::NewOrder(order) => orders.push(order),

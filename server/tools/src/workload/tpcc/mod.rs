@@ -198,7 +198,8 @@ async fn run_terminals(drive: &Driver, options: &RunOptions) -> anyhow::Result<(
     ensure!(report.completed_total() > 0, "no transaction was completed");
     // The database must have at least as many new orders as were acknowledged. It may have more, from commits with an
     // unknown outcome or from other runs.
-    let (acknowledged, found) = (report.committed_orders(), sum_next_order_ids(drive).await? - orders_before);
+    let acknowledged = report.committed_orders();
+    let found = sum_next_order_ids(drive).await? - orders_before;
     let is_kept = u64::try_from(found).is_ok_and(|found| found >= acknowledged);
     ensure!(is_kept, "orders are lost: {acknowledged} were acknowledged, and the districts count {found} new ones");
     Ok(())

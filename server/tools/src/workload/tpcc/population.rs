@@ -80,20 +80,24 @@ fn name_address_and_tax(random: &mut Random) -> String {
 pub(super) fn items(population: Population<'_>) -> Rows<'_> {
     let mut random = population.random(RandomStream::Items);
     Box::new((1..=population.size.items).map(move |id| {
-        let (image, name, price) = (random.uniform(1..=10_000), random.text(14..=24), random.uniform(100..=10_000));
+        let image = random.uniform(1..=10_000);
+        let name = random.text(14..=24);
+        let price = random.uniform(100..=10_000);
         format!("{id}\t{image}\t{name}\t{}\t{}", Cents(price as u64), random.item_data())
     }))
 }
 
 pub(super) fn warehouses(population: Population<'_>) -> Rows<'_> {
-    let (mut random, paid) = (population.random(RandomStream::Warehouses), population.initial_payment_total(DISTRICTS));
+    let mut random = population.random(RandomStream::Warehouses);
+    let paid = population.initial_payment_total(DISTRICTS);
     Box::new(
         (1..=population.size.warehouses).map(move |w| format!("{w}\t{}\t{paid}", name_address_and_tax(&mut random))),
     )
 }
 
 pub(super) fn stock(population: Population<'_>) -> Rows<'_> {
-    let (mut random, size) = (population.random(RandomStream::Stock), population.size);
+    let mut random = population.random(RandomStream::Stock);
+    let size = population.size;
     let keys = (1..=size.warehouses).flat_map(move |w| (1..=size.items).map(move |item| (w, item)));
     Box::new(keys.map(move |(w, item)| {
         let districts = [(); DISTRICTS as usize].map(|()| random.text(24..=24)).join("\t");
@@ -102,7 +106,8 @@ pub(super) fn stock(population: Population<'_>) -> Rows<'_> {
 }
 
 pub(super) fn districts(population: Population<'_>) -> Rows<'_> {
-    let (mut random, paid) = (population.random(RandomStream::Districts), population.initial_payment_total(1));
+    let mut random = population.random(RandomStream::Districts);
+    let paid = population.initial_payment_total(1);
     let next_order = population.size.customers + 1;
     Box::new(
         district_keys(population.size)
@@ -111,8 +116,9 @@ pub(super) fn districts(population: Population<'_>) -> Rows<'_> {
 }
 
 pub(super) fn customers(population: Population<'_>) -> Rows<'_> {
-    let (mut random, names, now) =
-        (population.random(RandomStream::Customers), population.size.last_name_count(), population.now);
+    let mut random = population.random(RandomStream::Customers);
+    let names = population.size.last_name_count();
+    let now = population.now;
     Box::new(customer_keys(population.size).map(move |(w, d, id)| {
         let last = last_name(if id <= names { id - 1 } else { random.nurand(LOADED_LAST_NAME, 0..=names - 1) });
         let person = format!("{}\tOE\t{last}\t{}\t{}", random.text(8..=16), random.address(), random.digits(16));
@@ -124,13 +130,16 @@ pub(super) fn customers(population: Population<'_>) -> Rows<'_> {
 }
 
 pub(super) fn history(population: Population<'_>) -> Rows<'_> {
-    let (mut random, now) = (population.random(RandomStream::History), population.now);
+    let mut random = population.random(RandomStream::History);
+    let now = population.now;
     let row = move |(w, d, id)| format!("{w}\t{d}\t{id}\t{w}\t{d}\t{now}\t{FIRST_PAYMENT}\t{}", random.text(12..=24));
     Box::new(customer_keys(population.size).map(row))
 }
 
 pub(super) fn orders(population: Population<'_>) -> Rows<'_> {
-    let (mut random, size, now) = (population.random(RandomStream::Orders), population.size, population.now);
+    let mut random = population.random(RandomStream::Orders);
+    let size = population.size;
+    let now = population.now;
     let mut customers: Vec<_> = (1..=size.customers).collect();
     Box::new(order_keys(population).map(move |(w, d, id, lines)| {
         if id == 1 {
@@ -147,14 +156,16 @@ pub(super) fn new_orders(population: Population<'_>) -> Rows<'_> {
 }
 
 pub(super) fn order_lines(population: Population<'_>) -> Rows<'_> {
-    let (mut random, size) = (population.random(RandomStream::OrderLines), population.size);
+    let mut random = population.random(RandomStream::OrderLines);
+    let size = population.size;
     let keys = order_keys(population).flat_map(|(w, d, id, lines)| (1..=lines).map(move |number| (w, d, id, number)));
     Box::new(keys.map(move |(w, d, id, number)| {
         let (delivered, amount) = match id <= size.delivered_orders() {
             true => (population.now, Cents(0)),
             false => (NULL, Cents(random.uniform(1..=999_999) as u64)),
         };
-        let (item, info) = (random.uniform(1..=size.items), random.text(24..=24));
+        let item = random.uniform(1..=size.items);
+        let info = random.text(24..=24);
         format!("{w}\t{d}\t{id}\t{number}\t{item}\t{w}\t{delivered}\t5\t{amount}\t{info}")
     }))
 }

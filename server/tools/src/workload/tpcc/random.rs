@@ -49,7 +49,8 @@ impl Random {
 
     /// Returns a non-uniform random number in `range`: the function NURand of TPC-C clause 2.1.6.
     pub(super) fn nurand(&mut self, skew: NurandParams, range: RangeInclusive<i32>) -> i32 {
-        let (low, high) = (*range.start(), *range.end());
+        let low = *range.start();
+        let high = *range.end();
         ((self.uniform(0..=skew.a) | self.uniform(range)) + skew.c) % (high - low + 1) + low
     }
 

@@ -34,7 +34,8 @@ impl Histogram {
 
     /// Returns a percentile in microseconds, by the nearest-rank method.
     fn percentile(&self, percent: u64) -> u64 {
-        let (rank, mut seen) = ((self.count * percent).div_ceil(100), 0);
+        let rank = (self.count * percent).div_ceil(100);
+        let mut seen = 0;
         let bucket = self.buckets.iter().find(|(_, count)| {
             seen += **count;
             seen >= rank
@@ -116,7 +117,8 @@ impl Report {
         let pause = self.longest_pause.max(now.saturating_sub(self.last_completion)).as_secs_f64();
         let transactions = self.transactions.iter().map(|(kind, histogram)| histogram.row(kind.name()));
         let statements = self.statements.iter().map(|(name, histogram)| histogram.row(name));
-        let (completed, Report { rollbacks, retries, unknown_commits: unknown, .. }) = (self.completed_total(), self);
+        let completed = self.completed_total();
+        let Report { rollbacks, retries, unknown_commits: unknown, .. } = self;
         if output == Output::Json {
             let object = |row: Vec<Value>| COLUMNS.map(String::from).into_iter().zip(row).collect::<Map<_, _>>();
             let report = json!({

@@ -142,7 +142,8 @@ impl<'a> Terminal<'a> {
 
     /// Makes one attempt at a transaction. Keeps the session if it is still usable, otherwise moves to the next server.
     async fn attempt(&mut self, session: Session, warehouse: i32, input: &Input) -> anyhow::Result<AttemptOutcome> {
-        let (drive, report) = (self.driver, self.report);
+        let drive = self.driver;
+        let report = self.report;
         let mut transaction =
             Transaction { attempt: TransactionAttempt::new(&session), driver: drive, report, warehouse };
         let error = match timeout(drive.timeout, transaction.run(input)).await {

@@ -193,7 +193,8 @@ impl Transaction<'_> {
     }
 
     async fn new_order(&self, order: &NewOrder) -> Result<Completion, Failure> {
-        let (w, d) = (&self.warehouse, &order.district);
+        let w = &self.warehouse;
+        let d = &order.district;
         self.query_one(WAREHOUSE_TAX, &[w]).await?;
         let id: i32 = column(&self.query_one(NEXT_ORDER_ID, &[w, d]).await?, 0)?;
         self.query_one(CUSTOMER_DISCOUNT, &[w, d, &order.customer]).await?;
@@ -208,7 +209,8 @@ impl Transaction<'_> {
             };
             let stock = self.query_one(TAKE_STOCK, &[supplier, item, quantity, &i32::from(supplier != w)]).await?;
             let info: &str = column(&stock, *d as usize - 1)?;
-            let (number, amount) = (at as i32 + 1, Cents(price.0 * *quantity as u64));
+            let number = at as i32 + 1;
+            let amount = Cents(price.0 * *quantity as u64);
             self.query(INSERT_LINE, &[w, d, &id, &number, item, supplier, quantity, &amount, &info]).await?;
         }
         Ok(Completion::Commit)
@@ -220,14 +222,18 @@ impl Transaction<'_> {
             CustomerKey::Id(id) => return Ok(*id),
             CustomerKey::LastName(name) => name,
         };
-        let (w, d) = (&customer.warehouse, &customer.district);
+        let w = &customer.warehouse;
+        let d = &customer.district;
         let rows = self.query(CUSTOMERS_BY_NAME, &[w, d, name]).await?;
         let middle = rows.get(rows.len().saturating_sub(1) / 2);
         column(middle.ok_or_else(|| Failure::WrongAnswer(format!("district ({w}, {d}) has no customer {name}")))?, 0)
     }
 
     async fn payment(&self, district: i32, customer: &Customer, amount: Cents) -> Result<(), Failure> {
-        let (w, d, c_w, c_d) = (&self.warehouse, &district, &customer.warehouse, &customer.district);
+        let w = &self.warehouse;
+        let d = &district;
+        let c_w = &customer.warehouse;
+        let c_d = &customer.district;
         let warehouse_name: String = column(&self.query_one(PAY_WAREHOUSE, &[w, &amount]).await?, 0)?;
         let district_name: String = column(&self.query_one(PAY_DISTRICT, &[w, d, &amount]).await?, 0)?;
         let id = self.customer_id(customer).await?;
@@ -240,10 +246,13 @@ impl Transaction<'_> {
     }
 
     async fn order_status(&self, customer: &Customer) -> Result<(), Failure> {
-        let (w, d, id) = (&customer.warehouse, &customer.district, self.customer_id(customer).await?);
+        let w = &customer.warehouse;
+        let d = &customer.district;
+        let id = self.customer_id(customer).await?;
         self.query_one(CUSTOMER_BALANCE, &[w, d, &id]).await?;
         let last = self.query_one(LAST_ORDER, &[w, d, &id]).await?;
-        let (order, count): (i32, i32) = (column(&last, 0)?, column(&last, 1)?);
+        let order: i32 = column(&last, 0)?;
+        let count: i32 = column(&last, 1)?;
         match self.query(ORDER_LINES, &[w, d, &order]).await?.len() {
             lines if lines == count as usize => Ok(()),
             lines => Err(Failure::WrongAnswer(format!("order ({w}, {d}, {order}) has {lines} of its {count} lines"))),

@@ -178,7 +178,9 @@ fn skipping(reason: String) -> Error {
 
 fn range_var(parts: &List) -> RangeVar {
     let mut parts = names(parts).into_iter().rev().map(Into::into);
-    let (relname, schemaname, catalogname) = (parts.next(), parts.next(), parts.next());
+    let relname = parts.next();
+    let schemaname = parts.next();
+    let catalogname = parts.next();
     RangeVar { relname, schemaname, catalogname, location: -1, ..RangeVar::default() }
 }
 

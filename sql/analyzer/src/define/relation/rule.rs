@@ -37,10 +37,8 @@ impl Member for Rule {
 }
 
 pub(super) fn create(definer: &mut Definer<'_>, create: &RuleStmt) -> Result<Definition> {
-    let (table, name) = (
-        open(&definer.analyzer, required(create.relation.as_deref())?)?,
-        create.rulename.as_deref().unwrap_or_default(),
-    );
+    let table = open(&definer.analyzer, required(create.relation.as_deref())?)?;
+    let name = create.rulename.as_deref().unwrap_or_default();
     let mut definition = Definition::new(definer.id);
     if !definer.is_loading() {
         match table.kind {
@@ -52,7 +50,9 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &RuleStmt) -> Result<Def
     let Some((event, ..)) = EVENTS.into_iter().find(|(_, command)| *command == create.event) else {
         return replace_query(&mut definer.analyzer, &table, create);
     };
-    let (name, relation, is_instead) = (name.to_owned(), table.oid, create.instead);
+    let name = name.to_owned();
+    let relation = table.oid;
+    let is_instead = create.instead;
     let mut rule =
         Rule { oid: 0, name, relation, event, is_instead, enabled: b'O', condition: None, actions: Vec::new() };
     if definer.is_loading() {
@@ -103,10 +103,11 @@ fn replace_query(analyzer: &mut Analyzer<'_>, view: &Relation, create: &RuleStmt
     let mut columns = view.columns.iter();
     for (number, target) in (1..).zip(query.outputs()) {
         let column = columns.next().ok_or_else(|| invalid("SELECT rule's target list has too many entries"))?;
-        let (value, is_sized) = (&target.expr, target.expr.typmod.min(column.typmod) >= 0);
+        let value = &target.expr;
+        let is_sized = target.expr.typmod.min(column.typmod) >= 0;
         let types = || {
-            let (own, wanted) =
-                (analyzer.typmod_text(value.ty, value.typmod), analyzer.typmod_text(column.ty, column.typmod));
+            let own = analyzer.typmod_text(value.ty, value.typmod);
+            let wanted = analyzer.typmod_text(column.ty, column.typmod);
             format!("SELECT target entry has type {own}, but column has type {wanted}.")
         };
         let (property, detail) = match () {
@@ -168,7 +169,9 @@ pub(super) fn alter(definer: &mut Definer<'_>, rule: &mut Rule, node: &Node) -> 
 
 /// Returns a CREATE RULE with the stored form of a rule's condition and actions. Its other parts mean nothing.
 fn body_text(deparser: &Deparser<'_>, table: u32, body: &RuleBody) -> Result<String> {
-    let (rows, mut notifications, mut actions) = (Rows::OldAndNew(table), body.notifications.iter(), Vec::new());
+    let rows = Rows::OldAndNew(table);
+    let mut notifications = body.notifications.iter();
+    let mut actions = Vec::new();
     for action in &body.actions {
         actions.push(match action {
             Some(query) => deparser.statement(query, rows)?,
@@ -184,7 +187,9 @@ fn body_text(deparser: &Deparser<'_>, table: u32, body: &RuleBody) -> Result<Str
 }
 
 pub(super) fn write(writer: &mut Writer<'_>, rule: &Rule) -> Result<()> {
-    let ((table, now), old, session) = (versions(writer, rule.relation)?, writer.old, SessionSnapshot::without_path());
+    let (table, now) = versions(writer, rule.relation)?;
+    let old = writer.old;
+    let session = SessionSnapshot::without_path();
     let body = Analyzer::new(old, &session).stored_rule(rule, &table)?;
     let deparser = Deparser::stored(writer.new).analysed_under(old);
     writer.identify(ObjectKind::Rule, now.namespace, &rule.name)?;

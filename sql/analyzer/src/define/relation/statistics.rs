@@ -40,7 +40,8 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &CreateStatsStmt) -> Res
             _ => unsupported("only a single relation is allowed in CREATE STATISTICS"),
         });
     };
-    let (table, written) = (open(&definer.analyzer, from)?, names(&create.defnames));
+    let table = open(&definer.analyzer, from)?;
+    let written = names(&create.defnames);
     if !matches!(table.kind, RelationKind::Table | RelationKind::Partitioned | RelationKind::MaterializedView) {
         return Err(wrong_kind(&table, format!("cannot define statistics for relation \"{}\"", table.name)));
     }
@@ -52,7 +53,8 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &CreateStatsStmt) -> Res
         ..Statistics::default()
     };
     if let Some((name, qualifiers)) = written.split_last() {
-        (row.namespace, row.name) = (definer.creation_namespace(qualifiers.last().copied())?, (*name).to_owned());
+        row.namespace = definer.creation_namespace(qualifiers.last().copied())?;
+        row.name = (*name).to_owned();
         if !definer.is_loading() && named(&definer.analyzer, row.namespace, name).is_some() {
             let message = format!("statistics object \"{name}\" already exists");
             if !create.if_not_exists {
@@ -94,7 +96,8 @@ fn read_keys(
     row: &mut Statistics,
 ) -> Result<(Vec<String>, bool)> {
     let system_column = || unsupported("statistics creation on system columns is not supported");
-    let (mut labels, mut trees) = (Vec::new(), Vec::<Expr>::new());
+    let mut labels = Vec::new();
+    let mut trees = Vec::<Expr>::new();
     for key in nodes(&create.exprs) {
         let Node::StatsElem(key) = key else { continue };
         labels.push(key.name.as_deref().unwrap_or("expr").to_owned());
@@ -159,7 +162,8 @@ fn check_column(analyzer: &Analyzer<'_>, column: &pg::catalog::Attribute) -> Res
     if analyzer.sort_operators(column.ty).less != 0 {
         return Ok(());
     }
-    let (name, ty) = (&column.name, analyzer.type_text(column.ty));
+    let name = &column.name;
+    let ty = analyzer.type_text(column.ty);
     Err(unsupported(format!(
         "column \"{name}\" cannot be used in statistics because its type {ty} has no default btree operator class"
     )))
@@ -211,7 +215,8 @@ pub(super) fn alter(definer: &mut Definer<'_>, row: &mut Statistics, node: &Node
             let message = format!("statistics object \"{name}\" already exists in schema \"{schema}\"");
             return Err(Error::new(SqlState::DUPLICATE_OBJECT, message));
         }
-        (row.namespace, row.name) = (namespace, name);
+        row.namespace = namespace;
+        row.name = name;
         return Ok(());
     };
     row.target = match alter.stxstattarget {
@@ -233,8 +238,11 @@ pub(super) fn alter(definer: &mut Definer<'_>, row: &mut Statistics, node: &Node
 }
 
 pub(super) fn write(writer: &mut Writer<'_>, row: &Statistics) -> Result<()> {
-    let ((table, _), old, session) = (versions(writer, row.relation)?, writer.old, SessionSnapshot::without_path());
-    let (deparser, own) = (Deparser::stored(writer.new).analysed_under(old), Address::new(PG_STATISTIC_EXT, row.oid));
+    let (table, _) = versions(writer, row.relation)?;
+    let old = writer.old;
+    let session = SessionSnapshot::without_path();
+    let deparser = Deparser::stored(writer.new).analysed_under(old);
+    let own = Address::new(PG_STATISTIC_EXT, row.oid);
     let name = writer.identify(ObjectKind::Statistics, row.namespace, &row.name)?;
     let mut used = column_addresses(&table, &row.columns);
     writer.stored.object.tables.extend(oids::table_of(table.oid));

@@ -51,7 +51,8 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &CreateTrigStmt) -> Resu
         columns: names(&create.columns).into_iter().map(str::to_owned).collect(),
         ..Trigger::default()
     };
-    let (is_new, mut definition) = (!definer.is_loading(), Definition::new(definer.id));
+    let is_new = !definer.is_loading();
+    let mut definition = Definition::new(definer.id);
     if is_new {
         check_timing(&table, &trigger, create.whenClause.is_some())?;
     }
@@ -86,7 +87,8 @@ fn refusal(table: &Relation, kind: &str, detail: &str) -> Error {
 
 /// Checks that a relation can have a trigger with this timing, level and events.
 fn check_timing(table: &Relation, trigger: &Trigger, has_condition: bool) -> Result<()> {
-    let (is_instead, is_row) = (trigger.has(Trigger::INSTEAD), trigger.has(Trigger::ROW));
+    let is_instead = trigger.has(Trigger::INSTEAD);
+    let is_row = trigger.has(Trigger::ROW);
     match table.kind {
         RelationKind::Table | RelationKind::Partitioned if is_instead => {
             return Err(refusal(table, "table", "Tables cannot have INSTEAD OF triggers."));
@@ -135,10 +137,8 @@ fn read_transitions(table: &Relation, trigger: &mut Trigger, create: &CreateTrig
 }
 
 fn check_transition(table: &Relation, trigger: &Trigger, is_table: bool) -> Result<()> {
-    let (is_row, events) = (
-        trigger.has(Trigger::ROW),
-        (trigger.flags & (Trigger::INSERT | Trigger::DELETE | Trigger::UPDATE)).count_ones(),
-    );
+    let is_row = trigger.has(Trigger::ROW);
+    let events = (trigger.flags & (Trigger::INSERT | Trigger::DELETE | Trigger::UPDATE)).count_ones();
     Err(match table.kind {
         RelationKind::Partitioned if is_row => unsupported(format!("\"{}\" is a partitioned table", table.name))
             .with_detail("ROW triggers with transition tables are not supported on partitioned tables."),
@@ -223,8 +223,8 @@ fn inherited(analyzer: &Analyzer<'_>, table: &Relation, name: &str) -> Option<(A
 
 /// Returns the oid of the trigger that a new one replaces. Fails with 42710 if it must not.
 fn check_replacement(analyzer: &Analyzer<'_>, table: &Relation, name: &str, replaces: bool) -> Result<Option<u32>> {
-    let (old, is_inherited) =
-        (member_named::<Trigger>(analyzer, table.oid, name), inherited(analyzer, table, name).is_some());
+    let old = member_named::<Trigger>(analyzer, table.oid, name);
+    let is_inherited = inherited(analyzer, table, name).is_some();
     let kind = match old {
         None if !is_inherited => return Ok(None),
         _ if !replaces => return Err(duplicate_member("trigger", name, table)),
@@ -262,7 +262,8 @@ pub(super) fn find(analyzer: &Analyzer<'_>, table: &Relation, name: &str) -> Res
     };
     let deparser = Deparser::display(analyzer.catalog, analyzer.session, false);
     let describe = |table: u32| Ok::<_, Error>(format!("trigger {name} on table {}", deparser.relation_name(table)?));
-    let (own, above) = (describe(table.oid)?, describe(holder.oid)?);
+    let own = describe(table.oid)?;
+    let above = describe(holder.oid)?;
     Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, format!("cannot drop {own} because {above} requires it"))
         .with_hint(format!("You can drop {above} instead.")))
 }
@@ -306,10 +307,13 @@ pub(super) fn alter(definer: &mut Definer<'_>, trigger: &mut Trigger, node: &Nod
 }
 
 pub(super) fn write(writer: &mut Writer<'_>, trigger: &Trigger) -> Result<()> {
-    let ((table, now), old, session) =
-        (versions(writer, trigger.relation)?, writer.old, SessionSnapshot::without_path());
-    let (deparser, own) = (Deparser::stored(writer.new).analysed_under(old), Address::new(PG_TRIGGER, trigger.oid));
-    let (name, on) = (identifier(&trigger.name), deparser.relation_name(table.oid)?);
+    let (table, now) = versions(writer, trigger.relation)?;
+    let old = writer.old;
+    let session = SessionSnapshot::without_path();
+    let deparser = Deparser::stored(writer.new).analysed_under(old);
+    let own = Address::new(PG_TRIGGER, trigger.oid);
+    let name = identifier(&trigger.name);
+    let on = deparser.relation_name(table.oid)?;
     let updated = column_addresses(&table, &trigger.columns);
     writer.identify(ObjectKind::Trigger, now.namespace, &trigger.name)?;
     writer.stored.object.rule_of = oids::table_of(table.oid);

@@ -63,7 +63,8 @@ pub(super) fn bind_query(analyzer: &mut Analyzer<'_>, node: &Node) -> Result<(Qu
 }
 
 pub(super) fn create(definer: &mut Definer<'_>, create: &ViewStmt) -> Result<Definition> {
-    let (target, node) = (required(create.view.as_deref())?, required(create.query.as_ref())?);
+    let target = required(create.view.as_deref())?;
+    let node = required(create.query.as_ref())?;
     let (query, sql) = if definer.is_loading() {
         let sql = definer.unbound(node);
         (analyze_query(&mut definer.analyzer, &sql)?, sql)
@@ -79,7 +80,8 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &ViewStmt) -> Result<Def
     if !definer.is_loading() {
         check_updatable(&definer.analyzer, &options, &query)?;
     }
-    let (columns, name) = (columns_of(&query, &names(&create.aliases))?, target.relname.as_deref().unwrap_or_default());
+    let columns = columns_of(&query, &names(&create.aliases))?;
+    let name = target.relname.as_deref().unwrap_or_default();
     let namespace = choose_namespace(definer, target, &query)?;
     let mut view = Relation {
         name: name.to_owned(),
@@ -106,7 +108,8 @@ pub(super) fn create(definer: &mut Definer<'_>, create: &ViewStmt) -> Result<Def
 
 /// Returns the schema of a new view. A view that reads a temporary relation is temporary itself.
 fn choose_namespace(definer: &mut Definer<'_>, target: &RangeVar, query: &Query) -> Result<u32> {
-    let (schema, name) = (target.schemaname.as_deref(), target.relname.as_deref().unwrap_or_default());
+    let schema = target.schemaname.as_deref();
+    let name = target.relname.as_deref().unwrap_or_default();
     if definer.is_loading() {
         return definer.creation_namespace(schema);
     }
@@ -116,7 +119,8 @@ fn choose_namespace(definer: &mut Definer<'_>, target: &RangeVar, query: &Query)
     if target.relpersistence == b'u' {
         return Err(Error::new(SqlState::SYNTAX_ERROR, "views cannot be unlogged because they do not have storage"));
     }
-    let (catalog, mut reads_temporary) = (definer.analyzer.catalog, false);
+    let catalog = definer.analyzer.catalog;
+    let mut reads_temporary = false;
     visit_queries(query, &mut |query| {
         reads_temporary |=
             query.relations.iter().any(|read| catalog.relation(read.oid).is_some_and(|row| row.is_temporary()));
@@ -198,7 +202,8 @@ fn replace(analyzer: &Analyzer<'_>, old: &Relation, new: &mut Relation) -> Resul
                 .with_hint("Use ALTER VIEW ... RENAME COLUMN ... to change name of view column instead."));
         }
         if (was.ty, was.typmod) != (now.ty, now.typmod) {
-            let (from, to) = (analyzer.typmod_text(was.ty, was.typmod), analyzer.typmod_text(now.ty, now.typmod));
+            let from = analyzer.typmod_text(was.ty, was.typmod);
+            let to = analyzer.typmod_text(now.ty, now.typmod);
             return Err(invalid(format!("cannot change data type of view column \"{name}\" from {from} to {to}")));
         }
         if was.collation != now.collation {
@@ -280,8 +285,8 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node
     let mut view = Relation::clone(required(definition.first::<Relation>())?);
     match node {
         Node::RenameStmt(rename) if rename.renameType == ObjectType::OBJECT_COLUMN => {
-            let (old, new) =
-                (rename.subname.as_deref().unwrap_or_default(), rename.newname.as_deref().unwrap_or_default());
+            let old = rename.subname.as_deref().unwrap_or_default();
+            let new = rename.newname.as_deref().unwrap_or_default();
             let is_taken = view.column_named(new).is_some();
             let column = view.columns.iter_mut().find(|column| column.name == old);
             let missing = || Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{old}\" does not exist"));
@@ -305,7 +310,8 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, node
             if !definer.is_loading() && (schema.is_none() || namespace != view.namespace) {
                 check_name_is_free(&definer.analyzer, namespace, &name, schema)?;
             }
-            (view.namespace, view.name) = (namespace, name);
+            view.namespace = namespace;
+            view.name = name;
         }
     }
     set_rows(definition, view);
@@ -367,11 +373,13 @@ fn set_default(definer: &mut Definer<'_>, view: &mut Relation, name: &str, value
 }
 
 pub(super) fn write(writer: &mut Writer<'_>, view: &Relation) -> Result<()> {
-    let (old, session, stored) =
-        (writer.old, SessionSnapshot::without_path(), view.view.as_ref().ok_or_else(unexpected_statement)?);
-    let (mut analyzer, deparser) = (Analyzer::new(old, &session), Deparser::stored(writer.new).analysed_under(old));
-    let (name, query) =
-        (writer.identify(ObjectKind::View, view.namespace, &view.name)?, analyze_query(&mut analyzer, &stored.query)?);
+    let old = writer.old;
+    let session = SessionSnapshot::without_path();
+    let stored = view.view.as_ref().ok_or_else(unexpected_statement)?;
+    let mut analyzer = Analyzer::new(old, &session);
+    let deparser = Deparser::stored(writer.new).analysed_under(old);
+    let name = writer.identify(ObjectKind::View, view.namespace, &view.name)?;
+    let query = analyze_query(&mut analyzer, &stored.query)?;
     let list = |keyword: &str, items: Vec<String>| match items.is_empty() {
         true => String::new(),
         false => format!("{keyword} ({})", items.join(", ")),
@@ -380,7 +388,8 @@ pub(super) fn write(writer: &mut Writer<'_>, view: &Relation) -> Result<()> {
     let options = view.options.iter().map(|option| split_option(option));
     let options = list(" WITH", options.map(|(name, value)| format!("{name}={}", literal(value))).collect());
     writer.push(format!("CREATE VIEW {name}{columns}{options} AS {}", deparser.view_query(&query, &[])?));
-    let (own, rule) = (Address::relation(view.oid), Address::new(PG_REWRITE, stored.rule));
+    let own = Address::relation(view.oid);
+    let rule = Address::new(PG_REWRITE, stored.rule);
     let row_type = Address::new(PG_TYPE, view.row_type);
     writer.depend(own, DependencyKind::Normal, [Address::new(PG_NAMESPACE, view.namespace)]);
     writer.depend(row_type, DependencyKind::Internal, [own]);

@@ -73,8 +73,10 @@ pub(crate) fn create(definer: &mut Definer<'_>, create: &CompositeTypeStmt) -> R
         return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
             .with_detail("System catalog modifications are currently disallowed."));
     }
-    let (oid, mut definition) = (definer.first_oid(), Definition::new(definer.id));
-    let (row_type, array) = (oids::row_type(oid), oids::row_type_array(oid));
+    let oid = definer.first_oid();
+    let mut definition = Definition::new(definer.id);
+    let row_type = oids::row_type(oid);
+    let array = oids::row_type_array(oid);
     definition.push_with_array(Type { array, ..Type::new(row_type, namespace, name, TypeKind::Composite(oid)) });
     definition.push(Relation {
         oid,
@@ -163,7 +165,8 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, alte
 
 pub(super) fn rename_attribute(definition: &mut Definition, rename: &RenameStmt) -> Result<()> {
     let relation = found(definition.all_mut::<Relation>().next())?;
-    let (old, new) = (rename.subname.as_deref().unwrap_or_default(), rename.newname.as_deref().unwrap_or_default());
+    let old = rename.subname.as_deref().unwrap_or_default();
+    let new = rename.newname.as_deref().unwrap_or_default();
     let at = relation.columns.iter().position(|column| column.name == old);
     let at = at.ok_or_else(|| Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{old}\" does not exist")))?;
     if relation.column_named(new).is_some() {
@@ -176,7 +179,9 @@ pub(super) fn rename_attribute(definition: &mut Definition, rename: &RenameStmt)
 /// Writes a composite type. An attribute that was dropped is created and dropped again, so that the later ones keep
 /// their numbers.
 pub(super) fn write(writer: &mut Writer<'_>, name: &str, relation: &Relation) -> Result<()> {
-    let (address, mut attributes, mut drops) = (Address::relation(relation.oid), Vec::new(), Vec::new());
+    let address = Address::relation(relation.oid);
+    let mut attributes = Vec::new();
+    let mut drops = Vec::new();
     writer.depend(address, DependencyKind::Internal, [Address::new(PG_TYPE, relation.row_type)]);
     for number in 1..=relation.last_attribute {
         let Some(column) = relation.columns.iter().find(|column| column.number == number) else {

@@ -54,7 +54,8 @@ fn default(definer: &mut Definer<'_>, name: &str, domain: &Domain, node: &Node) 
     let actual = value.ty;
     let value = analyzer.coerce(value, domain.base, domain.typmod, Coercion::Assignment, None)?;
     let mut value = value.ok_or_else(|| {
-        let (expected, actual) = (analyzer.type_text(domain.base), analyzer.type_text(actual));
+        let expected = analyzer.type_text(domain.base);
+        let actual = analyzer.type_text(actual);
         Error::new(
             SqlState::DATATYPE_MISMATCH,
             format!("column \"{name}\" is of type {expected} but default expression is of type {actual}"),
@@ -172,7 +173,8 @@ pub(crate) fn create(definer: &mut Definer<'_>, create: &CreateDomainStmt) -> Re
             domain.default = default(definer, name, &domain, required(clause.raw_expr.as_ref())?)?;
         }
     }
-    let (array, oid) = (definer.first_oid(), definer.first_oid() + 1);
+    let array = definer.first_oid();
+    let oid = definer.first_oid() + 1;
     for clause in clauses.iter().filter(|clause| matches!(clause.contype, C::CONSTR_CHECK | C::CONSTR_NOTNULL)) {
         add_constraint(definer, (oid, name), &mut domain, clause)?;
     }
@@ -191,7 +193,8 @@ fn parts(definition: &mut Definition) -> Result<(u32, &str, &mut Domain)> {
 
 pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, alter: &AlterDomainStmt) -> Result<()> {
     let (oid, name, domain) = parts(definition)?;
-    let (written, constraint) = (names(&alter.typeName).join("."), alter.name.as_deref().unwrap_or_default());
+    let written = names(&alter.typeName).join(".");
+    let constraint = alter.name.as_deref().unwrap_or_default();
     let at = domain.constraints.iter().position(|other| other.name == constraint);
     let not_null = Constraint { contype: C::CONSTR_NOTNULL, ..Constraint::default() };
     match (alter.subtype, &alter.def, at) {
@@ -228,7 +231,8 @@ pub(super) fn alter(definer: &mut Definer<'_>, definition: &mut Definition, alte
 
 pub(super) fn rename_constraint(definer: &Definer<'_>, definition: &mut Definition, rename: &RenameStmt) -> Result<()> {
     let (oid, _, domain) = parts(definition)?;
-    let (old, new) = (rename.subname.as_deref().unwrap_or_default(), rename.newname.as_deref().unwrap_or_default());
+    let old = rename.subname.as_deref().unwrap_or_default();
+    let new = rename.newname.as_deref().unwrap_or_default();
     let described = |name: &str| format!("constraint \"{name}\" for domain {}", definer.analyzer.type_text(oid));
     let at = domain.constraints.iter().position(|other| other.name == old);
     let at = at.ok_or_else(|| undefined(format!("{} does not exist", described(old))))?;
@@ -257,7 +261,8 @@ pub(super) fn write(writer: &mut Writer<'_>, name: &str, row: &Type, domain: &Do
     }
     let mut marks = Vec::new();
     for constraint in &domain.constraints {
-        let (own, constraint_name) = (Address::new(PG_CONSTRAINT, constraint.oid), identifier(&constraint.name));
+        let own = Address::new(PG_CONSTRAINT, constraint.oid);
+        let constraint_name = identifier(&constraint.name);
         writer.depend(own, DependencyKind::Auto, [address]);
         let place = (Place::DomainCheck, scope(writer.old, domain));
         text += &match &constraint.check {

@@ -39,7 +39,8 @@ fn check_label(label: &str, oid: u32, id: u32) -> Result<()> {
 
 pub(crate) fn create(definer: &mut Definer<'_>, create: &CreateEnumStmt) -> Result<Definition> {
     let (namespace, name) = super::creation_name(definer, &names(&create.typeName))?;
-    let (first, mut labels) = (definer.first_oid(), Vec::<EnumLabel>::new());
+    let first = definer.first_oid();
+    let mut labels = Vec::<EnumLabel>::new();
     for (number, label) in (1..).zip(names(&create.vals)) {
         let oid = first + 2 * number;
         if !definer.is_loading() {

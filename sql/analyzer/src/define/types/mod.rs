@@ -99,8 +99,10 @@ fn relocate(definer: &Definer<'_>, definition: &mut Definition, node: &Node) -> 
 
 fn set_name(definition: &mut Definition, oid: u32, namespace: u32, name: &str) -> Result<()> {
     let row = found(definition.get_mut::<Type>(oid))?;
-    (row.namespace, row.name) = (namespace, name.to_owned());
-    let (array, is_range) = (row.array_type(), row.range().is_some());
+    row.namespace = namespace;
+    row.name = name.to_owned();
+    let array = row.array_type();
+    let is_range = row.range().is_some();
     for constructor in definition.all_mut::<Function>() {
         if constructor.result == oid {
             constructor.name = name.to_owned();

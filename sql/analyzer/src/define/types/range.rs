@@ -48,7 +48,8 @@ fn subtype_class(definer: &Definer<'_>, list: &List, subtype: u32) -> Result<u32
 
 fn difference(definer: &Definer<'_>, list: &List, subtype: u32) -> Result<u32> {
     let Some(option) = options::last(list, &["subtype_diff"]) else { return Ok(0) };
-    let (parts, types) = (options::dotted_name(option)?, [subtype, subtype]);
+    let parts = options::dotted_name(option)?;
+    let types = [subtype, subtype];
     let function = definer.exact_function(&parts, &types)?;
     let demand = match () {
         _ if function.result != oid::FLOAT8 => "return type double precision",
@@ -161,8 +162,10 @@ pub(crate) fn create(definer: &mut Definer<'_>, create: &CreateRangeStmt) -> Res
     }
     let is_wide = found(definer.catalog().type_of(range.subtype))?.layout.align == b'd';
     let layout = TypeLayout { align: if is_wide { b'd' } else { b'i' }, ..TypeLayout::default() };
-    let (oid, multirange, subtype, mut definition) =
-        (first + 3, range.multirange, range.subtype, Definition::new(definer.id));
+    let oid = first + 3;
+    let multirange = range.multirange;
+    let subtype = range.subtype;
+    let mut definition = Definition::new(definer.id);
     definition.push_with_array(Type {
         array: first,
         layout,
@@ -199,7 +202,8 @@ pub(crate) fn create(definer: &mut Definer<'_>, create: &CreateRangeStmt) -> Res
             ..Function::default()
         });
     }
-    let (context, method) = (CoercionContext::Explicit, CastMethod::Function(oid + 4));
+    let context = CoercionContext::Explicit;
+    let method = CastMethod::Function(oid + 4);
     definition.push(Cast { oid: oid + 6, source: oid, target: multirange, context, method });
     Ok(definition)
 }
@@ -223,7 +227,8 @@ pub(crate) fn settle(definer: &Definer<'_>, definition: &mut Definition) -> Resu
 }
 
 pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition, row: &Type, range: &Range) -> Result<()> {
-    let (address, multirange) = (Address::new(PG_TYPE, row.oid), found(definition.get::<Type>(range.multirange))?);
+    let address = Address::new(PG_TYPE, row.oid);
+    let multirange = found(definition.get::<Type>(range.multirange))?;
     for (class, oid) in [
         (PG_TYPE, range.subtype),
         (PG_OPCLASS, range.class),

@@ -36,7 +36,8 @@ impl<'n> Constructor<'n> {
     /// Returns the name of the built-in aggregate that does the work of JSON_OBJECTAGG or JSON_ARRAYAGG.
     fn aggregate_name(&self, ty: u32) -> String {
         let word = |is_present: bool, word: &'static str| if is_present { word } else { "" };
-        let (binary, object) = (word(ty == oid::JSONB, "b"), word(self.kind == JsonCtorKind::ObjectAgg, "_object"));
+        let binary = word(ty == oid::JSONB, "b");
+        let object = word(self.kind == JsonCtorKind::ObjectAgg, "_object");
         format!("json{binary}{object}_agg{}{}", word(self.unique, "_unique"), word(self.absent_on_null, "_strict"))
     }
 }
@@ -75,7 +76,8 @@ impl Analyzer<'_> {
 
     /// Analyses `JSON_ARRAY(query)` as `(SELECT JSON_ARRAYAGG(q.a) FROM (query) q(a))`.
     pub(super) fn json_array_of_query(&mut self, call: &ast::JsonArrayQueryConstructor) -> Result<Expr> {
-        let (location, word) = (call.location, |text: &str| Some(Node::String(text.into())));
+        let location = call.location;
+        let word = |text: &str| Some(Node::String(text.into()));
         let width_error =
             || error_at(SqlState::SYNTAX_ERROR, "subquery must return only one column", position(location));
         if matches!(&call.query, Some(Node::SelectStmt(select)) if select.larg.is_none() && select.valuesLists.is_empty() && select.targetList.is_empty())
@@ -85,7 +87,8 @@ impl Analyzer<'_> {
         let column = Node::ColumnRef(Box::new(ast::ColumnRef { fields: vec![word("q"), word("a")], location }));
         let element = ast::JsonValueExpr { raw_expr: Some(column), formatted_expr: None, format: call.format.clone() };
         let clauses = ast::JsonAggConstructor { output: call.output.clone(), location, ..Default::default() };
-        let (constructor, arg) = (Some(Box::new(clauses)), Some(Box::new(element)));
+        let constructor = Some(Box::new(clauses));
+        let arg = Some(Box::new(element));
         let aggregate = ast::JsonArrayAgg { constructor, arg, absent_on_null: call.absent_on_null };
         let val = Some(Node::JsonArrayAgg(Box::new(aggregate)));
         let alias = Some(Box::new(ast::Alias { aliasname: Some("q".into()), colnames: vec![word("a")] }));
@@ -105,7 +108,8 @@ impl Analyzer<'_> {
     }
 
     pub(super) fn json_object_aggregate(&mut self, call: &ast::JsonObjectAgg) -> Result<Expr> {
-        let (clauses, args) = (required(call.constructor.as_deref())?, self.json_pair(required(call.arg.as_deref())?)?);
+        let clauses = required(call.constructor.as_deref())?;
+        let args = self.json_pair(required(call.arg.as_deref())?)?;
         let plain = Constructor::new(JsonCtorKind::ObjectAgg, args.into(), clauses.output.as_deref(), clauses.location);
         self.json_constructor(
             Constructor { unique: call.unique, absent_on_null: call.absent_on_null, ..plain },
@@ -174,7 +178,8 @@ impl Analyzer<'_> {
         aggregate: Option<&ast::JsonAggConstructor>,
     ) -> Result<Expr> {
         let returning = self.constructor_result(&call)?;
-        let (built, format_at) = (built_type(returning), output_format(call.output).1);
+        let built = built_type(returning);
+        let format_at = output_format(call.output).1;
         let func = aggregate.map(|clauses| self.json_aggregate(&mut call, clauses, built)).transpose()?;
         let value = Expr::new(ExprKind::CaseTest, built);
         let coercion = match returning.ty {
@@ -200,8 +205,9 @@ impl Analyzer<'_> {
         ty: u32,
     ) -> Result<Expr> {
         let functions = self.functions_named(&["pg_catalog", &call.aggregate_name(ty)])?;
-        let (oid, args, at) =
-            (required(functions.first())?.oid, std::mem::take(&mut call.args), position(call.location));
+        let oid = required(functions.first())?.oid;
+        let args = std::mem::take(&mut call.args);
+        let at = position(call.location);
         let filter = self.where_clause(clauses.agg_filter.as_ref(), Place::Filter, "FILTER")?.map(Box::new);
         let Some(over) = &clauses.over else {
             let aggregate = {
@@ -231,7 +237,8 @@ impl Analyzer<'_> {
 
     /// Analyses an operand that is checked for being JSON. A string or a `bytea` becomes `text`.
     fn json_text(&mut self, operand: Option<&Node>, format: Option<&ast::JsonFormat>) -> Result<Expr> {
-        let (value, (format, format_at)) = (self.subexpr(required(operand)?)?, format_clause(format));
+        let value = self.subexpr(required(operand)?)?;
+        let (format, format_at) = format_clause(format);
         if value.ty == oid::BYTEA {
             return Ok(with_conversion(recode(CONVERT_FROM, value, format), format));
         }

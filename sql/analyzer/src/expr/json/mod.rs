@@ -94,7 +94,8 @@ fn recode(function: u32, value: Expr, format: JsonFormat) -> Expr {
 }
 
 fn with_conversion(formatted: Expr, format: JsonFormat) -> Expr {
-    let (ty, at) = (formatted.ty, formatted.place());
+    let ty = formatted.ty;
+    let at = formatted.place();
     Expr::new(ExprKind::JsonValue(Box::new(JsonValue { formatted, format })), ty).at(at)
 }
 
@@ -130,12 +131,14 @@ impl Analyzer<'_> {
         let operand = required(operand)?;
         let raw = self.subexpr(required(operand.raw_expr.as_ref())?)?;
         let raw = self.resolve_unknown(raw)?;
-        let ((format, format_at), at) = (format_clause(operand.format.as_deref()), raw.place());
+        let (format, format_at) = format_clause(operand.format.as_deref());
+        let at = raw.place();
         if format.encoding != JsonEncoding::Default && raw.ty != oid::BYTEA {
             let message = "JSON ENCODING clause is only allowed for bytea input type";
             return Err(error_at(SqlState::DATATYPE_MISMATCH, message, format_at));
         }
-        let (has_format, is_json) = (format.kind != JsonFormatKind::Default, matches!(raw.ty, oid::JSON | oid::JSONB));
+        let has_format = format.kind != JsonFormatKind::Default;
+        let is_json = matches!(raw.ty, oid::JSON | oid::JSONB);
         let is_string = self.is_string_type(raw.ty);
         let (target, decodes) = match usage {
             Operand::Document(target, decodes) => (target, decodes || has_format),

@@ -88,7 +88,8 @@ impl Analyzer<'_> {
     pub(super) fn json_path_call(&mut self, call: &ast::JsonFuncExpr, row: Option<Expr>) -> Result<Expr> {
         check_clauses(call)?;
         let formatted = row.map_or_else(|| self.json_document(call.context_item.as_deref()), Ok)?;
-        let (path, passing) = (self.json_path(call.pathspec.as_ref())?, self.json_variables(&call.passing)?);
+        let path = self.json_path(call.pathspec.as_ref())?;
+        let passing = self.json_variables(&call.passing)?;
         let op = function_of(call);
         let (natural_type, fallback) = match op {
             JsonExprOp::Exists => (oid::BOOL, Behavior::False),
@@ -96,7 +97,8 @@ impl Analyzer<'_> {
             JsonExprOp::Value => (oid::TEXT, Behavior::Null),
         };
         let mut returning = self.json_returning(call.output.as_deref(), false)?.unwrap_or(returning_type(natural_type));
-        let (is_scalar, omits_quotes) = (op == JsonExprOp::Value, call.quotes == ast::JsonQuotes::JS_QUOTES_OMIT);
+        let is_scalar = op == JsonExprOp::Value;
+        let omits_quotes = call.quotes == ast::JsonQuotes::JS_QUOTES_OMIT;
         if is_scalar {
             returning.format = JsonFormat::default();
         } else if call.column_name.is_some() {
@@ -133,7 +135,8 @@ impl Analyzer<'_> {
 
     pub(super) fn json_path(&mut self, path: Option<&Node>) -> Result<Expr> {
         let path = self.subexpr(required(path)?)?;
-        let (ty, at) = (path.ty, path.place());
+        let ty = path.ty;
+        let at = path.place();
         self.coerce_as(path, (oid::JSONPATH, -1), Coercion::Explicit, CastForm::Implicit, at)?.ok_or_else(|| {
             let message = format!("JSON path expression must be of type jsonpath, not of type {}", self.type_text(ty));
             error_at(SqlState::DATATYPE_MISMATCH, message, at)
@@ -170,7 +173,8 @@ impl Analyzer<'_> {
             Behavior::True | Behavior::False => Expr::constant(Value::Bool(kind == Behavior::True), oid::BOOL, -1, at),
             Behavior::Null | Behavior::Empty | Behavior::Unknown => Expr::constant(Value::Null, oid::INT4, -1, at),
         };
-        let (from, value_at) = (value.ty, value.place());
+        let from = value.ty;
+        let value_at = value.place();
         let (expr, coerce) = match value.as_const() {
             constant if from == to.ty && (to.typmod < 0 || constant == Some(&Value::Null)) => (value, false),
             Some(Value::Bool(truth)) if self.base_type(to.ty) != oid::INT4 => (document(&truth.to_string()), true),
@@ -181,7 +185,8 @@ impl Analyzer<'_> {
                 let coercion = if has_length { Coercion::Assignment } else { Coercion::Explicit };
                 let cast = self.coerce(value, to.ty, to.typmod, coercion, at)?;
                 let cast = cast.ok_or_else(|| {
-                    let (from, to) = (self.type_text(from), self.type_text(to.ty));
+                    let from = self.type_text(from);
+                    let to = self.type_text(to.ty);
                     let message = format!("cannot cast behavior expression of type {from} to {to}");
                     let error = error_at(SqlState::CANNOT_COERCE, message, value_at);
                     let hint = format!("You will need to explicitly cast the expression to type {to}.");

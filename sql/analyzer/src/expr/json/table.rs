@@ -65,8 +65,8 @@ impl Analyzer<'_> {
         }
         let path = required(table.pathspec.as_deref())?;
         check_names(&table.columns, &mut path.name.as_deref().into_iter().collect())?;
-        let (context, passing) =
-            (self.json_document(table.context_item.as_deref())?, self.json_variables(&table.passing)?);
+        let context = self.json_document(table.context_item.as_deref())?;
+        let passing = self.json_variables(&table.passing)?;
         let mut state = TableState {
             passing: &table.passing,
             raises_errors: on_error == Error,
@@ -113,7 +113,8 @@ impl Analyzer<'_> {
             let (ty, typmod) = expr.as_ref().map_or((oid::INT4, -1), |expr| (expr.ty, expr.typmod));
             state.columns.push(JsonTableColumn { name, ty, typmod, expr });
         }
-        let (columns, mut children) = (first..state.columns.len(), Vec::new());
+        let columns = first..state.columns.len();
+        let mut children = Vec::new();
         for level in nested {
             let path = required(level.pathspec.as_deref())?;
             children.push(self.nested(|analyzer| analyzer.json_table_level(path, &level.columns, state))?);

@@ -63,13 +63,18 @@ impl DatabaseCopy<'_> {
         source: &mut dyn RecordSource,
     ) -> SqlResult<Vec<Table>> {
         let ranges = Vec::from_iter(partitions.iter().map(|partition| partition.rows()));
-        let (mut copies, mut read, mut written) = (Vec::new(), 0, 0);
+        let mut copies = Vec::new();
+        let mut read = 0;
+        let mut written = 0;
         for partition in partitions {
-            let (new, settings) = (Arc::new(self.add_table(partition)?.new), self.owner_settings(partition));
-            let (target, mut writer) = (Target::new(Arc::clone(&new)), None);
+            let new = Arc::new(self.add_table(partition)?.new);
+            let settings = self.owner_settings(partition);
+            let target = Target::new(Arc::clone(&new));
+            let mut writer = None;
             let mut cursor = RecordCursor::new(source.read(ranges.clone()));
             for old in partitions {
-                let (stored, rewrite) = (self.decoding_descriptor(old)?, self.row_conversion(old, &new));
+                let stored = self.decoding_descriptor(old)?;
+                let rewrite = self.row_conversion(old, &new);
                 let mut copier =
                     RowCopier::new(self.gateway, self.backend, &stored, rewrite, settings.clone(), &settings);
                 let writer = writer.get_or_insert_with(|| copier.writer(Xmin::FROZEN));

@@ -117,7 +117,8 @@ pub async fn copy(
     (original, records): (SourceDatabase<'_>, &mut dyn RecordSource),
     new: &Database,
 ) -> SqlResult<Vec<String>> {
-    let (mut old, mut copy) = (original.all.of_database(original.database.id), pending.catalog.of_database(new.id));
+    let mut old = original.all.of_database(original.database.id);
+    let mut copy = pending.catalog.of_database(new.id);
     for id in Vec::from_iter(old.of_kind(ObjectKind::Subscription).map(|subscription| subscription.id)) {
         old.remove_object(id);
     }
@@ -166,8 +167,8 @@ impl DatabaseCopy<'_> {
     /// Copies owners, privileges and policies.
     async fn copy_protections(&mut self) -> SqlResult<()> {
         let SourceDatabase { all, database, kind } = self.source;
-        let (securable, of_database) =
-            (Securable::database(self.new_database), all.protection(&Securable::database(database)));
+        let securable = Securable::database(self.new_database);
+        let of_database = all.protection(&Securable::database(database));
         // A template passes on only its default privileges, which are stored with the database's own ACL.
         let of_database = match kind {
             SourceKind::Backup => Protection::clone(&of_database),
@@ -194,12 +195,14 @@ impl DatabaseCopy<'_> {
 
     /// Copies the database's locale, comment, connection limit and settings.
     fn copy_properties(&mut self) {
-        let (SourceDatabase { all, database, .. }, new) = (self.source, self.new_database.id);
+        let SourceDatabase { all, database, .. } = self.source;
+        let new = self.new_database.id;
         if let (Some(old), Some(created)) = (all.object(database.id), self.pending.catalog.object(new).cloned()) {
             let statements = old.statements.clone();
             self.pending.put_object(Arc::new(ObjectDescriptor { statements, ..ObjectDescriptor::clone(&created) }));
         }
-        let (old, mut roles) = (all.roles(), Roles::clone(self.pending.catalog.roles()));
+        let old = all.roles();
+        let mut roles = Roles::clone(self.pending.catalog.roles());
         roles.database_limits.extend(old.database_limits.get(&database.id).map(|limit| (new, *limit)));
         roles.database_comments.extend(old.database_comments.get(&database.id).map(|text| (new, text.clone())));
         for setting in old.defaults.iter().filter(|setting| setting.database == Some(database.id)) {
@@ -268,13 +271,16 @@ impl DatabaseCopy<'_> {
 
     /// Copies all keys and values of the database, in one pass over `source` unless rows change their partition.
     async fn copy_records(&mut self, source: &mut dyn RecordSource) -> SqlResult<()> {
-        let (system, mut tables, rehashed) = (self.system_records(), self.tables(), self.rehashed_partitions()?);
+        let system = self.system_records();
+        let mut tables = self.tables();
+        let rehashed = self.rehashed_partitions()?;
         tables.retain(|table| rehashed.iter().flatten().all(|partition| partition.id != table.id));
         let large_objects = store::rows_of(large_object::storage_id(self.source.database.id));
         let mut ranges = Vec::from_iter(system.keys().map(single_key_range));
         ranges.extend(tables.iter().map(|table| table.rows()));
         ranges.push(large_objects.clone());
-        let (mut cursor, mut analysed_tables) = (RecordCursor::new(source.read(ranges)), Vec::new());
+        let mut cursor = RecordCursor::new(source.read(ranges));
+        let mut analysed_tables = Vec::new();
         for (key, record) in system {
             for (_, stored) in cursor.next_in(&single_key_range(&key)).await?.unwrap_or_default() {
                 if let SystemRecord::Summary(id) = record {
@@ -378,8 +384,10 @@ impl DatabaseCopy<'_> {
 
     /// Adds the copy of the table `old` to the schema change, and loads its rows. Returns the copy's descriptor.
     async fn copy_table(&mut self, old: &TableDescriptor, cursor: &mut RecordCursor<'_>) -> SqlResult<Table> {
-        let (stored, rewrite) = (self.decoding_descriptor(old)?, self.add_table(old)?);
-        let (new, settings) = (rewrite.new.clone(), self.owner_settings(old));
+        let stored = self.decoding_descriptor(old)?;
+        let rewrite = self.add_table(old)?;
+        let new = rewrite.new.clone();
+        let settings = self.owner_settings(old);
         let mut copier = RowCopier::new(self.gateway, self.backend, &stored, rewrite, settings.clone(), &settings);
         let mut writer = copier.writer(Xmin::FROZEN);
         while let Some(rows) = cursor.next_in(&old.rows()).await? {

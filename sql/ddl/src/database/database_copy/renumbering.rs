@@ -151,11 +151,13 @@ impl ObjectIdMap {
         if oids::definer_of_type(from.pg_type.oid()).is_none() && !from.pg_type.is_named() {
             return Source::Column(at);
         }
-        let (renumbering, roles) = (Arc::clone(self), roles.changed());
+        let renumbering = Arc::clone(self);
+        let roles = roles.changed();
         let mapped = move |value: &Datum| match value {
             Datum::Oid(oid) => Ok(Datum::Oid(renumbering.oid(*oid))),
             Datum::Other(bytes) => {
-                let (mut bytes, missing) = (bytes.to_vec(), Cell::new(None));
+                let mut bytes = bytes.to_vec();
+                let missing = Cell::new(None);
                 // The oids of roles lie below those of all other objects of users.
                 let new_oid = |oid: u32| match roles.get(&oid) {
                     Some((_, Some(new))) => *new,

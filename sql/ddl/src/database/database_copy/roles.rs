@@ -53,7 +53,8 @@ impl<'a> RoleMapping<'a> {
     /// Creates the original's roles with these oids, as part of the schema change `pending`.
     pub async fn create(&mut self, client: &kv::Client, pending: &mut PendingDdl, missing: Vec<u32>) -> SqlResult<()> {
         for original in missing {
-            let (name, mut roles) = (self.source_roles.name_of(original), Roles::clone(pending.catalog.roles()));
+            let name = self.source_roles.name_of(original);
+            let mut roles = Roles::clone(pending.catalog.roles());
             let oid = store::allocate_role_oid(client, roles.last_oid).await?;
             roles.last_oid = oid;
             roles.all.push(Role { oid, name: name.clone(), inherit: true, connection_limit: -1, ..Role::default() });
@@ -66,7 +67,8 @@ impl<'a> RoleMapping<'a> {
 
     pub fn map_acl(&self, acl: &mut Acl) {
         for item in &mut acl.items {
-            (item.grantee, item.grantor) = (self.oid(item.grantee), self.oid(item.grantor));
+            item.grantee = self.oid(item.grantee);
+            item.grantor = self.oid(item.grantor);
         }
     }
 

@@ -63,7 +63,8 @@ impl GroupTable {
         }
         // Reserve before the aggregates advance, because a user's transition function checks the statement's memory.
         if !self.reservation.try_resize(self.group_indexes.bytes() + self.groups.bytes()) {
-            (self.overflow, self.groups.is_full) = (Some(Sorter::new(&execution.state.spill, None)), true);
+            self.overflow = Some(Sorter::new(&execution.state.spill, None));
+            self.groups.is_full = true;
             execution.record(node.header, |measured| measured.has_spilled = true);
         }
         self.groups.advance(group, node, row, execution)
@@ -122,7 +123,8 @@ impl GroupTable {
     /// Reads the next row from `overflow`. Returns `true` if there is one and it has the same key as the previous row.
     fn read_record(&mut self) -> SqlResult<bool> {
         let Some((key, record)) = self.overflow.as_mut().map_or(Ok(None), Sorter::read)? else {
-            (self.overflow, self.has_record) = (None, false);
+            self.overflow = None;
+            self.has_record = false;
             return Ok(false);
         };
         let continues = key == self.key;

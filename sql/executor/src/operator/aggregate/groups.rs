@@ -112,7 +112,9 @@ impl GroupStates {
         self.first_rows.clear();
         self.slots.clear();
         self.sorters.clear();
-        (self.count, self.heap_bytes, self.is_full) = (0, 0, false);
+        self.count = 0;
+        self.heap_bytes = 0;
+        self.is_full = false;
     }
 
     /// Returns the estimated memory of the groups in bytes, excluding `sorters`.
@@ -147,9 +149,11 @@ impl GroupStates {
         row: &InputRow,
         execution: &Execution,
     ) -> SqlResult<()> {
-        let (runtime, registers) = (execution.runtime, &execution.state.registers);
+        let runtime = execution.runtime;
+        let registers = &execution.state.registers;
         for (at, ((_, call), input)) in node.calls.iter().zip(&row.inputs).enumerate() {
-            let (function, slot) = (call.function(runtime)?, &mut self.slots[group * node.calls.len() + at]);
+            let function = call.function(runtime)?;
+            let slot = &mut self.slots[group * node.calls.len() + at];
             let Some(values) = function.values(input, registers) else { continue };
             let grows = function.is_unbounded();
             if function.sort_keys.is_empty() && !(grows && self.is_full) {
@@ -189,12 +193,13 @@ impl GroupStates {
         let runtime = execution.runtime;
         for (at, (column, call)) in node.calls.iter().enumerate() {
             let (earlier, later) = self.slots.split_at_mut(group * node.calls.len() + at + 1);
-            let (function, AggregateSlot { accumulator, buffered_inputs: waiting }) =
-                (call.function(runtime)?, &mut earlier[group * node.calls.len() + at]);
+            let function = call.function(runtime)?;
+            let AggregateSlot { accumulator, buffered_inputs: waiting } = &mut earlier[group * node.calls.len() + at];
             function.begin_sorted(accumulator, *waiting, execution).map_err(|error| execution.error(error))?;
             if let Some(Some(sorter)) = self.sorters.get_mut(at) {
                 execution.record(node.header, |measured| measured.has_spilled |= sorter.has_spilled());
-                let (mut last_key, mut input) = (None, AggregateInput::default());
+                let mut last_key = None;
+                let mut input = AggregateInput::default();
                 for _ in 0..*waiting {
                     execution.tick()?;
                     let (key, mut bytes) = sorter.read()?.ok_or_else(|| SqlError::internal("a sort has lost a row"))?;

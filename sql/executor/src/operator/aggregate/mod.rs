@@ -36,7 +36,9 @@ impl Operator for AggregateState {
     type Node = Aggregate;
 
     fn rescan(&mut self, node: NodeRef<Aggregate>, _: &mut Execution, demand: Demand) -> SqlResult<()> {
-        (self.last_key, self.has_next_group, self.is_started) = (None, false, false);
+        self.last_key = None;
+        self.has_next_group = false;
+        self.is_started = false;
         self.tables.clear();
         self.input.rescan(input_demand(node, demand));
         Ok(())
@@ -48,7 +50,8 @@ impl Operator for AggregateState {
             true => self.next_sorted(node, &mut row, execution),
             false => self.next_hashed(node, &mut row, execution),
         };
-        (self.row, self.is_started) = (Some(row), true);
+        self.row = Some(row);
+        self.is_started = true;
         has_group
     }
 

@@ -101,7 +101,8 @@ impl<'a> ModifyTableCall<'a, '_> {
         // one by one, to check that after each.
         let is_routed = operation == Operation::Insert && triggers.iter().any(Trigger::is_inherited);
         for some in triggers.chunks(if is_routed { 1 } else { triggers.len() }) {
-            let (rows, runtime) = (self.trigger_rows(table, some, [old, new.as_deref()])?, self.execution.runtime);
+            let rows = self.trigger_rows(table, some, [old, new.as_deref()])?;
+            let runtime = self.execution.runtime;
             let Some(values) = trigger::fire_for_row(some, rows, self.session.constraints.replica, runtime)? else {
                 return Ok(false);
             };
@@ -126,7 +127,8 @@ impl<'a> ModifyTableCall<'a, '_> {
         rows: [Option<&[Datum]>; 2],
         moves: bool,
     ) -> SqlResult<()> {
-        let (relation, whole) = (&self.node.relation, if moves { Operation::Update } else { operation });
+        let relation = &self.node.relation;
+        let whole = if moves { Operation::Update } else { operation };
         for triggers in relation.operations.iter().filter(|triggers| triggers.operation == whole) {
             for (side, row) in rows.into_iter().enumerate().filter(|(side, _)| triggers.transition_tables[*side]) {
                 let Some(row) = row else { continue };
@@ -152,7 +154,8 @@ impl<'a> ModifyTableCall<'a, '_> {
     }
 
     pub(super) fn queue_constraints(&mut self, table: &ResultTable, change: RowChange<'_>) -> SqlResult<()> {
-        let (table, effects) = (table.table(), self.node.effects);
+        let table = table.table();
+        let effects = self.node.effects;
         let may_queue = match change {
             RowChange::Insert(_) => table.checks_new_rows(),
             _ => effects.queues_events || effects.is_observed,
@@ -255,7 +258,8 @@ impl<'a> ModifyTableCall<'a, '_> {
             return Err(error.with_detail(self.failing_row(row)?));
         }
         let Some(returning) = &self.node.returning else { return Ok(()) };
-        let (old_version, new_version) = ((old, true), (new, old.is_some() && self.node.kind == WriteKind::Insert));
+        let old_version = (old, true);
+        let new_version = (new, old.is_some() && self.node.kind == WriteKind::Insert);
         let default = if new.is_some() { new_version } else { old_version };
         for (registers, (row, xmax)) in
             [(&returning.row, default), (&returning.old, old_version), (&returning.new, new_version)]
@@ -301,7 +305,8 @@ impl<'a> ModifyTableCall<'a, '_> {
             WriteCommand::Delete | WriteCommand::Nothing => None,
         });
         let columns = new_row.unwrap_or_default();
-        let (names, session_snapshot) = (&self.node.relation.names, self.execution.runtime.session_snapshot);
+        let names = &self.node.relation.names;
+        let session_snapshot = self.execution.runtime.session_snapshot;
         let texts = columns.iter().zip(values).map(|(column, value)| {
             Ok(pg::io::output_in(names, column.expr().ty, value, session_snapshot)?.unwrap_or("null".into()))
         });
@@ -330,7 +335,8 @@ impl<'a> ModifyTableCall<'a, '_> {
         };
         let triggers = node.relation.operations.iter().find(|triggers| triggers.operation == operation);
         let triggers = triggers.ok_or_else(|| SqlError::internal("an action without its triggers"))?;
-        let (is_replica, runtime) = (self.session.constraints.replica, self.execution.runtime);
+        let is_replica = self.session.constraints.replica;
+        let runtime = self.execution.runtime;
         let Some(row) = trigger::fire_for_row(&triggers.instead, [old.clone(), new], is_replica, runtime)? else {
             return Ok(false);
         };

@@ -90,7 +90,8 @@ impl ModifyTableCall<'_, '_> {
 
     /// Starts the join, and writers for the tables that get many of the buffered rows.
     fn choose_writers(&mut self, load: &mut BulkLoad) -> SqlResult<()> {
-        let (backend, session) = (self.execution.backend, self.session);
+        let backend = self.execution.backend;
+        let session = self.session;
         let commit_follows = self.execution.state.writes.commit_follows;
         // The queue of a foreign key's action exists already, and its other events may change the new rows.
         if self.execution.state.writes.queue.is_none() {
@@ -135,7 +136,9 @@ impl ModifyTableCall<'_, '_> {
     }
 
     fn write_batch(&mut self, load: &mut BulkLoad) -> SqlResult<()> {
-        let (rows, runtime, reader) = (std::mem::take(&mut load.rows), self.execution.runtime, &self.session.reader);
+        let rows = std::mem::take(&mut load.rows);
+        let runtime = self.execution.runtime;
+        let reader = &self.session.reader;
         load.bytes = 0;
         for (table, row) in rows.iter().filter(|(table, _)| !load.writers.contains_key(&table.oid)) {
             self.insert(table, row, &[])?;
@@ -166,7 +169,8 @@ impl ModifyTableCall<'_, '_> {
         for (oid, mut writer) in self.state.load.take().into_iter().flat_map(|load| load.writers) {
             self.execution.wait(writer.finish())?;
             if let LoadWriter::Files(_) = writer {
-                let (table, backend) = (self.result_table(oid)?, self.execution.backend);
+                let table = self.result_table(oid)?;
+                let backend = self.execution.backend;
                 if !self.execution.trigger_queue().events.is_empty() {
                     self.execution
                         .lock_tables(&self.session.constraints.catalog.reached_by_insert(table.table().id))?;

@@ -127,7 +127,8 @@ impl ModifyTableCall<'_, '_> {
     }
 
     fn may_read_ahead(&self) -> bool {
-        let (node, effects) = (self.node, self.node.effects);
+        let node = self.node;
+        let effects = self.node.effects;
         let has_use = match node.old_row {
             OldRow::Stored { .. } => !self.state.is_optimistic || self.needs_store_request(self.session.reader.main()),
             _ => node.on_conflict.is_some() && node.relation.table.is_some(),
@@ -149,21 +150,25 @@ impl ModifyTableCall<'_, '_> {
     }
 
     fn needs_lock(&self, table: &ResultTable) -> bool {
-        let (reader, storage_id) = (&self.session.reader, table.table().storage_id);
+        let reader = &self.session.reader;
+        let storage_id = table.table().storage_id;
         !(self.state.is_optimistic || reader.is_unpublished(storage_id))
             || self.needs_store_request(reader.txn(storage_id))
     }
 
     /// Locks the buffered input rows in one request. Stops at the first row that another transaction has locked.
     fn lock_batch(&mut self, identity: &RowIdentity, value: ColumnId) -> SqlResult<()> {
-        let (reader, input) = (&self.session.reader, &self.node.input);
+        let reader = &self.session.reader;
+        let input = &self.node.input;
         let available = self
             .state
             .write_ahead
             .as_ref()
             .map_or(self.state.rows.len(), |ahead| ahead.current_rows.len().min(BATCH_ROWS));
         let mut count = available.min(self.state.locks.batch_size.unwrap_or(BATCH_ROWS));
-        let (mut requests, mut places, mut batch_txn) = (Vec::with_capacity(count), Vec::with_capacity(count), None);
+        let mut requests = Vec::with_capacity(count);
+        let mut places = Vec::with_capacity(count);
+        let mut batch_txn = None;
         for at in 0..count {
             let column = |column| self.state.rows.value(input, at, column);
             let Some((oid, key)) = row_address(column(identity.table_oid), column(identity.key)) else { continue };
@@ -266,7 +271,8 @@ impl ModifyTableCall<'_, '_> {
     }
 
     fn newest_version(&mut self, table: &ResultTable, key: &Bytes, mode: RowLockMode) -> SqlResult<RowVersion> {
-        let (txn, locking) = (self.session.reader.txn(table.table().storage_id), &self.session.constraints.locking);
+        let txn = self.session.reader.txn(table.table().storage_id);
+        let locking = &self.session.constraints.locking;
         let own_change = txn.own_change(key);
         let of_own =
             |change| if change == OwnChange::None { RowVersion::Unchanged } else { RowVersion::SelfModified(change) };

@@ -79,9 +79,11 @@ impl Operator for ModifyTableState {
     type Node = ModifyTable;
 
     fn rescan(&mut self, node: NodeRef<ModifyTable>, execution: &mut Execution, _: Demand) -> SqlResult<()> {
-        let (effects, is_root) = (node.effects, node.header.id == execution.plan.root.id);
+        let effects = node.effects;
+        let is_root = node.header.id == execution.plan.root.id;
         self.rows.rescan(Demand::All);
-        (self.write_ahead, self.has_pending_insert) = (None, false);
+        self.write_ahead = None;
+        self.has_pending_insert = false;
         self.is_only_write = modify_nodes(execution.plan).count() == 1;
         self.is_optimistic = execution.state.writes.is_repeatable
             && match node.kind {
@@ -119,7 +121,8 @@ impl Operator for ModifyTableState {
     }
 
     fn next(&mut self, node: NodeRef<ModifyTable>, execution: &mut Execution) -> SqlResult<bool> {
-        let (session, is_root) = (execution.write_session()?, node.header.id == execution.plan.root.id);
+        let session = execution.write_session()?;
+        let is_root = node.header.id == execution.plan.root.id;
         let mut modify = ModifyTableCall { node: node.fields, state: self, session: &session, execution };
         modify.run(is_root).map_err(|error| modify.earliest_error(error))
     }
@@ -297,7 +300,8 @@ impl ModifyTableCall<'_, '_> {
         let relation = &self.node.relation;
         let mut table = Arc::clone(relation.member(oid)?);
         if oid != relation.oid {
-            let (planned, before) = (table.table(), &self.session.constraints.catalog);
+            let planned = table.table();
+            let before = &self.session.constraints.catalog;
             let below = before.upwards(planned.id).take_while(|above| pg::oids::oid_of(above.id) != relation.oid);
             let session =
                 self.execution.lock_tables(&Vec::from_iter(below.map(|table| (table.id, Mode::RowExclusive))))?;

@@ -131,8 +131,8 @@ impl<'a> ModifyTableCall<'a, '_> {
                 }
                 ModifyOutcome::Stale(RowVersion::Updated(key, value)) => {
                     self.state.rows.replace(&node.input, identity, table.table(), &key, &value, self.execution)?;
-                    let (had_source, passes) =
-                        (self.has_source_row(), recheck(&node.recheck, &node.input, self.execution)?);
+                    let had_source = self.has_source_row();
+                    let passes = recheck(&node.recheck, &node.input, self.execution)?;
                     self.state.has_pending_insert |=
                         node.source_marker.is_some() && had_source && !(passes && self.has_source_row());
                     if passes {
@@ -270,7 +270,8 @@ impl<'a> ModifyTableCall<'a, '_> {
     }
 
     fn writer<'w>(&'w mut self, table: &'w ResultTable) -> RowWriter<'w> {
-        let (reader, storage_id) = (&self.session.reader, table.table().storage_id);
+        let reader = &self.session.reader;
+        let storage_id = table.table().storage_id;
         let new = || (Arc::clone(&table.target), PendingKeys::new(reader.is_unpublished(storage_id)));
         RowWriter {
             target: &table.target,
@@ -376,14 +377,15 @@ impl<'a> ModifyTableCall<'a, '_> {
             return Ok(stale);
         }
         self.check_recorded_exclusions(table)?;
-        let (new, bytes) = (self.writer(table).begin_update(&change)?, row_bytes(&change.row));
+        let new = self.writer(table).begin_update(&change)?;
+        let bytes = row_bytes(&change.row);
         // The stored value of the old row is at hand only until the next row is read.
         let may_wait = self.node.kind == WriteKind::Update
             && self.state.is_only_write
             && !self.node.effects.is_observed
             && !table.triggers(Operation::Update).after.iter().any(planner::triggers::Trigger::reads_versions);
-        let (old_row, new_row) =
-            (Some(WrittenRow::Old(table, &change.old)), Some(WrittenRow::Stored(table, &change.row)));
+        let old_row = Some(WrittenRow::Old(table, &change.old));
+        let new_row = Some(WrittenRow::Stored(table, &change.row));
         if !may_wait || (self.state.unfinished_updates.is_empty() && !new.takes_keys()) {
             record_updates(self.finish_update(table, &change, new)?.as_slice())?;
             if self.node.effects.is_observed {
@@ -417,7 +419,8 @@ impl<'a> ModifyTableCall<'a, '_> {
         change: &Change,
         new: NewVersion,
     ) -> SqlResult<Option<(&'a Txn, RowUpdate)>> {
-        let (session, update) = (self.session, self.writer(table).finish_update(new, &change.row)?);
+        let session = self.session;
+        let update = self.writer(table).finish_update(new, &change.row)?;
         self.count_written_row(table, Operation::Update, row_bytes(&change.row))?;
         self.queue_events(table, Operation::Update, [Some(&change.old), Some(&change.row)], false)?;
         Ok(update.map(|update| (session.reader.txn(table.table().storage_id), update)))
@@ -430,7 +433,8 @@ impl<'a> ModifyTableCall<'a, '_> {
         }
         let rows = std::mem::take(&mut self.state.unfinished_updates).rows;
         let order = sequential_order(&Vec::from_iter(rows.iter().map(|(table, _, new)| (&*table.target, new))))?;
-        let (mut rows, mut published) = (Vec::from_iter(rows.into_iter().map(Some)), Vec::new());
+        let mut rows = Vec::from_iter(rows.into_iter().map(Some));
+        let mut published = Vec::new();
         for (table, change, new) in order.into_iter().filter_map(|at| rows[at].take()) {
             published.extend(self.finish_update(&table, &change, new)?);
         }

@@ -85,7 +85,8 @@ impl<'a> ModifyTableCall<'a, '_> {
 
     /// Returns whether a new row conflicts with an existing one under an exclusion constraint that is an arbiter.
     fn has_exclusion_conflict(&self, table: &ResultTable, row: &[Datum]) -> SqlResult<bool> {
-        let (target, evaluator) = (&*table.target, self.execution.runtime);
+        let target = &*table.target;
+        let evaluator = self.execution.runtime;
         for index in target.indexes.iter().filter(|index| table.arbiters.exclusions().contains(&index.descriptor.id)) {
             let search = ExclusionSearch { target, index, evaluator };
             if self.execution.wait(self.session.integrity().is_excluded(&search, row))? {
@@ -139,7 +140,8 @@ impl<'a> ModifyTableCall<'a, '_> {
         table: &ResultTable,
         keys: &[Bytes],
     ) -> SqlResult<Option<(ConflictingRow, Vec<Datum>)>> {
-        let (search, target) = (self.conflict_search(table), &*table.target);
+        let search = self.conflict_search(table);
+        let target = &*table.target;
         for _ in 0..MAX_ROUNDS {
             let found = match search.find_cached(target, keys, &self.state.conflicts)? {
                 Some(found) => found,

@@ -85,7 +85,8 @@ fn stored_key_and_value<'e>(node: &ModifyTable, execution: &'e Execution) -> (&'
 impl ModifyTableCall<'_, '_> {
     /// Begins to write ahead if the statement has turned out to be large. The input buffer must be empty.
     pub(super) fn try_begin_write_ahead(&mut self) -> SqlResult<()> {
-        let (node, txn) = (self.node, self.session.reader.main());
+        let node = self.node;
+        let txn = self.session.reader.main();
         let is_due =
             txn.client().min_run_keys().is_some_and(|keys| self.state.row_number >= (START_FACTOR * keys) as u64);
         if is_due && self.state.is_only_write && !txn.is_speculating() && is_eligible(node, self.execution.plan)? {
@@ -107,7 +108,8 @@ impl ModifyTableCall<'_, '_> {
 
     /// Writes the next batch, and reads the one after it meanwhile.
     pub(super) fn advance_batch(&mut self) -> SqlResult<()> {
-        let ((mut rows, batch), txn) = (std::mem::take(&mut self.write_ahead().next_batch), self.session.reader.main());
+        let (mut rows, batch) = std::mem::take(&mut self.write_ahead().next_batch);
+        let txn = self.session.reader.main();
         if self.write_ahead().writers.values().flatten().map(RunWriter::buffered_bytes).sum::<usize>() > MAX_ENTRY_BYTES
         {
             self.finish_entries()?;
@@ -163,9 +165,12 @@ impl ModifyTableCall<'_, '_> {
 
     /// Appends rows to the input buffer, and computes their writes. An error waits in the buffer for its turn.
     fn prepare_batch(&mut self) -> (PreparedRows, RowBatch) {
-        let (input, mut rows, mut batch) = (&self.node.input, PreparedRows::new(), RowBatch::default());
+        let input = &self.node.input;
+        let mut rows = PreparedRows::new();
+        let mut batch = RowBatch::default();
         let may_repeat = matches!(self.node.old_row, OldRow::Stored { may_repeat: true, .. });
-        let (mut keys, mut bytes) = (may_repeat.then(HashSet::new), 0);
+        let mut keys = may_repeat.then(HashSet::new);
+        let mut bytes = 0;
         let mut limit = if self.may_spill_early() { BATCH_BYTES.0 } else { BATCH_BYTES.1 };
         while bytes < limit
             && let Some(input_bytes) = self.state.rows.read_ahead(input, self.execution)
@@ -233,7 +238,8 @@ impl ModifyTableCall<'_, '_> {
     }
 
     fn run_writer(&mut self, table: &ResultTable) -> Option<&mut RunWriter> {
-        let (reader, constraints) = (&self.session.reader, &self.session.constraints);
+        let reader = &self.session.reader;
+        let constraints = &self.session.constraints;
         let new = || {
             let txn = Some(reader.main()).filter(|main| std::ptr::eq(*main, reader.txn(table.table().storage_id)))?;
             RunWriter::new(txn, Arc::clone(&table.target), &constraints.locking, &constraints.spill)
@@ -243,7 +249,9 @@ impl ModifyTableCall<'_, '_> {
 
     /// Runs the steps that follow the write of the current input row.
     pub(super) fn complete_written_row(&mut self, PreparedRow { table, update, .. }: PreparedRow) -> SqlResult<()> {
-        let (node, runtime, backend) = (self.node, self.execution.runtime, self.execution.backend);
+        let node = self.node;
+        let runtime = self.execution.runtime;
+        let backend = self.execution.backend;
         let write_ahead = self.state.write_ahead.as_mut().expect("a written row was written ahead");
         let writer = write_ahead.writers.get_mut(&table.oid).and_then(Option::as_mut).expect("its table has a writer");
         let mut deleted_row = std::mem::take(&mut write_ahead.deleted_row);

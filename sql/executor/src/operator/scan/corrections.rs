@@ -47,7 +47,8 @@ impl CorrectionMerge {
         if corrections.is_empty() {
             return Ok(None);
         }
-        let (target, mut extra) = (Target::of(&node.table), Vec::new());
+        let target = Target::of(&node.table);
+        let mut extra = Vec::new();
         for row in &corrections.extra {
             let key = if row.is_dead { dead_key(&row.key) } else { row.key.clone() };
             let place = index_key_of(node, &target, &row.key, &row.value, execution)?;
@@ -93,7 +94,8 @@ impl CorrectionMerge {
         if self.corrections.hides(key) {
             return Ok(());
         }
-        let (key, value) = (Bytes::copy_from_slice(key), Bytes::copy_from_slice(value));
+        let key = Bytes::copy_from_slice(key);
+        let value = Bytes::copy_from_slice(value);
         let place = index_key_of(node, &self.target, &key, &value, execution)?.unwrap_or_default();
         while let Some((range, rows)) = self.spans.front_mut() {
             if range.contains(&place) {

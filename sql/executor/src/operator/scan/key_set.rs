@@ -69,7 +69,8 @@ impl SortedRowKeys {
 
     /// Returns a cursor that fetches the rows for the next batch of collected keys; `None` when no keys are left.
     pub(super) fn next_cursor(&mut self) -> SqlResult<Option<IndexCursor>> {
-        let (mut keys, mut buffer) = (Vec::new(), BytesMut::new());
+        let mut keys = Vec::new();
+        let mut buffer = BytesMut::new();
         while keys.len() < MAX_BATCH_ROWS
             && let Some(key) = &self.next_key
         {
@@ -90,7 +91,8 @@ impl SortedRowKeys {
             self.range_keys = None;
             return Ok(Some(IndexCursor::of_keys(keys, batch_rows)));
         }
-        let (mut last, mut numbers) = (last.to_vec(), VecDeque::from_iter(keys.iter().map(|key| last_number(key))));
+        let mut last = last.to_vec();
+        let mut numbers = VecDeque::from_iter(keys.iter().map(|key| last_number(key)));
         while numbers.len() < MAX_RANGE_KEYS
             && let Some(key) = self.next_key.as_ref().filter(|key| are_dense(first, key, numbers.len() + 1))
         {
@@ -200,7 +202,8 @@ fn visit_repeated(
 ) -> SqlResult<bool> {
     let mut sorter = Sorter::new(&execution.state.spill, None);
     visit_row_keys(node, part, execution, &mut |key| sorter.push(key, |_| {}).map(|()| true))?;
-    let (mut last, mut seen) = (Vec::new(), 0);
+    let mut last = Vec::new();
+    let mut seen = 0;
     while let Some((key, _)) = sorter.read()? {
         execution.tick()?;
         if *key != *last {
@@ -223,7 +226,9 @@ fn visit_index(
     execution: &mut Execution,
     sink: KeySink<'_>,
 ) -> SqlResult<bool> {
-    let (mut cursor, mut row_key, mut entry_bytes) = ([cursor_of(spans, FIRST_BATCH_ROWS)], BytesMut::new(), 0);
+    let mut cursor = [cursor_of(spans, FIRST_BATCH_ROWS)];
+    let mut row_key = BytesMut::new();
+    let mut entry_bytes = 0;
     loop {
         execution.tick()?;
         match cursor[0].step() {
@@ -260,7 +265,8 @@ fn visit_locators(
     execution: &mut Execution,
     sink: KeySink<'_>,
 ) -> SqlResult<bool> {
-    let (table, mut unknown) = (&node.table, BTreeSet::new());
+    let table = &node.table;
+    let mut unknown = BTreeSet::new();
     for locator in locators {
         let keys = execution.state.locator_keys().get(*locator, &table.rows().start)?;
         unknown.extend(keys.is_empty().then_some(*locator));
@@ -272,8 +278,9 @@ fn visit_locators(
     if unknown.is_empty() || searches > 1 {
         return Ok(true);
     }
-    let (codec, mut cursor, mut row_bytes) =
-        (TableCodec::new(table), [IndexCursor::of_ranges(vec![table.rows()], FIRST_BATCH_ROWS)], 0);
+    let codec = TableCodec::new(table);
+    let mut cursor = [IndexCursor::of_ranges(vec![table.rows()], FIRST_BATCH_ROWS)];
+    let mut row_bytes = 0;
     loop {
         execution.tick()?;
         match cursor[0].step() {

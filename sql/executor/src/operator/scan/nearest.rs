@@ -211,7 +211,8 @@ impl VectorSearch {
             return Ok(());
         }
         let search = NearestSearch { index: self.definition.encode().into(), query, count: count as u32, breadth };
-        let (txn, mut found) = (txn_of(node, execution), Vec::new());
+        let txn = txn_of(node, execution);
+        let mut found = Vec::new();
         let regions = execution.wait(txn.client().regions(&scan.index.form().range()))?;
         for regions in regions.chunks(PARALLEL_REGIONS) {
             let scans = regions.iter().map(|region| scan_entries(&txn, region.part.clone()).nearest(search.clone()));

@@ -156,9 +156,10 @@ impl NeighbourSearch {
     /// Returns a distance within which the wanted rows probably lie; `None` if the index has too few entries.
     fn first_radius(&self, node: NodeRef<Scan>, scan: &NearestScan, execution: &Execution) -> SqlResult<Option<f64>> {
         let Some(query) = &self.query else { return Ok(None) };
-        let (txn, own) = (txn_of(node, execution), query.own_term());
-        let (after, before) =
-            ([scan.index.term_range(self.key, &own, &LAST_TERM)?], [scan.index.term_range(self.key, &[], &own)?]);
+        let txn = txn_of(node, execution);
+        let own = query.own_term();
+        let after = [scan.index.term_range(self.key, &own, &LAST_TERM)?];
+        let before = [scan.index.term_range(self.key, &[], &own)?];
         let options = |reverse: bool| SpanOptions { limit: self.batch_rows, reverse };
         let both =
             futures::future::try_join(txn.scan_spans(&after, options(false)), txn.scan_spans(&before, options(true)));
@@ -173,7 +174,8 @@ impl NeighbourSearch {
     }
 
     fn begin_round(&mut self, scan: &NearestScan, radius: f64) -> SqlResult<()> {
-        (self.radius, self.rounds) = (radius, self.rounds + 1);
+        self.radius = radius;
+        self.rounds = self.rounds + 1;
         self.runs.clear();
         self.entries.clear();
         let (cells, larger) = self.query.as_ref().map(|query| query.covering(radius)).unwrap_or_default();
@@ -193,7 +195,8 @@ impl NeighbourSearch {
 
     /// Reads the first entries of the nearest runs within the radius.
     fn read_runs(&mut self, node: NodeRef<Scan>, scan: &NearestScan, execution: &Execution) -> SqlResult<()> {
-        let (mut runs, limit) = (Vec::new(), self.batch_rows + SPLIT_ENTRIES);
+        let mut runs = Vec::new();
+        let limit = self.batch_rows + SPLIT_ENTRIES;
         let farthest = Distance::from_f64(self.radius);
         while runs.len() < MAX_RUNS
             && least(&self.runs) <= farthest
@@ -229,7 +232,8 @@ impl NeighbourSearch {
 
     /// Fetches the rows of the nearest entries, and computes their distances.
     fn fetch_rows(&mut self, node: NodeRef<Scan>, scan: &NearestScan, execution: &Execution) -> SqlResult<()> {
-        let (mut keys, count) = (Vec::new(), self.batch_rows.max(self.fetched_keys.len()).min(MAX_BATCH_ROWS) + 1);
+        let mut keys = Vec::new();
+        let count = self.batch_rows.max(self.fetched_keys.len()).min(MAX_BATCH_ROWS) + 1;
         while keys.len() < count
             && let Some(Reverse((_, key))) = self.entries.pop()
         {

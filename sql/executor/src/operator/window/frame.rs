@@ -32,7 +32,8 @@ impl Frame {
         }
         self.current = row;
         if rows.group_of(row)? != Some(self.group) {
-            (self.group, self.first_peer) = (self.group + 1, row);
+            self.group = self.group + 1;
+            self.first_peer = row;
         }
         Ok(())
     }
@@ -44,7 +45,8 @@ impl Frame {
 
     pub fn rows(&mut self, rows: &mut PartitionReader) -> SqlResult<FrameRows> {
         self.positions = [self.locate(false, rows)?, self.locate(true, rows)?];
-        let ([start, end], current) = (self.positions, self.current..self.current + 1);
+        let [start, end] = self.positions;
+        let current = self.current..self.current + 1;
         let (excluded, retained) = match rows.node.frame.frame().exclusion {
             FrameExclusion::NoOthers => return Ok([start..end.max(start), 0..0, 0..0]),
             FrameExclusion::CurrentRow => (current, 0..0),
@@ -82,7 +84,8 @@ impl Frame {
                 rows.find_group((self.group + i64::from(is_end)).saturating_add(*offset), position)
             }
             FrameEdge::Range(edge) => {
-                let (current, runtime) = (rows.sort_key(self.current)?.clone(), rows.execution.runtime);
+                let current = rows.sort_key(self.current)?.clone();
+                let runtime = rows.execution.runtime;
                 while rows.has(position)? && edge.follows(rows.sort_key(position)?, &current, runtime)? {
                     position += 1;
                 }

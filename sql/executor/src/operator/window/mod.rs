@@ -130,7 +130,9 @@ impl CallState {
             self.buckets = Some((require_positive(buckets, "ntile", "22014")?, current));
         }
         let Some((buckets, first)) = self.buckets else { return Ok(Value::Null) };
-        let (row, size, larger) = (current - first, rows.count()? / buckets, rows.count()? % buckets);
+        let row = current - first;
+        let size = rows.count()? / buckets;
+        let larger = rows.count()? % buckets;
         let bucket = if row < larger * (size + 1) { row / (size + 1) } else { (row - larger) / size };
         Ok(Value::Int4(bucket as i32 + 1))
     }
@@ -145,7 +147,8 @@ impl CallState {
         if let Some((_, value)) = self.previous_result.as_ref().filter(|(last, _)| *last == frame) {
             return Ok(value.clone());
         }
-        let ([first, rest @ ..], runtime) = (frame.clone(), rows.execution.runtime);
+        let [first, rest @ ..] = frame.clone();
+        let runtime = rows.execution.runtime;
         let overlaps =
             first.start == self.accumulated_rows.start || (is_moving && self.accumulated_rows.contains(&first.start));
         let mut accumulator = self.accumulator.take().filter(|_| overlaps && self.accumulated_rows.end <= first.end);
@@ -165,7 +168,8 @@ impl CallState {
             }
         }
         let value = accumulator.result(runtime)?;
-        (self.accumulator, self.accumulated_rows) = (rest.iter().all(Range::is_empty).then_some(accumulator), first);
+        self.accumulator = rest.iter().all(Range::is_empty).then_some(accumulator);
+        self.accumulated_rows = first;
         self.previous_result = Some((frame, value.clone()));
         Ok(value)
     }

@@ -77,7 +77,8 @@ impl PartitionReader<'_, '_> {
             return Ok(false);
         }
         self.restore_input_row();
-        (self.partition.length, self.partition.input_position) = (0, InputPosition::Inside);
+        self.partition.length = 0;
+        self.partition.input_position = InputPosition::Inside;
         self.append().map(|()| true)
     }
 

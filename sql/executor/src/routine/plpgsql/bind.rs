@@ -63,7 +63,8 @@ impl VariableBinding {
             None => call.field(*variable, name)?,
         };
         if shape.fields[at].oid != *analysed {
-            let ([now, before], number) = ([shape.fields[at].oid, *analysed].map(data_type::name), position + 1);
+            let [now, before] = [shape.fields[at].oid, *analysed].map(data_type::name);
+            let number = position + 1;
             let message =
                 format!("type of parameter {number} ({now}) does not match that when preparing the plan ({before})");
             return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
@@ -94,7 +95,8 @@ impl<'c, 'a, 'b> Binder<'c, 'a, 'b> {
 
     /// Returns the reference to a variable or a field. Each gets one parameter, however often it is used.
     fn reference(&self, parameter: VariableParameter) -> Expr {
-        let (mut binding, id) = (self.binding.borrow_mut(), parameter.variable);
+        let mut binding = self.binding.borrow_mut();
+        let id = parameter.variable;
         let is_row = self.call.function.program.variables[id].data_type.class != TypeClass::Scalar;
         if is_row && parameter.field.is_none() && binding.shapes.iter().all(|(other, _)| *other != id) {
             binding.shapes.push((id, self.call.shapes[id].clone()));
@@ -140,8 +142,11 @@ impl Variables for Binder<'_, '_, '_> {
         let whole = self.binding.borrow().parameters.get(parameter - 1).filter(|whole| whole.field.is_none()).cloned();
         let Some(VariableParameter { variable, .. }) = whole else { return Ok(None) };
         let field = |(at, name): (usize, &String)| {
-            let (shape, field) = (self.call.shape_of(variable)?, Some((at, name.clone())));
-            let (oid, type_mod, collation) = (shape.fields[at].oid, shape.fields[at].type_mod, shape.collation(at));
+            let shape = self.call.shape_of(variable)?;
+            let field = Some((at, name.clone()));
+            let oid = shape.fields[at].oid;
+            let type_mod = shape.fields[at].type_mod;
+            let collation = shape.collation(at);
             Ok((name.clone(), self.reference(VariableParameter { variable, field, oid, type_mod, collation })))
         };
         let names = self.call.shape_of(variable)?.fields.iter().map(|field| &field.name);
@@ -164,7 +169,8 @@ impl FunctionCall<'_, '_> {
     /// Describes a variable, or a field of it, as a parameter.
     fn parameter(&self, variable: VariableId, field: Option<&str>) -> Result<VariableParameter> {
         let Some(name) = field else {
-            let ((oid, type_mod), collation) = (self.type_of(variable), self.function.collation_of(variable));
+            let (oid, type_mod) = self.type_of(variable);
+            let collation = self.function.collation_of(variable);
             return Ok(VariableParameter { variable, field: None, oid, type_mod, collation });
         };
         let (shape, at) = match self.field(variable, name) {
@@ -176,7 +182,8 @@ impl FunctionCall<'_, '_> {
             }
             found => found?,
         };
-        let (field, collation) = (&shape.fields[at], shape.collation(at));
+        let field = &shape.fields[at];
+        let collation = shape.collation(at);
         Ok(VariableParameter {
             variable,
             field: Some((at, name.to_owned())),

@@ -213,7 +213,9 @@ impl CompiledFunction {
                 error.with_context(format!("compilation of PL/pgSQL function \"{}\" near line 1", function.name))
             );
         }
-        let (runtime, view, session) = (frame.runtime(), frame.view(), frame.session_snapshot());
+        let runtime = frame.runtime();
+        let view = frame.view();
+        let session = frame.session_snapshot();
         let columns = frame.analyzer(&view, &session).resolve_outputs(function, &form.argument_types)?;
         let mut parameters = Vec::from_iter(function.arguments.iter().map(|argument| argument.ty));
         let inputs = Vec::from_iter((0..parameters.len()).filter(|at| function.arguments[*at].mode.is_input()));
@@ -248,7 +250,8 @@ impl CompiledFunction {
         }
         let runtime = frame.runtime();
         runtime.activate();
-        let (view, session) = (frame.view(), frame.session_snapshot());
+        let view = frame.view();
+        let session = frame.session_snapshot();
         let mut analyzer = frame.analyzer(&view, &session);
         let is_same =
             self.declared_types.iter().all(|(name, before)| match parser::declared_type(name, &mut analyzer) {

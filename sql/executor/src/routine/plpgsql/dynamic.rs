@@ -42,7 +42,8 @@ pub(in crate::routine) struct DynamicQueries(RefCell<Vec<DynamicQuery>>);
 
 impl DynamicQueries {
     fn get(&self, text: &str, values: &[TypedValue]) -> Option<Rc<AnalysedQuery>> {
-        let (all, types) = (self.0.borrow(), || values.iter().map(|typed| &typed.oid));
+        let all = self.0.borrow();
+        let types = || values.iter().map(|typed| &typed.oid);
         all.iter()
             .find(|(cached_text, cached_types, _)| **cached_text == *text && cached_types.iter().eq(types()))
             .map(|(.., query)| Rc::clone(query))
@@ -122,7 +123,8 @@ pub(super) fn analyse_and_lock(
     values: &[TypedValue],
 ) -> Result<RowSource> {
     loop {
-        let (view, session) = (frame.view(), frame.session_snapshot());
+        let view = frame.view();
+        let session = frame.session_snapshot();
         let analyzer = frame.analyzer(&view, &session).with_parameters(parameters_for(values));
         let query = AnalysedQuery::new(frame, parsed, analyzer, true)?;
         if query.lock(frame)? {
@@ -161,7 +163,8 @@ fn execute_utility(
     let source = match parsed.node() {
         Node::DoStmt(statement) => {
             check_writes("DO")?;
-            let (code, scope) = (inline_code(statement)?, runtime.call_scope().for_function(true, may_commit));
+            let code = inline_code(statement)?;
+            let scope = runtime.call_scope().for_function(true, may_commit);
             let result = StackGuard::run(|| super::run_inline(&CallFrame::new(&runtime, &scope)?, code, true));
             result.and_then(|_| frame.refresh()).map(|()| RowSource::Count(0))
         }
@@ -181,7 +184,8 @@ fn execute_utility(
             analyse_and_lock(frame, &parse_one(&text)?, &[])
         }
         Node::FetchStmt(_) => {
-            let (fetch, session) = (Fetch::of(parsed)?, frame.session()?);
+            let fetch = Fetch::of(parsed)?;
+            let session = frame.session()?;
             let shape = RowShape::of_result((*session.cursor_statement(&fetch.name)?).as_ref());
             let RowBatch { values, count } = session.fetch_cursor(&fetch.name, fetch.motion, !fetch.moves)?;
             frame.refresh()?;
@@ -251,13 +255,18 @@ fn prepared_statement(frame: &CallFrame<'_>, statement: &ExecuteStmt) -> Result<
     if parsed.kind() != Kind::Rows {
         return Err(not_yet("EXECUTE of a statement that is no query or change"));
     }
-    let (runtime, view, session) = (frame.runtime(), frame.view(), frame.session_snapshot());
-    let (mut analyzer, mut values) = (frame.analyzer(&view, &session), Vec::new());
+    let runtime = frame.runtime();
+    let view = frame.view();
+    let session = frame.session_snapshot();
+    let mut analyzer = frame.analyzer(&view, &session);
+    let mut values = Vec::new();
     for (node, declared) in statement.params.iter().flatten().zip(types) {
         let argument = analyzer.standalone(node, Place::ExecuteParameter, ExpressionScope::Empty, None)?;
         let found = argument.ty;
         let Some(argument) = analyzer.coerce(argument, declared, -1, Coercion::Assignment, None)? else {
-            let (number, found, declared) = (values.len() + 1, analyzer.type_text(found), analyzer.type_text(declared));
+            let number = values.len() + 1;
+            let found = analyzer.type_text(found);
+            let declared = analyzer.type_text(declared);
             let message =
                 format!("parameter ${number} of type {found} cannot be coerced to the expected type {declared}");
             let hint = "You will need to rewrite or cast the expression.";

@@ -67,7 +67,8 @@ impl Host for FunctionCall<'_, '_> {
             plpgsql::Level::Notice => Level::Notice,
             plpgsql::Level::Warning => Level::Warning,
         };
-        let (host, notice) = (self.frame.runtime().host(), report_to_error(report).with_level(level));
+        let host = self.frame.runtime().host();
+        let notice = report_to_error(report).with_level(level);
         host.check_notice(&notice).map(|()| host.notice(notice))
     }
 

@@ -69,7 +69,8 @@ struct FunctionCall<'a, 'b> {
 impl<'a, 'b> FunctionCall<'a, 'b> {
     fn new(frame: &'a CallFrame<'b>, function: &'a CompiledFunction, results: CallResult) -> Self {
         let count = function.program.variables.len();
-        let (values, shapes) = ((0..count).map(|_| Value::Null).collect(), vec![None; count]);
+        let values = (0..count).map(|_| Value::Null).collect();
+        let shapes = vec![None; count];
         FunctionCall {
             frame,
             function,
@@ -95,7 +96,8 @@ pub(super) fn run_function(
     form: analyzer::FunctionCall<'_>,
     arguments: &[Value],
 ) -> Result<ResultSet> {
-    let (types, list) = (form.argument_types, form.columns.map(<[_]>::to_vec));
+    let types = form.argument_types;
+    let list = form.columns.map(<[_]>::to_vec);
     let collation = Some(form.collation).filter(|oid| *oid != 0);
     let function = CompiledFunction::get_or_compile(frame, form.function, types, form.result, collation, None)?;
     let mut call = FunctionCall::new(frame, &function, CallResult::for_function(frame, &function, list)?);

@@ -179,13 +179,15 @@ pub(super) fn signature(function: &Function, parameters: &[u32], result_type: u3
     if returns == Returns::Value && is_polymorphic(function.result) {
         variables.push(variable(vec!["$0".to_owned()], result_type));
     }
-    let (name, is_set) = (function.name.clone(), function.returns_set);
+    let name = function.name.clone();
+    let is_set = function.returns_set;
     Signature { name, parameters: variables, returns, is_set, is_validated: false, options }
 }
 
 /// Returns the signature of the code of DO.
 pub(super) fn inline_signature(options: Options) -> Signature {
-    let (name, returns) = (INLINE_NAME.to_owned(), Returns::Void);
+    let name = INLINE_NAME.to_owned();
+    let returns = Returns::Void;
     Signature { name, parameters: Vec::new(), returns, is_set: false, is_validated: true, options }
 }
 

@@ -414,9 +414,11 @@ impl FunctionCall<'_, '_> {
 
     #[cold]
     fn revalidate_query(&self, sql: &Sql) -> Result<Option<Rc<BoundQuery>>> {
-        let (frame, slot) = (self.frame, &self.function.queries[sql.id]);
+        let frame = self.frame;
+        let slot = &self.function.queries[sql.id];
         frame.refresh()?;
-        let (mut forms, mut found) = (slot.borrow().clone(), None);
+        let mut forms = slot.borrow().clone();
+        let mut found = None;
         for (at, form) in forms.iter().enumerate() {
             if form.binding.matches_variable_types(self)
                 && (form.checked_generation.get() == frame.generation() || form.is_valid(frame)?)
@@ -443,7 +445,9 @@ impl FunctionCall<'_, '_> {
         if parsed.kind() != Kind::Rows {
             return Ok(None);
         }
-        let (view, session, binder) = (self.frame.view(), self.frame.session_snapshot(), Binder::new(self, sql.scope));
+        let view = self.frame.view();
+        let session = self.frame.session_snapshot();
+        let binder = Binder::new(self, sql.scope);
         let analyzer = self.frame.analyzer(&view, &session).with_variables(&binder);
         let query = AnalysedQuery::new(self.frame, parsed, analyzer, false)?;
         let bound = BoundQuery::new(self.frame, query, binder.binding.take(), sql.mode)?;
@@ -518,7 +522,8 @@ impl FunctionCall<'_, '_> {
     fn value_from_executor(&self, sql: &Sql) -> Result<TypedValue> {
         let Outcome { count, first, .. } = self.run_for_first_row(&Command::Static(sql), Some(2))?;
         let Row { shape, values } = first.ok_or_else(|| Error::internal("an expression without a result"))?;
-        let (width, line) = (shape.fields.len(), || format!("query: {}", sql.text));
+        let width = shape.fields.len();
+        let line = || format!("query: {}", sql.text);
         let error = match (width, count) {
             (1, 0 | 1) => return Ok(shape.typed_values(values).next().unwrap_or(TypedValue::NULL)),
             (1, _) => {
@@ -580,7 +585,8 @@ impl FunctionCall<'_, '_> {
         limit: Option<u64>,
     ) -> Result<Outcome<Row>> {
         let kind = if let RowSource::Query(query, _) = &source { query.kind } else { CommandKind::Utility };
-        let (columns, mut values) = (source.columns(), None);
+        let columns = source.columns();
+        let mut values = None;
         let mut keep_first = |row: Vec<Value>| -> Result<()> {
             values.get_or_insert(row);
             Ok(())

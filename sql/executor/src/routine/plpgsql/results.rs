@@ -110,10 +110,12 @@ impl CallResult {
 /// Fails with 42804 and `message` unless the types are those of the expected fields.
 fn check_types(returned: &[u32], expected: &[ResultColumn], message: &str) -> Result<()> {
     let detail = if returned.len() != expected.len() {
-        let (count, expected) = (returned.len(), expected.len());
+        let count = returned.len();
+        let expected = expected.len();
         format!("Number of returned columns ({count}) does not match expected column count ({expected}).")
     } else if let Some(at) = column_definitions::first_mismatch(returned, expected) {
-        let ([actual, wanted], column) = ([returned[at], expected[at].oid].map(data_type::name), &expected[at].name);
+        let [actual, wanted] = [returned[at], expected[at].oid].map(data_type::name);
+        let column = &expected[at].name;
         format!(
             "Returned type {actual} does not match expected type {wanted} in column \"{column}\" (position {}).",
             at + 1
@@ -153,7 +155,8 @@ impl FunctionCall<'_, '_> {
 
     /// Converts a value to the type of the result. The fields of a row must have exactly the expected types.
     fn cast_to_result_type(&self, typed: TypedValue) -> Result<Value> {
-        let (frame, result_type) = (self.frame, self.function.gives);
+        let frame = self.frame;
+        let result_type = self.function.gives;
         self.check_is_row(&typed)?;
         match (typed, &self.results.expected_shape) {
             (TypedValue { value: Value::Record(row), oid: row_type, .. }, Some(expected)) => {
@@ -203,8 +206,11 @@ impl FunctionCall<'_, '_> {
 
     /// Runs RETURN QUERY. The rows go straight from the executor into the result, unless they need a cast.
     pub(super) fn add_query_rows(&mut self, command: &Command<'_, TypedValue>) -> Result<u64> {
-        let (source, (mode, text)) = (self.prepare_row_source(command, RowConsumer::ReturnQuery)?, text_of(command));
-        let (frame, result_type, is_row) = (self.frame, self.function.gives, self.results.is_row);
+        let source = self.prepare_row_source(command, RowConsumer::ReturnQuery)?;
+        let (mode, text) = text_of(command);
+        let frame = self.frame;
+        let result_type = self.function.gives;
+        let is_row = self.results.is_row;
         let returned = source.columns().ok_or_else(|| Error::internal("RETURN QUERY without rows"))?;
         let expected = match &self.results.expected_shape {
             Some(expected) => Rc::clone(expected),

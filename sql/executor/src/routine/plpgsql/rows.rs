@@ -73,15 +73,17 @@ impl LoopRows {
     fn refill(&mut self, frame: &CallFrame<'_>) -> Result<()> {
         if let (Some(cursor), true) = (&self.cursor, self.has_more) {
             let is_ahead = self.reads_singly || self.batch_sizes[0] > VISIBLE_BATCH;
-            (self.rows_before_batch, self.batch.count, self.batch_position) =
-                (self.rows_before_batch + self.batch.count, 0, 0);
+            self.rows_before_batch = self.rows_before_batch + self.batch.count;
+            self.batch.count = 0;
+            self.batch_position = 0;
             match frame.session()?.read_cursor(cursor, self.batch_sizes[0], &mut self.batch) {
                 Err(error) if is_ahead && is_about_row(error.state().as_str()) => {
                     if !self.reads_singly {
                         self.batch.count = rows_in_whole_batches(self.rows_before_batch + self.batch.count)
                             .saturating_sub(self.rows_before_batch);
                     }
-                    (self.error, self.has_more) = (Some(error), false);
+                    self.error = Some(error);
+                    self.has_more = false;
                 }
                 other => self.has_more = other?,
             }
@@ -120,9 +122,11 @@ fn columns(source: &RowSource) -> Result<Rc<RowShape>> {
 
 impl FunctionCall<'_, '_> {
     pub(super) fn start_loop(&mut self, command: &Command<'_, TypedValue>) -> Result<LoopRows> {
-        let (frame, source, (mode, text)) =
-            (self.frame, self.prepare_row_source(command, RowConsumer::Cursor)?, text_of(command));
-        let (shape, runtime) = (columns(&source)?, frame.runtime());
+        let frame = self.frame;
+        let source = self.prepare_row_source(command, RowConsumer::Cursor)?;
+        let (mode, text) = text_of(command);
+        let shape = columns(&source)?;
+        let runtime = frame.runtime();
         let writes = matches!(&source, RowSource::Query(query, _) if query.kind == CommandKind::Write);
         // A system table shows the catalog of the moment when it is read, which the loop's body may change.
         let rows = if let (RowSource::Query(query, parameters), Some(session)) = (&source, runtime.host().statements())
@@ -186,8 +190,9 @@ impl FunctionCall<'_, '_> {
         command: &Command<'_, TypedValue>,
         scroll: Option<bool>,
     ) -> Result<String> {
-        let (frame, mut source, (mode, text)) =
-            (self.frame, self.prepare_row_source(command, RowConsumer::Cursor)?, text_of(command));
+        let frame = self.frame;
+        let mut source = self.prepare_row_source(command, RowConsumer::Cursor)?;
+        let (mode, text) = text_of(command);
         with_sql_context(mode, text, || {
             if !matches!(&source, RowSource::Query(query, _) if query.single_statement().is_some()) {
                 let shape = columns(&source)?;

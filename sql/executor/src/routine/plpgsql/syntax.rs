@@ -66,7 +66,8 @@ pub(in crate::routine) fn extra_check_level(name: &str, settings: &BTreeMap<Stri
 
 /// Splits a body into tokens. Fails with 42601, whose position refers to `source`.
 pub(in crate::routine) fn tokenize(source: &str) -> Result<Vec<Token>> {
-    let (mut lexer, mut tokens) = (Lexer::new(source), Vec::new());
+    let mut lexer = Lexer::new(source);
+    let mut tokens = Vec::new();
     loop {
         let next = lexer.next_token().map_err(|error| {
             let at = error.location;
@@ -87,7 +88,8 @@ pub(in crate::routine) fn tokenize(source: &str) -> Result<Vec<Token>> {
 
 /// Returns the code of DO. Fails with 0A000 or 42704 for a language other than PL/pgSQL.
 pub(in crate::routine) fn inline_code(statement: &DoStmt) -> Result<&str> {
-    let (mut code, mut language) = (None, None);
+    let mut code = None;
+    let mut language = None;
     for option in statement.args.iter().flatten() {
         let Node::DefElem(option) = option else { continue };
         let Some(Node::String(value)) = &option.arg else { continue };

@@ -176,7 +176,8 @@ pub(super) fn read_literal(frame: &CallFrame<'_>, text: &str, (to, type_mod): (u
 fn cast_slow_path(frame: &CallFrame<'_>, typed: TypedValue, to: u32, type_mod: i32) -> Result<Value> {
     let runtime = frame.runtime();
     runtime.activate();
-    let (from, base) = (if typed.oid == oid::UNKNOWN { oid::TEXT } else { typed.oid }, data_type::base(to));
+    let from = if typed.oid == oid::UNKNOWN { oid::TEXT } else { typed.oid };
+    let base = data_type::base(to);
     let value = match typed.value {
         Value::Null if base == to => return Ok(Value::Null),
         Value::Record(row) if to == oid::RECORD => {
@@ -198,7 +199,8 @@ fn cast_slow_path(frame: &CallFrame<'_>, typed: TypedValue, to: u32, type_mod: i
 }
 
 fn cast_expression(frame: &CallFrame<'_>, key: CastKey) -> Result<Scalar> {
-    let (view, (from, to, type_mod)) = (frame.view(), key);
+    let view = frame.view();
+    let (from, to, type_mod) = key;
     if let Some(cast) = view.types.casts.borrow().get(&key) {
         return Ok(cast.clone());
     }

@@ -78,7 +78,8 @@ impl FunctionCall<'_, '_> {
     /// Returns the shape of a variable and the position of a field in it. Fails like [`FunctionCall::shape_of`], and
     /// with 42703 for an unknown field.
     pub(super) fn field(&self, id: VariableId, name: &str) -> Result<(&Rc<RowShape>, usize)> {
-        let (variable, shape) = (&self.function.program.variables[id].name, self.shape_of(id)?);
+        let variable = &self.function.program.variables[id].name;
+        let shape = self.shape_of(id)?;
         match shape.fields.iter().position(|field| field.name == name) {
             Some(at) => Ok((shape, at)),
             None => {
@@ -102,7 +103,8 @@ impl FunctionCall<'_, '_> {
     /// Assigns a whole variable that has a shape, or is declared NOT NULL.
     #[inline(never)]
     fn store_checked(&mut self, id: VariableId, typed: TypedValue) -> Result<()> {
-        let (frame, function) = (self.frame, self.function);
+        let frame = self.frame;
+        let function = self.function;
         let variable = &function.program.variables[id];
         let declared = variable.data_type;
         let (value, shape) = match (declared.class, typed.value) {
@@ -133,7 +135,8 @@ impl FunctionCall<'_, '_> {
             let message = format!("null value cannot be assigned to variable \"{}\" declared NOT NULL", variable.name);
             return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message));
         }
-        (self.values[id], self.shapes[id]) = (value, shape);
+        self.values[id] = value;
+        self.shapes[id] = shape;
         Ok(())
     }
 
@@ -146,7 +149,8 @@ impl FunctionCall<'_, '_> {
 
     #[inline(never)]
     fn store_part(&mut self, target: &Target, new: TypedValue) -> Result<()> {
-        let (id, (variable_type, type_mod)) = (target.variable, self.type_of(target.variable));
+        let id = target.variable;
+        let (variable_type, type_mod) = self.type_of(target.variable);
         let (is_domain, element) = self.function.domain_and_element_type(variable_type);
         match &target.path[..] {
             [Step::Field(name)] if !is_domain && self.function.program.variables[id].data_type.is_row() => {
@@ -167,7 +171,8 @@ impl FunctionCall<'_, '_> {
                     && element != 0
                     && let [Subscript { upper: Some(index), is_slice: false, .. }] = &subscripts[..] =>
             {
-                let (index, value) = (self.eval_subscript(index)?, cast(self.frame, new, element, type_mod)?);
+                let index = self.eval_subscript(index)?;
+                let value = cast(self.frame, new, element, type_mod)?;
                 self.store_element(id, index, value)
             }
             path => {
@@ -204,7 +209,8 @@ impl FunctionCall<'_, '_> {
 
     /// Runs an assignment. `a := array_append(a, x)` and `a := a || x` extend the array in place.
     pub(super) fn store_expression(&mut self, target: &Target, expression: &Sql) -> Result<()> {
-        let (id, declared) = (target.variable, self.function.program.variables[target.variable].data_type);
+        let id = target.variable;
+        let declared = self.function.program.variables[target.variable].data_type;
         if let (Some(Step::Field(name)), true) = (target.path.first(), declared.is_row()) {
             self.field(id, name).map_err(|error| error.with_context(expression.mode.describe(&expression.text)))?;
         }
@@ -343,7 +349,8 @@ impl FunctionCall<'_, '_> {
             let index = bound.as_ref().map(|bound| self.eval_subscript(bound)).transpose()?;
             Ok(index.map(|index| constant(Value::Int4(index), oid::INT4)))
         };
-        let (mut lower, mut upper) = (Vec::new(), Vec::new());
+        let mut lower = Vec::new();
+        let mut upper = Vec::new();
         for subscript in subscripts {
             lower.push(if subscript.is_slice {
                 bound(&subscript.lower)?
@@ -353,7 +360,8 @@ impl FunctionCall<'_, '_> {
             upper.push(bound(&subscript.upper)?);
         }
         let is_slice = subscripts.iter().any(|subscript| subscript.is_slice);
-        let (container, part) = (constant(old.value, old.oid), if is_slice { old.oid } else { element });
+        let container = constant(old.value, old.oid);
+        let part = if is_slice { old.oid } else { element };
         let mut access = tree::Subscript { container, upper, lower: is_slice.then_some(lower), assign: None };
         let evaluate = |access: tree::Subscript, type_oid: u32| {
             let expression = Scalar::new(Expr::new(ExprKind::Subscript(Box::new(access)), type_oid));
@@ -371,7 +379,8 @@ impl FunctionCall<'_, '_> {
         if !is_json && !matches!(subscripts, [Subscript { is_slice: false, .. }]) {
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "hstore allows only one subscript"));
         }
-        let (constant, mut upper) = (|value, type_oid| Expr::constant(value, type_oid, -1, None), Vec::new());
+        let constant = |value, type_oid| Expr::constant(value, type_oid, -1, None);
+        let mut upper = Vec::new();
         for subscript in subscripts {
             let Subscript { upper: Some(key), is_slice: false, .. } = subscript else {
                 return Err(type_mismatch_error("jsonb subscript does not support slices"));
@@ -409,7 +418,8 @@ impl FunctionCall<'_, '_> {
             if declared_shape.oid != declared.oid {
                 return self.store(id, TypedValue::new(row, declared_shape.oid));
             }
-            (self.values[id], self.shapes[id]) = (row, Some(declared_shape));
+            self.values[id] = row;
+            self.shapes[id] = Some(declared_shape);
             return Ok(());
         }
         match &mut self.values[id] {

@@ -60,7 +60,8 @@ pub(super) fn call(runtime: &Runtime<'_>, name: &str, arguments: &[Value]) -> Re
         return Ok(Value::Null);
     };
     let mapping = XmlMapping { runtime, shows_nulls: *nulls, is_forest: *forest, namespace };
-    let (has_schema, has_data) = (result != "xml", result != "xmlschema");
+    let has_schema = result != "xml";
+    let has_data = result != "xmlschema";
     let mut out = String::new();
     let described = match (kind, source) {
         ("table", [Value::Oid(oid)]) => {
@@ -131,7 +132,8 @@ impl XmlMapping<'_, '_> {
         };
         let scope = self.runtime.call_scope().for_function(false, false);
         let result = StackGuard::run(|| {
-            let (frame, mut last) = (CallFrame::new(self.runtime, &scope)?, None);
+            let frame = CallFrame::new(self.runtime, &scope)?;
+            let mut last = None;
             for parsed in parse(text).map_err(in_query)? {
                 if parsed.kind() != Kind::Rows {
                     scope.check_writes(&command_name(parsed.text()))?;
@@ -251,7 +253,8 @@ impl XmlMapping<'_, '_> {
         let statement = self.session()?.cursor_statement(name)?;
         let statement = (*statement).as_ref();
         let batch = self.session()?.fetch_cursor(name, CursorMotion::By(count.into()), true)?;
-        let (columns, mut values) = (statement.columns(), batch.values.into_iter());
+        let columns = statement.columns();
+        let mut values = batch.values.into_iter();
         let rows = Rows::from_iter((0..batch.count).map(|_| values.by_ref().take(columns.len()).collect()));
         let session_snapshot = self.runtime.current_session_snapshot();
         let runtime = Runtime::new(&session_snapshot, statement.catalog(), self.runtime.host());

@@ -217,7 +217,8 @@ impl<'m> SchemaWriter<'m> {
         let nulls = if mapping.shows_nulls { "nillable=\"true\"" } else { "minOccurs=\"0\"" };
         let mut members = Vec::new();
         for (name, type_oid) in columns {
-            let (name, type_oid) = (element_name(name), self.name_of(*type_oid, -1)?);
+            let name = element_name(name);
+            let type_oid = self.name_of(*type_oid, -1)?;
             members.push(format!("<xsd:element name=\"{name}\" type=\"{type_oid}\" {nulls}></xsd:element>"));
         }
         self.write_complex_type(&row_type, "sequence", members);

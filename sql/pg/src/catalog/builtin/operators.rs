@@ -36,7 +36,8 @@ static OPERATORS: LazyLock<Operators> = LazyLock::new(|| {
 
 fn operator_at(at: usize) -> Arc<Operator> {
     OPERATORS.rows.get(at, || {
-        let (row, columns) = (&builtin::operators()[at], StaticRow::new("pg_operator", at));
+        let row = &builtin::operators()[at];
+        let columns = StaticRow::new("pg_operator", at);
         Operator {
             oid: row.oid,
             name: row.name.to_owned(),
@@ -91,7 +92,8 @@ struct Classes {
 
 static CLASSES: LazyLock<Classes> = LazyLock::new(|| {
     let class = |row: StaticRow| {
-        let (method, input_type) = (row.oid("opcmethod"), row.oid("opcintype"));
+        let method = row.oid("opcmethod");
+        let input_type = row.oid("opcintype");
         Arc::new(OperatorClass {
             oid: row.oid("oid"),
             name: row.text("opcname").unwrap_or_default(),

@@ -121,18 +121,23 @@ pub fn table_rows(table: &str, columns: &[(&str, u32)]) -> Vec<Vec<Value>> {
 
 /// Returns the text search templates, and the dictionary and the configuration `simple`.
 pub(super) fn text_search() -> Definition {
-    let (mut definition, namespace) = (Definition::default(), crate::oids::PG_CATALOG);
+    let mut definition = Definition::default();
+    let namespace = crate::oids::PG_CATALOG;
     let identity = |row: StaticRow, name| (row.oid("oid"), row.text(name).unwrap_or_default());
     for row in StaticRow::all("pg_ts_template") {
-        let ((oid, name), init, lexize) = (identity(row, "tmplname"), row.oid("tmplinit"), row.oid("tmpllexize"));
+        let (oid, name) = identity(row, "tmplname");
+        let init = row.oid("tmplinit");
+        let lexize = row.oid("tmpllexize");
         definition.push(TextSearchTemplate { oid, name, namespace, init, lexize });
     }
     for row in StaticRow::all("pg_ts_dict") {
-        let ((oid, name), template) = (identity(row, "dictname"), row.oid("dicttemplate"));
+        let (oid, name) = identity(row, "dictname");
+        let template = row.oid("dicttemplate");
         definition.push(TextSearchDictionary { oid, name, namespace, template, options: row.text("dictinitoption") });
     }
     for row in StaticRow::all("pg_ts_config") {
-        let ((oid, name), parser) = (identity(row, "cfgname"), row.oid("cfgparser"));
+        let (oid, name) = identity(row, "cfgname");
+        let parser = row.oid("cfgparser");
         let entries = StaticRow::all("pg_ts_config_map").filter(|entry| entry.oid("mapcfg") == oid);
         let mappings =
             BTreeMap::from_iter(entries.map(|entry| (entry.number("maptokentype"), vec![entry.oid("mapdict")])));

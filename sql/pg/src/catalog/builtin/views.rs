@@ -82,7 +82,8 @@ pub(super) fn query_of(relation: &SystemRelation) -> Option<StoredSql> {
             |target| !matches!(target, Some(Node::ResTarget(target)) if target.name.as_deref().is_some_and(is_later)),
         );
     }
-    let (name, output_columns) = (relation.name, output_column_names(&node));
+    let name = relation.name;
+    let output_columns = output_column_names(&node);
     let column_names = relation.columns.iter().map(|(column, _)| *column);
     if output_columns
         .as_ref()

@@ -132,7 +132,8 @@ fn has_newer_path_method(path: &str) -> bool {
 
 /// Judges a quoted literal with this text, which has become `value`.
 fn of_literal(type_oid: u32, text: &str, value: &Value) -> Option<Difference> {
-    let (type_oid, digits) = (catalog::base_type(type_oid, -1).0, text.trim().trim_start_matches(['+', '-']));
+    let type_oid = catalog::base_type(type_oid, -1).0;
+    let digits = text.trim().trim_start_matches(['+', '-']);
     let is_newer = has_newer_number(text) && may_contain(type_oid, &NUMBER_TYPES)
         || text.to_ascii_lowercase().contains("infinity") && may_contain(type_oid, &[oid::INTERVAL])
         || type_oid == oid::JSONPATH && has_newer_path_method(text)
@@ -209,7 +210,8 @@ fn of_write(query: &Query) -> Option<Difference> {
 /// Returns the differences in a query as it is written. Its locations refer to `source`, and its names to the thread's
 /// current catalog.
 pub fn differences_in_query(query: &Query, source: &str) -> Differences {
-    let (tokens, mut found) = (Tokens::new(source), Differences::new());
+    let tokens = Tokens::new(source);
+    let mut found = Differences::new();
     let literal = |part: &Expr| {
         let token = &tokens.all[tokens.token_index(i32::try_from(part.location?).ok()?)?];
         of_literal(part.ty, token.text().filter(|_| token.kind == token::SCONST)?, part.as_const()?)
@@ -252,7 +254,8 @@ fn of_body_token(tokens: &Tokens<'_>, at: usize) -> Option<Difference> {
 /// Returns the differences in the SQL of a definition that its analysed tree does not show: the spelling of numbers,
 /// and what a function's body may use.
 pub fn differences_in_text(text: &str) -> Differences {
-    let (tokens, mut found) = (Tokens::new(text), Differences::new());
+    let tokens = Tokens::new(text);
+    let mut found = Differences::new();
     let mut numbers = tokens.all.iter().filter(|number| matches!(number.kind, token::ICONST | token::FCONST));
     found.extend(numbers.any(|number| has_newer_number(&text[number.start..number.end])).then_some(Difference::Newer));
     if let Some((_, body)) = keywords::string_body(&tokens) {

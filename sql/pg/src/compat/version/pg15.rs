@@ -135,10 +135,12 @@ fn power(arguments: &[Value]) -> Result<Option<Value>> {
     let ten = |places: u32| BigInt::from(10).pow(places);
     // The exact power is the fraction `above / below`. To round it half away from zero, compute `(2 * above + below) /
     // (2 * below)` on the absolute values.
-    let (power, places) = (number.pow(times), ten(u32::from(base.dscale()) * times));
+    let power = number.pow(times);
+    let places = ten(u32::from(base.dscale()) * times);
     let (above, below) = if exponent < 0 { (places, power) } else { (power, places) };
-    let (negative, above, below) =
-        (above.is_negative() != below.is_negative(), above.abs() * ten(scale) * 2, below.abs());
+    let negative = above.is_negative() != below.is_negative();
+    let above = above.abs() * ten(scale) * 2;
+    let below = below.abs();
     let rounded: BigInt = (above + &below) / (below * 2);
     numeric_from_digits(&rounded, negative, scale as usize).map(|value| Some(Value::Numeric(value)))
 }

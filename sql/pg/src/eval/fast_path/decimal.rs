@@ -5,7 +5,8 @@ use rupg_types::{Numeric, NumericSign, Value};
 
 /// The powers of ten from 10⁰ to 10³⁸, indexed by exponent.
 static POWERS_OF_TEN: [i128; 39] = {
-    let (mut powers, mut at) = ([1; 39], 1);
+    let mut powers = [1; 39];
+    let mut at = 1;
     while at < powers.len() {
         powers[at] = powers[at - 1] * 10;
         at += 1;
@@ -32,7 +33,8 @@ impl Decimal {
     }
 
     fn from_numeric(number: &Numeric) -> Option<Self> {
-        let (digits, scale) = (number.digits(), number.dscale());
+        let digits = number.digits();
+        let scale = number.dscale();
         let sign = match number.sign() {
             _ if digits.len() > 9 || usize::from(scale) >= POWERS_OF_TEN.len() => return None,
             NumericSign::Positive => 1,

@@ -124,7 +124,9 @@ fn find_field<'a>(document: &'a str, key: &str) -> Option<Option<&'a str>> {
 
 /// Splits off the first key or value from `text`, which is the inside of a JSON object. Returns it and the rest.
 fn split_value(text: &str) -> Option<(&str, &str)> {
-    let (mut bytes, mut depth, mut in_string) = (text.bytes().enumerate(), 0_isize, false);
+    let mut bytes = text.bytes().enumerate();
+    let mut depth = 0_isize;
+    let mut in_string = false;
     while let Some((at, byte)) = bytes.next() {
         match byte {
             b'"' => in_string = !in_string,

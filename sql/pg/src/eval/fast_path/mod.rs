@@ -127,7 +127,8 @@ pub fn compare(left: &Value, right: &Value) -> Option<Ordering> {
         (Value::Uuid(a), Value::Uuid(b)) => a.cmp(b),
         (Value::Bytea(a), Value::Bytea(b)) => a.cmp(b),
         _ => {
-            let (a, b) = (as_float(left)?, as_float(right)?);
+            let a = as_float(left)?;
+            let b = as_float(right)?;
             a.partial_cmp(&b).unwrap_or_else(|| a.is_nan().cmp(&b.is_nan()))
         }
     })

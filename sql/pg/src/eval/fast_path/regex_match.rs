@@ -65,7 +65,9 @@ fn compile(pattern: &str, ignores_case: bool) -> Option<Regex> {
 /// Translates a pattern to the syntax of the crate `regex`. Returns `None` for unsupported syntax. Unbalanced
 /// parentheses are not detected here, because that crate rejects them.
 fn translate(pattern: &str) -> Option<String> {
-    let (mut written, mut rest, mut follows_atom) = (String::new(), pattern.as_bytes(), false);
+    let mut written = String::new();
+    let mut rest = pattern.as_bytes();
+    let mut follows_atom = false;
     while let Some((&first, behind)) = rest.split_first() {
         let whole = std::mem::replace(&mut rest, behind);
         match first {

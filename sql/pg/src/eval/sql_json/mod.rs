@@ -23,7 +23,9 @@ use crate::{
 
 impl Compiler<'_> {
     pub fn is_json(self, test: &IsJson) -> Result<CompiledExpr> {
-        let (operand, item, unique) = (self.compile(&test.expr)?, test.item, test.unique);
+        let operand = self.compile(&test.expr)?;
+        let item = test.item;
+        let unique = test.unique;
         let is_parsed = test.base_type != oid::TEXT;
         Ok(CompiledExpr::predicate(move |scope| {
             operand.inspect(scope, |value, _| Ok(value.as_str().map(|text| is_json(text, is_parsed, item, unique))))
@@ -35,7 +37,8 @@ impl Compiler<'_> {
         let document = match &constructor.func {
             Some(aggregate) => self.compile(aggregate)?,
             None => {
-                let (arguments, constructor) = (self.compile_all(&constructor.args)?, constructor.clone());
+                let arguments = self.compile_all(&constructor.args)?;
+                let constructor = constructor.clone();
                 CompiledExpr::computation(move |scope| {
                     let values = eval_all(&arguments, scope)?;
                     construct(&constructor, values, scope.runtime())

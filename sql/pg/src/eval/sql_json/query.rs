@@ -94,7 +94,8 @@ impl QueryFunction {
         let result = if path.is_null() {
             self.check_domains(Value::Null, scope.runtime())
         } else {
-            let (variables, is_test) = (self.passing.variables(scope)?, self.call.op == JsonExprOp::Exists);
+            let variables = self.passing.variables(scope)?;
+            let is_test = self.call.op == JsonExprOp::Exists;
             match run_path([document, path], &variables, self.on_error.is_none(), !is_test, scope.runtime())? {
                 None => Err(Error::new(SqlState::DATA_EXCEPTION, "the JSON path does not fit the document")),
                 Some((exists, _)) if is_test => self.convert_test(exists, scope.runtime()),
@@ -202,7 +203,8 @@ impl QueryFunction {
 
     /// Converts a `jsonb` value to the result type.
     fn convert_document(&self, json: &str, runtime: &Runtime<'_>) -> Result<Value> {
-        let (tree, result) = (JsonTree::parse(json).map_err(rupg_func::type_error)?, &self.call.returning);
+        let tree = JsonTree::parse(json).map_err(rupg_func::type_error)?;
+        let result = &self.call.returning;
         match tree.item(0) {
             JsonItem::String(text) if self.call.omit_quotes => self.convert_text(text, runtime),
             _ if self.call.omit_quotes => self.convert_text(json, runtime),

@@ -18,16 +18,19 @@ use crate::{
 impl Compiler<'_> {
     /// Compiles JSON_TABLE to an expression that gives the array of its rows, or NULL for a NULL document.
     pub fn json_table(self, table: &JsonTable) -> Result<CompiledExpr> {
-        let (document, passing) = (self.compile(&table.context)?, Passing::new(self, &table.passing)?);
+        let document = self.compile(&table.context)?;
+        let passing = Passing::new(self, &table.passing)?;
         let columns = table.columns.iter().map(|column| column.expr.as_ref().map(|value| self.compile(value)));
         let columns = columns.map(Option::transpose).collect::<Result<Vec<_>>>()?;
-        let (plan, types) = (table.plan.clone(), Vec::from_iter(table.columns.iter().map(|column| column.ty)));
+        let plan = table.plan.clone();
+        let types = Vec::from_iter(table.columns.iter().map(|column| column.ty));
         Ok(CompiledExpr::computation(move |scope| {
             let document = document.value(scope)?;
             if document.is_null() {
                 return Ok(Value::Null);
             }
-            let (variables, current) = (passing.variables(scope)?, vec![Value::Null; columns.len()]);
+            let variables = passing.variables(scope)?;
+            let current = vec![Value::Null; columns.len()];
             let mut table =
                 RowCollector { columns: &columns, types: &types, variables, current, rows: Vec::new(), bytes: 0 };
             table.add_rows(&plan, &document, scope)?;
@@ -63,7 +66,8 @@ impl RowCollector<'_> {
             run_path(operands, &self.variables, scan.error_on_error, true, scope.runtime())?.unwrap_or_default();
         for (number, item) in (1..).zip(items) {
             scope.runtime().host().interrupted()?;
-            let (item, count) = (Value::Text(item.jsonb()), self.rows.len());
+            let item = Value::Text(item.jsonb());
+            let count = self.rows.len();
             for at in scan.columns.clone() {
                 self.current[at] = match &self.columns[at] {
                     Some(column) => scope.with_placeholder(item.clone(), |scope| column.value(scope))?,
@@ -84,7 +88,8 @@ impl RowCollector<'_> {
     /// Fails with 53200 if the rows outgrow the session's memory. Each repeats the columns of its enclosing paths, so
     /// they can be much larger than the document.
     fn add_current_row(&mut self, scope: &EvalScope<'_>) -> Result<()> {
-        let (row, before) = (record_of(self.types.to_vec(), self.current.clone()), self.bytes);
+        let row = record_of(self.types.to_vec(), self.current.clone());
+        let before = self.bytes;
         self.bytes += value_bytes(&row);
         self.rows.push(Some(row));
         if self.bytes / LARGE_VALUE_BYTES > before / LARGE_VALUE_BYTES {

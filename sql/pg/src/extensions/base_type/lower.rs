@@ -72,7 +72,8 @@ fn lower_nodes(expr: &mut Expr) -> Result<()> {
 }
 
 fn lower_cast(expr: &mut Expr) -> Result<()> {
-    let (to, type_mod) = (expr.ty, expr.typmod);
+    let to = expr.ty;
+    let type_mod = expr.typmod;
     let is_string = |type_oid: u32| catalog::type_of(type_oid).is_some_and(|row| matches!(row.category, b'S' | b'X'));
     let is_modified = type_mod >= 0 && is_non_text_type(to);
     let inner = match &mut expr.kind {
@@ -223,7 +224,8 @@ fn lower_comparison(expr: &mut Expr) -> Result<()> {
 }
 
 fn lower_call(function: &mut u32, args: &mut [Expr]) -> Result<()> {
-    let (name, operator) = (builtin_name(*function), operator_name(*function));
+    let name = builtin_name(*function);
+    let operator = operator_name(*function);
     let Some(first) = args.first().map(|first| first.ty) else { return Ok(()) };
     if COMPARISONS.contains(&operator) || SEARCHES.contains(&name) {
         replace_with_keys(args);
@@ -285,7 +287,8 @@ fn lower_sort_keys(query: &mut Query) -> Result<()> {
         if !query.grouping.sets.is_empty() && query.grouping.keys.iter().any(|item| item.target == at) {
             return Err(not_yet(&format!("a grouping set over type {}", type_name(sorted.ty))));
         }
-        let (expr, place) = (extra_sort_key_expr(sorted)?, query.targets.len());
+        let expr = extra_sort_key_expr(sorted)?;
+        let place = query.targets.len();
         query.targets.push(Target { name: String::new(), expr, origin: None, junk: true });
         sort_group_items(query).filter(|item| item.target == at).for_each(|item| item.target = place);
     }
@@ -302,7 +305,8 @@ fn lower_set_operation(query: &mut Query) -> Result<()> {
         if !is_compared {
             continue;
         }
-        let (place, mut result_type) = (op.columns.len(), column_type);
+        let place = op.columns.len();
+        let mut result_type = column_type;
         let collation = op.collations.get(at).copied().unwrap_or_default();
         for relation in &mut query.relations {
             let Some(member) = &mut relation.subquery else { continue };

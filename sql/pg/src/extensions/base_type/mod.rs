@@ -27,21 +27,25 @@ use crate::{
 /// Returns `None` if no extension has such a base type.
 pub fn definition(catalog: &dyn Catalog, id: u32, namespace: u32, name: &str) -> Option<Definition> {
     let base = super::ALL.iter().flat_map(|extension| extension.types).find(|base| base.name == name)?;
-    let (array, text) = (oids::oid_of_relation(id), catalog::type_of(rupg_types::oid::TEXT)?);
+    let array = oids::oid_of_relation(id);
+    let text = catalog::type_of(rupg_types::oid::TEXT)?;
     let mut row = Type { array, functions: text.functions, ..Type::new(array + 1, namespace, name, TypeKind::Base) };
     if base.is_text {
-        (row.category, row.collation) = (text.category, collation::DEFAULT);
+        row.category = text.category;
+        row.collation = collation::DEFAULT;
     }
     // In PostGIS, overloads for `text` make an untyped literal a geometry rather than a geography.
     row.is_preferred = name == "geometry";
     if base.modifier.is_some() {
         // The analyser needs only to know that the type takes a modifier.
         let bit = catalog::type_of(rupg_types::oid::BIT)?.functions;
-        (row.functions.modifier_input, row.functions.modifier_output) = (bit.modifier_input, bit.modifier_output);
+        row.functions.modifier_input = bit.modifier_input;
+        row.functions.modifier_output = bit.modifier_output;
     }
     let rules = LetterRules::of_collation(catalog.default_collation().rules);
     kernel::base_type::install(row.oid, super::citext::variant_for_rules(base, rules));
-    let (mut definition, operators) = (Definition::new(id), extension_types::operators(&row));
+    let mut definition = Definition::new(id);
+    let operators = extension_types::operators(&row);
     definition.push_with_array(row);
     operators.into_iter().for_each(|operator| definition.push(operator));
     Some(definition)

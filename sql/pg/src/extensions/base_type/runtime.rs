@@ -121,7 +121,9 @@ pub(super) fn declared_cast(from: u32, to: u32) -> Option<&'static Cast> {
 }
 
 fn cast(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (from, value, type_mod) = (argument_type(call, 0), value_at(arguments, 0), int_argument(arguments, 1));
+    let from = argument_type(call, 0);
+    let value = value_at(arguments, 0);
+    let type_mod = int_argument(arguments, 1);
     match (declared_cast(from, call.ret), &value) {
         (Some((_, cast)), _) => forms::check_typmod(call.ret, cast(&value)?, type_mod),
         (None, Value::Text(text)) if from != call.ret => {
@@ -189,7 +191,8 @@ fn replace_elements(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     else {
         return Ok(Value::Null);
     };
-    let (sought, sought_type) = (argument_sort_key(call, arguments, 1)?, key_type(argument_type(call, 1)));
+    let sought = argument_sort_key(call, arguments, 1)?;
+    let sought_type = key_type(argument_type(call, 1));
     let new = arguments.get(2).map(|new| Some(new.clone()).filter(|new| !new.is_null()));
     for (old, key) in std::mem::take(&mut array.values).into_iter().zip(keys.values) {
         let is_sought = match key {

@@ -42,7 +42,8 @@ impl<'a> PathPattern<'a> {
         let mut reached = vec![0];
         for item in &self.0 {
             let (least, most) = item.bounds();
-            let (mut next, mut matched_until) = (Vec::<usize>::new(), 0);
+            let mut next = Vec::<usize>::new();
+            let mut matched_until = 0;
             for start in reached {
                 matched_until = start.max(matched_until);
                 while matched_until < start + most && path.get(matched_until).is_some_and(|label| item.accepts(label)) {
@@ -73,13 +74,15 @@ impl<'a> PatternLevel<'a> {
         }
         if scanner.accept('{') {
             let low = parse_repeat_bound(scanner, "Low")?;
-            let (has_comma, position) = (scanner.accept(','), scanner.position);
+            let has_comma = scanner.accept(',');
+            let position = scanner.position;
             let high = if has_comma {
                 parse_repeat_bound(scanner, "High")?
             } else {
                 Some(low.ok_or_else(|| scanner.syntax_error())?)
             };
-            let (low, high) = (low.unwrap_or(0), high.unwrap_or(MAX_LEVELS));
+            let low = low.unwrap_or(0);
+            let high = high.unwrap_or(MAX_LEVELS);
             if low > high {
                 let detail = format!("Low limit ({low}) is greater than high limit ({high}), at character {position}.");
                 return Err(Error::new(SqlState::SYNTAX_ERROR, "lquery syntax error").with_detail(detail));
@@ -135,7 +138,8 @@ mod tests {
 
     #[test]
     fn many_stars_need_no_backtracking() {
-        let (pattern, mut path) = (format!("{}b", "*.a.".repeat(50)), vec!["a"; 200]);
+        let pattern = format!("{}b", "*.a.".repeat(50));
+        let mut path = vec!["a"; 200];
         assert!(!PathPattern::parse(&pattern).unwrap().matches(&path));
         path.push("b");
         assert!(PathPattern::parse(&pattern).unwrap().matches(&path));

@@ -36,7 +36,8 @@ pub(super) fn input(text: &str) -> Result<String> {
             Term::Word(word) => word.to_string(),
             Term::Not => format!("!{}", operand()),
             Term::And | Term::Or => {
-                let (right, left) = (operand(), operand());
+                let right = operand();
+                let left = operand();
                 format!("{left} {} {right}", if matches!(term, Term::And) { '&' } else { '|' })
             }
         };
@@ -53,7 +54,8 @@ fn accept(scanner: &mut Scanner<'_>, sign: char) -> bool {
 
 impl<'a> TextQuery<'a> {
     pub(super) fn parse(text: &'a str) -> Result<Self> {
-        let (mut query, mut scanner) = (TextQuery(Vec::new()), Scanner::new("ltxtquery", text));
+        let mut query = TextQuery(Vec::new());
+        let mut scanner = Scanner::new("ltxtquery", text);
         query.disjunction(&mut scanner, 0)?;
         scanner.finish().map(|()| query).map_err(|_| syntax_error("syntax error"))
     }

@@ -45,11 +45,13 @@ fn header_parts<'a>(parts: Option<&'a Value>, description: &str) -> Result<Vec<&
 
 /// Implements `armor(data [, keys, values])`.
 pub(super) fn armor(arguments: &[Value]) -> Result<Value> {
-    let (keys, values) = (header_parts(arguments.get(1), "key")?, header_parts(arguments.get(2), "value")?);
+    let keys = header_parts(arguments.get(1), "key")?;
+    let values = header_parts(arguments.get(2), "value")?;
     if keys.len() != values.len() {
         return Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, "mismatched array dimensions"));
     }
-    let (data, mut lines) = (bytes_argument(arguments, 0), vec!["-----BEGIN PGP MESSAGE-----".to_owned()]);
+    let data = bytes_argument(arguments, 0);
+    let mut lines = vec!["-----BEGIN PGP MESSAGE-----".to_owned()];
     lines.extend(keys.iter().zip(values).map(|(key, value)| format!("{key}: {value}")));
     lines.push(String::new());
     lines.extend(data.chunks(LINE_BYTES).map(|line| STANDARD.encode(line)));

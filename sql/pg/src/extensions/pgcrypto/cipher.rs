@@ -120,7 +120,8 @@ impl Cipher {
 /// Splits `algorithm[-mode][/pad:padding]` into the name in lower case, and whether PKCS padding applies.
 fn parse_cipher_spec(written: &str) -> Result<(String, bool)> {
     let refused = |reason: &str| invalid_parameter_error(format!("Cannot use \"{written}\": {reason}"));
-    let (mut parts, mut is_padded) = (written.split('/'), true);
+    let mut parts = written.split('/');
+    let mut is_padded = true;
     let name = parts.next().unwrap_or_default().to_ascii_lowercase();
     for option in parts.filter(|option| !option.is_empty()) {
         is_padded = match option.split_once(':') {
@@ -136,7 +137,8 @@ fn parse_cipher_spec(written: &str) -> Result<(String, bool)> {
 
 /// Implements `encrypt`, `decrypt` and their forms with an initialisation vector. `function` names the one in errors.
 pub(super) fn encrypt_or_decrypt(function: &str, direction: Direction, arguments: &[Value]) -> Result<Value> {
-    let (mut data, key) = (bytes_argument(arguments, 0).to_vec(), bytes_argument(arguments, 1));
+    let mut data = bytes_argument(arguments, 0).to_vec();
+    let key = bytes_argument(arguments, 1);
     let (iv, written) = if arguments.len() > 3 {
         (bytes_argument(arguments, 2), text_argument(arguments, 3))
     } else {
@@ -156,7 +158,8 @@ pub(super) fn encrypt_or_decrypt(function: &str, direction: Direction, arguments
         cipher.apply_cfb(direction, iv, &mut data);
         return Ok(Value::Bytea(data));
     }
-    let (size, encrypts) = (cipher.block_bytes, direction == Direction::Encrypt);
+    let size = cipher.block_bytes;
+    let encrypts = direction == Direction::Encrypt;
     let failed =
         || crypto_error(format!("{function} error: {} failed", if encrypts { "Encryption" } else { "Decryption" }));
     if is_padded && encrypts {

@@ -132,7 +132,8 @@ fn s2k_byte_count(code: u8) -> usize {
 
 /// Hashes `count` bytes of the repeated `seed`, with one more leading zero for each further block of the key.
 fn derive_key<D: Digest>(seed: &[u8], count: usize, length: usize) -> Vec<u8> {
-    let (mut key, mut zeros) = (Vec::new(), Vec::new());
+    let mut key = Vec::new();
+    let mut zeros = Vec::new();
     let run = seed.repeat(1 + 4096 / seed.len().max(1));
     while key.len() < length {
         let mut digest = D::new();
@@ -161,8 +162,10 @@ fn read_byte(input: &mut &[u8]) -> Result<u8> {
 /// Reads the start of a session key packet, up to the end of its string-to-key specifier (section 5.3). Returns its
 /// cipher and the key that it derives from the password.
 fn password_key(packet: &mut &[u8], password: &[u8]) -> Result<(u8, Vec<u8>)> {
-    let (version, cipher, mode, digest) =
-        (read_byte(packet)?, read_byte(packet)?, read_byte(packet)?, read_byte(packet)?);
+    let version = read_byte(packet)?;
+    let cipher = read_byte(packet)?;
+    let mode = read_byte(packet)?;
+    let digest = read_byte(packet)?;
     if version != 4 || !matches!(mode, 0 | 1 | 3) {
         return Err(corrupt_data_error());
     }
@@ -284,7 +287,8 @@ pub(super) fn encrypt(call: &Call<'_>, arguments: &[Value], is_text: bool) -> Re
 /// Returns the cipher of a message's data, given the body of its session key packet.
 fn data_cipher(mut packet: &[u8], password: &[u8]) -> Result<Cipher> {
     let (number, key) = password_key(&mut packet, password)?;
-    let (cipher, mut wrapped) = (cipher_of(number, &key)?, packet.to_vec());
+    let cipher = cipher_of(number, &key)?;
+    let mut wrapped = packet.to_vec();
     cipher.apply_cfb(Direction::Decrypt, &[], &mut wrapped);
     match wrapped.split_first() {
         None => Ok(cipher),
@@ -327,7 +331,8 @@ fn read_literal_packet(mut packets: &[u8]) -> Result<(u8, Vec<u8>)> {
         return Err(corrupt_data_error());
     }
     let mut rest = body.as_slice();
-    let (format, name_bytes) = (read_byte(&mut rest)?, read_number(&mut rest, 1)?);
+    let format = read_byte(&mut rest)?;
+    let name_bytes = read_number(&mut rest, 1)?;
     // Skip the file name and the time.
     take(&mut rest, name_bytes + 4)?;
     Ok((format, rest.to_vec()))
@@ -336,7 +341,9 @@ fn read_literal_packet(mut packets: &[u8]) -> Result<(u8, Vec<u8>)> {
 /// Implements `pgp_sym_decrypt` and `pgp_sym_decrypt_bytea`.
 pub(super) fn decrypt(arguments: &[Value], is_text: bool) -> Result<Value> {
     let options = Options::parse(text_argument(arguments, 2))?;
-    let (mut message, mut cipher, mut found) = (bytes_argument(arguments, 0), None, None);
+    let mut message = bytes_argument(arguments, 0);
+    let mut cipher = None;
+    let mut found = None;
     while !message.is_empty() {
         match read_packet(&mut message)? {
             (MARKER, _) => {}

@@ -379,7 +379,8 @@ impl<'a> Arguments<'a> {
 
     /// Returns the first two arguments. Fails if their SRIDs differ.
     fn pair(self) -> Result<[Geometry; 2]> {
-        let (one, other) = (self.shape(0)?, self.shape(1)?);
+        let one = self.shape(0)?;
+        let other = self.shape(1)?;
         one.check_same_srid(&other).map(|()| [one, other])
     }
 

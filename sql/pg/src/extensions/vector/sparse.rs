@@ -98,7 +98,8 @@ impl SparseVector {
             text.trim_ascii().strip_prefix('{').and_then(|rest| rest.split_once('}')).ok_or_else(malformed)?;
         let element = |pair: &str| -> Result<(i64, f32)> {
             let (position, word) = pair.split_once(':').ok_or_else(malformed)?;
-            let (position, word) = (parse_integer(position).ok_or_else(malformed)?, word.trim_ascii());
+            let position = parse_integer(position).ok_or_else(malformed)?;
+            let word = word.trim_ascii();
             let number = word.parse::<f32>().map_err(|_| malformed())?;
             if !number.is_normal() && rupg_types::float4_in(word).is_err() {
                 return Err(out_of_range_error(format!("\"{word}\" is out of range for type sparsevec")));
@@ -123,7 +124,9 @@ impl SparseVector {
     /// Decodes the binary format, whose words have 32 bits: the dimensions, the number of elements, a zero, the
     /// ascending positions, and the elements.
     fn receive(bytes: &mut Recv<'_>) -> Result<Self> {
-        let (dimensions, count, unused) = (bytes.i32()?, bytes.i32()?, bytes.i32()?);
+        let dimensions = bytes.i32()?;
+        let count = bytes.i32()?;
+        let unused = bytes.i32()?;
         let count = usize::try_from(count).ok().filter(|_| unused == 0);
         let length = count.ok_or_else(|| data_error("invalid header of a sparsevec"))? * size_of::<u32>();
         let positions = bytes.bytes(length)?.as_chunks::<4>().0.iter().map(|word| i64::from(i32::from_be_bytes(*word)));

@@ -259,7 +259,8 @@ impl CollatedOperation<'_> {
         if let Some(collator) = nondeterministic_collator(self.inputs.collator())
             && let Some(function) = runtime::nondeterministic_search(builtin_name(call.oid))
         {
-            (call.oid, call.form) = (OWN_FUNCTIONS + function, FuncForm::Call);
+            call.oid = OWN_FUNCTIONS + function;
+            call.form = FuncForm::Call;
             call.args.push(collator.to_argument());
             return Ok(());
         }

@@ -143,7 +143,8 @@ pub fn collator_of_type(type_oid: u32, catalog: &dyn Catalog) -> Option<Collator
 /// Builds an expression of the operand's type that fails with the message of `error` unless the operand is NULL.
 fn error_expr(operand: Expr, error: &Error) -> Expr {
     let is_conflict = error.state() == SqlState::INDETERMINATE_COLLATION;
-    let (function, type_oid) = (if is_conflict { runtime::CONFLICT } else { runtime::REFUSAL }, operand.ty);
+    let function = if is_conflict { runtime::CONFLICT } else { runtime::REFUSAL };
+    let type_oid = operand.ty;
     let args = vec![operand, Expr::new(ExprKind::Const(Value::text(error.message())), oid::TEXT)];
     Expr::new(ExprKind::Func(overrides::plain_call(OWN_FUNCTIONS + function, args)), type_oid)
 }

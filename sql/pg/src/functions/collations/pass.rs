@@ -209,7 +209,8 @@ impl<'a> CollationPass<'a> {
             SetTree::Leaf(at) => Ok(leaves.get(*at).cloned().unwrap_or_default()),
             SetTree::Op(inner) => self.visit_set_operation(inner, leaves),
         };
-        let (left, right) = (side(&mut operation.left)?, side(&mut operation.right)?);
+        let left = side(&mut operation.left)?;
+        let right = side(&mut operation.right)?;
         let marked = |at: usize| self.lookup(*operation.collations.get(at)?);
         let columns = left.iter().zip(right).enumerate().map(|(at, (a, b))| marked(at).unwrap_or_else(|| a.merge(b)));
         let columns = Vec::from_iter(columns);
@@ -222,7 +223,8 @@ impl<'a> CollationPass<'a> {
 
     /// Applies the collations within an expression, and returns that of its value.
     pub(super) fn visit_expr(&mut self, expr: &mut Expr) -> Result<ExprCollation> {
-        let (type_oid, marked) = (expr.ty, expr.collation);
+        let type_oid = expr.ty;
+        let marked = expr.collation;
         let inputs = match &mut expr.kind {
             ExprKind::Collate(operand, collation) => {
                 let collation = *collation;

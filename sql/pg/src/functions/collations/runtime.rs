@@ -127,7 +127,8 @@ fn null_if(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 
 /// Returns the first of the texts that no other one `beats`.
 fn greatest_or_least(call: &Call<'_>, arguments: &[Value], beats: fn(&[u8], &[u8]) -> bool) -> Result<Value> {
-    let (collator, mut best) = (collator_argument(arguments)?, None::<(Vec<u8>, &Value)>);
+    let collator = collator_argument(arguments)?;
+    let mut best = None::<(Vec<u8>, &Value)>;
     for value in &arguments[..arguments.len() - 1] {
         if let Value::Bytea(key) = collator.to_sort_key_value(value, argument_text_form(call))
             && best.as_ref().is_none_or(|(best_key, _)| beats(&key, best_key))

@@ -53,7 +53,8 @@ impl<'a> Haystack<'a> {
 
     /// Returns the parts between the matches.
     fn split(&self, delimiter: &str) -> Result<Vec<&'a str>> {
-        let (mut parts, mut start) = (Vec::new(), 0);
+        let mut parts = Vec::new();
+        let mut start = 0;
         for found in self.matches(delimiter, usize::MAX)? {
             parts.push(&self.text[start..found.start]);
             start = found.end;
@@ -67,7 +68,8 @@ impl<'a> Haystack<'a> {
         if literal.is_empty() {
             return Ok(starts);
         }
-        let (mut ends, is_ignorable) = (BTreeSet::new(), self.collator.compare("", literal).is_eq());
+        let mut ends = BTreeSet::new();
+        let is_ignorable = self.collator.compare("", literal).is_eq();
         for start in starts.into_iter().filter(|start| *start < self.text.len()) {
             ends.extend(self.match_ends(start, literal)?.into_iter().chain(is_ignorable.then_some(start)));
         }
@@ -76,7 +78,9 @@ impl<'a> Haystack<'a> {
 
     /// Follows the pattern from wildcard to wildcard, with all positions that the text can have reached.
     fn is_like(&self, pattern: &str) -> Result<bool> {
-        let (mut reached, mut literal, mut signs) = (BTreeSet::from([0]), String::new(), pattern.chars());
+        let mut reached = BTreeSet::from([0]);
+        let mut literal = String::new();
+        let mut signs = pattern.chars();
         while let Some(sign) = signs.next() {
             if sign == '\\' {
                 let message = "LIKE pattern must not end with escape character";
@@ -111,7 +115,8 @@ pub(super) fn position(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 /// Implements `replace`. Fails with 53200 if the result would exceed the memory limit.
 pub(super) fn replace(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let (haystack, needle) = Haystack::of_call(call, arguments)?;
-    let (parts, replacement) = (haystack.split(needle)?, arguments.get(2).and_then(Value::as_str).unwrap_or_default());
+    let parts = haystack.split(needle)?;
+    let replacement = arguments.get(2).and_then(Value::as_str).unwrap_or_default();
     crate::functions::interrupt::check_allocation(parts.len().saturating_mul(replacement.len()))?;
     Ok(Value::Text(parts.join(replacement)))
 }

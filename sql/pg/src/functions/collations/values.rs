@@ -146,7 +146,8 @@ fn with_hex_key(key: &[u8], text: &str) -> String {
 
 /// Returns a JSON text with `change` applied to each of its string literals, quotes included.
 fn map_json_strings(json: &str, change: impl Fn(&str) -> String) -> String {
-    let (mut changed, mut rest) = (String::with_capacity(json.len()), json);
+    let mut changed = String::with_capacity(json.len());
+    let mut rest = json;
     while let Some(start) = rest.find('"') {
         let mut is_escaped = true;
         let is_closing = |byte: u8| {

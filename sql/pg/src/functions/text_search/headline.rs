@@ -38,7 +38,8 @@ fn escape_punctuation(text: &str, rules: LetterRules) -> String {
 }
 
 fn restore_punctuation(escaped: &str) -> String {
-    let (mut text, mut signs) = (String::with_capacity(escaped.len()), escaped.chars());
+    let mut text = String::with_capacity(escaped.len());
+    let mut signs = escaped.chars();
     while let Some(sign) = signs.next() {
         let digits = (0..DIGITS).zip(signs.by_ref()).take(if sign == SEPARATOR { DIGITS as usize } else { 0 });
         let code = digits.map(|(place, digit)| (u32::from(digit) & 0xf) << (4 * place)).reduce(|a, b| a | b);
@@ -55,7 +56,8 @@ impl TextSearchCall<'_> {
         };
         let mut query_text = Vec::new();
         rupg_func::output(oid::TSQUERY, query, self.call.session, &mut query_text)?;
-        let (query, options) = (String::from_utf8_lossy(&query_text), options.first().and_then(Value::as_str));
+        let query = String::from_utf8_lossy(&query_text);
+        let options = options.first().and_then(Value::as_str);
         let of_text = |text: &str| self.headline_of(text, &query, options.unwrap_or_default());
         Ok(Value::Text(match result {
             oid::JSON => map_strings(document, &of_text)?,

@@ -38,8 +38,8 @@ const SIMPLE: u32 = 3748;
 
 /// Runs a function for which [`text_search::input_kind`] returns a value, with any configuration or dictionary.
 pub(crate) fn call(function: u32, call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
-    let (catalog, is_headline) =
-        (catalog::current(), text_search::input_kind(function) == Some(TextSearchInput::Headline));
+    let catalog = catalog::current();
+    let is_headline = text_search::input_kind(function) == Some(TextSearchInput::Headline);
     let Some(row) = builtin::proc_by_oid(function) else { return text_search::call(function, call, arguments) };
     let is_filter = |oid: u32| {
         crate::oids::object_of(oid)
@@ -166,14 +166,16 @@ impl TextSearchCall<'_> {
 
     /// Builds the `tsvector` of some texts. A position is skipped between two texts, so that no phrase spans them.
     fn to_tsvector(&self, parts: &[String]) -> Result<Value> {
-        let (mut all, mut position) = (BTreeMap::<String, Vec<u16>>::new(), 0_i32);
+        let mut all = BTreeMap::<String, Vec<u16>>::new();
+        let mut position = 0_i32;
         for part in parts {
             let words = self.lexemes(part)?;
             let gap = i32::from(words.iter().any(Option::is_some));
             for word in words {
                 position = position.saturating_add(1);
                 let Some(lexeme) = word else { continue };
-                let (positions, limited) = (all.entry(lexeme).or_default(), limit_position(position));
+                let positions = all.entry(lexeme).or_default();
+                let limited = limit_position(position);
                 if positions.len() < TSVECTOR_MAX_POSITIONS - 1 && positions.last() != Some(&limited) {
                     positions.push(limited);
                 }
@@ -229,7 +231,8 @@ impl TextSearchCall<'_> {
 
 /// Returns the keys and scalars of a JSON text that are of these kinds, which are named as for `json_to_tsvector`.
 fn json_parts(json: &str, kinds: &[&str]) -> Result<Vec<String>> {
-    let (tree, mut parts) = (JsonTree::parse(json)?, Vec::new());
+    let tree = JsonTree::parse(json)?;
+    let mut parts = Vec::new();
     for token in tree.tokens() {
         let (kind, text) = match token {
             JsonToken::Key(key, _) => ("key", key.to_string()),

@@ -113,7 +113,8 @@ fn relative_uri_warning(source: &str, start: usize, uri: &str) -> Option<String>
     let before = source.get(..end)?;
     let first = before.rfind('\n').map_or(0, |at| at + 1).max(end.saturating_sub(SHOWN_BYTES));
     let line = source.get(first..)?.lines().next()?;
-    let (number, line) = (before.matches('\n').count() + 1, &line[..line.floor_char_boundary(SHOWN_BYTES)]);
+    let number = before.matches('\n').count() + 1;
+    let line = &line[..line.floor_char_boundary(SHOWN_BYTES)];
     Some(format!(
         "line {number}: xmlns: URI {uri} is not absolute\n{line}\n{}^",
         " ".repeat((end - first).min(SHOWN_BYTES))
@@ -161,7 +162,9 @@ impl XmlDocument {
     }
 
     fn push(&mut self, node: Node<'_, '_>, parent: Option<usize>, marked: &CdataMaskedSource) {
-        let (at, text, source) = (self.nodes.len(), node.text().unwrap_or_default(), marked.text.as_str());
+        let at = self.nodes.len();
+        let text = node.text().unwrap_or_default();
+        let source = marked.text.as_str();
         let section = marked.cdata_sections.get(&node.range().start).filter(|_| node.is_pi());
         let (kind, name, value) = match (node.node_type(), node.pi()) {
             _ if let Some(content) = section => (NodeKind::Text, "", content.as_str()),
@@ -186,7 +189,9 @@ impl XmlDocument {
         let relative =
             namespaces.iter().find(|(prefix, uri)| prefix.is_empty() && !uri.is_empty() && !uri.contains(':'));
         self.warnings.extend(relative.and_then(|(_, uri)| relative_uri_warning(source, node.range().start, uri)));
-        let (name, value, is_cdata) = (name.to_owned(), value.to_owned(), section.is_some());
+        let name = name.to_owned();
+        let value = value.to_owned();
+        let is_cdata = section.is_some();
         let is_blank = node.is_text() && source.get(node.range()).is_some_and(|text| text.trim_ascii().is_empty());
         self.nodes.push(XmlNode { kind, parent, end: 0, name, namespace, value, is_cdata, is_blank, namespaces });
         for attribute in node.attributes() {

@@ -63,7 +63,8 @@ impl XPathContext<'_> {
             other => vec![other.clone()],
         };
         let passes = |left: &XPathValue, right: &XPathValue| {
-            let (a, b) = (left.number(self.tree), right.number(self.tree));
+            let a = left.number(self.tree);
+            let b = right.number(self.tree);
             let is_equal = || match (left, right) {
                 _ if has_boolean => left.boolean() == right.boolean(),
                 (XPathValue::String(left), XPathValue::String(right)) => left == right,
@@ -134,7 +135,8 @@ fn in_document_order(mut nodes: Vec<usize>) -> Vec<usize> {
 /// Returns the nodes on an axis, nearest to `node` first.
 fn axis_nodes(tree: &XmlDocument, axis: Axis, node: usize) -> Vec<usize> {
     let is_content = |at: &usize| tree.nodes[*at].kind != NodeKind::Attribute;
-    let (parent, end) = (tree.nodes[node].parent, tree.nodes[node].end);
+    let parent = tree.nodes[node].parent;
+    let end = tree.nodes[node].end;
     let siblings =
         || parent.filter(|_| is_content(&node)).into_iter().flat_map(|up| tree.members(up)).filter(is_content);
     match axis {

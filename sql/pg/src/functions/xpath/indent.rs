@@ -24,7 +24,8 @@ impl IndentWriter<'_> {
     /// text if it is the only child, or once the element has shown that it has mixed content.
     fn significant_children(&self, element: usize, keeps_space: bool) -> Vec<usize> {
         let children = self.tree.children(element);
-        let (mut kept, mut is_mixed) = (Vec::new(), keeps_space || children.len() == 1);
+        let mut kept = Vec::new();
+        let mut is_mixed = keeps_space || children.len() == 1;
         for child in children {
             let node = &self.tree.nodes[child];
             if node.is_blank && !is_mixed {

@@ -86,7 +86,8 @@ fn round(number: f64) -> f64 {
 impl XPathContext<'_> {
     /// Calls a function. Fails with 22000 if none has this name and number of arguments.
     pub(super) fn call(self, name: &str, arguments: &[XPathValue]) -> Result<XPathValue> {
-        let (tree, here) = (self.tree, XPathValue::Nodes(vec![self.node]));
+        let tree = self.tree;
+        let here = XPathValue::Nodes(vec![self.node]);
         // The argument of the functions that default to the context node.
         let subject = arguments.first().unwrap_or(&here);
         let text = |at: usize| arguments[at].string(tree);
@@ -115,7 +116,8 @@ impl XPathContext<'_> {
                 XPathValue::String(text(0).split_once(&text(1)).map_or("", |parts| parts.1).into())
             }
             ("substring", 2 | 3) => {
-                let (whole, start) = (text(0), round(number(1)));
+                let whole = text(0);
+                let start = round(number(1));
                 let end = if arguments.len() == 3 { start + round(number(2)) } else { f64::INFINITY };
                 let characters = (1u32..).zip(whole.chars()).filter(|(at, _)| (start..end).contains(&f64::from(*at)));
                 XPathValue::String(characters.map(|(_, letter)| letter).collect())
@@ -126,7 +128,8 @@ impl XPathContext<'_> {
                 XPathValue::String(Vec::from_iter(whole.split(WHITE_SPACE).filter(|word| !word.is_empty())).join(" "))
             }
             ("translate", 3) => {
-                let (from, to) = (text(1), text(2));
+                let from = text(1);
+                let to = text(2);
                 let map = |letter| {
                     from.chars().position(|character| character == letter).map_or(Some(letter), |at| to.chars().nth(at))
                 };

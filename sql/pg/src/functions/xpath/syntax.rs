@@ -131,7 +131,8 @@ impl<'a> Parser<'a> {
         operators: &[&'static str],
         operand: impl Fn(&mut Self) -> Result<Expr>,
     ) -> Result<Expr> {
-        let (first, mut others) = (operand(self)?, Vec::new());
+        let first = operand(self)?;
+        let mut others = Vec::new();
         while let Some(operator) = operators.iter().find(|operator| self.eat(operator)) {
             others.push((*operator, operand(self)?));
         }
@@ -287,7 +288,8 @@ impl<'a> Parser<'a> {
         match name_length(self.rest) {
             0 => Err(self.syntax_error()),
             length => {
-                let (namespace, local_name) = (namespace.unwrap_or_default(), self.take(length).to_owned());
+                let namespace = namespace.unwrap_or_default();
+                let local_name = self.take(length).to_owned();
                 Ok(NodeTest { kind, namespace: Some(namespace), local_name: Some(local_name) })
             }
         }

@@ -59,7 +59,8 @@ pub(crate) fn string_body<'a>(tokens: &'a Tokens<'_>) -> Option<(usize, &'a str)
 /// Returns the SQL of a definition from PostgreSQL 15 with its newer keywords in quotes, also in a function's body.
 /// Both dialects read the result alike. Returns `None` if there are no such words.
 pub fn with_quoted_keywords(text: &str) -> Option<String> {
-    let (tokens, mut all) = (Tokens::new(text), edits(text));
+    let tokens = Tokens::new(text);
+    let mut all = edits(text);
     if let Some((at, body)) = string_body(&tokens)
         && let Some(quoted) = edits(body).apply(body)
     {

@@ -144,7 +144,8 @@ impl<'a> StatisticsClause<'a> {
     pub(super) fn holds<'v>(&self, value_of: &dyn Fn(usize) -> &'v Value) -> bool {
         match self {
             StatisticsClause::Compare(key, test) => {
-                let (subject, mut values) = (value_of(*key), test.values.iter());
+                let subject = value_of(*key);
+                let mut values = test.values.iter();
                 let accepts = |value: &&Value| test.accepts(subject, value);
                 if test.any { values.any(accepts) } else { values.all(accepts) }
             }

@@ -49,7 +49,9 @@ impl StatisticsObject {
     /// Returns the share of the rows that pass a test, which the common combinations decide by `passes`. For the other
     /// rows, it trusts `independent`, the estimate that treats the keys as independent.
     fn mcv_selectivity(&self, independent: f64, passes: impl Fn(&Combination) -> bool) -> f64 {
-        let (mut listed, mut frequency, mut base_frequency) = (0.0, 0.0, 0.0);
+        let mut listed = 0.0;
+        let mut frequency = 0.0;
+        let mut base_frequency = 0.0;
         for combination in &self.statistics.data.common {
             listed += combination.frequency;
             if passes(combination) {
@@ -65,7 +67,8 @@ impl StatisticsObject {
 impl<'a> MultivariateModel<'a> {
     /// Returns the share of the rows that satisfy all clauses. Without `combines`, keys count as independent.
     pub fn all(&self, clauses: &[&StatisticsClause], combines: bool) -> f64 {
-        let (mut rest, mut share) = (clauses.to_vec(), 1.0);
+        let mut rest = clauses.to_vec();
+        let mut share = 1.0;
         if combines && clauses.len() > 1 {
             while let Some((member, covered)) = self.take_mcv_clauses(&mut rest) {
                 let passes =
@@ -119,7 +122,8 @@ impl<'a> MultivariateModel<'a> {
         let mut share = 0.0;
         while combines && let Some((member, covered)) = self.take_mcv_clauses(&mut arms) {
             // Each arm adds its own rows, less those that it shares with the earlier arms.
-            let (mut independent, mut union) = (0.0, 0.0_f64);
+            let mut independent = 0.0;
+            let mut union = 0.0_f64;
             for (at, arm) in covered.iter().enumerate() {
                 let simple = self.clause_selectivity(arm, false);
                 let passes = |combination: &Combination| member.matches(arm, combination);
@@ -161,7 +165,8 @@ impl<'a> MultivariateModel<'a> {
         loop {
             let all = self.table.objects.iter().flat_map(|member| {
                 member.statistics.data.dependencies.iter().filter_map(move |dependency| {
-                    let (dependent, degree) = (*member.keys.get(dependency.dependent as usize)?, dependency.degree);
+                    let dependent = *member.keys.get(dependency.dependent as usize)?;
+                    let degree = dependency.degree;
                     Some(FunctionalDependency {
                         determinant: member.table_keys(&dependency.determinant),
                         dependent,
@@ -194,8 +199,8 @@ impl<'a> MultivariateModel<'a> {
         }
         // Replace the share of each dependent key by its share among the rows that pass the tests of its determinant.
         for FunctionalDependency { determinant, dependent, degree } in dependencies.iter().rev() {
-            let (determinant_share, dependent_share) =
-                (determinant.iter().map(|key| shares[key]).product::<f64>(), shares[dependent]);
+            let determinant_share = determinant.iter().map(|key| shares[key]).product::<f64>();
+            let dependent_share = shares[dependent];
             let if_determined =
                 if determinant_share <= dependent_share { 1.0 } else { dependent_share / determinant_share };
             shares.insert(*dependent, degree * if_determined + (1.0 - degree) * dependent_share);

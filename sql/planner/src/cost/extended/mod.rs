@@ -84,7 +84,8 @@ impl ExtendedEstimate {
     /// Returns the distribution of a key, from the first object that has it.
     fn key_distribution(&self, key: usize) -> Option<KeyDistribution<'_>> {
         self.objects.iter().find_map(|member| {
-            let (at, statistics) = (member.position(key)?, &member.statistics);
+            let at = member.position(key)?;
+            let statistics = &member.statistics;
             Some(KeyDistribution { distribution: statistics.data.keys.get(at)?, values: statistics.values.get(at)? })
         })
     }
@@ -105,7 +106,8 @@ impl ExtendedEstimate {
         reads_row: &dyn Fn(&Expr) -> bool,
         by_sample: &dyn Fn(&[&Expr]) -> f64,
     ) -> f64 {
-        let (mut clauses, mut others) = (Vec::new(), Vec::new());
+        let mut clauses = Vec::new();
+        let mut others = Vec::new();
         for condition in conditions.iter().copied() {
             match StatisticsClause::of(condition, &self.keys, reads_row) {
                 clause if clause.keys().into_iter().any(|key| self.has_selectivity_data(key)) => clauses.push(clause),

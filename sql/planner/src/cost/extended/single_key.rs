@@ -89,7 +89,8 @@ impl<'a> KeyDistribution<'a> {
             passed => {
                 let within = interpolate(bounds[passed - 1], value, bounds[passed]).unwrap_or(0.5);
                 // A bucket ends with its upper bound. The first one also holds its lower bound.
-                let (first, is_open) = (f64::from(passed == 1), is_greater == test.strategy.is_inclusive());
+                let first = f64::from(passed == 1);
+                let is_open = is_greater == test.strategy.is_inclusive();
                 let equal = (first * (1.0 - within) - f64::from(is_open)) / self.non_mcv_distinct();
                 ((passed - 1) as f64 + within) / buckets + equal
             }

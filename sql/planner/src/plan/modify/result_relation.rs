@@ -88,10 +88,8 @@ pub struct ResultTable {
 
 impl StatementTriggers {
     pub(crate) fn new(names: &Arc<dyn Catalog>, event: &Event) -> SqlResult<Self> {
-        let (after, of_rows) = (
-            triggers::triggers(names, event, Timing::AfterStatement)?,
-            triggers::triggers(names, event, Timing::AfterRow)?,
-        );
+        let after = triggers::triggers(names, event, Timing::AfterStatement)?;
+        let of_rows = triggers::triggers(names, event, Timing::AfterRow)?;
         Ok(StatementTriggers {
             operation: event.operation,
             before: triggers::triggers(names, event, Timing::BeforeStatement)?,
@@ -125,7 +123,8 @@ impl ResultRelation {
     /// Prepares `table` for writing. It is the statement's target table, or one of its partitions or children. Its
     /// triggers are looked up in `names`, which must describe the same version of the table.
     pub fn prepare(&self, table: &Table, names: &Arc<dyn Catalog>) -> SqlResult<ResultTable> {
-        let (named_table, oid) = (self.table.as_ref().unwrap_or(table), pg::oids::oid_of(table.id));
+        let named_table = self.table.as_ref().unwrap_or(table);
+        let oid = pg::oids::oid_of(table.id);
         let positions =
             named_table.visible().map(|(_, column)| table.place_of(&column.name)).collect::<SqlResult<Vec<_>>>()?;
         let mut assigned = Vec::from_iter(self.updated_columns.iter().filter_map(|at| positions.get(*at).copied()));

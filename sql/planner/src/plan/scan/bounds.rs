@@ -223,7 +223,8 @@ fn enum_label_ranges(
     columns: &[KeyType],
     environment: &mut dyn Environment,
 ) -> SqlResult<Vec<SpanBoundaries>> {
-    let (column, labels) = (&columns[0], label_keys(&columns[0])?);
+    let column = &columns[0];
+    let labels = label_keys(&columns[0])?;
     let mut labels = Vec::from_iter(
         labels.iter().map(|(position, key)| (*position, SpanBoundaries::from_iter(boundaries_around(key)))),
     );
@@ -261,7 +262,8 @@ fn push_comparison_boundary(
     columns: &[KeyType],
     cuts: &mut SpanBoundaries,
 ) -> SqlResult<bool> {
-    let (is_lower, mut is_inclusive) = (strategy.is_lower_bound(), strategy.is_inclusive());
+    let is_lower = strategy.is_lower_bound();
+    let mut is_inclusive = strategy.is_inclusive();
     let mut suffix = BytesMut::with_capacity(KEY_CAPACITY);
     for (value, column) in values.into_iter().zip(columns) {
         let placement = if value.is_null() { None } else { Some(column.encode(value, &mut suffix)?) };
@@ -361,7 +363,8 @@ impl IndexBounds {
         if is_complete && self.is_whole_key {
             return Ok(Spans::Keys(keys.into_iter().map(BytesMut::freeze).collect()));
         }
-        let (columns, mut cuts) = (&self.columns[self.equal.len()..], SpanBoundaries::new());
+        let columns = &self.columns[self.equal.len()..];
+        let mut cuts = SpanBoundaries::new();
         if is_complete && self.is_by_label {
             let labels = enum_label_ranges(&self.range, columns, environment)?;
             let ranges = keys.iter().flat_map(|key| labels.iter().filter_map(|cuts| range_of(key.clone(), cuts)));

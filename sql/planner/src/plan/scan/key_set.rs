@@ -198,7 +198,8 @@ fn intersection(parts: Vec<Option<KeySpans>>) -> Option<KeySpans> {
 
 /// Returns the union of `parts`. The spans of each index are merged into one part, which one request can read.
 fn union(parts: Vec<Option<KeySpans>>) -> Option<KeySpans> {
-    let (mut by_index, mut all) = (BTreeMap::new(), Vec::new());
+    let mut by_index = BTreeMap::new();
+    let mut all = Vec::new();
     for part in parts {
         match part? {
             KeySpans::Index(index, spans) => {

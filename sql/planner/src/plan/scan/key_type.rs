@@ -147,11 +147,13 @@ impl KeyType {
         let exact_if = |is_exact| if is_exact { KeyPlacement::Exact } else { KeyPlacement::Above };
         Some(match (self.base_type.pg_type, value) {
             (PgType::Int2, value) => {
-                let (number, most) = (value.as_i64()?, i64::from(i16::MAX));
+                let number = value.as_i64()?;
+                let most = i64::from(i16::MAX);
                 (Value::Int2(number.min(most).try_into().ok()?), exact_if(number <= most))
             }
             (PgType::Int4, value) => {
-                let (number, most) = (value.as_i64()?, i64::from(i32::MAX));
+                let number = value.as_i64()?;
+                let most = i64::from(i32::MAX);
                 (Value::Int4(number.min(most).try_into().ok()?), exact_if(number <= most))
             }
             (PgType::Int8, value) => (Value::Int8(value.as_i64()?), KeyPlacement::Exact),
@@ -181,7 +183,8 @@ fn decimal_floor(number: &Numeric, scale: u8) -> Option<Numeric> {
     if number.compare(&Numeric::NAN).is_eq() {
         return Some(Numeric::NAN);
     }
-    let (most, numeric) = (10_i128.pow(MAX_PRECISION.into()) - 1, |units| Numeric::from_decimal(units, scale.into()));
+    let most = 10_i128.pow(MAX_PRECISION.into()) - 1;
+    let numeric = |units| Numeric::from_decimal(units, scale.into());
     let units = match number.to_decimal(scale.into()) {
         Some(nearest) => (nearest - i128::from(numeric(nearest).compare(number).is_gt())).min(most),
         None => Some(most).filter(|_| number.compare(&numeric(0)).is_gt())?,

@@ -51,11 +51,13 @@ fn compile_condition(condition: &str, table: &Table, copied: &[usize]) -> Option
 impl CopyInsert {
     /// Prepares the INSERT, so that errors in the WHERE clause are reported before any row is read.
     pub fn new(view: &SessionView<'_>, table: &Table, copy: &CopyStatement) -> SqlResult<Self> {
-        let (columns, rows) =
-            (columns_of(table, &copy.what.columns)?, RowStore::new(&view.transaction.cumulative.spill));
+        let columns = columns_of(table, &copy.what.columns)?;
+        let rows = RowStore::new(&view.transaction.cumulative.spill);
         let preview =
             copy.what.condition.as_deref().and_then(|condition| compile_condition(condition, table, &columns));
-        let (table, accepted_rows, excluded_rows) = (Arc::clone(table), 0, 0);
+        let table = Arc::clone(table);
+        let accepted_rows = 0;
+        let excluded_rows = 0;
         let mut insert = CopyInsert {
             table,
             columns,
@@ -138,7 +140,9 @@ impl CopyInsert {
 
     /// Returns the INSERT, and with the option DEFAULT whether each copied column has a default.
     fn analyze(&self, view: &SessionView<'_>, has_rows: bool) -> SqlResult<(Arc<CachedQuery>, Vec<bool>)> {
-        let (table, catalog, session_snapshot) = (&self.table, view.snapshot(), view.session_snapshot());
+        let table = &self.table;
+        let catalog = view.snapshot();
+        let session_snapshot = view.session_snapshot();
         let number = |column: &usize| table.visible().take_while(|(at, _)| at != column).count() as i16 + 1;
         let copy = CopyFrom {
             table: if catalog.by_id(table.id).is_some() { oids::of(table.id) } else { oids::view(table.id) },

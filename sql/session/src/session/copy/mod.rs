@@ -255,7 +255,9 @@ impl CopyIn {
         let has_many = self.rows.len() >= staging::MIN_ROWS || self.unstored_bytes > BYTES_AT_ONCE;
         let mut writer = None;
         if has_many || self.rows.len() >= MIN_LOAD_ROWS {
-            let (table, txn, state) = (&self.target.table, access.txn().await?, access.constraint_state(LABEL)?);
+            let table = &self.target.table;
+            let txn = access.txn().await?;
+            let state = access.constraint_state(LABEL)?;
             self.checks.join_parents(&state.spill, self.is_autocommit);
             let files = staging::begin_load(access, table, has_many && self.is_autocommit).await?;
             writer = files.or_else(|| LoadWriter::runs(&txn, Target::of(table), &state, self.is_autocommit));
@@ -321,7 +323,8 @@ impl CopyIn {
         }
         access.transaction.cumulative.counters.wrote(Counter::Inserted, &self.target.table, rows.len() as u64);
         if self.target.table.checks_new_rows() {
-            let (state, (reader, _)) = (access.constraint_state(LABEL)?, access.reader().await?);
+            let state = access.constraint_state(LABEL)?;
+            let (reader, _) = access.reader().await?;
             let integrity = ConstraintEnforcer { reader: &reader, state: &state };
             rows.iter().try_for_each(|row| {
                 integrity.queue_row(&mut self.checks, &self.target.table, RowChange::Insert(row))
@@ -443,7 +446,8 @@ impl Session {
         self.transaction().txn().await?;
         self.transaction().admit_write("COPY FROM", table.is_temporary())?;
         let now_us = self.open_transaction(false)?.now_us;
-        let (target, settings) = (Target::new(Arc::clone(&table)), self.view().timed_settings());
+        let target = Target::new(Arc::clone(&table));
+        let settings = self.view().timed_settings();
         let stores_no_rows = table.family.partitioned_by.is_some() || snapshot.by_id(table.id).is_none();
         let has_expressions = copy.what.condition.is_some() || copy.layout.default.is_some();
         let inserts = stores_no_rows || snapshot.computes_rows(table.id) || has_expressions;
@@ -543,7 +547,8 @@ impl Session {
         Box::pin(async move {
             let Some(mut copy) = self.copy_in.take() else { return Err(no_copy_error()) };
             let done = copy.finish(self).await;
-            let (count, single) = (copy.count, copy.is_autocommit);
+            let count = copy.count;
+            let single = copy.is_autocommit;
             self.end_copy_step(copy, done)?;
             self.copy_in = None;
             if single {
@@ -679,7 +684,8 @@ fn table_query(
     match copied_table(snapshot, named, false) {
         Ok(table) => {
             let names = columns_of(table, columns)?.into_iter().map(|at| &table.columns[at].name).collect();
-            let (schema, name) = (quoted(&table.schema), quoted(&table.name));
+            let schema = quoted(&table.schema);
+            let name = quoted(&table.name);
             // COPY TO does not include the rows of child tables.
             let only = if table.family.has_others_rows() { "ONLY " } else { "" };
             Ok((format!("SELECT {} FROM {only}{schema}.{name}", list(names)), Some(Arc::clone(table))))

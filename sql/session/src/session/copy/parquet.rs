@@ -60,10 +60,12 @@ impl CopyIn {
     /// Parses and stores the rows of one file.
     pub(super) async fn read_parquet(&mut self, file: ReceivedFile, session: &mut Session) -> SqlResult<()> {
         gateway::thread::enter().await?;
-        let (input, table) = (self.parquet.as_ref().ok_or_else(no_copy_error)?, &self.target.table);
+        let input = self.parquet.as_ref().ok_or_else(no_copy_error)?;
+        let table = &self.target.table;
         let names = Vec::from_iter(input.columns.iter().map(|at| table.columns[*at].name.as_str()));
         let targets = input.columns.iter().map(|at| Target::of(table.columns[*at].column_type.pg_type.oid()));
-        let (targets, batches) = (Vec::from_iter(targets), FileReader::open(file, &names, input.has_column_list)?);
+        let targets = Vec::from_iter(targets);
+        let batches = FileReader::open(file, &names, input.has_column_list)?;
         for batch in batches {
             for lines in copy_lines(&batch?, &targets) {
                 session.guard().check(0)?;
@@ -74,7 +76,8 @@ impl CopyIn {
     }
 
     async fn read_url(&mut self, url: &str, session: &mut Session) -> SqlResult<()> {
-        let (mut import, space) = (session.guard().run(Import::open(url)).await?, session.spill_space());
+        let mut import = session.guard().run(Import::open(url)).await?;
+        let space = session.spill_space();
         while let Some((path, file)) = session.guard().run(import.next_file(&space)).await? {
             let place = format!("COPY {}, file \"{path}\"", self.target.table.name);
             self.read_parquet(file, session).await.map_err(|error| error.with_place(place))?;

@@ -60,9 +60,11 @@ pub(crate) async fn begin_load(
     table: &Table,
     may_stage: bool,
 ) -> SqlResult<Option<LoadWriter>> {
-    let (storage, gateway) = (table.storage_id, Arc::clone(access.gateway));
+    let storage = table.storage_id;
+    let gateway = Arc::clone(access.gateway);
     let txn = access.txn().await?;
-    let (xmin, spill) = (table::codec::Xmin::of_writer(&txn), access.transaction.cumulative.spill.clone());
+    let xmin = table::codec::Xmin::of_writer(&txn);
+    let spill = access.transaction.cumulative.spill.clone();
     let writer = |table: &Table| {
         let writer = BulkWriter::new(gateway.client().clone(), Target::new(Arc::clone(table)), xmin, &spill);
         LoadWriter::Files(Box::new(writer.recording_in(&txn)))
@@ -88,14 +90,16 @@ pub(crate) async fn end_load(access: &mut TransactionAccess<'_>, checks: &mut Ev
     if checks.is_empty() {
         return Ok(());
     }
-    let (state, (reader, _)) = (access.constraint_state(sql)?, access.reader().await?);
+    let state = access.constraint_state(sql)?;
+    let (reader, _) = access.reader().await?;
     let settings = access.view().timed_settings();
     access.guard().run(ConstraintEnforcer { reader: &reader, state: &state }.enforce(checks, &settings)).await
 }
 
 /// Makes the bulk-loaded rows part of the open transaction.
 async fn adopt_staged_table(access: &mut TransactionAccess<'_>, mut staged: StagedTable, sql: &str) -> SqlResult<()> {
-    let (gateway, table) = (Arc::clone(access.gateway), Arc::clone(&staged.table));
+    let gateway = Arc::clone(access.gateway);
+    let table = Arc::clone(&staged.table);
     // Check that the table is still empty both before and after locking it. The first check avoids a needless lock.
     if can_replace_storage(gateway.client(), &table).await? && try_lock_exclusive(access, &table).await? {
         let catalog = access.catalog.of(access.backend.database.id);
@@ -116,7 +120,8 @@ async fn adopt_staged_table(access: &mut TransactionAccess<'_>, mut staged: Stag
             return Ok(());
         }
     }
-    let (txn, state) = (access.txn().await?, access.constraint_state(sql)?);
+    let txn = access.txn().await?;
+    let state = access.constraint_state(sql)?;
     let settings = access.view().timed_settings();
     access.guard().run(insert_all(&txn, &staged.staging_copy, &table, &state, &settings)).await
 }

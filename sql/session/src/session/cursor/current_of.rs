@@ -44,7 +44,8 @@ fn target_scan_index(target: &Table, cursor: &str, query: &Statement, catalog: &
         Some(id) if !scanned.only => catalog.descendants(id).iter().any(|member| member.id == target.id),
         id => id == Some(target.id),
     };
-    let (tables, name) = (query.cursor_tables(), &target.name);
+    let tables = query.cursor_tables();
+    let name = &target.name;
     let places = Vec::from_iter((0..tables.len()).filter(|at| includes(&tables[*at])));
     match places[..] {
         [place] => Ok(place),
@@ -72,7 +73,8 @@ fn check_plan(members: &[&Table], cursor: &str, query: &Statement, plan: &Plan) 
         NodeKind::Scan(scan) => Some(scan.table.id),
         _ => None,
     });
-    let (scanned, sorts) = (BTreeSet::from_iter(scans), query.query().row_marks.is_empty() && plan.root.has_sort());
+    let scanned = BTreeSet::from_iter(scans);
+    let sorts = query.query().row_marks.is_empty() && plan.root.has_sort();
     for member in members.iter().filter(|member| member.family.partitioned_by.is_none()) {
         if !scanned.contains(&member.id) || (sorts && !may_order_by_index(member, query)) {
             return Err(not_scanned_error(member, cursor, query));
@@ -140,7 +142,8 @@ impl SessionHost<'_> {
         let [Value::Text(name), Value::Oid(target), Value::Bool(only)] = arguments else {
             return Err(SqlError::new(SqlState::UNDEFINED_OBJECT, "the cursor variable of WHERE CURRENT OF is null"));
         };
-        let (name, catalog) = (name.as_str(), self.function_catalog());
+        let name = name.as_str();
+        let catalog = self.function_catalog();
         let mut session = self.session.borrow_mut();
         let locking = session.transaction().row_locking(self.scope.query.map_or("", |query| &**query.text()))?;
         let portal = session.portals.get_mut(name).ok_or_else(|| super::no_cursor_error(name))?;
@@ -152,7 +155,8 @@ impl SessionHost<'_> {
         let source = source.ok_or_else(|| SqlError::unsupported("WHERE CURRENT OF a portal of the protocol"))?;
         let scan = source.scan.as_deref().filter(|_| source.query.write_kind.is_none());
         let (plan, reader) = scan.ok_or_else(|| invalid_state(name, "is not a SELECT query"))?;
-        let (target, statement) = (table_of(*target, &catalog)?, source.query.statement());
+        let target = table_of(*target, &catalog)?;
+        let statement = source.query.statement();
         let place = target_scan_index(target, name, statement, &catalog)?;
         check_plan(&if *only { vec![target] } else { catalog.visible_descendants(target.id) }, name, statement, plan)?;
         let (member, key) = row_address(name, &*source, place, &catalog)?;
@@ -160,7 +164,8 @@ impl SessionHost<'_> {
         let Some(txn) = self.scope.reader.map(|statement_reader| statement_reader.txn(member.storage_id)) else {
             return Ok(Value::Bytea(key));
         };
-        let (of_cursor, has_key) = (reader.txn(member.storage_id), member.row_id().is_none());
+        let of_cursor = reader.txn(member.storage_id);
+        let has_key = member.row_id().is_none();
         // A transaction cannot follow a row that it has moved to another key, nor tell that from deleting the row.
         if has_key && (txn.own(&key) == Some(None) || (of_cursor.has_displaced(&key) && txn.own(&key).is_some())) {
             let feature = "WHERE CURRENT OF a row that the transaction has deleted or given another primary key";

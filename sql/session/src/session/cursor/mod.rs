@@ -206,7 +206,8 @@ impl Session {
             if matches!(motion, CursorMotion::By(1)) {
                 source.read_ahead(session)?;
             }
-            let (mut left, mut buffer) = (source.seek(session, motion)?, RowBuffer::default());
+            let mut left = source.seek(session, motion)?;
+            let mut buffer = RowBuffer::default();
             while left != 0 {
                 source.read_rows(session, &mut left, &mut buffer)?;
             }
@@ -225,7 +226,8 @@ impl Session {
             }
             let mut buffer = RowBuffer::reusing(std::mem::take(&mut rows.values));
             let result = source.read_rows(session, &mut most.cast_signed(), &mut buffer);
-            (rows.values, rows.count) = (buffer.values, buffer.count as u64);
+            rows.values = buffer.values;
+            rows.count = buffer.count as u64;
             result.map(|()| source.rows.position() <= source.rows.count())
         })
     }
@@ -234,7 +236,8 @@ impl Session {
     /// savepoint. This affects cursors that lock rows ahead of their FETCH, or read a table that this transaction has
     /// created or rewritten.
     pub(super) async fn materialize_cursors(&mut self) -> SqlResult<()> {
-        let (catalog, pending) = (self.snapshot(), self.open_transaction(false)?.pending.clone());
+        let catalog = self.snapshot();
+        let pending = self.open_transaction(false)?.pending.clone();
         let unpublished = pending.as_ref().map_or(&[][..], |pending| &pending.unpublished);
         let is_wanted = |portal: &Portal| portal.may_lock_ahead() || portal.still_reads(unpublished, &catalog);
         self.materialize_where(is_wanted, ExecutorRowSource::materialize).await

@@ -105,7 +105,8 @@ impl CursorRows {
     pub fn set_address(&mut self, address: impl Iterator<Item = Value>) {
         self.row_address.clear();
         self.row_address.extend(address);
-        (self.is_deleted, self.current_key) = (false, None);
+        self.is_deleted = false;
+        self.current_key = None;
     }
 
     pub fn is_scrollable(&self) -> bool {
@@ -131,10 +132,12 @@ impl CursorRows {
     /// Frees the stored rows to which the cursor need not go back. It must have reached the last of them.
     pub fn discard_passed(&mut self) {
         if !self.is_scrollable() {
-            (self.discarded_count, self.newer_bytes) = (self.count(), 0);
+            self.discarded_count = self.count();
+            self.newer_bytes = 0;
             self.newer_rows.clear();
         } else if self.scroll.is_none() && self.newer_bytes > BACKWARD_BYTES {
-            (self.discarded_count, self.newer_bytes) = (self.discarded_count + self.older_rows.len() as u64, 0);
+            self.discarded_count = self.discarded_count + self.older_rows.len() as u64;
+            self.newer_bytes = 0;
             self.older_rows.clear();
             std::mem::swap(&mut self.older_rows, &mut self.newer_rows);
         }

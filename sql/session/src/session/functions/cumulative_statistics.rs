@@ -196,7 +196,8 @@ pub(super) struct StatisticsFunctions<'a> {
 impl StatisticsFunctions<'_> {
     /// Returns the transaction's statistics, having discarded what was read under another `stats_fetch_consistency`.
     fn consistent_statistics(&mut self) -> &mut CumulativeStatistics {
-        let (statistics, consistency) = (&mut *self.cumulative, self.consistency);
+        let statistics = &mut *self.cumulative;
+        let consistency = self.consistency;
         if statistics.consistency != consistency {
             consistency.clone_into(&mut statistics.consistency);
             statistics.clear_snapshot();
@@ -208,11 +209,13 @@ impl StatisticsFunctions<'_> {
         if let Some(snapshot) = &self.consistent_statistics().snapshot {
             return Ok(Arc::clone(snapshot));
         }
-        let (client, mut sessions) = (self.gateway.client().clone(), BTreeMap::new());
+        let client = self.gateway.client().clone();
+        let mut sessions = BTreeMap::new();
         for session in client.gateways().await?.iter().flat_map(|(_, gateway)| &gateway.sessions) {
             *sessions.entry(oids::database(session.database_id)).or_default() += 1;
         }
-        let (totals, summaries) = (Totals::fetch(&client).await?, statistics::summaries(&client).await?);
+        let totals = Totals::fetch(&client).await?;
+        let summaries = statistics::summaries(&client).await?;
         let snapshot =
             StatisticsSnapshot { totals, summaries, session_counts: sessions, taken_us: self.gateway.now_us() };
         Ok(Arc::clone(self.consistent_statistics().snapshot.insert(Arc::new(snapshot))))
@@ -258,7 +261,8 @@ impl StatisticsFunctions<'_> {
             return Ok(cached.clone());
         }
         let snapshot = self.statistics_snapshot().await?;
-        let (value, statistics) = (self.read_statistic(&snapshot, what, oid), self.consistent_statistics());
+        let value = self.read_statistic(&snapshot, what, oid);
+        let statistics = self.consistent_statistics();
         if statistics.consistency == "cache" && statistics.values.len() < MAX_CACHED_VALUES {
             statistics.values.insert(key, value.clone());
         }
@@ -333,7 +337,8 @@ impl StatisticsFunctions<'_> {
         let of_database = CountersRequest { database_id: self.database, ..CountersRequest::default() };
         let request = match Vec::from_iter(arguments.iter().filter_map(Datum::as_i64))[..] {
             [role, database, query_id] => {
-                let (role_oid, database_oid) = (role as u32, database as u32);
+                let role_oid = role as u32;
+                let database_oid = database as u32;
                 Body::Statements(StatementsRequest { role_oid, database_oid, query_id, reset: true })
             }
             [oid] => Body::Counters(CountersRequest { reset_oid: oid as u32, ..of_database }),

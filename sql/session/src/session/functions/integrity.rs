@@ -80,7 +80,8 @@ impl Session {
             let newest = self.snapshot();
             if tables.iter().all(|id| catalog.by_id(*id) == newest.by_id(*id)) {
                 let settings = FormatSettings { now_us: self.gateway.now_us() as i64, ..self.settings.format.clone() };
-                let (guard, evaluator) = (self.guard(), SessionEvaluator::for_indexes(self, table));
+                let guard = self.guard();
+                let evaluator = SessionEvaluator::for_indexes(self, table);
                 let faults =
                     guard.run(integrity::check(&catalog, &reader, &settings, &evaluator, table.id).boxed()).await?;
                 return self.transaction.check_schema_current(&self.catalog).map(|()| faults);
@@ -107,7 +108,8 @@ impl Session {
             }
             response.tables += 1;
             for Fault { kind, object, detail } in faults?.into_iter().take(MAX_FAULTS - response.faults.len()) {
-                let (database, table) = (self.backend.database.name.clone(), table.shown_name());
+                let database = self.backend.database.name.clone();
+                let table = table.shown_name();
                 response.faults.push(TableFault { database, table, kind: kind.name().to_owned(), object, detail });
             }
         }

@@ -117,7 +117,8 @@ pub(crate) async fn large_object_function(
         other => other.and_then(Datum::as_i64).unwrap_or(0),
     };
     let data = if let Some(Datum::Bytea(data)) = arguments.last() { &data[..] } else { &[][..] };
-    let (first, oid) = (number(0), number(0) as u32);
+    let first = number(0);
+    let oid = number(0) as u32;
     match name {
         "obj_description" => {
             Ok(current_large_objects(access).await?.comment(oid).await?.map_or(Datum::Null, Datum::text))
@@ -195,7 +196,8 @@ pub(crate) async fn current_large_objects(access: &mut TransactionAccess<'_>) ->
 async fn lock_large_object(access: &mut TransactionAccess<'_>, oid: u32) -> SqlResult<LargeObjects> {
     let keys = [large_object::metadata_key(access.backend.database.id, oid)];
     let lock = access.settings.lock_request("a large object").row_lock(kv::RowLockMode::Update);
-    let (begun, guard) = (access.locking_txn().await?, access.guard());
+    let begun = access.locking_txn().await?;
+    let guard = access.guard();
     let locked = guard.run(async { Ok(begun.lock_rows(&keys, &lock).await?) }).await?;
     let txn = access.txn().await?;
     if access.open(false)?.isolation.keeps_snapshot() {
@@ -222,7 +224,8 @@ async fn permitted_metadata(
 /// Locks an object, and returns its metadata. Fails with 42501 unless the user owns it.
 async fn lock_as_owner(access: &mut TransactionAccess<'_>, oid: u32) -> SqlResult<(LargeObjects, Metadata)> {
     let objects = lock_large_object(access, oid).await?;
-    let (metadata, catalog) = (objects.metadata(oid).await?.ok_or_else(|| missing(oid))?, access.snapshot());
+    let metadata = objects.metadata(oid).await?.ok_or_else(|| missing(oid))?;
+    let catalog = access.snapshot();
     match catalog.acts_as(catalog.user(), metadata.owner) {
         true => Ok((objects, metadata)),
         false => Err(denied(format!("must be owner of large object {oid}"))),
@@ -251,7 +254,8 @@ async fn create_large_object(
         }
         let objects = lock_large_object(access, oid).await?;
         if objects.metadata(oid).await?.is_none() {
-            let (catalog, owner) = (access.snapshot(), access.snapshot().user());
+            let catalog = access.snapshot();
+            let owner = access.snapshot().user();
             let metadata =
                 Metadata { owner, acl: grant::first_acl(&catalog, Class::LargeObject, None, owner), length: 0 };
             return write(&objects, oid, metadata, 0, data).await.map(|()| Datum::Oid(oid));
@@ -287,7 +291,8 @@ async fn open_large_object(access: &mut TransactionAccess<'_>, oid: u32, flags: 
     let objects = LargeObjects::new(access.txn().await?.as_statement(), access.backend.database.id);
     permitted_metadata(access, &objects, oid, if writes { acl::SELECT | acl::UPDATE } else { acl::SELECT }).await?;
     let open = access.open(false)?;
-    let (snapshot, savepoints) = ((!writes).then_some(objects), open.savepoints.len());
+    let snapshot = (!writes).then_some(objects);
+    let savepoints = open.savepoints.len();
     open.large_objects.add(LargeObjectDescriptor { oid, position: 0, snapshot, savepoints }).map(Datum::Int4)
 }
 
@@ -370,7 +375,8 @@ pub(crate) async fn change_large_object_access(
             Ok(Some(if change.grants { "GRANT" } else { "REVOKE" }))
         }
         AccessChange::Owner { class: Class::LargeObject, name, to, .. } => {
-            let (oid, to) = (parse_oid(name)?, roles::resolve(&catalog, to)?);
+            let oid = parse_oid(name)?;
+            let to = roles::resolve(&catalog, to)?;
             let (objects, mut metadata) = lock_as_owner(access, oid).await?;
             catalog.check_can_set_role(to)?;
             metadata.transfer(to);
@@ -420,7 +426,8 @@ pub(crate) async fn check_roles_without_large_objects(
 ) -> SqlResult<()> {
     /// The maximum number of objects that the error lists.
     const MAX_LISTED: usize = 100;
-    let (catalog, txn) = (access.snapshot(), access.locking_txn().await?.at_fresh_snapshot());
+    let catalog = access.snapshot();
+    let txn = access.locking_txn().await?.at_fresh_snapshot();
     let databases = Vec::from_iter(catalog.databases());
     for name in names {
         let (Some(role), mut lines) = (catalog.roles().named(name).map(|role| role.oid), Vec::new()) else {

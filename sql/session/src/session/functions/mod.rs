@@ -275,7 +275,8 @@ impl AdvisoryCall {
             [one] => Name::One(*one),
             _ => Name::One(0),
         };
-        let (locks, shared) = (&backend.advisory, self.shared);
+        let locks = &backend.advisory;
+        let shared = self.shared;
         match self.kind {
             AdvisoryOperation::Lock(scope) => {
                 locks.take(AdvisoryRequest { name, shared, scope, wait: true, label: backend.label() }).await?;

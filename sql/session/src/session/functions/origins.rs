@@ -94,7 +94,8 @@ pub(crate) async fn origin_function(
         oid.ok_or_else(|| SqlError::unsupported(format!("the function pg_replication_origin_{what}")))?,
     )?;
     let name = if let Some(Datum::Text(name)) = arguments.first() { name.as_str() } else { "" };
-    let (client, holder) = (access.gateway.client().clone(), access.view().origin_holder());
+    let client = access.gateway.client().clone();
+    let holder = access.view().origin_holder();
     match what {
         "create" => return create_origin(access, name).await,
         "drop" => drop_origin(access, name).await?,
@@ -121,11 +122,14 @@ pub(crate) async fn origin_function(
             access.transaction.routines.origin.iter_mut().for_each(|session_origin| session_origin.lsn = Lsn::default())
         }
         "advance" => {
-            let (origin, lsn) = (find_origin(access, name).await?, datum_to_lsn(arguments.get(1))?);
+            let origin = find_origin(access, name).await?;
+            let lsn = datum_to_lsn(arguments.get(1))?;
             let former = origin.former_holder(&client).await?;
             let timeline_start = client.timeline_start().await?.0;
             let set = |progress: &mut Progress| {
-                (progress.remote_lsn, progress.holder, progress.timeline_start) = (lsn.0, None, timeline_start);
+                progress.remote_lsn = lsn.0;
+                progress.holder = None;
+                progress.timeline_start = timeline_start;
             };
             origin.change(&client, former, set).await?;
         }
@@ -155,7 +159,8 @@ async fn create_origin(access: &mut TransactionAccess<'_>, name: &str) -> SqlRes
 
 async fn drop_origin(access: &mut TransactionAccess<'_>, name: &str) -> SqlResult<()> {
     access.admit_write("pg_replication_origin_drop()", false)?;
-    let (origin, client) = (find_origin(access, name).await?, access.gateway.client().clone());
+    let origin = find_origin(access, name).await?;
+    let client = access.gateway.client().clone();
     if let Some(holder) = origin.newest_progress(&client).await?.holder
         && holder.is_alive(&client).await?
     {
@@ -166,8 +171,9 @@ async fn drop_origin(access: &mut TransactionAccess<'_>, name: &str) -> SqlResul
 }
 
 async fn set_up_origin(access: &mut TransactionAccess<'_>, name: &str) -> SqlResult<()> {
-    let (origin, client, holder) =
-        (find_origin(access, name).await?, access.gateway.client().clone(), access.view().origin_holder());
+    let origin = find_origin(access, name).await?;
+    let client = access.gateway.client().clone();
+    let holder = access.view().origin_holder();
     if access.transaction.routines.origin.is_some() {
         return Err(wrong_origin_state("cannot setup replication origin when one is already setup"));
     }
@@ -182,8 +188,10 @@ async fn set_up_origin(access: &mut TransactionAccess<'_>, name: &str) -> SqlRes
 /// id. Fails with 55006 if another session has taken the origin.
 pub(crate) async fn advance_origin(access: &mut TransactionAccess<'_>) -> SqlResult<()> {
     let Some(session_origin) = &access.transaction.routines.origin else { return Ok(()) };
-    let (origin, lsn, is_eager, holder) =
-        (session_origin.origin.clone(), session_origin.lsn, session_origin.is_eager, access.view().origin_holder());
+    let origin = session_origin.origin.clone();
+    let lsn = session_origin.lsn;
+    let is_eager = session_origin.is_eager;
+    let holder = access.view().origin_holder();
     let has_id = access.backend.xid() != 0 && !access.transaction.is_as_of();
     let open = access.open(false)?;
     let has_written = open.txn.as_ref().is_some_and(|txn| txn.write_count() > 0 || txn.has_spilled());

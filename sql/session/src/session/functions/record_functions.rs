@@ -39,7 +39,8 @@ async fn sequence_data(access: &mut TransactionAccess<'_>, oid: Option<u32>) -> 
 fn check_statistics_target(catalog: &CatalogSnapshot, arguments: &[Value]) -> SqlResult<()> {
     const SYSTEM_COLUMNS: [&str; 6] = ["ctid", "xmin", "cmin", "xmax", "cmax", "tableoid"];
     let [Value::Text(schema), Value::Text(name), column] = arguments else { return Ok(()) };
-    let (schema, name) = (schema.as_str(), name.as_str());
+    let schema = schema.as_str();
+    let name = name.as_str();
     // The snapshot does not list the system's relations.
     if schema.starts_with("pg_") || schema == "information_schema" {
         return Ok(());
@@ -102,7 +103,8 @@ impl SessionHost<'_> {
             }
             "pg_get_sequence_data" => {
                 crate::session::host::nested_reads::note_observation();
-                let (mut session, oid) = (self.session.borrow_mut(), arguments.first().and_then(Value::as_oid));
+                let mut session = self.session.borrow_mut();
+                let oid = arguments.first().and_then(Value::as_oid);
                 Ok(vec![self.guard.block_on(Box::pin(sequence_data(&mut session.transaction(), oid)))??])
             }
             "pg_show_replication_origin_status" => {

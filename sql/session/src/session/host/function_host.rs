@@ -124,7 +124,8 @@ impl pg::Host for SessionHost<'_> {
         let session = self.call_state.has_requested.get().then(|| self.session.borrow())?;
         let format = &session.settings.format;
         let FormatSettings { date_format, interval_style, extra_float_digits, bytea_escape, .. } = *format;
-        let (zone, extensions) = (format.time_zone.clone(), Arc::clone(&format.extensions));
+        let zone = format.time_zone.clone();
+        let extensions = Arc::clone(&format.extensions);
         Some(ValueSettings {
             zone,
             date_format,
@@ -206,7 +207,8 @@ impl pg::Host for SessionHost<'_> {
     fn set_value(&self, schema: &str, sequence: &str, value: i64, called: bool) -> pg::Result<i64> {
         self.forbid_speculation()?;
         self.session.borrow_mut().transaction.note_lasting_effect();
-        let (sequence, session) = (self.usable_sequence(schema, sequence, SequenceUse::Set)?, self.session.borrow());
+        let sequence = self.usable_sequence(schema, sequence, SequenceUse::Set)?;
+        let session = self.session.borrow();
         let value = self.guard.block_on(session.backend.sequences.set(&sequence, value, called)).flatten();
         value.inspect_err(|error| session.count_error(error)).map_err(outside)
     }

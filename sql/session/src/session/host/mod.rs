@@ -61,8 +61,9 @@ impl Session {
         scope: HostScope<'_>,
         work: impl FnOnce(&SessionHost<'_>, &Runtime<'_>) -> SqlResult<T>,
     ) -> SqlResult<T> {
-        let (session_snapshot, guard, depth) =
-            (self.view().shared_session_snapshot(), self.guard(), self.settings.frame_depth());
+        let session_snapshot = self.view().shared_session_snapshot();
+        let guard = self.guard();
+        let depth = self.settings.frame_depth();
         // A cached query outlives its catalog, but a value such as a `regclass` may name any object that exists now.
         // The function that stands for the code of DO exists only in the catalog of its statement.
         let current = scope.query.and_then(|query| {
@@ -116,7 +117,8 @@ impl Backend for SessionHost<'_> {
         {
             return Ok(Arc::new(rows));
         }
-        let (mut snapshot, session_snapshot) = (session.snapshot(), session.view().shared_session_snapshot());
+        let mut snapshot = session.snapshot();
+        let session_snapshot = session.view().shared_session_snapshot();
         // A sample of rows can be decoded only with the descriptor that fits the stored rows.
         if !system::reader::reads_samples(scan) {
             snapshot = session.transaction.routines.introspection_catalog(snapshot);

@@ -128,7 +128,8 @@ impl StatementHost for SessionHost<'_> {
     }
 
     fn is_valid(&self, statement: &NestedStatement, accepts_older: bool) -> pg::Result<bool> {
-        let (query, now) = (self.cached_query(statement)?, self.function_catalog());
+        let query = self.cached_query(statement)?;
+        let now = self.function_catalog();
         Ok(Arc::ptr_eq(query.catalog(), &now) || (accepts_older && query.is_valid(&now)))
     }
 
@@ -145,7 +146,8 @@ impl StatementHost for SessionHost<'_> {
         limit: Option<u64>,
         sink: &mut RowSink<'_>,
     ) -> pg::Result<u64> {
-        let (query, mut rows) = (self.cached_query(statement)?, 0);
+        let query = self.cached_query(statement)?;
+        let mut rows = 0;
         let demand = limit.filter(|_| !query.writes).map_or(Demand::All, Demand::AtMost);
         self.query_request(query, |session| {
             // A CALL with output arguments runs as a nested query, and may commit. So run the postponed uniqueness

@@ -84,8 +84,9 @@ impl SessionHost<'_> {
 
     /// Returns a reader at the shared snapshot if that is still good, and otherwise at a new one.
     fn recent_reader(&self, session: &mut Session) -> SqlResult<Reader> {
-        let (now, catalog, table_locks) =
-            (self.guard.clock.now(), session.snapshot(), session.transaction.fence.place());
+        let now = self.guard.clock.now();
+        let catalog = session.snapshot();
+        let table_locks = session.transaction.fence.place();
         if let Some(shared) = &*self.reads.shared_snapshot.borrow()
             && now < shared.expires
             && (shared.observations, shared.table_locks) == (OBSERVATIONS.get(), table_locks)
@@ -94,7 +95,8 @@ impl SessionHost<'_> {
             return Ok(shared.reader.clone());
         }
         let (reader, _) = self.guard.block_on(session.transaction().reader())??;
-        let (expires, observations) = (now + SHARING_TIME, OBSERVATIONS.get());
+        let expires = now + SHARING_TIME;
+        let observations = OBSERVATIONS.get();
         let shared = SharedSnapshot { reader: reader.clone(), expires, catalog, observations, table_locks };
         self.reads.shared_snapshot.replace(Some(Box::new(shared)));
         Ok(reader)

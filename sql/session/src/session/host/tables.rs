@@ -49,7 +49,8 @@ fn text_or_null(value: &str) -> Datum {
 
 fn pg_settings(settings: &Settings) -> SystemTable {
     let mut rows = SystemTable::of(PG_CATALOG, "pg_settings");
-    let (default, mut at_login) = (Settings::default(), settings.clone());
+    let default = Settings::default();
+    let mut at_login = settings.clone();
     at_login.reset_all();
     for (name, value) in settings.all() {
         // Like PostgreSQL, omit the few settings that have no description.

@@ -78,7 +78,8 @@ impl SessionHost<'_> {
 
 impl WriteBackend for SessionHost<'_> {
     fn lock_tables(&self, tables: &[(u32, Mode)]) -> SqlResult<ConstraintState> {
-        let (mut session, sql) = (self.session.borrow_mut(), self.scope.query.map_or("", |query| query.text()));
+        let mut session = self.session.borrow_mut();
+        let sql = self.scope.query.map_or("", |query| query.text());
         if !tables.is_empty()
             && session.transaction.try_fast_path_lock(tables, &session.snapshot(), false, &session.catalog)?
                 != FenceOutcome::Yes

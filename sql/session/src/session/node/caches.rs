@@ -30,7 +30,8 @@ impl SqlNode {
 
     /// Returns the task that evicts unused cache entries after catalog changes. It ends when the node is dropped.
     pub fn evict_after_changes(self: &Arc<Self>) -> impl Future<Output = ()> + use<> {
-        let (node, clock): (Weak<Self>, _) = (Arc::downgrade(self), Arc::clone(&self.gateway.config().clock));
+        let node: Weak<Self> = Arc::downgrade(self);
+        let clock = Arc::clone(&self.gateway.config().clock);
         let mut version = self.gateway.known_catalog().version;
         // The number of polls for which evictions go on.
         let mut polls_left = 0;

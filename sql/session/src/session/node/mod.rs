@@ -46,7 +46,8 @@ impl SqlNode {
     pub fn start(self: &Arc<Self>) -> BoxFuture<'_, SqlResult<()>> {
         Box::pin(async move {
             self.gateway.start().await?;
-            let (config, catalog) = (self.gateway.config(), self.gateway.leased_catalog()?);
+            let config = self.gateway.config();
+            let catalog = self.gateway.leased_catalog()?;
             config.spawn.spawn(replication::slots::maintenance::run(config.clone(), Arc::clone(catalog)).boxed());
             config.spawn.spawn_bulk(maintenance_loop(Arc::downgrade(self)).boxed());
             Ok(())

@@ -59,7 +59,8 @@ impl Batch {
         if statements.len() < 2 || !statements.iter().all(rows) {
             return Err(queue);
         }
-        let (buffered, stage) = (VecDeque::new(), BatchStage::Buffering);
+        let buffered = VecDeque::new();
+        let stage = BatchStage::Buffering;
         let queue = Some(queue);
         Ok(Box::new(Batch {
             statements,
@@ -109,7 +110,8 @@ impl Batch {
                         session.gateway.count_retry();
                         session.end_implicit();
                         session.rewind(&checkpoint);
-                        let (clock, pause) = (Arc::clone(&session.gateway.config().clock), self.retry_backoff);
+                        let clock = Arc::clone(&session.gateway.config().clock);
+                        let pause = self.retry_backoff;
                         let paused = run_interruptible(session, async {
                             clock.sleep(pause).await;
                             Ok(())

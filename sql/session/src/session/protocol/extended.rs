@@ -81,7 +81,8 @@ impl Session {
         self.begin_statement(&portal.prepared.sql)?;
         if is_query {
             self.log().log_statement(&portal);
-            (portal.is_paged, portal.starts_at_bind) = (true, true);
+            portal.is_paged = true;
+            portal.starts_at_bind = true;
             portal.progress = PortalState::Running(Box::new(self.start_portal(&mut portal, false).await?));
         } else if portal.plan.changes_rows() && self.transaction.as_open_mut().is_some() {
             let locked = self.transaction().lock_named_tables(&portal.prepared).await;

@@ -55,7 +55,8 @@ impl Session {
             }
         };
         if arguments.len() != types.len() {
-            let (supplied, required) = (arguments.len(), types.len());
+            let supplied = arguments.len();
+            let required = types.len();
             let message =
                 format!("function call message contains {supplied} arguments but function requires {required}");
             return Err(SqlError::new(SqlState::PROTOCOL_VIOLATION, message));

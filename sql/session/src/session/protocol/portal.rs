@@ -55,7 +55,8 @@ pub(crate) struct PreparedStatement {
 impl PreparedStatement {
     /// Creates an unnamed prepared statement from an existing plan, without parsing its text.
     pub(crate) fn new(sql: String, plan: Arc<StatementPlan>) -> Self {
-        let (command, declared) = (Command::Empty, Vec::new());
+        let command = Command::Empty;
+        let declared = Vec::new();
         PreparedStatement {
             sql,
             command,
@@ -180,7 +181,8 @@ impl Portal {
     }
     /// Asks for the result as [`ResultForm::Batches`]. The binary format keeps values independent of settings.
     pub(crate) fn request_batches(&mut self) {
-        (self.result_form, self.formats) = (ResultForm::Batches, vec![Format::Binary]);
+        self.result_form = ResultForm::Batches;
+        self.formats = vec![Format::Binary];
     }
     /// Returns whether the portal still has to read rows of a table with one of these storage ids (key prefixes).
     pub(crate) fn still_reads(&self, storage_ids: &[u32], catalog: &CatalogSnapshot) -> bool {

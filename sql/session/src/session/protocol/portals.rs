@@ -79,7 +79,8 @@ impl Portals {
     pub fn mark_stored(&mut self) {
         for portal in self.0.values_mut() {
             if portal.hold == HoldState::Declared && !matches!(portal.progress, PortalState::Failed) {
-                (portal.hold, portal.savepoints) = (HoldState::Stored, 0);
+                portal.hold = HoldState::Stored;
+                portal.savepoints = 0;
                 if let Some(source) = portal.query_rows() {
                     source.rows.hold();
                     source.scan = None;
@@ -119,7 +120,8 @@ impl Portals {
     /// Pins or unpins the cursor of a PL/pgSQL FOR loop. A pinned cursor cannot be closed, and survives a COMMIT.
     pub fn pin_cursor(&mut self, name: &str, is_pinned: bool) {
         if let Some(Portal { cursor: Some(cursor), hold, .. }) = self.0.get_mut(name) {
-            (cursor.is_pinned, *hold) = (is_pinned, if is_pinned { HoldState::Declared } else { HoldState::No });
+            cursor.is_pinned = is_pinned;
+            *hold = if is_pinned { HoldState::Declared } else { HoldState::No };
         }
     }
 

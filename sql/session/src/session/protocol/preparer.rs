@@ -61,7 +61,9 @@ impl Preparer<'_> {
     /// Only texts with a single statement are cached.
     pub(crate) fn cached_portal(&mut self, sql: &str) -> Option<Portal> {
         self.access.transaction.check_not_failed().ok()?;
-        let (sql, catalog, planner) = (trim_statement(sql), self.access.snapshot(), &self.node.planner);
+        let sql = trim_statement(sql);
+        let catalog = self.access.snapshot();
+        let planner = &self.node.planner;
         let scope = self.access.settings.cache_scope(&catalog);
         let (plan, params) = planner.find_simple(sql, scope)?;
         let prepared =
@@ -127,7 +129,8 @@ impl Preparer<'_> {
         }
         // Treat the inferred parameter types as declared, so that replanning keeps them.
         let declared = if plan.param_types.is_empty() { declared } else { plan.param_types.clone() };
-        let (plan, analysis) = (Arc::new(plan), Some(Arc::new(Analysis { catalog, session_snapshot })));
+        let plan = Arc::new(plan);
+        let analysis = Some(Arc::new(Analysis { catalog, session_snapshot }));
         Ok(PreparedStatement { command, declared, analysis, ..PreparedStatement::new(sql, plan) })
     }
 

@@ -43,7 +43,8 @@ fn with_renamed_labels(prepared: &PreparedStatement, now: &CatalogSnapshot) -> O
     {
         return None;
     }
-    let (before, now) = (before.shared(), now.shared());
+    let before = before.shared();
+    let now = now.shared();
     let parameters =
         Parameters { types: prepared.declared.iter().map(|pg_type| pg_type.oid()).collect(), is_open: false };
     let parsed = pg::parse(&prepared.sql).ok()?.pop()?;
@@ -108,7 +109,8 @@ impl Preparer<'_> {
 
     /// Replaces a portal's key plan (direct key accesses) with a plan for the executor.
     pub(crate) fn replace_key_plan(&mut self, portal: &mut Portal, catalog: &Arc<CatalogSnapshot>) -> SqlResult<()> {
-        let (prepared, catalog) = (&portal.prepared, portal_catalog(portal, catalog));
+        let prepared = &portal.prepared;
+        let catalog = portal_catalog(portal, catalog);
         let sql = if let Command::AsOf(_, _, text) = &prepared.command { text } else { &*prepared.sql };
         let options = PlanOptions {
             declared: &prepared.declared,
@@ -139,7 +141,8 @@ impl Preparer<'_> {
         prepared: &Arc<PreparedStatement>,
         snapshot: Arc<CatalogSnapshot>,
     ) -> SqlResult<Arc<PreparedStatement>> {
-        let (used, now) = (prepared.plan.dependencies(), self.access.view().session_snapshot_in(Arc::clone(&snapshot)));
+        let used = prepared.plan.dependencies();
+        let now = self.access.view().session_snapshot_in(Arc::clone(&snapshot));
         let renamed = with_renamed_labels(prepared, &snapshot);
         let is_valid = |analysis: &Arc<Analysis>| renamed.is_some() || !snapshot.invalidates(&analysis.catalog, &used);
         let valid = prepared.analysis.clone().filter(is_valid);

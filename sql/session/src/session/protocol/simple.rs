@@ -184,8 +184,9 @@ impl Session {
         };
         self.preparer().report_notices(&prepared, before);
         if let Some(analysis) = prepared.analysis.as_ref().filter(|_| queue.has_one_statement) {
-            let (sql, planner, scope) =
-                (trim_statement(&prepared.sql), &self.node.planner, self.settings.cache_scope(&analysis.catalog));
+            let sql = trim_statement(&prepared.sql);
+            let planner = &self.node.planner;
+            let scope = self.settings.cache_scope(&analysis.catalog);
             planner.offer_simple(sql, &prepared.command, &prepared.plan, analysis, scope);
         }
         let formats = self.portals.simple_formats(&prepared.command);
@@ -205,7 +206,8 @@ impl Session {
 fn parse_message(backend: &Backend, sql: &str) -> SqlResult<Queue> {
     let texts = split(sql);
     let mut unstarted = VecDeque::with_capacity(texts.len());
-    let (mut at, mut characters) = (0, 0);
+    let mut at = 0;
+    let mut characters = 0;
     for text in &texts {
         // Error positions count from the start of the whole message.
         let begin = text.as_ptr() as usize - sql.as_ptr() as usize;

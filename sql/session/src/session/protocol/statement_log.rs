@@ -61,8 +61,8 @@ impl SessionLog<'_> {
     pub(crate) fn log_statement(&self, portal: &Portal) {
         let setting = self.settings.parsed.log.statement;
         if setting != LogClass::None && self.statements.log_class(&portal.prepared) <= setting {
-            let (statement, parameters) =
-                (pg::without_passwords(&portal.prepared.sql).trim(), logged_parameters(self.settings, portal));
+            let statement = pg::without_passwords(&portal.prepared.sql).trim();
+            let parameters = logged_parameters(self.settings, portal);
             let prepare = self.statements.executed_by(&portal.prepared).map(|executed| executed.sql.as_str());
             sql_log!(self, statement, parameters, prepare, "statement");
         }

@@ -107,7 +107,8 @@ impl Session {
     ) -> SqlResult<Option<RelationName>> {
         let mut table =
             CreateTable { columns: result_columns(&mut self.preparer(), create, types)?, ..create.table.clone() };
-        let ((mut name, exists), final_name) = (self.view().resolve_new_name(&table)?, &create.table.name.name);
+        let (mut name, exists) = self.view().resolve_new_name(&table)?;
+        let final_name = &create.table.name.name;
         // The query may read another relation of the same name, which the new table would shadow. In that case use a
         // scratch name until the table is filled.
         let may_hide = !exists && self.snapshot().securable_relation(&(None, final_name.clone())).is_ok();

@@ -44,10 +44,12 @@ fn argument_query(
     };
     let node =
         execute.params.iter().flatten().nth(number - 1).ok_or_else(|| SqlError::internal("an empty argument"))?;
-    let (shared, session_snapshot) = (catalog.shared(), view.session_snapshot());
+    let shared = catalog.shared();
+    let session_snapshot = view.session_snapshot();
     let mut analyzer = Analyzer::new(&shared, &session_snapshot);
     let value = analyzer.standalone(node, Place::ExecuteParameter, ExpressionScope::Empty, None).map_err(located)?;
-    let (from, at) = (value.ty, value.place());
+    let from = value.ty;
+    let at = value.place();
     let Some(value) = analyzer.coerce(value, to, -1, Coercion::Assignment, None).map_err(located)? else {
         let [from, to] = [from, to].map(|type_oid| analyzer.type_text(type_oid));
         let message = format!("parameter ${number} of type {from} cannot be coerced to the expected type {to}");
@@ -121,7 +123,9 @@ impl Session {
         if !runs {
             return Err(SqlError::unsupported("EXECUTE of a statement that is no query or change"));
         }
-        let (formats, is_paged, rule_rows) = (outer.formats.clone(), outer.is_paged, outer.rule_rows.clone());
+        let formats = outer.formats.clone();
+        let is_paged = outer.is_paged;
+        let rule_rows = outer.rule_rows.clone();
         let mut portal = Portal { formats, is_paged, rule_rows, ..Portal::new(prepared, params) };
         let started = self.start_portal(&mut portal, single).await;
         outer.rule_rows = portal.rule_rows;

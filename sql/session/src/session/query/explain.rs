@@ -137,7 +137,8 @@ impl Session {
                 bound.map(|(prepared, params)| Portal::new(prepared, params))?
             }
             Command::Declare(declare) => {
-                let (sql, command) = (declare.cursor.query.clone(), without_key_plan(&declare.query));
+                let sql = declare.cursor.query.clone();
+                let command = without_key_plan(&declare.query);
                 let query = self.preparer().prepare_command(sql, command, types.to_vec())?;
                 let cursor = CursorOptions { scroll: declare.cursor.scroll, is_binary: false, is_pinned: false };
                 Portal { cursor: Some(cursor), ..Portal::new(Arc::new(query), params.to_vec()) }
@@ -187,7 +188,8 @@ impl Session {
         began: kv::Instant,
     ) -> SqlResult<Vec<ExplainQuery>> {
         let mut first_plan = self.lock_and_plan(&mut portal, false).await?.plan;
-        let (plan, planning) = (Arc::clone(&portal.plan), time_since(&self.gateway, began));
+        let plan = Arc::clone(&portal.plan);
+        let planning = time_since(&self.gateway, began);
         plan.check_privileges()?;
         let reports = match &plan.kind {
             PlanKind::Key(key_plan) => vec![self.explain_key_plan(key_plan, portal, options).await?],
@@ -224,7 +226,8 @@ impl Session {
         parameters: &[Value],
         options: Options,
     ) -> SqlResult<ExplainedQuery> {
-        let (began, trips) = (self.gateway.config().clock.now(), RoundTrips::default());
+        let began = self.gateway.config().clock.now();
+        let trips = RoundTrips::default();
         let mut executor = if options.analyze {
             self.transaction.round_trips = Some(trips.clone());
             let measured = QueryOptions { plan, instruments: true, ..QueryOptions::default() };
@@ -240,14 +243,16 @@ impl Session {
             let spill = self.transaction.cumulative.spill.clone();
             Executor::start(plan, parameters.to_vec(), Some(reader), spill, Demand::All)
         };
-        let (time, gateway, plan) =
-            (time_since(&self.gateway, began), Arc::clone(&self.gateway), Arc::clone(executor.plan()));
+        let time = time_since(&self.gateway, began);
+        let gateway = Arc::clone(&self.gateway);
+        let plan = Arc::clone(executor.plan());
         executor.state.instrumentation.resize_with(plan.node_count, Default::default);
         for measured in &executor.state.instrumentation {
             trips.include(&measured.round_trips);
             measured.columnar.iter().for_each(|top| add_columnar_trips(&trips, top));
         }
-        let (scope, catalog) = (HostScope { query: Some(query), ..HostScope::default() }, self.snapshot());
+        let scope = HostScope { query: Some(query), ..HostScope::default() };
+        let catalog = self.snapshot();
         let plan = self.with_runtime(query.statement().catalog(), scope, |host, runtime| {
             executor.describe_columnar_leaves(host, runtime)?;
             let regions = |ranges: &[KeyRange]| {
@@ -267,10 +272,12 @@ impl Session {
         mut portal: Portal,
         options: Options,
     ) -> SqlResult<ExplainedQuery> {
-        let (now_us, settings) = (self.view().now_us(), self.settings.format.clone());
+        let now_us = self.view().now_us();
+        let settings = self.settings.format.clone();
         let env = Env { row: &[], params: &portal.params, now_us, settings: &settings };
         let mut plan = keyplan::explain::node(key_plan, self.gateway.client(), &self.snapshot(), &env).await?;
-        let (began, trips) = (self.gateway.config().clock.now(), RoundTrips::default());
+        let began = self.gateway.config().clock.now();
+        let trips = RoundTrips::default();
         if !options.analyze {
             return Ok(ExplainedQuery { plan, time: Duration::ZERO, trips });
         }
@@ -283,10 +290,8 @@ impl Session {
                 _ => return Err(SqlError::internal("an explained statement has ended without a tag")),
             }
         };
-        let (rows, time) = (
-            tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0),
-            time_since(&self.gateway, began),
-        );
+        let rows = tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0);
+        let time = time_since(&self.gateway, began);
         plan.actual = Some(Instrumentation { loops: 1, rows, startup: time, total: time, ..Default::default() });
         plan.add_round_trips(&trips);
         Ok(ExplainedQuery { plan, time, trips })

@@ -101,7 +101,8 @@ impl PlanMaker for SessionPlanMaker<'_> {
     fn make_plan(&mut self, parameters: Option<&[Value]>) -> SqlResult<CachedPlan> {
         let SessionPlanMaker { query, settings, read_ts, has_dead_rows, .. } = *self;
         let example_parameters = if parameters.is_none() { self.parameters } else { &[] };
-        let (gateway, statement) = (Arc::clone(&self.session.gateway), query.statement());
+        let gateway = Arc::clone(&self.session.gateway);
+        let statement = query.statement();
         self.session.node.planner.count_run();
         if !gateway.config().pd.known_cluster_version().allows(Feature::RowVersions) && statement.reads_xmin() {
             thread::block_on(Box::pin(gateway.check_cluster_version(&[Feature::RowVersions])))??;
@@ -110,7 +111,8 @@ impl PlanMaker for SessionPlanMaker<'_> {
             statement.catalog(),
             HostScope { query: Some(query), ..HostScope::default() },
             |host, runtime| {
-                let (versions, failure) = (RefCell::new(Vec::<(Table, u64)>::new()), RefCell::new(Ok(())));
+                let versions = RefCell::new(Vec::<(Table, u64)>::new());
+                let failure = RefCell::new(Ok(()));
                 let statistics = |table: &Table| {
                     let read = || host.guard.block_on(gateway.statistics().of_table(table))?;
                     let found = gateway.statistics().cached(table).map_or_else(read, Ok);
@@ -139,7 +141,8 @@ impl PlanMaker for SessionPlanMaker<'_> {
                 failure.into_inner()?;
                 let mut plan = CachedPlan::new(plan, query);
                 plan.scanned.iter().try_for_each(|table| table.check_populated())?;
-                (plan.statistics, plan.is_private) = (versions.into_inner(), pg::user_function_calls() != calls);
+                plan.statistics = versions.into_inner();
+                plan.is_private = pg::user_function_calls() != calls;
                 plan.statistics.sort_by_key(|(table, _)| table.id);
                 plan.statistics.dedup_by_key(|(table, _)| table.id);
                 Ok(plan)
@@ -360,7 +363,9 @@ impl RunningQuery {
 /// Returns the uncommitted new tables that `query` or an enclosing statement writes to. That includes writes by
 /// foreign key actions.
 fn written_new_tables(outer: &OpenFills, query: &CachedQuery, reader: &Reader) -> OpenFills {
-    let (mut fills, catalog, newest) = (outer.clone(), query.catalog(), reader.reading_newest());
+    let mut fills = outer.clone();
+    let catalog = query.catalog();
+    let newest = reader.reading_newest();
     let written = query.tables.iter().filter(|(_, mode)| *mode == Mode::RowExclusive);
     for table in written.flat_map(|(id, _)| catalog.reached_from(*id)).filter_map(|(id, _)| catalog.by_id(id)) {
         fills.include(table.storage_id, &newest);

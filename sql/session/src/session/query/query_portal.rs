@@ -99,7 +99,8 @@ impl ExecutorRowSource {
         if self.is_reversible() {
             return self.read_reversible(session, left, buffer);
         }
-        let (width, ExecutorRowSource { running, rows, .. }) = (self.query.column_types.len(), self);
+        let width = self.query.column_types.len();
+        let ExecutorRowSource { running, rows, .. } = self;
         if *left < 0 && !rows.is_scrollable() {
             return Err(forward_only());
         }
@@ -133,8 +134,8 @@ impl ExecutorRowSource {
     /// Like [`ExecutorRowSource::read_rows`], for a cursor whose executor is reversible.
     fn read_reversible(&mut self, session: &mut Session, left: &mut i64, buffer: &mut RowBuffer) -> SqlResult<()> {
         let ExecutorRowSource { query, running: Some(running), rows, .. } = self else { return Ok(()) };
-        let (width, direction) =
-            (query.column_types.len(), if *left < 0 { Direction::Backward } else { Direction::Forward });
+        let width = query.column_types.len();
+        let direction = if *left < 0 { Direction::Backward } else { Direction::Forward };
         running.with_executor(session, |executor, host, runtime| {
             while *left != 0 {
                 let is_on_row = executor.step(direction, host, runtime)?;
@@ -223,7 +224,8 @@ impl ExecutorRowSource {
     /// Stores the rows of a cursor that outlives its transaction. As in PostgreSQL, a reversible one computes all of
     /// them again.
     pub(crate) fn materialize_for_hold(&mut self, session: &mut Session) -> SqlResult<()> {
-        let (position, is_at_end) = (self.rows.position(), self.is_at_end());
+        let position = self.rows.position();
+        let is_at_end = self.is_at_end();
         let has_rewound = self.rewind();
         self.materialize(session)?;
         if !has_rewound {
@@ -265,12 +267,14 @@ impl Session {
         // Planning may evaluate functions that change sequences, so tell the sequences if the transaction is read-only.
         self.transaction().propagate_read_only()?;
         if statement.has_domain_parameters {
-            let (analysed, scope) = (query.statement(), HostScope { query: Some(query), ..HostScope::default() });
+            let analysed = query.statement();
+            let scope = HostScope { query: Some(query), ..HostScope::default() };
             self.with_runtime(analysed.catalog(), scope, |_, runtime| {
                 Ok(analysed.check_parameters(&parameters, runtime)?)
             })?;
         }
-        let (demand, takes_batches) = (portal.expected_row_demand(), portal.takes_batches(statement));
+        let demand = portal.expected_row_demand();
+        let takes_batches = portal.takes_batches(statement);
         let options = QueryOptions { demand, takes_batches, ..QueryOptions::default() };
         Ok(BoundPlan { plan: Some(self.choose_plan(portal.query_to_run(query), &parameters, &options)?), parameters })
     }
@@ -296,10 +300,12 @@ impl Session {
         {
             let types = fields.iter().map(|field| field.column_type).collect();
             result.shape = Arc::new(RowShape { types, settings: self.settings.format.clone() });
-            (shown, portal.rule_rows) = (Some(at), RuleSelectRows::Returned(fields));
+            shown = Some(at);
+            portal.rule_rows = RuleSelectRows::Returned(fields);
         }
         let BoundPlan { mut parameters, mut plan } = bound;
-        let (mut count, mut streamed) = (0, None);
+        let mut count = 0;
+        let mut streamed = None;
         for (at, query) in statement.queries.iter().enumerate() {
             let parameters =
                 if at + 1 == statement.queries.len() { std::mem::take(&mut parameters) } else { parameters.clone() };
@@ -318,7 +324,8 @@ impl Session {
                 } else if portal.takes_batches(statement) {
                     self.start_batches(&mut running, portal)?;
                 }
-                (streamed, portal.is_streaming) = (Some(running), true);
+                streamed = Some(running);
+                portal.is_streaming = true;
                 break;
             }
             let writes = &mut running.executor.state.writes;
@@ -337,7 +344,8 @@ impl Session {
         let tag = statement.tag.map(str::to_owned).or_else(|| Some(write_tag(write_kind?, count)));
         result.tag = tag.map_or(CommandTag::Select, CommandTag::Fixed);
         if let Some(query) = shown.and_then(|at| statement.queries.get(at)) {
-            let (query, space) = (Arc::clone(query), &self.transaction.cumulative.spill);
+            let query = Arc::clone(query);
+            let space = &self.transaction.cumulative.spill;
             result.source = RowSource::Query(Box::new(match (streamed, portal.cursor) {
                 (Some(running), Some(cursor)) => ExecutorRowSource::of_cursor(query, running, cursor.scroll, space),
                 (running, _) => ExecutorRowSource { query, running, rows, scan: None },
@@ -372,13 +380,15 @@ impl Session {
             self.transaction.check_schema_current(&self.catalog)?;
             let Some((batch, types)) = batch else {
                 query.finish(self)?;
-                (source.running, running.is_drained) = (None, true);
+                source.running = None;
+                running.is_drained = true;
                 return Ok(());
             };
             running.ready_batches.push_back(RowBatch::from_columns(batch, types, running.shape.settings.clone()));
             return Ok(());
         }
-        let (mut buffer, generation) = (RowBuffer::default(), self.settings.generation);
+        let mut buffer = RowBuffer::default();
+        let generation = self.settings.generation;
         source.read_rows(self, &mut most.map_or(i64::MAX, |most| most as i64), &mut buffer)?;
         if self.settings.generation != generation {
             running.shape = self.settings.with_current_formats(&running.shape);
@@ -415,8 +425,8 @@ impl Session {
             HostScope { query: Some(query), ..HostScope::default() },
             |_, runtime| {
                 for (value, (at, column)) in cells {
-                    let (oid, is_binary) =
-                        (query.column_types[at], formats.get(at).or(formats.first()) == Some(&Format::Binary));
+                    let oid = query.column_types[at];
+                    let is_binary = formats.get(at).or(formats.first()) == Some(&Format::Binary);
                     datums.push(match value {
                         Value::Null => Datum::Null,
                         value if is_plain(column) => values::datum(value, *column)?,

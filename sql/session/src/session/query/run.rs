@@ -96,7 +96,8 @@ impl Session {
         let single = last && matches!(self.transaction.state, TransactionState::Idle);
         let has_steps = matches!(portal.plan.kind, PlanKind::CreateAs(_))
             || portal.prepared.utility.as_ref().is_some_and(|statement| statement.has_steps());
-        let (checkpoint, mut retries) = ((single && has_steps).then(|| Box::new(self.checkpoint())), 0);
+        let checkpoint = (single && has_steps).then(|| Box::new(self.checkpoint()));
+        let mut retries = 0;
         loop {
             match (self.start_command(portal, single).await, &checkpoint) {
                 (Err(error), Some(checkpoint)) if self.transaction.may_retry(&error) && retries < STEP_RETRIES => {
@@ -212,7 +213,9 @@ impl Session {
     /// Runs a query or DML statement. If it is a transaction of its own, it is retried after a conflict.
     async fn run_rows_statement(&mut self, portal: &mut Portal, last: bool) -> SqlResult<RunningStatement> {
         let single = last && matches!(self.transaction.state, TransactionState::Idle);
-        let (checkpoint, mut retries, mut pause) = (single.then(|| self.checkpoint()), 0, FIRST_PAUSE);
+        let checkpoint = single.then(|| self.checkpoint());
+        let mut retries = 0;
+        let mut pause = FIRST_PAUSE;
         loop {
             let error = match self.attempt_rows_statement(portal, single, retries > 0).await {
                 Ok(running) => return Ok(running),
@@ -519,7 +522,8 @@ impl Session {
             _ => return Ok(false),
         };
         self.transaction.check_schema_current(&self.catalog)?;
-        let (shape, batches) = (Arc::clone(&running.shape), &mut running.ready_batches);
+        let shape = Arc::clone(&running.shape);
+        let batches = &mut running.ready_batches;
         match page {
             Some(keyrun::RangePage::Stored(rows)) => batches.push_back(RowBatch::from_stored(shape, rows)),
             Some(keyrun::RangePage::Computed(rows)) => {
@@ -575,7 +579,8 @@ impl Session {
         let PortalState::Running(running) = &mut portal.progress else {
             return Err(SqlError::internal("a portal ended twice"));
         };
-        let (tag, single) = (running.tag(), running.is_autocommit);
+        let tag = running.tag();
+        let single = running.is_autocommit;
         match portal.cursor {
             // A cursor stays open, because a later FETCH may move back.
             Some(_) => (running.is_drained, running.sent_rows) = (false, 0),
@@ -594,7 +599,8 @@ impl Session {
     /// Runs a utility statement for a function. Fails with 0A000 if it indexes or rewrites a new table that an
     /// enclosing statement is still writing to, because it would miss that statement's rows.
     pub(crate) async fn run_nested_utility(&mut self, text: &str) -> SqlResult<u64> {
-        let (before, earlier) = (self.snapshot(), self.outbox.notice_count());
+        let before = self.snapshot();
+        let earlier = self.outbox.notice_count();
         let count = self.run_utility(text).await;
         self.outbox.order_notices(earlier, &self.backend);
         let count = count?;

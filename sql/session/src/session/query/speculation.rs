@@ -23,7 +23,8 @@ impl Session {
         if open.isolation.keeps_snapshot() || open.pending.is_some() || !(portal.plan.writes || is_current_read) {
             return None;
         }
-        let (catalog, client) = (self.snapshot(), self.gateway.client());
+        let catalog = self.snapshot();
+        let client = self.gateway.client();
         let checks_keys = portal.plan.constraint_checks == ConstraintChecks::Keys;
         match (&portal.plan.kind, portal.plan.queries()) {
             (PlanKind::Key(plan), _) => plan.admit_speculation(single, checks_keys, &catalog, client),
@@ -49,10 +50,11 @@ impl Session {
             let Some(speculation) = txn.speculate(hash) else {
                 return self.start_plan(portal, bound, single, false).await;
             };
-            let (checkpoint, deferred) = (self.checkpoint(), self.open_transaction(false)?.deferred.lock().place());
+            let checkpoint = self.checkpoint();
+            let deferred = self.open_transaction(false)?.deferred.lock().place();
             let noted_catalog = ChangeRecorder::of(&txn).map(ChangeRecorder::noted_catalog).unwrap_or_default();
-            let (counters, depth) =
-                (Arc::clone(&self.transaction.cumulative.counters), self.transaction.savepoint_count());
+            let counters = Arc::clone(&self.transaction.cumulative.counters);
+            let depth = self.transaction.savepoint_count();
             counters.begin_subtransaction(depth + 1);
             let draws = self.backend.sequences.speculate();
             let run_deadline = self.gateway.config().clock.now() + kv::Speculation::MAX_RUN_TIME;

@@ -16,7 +16,9 @@ pub(crate) struct SettingDescription {
 pub(crate) static DESCRIBED: LazyLock<HashMap<String, SettingDescription>> = LazyLock::new(|| {
     let line = |line: &'static str| {
         let mut fields = line.split('|');
-        let (name, unit, vartype) = (fields.next()?, fields.next()?, fields.next()?);
+        let name = fields.next()?;
+        let unit = fields.next()?;
+        let vartype = fields.next()?;
         let columns = ["context", "category", "min_val", "max_val", "enumvals", "short_desc", "extra_desc"];
         let rest = columns.map(|column| (column, fields.next().unwrap_or_default()));
         Some((name.to_lowercase(), SettingDescription { unit, vartype, rest }))
@@ -27,7 +29,8 @@ pub(crate) static DESCRIBED: LazyLock<HashMap<String, SettingDescription>> = Laz
 
 /// The flags of each setting that has any, by its name in lower case.
 static FLAGS: LazyLock<HashMap<&str, Vec<&str>>> = LazyLock::new(|| {
-    let (mut all, lines) = (HashMap::<_, Vec<_>>::new(), include_str!("setting_flags.txt").lines());
+    let mut all = HashMap::<_, Vec<_>>::new();
+    let lines = include_str!("setting_flags.txt").lines();
     for (flag, names) in lines.filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once(' ')) {
         names.split(' ').for_each(|name| all.entry(name).or_default().push(flag));
     }
@@ -70,7 +73,8 @@ const UNITS: [(&str, f64); 13] = [
 pub(crate) fn in_unit(value: &str, unit: &str) -> String {
     let size = |unit: &str| UNITS.iter().find(|(unit_name, _)| *unit_name == unit).map(|(_, size)| size);
     let digits = value.trim_end_matches(|letter: char| letter.is_ascii_alphabetic()).trim_end();
-    let (value_unit, setting_unit) = (value[digits.len()..].trim(), size(unit));
+    let value_unit = value[digits.len()..].trim();
+    let setting_unit = size(unit);
     match (digits.parse::<f64>(), size(value_unit), setting_unit) {
         (Ok(number), Some(value_unit), Some(setting_unit)) if !unit.is_empty() && value.len() > digits.len() => {
             (number * value_unit / setting_unit).round().to_string()
@@ -106,7 +110,8 @@ pub(crate) fn canonical_amount(name: &str, value: &str) -> SqlResult<String> {
         _ => return Err(invalid(format!("invalid value for parameter \"{name}\": \"{value}\""))),
     };
     let number = if description.vartype == "integer" { number.round() } else { number };
-    let (least, most) = (description.rest[2].1, description.rest[3].1);
+    let least = description.rest[2].1;
+    let most = description.rest[3].1;
     if least.parse().is_ok_and(|least: f64| number < least) || most.parse().is_ok_and(|most: f64| number > most) {
         let unit = if description.unit.is_empty() { String::new() } else { format!(" {}", description.unit) };
         let range = format!("the valid range for parameter \"{name}\" ({least}{unit} .. {most}{unit})");

@@ -21,7 +21,8 @@ impl SettingsEditor<'_> {
             self.settings.set_unchecked(name, value);
         }
         self.assign_setting(SESSION_AUTHORIZATION, None, false)?;
-        let (roles, mut sources) = (self.snapshot().roles().clone(), BTreeMap::new());
+        let roles = self.snapshot().roles().clone();
+        let mut sources = BTreeMap::new();
         for default in roles.defaults_of(self.backend.role, self.backend.database.id) {
             // No privilege check: it was done when ALTER ROLE or ALTER DATABASE stored this default.
             if let Err(error) = self.apply_setting(&default.name, Some(&default.value), false) {

@@ -63,7 +63,8 @@ impl SessionView<'_> {
         if self.settings.definer().is_some() {
             return Err(denied(format!("cannot set parameter \"{setting}\" within security-definer function")));
         }
-        let (catalog, login) = (self.snapshot(), self.backend.role);
+        let catalog = self.snapshot();
+        let login = self.backend.role;
         let session_user = self.settings.identity().session_user;
         let Some(name) = name.filter(|name| setting != ROLE || *name != "none") else {
             let role = self
@@ -112,8 +113,10 @@ impl SettingsEditor<'_> {
         // Let the transaction save its settings for rollback now. If a SET inside the function triggered that later,
         // the saved copy would include the function's temporary values.
         self.transaction.save_settings(self.settings);
-        let (depth, catalog) = (self.settings.frame_depth(), self.snapshot());
-        let (mut values, mut identities) = (Vec::new(), Vec::new());
+        let depth = self.settings.frame_depth();
+        let catalog = self.snapshot();
+        let mut values = Vec::new();
+        let mut identities = Vec::new();
         for (name, value) in settings.iter().filter_map(|setting| setting.split_once('=')) {
             self.view().check_setting(name, user.unwrap_or(catalog.user()))?;
             match identity_setting(name) {

@@ -492,7 +492,8 @@ impl Default for Settings {
             identity: SessionIdentity { session_user: POSTGRES_OID, role: None },
         });
         let path = Arc::new(["$user".to_owned(), "public".to_owned()]);
-        let (start, format) = (Arc::clone(&values), FormatSettings::default());
+        let start = Arc::clone(&values);
+        let format = FormatSettings::default();
         let typed = ParsedSettings {
             statement_timeout: None,
             lock_timeout: None,

@@ -132,7 +132,8 @@ impl Settings {
 
     /// Returns a setting's value in `saved`. An inherited one is looked up anew, because ALTER SYSTEM may have changed it.
     fn saved_value<'a>(&'a self, saved: &'a StoredValues, at: usize) -> &'a str {
-        let (row, stored) = (&ROWS[at], saved.builtin[at].as_str());
+        let row = &ROWS[at];
+        let stored = saved.builtin[at].as_str();
         if saved.assigned[at] {
             return stored;
         }

@@ -96,14 +96,17 @@ impl TransactionAccess<'_> {
     /// Makes the newly begun `txn` the KV transaction of the session's open SQL transaction.
     pub(crate) fn adopt_txn(&mut self, txn: &Txn) -> SqlResult<&mut OpenTransaction> {
         let open = self.open(false)?;
-        (open.txn, open.first_snapshot) = (Some(txn.clone()), FirstSnapshot::AtFirstRead);
+        open.txn = Some(txn.clone());
+        open.first_snapshot = FirstSnapshot::AtFirstRead;
         self.transaction.fence.begins(txn.start_ts().0);
         let open = self.open(false)?;
-        let (isolation, started_us) = (open.isolation, open.now_us.unsigned_abs());
+        let isolation = open.isolation;
+        let started_us = open.now_us.unsigned_abs();
         let read_only = open.read_only;
         self.backend.begins(txn.start_ts(), (isolation, read_only), started_us);
         self.backend.advisory.begins(txn);
-        let (fence, tables) = (Arc::clone(&self.transaction.fence), Arc::clone(&self.transaction.tables));
+        let fence = Arc::clone(&self.transaction.fence);
+        let tables = Arc::clone(&self.transaction.tables);
         self.backend.sequences.set_lock_owner(Some(LockOwner { txn: txn.clone(), fence, tables }));
         self.open(false)
     }
@@ -132,7 +135,8 @@ impl TransactionAccess<'_> {
     /// `tables` makes it unreadable at that snapshot.
     pub(crate) async fn newest_reader(&mut self, tables: &[u32]) -> SqlResult<(Reader, Option<Txn>)> {
         let (reader, filling) = self.reader().await?;
-        let (reader, catalog) = (reader.at_fresh_snapshot(), self.snapshot());
+        let reader = reader.at_fresh_snapshot();
+        let catalog = self.snapshot();
         let read_ts = reader.main().read_ts().await?;
         if tables.iter().any(|id| read_ts < catalog.usable_from(*id)) {
             return Err(SqlError::serialization("A table was changed since the transaction began."));

@@ -19,7 +19,8 @@ impl TransactionAccess<'_> {
     /// Also passes the access mode to the session's sequences, since any expression may call `nextval`.
     fn check_access_mode(&mut self, forbidden: impl FnOnce(bool) -> Option<&'static str>) -> SqlResult<()> {
         let open = self.open(false)?;
-        let (read_only, is_current) = (open.read_only, open.past_catalog.is_none() && !open.reads_nearest);
+        let read_only = open.read_only;
+        let is_current = open.past_catalog.is_none() && !open.reads_nearest;
         self.backend.sequences.set_read_only(read_only);
         self.backend.sequences.set_lock_timeout(self.settings.parsed.lock_timeout);
         read_only.then(|| forbidden(is_current)).flatten().map_or(Ok(()), |command| Err(SqlError::read_only(command)))

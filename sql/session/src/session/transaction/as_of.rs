@@ -79,8 +79,10 @@ impl TransactionAccess<'_> {
                 return Ok(());
             }
             let open = self.open(false)?;
-            (open.txn, open.reads_nearest) = (Some(client.begin_near(at)), true);
-            (open.read_only, open.isolation) = (true, Isolation::RepeatableRead);
+            open.txn = Some(client.begin_near(at));
+            open.reads_nearest = true;
+            open.read_only = true;
+            open.isolation = Isolation::RepeatableRead;
             Ok(())
         })
     }
@@ -111,7 +113,8 @@ impl TransactionAccess<'_> {
             let message = "AS OF SYSTEM TIME must be said before any query";
             return Err(SqlError::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
-        let (catalog, database) = (self.snapshot(), self.backend.database.id);
+        let catalog = self.snapshot();
+        let database = self.backend.database.id;
         let entering = async {
             let at = as_of_time.resolve(client.timestamp().await?, &settings)?;
             let txn = client.begin_near(at);
@@ -127,8 +130,11 @@ impl TransactionAccess<'_> {
         };
         let (txn, past) = self.guard().run(entering).await?;
         let open = self.open(false)?;
-        (open.txn, open.reads_nearest, open.past_catalog) = (Some(txn), true, past);
-        (open.read_only, open.isolation) = (true, Isolation::RepeatableRead);
+        open.txn = Some(txn);
+        open.reads_nearest = true;
+        open.past_catalog = past;
+        open.read_only = true;
+        open.isolation = Isolation::RepeatableRead;
         Ok(())
     }
 }

@@ -69,7 +69,8 @@ impl Session {
 
     /// Runs the checks and triggers in `queue`, except those that are deferred until later.
     pub async fn run_deferred(&mut self, sql: &str, mut queue: EventQueue) -> SqlResult<()> {
-        let (settings, mut triggers) = (self.view().timed_settings(), Vec::new());
+        let settings = self.view().timed_settings();
+        let mut triggers = Vec::new();
         while !queue.is_empty() {
             let state = self.transaction().constraint_state(sql)?;
             let reader = self.transaction().reader().await?.0.within(&self.transaction.fills);
@@ -84,7 +85,8 @@ impl Session {
                 Some(Step::Exclusions(events)) => {
                     gateway::thread::enter().await?;
                     let enforcer = ConstraintEnforcer { reader: &reader, state: &state };
-                    let (guard, evaluator) = (self.guard(), SessionEvaluator::new(self));
+                    let guard = self.guard();
+                    let evaluator = SessionEvaluator::new(self);
                     guard.run(Box::pin(enforcer.check_exclusions(events, &settings, &evaluator))).await?
                 }
                 Some(Step::Action(_)) => return Err(SqlError::internal("the action of a foreign key was deferred")),
@@ -101,7 +103,8 @@ impl TransactionAccess<'_> {
         let locking = self.row_locking(sql)?;
         let catalog = self.snapshot();
         let replica = self.settings.session_roles().replica;
-        let (spill, plant) = (self.transaction.cumulative.spill.clone(), self.gateway.plant());
+        let spill = self.transaction.cumulative.spill.clone();
+        let plant = self.gateway.plant();
         let deferred = Arc::clone(&self.open(false)?.deferred);
         Ok(ConstraintState { catalog, locking, replica, spill, plant, deferred })
     }

@@ -78,7 +78,8 @@ impl Session {
 
     /// Commits or rolls back. With `chain`, starts a new transaction with the same modes.
     pub(crate) async fn end_transaction(&mut self, commit: bool, chain: bool) -> SqlResult<()> {
-        let (explicit, modes) = (self.transaction.in_block(), self.transaction.modes().filter(|_| chain));
+        let explicit = self.transaction.in_block();
+        let modes = self.transaction.modes().filter(|_| chain);
         if commit {
             self.commit().await?;
         } else {
@@ -87,7 +88,9 @@ impl Session {
         }
         if let Some(modes) = modes {
             let open = self.open_transaction(explicit)?;
-            (open.isolation, open.read_only, open.deferrable) = (modes.isolation, modes.read_only, modes.deferrable);
+            open.isolation = modes.isolation;
+            open.read_only = modes.read_only;
+            open.deferrable = modes.deferrable;
         }
         Ok(())
     }

@@ -417,7 +417,8 @@ impl Transaction {
     /// even before the client sends ROLLBACK TO.
     fn unlock_since_savepoint(&mut self, open: &mut OpenTransaction, gateway: &Gateway, backend: &Backend) {
         let (Some(txn), Some(savepoint)) = (open.txn.clone(), open.savepoints.last_mut()) else { return };
-        let (rows, (used, locked)) = (savepoint.rows, savepoint.tables);
+        let rows = savepoint.rows;
+        let (used, locked) = savepoint.tables;
         let unlocking = async move { txn.restore_locks(rows).await }.boxed().shared();
         savepoint.unlocking = Some(unlocking.clone());
         self.lock_release = Some(unlocking.clone());
@@ -639,7 +640,8 @@ impl Session {
             let changes = self.settings.restore(values);
             self.outbox.add_parameter_changes(changes);
         }
-        (self.transaction.snapshot_catalog, self.transaction.message_us) = (None, None);
+        self.transaction.snapshot_catalog = None;
+        self.transaction.message_us = None;
         self.transaction.old_snapshots.clear();
         self.transaction.cumulative.end_transaction(committed);
         self.backend.sequences.set_lock_owner(None);
@@ -680,7 +682,8 @@ impl TransactionAccess<'_> {
         if let Some(pending) = pending.filter(|pending| !pending.changes.is_empty()) {
             let database = self.backend.database.id;
             let changes = pending.changes.stored(database);
-            let (gateway, tables) = (self.gateway, &self.transaction.tables);
+            let gateway = self.gateway;
+            let tables = &self.transaction.tables;
             let written = async {
                 if changes.roles.is_some() {
                     store::check_no_restore(gateway.client()).await?;

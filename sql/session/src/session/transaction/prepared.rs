@@ -75,8 +75,10 @@ impl Session {
         }
         let mut record = PreparedRecord::named(gid);
         record.xid = xid::assign_xid(&self.gateway, &self.backend).await?;
-        (record.owner, record.database) = (self.snapshot().user(), self.backend.database.id);
-        (record.prepared_us, record.table_locks) = (self.gateway.now_us(), self.transaction.fence.uses());
+        record.owner = self.snapshot().user();
+        record.database = self.backend.database.id;
+        record.prepared_us = self.gateway.now_us();
+        record.table_locks = self.transaction.fence.uses();
         record.row_counts = self.transaction.cumulative.counters.transactional_counts();
         self.transaction.tables.left().await;
         self.transaction.fence.begin_commit()?;
@@ -85,7 +87,8 @@ impl Session {
         }
         self.backend.begins_commit();
         self.backend.cancel.set_transaction_timer(None, self.gateway.config());
-        let (queues, bound) = (self.transaction.tables.detach(&txn), self.catalog.bound(&self.transaction.fence));
+        let queues = self.transaction.tables.detach(&txn);
+        let bound = self.catalog.bound(&self.transaction.fence);
         let gateway = Arc::clone(&self.gateway);
         let transactions = gateway.prepared()?;
         let prepared = transactions.prepare(&txn, record, bound, limit).await;
@@ -108,7 +111,8 @@ impl Session {
     /// Fails with 0A000 if the transaction has something that cannot outlive its session. Returns
     /// `max_prepared_transactions`.
     fn check_preparable(&mut self, gid: &str) -> SqlResult<u32> {
-        let (catalog, uses) = (self.snapshot(), self.transaction.fence.uses());
+        let catalog = self.snapshot();
+        let uses = self.transaction.fence.uses();
         let (notifications, listens) = self.backend.pending.lock().take();
         let changes = self.open_transaction(false)?.pending.as_ref().map(|pending| &pending.changes);
         let changes_schema = changes.is_some_and(|changes| !changes.is_empty());
@@ -145,8 +149,10 @@ impl Session {
     pub(super) async fn finish_prepared(&mut self, gid: &str, commits: bool) -> SqlResult<&'static str> {
         let tag = if commits { "COMMIT PREPARED" } else { "ROLLBACK PREPARED" };
         self.transaction.check_top_level(tag, &self.backend)?;
-        let (catalog, database) = (self.snapshot(), self.backend.database.id);
-        let (user, is_superuser) = (catalog.user(), catalog.is_superuser());
+        let catalog = self.snapshot();
+        let database = self.backend.database.id;
+        let user = catalog.user();
+        let is_superuser = catalog.is_superuser();
         let authorize = move |record: &PreparedRecord| -> SqlResult<()> {
             if record.owner != user && !is_superuser {
                 return Err(denied("permission denied to finish prepared transaction"));
@@ -168,7 +174,8 @@ impl Session {
 impl TransactionAccess<'_> {
     /// Fails with 40001 if the serializable `txn` writes what a prepared serializable transaction has read.
     pub(super) async fn check_prepared_readers(&mut self, txn: &Txn) -> SqlResult<()> {
-        let (gateway, tables) = (self.gateway, Arc::clone(&self.transaction.tables));
+        let gateway = self.gateway;
+        let tables = Arc::clone(&self.transaction.tables);
         let transactions = gateway.prepared()?;
         let checked = transactions.check_serializable(txn, &tables).await;
         checked.map_err(|error| self.prepare_error(error))

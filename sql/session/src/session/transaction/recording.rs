@@ -42,7 +42,8 @@ impl Transaction {
     /// database has a publication.
     pub(crate) fn update_recorder(&mut self, txn: &Txn, catalog: &LeasedCatalog, backend: &Backend) {
         let Some(open) = self.as_open_mut() else { return };
-        let (database, pending) = (backend.database.id, open.pending.as_deref());
+        let database = backend.database.id;
+        let pending = open.pending.as_deref();
         let committed = catalog.of(database);
         let has_publication = |catalog: &CatalogSnapshot| catalog.publications().next().is_some();
         if has_publication(&committed) || pending.is_some_and(|pending| has_publication(&pending.catalog)) {
@@ -113,7 +114,8 @@ pub(crate) async fn emit_message(access: &mut TransactionAccess<'_>, arguments: 
         return Err(SqlError::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
     }
     let note = Note::Message(Message { transactional, prefix: prefix.as_str().to_owned(), content });
-    let (gateway, database) = (access.gateway, access.backend.database.id);
+    let gateway = access.gateway;
+    let database = access.backend.database.id;
     gateway.check_cluster_version(&[Feature::LogicalReplication]).await?;
     let txn = if transactional { access.locking_txn().await? } else { gateway.client().begin().await? };
     ChangeRecorder::attach(&txn, database);

@@ -57,7 +57,8 @@ impl Session {
     pub(crate) async fn define_savepoint(&mut self, name: String) -> SqlResult<()> {
         self.materialize_cursors().await?;
         let txn = self.transaction().locking_txn().await?;
-        let (values, advisory) = (self.settings.values(), self.backend.advisory.place());
+        let values = self.settings.values();
+        let advisory = self.backend.advisory.place();
         let notifications = self.backend.pending.lock().place();
         let tables = (self.transaction.fence.place(), self.transaction.tables.place());
         let gateway = Arc::clone(&self.gateway);
@@ -70,7 +71,8 @@ impl Session {
         let schema = DdlSavepoint::now(&gateway, open.pending.as_ref(), last).await?;
         let settings = (values, open.settings.clone());
         let deferred = open.deferred.lock().place();
-        let (place, read_only) = (txn.savepoint(), open.read_only);
+        let place = txn.savepoint();
+        let read_only = open.read_only;
         open.savepoints.push(Savepoint {
             name,
             place,

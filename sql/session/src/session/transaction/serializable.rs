@@ -81,7 +81,8 @@ impl TransactionAccess<'_> {
     /// Returns whether a table that the transaction uses was rewritten, or got new indexes or partitions, after the
     /// snapshot. Serialization conflicts are detected by key, so one on such a table's new keys could go unnoticed.
     pub(crate) fn has_newer_table(&self, txn: &Txn) -> bool {
-        let (catalog, snapshot) = (self.snapshot(), txn.first_snapshot());
+        let catalog = self.snapshot();
+        let snapshot = txn.first_snapshot();
         let is_newer = |table| catalog.usable_from(table) > snapshot || catalog.is_created_since(table, snapshot);
         self.transaction.fence.uses().iter().any(|used| is_newer(used.table))
     }

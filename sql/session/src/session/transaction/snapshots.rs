@@ -57,7 +57,8 @@ impl TransactionAccess<'_> {
         }
         let message = format!("invalid snapshot identifier: \"{identifier}\"");
         let invalid = || SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message.clone());
-        let ((pid, ts), client) = (parse_snapshot_id(identifier).ok_or_else(invalid)?, self.gateway.client().clone());
+        let (pid, ts) = parse_snapshot_id(identifier).ok_or_else(invalid)?;
+        let client = self.gateway.client().clone();
         // Begin this transaction first, and only then check that the exporting transaction is still open. That way the
         // snapshot is protected from garbage collection without a gap.
         let txn = client.begin_with_snapshot(ts).await?;

@@ -203,7 +203,8 @@ impl TransactionAccess<'_> {
             let old = earlier.as_ref().and_then(|earlier| earlier.catalog.object(new.id));
             old.is_none_or(|old| !Arc::ptr_eq(old, new))
         });
-        let (database, expected) = (self.backend.database.id, &pending.changes.expected);
+        let database = self.backend.database.id;
+        let expected = &pending.changes.expected;
         let (altered, mut overloads): (Vec<_>, Vec<_>) =
             objects.into_iter().partition(|new| expected.contains_key(&new.id));
         overloads.retain(|new| matches!(new.kind, pg::ObjectKind::Function | pg::ObjectKind::Operator));
@@ -216,7 +217,8 @@ impl TransactionAccess<'_> {
             return Ok(true);
         }
         let keys = Vec::from_iter(keys);
-        let (client, tables) = (self.gateway.client().clone(), Arc::clone(&self.transaction.tables));
+        let client = self.gateway.client().clone();
+        let tables = Arc::clone(&self.transaction.tables);
         let txn = self.locking_txn().await?;
         let lock = self.settings.lock_request(tag).row_lock(kv::RowLockMode::Update);
         let locking = async {
@@ -224,7 +226,8 @@ impl TransactionAccess<'_> {
             tables.reach_version(store::version(&client.begin().await?).await?).await
         };
         self.guard().run(locking).await?;
-        let (newest, newest_of_database) = (self.catalog.current(), self.catalog.of(database));
+        let newest = self.catalog.current();
+        let newest_of_database = self.catalog.of(database);
         let is_known =
             |id: u32| pending.changes.namesakes.contains(&id) || pending.changes.dropped_objects.contains(&id);
         Ok(changes.iter().all(|(key, change)| newest.protections().get(*key) == change.before.as_ref())
@@ -241,7 +244,8 @@ impl TransactionAccess<'_> {
         mode: Mode,
         lock_request: &TableLockRequest,
     ) -> SqlResult<()> {
-        let (fence, tables) = (Arc::clone(&self.transaction.fence), Arc::clone(&self.transaction.tables));
+        let fence = Arc::clone(&self.transaction.fence);
+        let tables = Arc::clone(&self.transaction.tables);
         fence.check()?;
         if !mode.is_strong() {
             return self.take_weak_lock(table, name, mode, lock_request).await;
@@ -253,7 +257,8 @@ impl TransactionAccess<'_> {
         // their start timestamps come from one request to PD.
         let client = self.gateway.client().clone();
         let (txn, entering) = futures::future::join(self.locking_txn(), client.begin()).await;
-        let (txn, entering) = (txn?, entering?);
+        let txn = txn?;
+        let entering = entering?;
         fence.wants(Some((table, mode)));
         let taken = self.guard().run(tables.take((&txn, entering), &fence, (table, mode), lock_request)).await;
         fence.wants(None);
@@ -286,7 +291,8 @@ impl TransactionAccess<'_> {
         lock_request: &'a TableLockRequest,
     ) -> BoxFuture<'a, SqlResult<bool>> {
         Box::pin(async move {
-            let (fence, tables) = (Arc::clone(&self.transaction.fence), Arc::clone(&self.transaction.tables));
+            let fence = Arc::clone(&self.transaction.fence);
+            let tables = Arc::clone(&self.transaction.tables);
             let txn = self.locking_txn().await?;
             let request = WeakLockRequest { table, mode, held: fence.held(table) };
             fence.wants(Some((table, mode)));
@@ -351,7 +357,8 @@ impl TransactionAccess<'_> {
     /// Locks the tables that a statement names. Under REPEATABLE READ or SERIALIZABLE, first takes the transaction's
     /// snapshot.
     pub(crate) async fn lock_named_tables(&mut self, prepared: &PreparedStatement) -> SqlResult<()> {
-        let (named, mut tables) = (prepared.plan.dependencies(), prepared.plan.tables.to_vec());
+        let named = prepared.plan.dependencies();
+        let mut tables = prepared.plan.tables.to_vec();
         tables.retain(|(id, _)| named.contains(&pg::oids::oid_of(*id)));
         let mut catalog = self.snapshot();
         if self.snapshot_before_wait().await?.is_some() {

@@ -86,8 +86,10 @@ impl Session {
     /// Returns whether two rows of a table violate one of its deferrable exclusion constraints.
     async fn has_exclusion_conflict(&mut self, table: &Table) -> SqlResult<bool> {
         gateway::thread::enter().await?;
-        let (target, reader) = (&Target::of(table), self.transaction().reader().await?.0.at_fresh_snapshot());
-        let (guard, evaluator) = (self.guard(), &SessionEvaluator::new(self));
+        let target = &Target::of(table);
+        let reader = self.transaction().reader().await?.0.at_fresh_snapshot();
+        let guard = self.guard();
+        let evaluator = &SessionEvaluator::new(self);
         for index in &target.indexes {
             let search = ExclusionSearch { target, index, evaluator };
             if index.exclusion().is_some_and(|deferral| deferral != Deferral::Never)

@@ -49,7 +49,8 @@ impl Session {
 
     fn fire_truncate(&mut self, tables: &[u32], timing: Timing) -> SqlResult<()> {
         for id in tables {
-            let (catalog, is_replica) = (self.snapshot(), self.settings.session_roles().replica);
+            let catalog = self.snapshot();
+            let is_replica = self.settings.session_roles().replica;
             if catalog.by_id(*id).is_none() {
                 continue;
             }
@@ -81,7 +82,8 @@ impl Session {
         };
         let at = cache.iter().take_while(|cached| cached.table_and_operation != (table.id, operation)).count();
         if at == cache.len() {
-            let (catalog, updated) = (catalog.shared(), (0..table.columns.len()).collect());
+            let catalog = catalog.shared();
+            let updated = (0..table.columns.len()).collect();
             let triggers =
                 triggers(&catalog, &Event { relation: oid_of(table.id), operation, updated }, Timing::AfterRow)?;
             cache.push(DeferredTriggers { table_and_operation: (table.id, operation), catalog, triggers });

@@ -114,7 +114,8 @@ pub(crate) async fn change_access(
     if let Some(tag) = change_large_object_access(access, change).await? {
         return Ok(tag);
     }
-    let (catalog, session_snapshot) = (Arc::clone(&pending.catalog), access.view().session_snapshot());
+    let catalog = Arc::clone(&pending.catalog);
+    let session_snapshot = access.view().session_snapshot();
     let oid = |name: &RoleName| roles::resolve(&catalog, name);
     Ok(match change {
         AccessChange::Acl(change, objects) => {

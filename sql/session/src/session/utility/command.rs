@@ -117,7 +117,8 @@ impl Session {
         statement: SchemaStatement<'_>,
         single: bool,
     ) -> SqlResult<RunningStatement> {
-        let (checkpoint, mut retries) = (self.checkpoint(), 0);
+        let checkpoint = self.checkpoint();
+        let mut retries = 0;
         loop {
             let result = match self.change_schema(statement, single).await {
                 Ok(tag) if single => self.commit().await.map(|()| tag),
@@ -153,7 +154,8 @@ impl Session {
         single: bool,
     ) -> SqlResult<&'static str> {
         // Only what the attempts themselves do can keep the statement from being repeated.
-        let (checkpoint, had_effect) = (self.checkpoint(), std::mem::take(&mut self.transaction.has_lasting_effect));
+        let checkpoint = self.checkpoint();
+        let had_effect = std::mem::take(&mut self.transaction.has_lasting_effect);
         let mut attempts = 1;
         let changed = loop {
             match self.try_change_schema(statement, single).await.transpose() {
@@ -185,7 +187,8 @@ impl Session {
         let keeps_snapshot =
             matches!(self.transaction.isolation(&self.settings)?, Isolation::RepeatableRead | Isolation::Serializable)
                 && self.open_transaction(false)?.first_snapshot != FirstSnapshot::AtFirstRead;
-        let (settings, locks_late) = (self.view().timed_settings(), late_lock.is_some());
+        let settings = self.view().timed_settings();
+        let locks_late = late_lock.is_some();
         let snapshot = txn.as_ref().filter(|_| keeps_snapshot).and_then(|txn| txn.read_ts_taken());
         let transaction =
             DdlTransaction { snapshot, txn, late_lock, ..self.transaction().ddl_transaction(&settings, single) };
@@ -239,7 +242,8 @@ impl Session {
         statement: SchemaStatement<'_>,
         transaction: DdlTransaction<'_>,
     ) -> SqlResult<&'static str> {
-        let (gateway, session_snapshot) = (Arc::clone(&self.gateway), Arc::clone(&pending.session_snapshot));
+        let gateway = Arc::clone(&self.gateway);
+        let session_snapshot = Arc::clone(&pending.session_snapshot);
         let (tag, notices) = match statement {
             SchemaStatement::Ddl(statement, _) => {
                 let mut earlier = Vec::new();
@@ -331,7 +335,8 @@ impl Session {
             self.settings.check_unrestricted("create temporary table")?;
             self.names.has_temporary = true;
         }
-        let (gateway, session_snapshot) = (&Arc::clone(&self.gateway), Arc::clone(&pending.session_snapshot));
+        let gateway = &Arc::clone(&self.gateway);
+        let session_snapshot = Arc::clone(&pending.session_snapshot);
         let counters = Arc::clone(&self.transaction.cumulative.counters);
         let evaluator = match statement {
             Ddl::CreateIndex(create) if let Ok(table) = pending.catalog.relation(&create.table) => {
@@ -439,7 +444,8 @@ impl TransactionAccess<'_> {
                 |catalog: &_| Vec::from_iter(locks::online(ddl, catalog).map(|id| (id, Mode::ShareUpdateExclusive)));
             self.lock_tables_for("ALTER TABLE", table).await?;
             if locks::online(ddl, &self.snapshot()).is_some() {
-                let (tables, fence) = (Arc::clone(&self.transaction.tables), Arc::clone(&self.transaction.fence));
+                let tables = Arc::clone(&self.transaction.tables);
+                let fence = Arc::clone(&self.transaction.fence);
                 let txn = self.locking_txn().await?;
                 return Ok(Some(LateLock { tables, fence, txn, ask: self.settings.lock_request(sql) }));
             }
@@ -527,7 +533,8 @@ async fn change_roles(
     let hashes_by_md5 = access.settings.show("password_encryption")? == "md5";
     let warns_of_md5 = access.settings.show("md5_password_warnings").is_ok_and(|value| value == "on");
     let has_membership_options = access.gateway.is_feature_active(proto::version::Feature::Postgres18).await?;
-    let (client, self_grant) = (access.gateway.client(), access.settings.show("createrole_self_grant")?);
+    let client = access.gateway.client();
+    let self_grant = access.settings.show("createrole_self_grant")?;
     let settings = role::RoleSettings {
         format: &access.settings.format,
         hashes_by_md5,

@@ -96,7 +96,8 @@ impl Session {
             wait_until_unused(&self.view(), &template.name, false).await.map_err(in_use)?;
             catalog::store::sequence::flush_all(self.gateway.client()).await?;
         }
-        let (all, mut records) = (self.catalog.current(), self.gateway.client().begin().await?);
+        let all = self.catalog.current();
+        let mut records = self.gateway.client().begin().await?;
         let original = SourceDatabase { all: &all, database: &template, kind: SourceKind::Template };
         Box::pin(self.copy_database(name, original, &mut records)).await.map(drop)
     }
@@ -105,8 +106,10 @@ impl Session {
 /// Waits until no other session uses a database; `force` terminates them. Fails with 55006 after `LEAVE_TIMEOUT`.
 async fn wait_until_unused(view: &SessionView<'_>, name: &str, force: bool) -> SqlResult<()> {
     let Ok(database) = view.snapshot().database(name) else { return Ok(()) };
-    let (client, clock) = (view.gateway.client().clone(), view.gateway.config().clock.clone());
-    let (session_pid, deadline) = (view.backend.pid, clock.now() + LEAVE_TIMEOUT);
+    let client = view.gateway.client().clone();
+    let clock = view.gateway.config().clock.clone();
+    let session_pid = view.backend.pid;
+    let deadline = clock.now() + LEAVE_TIMEOUT;
     loop {
         let sessions = client.gateways().await?.into_iter().flat_map(|(_, gateway)| gateway.sessions);
         let others = sessions.filter(|session| session.database_id == database.id && session.pid != session_pid);
@@ -117,7 +120,8 @@ async fn wait_until_unused(view: &SessionView<'_>, name: &str, force: bool) -> S
             .try_for_each(|session| identity::check_signal(&view.snapshot(), &session.user, true))?;
         let others: Vec<u32> = others.iter().map(|session| session.pid).collect();
         if others.is_empty() {
-            let (transactions, id) = (view.gateway.prepared()?, database.id);
+            let transactions = view.gateway.prepared()?;
+            let id = database.id;
             let count = transactions.live(&move |record: &PreparedRecord| record.database == id).await?.len();
             if count == 0 {
                 return Ok(());
@@ -132,7 +136,8 @@ async fn wait_until_unused(view: &SessionView<'_>, name: &str, force: bool) -> S
             }
         }
         if clock.now() >= deadline {
-            let (count, s) = (others.len(), if others.len() == 1 { "" } else { "s" });
+            let count = others.len();
+            let s = if others.len() == 1 { "" } else { "s" };
             let are = if count == 1 { "is" } else { "are" };
             let message = format!("database \"{name}\" is being accessed by other users");
             return Err(SqlError::new(SqlState::OBJECT_IN_USE, message)

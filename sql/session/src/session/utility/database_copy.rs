@@ -35,8 +35,11 @@ impl Session {
         original: SourceDatabase<'_>,
         records: &mut dyn RecordSource,
     ) -> SqlResult<Vec<String>> {
-        let (gateway, backend, guard) = (Arc::clone(&self.gateway), Arc::clone(&self.backend), self.guard());
-        let (new, txn) = (self.snapshot().database(name)?, self.transaction().txn().await?);
+        let gateway = Arc::clone(&self.gateway);
+        let backend = Arc::clone(&self.backend);
+        let guard = self.guard();
+        let new = self.snapshot().database(name)?;
+        let txn = self.transaction().txn().await?;
         let pending = self.open_transaction(false)?.pending.as_mut().map(Arc::make_mut);
         let pending = pending.ok_or_else(|| SqlError::internal("the database of a copy was not created"))?;
         let copy = database_copy::copy((&*gateway, &*backend, &txn), pending, (original, records), &new);

@@ -61,7 +61,8 @@ impl UtilityStatement for WithText<Ddl> {
         matches!(&self.statement, Ddl::CreateTable(create) if !create.likes.is_empty())
     }
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        let (change, sql) = (SchemaStatement::Ddl(&self.statement, &self.sql), &self.sql);
+        let change = SchemaStatement::Ddl(&self.statement, &self.sql);
+        let sql = &self.sql;
         match &self.statement {
             Ddl::CreateTable(create) if self.has_steps() => Box::pin(session.create_like(create, sql, single)),
             Ddl::Truncate(truncate) => Box::pin(session.truncate(change, truncate, single)),
@@ -100,7 +101,8 @@ impl Session {
             _ => return Ok(done),
         };
         let waiter = self.transaction().locking_txn().await?;
-        let (gateway, lock_request) = (Arc::clone(&self.gateway), self.settings.lock_request(sql));
+        let gateway = Arc::clone(&self.gateway);
+        let lock_request = self.settings.lock_request(sql);
         self.guard().run(gateway.users_ended(parent.id, &waiter, &lock_request)).await?;
         self.rollback();
         let catalog = self.snapshot();
@@ -111,7 +113,8 @@ impl Session {
                 Err(SqlError::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message))
             }
         };
-        let (name, partition) = (present_name("partitioned table", parent)?, present_name("partition", partition)?);
+        let name = present_name("partitioned table", parent)?;
+        let partition = present_name("partition", partition)?;
         let actions = vec![AlterAction::Detach { partition, mode: DetachMode::Finalize }];
         let finalize = Ddl::AlterTable(AlterTable { name, actions, ..*alter });
         self.run_schema_change(SchemaStatement::Ddl(&finalize, sql), true).await
@@ -124,7 +127,8 @@ impl Session {
 
         let (name, exists) = self.view().resolve_new_name(create)?;
         let mut whole = CreateTable { likes: Vec::new(), ..create.clone() };
-        let (mut indexes, mut comments) = (Vec::new(), Vec::new());
+        let mut indexes = Vec::new();
+        let mut comments = Vec::new();
         for like in create.likes.iter().filter(|_| !(exists && create.if_not_exists)) {
             let copy = definition::of_like(&self.snapshot(), like, &name)?;
             let at = like.position + whole.columns.len() - create.columns.len();

@@ -48,7 +48,8 @@ impl Session {
         gateway::thread::enter().await?;
         self.transaction().check_ddl_allowed(statement).await?;
         self.transaction().rebase();
-        let (actual, empty) = (self.snapshot(), self.gateway.new_ids(1).await?);
+        let actual = self.snapshot();
+        let empty = self.gateway.new_ids(1).await?;
         let mut emptied = actual.seen_from(self.view().search_path_and_role(&actual, true));
         for table in actual.tables() {
             emptied.put(Arc::new(TableDescriptor { storage_id: empty, ..TableDescriptor::clone(table) }));
@@ -73,7 +74,8 @@ impl Session {
     }
 
     async fn apply_and_settle(&mut self, pending: &mut PendingDdl, statement: SchemaStatement<'_>) -> SqlResult<()> {
-        let (before, settings) = (Arc::clone(&pending.catalog), self.view().timed_settings());
+        let before = Arc::clone(&pending.catalog);
+        let settings = self.view().timed_settings();
         let transaction = self.transaction().ddl_transaction(&settings, true);
         self.apply_schema_change(pending, statement, transaction).boxed().await?;
         typed_table::check_types(&before, pending)?;

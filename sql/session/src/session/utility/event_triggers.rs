@@ -113,7 +113,9 @@ impl Session {
             self.transaction.routines.command_frame()?.commands.push(executed);
             return Ok(done);
         }
-        let (depth, checkpoint, mut retries) = (frames.len(), self.checkpoint(), 0);
+        let depth = frames.len();
+        let checkpoint = self.checkpoint();
+        let mut retries = 0;
         loop {
             self.transaction
                 .routines
@@ -141,7 +143,8 @@ impl Session {
     pub(crate) fn call_triggers(&mut self, event: DdlEvent) -> SqlResult<()> {
         let frame = self.transaction.routines.command_frame()?;
         frame.event = Some(event);
-        let (tag, catalog) = (frame.tag, self.snapshot());
+        let tag = frame.tag;
+        let catalog = self.snapshot();
         for id in event_trigger::functions(&catalog, event, tag) {
             self.with_runtime(&catalog.shared(), HostScope::default(), |_, runtime| {
                 Ok(executor::routine::call_event_trigger(runtime, oids::view(id), event, tag)?)
@@ -161,7 +164,8 @@ pub(super) struct EventTriggerRunner<'a> {
 
 impl EventTriggerRunner<'_> {
     async fn run_between_events(&mut self, portal: &mut Portal, single: bool) -> SqlResult<RunningStatement> {
-        let (tag, is_apart) = (self.command.tag, single && self.command.is_concurrent);
+        let tag = self.command.tag;
+        let is_apart = single && self.command.is_concurrent;
         // A read-only transaction may run REINDEX.
         if !matches!(self.command.subject, CommandSubject::Indexes(_)) {
             self.session.transaction().admit_write(tag, false)?;
@@ -201,11 +205,13 @@ impl EventTriggerRunner<'_> {
         portal: &mut Portal,
         single: bool,
     ) -> SqlResult<(RunningStatement, ExecutedCommand)> {
-        let (before, earlier) = (self.session.snapshot(), self.session.outbox.notice_count());
+        let before = self.session.snapshot();
+        let earlier = self.session.outbox.notice_count();
         let done = self.session.run_command(portal, single).await;
         self.session.outbox.drop_repeated_notices(earlier, self.session.transaction.routines.dry_run_notices());
         self.session.outbox.order_notices(earlier, &self.session.backend);
-        let (done, mut written) = (done?, Vec::new());
+        let done = done?;
+        let mut written = Vec::new();
         if single {
             // The command has committed, so its tables are no longer among the transaction's changes.
             written.extend(self.session.snapshot().tables().map(|table| table.id));
@@ -216,7 +222,8 @@ impl EventTriggerRunner<'_> {
             written.extend(pending.changes.put_objects.iter().map(|object| object.id));
         }
         written.sort_unstable();
-        let (command, replaces) = (self.command.clone(), self.parsed.replaces());
+        let command = self.command.clone();
+        let replaces = self.parsed.replaces();
         Ok((done, ExecutedCommand { command, replaces, before, after: self.session.snapshot(), written }))
     }
 
@@ -294,9 +301,7 @@ pub(crate) fn may_fire_event_triggers(access: &mut TransactionAccess<'_>, portal
 
 /// Implements `pg_event_trigger_ddl_commands`, which is called `name`.
 pub(crate) fn executed_commands(view: &SessionView<'_>, name: &str) -> SqlResult<Rows> {
-    let (frame, now) = (
-        view.transaction.routines.firing_command(None).ok_or_else(|| not_in_trigger_error(name, "an"))?,
-        view.snapshot(),
-    );
+    let frame = view.transaction.routines.firing_command(None).ok_or_else(|| not_in_trigger_error(name, "an"))?;
+    let now = view.snapshot();
     Ok(frame.commands.iter().map(|command| command.rows(&now)).collect::<SqlResult<Vec<_>>>()?.concat())
 }

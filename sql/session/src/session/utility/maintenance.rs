@@ -46,8 +46,8 @@ impl UtilityStatement for Maintenance {
     fn run<'a>(&'a self, session: &'a mut Session, single: bool) -> BoxFuture<'a, SqlResult<RunningStatement>> {
         Box::pin(async move {
             self.alone.map_or(Ok(()), |what| session.transaction.check_top_level(what, &session.backend))?;
-            let (is_vacuum, was_in_vacuum) =
-                (matches!(self.tag, "VACUUM" | "ANALYZE"), session.transaction.routines.is_in_vacuum);
+            let is_vacuum = matches!(self.tag, "VACUUM" | "ANALYZE");
+            let was_in_vacuum = session.transaction.routines.is_in_vacuum;
             if is_vacuum && was_in_vacuum {
                 let message = format!("{} cannot be executed from VACUUM or ANALYZE", self.tag);
                 return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message));
@@ -135,7 +135,8 @@ impl Session {
         catalog: &CatalogSnapshot,
         single: bool,
     ) -> SqlResult<()> {
-        let (mut parents, mut partitioned) = (Vec::new(), Vec::new());
+        let mut parents = Vec::new();
+        let mut partitioned = Vec::new();
         let client = self.gateway.client().clone();
         let totals =
             if statement.tag == "VACUUM" { Some(self.guard().run(Totals::fetch(&client)).await?) } else { None };
@@ -151,12 +152,13 @@ impl Session {
         }
         // The statistics of a hierarchy come from the samples of its members, so they are computed last.
         for (id, columns) in parents {
-            let (options, statistics) =
-                (analyze_options(&self.view(), columns)?, Arc::clone(self.gateway.statistics()));
+            let options = analyze_options(&self.view(), columns)?;
+            let statistics = Arc::clone(self.gateway.statistics());
             let Some(table) = options.catalog.by_id(id) else { continue };
             self.guard().run(statistics.analyze_hierarchy(table, &options)).await?;
         }
-        let (gateway, catalog) = (Arc::clone(&self.gateway), self.snapshot());
+        let gateway = Arc::clone(&self.gateway);
+        let catalog = self.snapshot();
         self.guard().run(store_row_counts(gateway.client(), &catalog, &partitioned)).await
     }
 
@@ -171,7 +173,9 @@ impl Session {
         columns: &[String],
         totals: Option<&Totals>,
     ) -> SqlResult<bool> {
-        let (catalog, verb, name) = (self.snapshot(), statement.tag.to_lowercase(), &table.name);
+        let catalog = self.snapshot();
+        let verb = statement.tag.to_lowercase();
+        let name = &table.name;
         if let Err(error) = catalog.check_maintain(&Securable::table(table)) {
             if statement.tag == CLUSTER {
                 return if is_named { Err(error) } else { Ok(false) };
@@ -208,7 +212,8 @@ impl Session {
                     self.rebuild_function_indexes(table.id).await?;
                 }
                 if let Some(totals) = totals {
-                    let (counters, oid) = (self.gateway.counters(), catalog::oids::of(table.id));
+                    let counters = self.gateway.counters();
+                    let oid = catalog::oids::of(table.id);
                     counters.add(
                         Counter::DeadRows,
                         oid,
@@ -219,7 +224,8 @@ impl Session {
                 if statement.analyzes {
                     self.analyze_table(table.id, columns).await?;
                 } else if totals.is_some() {
-                    let (current, statistics) = (self.snapshot(), Arc::clone(self.gateway.statistics()));
+                    let current = self.snapshot();
+                    let statistics = Arc::clone(self.gateway.statistics());
                     self.guard().run(statistics.refresh_size(current.by_id(table.id).unwrap_or(table))).await?;
                 }
                 return Ok(statement.analyzes);
@@ -239,12 +245,14 @@ impl Session {
             Vec::from_iter(catalog.visible_descendants(id).iter().map(|member| (member.id, Mode::AccessShare)))
         };
         self.transaction().lock_tables_for("ANALYZE", locks).await?;
-        let (catalog, statistics) = (self.snapshot(), Arc::clone(self.gateway.statistics()));
+        let catalog = self.snapshot();
+        let statistics = Arc::clone(self.gateway.statistics());
         let options = analyze_options(&self.view(), columns)?;
         for table in catalog.visible_descendants(id) {
             if table.id == id || table.family.partition.is_none() {
                 let warnings = {
-                    let (guard, evaluator) = (self.guard(), SessionEvaluator::for_indexes(self, table));
+                    let guard = self.guard();
+                    let evaluator = SessionEvaluator::for_indexes(self, table);
                     // As in PostgreSQL, the indexes of inheritance children are left alone.
                     let of_indexes: Option<SharedEvaluator<'_>> = if table.id == id { Some(&evaluator) } else { None };
                     let result = guard.run(statistics.analyze(table, &options, of_indexes)).await;
@@ -271,7 +279,8 @@ fn analyze_options(view: &SessionView<'_>, columns: &[String]) -> SqlResult<Anal
 /// Updates what ANALYZE changes beside a table's statistics: `n_mod_since_analyze`, unless the statement names
 /// `columns`, and `relhassubclass`.
 async fn finish_analysis(access: &mut TransactionAccess<'_>, id: u32, columns: &[String]) -> SqlResult<()> {
-    let (gateway, catalog) = (access.gateway, access.snapshot());
+    let gateway = access.gateway;
+    let catalog = access.snapshot();
     let Some(table) = catalog.by_id(id) else { return Ok(()) };
     if columns.is_empty() {
         access.guard().run(table::counters::clear_modified_rows(gateway.client(), table)).await?;

@@ -74,7 +74,8 @@ fn check_not_in_block(single: bool, form: &str) -> SqlResult<()> {
 /// Returns the table that REINDEX names, or the table of the named index; `None` for a system table. Fails with 42P01
 /// for an unknown name, 42809 for another kind of relation, and 42501 without MAINTAIN.
 fn named_table<'a>(catalog: &'a CatalogSnapshot, name: &pg::TableName, is_index: bool) -> SqlResult<Option<&'a Table>> {
-    let (found, schema) = (catalog.securable_relation(name)?, name.0.as_deref());
+    let found = catalog.securable_relation(name)?;
+    let schema = name.0.as_deref();
     let table = match (found.class, is_index) {
         (Class::Index, true) => catalog.table_of_index(schema, &name.1),
         (Class::Table | Class::MaterializedView, false) => catalog.resolve(schema, &name.1).ok(),
@@ -121,7 +122,8 @@ impl Session {
         let mode = if concurrently { Mode::ShareUpdateExclusive } else { Mode::Share };
         self.transaction().lock_tables_for(TAG, |_| vec![(id, mode)]).await?;
         let Some(table) = self.snapshot().by_id(id).cloned() else { return Ok(()) };
-        let (gateway, target) = (Arc::clone(&self.gateway), &Target::new(table));
+        let gateway = Arc::clone(&self.gateway);
+        let target = &Target::new(table);
         for index in &target.indexes {
             match indexes {
                 Some(ids) if !ids.contains(&index.descriptor.id) => {}
@@ -131,9 +133,10 @@ impl Session {
                 }
                 _ => {
                     self.backend.begins_progress("REINDEX CONCURRENTLY", id, index.descriptor.id);
-                    let (holder, lock_request) =
-                        (self.transaction().locking_txn().await?, self.settings.lock_request(TAG));
-                    let (guard, evaluator) = (self.guard(), &SessionEvaluator::for_indexes(self, &target.table));
+                    let holder = self.transaction().locking_txn().await?;
+                    let lock_request = self.settings.lock_request(TAG);
+                    let guard = self.guard();
+                    let evaluator = &SessionEvaluator::for_indexes(self, &target.table);
                     let built = guard
                         .run(Rebuild { target, index, evaluator }.concurrently(&gateway, &holder, &lock_request))
                         .await;
@@ -154,7 +157,8 @@ impl Session {
             return Ok(());
         }
         let waiter = self.transaction().locking_txn().await?;
-        let (gateway, lock_request) = (Arc::clone(&self.gateway), self.settings.lock_request(TAG));
+        let gateway = Arc::clone(&self.gateway);
+        let lock_request = self.settings.lock_request(TAG);
         self.guard().run(gateway.users_ended(id, &waiter, &lock_request)).await?;
         self.rollback();
         Ok(())
@@ -179,19 +183,22 @@ impl Session {
     }
 
     async fn rebuild_in_transaction(&mut self, target: &Target, codec: &IndexCodec) -> SqlResult<()> {
-        let (table, index) = (&target.table, &codec.descriptor);
+        let table = &target.table;
+        let index = &codec.descriptor;
         self.backend.begins_progress(TAG, table.id, index.id);
         let (reader, filling) = self.transaction().newest_reader(&[table.id]).await?;
         let locking = Some(self.transaction().row_locking(TAG)?).filter(|_| !reader.is_unpublished(table.storage_id));
         let txn = reader.txn(table.storage_id);
-        let (guard, evaluator) = (self.guard(), &SessionEvaluator::for_indexes(self, &target.table));
+        let guard = self.guard();
+        let evaluator = &SessionEvaluator::for_indexes(self, &target.table);
         guard.run(Rebuild { target, index: codec, evaluator }.within(txn, locking.as_ref())).await?;
         if index.is_deferrable() {
             self.guard().run(all_distinct(txn, table, index)).await.map_err(not_created)?;
         }
         self.transaction().commit_filling(filling).await?;
         if !index.public {
-            let (base, complete_at) = (self.catalog.of(self.backend.database.id), reader.main().read_ts().await?);
+            let base = self.catalog.of(self.backend.database.id);
+            let complete_at = reader.main().read_ts().await?;
             let pending = self.open_transaction(false)?.pending.get_or_insert_with(|| Arc::new(PendingDdl::new(&base)));
             let mut valid = foreign_key::next(pending.catalog.by_id(table.id).unwrap_or(table));
             set_state(&mut valid, index.id, true, false);

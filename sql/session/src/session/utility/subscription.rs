@@ -127,8 +127,8 @@ impl SubscriptionCommand<'_> {
             SubscriptionAction::Skip(Some(_)) => {
                 let client = self.session.gateway.client().clone();
                 let Some(origin) = origin::find(&client.begin().await?, &origin_name(id)).await? else { return Ok(()) };
-                let (skipped, applied) =
-                    (Lsn(subscription.skip_lsn), Lsn(origin.newest_progress(&client).await?.remote_lsn));
+                let skipped = Lsn(subscription.skip_lsn);
+                let applied = Lsn(origin.newest_progress(&client).await?.remote_lsn);
                 let message = format!("skip WAL location (LSN {skipped}) must be greater than origin LSN {applied}");
                 if skipped < applied { Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)) } else { Ok(()) }
             }
@@ -137,7 +137,8 @@ impl SubscriptionCommand<'_> {
     }
 
     async fn connect_publisher(&mut self, subscription: &Subscription) -> SqlResult<Publisher> {
-        let (connector, guard) = (self.session.node.publishers().cloned(), self.session.guard());
+        let connector = self.session.node.publishers().cloned();
+        let guard = self.session.guard();
         guard.run(Publisher::connect(connector.as_deref(), &subscription.connection, &self.statement.name)).await
     }
 
@@ -147,7 +148,8 @@ impl SubscriptionCommand<'_> {
         subscription: &Subscription,
         creates_slot: bool,
     ) -> SqlResult<RunningStatement> {
-        let (mut publisher, guard) = (self.connect_publisher(subscription).await?, self.session.guard());
+        let mut publisher = self.connect_publisher(subscription).await?;
+        let guard = self.session.guard();
         let missing = guard.run(publisher.missing_publications(&subscription.publications)).await?;
         if !missing.is_empty() && !matches!(self.statement.action, SubscriptionAction::Refresh(_)) {
             let (noun, verb) = if missing.len() == 1 { ("publication", "does") } else { ("publications", "do") };
@@ -192,8 +194,9 @@ impl SubscriptionCommand<'_> {
                  SET (slot_name = NONE) to disassociate it from the slot.",
             )
         })?;
-        let (client, holder, guard) =
-            (self.session.gateway.client().clone(), self.session.view().origin_holder(), self.session.guard());
+        let client = self.session.gateway.client().clone();
+        let holder = self.session.view().origin_holder();
+        let guard = self.session.guard();
         let origin = origin::find(&client.begin().await?, &origin_name(id)).await?;
         let dropped = async {
             if let Some(origin) = &origin {
@@ -258,10 +261,14 @@ pub(crate) async fn reset_subscription_statistics(view: &SessionView<'_>, oid: O
     }
     let mut ids = Vec::from_iter(view.catalog.current().subscriptions().map(|(object, _)| object.id));
     ids.retain(|id| oid.is_none_or(|oid| oid == i64::from(oids::view(*id))));
-    let (client, reset_us) = (view.gateway.client().clone(), view.gateway.now_us());
+    let client = view.gateway.client().clone();
+    let reset_us = view.gateway.now_us();
     for id in ids {
         let reset = |report: &mut Report| {
-            (report.apply_errors, report.copy_errors, report.missing_rows, report.reset_us) = (0, 0, 0, reset_us);
+            report.apply_errors = 0;
+            report.copy_errors = 0;
+            report.missing_rows = 0;
+            report.reset_us = reset_us;
         };
         state::update_report(&client, id, reset).await?;
     }

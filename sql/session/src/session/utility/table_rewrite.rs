@@ -69,7 +69,8 @@ fn depends_on_definition(scan: &Scan, new: &TableDescriptor) -> bool {
 /// Returns the ids of the tables that a query may write, also by the actions of foreign keys.
 fn written_tables(query: &CachedQuery) -> BTreeSet<u32> {
     let targets = query.tables.iter().filter(|(_, mode)| *mode == Mode::RowExclusive);
-    let (mut next, mut written) = (Vec::from_iter(targets.map(|(id, _)| *id)), BTreeSet::new());
+    let mut next = Vec::from_iter(targets.map(|(id, _)| *id));
+    let mut written = BTreeSet::new();
     while let Some(id) = next.pop() {
         if let Some(table) = query.catalog().by_id(id).filter(|_| written.insert(id)) {
             next.extend(table.family.referrers.iter().chain(&table.family.children).copied());
@@ -163,7 +164,8 @@ impl Session {
         let Some(position) = position else { return Ok(()) };
         let before = self.open_transaction(false)?.pending.clone();
         self.fire_rewrites(position + 1)?;
-        let (after, none) = (self.open_transaction(false)?.pending.clone(), CatalogChanges::default());
+        let after = self.open_transaction(false)?.pending.clone();
+        let none = CatalogChanges::default();
         let [old, new] = [&before, &after].map(|pending| pending.as_ref().map_or(&none, |pending| &pending.changes));
         match has_same_changes(old, new) {
             true => Ok(()),
@@ -206,8 +208,8 @@ impl EventTriggerRunner<'_> {
         self.session.transaction().begin_schema_change(statement).await?;
         let catalog = self.session.snapshot();
         let Some(table) = alter_table::table(&catalog, alter) else { return Ok(None) };
-        let (zone, session_snapshot) =
-            (&self.session.settings.format.time_zone, self.session.view().session_snapshot());
+        let zone = &self.session.settings.format.time_zone;
+        let session_snapshot = self.session.view().session_snapshot();
         let rewrites = rewrite_reason::of(&catalog, (table, alter.only), &alter.actions, &session_snapshot, zone);
         if rewrites.is_empty() {
             return Ok(None);
@@ -227,8 +229,9 @@ impl EventTriggerRunner<'_> {
             return Ok(None);
         }
         let dry_run = self.session.dry_run(statement).await?;
-        let (catalog, session_snapshot, zone) =
-            (self.session.snapshot(), self.session.view().session_snapshot(), &self.session.settings.format.time_zone);
+        let catalog = self.session.snapshot();
+        let session_snapshot = self.session.view().session_snapshot();
+        let zone = &self.session.settings.format.time_zone;
         let (mut tables, actions) = alter.typed_table_changes([&*catalog, &dry_run.applied_to(&catalog)])?;
         tables.sort_by_key(|table| table.id);
         let rewrites = tables

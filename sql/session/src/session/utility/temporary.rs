@@ -21,11 +21,13 @@ use crate::session::{Session, node::SqlNode};
 impl Session {
     /// Empties and drops tables as their ON COMMIT says, in the transaction that is about to commit. No trigger fires.
     pub(crate) async fn run_commit_actions(&mut self) -> SqlResult<()> {
-        let (catalog, schema) = (self.snapshot(), self.view().temporary_schema());
+        let catalog = self.snapshot();
+        let schema = self.view().temporary_schema();
         let tables = |action| {
             Vec::from_iter(catalog.tables().filter(|table| table.family.on_commit == action && table.schema == schema))
         };
-        let (mut emptied, dropped) = (tables(OnCommit::DeleteRows), tables(OnCommit::Drop));
+        let mut emptied = tables(OnCommit::DeleteRows);
+        let dropped = tables(OnCommit::Drop);
         emptied.retain(|table| table.family.partitioned_by.is_none());
         let open = self.open_transaction(false)?;
         // ON COMMIT actions must also run in a read-only transaction, which may write temporary tables. Clearing
@@ -39,8 +41,8 @@ impl Session {
             emptied.clear();
         }
         if !dropped.is_empty() {
-            let (request, notices) =
-                (cascading_drop(dropped.iter().map(|table| table.address())), self.outbox.notice_count());
+            let request = cascading_drop(dropped.iter().map(|table| table.address()));
+            let notices = self.outbox.notice_count();
             self.change_schema(SchemaStatement::Drop(&request), false).await?;
             self.outbox.truncate_notices(notices);
         }
@@ -49,8 +51,9 @@ impl Session {
         for table in &left {
             let mut children = table.family.referrers.iter().filter_map(|id| now.by_id(*id));
             if let Some(child) = children.find(|child| child.family.on_commit != OnCommit::DeleteRows) {
-                let (child, parent, message) =
-                    (&child.name, &table.name, "unsupported ON COMMIT and foreign key combination");
+                let child = &child.name;
+                let parent = &table.name;
+                let message = "unsupported ON COMMIT and foreign key combination";
                 return Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_detail(format!(
                     "Table \"{child}\" references \"{parent}\", but they do not have the same ON COMMIT setting."
                 )));
@@ -80,12 +83,11 @@ impl Session {
     }
 
     async fn drop_schema_contents(&mut self, schema: &str) {
-        let (catalog, single) = (self.snapshot(), !self.transaction.in_block());
+        let catalog = self.snapshot();
+        let single = !self.transaction.in_block();
         let members = catalog.members_of(schema).into_iter();
-        let (request, notices) = (
-            cascading_drop(members.flat_map(|id| catalog.addresses(id).unwrap_or_default())),
-            self.outbox.notice_count(),
-        );
+        let request = cascading_drop(members.flat_map(|id| catalog.addresses(id).unwrap_or_default()));
+        let notices = self.outbox.notice_count();
         if request.named.is_empty() {
             return;
         }
@@ -115,8 +117,8 @@ impl SqlNode {
             return Ok(());
         }
         let stores = self.gateway.config().pd.stores().await?.into_iter().filter_map(|status| status.store);
-        let (answers, mut members) =
-            (self.gateway.client().gateways().await?, stores.filter(|store| store.state() != StoreState::Removed));
+        let answers = self.gateway.client().gateways().await?;
+        let mut members = stores.filter(|store| store.state() != StoreState::Removed);
         if !members.all(|store| answers.iter().any(|(id, answer)| id.0 == store.id && answer.gateway_id != 0)) {
             return Ok(());
         }

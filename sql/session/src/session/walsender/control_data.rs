@@ -30,7 +30,9 @@ pub(crate) fn control_system(view: &SessionView<'_>) -> Rows {
 /// Returns the row of `pg_control_checkpoint`. There is no log to redo, so the checkpoint is the present.
 pub(crate) async fn control_checkpoint(view: &SessionView<'_>) -> SqlResult<Rows> {
     let position = Lsn::at(slots::closed_timestamp(view.gateway).await?).0.cast_signed();
-    let (redo_wal_file, full_page_writes, logical_decoding) = (Value::Null, Value::Bool(true), Value::Bool(true));
+    let redo_wal_file = Value::Null;
+    let full_page_writes = Value::Bool(true);
+    let logical_decoding = Value::Bool(true);
     let mut row = vec![Value::Int8(position), Value::Int8(position), redo_wal_file];
     row.extend([Value::Int4(TIMELINE), Value::Int4(TIMELINE), full_page_writes, logical_decoding]);
     row.extend(std::iter::repeat_n(Value::Null, COUNTERS));

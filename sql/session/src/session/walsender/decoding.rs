@@ -19,7 +19,8 @@ pub(crate) async fn new_decoder(view: &SessionView<'_>, start: Lsn, options: Out
         database: view.backend.database.id,
         spill: view.gateway.spill_space(view.backend),
     };
-    let (format, session_snapshot) = (view.settings.format.clone(), Arc::new(view.session_snapshot()));
+    let format = view.settings.format.clone();
+    let session_snapshot = Arc::new(view.session_snapshot());
     let settings = OutputSettings { format, session_snapshot, encoding: view.settings.parsed.client_encoding };
     Box::pin(Decoder::new(source, start, options, settings)).await
 }
@@ -94,7 +95,8 @@ impl ChangeRows {
             row[0] = Value::Int8(lsn.0.cast_signed());
         }
         if ends_transaction {
-            (self.end, self.transactions) = (lsn, self.transactions + 1);
+            self.end = lsn;
+            self.transactions = self.transactions + 1;
         }
         ends_transaction
     }
@@ -105,7 +107,8 @@ impl SessionHost<'_> {
     /// because the output of `pgoutput` is binary.
     pub(crate) fn slot_changes(&self, function: &str, arguments: &[Value]) -> SqlResult<Rows> {
         note_observation();
-        let (request, mut session) = (ChangesRequest::new(arguments)?, self.session.borrow_mut());
+        let request = ChangesRequest::new(arguments)?;
+        let mut session = self.session.borrow_mut();
         let mut slot =
             self.guard.block_on(Box::pin(session.transaction().slot_access().acquire_slot(request.slot)))??;
         let options = OutputOptions::parse(&request.options)?;

@@ -176,14 +176,17 @@ impl ExclusionOperators {
             exclusion.operators.iter().zip(keys).map(|(name, key)| ComparedKey::new(name, key, !index.nulls_distinct));
         let keys = keys.collect::<SqlResult<Vec<_>>>()?;
         let mut with_extents = (0..keys.len()).filter(|at| keys[*at].has_extents());
-        let (outer, inner) = (with_extents.next(), with_extents.next());
+        let outer = with_extents.next();
+        let inner = with_extents.next();
         let period = exclusion.key.and_then(|_| table.key_columns(index).pop());
         let empty_period_error = period.map(|at| {
-            let (column, table) = (&table.columns[at].name, &table.name);
+            let column = &table.columns[at].name;
+            let table = &table.name;
             let message = format!("empty WITHOUT OVERLAPS value found in column \"{column}\" in relation \"{table}\"");
             SqlError::new(SqlState::CHECK_VIOLATION, message)
         });
-        let (deferral, nulls_distinct) = (exclusion.deferral, index.nulls_distinct);
+        let deferral = exclusion.deferral;
+        let nulls_distinct = index.nulls_distinct;
         Ok(ExclusionOperators {
             keys,
             outer_position: outer,
@@ -209,8 +212,8 @@ impl ExclusionOperators {
         let group =
             digest(values.iter().zip(&self.keys).filter(|(_, key)| matches!(key.comparison, Comparison::Equal)));
         let extents_at = |at: Option<usize>| at.map(|at| self.keys[at].extents(&values[at])).transpose();
-        let (outer, inner) =
-            (extents_at(self.outer_position)?.unwrap_or_else(|| vec![extents::ALL]), extents_at(self.inner_position)?);
+        let outer = extents_at(self.outer_position)?.unwrap_or_else(|| vec![extents::ALL]);
+        let inner = extents_at(self.inner_position)?;
         let is_empty = outer.is_empty() || inner.as_ref().is_some_and(Vec::is_empty);
         Ok((!is_empty).then_some(ExclusionKey { values, group, outer_extents: outer, inner_extents: inner }))
     }
@@ -371,7 +374,8 @@ impl IndexCodec {
         &self,
         keys: impl Iterator<Item = &'k ExclusionKey>,
     ) -> SqlResult<BTreeMap<Bytes, Vec<&'k ExclusionKey>>> {
-        let (prefix, mut groups) = (self.form.key_of(&[])?, BTreeMap::<Bytes, Vec<&ExclusionKey>>::new());
+        let prefix = self.form.key_of(&[])?;
+        let mut groups = BTreeMap::<Bytes, Vec<&ExclusionKey>>::new();
         for key in keys {
             groups.entry(self.guard(&[&prefix[..], &key.group[..]].concat())?).or_default().push(key);
         }
@@ -392,7 +396,8 @@ impl GuardKeys {
     pub fn new(groups: &BTreeMap<Bytes, Vec<&ExclusionKey>>) -> Self {
         let mut guards = GuardKeys::default();
         for (root, keys) in groups {
-            let (mut outer, mut inner_by_ordinal) = (Vec::new(), BTreeMap::<u64, Vec<Extent>>::new());
+            let mut outer = Vec::new();
+            let mut inner_by_ordinal = BTreeMap::<u64, Vec<Extent>>::new();
             for key in keys {
                 for &[start, end] in &key.outer_extents {
                     match &key.inner_extents {
@@ -422,7 +427,8 @@ impl GuardKeys {
             if extent != extents::ALL {
                 self.add_shared_path_locks(root, extent[0]);
             }
-            let (mut start, end) = (u128::from(extent[0]), u128::from(extent[1]) + 1);
+            let mut start = u128::from(extent[0]);
+            let end = u128::from(extent[1]) + 1;
             while start < end {
                 let level = start.trailing_zeros().min((end - start).ilog2()) / 2;
                 self.exclusive.push(node_guard_key(root, level, start as u64));

@@ -67,7 +67,8 @@ impl ReferentialAction<'_> {
     /// Returns the test that the key's column at `position` equals its parameter. As in PostgreSQL, the parent's type
     /// decides the operator, and no operator of a user can be a better match.
     fn comparison(self, catalog: &catalog::CatalogSnapshot, position: usize) -> String {
-        let (column, number) = (quoted(&self.child.columns[self.key.columns[position]].name), position + 1);
+        let column = quoted(&self.child.columns[self.key.columns[position]].name);
+        let number = position + 1;
         let parent_column = catalog.by_id(self.key.parent).map(|parent| &parent.columns[self.key.referenced[position]]);
         let base =
             parent_column.map(|column| column.column_type.pg_type.below_domains()).filter(|base| !base.is_array());
@@ -173,7 +174,8 @@ impl ConstraintEnforcer<'_> {
 
     fn fires_on_delete(&self, table: &Table) -> bool {
         let catalog = &self.state.catalog;
-        let (shared, partitioned) = (catalog.shared(), catalog.upwards(table.id).skip(1));
+        let shared = catalog.shared();
+        let partitioned = catalog.upwards(table.id).skip(1);
         let fires = |trigger: &Arc<Trigger>, state: u8| trigger.has(Trigger::DELETE) && state != b'D';
         let own = shared.triggers(pg::oids::oid_of(table.id));
         let mut inherited = partitioned.flat_map(|above| shared.triggers(pg::oids::oid_of(above.id)));
@@ -215,7 +217,8 @@ impl ConstraintEnforcer<'_> {
                 while children.next_locked(&self.state.locking, action.lock_mode()).await?.is_some() {}
             }
         }
-        let (parent, text) = (self.parent(action.key)?, Arc::<str>::from(action.to_sql(&self.state.catalog)));
+        let parent = self.parent(action.key)?;
+        let text = Arc::<str>::from(action.to_sql(&self.state.catalog));
         let types = action.key.referenced.iter().map(|at| parent.columns[*at].column_type);
         let owner = self.state.catalog.protection(&Securable::table(action.child)).owner;
         for (old, new) in removed_keys(events) {
@@ -240,7 +243,8 @@ impl ConstraintEnforcer<'_> {
     ) -> SqlResult<()> {
         let ReferentialAction { child, key, .. } = action;
         let mut children = self.scan_children_of_removed(child, key, events)?;
-        let (target, txn) = (Arc::clone(&children.target), children.view.reading_newest());
+        let target = Arc::clone(&children.target);
+        let txn = children.view.reading_newest();
         let conflict_check = match self.reader.is_unpublished(child.storage_id) {
             true => ConflictCheck::Read,
             false => ConflictCheck::Locked(&self.state.locking),
@@ -290,10 +294,13 @@ impl ConstraintEnforcer<'_> {
         mut writer: RunWriter,
         options: WriteOptions<'_>,
     ) -> SqlResult<()> {
-        let (target, txn, locking) =
-            (Arc::clone(&children.target), children.view.reading_newest(), &self.state.locking);
+        let target = Arc::clone(&children.target);
+        let txn = children.view.reading_newest();
+        let locking = &self.state.locking;
         loop {
-            let (mut changes, mut bytes, mut batch) = (Vec::new(), 0, RowBatch::default());
+            let mut changes = Vec::new();
+            let mut bytes = 0;
+            let mut batch = RowBatch::default();
             while bytes < DELETE_BATCH_BYTES
                 && let Some(more) = children.next().await?
             {
@@ -334,7 +341,8 @@ impl ConstraintEnforcer<'_> {
         action: ReferentialAction<'_>,
         events: &'e [Event],
     ) -> SqlResult<BTreeMap<Bytes, &'e [Datum]>> {
-        let (encodings, mut new_keys) = (self.child_encodings(action.child, action.key)?, BTreeMap::new());
+        let encodings = self.child_encodings(action.child, action.key)?;
+        let mut new_keys = BTreeMap::new();
         for (old, new) in removed_keys(events).filter(|_| !action.on_delete) {
             if let Some(old) = self.to_child_types(action.child, action.key, old)? {
                 new_keys.entry(encode_lookup_key(&old, &encodings)).or_insert(new);
@@ -361,7 +369,8 @@ impl ConstraintEnforcer<'_> {
         let new = new.ok_or_else(|| SqlError::internal("a child of no key was found"))?;
         let parent = self.parent(key)?;
         for ((at, value), referenced) in key.columns.iter().zip(*new).zip(&key.referenced) {
-            let (from, to) = (parent.columns[*referenced].column_type, child.columns[*at].column_type);
+            let from = parent.columns[*referenced].column_type;
+            let to = child.columns[*at].column_type;
             change.row[*at] = match from.pg_type {
                 // A `character` column without a length keeps the parent's trailing blanks.
                 PgType::Bpchar if to == PgType::Bpchar.plain() => values::datum(values::value(value, from)?, to)?,

@@ -86,7 +86,8 @@ impl<'a> AntiJoin<'a> {
         let mut parent_scans = Vec::new();
         for (holder, within) in catalog.holders(key)?.into_iter().rev() {
             let has_same_form = key.columns.iter().zip(&within.referenced).all(|(from, to)| {
-                let (from, to) = (child.columns[*from].column_type, holder.columns[*to].column_type);
+                let from = child.columns[*from].column_type;
+                let to = holder.columns[*to].column_type;
                 from == to || (from.pg_type.is_integer() && to.pg_type.is_integer())
             });
             if has_same_form {
@@ -116,7 +117,9 @@ impl<'a> AntiJoin<'a> {
         if self.recent_lookups.is_full() {
             self.recent_lookups = ValueSet::default();
         }
-        let (key, mut buffer, mut lookups) = (self.key, Vec::new(), Vec::new());
+        let key = self.key;
+        let mut buffer = Vec::new();
+        let mut lookups = Vec::new();
         let width = key.columns.iter().max().map_or(0, |last| last + 1);
         children.for_each_row(&mut |_, row| {
             let values = encode(row, &key.columns, &mut buffer);

@@ -31,7 +31,9 @@ impl ConstraintEnforcer<'_> {
         let encodings = encodings_of(parent, &key.referenced);
         // Look up equal foreign key values only once: `searched` holds the distinct ones. Each entry of `rows` has the
         // position of its values in `searched`, or `None` if no parent row can have them.
-        let (mut searched, mut positions, mut rows) = (Vec::new(), BTreeMap::new(), Vec::with_capacity(events.len()));
+        let mut searched = Vec::new();
+        let mut positions = BTreeMap::new();
+        let mut rows = Vec::with_capacity(events.len());
         for event in events {
             if let EventKind::Reference { row_key, values } = &event.kind
                 && needs_parent(key, values)
@@ -65,8 +67,10 @@ impl ConstraintEnforcer<'_> {
         key: &ForeignKeyDescriptor,
         rows: &[(&Bytes, &Vec<Datum>)],
     ) -> SqlResult<Option<Vec<Datum>>> {
-        let (txn, codec) = (self.reader.txn(child.storage_id), TableCodec::new(child));
-        let (encodings, mut vanished) = (encodings_of(child, &key.columns), Vec::new());
+        let txn = self.reader.txn(child.storage_id);
+        let codec = TableCodec::new(child);
+        let encodings = encodings_of(child, &key.columns);
+        let mut vanished = Vec::new();
         for &(row_key, values) in rows {
             let stored = if child.rows().contains(row_key) { txn.get(row_key).await? } else { None };
             match stored.map(|value| codec.decode(row_key, &value)).transpose()? {

@@ -146,7 +146,8 @@ impl ChildScan<'_> {
 
     /// Locks rows, and returns the latest versions of those that are still children.
     pub async fn lock(&self, keys: Vec<Bytes>, locking: &RowLocking, mode: RowLockMode) -> SqlResult<Vec<Change>> {
-        let (rows, lock) = (locking.lock(&self.view, &keys, mode, false).await?, locking.request(mode, OnLocked::Wait));
+        let rows = locking.lock(&self.view, &keys, mode, false).await?;
+        let lock = locking.request(mode, OnLocked::Wait);
         let mut children = Vec::with_capacity(keys.len());
         for (key, row) in keys.into_iter().zip(rows) {
             let value = row.value.clone();
@@ -203,7 +204,8 @@ impl ConstraintEnforcer<'_> {
         child_keys: &[Vec<Datum>],
     ) -> SqlResult<ChildScan<'k>> {
         child.check_collator_versions()?;
-        let (target, view) = (Target::of(child), self.reader.at_fresh_snapshot().txn(child.storage_id).as_statement());
+        let target = Target::of(child);
+        let view = self.reader.at_fresh_snapshot().txn(child.storage_id).as_statement();
         let readable = self.state.catalog.readable_at(child, view.read_ts_taken());
         // An index cannot find the texts that are equal only under the parent's collation.
         let encodings = self.child_encodings(child, key)?;
@@ -220,7 +222,8 @@ impl ConstraintEnforcer<'_> {
             Some(place) => target.indexes[place].prefix_of(values),
             None => primary.key_of(&values),
         };
-        let (mut starts, mut spans) = (BTreeSet::new(), VecDeque::<KeyRange>::new());
+        let mut starts = BTreeSet::new();
+        let mut spans = VecDeque::<KeyRange>::new();
         for values in child_keys {
             match prefix_of(project_columns(values, &places)) {
                 // The spans of consecutive integers touch, and are read as one.

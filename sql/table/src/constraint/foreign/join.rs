@@ -62,7 +62,9 @@ pub(in crate::constraint) struct ParentJoin {
 
 impl ParentJoin {
     pub fn new(spill: &SpillSpace, commit_follows: bool) -> Self {
-        let (sorter, recent_records, record) = (Sorter::new(spill, None), ValueSet::default(), Vec::new());
+        let sorter = Sorter::new(spill, None);
+        let recent_records = ValueSet::default();
+        let record = Vec::new();
         ParentJoin { sorter, keys: BTreeMap::new(), recent_records, record, record_count: 0, commit_follows }
     }
 
@@ -77,7 +79,8 @@ impl ParentJoin {
                 continue;
             }
             record.clone_into(&mut self.record);
-            let (number, mut values) = (record.get_u32(), Vec::new());
+            let number = record.get_u32();
+            let mut values = Vec::new();
             while !record.is_empty() {
                 values.push(take_datum(&mut record).ok_or_else(|| SqlError::internal("a sorted key does not decode"))?);
             }
@@ -139,7 +142,8 @@ impl ConstraintEnforcer<'_> {
         let mut next = join.next_distinct()?;
         while let Some((number, ..)) = next {
             let ((child, key), is_deferred) = keys[&number];
-            let (mut batch, mut bytes) = (Batch::new(), 0);
+            let mut batch = Batch::new();
+            let mut bytes = 0;
             while batch.len() < BATCH_KEYS
                 && bytes < BATCH_BYTES
                 && let Some((_, position, values)) = next.take_if(|record| record.0 == number)
@@ -167,7 +171,8 @@ impl ConstraintEnforcer<'_> {
     ) -> SqlResult<Option<(u64, Vec<Datum>)>> {
         let parent = self.parent(key)?;
         parent.check_collator_versions()?;
-        let (mut searched, mut places) = (Vec::new(), Vec::new());
+        let mut searched = Vec::new();
+        let mut places = Vec::new();
         for (_, values) in &batch {
             let converted = parent_values(child, parent, key, values)?;
             places.push(converted.is_some().then_some(searched.len()));

@@ -57,7 +57,8 @@ impl ConstraintEnforcer<'_> {
     /// Returns the encodings under which [`encode_lookup_key`] finds the children of a parent. As in PostgreSQL 15, texts are
     /// compared under the parent's collation if that is nondeterministic, and otherwise under the child's.
     fn child_encodings(&self, child: &Table, key: &ForeignKeyDescriptor) -> SqlResult<Vec<key::KeyColumn>> {
-        let (parent, mut encodings) = (self.parent(key)?, encodings_of(child, &key.columns));
+        let parent = self.parent(key)?;
+        let mut encodings = encodings_of(child, &key.columns);
         for (encoding, at) in encodings.iter_mut().zip(&key.referenced) {
             encoding.collator = nondeterministic_collator(parent, *at).or(encoding.collator);
         }
@@ -140,10 +141,8 @@ pub(super) fn removal_event(
     }
     let action = if new.is_some() { key.on_update } else { key.on_delete };
     let deferral = if action == Action::NoAction { key.deferral } else { Deferral::Never };
-    let (old, new) = (
-        project_columns(old, &key.referenced),
-        new.map(|new| project_columns(new, &key.referenced)).unwrap_or_default(),
-    );
+    let old = project_columns(old, &key.referenced);
+    let new = new.map(|new| project_columns(new, &key.referenced)).unwrap_or_default();
     Some(Event { table, constraint: key.id, deferral, kind: EventKind::Removal { child, action, old, new } })
 }
 

@@ -73,7 +73,9 @@ impl ConstraintEnforcer<'_> {
                 (keeps_order[at], keeps_order[other]) = (true, true);
             }
         }
-        let (mut actions, mut ordered, mut checks) = (Vec::new(), Vec::new(), Vec::new());
+        let mut actions = Vec::new();
+        let mut ordered = Vec::new();
+        let mut checks = Vec::new();
         for (EventGroup { events, positions }, keeps_order) in groups.into_iter().zip(keeps_order) {
             match keeps_order {
                 true => ordered.extend(positions.into_iter().zip(events)),
@@ -96,7 +98,8 @@ impl ConstraintEnforcer<'_> {
 
     /// Returns the groups of actions whose order relative to the group `at` may change the outcome.
     async fn interfering_groups(&self, groups: &[EventGroup], at: usize) -> SqlResult<Vec<usize>> {
-        let (event, catalog) = (&groups[at].events[0], &self.state.catalog);
+        let event = &groups[at].events[0];
+        let catalog = &self.state.catalog;
         let others = groups.iter().enumerate().filter(|(other, _)| *other != at);
         let mut writes =
             Vec::from_iter(others.filter_map(|(other, queued)| Some((other, self.action_writes(&queued.events[0])?))));
@@ -168,7 +171,8 @@ impl ConstraintEnforcer<'_> {
         key: &'k ForeignKeyDescriptor,
         group: &EventGroup,
     ) -> SqlResult<KeyPositions<'k>> {
-        let (encodings, mut positions) = (self.child_encodings(child, key)?, BTreeMap::new());
+        let encodings = self.child_encodings(child, key)?;
+        let mut positions = BTreeMap::new();
         for ((old, _), position) in super::removed_keys(&group.events).zip(&group.positions) {
             if let Some(old) = self.to_child_types(child, key, old)? {
                 positions.entry(encode_lookup_key(&old, &encodings)).or_insert(*position);

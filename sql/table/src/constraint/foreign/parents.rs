@@ -142,7 +142,8 @@ impl ConstraintEnforcer<'_> {
         }
         let parents = ParentLookup::new(parent, key)?;
         let mut missing = vec![true; keys.len()];
-        let (mut places, mut lookups) = (Vec::new(), Vec::new());
+        let mut places = Vec::new();
+        let mut lookups = Vec::new();
         for (place, values) in keys.iter().enumerate() {
             if let Some(key) = parents.key_of(values)? {
                 places.push(place);
@@ -199,7 +200,8 @@ impl ConstraintEnforcer<'_> {
         if self.state.plant.has(Planted::SkipParentLock) || self.reader.main().is_speculating() {
             return Ok(());
         }
-        let (txn, mut keys) = (self.reader.main(), Vec::new());
+        let txn = self.reader.main();
+        let mut keys = Vec::new();
         for event in events {
             if let EventKind::Reference { values, .. } = &event.kind
                 && let Some((child, key)) = self.foreign_key(event.table, event.constraint)
@@ -266,7 +268,8 @@ impl ConstraintEnforcer<'_> {
     /// If another node leads the primary key of a new row, returns that key, and the key of a parent that this
     /// transaction has written and without which it cannot exist.
     fn remote_key_under_own_parent(&self, target: &Target, row: &[Datum]) -> Option<(Bytes, Bytes)> {
-        let (txn, child) = (self.reader.main(), &target.table);
+        let txn = self.reader.main();
+        let child = &target.table;
         if self.state.replica || self.uses_txn_snapshot() || child.key.iter().any(|at| row[*at].is_null()) {
             return None;
         }
@@ -283,7 +286,8 @@ impl ConstraintEnforcer<'_> {
         let Some(parent) = self.state.catalog.by_id(key.parent) else { return false };
         // Values that are equal in the child must have the same parent.
         let is_in_prefix = |(at, referenced): (&usize, &usize)| {
-            let (from, to) = (child.columns[*at].column_type.pg_type, parent.columns[*referenced].column_type.pg_type);
+            let from = child.columns[*at].column_type.pg_type;
+            let to = parent.columns[*referenced].column_type.pg_type;
             prefix.contains(at)
                 && (from == to || (from.is_integer() && to.is_integer()))
                 && nondeterministic_collator(child, *at).is_none()
@@ -335,7 +339,8 @@ impl ConstraintEnforcer<'_> {
             let reading = if self.uses_txn_snapshot() { txn.clone() } else { txn.at_fresh_snapshot() };
             let busy_keys = keys.iter().zip(&rows).filter(|(_, row)| row.skipped).map(|(key, _)| key.clone());
             let mut busy_values = reading.get_many(&Vec::from_iter(busy_keys)).await?.into_iter();
-            let (mut there, mut lock_keys) = (Vec::new(), Vec::new());
+            let mut there = Vec::new();
+            let mut lock_keys = Vec::new();
             for (place, row) in rows.iter_mut().enumerate() {
                 let value = if row.skipped { busy_values.next().flatten() } else { row.value.take() };
                 if row.skipped {
@@ -389,7 +394,8 @@ impl ConstraintEnforcer<'_> {
         entries: &[Bytes],
         parent_keys: &[&[Datum]],
     ) -> SqlResult<Vec<bool>> {
-        let (codec, encodings) = (TableCodec::new(parent), encodings_of(parent, &key.referenced));
+        let codec = TableCodec::new(parent);
+        let encodings = encodings_of(parent, &key.referenced);
         let mut missing = vec![false; entries.len()];
         let mut open: Vec<usize> = (0..entries.len()).collect();
         let is_index_newer = self.state.catalog.is_index_newer((parent.id, key.index), txn.read_ts_taken());
@@ -400,7 +406,8 @@ impl ConstraintEnforcer<'_> {
             } else {
                 self.reader.at_fresh_snapshot().txn(parent.storage_id).get_many(&requested_keys).await?
             };
-            let (mut there, mut rows) = (Vec::new(), Vec::new());
+            let mut there = Vec::new();
+            let mut rows = Vec::new();
             for (place, value) in open.drain(..).zip(found) {
                 match value {
                     None => missing[place] = true,

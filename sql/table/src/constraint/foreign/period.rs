@@ -60,14 +60,16 @@ async fn coverage(
     key: &ForeignKeyDescriptor,
     keys: &[Vec<Datum>],
 ) -> SqlResult<Vec<Coverage>> {
-    let (target, last) = (Target::of(parent), key.referenced.len() - 1);
+    let target = Target::of(parent);
+    let last = key.referenced.len() - 1;
     let index = target.indexes.iter().find(|index| index.descriptor.id == key.index);
     let index = index.ok_or_else(|| SqlError::internal(format!("constraint {} has lost its index", key.name)))?;
-    let (search, at) =
-        (ExclusionSearch { target: &target, index, evaluator: &*DEFAULT_SETTINGS }, key.referenced[last]);
+    let search = ExclusionSearch { target: &target, index, evaluator: &*DEFAULT_SETTINGS };
+    let at = key.referenced[last];
     let mut all = Vec::with_capacity(keys.len());
     for some in keys.chunks(ROWS_AT_ONCE) {
-        let (mut periods, mut probes) = (Vec::new(), Vec::new());
+        let mut periods = Vec::new();
+        let mut probes = Vec::new();
         for values in some {
             let mut row = vec![Datum::Null; parent.columns.len()];
             key.referenced.iter().zip(values).for_each(|(at, value)| row[*at] = value.clone());
@@ -105,9 +107,11 @@ impl ConstraintEnforcer<'_> {
         key: &ForeignKeyDescriptor,
         keys: &[Vec<Datum>],
     ) -> SqlResult<Vec<bool>> {
-        let (txn, locking) = (self.reader.txn(parent.storage_id), &self.state.locking);
+        let txn = self.reader.txn(parent.storage_id);
+        let locking = &self.state.locking;
         let is_index_newer = self.state.catalog.is_index_newer((parent.id, key.index), txn.read_ts_taken());
-        let (target, lock) = (Target::of(parent), locking.request(RowLockMode::KeyShare, OnLocked::Wait));
+        let target = Target::of(parent);
+        let lock = locking.request(RowLockMode::KeyShare, OnLocked::Wait);
         for _ in 0..MAX_ROUNDS {
             let fresh = self.reader.at_fresh_snapshot();
             let view =
@@ -150,11 +154,14 @@ impl ConstraintEnforcer<'_> {
         key: &ForeignKeyDescriptor,
         removed: &[Vec<Datum>],
     ) -> SqlResult<()> {
-        let (catalog, last) = (&self.state.catalog, key.columns.len() - 1);
-        let (columns, referenced_columns) = (key.columns[..last].to_vec(), key.referenced[..last].to_vec());
+        let catalog = &self.state.catalog;
+        let last = key.columns.len() - 1;
+        let columns = key.columns[..last].to_vec();
+        let referenced_columns = key.referenced[..last].to_vec();
         let others = ForeignKeyDescriptor { columns, referenced: referenced_columns, ..key.clone() };
         let encodings = self.child_encodings(child, &others)?;
-        let (mut gaps, mut child_keys) = (Gaps::new(), Vec::new());
+        let mut gaps = Gaps::new();
+        let mut child_keys = Vec::new();
         for (old, gap) in removed.iter().zip(self.remaining_gaps(parent, key, removed).await?) {
             if !gap.is_empty()
                 && let Some(values) = self.to_child_types(child, &others, &old[..last])?
@@ -193,7 +200,9 @@ impl ConstraintEnforcer<'_> {
         key: &ForeignKeyDescriptor,
         removed: &[Vec<Datum>],
     ) -> SqlResult<Vec<Period>> {
-        let (catalog, last, fresh) = (&self.state.catalog, key.columns.len() - 1, self.reader.at_fresh_snapshot());
+        let catalog = &self.state.catalog;
+        let last = key.columns.len() - 1;
+        let fresh = self.reader.at_fresh_snapshot();
         let column = &self.parent(key)?.columns[key.referenced[last]];
         let mut gaps = removed.iter().map(|old| period_of(&old[last], column)).collect::<SqlResult<Vec<_>>>()?;
         for holder in catalog.referenced_partitions(parent.id) {

@@ -36,7 +36,8 @@ fn old_or_new_passes() {
 
 #[test]
 fn what_was_cleared_and_comes_back_is_found() {
-    let (added, cleared) = ([(1, span(1, 2))], [span(10, 15)]);
+    let added = [(1, span(1, 2))];
+    let cleared = [span(10, 15)];
     check(&history(&added, &cleared, &[(span(16, 17), &[1])])).unwrap_err();
 }
 

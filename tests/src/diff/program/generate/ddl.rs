@@ -70,7 +70,8 @@ impl Generator {
     /// follow.
     pub(super) fn schema_change(&self) -> Vec<Tree> {
         let table = self.pick_table();
-        let (name, other) = (&table.name, format!("other{}", self.next_serial()));
+        let name = &table.name;
+        let other = format!("other{}", self.next_serial());
         choose!(self;
             10 => vec![sql!("ALTER TABLE {} {}", name, self.random_list(", ", 2, || self.alter_action()))],
             3 => vec![self.create_index()],

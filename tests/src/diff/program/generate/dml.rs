@@ -44,7 +44,8 @@ impl Generator {
     /// Generates the join and WHERE clauses of an UPDATE or DELETE; `keyword` is FROM or USING. Also returns the table
     /// alias (`x.` or `j.`) whose columns the SET list may read.
     fn target_rows(&self, keyword: &str, input: Option<&str>) -> (Tree, &'static str) {
-        let (other, column) = (self.pick_relation(), self.pick(&["id", "id", "ref"]));
+        let other = self.pick_relation();
+        let column = self.pick(&["id", "id", "ref"]);
         let with = input.unwrap_or_default();
         choose!(self;
             10 => (sql!(" WHERE {}", self.condition("x.")), "x."),
@@ -130,7 +131,8 @@ impl Generator {
     }
 
     fn data_modifying_cte(&self, returns_rows: bool) -> Tree {
-        let (mut parts, mut input) = (Vec::new(), None);
+        let mut parts = Vec::new();
+        let mut input = None;
         for name in &["w1", "w2"][..self.pick(&[1, 1, 1, 2])] {
             let target = self.pick(&self.relations);
             let part = sql!("{} RETURNING x.id, x.n", self.modify(&target, input));

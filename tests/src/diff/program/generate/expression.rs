@@ -103,7 +103,8 @@ impl Generator {
 
     /// Generates a condition, which may contain a subquery. `row` is the prefix of its column names, such as `x.`.
     pub(super) fn condition(&self, row: &str) -> Tree {
-        let (column, other) = (self.pick(&["id", "ref", "n"]), self.read_source(&self.pick_relation()));
+        let column = self.pick(&["id", "ref", "n"]);
+        let other = self.read_source(&self.pick_relation());
         let condition = choose!(self;
             9 => sql!("{}id = {}", row, self.likely_key()),
             3 => sql!("{}{} = {}", row, self.pick(&["u", "u", "ref", "n"]), self.likely_key()),
@@ -170,19 +171,22 @@ impl Generator {
     }
 
     pub(super) fn scalar_subquery(&self, row: &str) -> Tree {
-        let (aggregate, source) = (self.pick(&["count", "max", "sum"]), self.read_source(&self.pick_relation()));
+        let aggregate = self.pick(&["count", "max", "sum"]);
+        let source = self.read_source(&self.pick_relation());
         sql!("(SELECT {}(y.n)::int FROM {} y WHERE y.{} = {}id)", aggregate, source, self.pick(&["id", "ref"]), row)
             .or("1")
     }
 
     pub(super) fn json_subquery(&self, row: &str) -> Tree {
-        let (element, suffix) = (self.pick(&["e", "e.value", "value", "e.value::text"]), self.pick(&["", "_text"]));
+        let element = self.pick(&["e", "e.value", "value", "e.value::text"]);
+        let suffix = self.pick(&["", "_text"]);
         sql!("(SELECT jsonb_agg({}) FROM jsonb_array_elements{}({}doc) e)", element, suffix, row)
     }
 
     /// A subquery that turns columns of `row` into XML, and reads them back with XMLTABLE.
     pub(super) fn xml_subquery(&self, row: &str) -> Tree {
-        let (column, default) = (self.pick(&["e.k", "e.v", "e.o"]), self.pick(&["", " DEFAULT '7'"]));
+        let column = self.pick(&["e.k", "e.v", "e.o"]);
+        let default = self.pick(&["", " DEFAULT '7'"]);
         sql!(
             "(SELECT max({}) FROM XMLTABLE('/r' PASSING (xmlelement(NAME r, xmlattributes({}n AS k), xmlforest({}s AS v))) \
              COLUMNS o FOR ORDINALITY, k int PATH '@k'{}, v text) e)",

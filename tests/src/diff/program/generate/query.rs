@@ -76,14 +76,15 @@ impl Generator {
     /// UPDATE.
     pub(super) fn select(&self, outputs: Tree, locking: u32) -> Tree {
         let relation = self.pick_relation();
-        let (limit, lock) =
-            (self.maybe(30, || self.limit(&relation)), self.maybe(locking, || self.locking_clause(&relation)));
+        let limit = self.maybe(30, || self.limit(&relation));
+        let lock = self.maybe(locking, || self.locking_clause(&relation));
         sql!("SELECT {} FROM {} x{}{}{}", outputs, self.read_source(&relation), self.filter(), limit, lock)
     }
 
     pub(super) fn query(&self) -> Tree {
         let relation = self.pick_relation();
-        let (source, locking) = (self.read_source(&relation), self.percent_if_enabled(Feature::Locking, 65));
+        let source = self.read_source(&relation);
+        let locking = self.percent_if_enabled(Feature::Locking, 65);
         choose!(self;
             14 => self.select(self.select_list(), locking),
             3 => sql!(

@@ -66,7 +66,8 @@ impl Generator {
     }
 
     pub(super) fn create_trigger(&mut self) {
-        let (target, name) = (self.pick_relation(), format!("trigger{}", self.next_serial()));
+        let target = self.pick_relation();
+        let name = format!("trigger{}", self.next_serial());
         let is_row = self.chance(78);
         let is_instead = is_row && target.kind == RelationKind::View;
         let timing = if is_instead { "INSTEAD OF" } else { self.pick(&["BEFORE", "AFTER"]) };
@@ -79,7 +80,8 @@ impl Generator {
         let mut referencing = String::new();
         let body = if has_transition {
             let (event, age) = self.pick(&[("INSERT", "NEW"), ("UPDATE", "NEW"), ("UPDATE", "OLD"), ("DELETE", "OLD")]);
-            (events, referencing) = (vec![event], format!(" REFERENCING {age} TABLE AS changes"));
+            events = vec![event];
+            referencing = format!(" REFERENCING {age} TABLE AS changes");
             sql!("INSERT INTO log SELECT TG_NAME, concat(count(*), ' ', sum(n)) FROM changes;")
         } else if is_stable {
             sql!("IF TG_OP = 'INSERT' THEN NEW.n := {}; END IF;", self.count_or_max_subquery(&target))
@@ -175,7 +177,8 @@ impl Generator {
     }
 
     fn block_statement(&self) -> Tree {
-        let (relation, locking) = (self.pick_relation(), self.percent_if_enabled(Feature::Locking, 60));
+        let relation = self.pick_relation();
+        let locking = self.percent_if_enabled(Feature::Locking, 60);
         let ordered = || sql!("FROM {} x{}{}", self.read_source(&relation), self.filter(), self.total_order(&relation));
         choose!(self;
             5 => sql!("{}; GET DIAGNOSTICS result = ROW_COUNT;", self.write_statement()),

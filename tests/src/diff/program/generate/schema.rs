@@ -228,7 +228,8 @@ impl Generator {
         if !self.chance(30) {
             return;
         }
-        let (base, name) = (self.pick_table(), format!("r{}", self.next_serial()));
+        let base = self.pick_table();
+        let name = format!("r{}", self.next_serial());
         let (event, action, write) = match self.pick(&[0, 1]) {
             0 => {
                 ("UPDATE", format!("UPDATE {} x SET n = new.n", base.name), format!("UPDATE {name} x SET n = x.n + 1"))
@@ -249,7 +250,8 @@ impl Generator {
     }
 
     fn create_view(&mut self) {
-        let (base, name) = (self.pick_relation(), format!("v{}", self.next_serial()));
+        let base = self.pick_relation();
+        let name = format!("v{}", self.next_serial());
         let options =
             self.maybe(25, || sql!(" WITH ({})", self.pick(&[sql!("security_barrier"), sql!("security_invoker")])));
         let condition = if self.chance(65) { self.predicate("x.").or("true") } else { self.condition("x.") };

@@ -88,7 +88,8 @@ impl Generator {
     /// Generates one statement, or a few that belong together. `is_alone` means that no other session has an open
     /// transaction.
     fn operation(&self, session: &mut SessionModel, is_alone: bool) -> Vec<Step> {
-        let (name, in_block) = (session.name, session.in_block);
+        let name = session.name;
+        let in_block = session.in_block;
         let all = |trees: Vec<Tree>| Vec::from_iter(trees.into_iter().map(|tree| Step::simple(name, tree)));
         let one = |tree: Tree| all(vec![tree]);
         choose!(self;
@@ -121,7 +122,8 @@ impl Generator {
     }
 
     fn subtransaction(&self, session: &mut SessionModel, is_alone: bool) -> Vec<Step> {
-        let (savepoint, cursors) = (format!("s{}", self.next_serial()), session.cursors.len());
+        let savepoint = format!("s{}", self.next_serial());
+        let cursors = session.cursors.len();
         let mut steps = vec![Step::simple(session.name, sql!("SAVEPOINT {}", &savepoint))];
         for _ in 0..self.random_between(1, 2) {
             steps.extend(self.operation(session, is_alone));
@@ -135,7 +137,8 @@ impl Generator {
 
     /// Prepares a statement with the extended protocol or with PREPARE, and runs it once.
     fn prepare(&self, session: &mut SessionModel) -> Vec<Step> {
-        let (name, tree) = (format!("p{}", self.next_serial()), self.with_parameter(|| self.statement()));
+        let name = format!("p{}", self.next_serial());
+        let tree = self.with_parameter(|| self.statement());
         let steps = match self.chance(50) {
             true => vec![Step { session: session.name, action: Action::Bind(1), tree }],
             false => vec![
@@ -159,7 +162,8 @@ impl Generator {
     }
 
     fn declare(&self, session: &mut SessionModel) -> Tree {
-        let (name, relation) = (format!("cursor{}", self.next_serial()), self.pick_relation());
+        let name = format!("cursor{}", self.next_serial());
+        let relation = self.pick_relation();
         session.cursors.push(name.clone());
         let query = sql!(
             "SELECT x.id, x.n, x.s FROM {} x{}{}",
@@ -173,7 +177,8 @@ impl Generator {
 
     /// Generates statements that change one row with WHERE CURRENT OF.
     fn write_through_cursor(&self) -> Vec<Tree> {
-        let (name, relation) = (format!("cursor{}", self.next_serial()), self.pick_stored_relation());
+        let name = format!("cursor{}", self.next_serial());
+        let relation = self.pick_stored_relation();
         let query = sql!(
             "SELECT x.id FROM {} x{}{}",
             self.relation_name(&relation),

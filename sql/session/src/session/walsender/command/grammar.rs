@@ -111,7 +111,8 @@ struct Parser<'a> {
 impl<'a> Parser<'a> {
     /// Parses `name [TEMPORARY] LOGICAL plugin [(option, …) | keyword …]`.
     fn parse_create_slot(&mut self) -> SqlResult<CreateSlotArgs> {
-        let (name, is_temporary) = (self.name()?, self.accept(&Token::Keyword("TEMPORARY")));
+        let name = self.name()?;
+        let is_temporary = self.accept(&Token::Keyword("TEMPORARY"));
         if self.accept(&Token::Keyword("PHYSICAL")) {
             return Err(SqlError::unsupported("a physical replication slot"));
         }

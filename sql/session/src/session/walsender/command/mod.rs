@@ -56,7 +56,8 @@ impl Session {
             let Some(command) = grammar::parse(text).transpose() else { return Ok(None) };
             self.begin_statement(text)?;
             // As in PostgreSQL, `statement_timeout` applies only to SQL.
-            (self.deadline, self.transaction.message_us) = (None, None);
+            self.deadline = None;
+            self.transaction.message_us = None;
             self.log().log_replication(text);
             let command = command?;
             self.transaction.check_not_failed()?;

@@ -70,7 +70,8 @@ impl WalSender {
     pub(super) fn new(view: &SessionView<'_>, slot: SlotGuard, decoder: Decoder, end_position: Lsn) -> Self {
         let clock = Arc::clone(&view.gateway.config().clock);
         let limit = view.settings.show("wal_sender_timeout").ok().and_then(parse_timeout);
-        let ((queue, batches), decoder_clock) = (mpsc::channel(BATCHES_AHEAD), Arc::clone(&clock));
+        let (queue, batches) = mpsc::channel(BATCHES_AHEAD);
+        let decoder_clock = Arc::clone(&clock);
         let decoding = thread::drive(async move {
             if let Err(error) = run_decoder(decoder, &queue, &*decoder_clock).await {
                 // Sending fails only if the stream has ended.
@@ -187,7 +188,9 @@ async fn run_decoder(
 ) -> SqlResult<()> {
     // The decoder computes, sorts and reads files, which must not delay the node's other tasks.
     thread::enter().await?;
-    let (mut interval, mut last_poll, mut has_changes) = (POLL_INTERVAL_MIN, clock.now(), false);
+    let mut interval = POLL_INTERVAL_MIN;
+    let mut last_poll = clock.now();
+    let mut has_changes = false;
     loop {
         let outputs = decoder.next().await?;
         let is_caught_up = decoder.is_caught_up();
@@ -202,7 +205,8 @@ async fn run_decoder(
                 false => POLL_INTERVAL_MAX.min(2 * interval),
             };
             clock.sleep((last_poll + interval).since(clock.now())).await;
-            (last_poll, has_changes) = (clock.now(), false);
+            last_poll = clock.now();
+            has_changes = false;
         } else {
             // The thread notices the end of the stream only between two polls.
             thread::yield_now().await;

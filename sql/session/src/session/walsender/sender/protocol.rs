@@ -108,7 +108,8 @@ impl StreamState {
             Output::Message { lsn, data, ends_transaction, .. } => {
                 self.highest_known = self.highest_known.max(lsn);
                 if ends_transaction {
-                    (self.progress.sent, self.progress.last_transaction_end) = (self.progress.sent.max(lsn), lsn);
+                    self.progress.sent = self.progress.sent.max(lsn);
+                    self.progress.last_transaction_end = lsn;
                 }
                 Some(StreamMessage::Data { lsn, data })
             }
@@ -117,14 +118,17 @@ impl StreamState {
 
     /// Returns a keepalive if one is due, and records it as sent.
     pub fn keepalive(&mut self, now: Instant) -> Option<StreamMessage> {
-        let (position, (announced, announced_at)) = (self.progress.sent, self.last_keepalive);
+        let position = self.progress.sent;
+        let (announced, announced_at) = self.last_keepalive;
         let pause = if position > announced { KEEPALIVE_PAUSE_MIN } else { KEEPALIVE_PAUSE_MAX };
         let is_late = self.timeout.is_some_and(|timeout| now.since(self.last_reply) >= timeout / 2);
         let wants_reply = is_late && !self.is_reply_requested;
         if !(wants_reply || self.owes_keepalive || now.since(announced_at) >= pause) {
             return None;
         }
-        (self.last_keepalive, self.is_reply_requested, self.owes_keepalive) = ((position, now), is_late, false);
+        self.last_keepalive = (position, now);
+        self.is_reply_requested = is_late;
+        self.owes_keepalive = false;
         Some(StreamMessage::Keepalive { position, wants_reply })
     }
 
@@ -135,12 +139,16 @@ impl StreamState {
         match data.try_get_u8().map_err(short)? {
             b'r' => {
                 let mut number = || data.try_get_u64().map_err(short);
-                let (written, flushed, applied, time) = (number()?, number()?, number()?, number()?);
+                let written = number()?;
+                let flushed = number()?;
+                let applied = number()?;
+                let time = number()?;
                 self.owes_keepalive |= data.try_get_u8().map_err(short)? != 0;
                 // A position that the client cannot know would make the slot skip transactions that are yet to come.
                 let flushed = Lsn(flushed).min(self.highest_known.max(self.progress.sent));
                 let progress = &mut self.progress;
-                (progress.written, progress.applied) = (Lsn(written), Lsn(applied));
+                progress.written = Lsn(written);
+                progress.applied = Lsn(applied);
                 progress.flushed = progress.flushed.max(flushed);
                 progress.reply_us = u64::try_from((time as i64).saturating_add(EPOCH_US)).unwrap_or(0);
             }
@@ -148,7 +156,8 @@ impl StreamState {
             b'h' => {}
             kind => return Err(violation(format!("unexpected message type \"{}\"", kind.escape_ascii())).fatal()),
         }
-        (self.last_reply, self.is_reply_requested) = (now, false);
+        self.last_reply = now;
+        self.is_reply_requested = false;
         Ok(())
     }
 
@@ -164,7 +173,8 @@ impl StreamState {
 
     /// Returns the position to write to the slot if a write is due, and records it as written.
     pub fn confirmation(&mut self, now: Instant) -> Option<Lsn> {
-        let ((confirmed, confirmed_at), flushed) = (self.last_confirm, self.progress.flushed);
+        let (confirmed, confirmed_at) = self.last_confirm;
+        let flushed = self.progress.flushed;
         let pause = if confirmed < self.progress.last_transaction_end { CONFIRM_PAUSE } else { IDLE_CONFIRM_PAUSE };
         if flushed <= confirmed || confirmed_at.is_some_and(|at| now.since(at) < pause) {
             return None;

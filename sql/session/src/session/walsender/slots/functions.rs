@@ -78,14 +78,17 @@ impl SlotAccess {
         if !self.snapshot.is_superuser() {
             return Err(denied("permission denied for function pg_stat_reset_replication_slot"));
         }
-        let (client, now_us) = (self.gateway.client().clone(), self.gateway.now_us());
+        let client = self.gateway.client().clone();
+        let now_us = self.gateway.now_us();
         let mut chosen = slots::statuses(&client, &self.catalog.current()).await?;
         chosen.retain(|slot| name.is_none_or(|name| name == slot.name));
         if let Some(name) = name.filter(|_| chosen.is_empty()) {
             return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, slots::missing(name).message.clone()));
         }
         let reset = move |slot: &mut Slot, _: Timestamp| {
-            (slot.transactions, slot.bytes, slot.statistics_reset_us) = (0, 0, now_us);
+            slot.transactions = 0;
+            slot.bytes = 0;
+            slot.statistics_reset_us = now_us;
         };
         for slot in chosen {
             slots::update(&client, &slot.name, reset).await?;
@@ -128,8 +131,8 @@ impl SlotAccess {
             return Err(SqlError::new(SqlState::INVALID_PARAMETER_VALUE, "invalid target WAL LSN"));
         }
         let mut guard = self.acquire_slot(name).await?;
-        let (target, minimum) =
-            (target.min(Lsn::at(super::closed_timestamp(&self.gateway).await?)), guard.confirmed_lsn());
+        let target = target.min(Lsn::at(super::closed_timestamp(&self.gateway).await?));
+        let minimum = guard.confirmed_lsn();
         if target < minimum {
             return Err(slot_state_error(format!("cannot advance replication slot to {target}, minimum is {minimum}")));
         }

@@ -78,8 +78,10 @@ struct AcquiredSlotState {
 
 impl SlotGuard {
     pub(super) fn new(access: &SlotAccess, slot: Slot, claim: SlotClaim) -> SlotGuard {
-        let (config, catalog) = (access.gateway.config().clone(), Arc::clone(&access.catalog));
-        let (backend, verified) = (Arc::clone(&access.backend), config.clock.now());
+        let config = access.gateway.config().clone();
+        let catalog = Arc::clone(&access.catalog);
+        let backend = Arc::clone(&access.backend);
+        let verified = config.clock.now();
         let state = Mutex::new(AcquiredSlotState {
             confirmed_lsn: slot.start(),
             verified_at: verified,
@@ -153,10 +155,13 @@ impl Drop for SlotGuard {
         if transactions == 0 && bytes == 0 {
             return;
         }
-        let (client, name, id) = (config.client.clone(), slot.name.clone(), slot.id);
+        let client = config.client.clone();
+        let name = slot.name.clone();
+        let id = slot.id;
         let count = move |slot: &mut Slot, _: Timestamp| {
             if slot.id == id {
-                (slot.transactions, slot.bytes) = (slot.transactions + transactions, slot.bytes + bytes);
+                slot.transactions = slot.transactions + transactions;
+                slot.bytes = slot.bytes + bytes;
             }
         };
         // The counts are only statistics, so a failure is ignored.
@@ -177,7 +182,9 @@ async fn verify_loop(acquisition: Weak<AcquiredSlot>, clock: Arc<dyn kv::Clock>)
 impl AcquiredSlot {
     /// Verifies the slot's record, and writes the position `flushed` and the counts to it.
     async fn verify_and_store(&self, flushed: Lsn) -> SqlResult<()> {
-        let (name, holder, asked) = (self.slot.name.as_str(), self.slot.holder, self.config.clock.now());
+        let name = self.slot.name.as_str();
+        let holder = self.slot.holder;
+        let asked = self.config.clock.now();
         let catalog = self.catalog.current();
         let limits = slots::limits(&self.config.client, catalog.roles()).await?;
         let idle_until = self.backend.sender().as_ref().and_then(idle_position).unwrap_or_default();
@@ -193,9 +200,11 @@ impl AcquiredSlot {
             if limits.keep_time.is_some_and(|limit| age(slot.start(), now) > limit / 2)
                 && idle_until.min(present) > slot.start()
             {
-                (slot.idle_until, slot.idle_selection) = (idle_until.min(present).0, selection.clone());
+                slot.idle_until = idle_until.min(present).0;
+                slot.idle_selection = selection.clone();
             }
-            (slot.transactions, slot.bytes) = (slot.transactions + transactions, slot.bytes + bytes);
+            slot.transactions = slot.transactions + transactions;
+            slot.bytes = slot.bytes + bytes;
             slot.invalidate_if_lost(now, limits);
         };
         let start = match slots::update(&self.config.client, name, change).await? {

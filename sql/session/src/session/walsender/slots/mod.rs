@@ -103,7 +103,8 @@ impl SlotAccess {
         self.check_new_slot(name, plugin)?;
         // A running transaction may have written a table before it was published. No stream has such writes, so they
         // must be in the snapshot.
-        let (database, waiter) = (self.backend.database.id, (self.backend.pid, self.txn.as_ref()));
+        let database = self.backend.database.id;
+        let waiter = (self.backend.pid, self.txn.as_ref());
         self.guard.run(Box::pin(self.gateway.writers_of_database_ended(database, waiter, &self.lock_request))).await?;
         let snapshot = closed_timestamp(&self.gateway).await?;
         self.store_slot(name, temporary, Slot { confirmed: Lsn::at(snapshot).0, ..Slot::default() }).await?;
@@ -201,10 +202,12 @@ impl SlotAccess {
     async fn become_holder(&self, name: &str, wait: bool) -> SqlResult<(Slot, SlotClaim)> {
         self.check_slot_privilege()?;
         check_name(name).map_err(|_| slots::missing(name))?;
-        let (client, clock) = (self.gateway.client().clone(), Arc::clone(&self.gateway.config().clock));
+        let client = self.gateway.client().clone();
+        let clock = Arc::clone(&self.gateway.config().clock);
         let began = clock.now();
         loop {
-            let (txn, catalog) = (client.begin().await?, self.catalog.current());
+            let txn = client.begin().await?;
+            let catalog = self.catalog.current();
             let has_database = |slot: &Slot| catalog.databases().any(|database| database.id == slot.database);
             let record = slots::read(&txn, name).await?.filter(has_database).ok_or_else(|| slots::missing(name))?;
             let new_holder = self.slot_holder(txn.start_ts());
@@ -228,7 +231,8 @@ impl SlotAccess {
                 }
                 None => {
                     let limits = slots::limits(&client, catalog.roles()).await?;
-                    let (claim, expected) = (self.backend.claim_slot(name), (record.id, record.holder));
+                    let claim = self.backend.claim_slot(name);
+                    let expected = (record.id, record.holder);
                     let take = move |slot: &mut Slot, now: Timestamp| {
                         if (slot.id, slot.holder) == expected {
                             slot.holder = Some(new_holder);
@@ -249,6 +253,7 @@ impl SlotAccess {
 }
 
 pub(super) fn closed_timestamp(gateway: &Gateway) -> impl Future<Output = SqlResult<Timestamp>> + Send + use<> {
-    let (client, clock) = (gateway.client().clone(), Arc::clone(&gateway.config().clock));
+    let client = gateway.client().clone();
+    let clock = Arc::clone(&gateway.config().clock);
     async move { replication::closed_timestamp(&client, &*clock).await }
 }
