@@ -33,12 +33,11 @@ fn serial_history(planned_transactions: &[PlannedTransaction]) -> Vec<Transactio
         let mut local_lists = lists.clone();
         let operations = (0..).zip(steps).map(|(step, &(key, append))| {
             let list = local_lists.entry(key).or_default();
-            match append {
-                true => {
-                    list.push(n * 10 + step);
-                    Operation::Append(key, n * 10 + step)
-                }
-                false => Operation::List(key, list.clone()),
+            if append {
+                list.push(n * 10 + step);
+                Operation::Append(key, n * 10 + step)
+            } else {
+                Operation::List(key, list.clone())
             }
         });
         let operations = operations.collect();

@@ -189,9 +189,10 @@ pub fn rollbacks(
             let Some((_, start_ts)) = codec::split_versioned(cursor.key()) else {
                 return Err(MvccError::corrupt(cursor.key(), "too short for a rollback record"));
             };
-            match start_ts < safe_point {
-                true => page.goes.push((Cf::Lock, Bytes::copy_from_slice(cursor.key()))),
-                false => stay = Some(stay.map_or(start_ts, |earliest| earliest.min(start_ts))),
+            if start_ts < safe_point {
+                page.goes.push((Cf::Lock, Bytes::copy_from_slice(cursor.key())))
+            } else {
+                stay = Some(stay.map_or(start_ts, |earliest| earliest.min(start_ts)))
             }
         } else if raftstore::engine::run::user_key(cursor.key(), cursor.value()).is_none()
             && let LockCfRecord::Rollback = decode(cursor.key(), cursor.value())?

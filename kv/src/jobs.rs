@@ -221,9 +221,8 @@ mod tests {
         fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()> {
             let now = Arc::clone(&self.0);
             let end = *self.0.lock() + duration;
-            let poll = move |_: &mut std::task::Context<'_>| match *now.lock() >= end {
-                true => std::task::Poll::Ready(()),
-                false => std::task::Poll::Pending,
+            let poll = move |_: &mut std::task::Context<'_>| {
+                if *now.lock() >= end { std::task::Poll::Ready(()) } else { std::task::Poll::Pending }
             };
             std::future::poll_fn(poll).boxed()
         }

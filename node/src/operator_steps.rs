@@ -176,9 +176,10 @@ impl StepRunner {
             return Ok(());
         }
         let locks_held = || refused("transactions hold row locks in the region");
-        let _quiesced = match step.can_wait {
-            true => Some(self.service.quiesce_row_locks(&region).await.ok_or_else(locks_held)?),
-            false => None,
+        let _quiesced = if step.can_wait {
+            Some(self.service.quiesce_row_locks(&region).await.ok_or_else(locks_held)?)
+        } else {
+            None
         };
         let _flush_guard = self.service.flush_sequences(&region.range).await;
         transfer_leadership(&self.store, &self.service, &self.client, target, to).await?;

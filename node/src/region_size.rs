@@ -112,9 +112,10 @@ impl RegionSizes {
             let region = &replica.view.region;
             let applied = replica.applied;
             let size = engine.approximate_size(&region.range.start, &region.range.end).and_then(|file_bytes| {
-                let (bytes, keys) = match (old.applied, old.file_bytes) == (applied, file_bytes) {
-                    true => (old.bytes, old.keys),
-                    false => self.measure(engine, &region.range, file_bytes)?,
+                let (bytes, keys) = if (old.applied, old.file_bytes) == (applied, file_bytes) {
+                    (old.bytes, old.keys)
+                } else {
+                    self.measure(engine, &region.range, file_bytes)?
                 };
                 Ok(RegionSize { bytes, keys, applied, version: region.epoch.version, file_bytes, files_version, round })
             });
@@ -197,9 +198,10 @@ impl RegionSizes {
 
     /// Returns the bytes and the number of versions in `range`, for which the engine estimates `file_bytes`.
     fn measure(&self, engine: &dyn Engine, range: &KeyRange, file_bytes: u64) -> Result<(u64, u64), EngineError> {
-        let bytes = match file_bytes > self.split_bytes {
-            true => RecordExtent::of(engine, range)?.map_or(0, |extent| extent.bytes),
-            false => file_bytes,
+        let bytes = if file_bytes > self.split_bytes {
+            RecordExtent::of(engine, range)?.map_or(0, |extent| extent.bytes)
+        } else {
+            file_bytes
         };
         let mut records = 0;
         let mut seen = 0;
@@ -440,9 +442,12 @@ mod tests {
         for record_bytes in [2 << 10, 32 << 10] {
             let engine = MemoryEngine::default();
             let record = Bytes::from(vec![0; record_bytes]);
-            let put = |row| match row < 100 {
-                true => WriteOp::Put(Cf::Data, kv::codec::versioned(&key(100, row), Timestamp(7)), record.clone()),
-                false => WriteOp::Put(Cf::Lock, key(100, row).into(), record.clone()),
+            let put = |row| {
+                if row < 100 {
+                    WriteOp::Put(Cf::Data, kv::codec::versioned(&key(100, row), Timestamp(7)), record.clone())
+                } else {
+                    WriteOp::Put(Cf::Lock, key(100, row).into(), record.clone())
+                }
             };
             engine.write(WriteBatch { ops: (0..1_000).map(put).collect() }).unwrap();
             let (cuts, _) = cuts_of(&engine, 4);

@@ -149,9 +149,10 @@ impl ClusterVersion {
     /// Builds before release 0.1 do not check this themselves, so other nodes must refuse them votes, log entries and
     /// catalog leases.
     pub fn check_peer(self, max_version: u32) -> Result<(), String> {
-        match max_version.max(1) >= self.target {
-            true => Ok(()),
-            false => Err(format!("the sender's build is too old for cluster version {}", self.target)),
+        if max_version.max(1) >= self.target {
+            Ok(())
+        } else {
+            Err(format!("the sender's build is too old for cluster version {}", self.target))
         }
     }
 

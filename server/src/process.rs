@@ -313,9 +313,12 @@ impl Server {
 
     /// Whether the node serves SQL clients, or why not.
     pub fn readiness(&self) -> Result<(), &'static str> {
-        let gateway = self.sql_listener.gateway().ok_or_else(|| match self.node.is_rebuilding() {
-            true => "damaged: this node's store is replaced once the other nodes have a quorum",
-            false => "starting: this node has not found its cluster yet",
+        let gateway = self.sql_listener.gateway().ok_or_else(|| {
+            if self.node.is_rebuilding() {
+                "damaged: this node's store is replaced once the other nodes have a quorum"
+            } else {
+                "starting: this node has not found its cluster yet"
+            }
         })?;
         if self.sql_listener.phase() != Phase::Serving {
             return Err("draining: this node is about to stop");
@@ -324,9 +327,10 @@ impl Server {
             return Err("cut off: PD has not renewed this node's catalog lease");
         }
         self.sql_listener.readiness()?;
-        match self.node.store_handle().statuses().iter().any(|replica| replica.view.lost_quorum) {
-            true => Err("no quorum: too few replicas answer for a region that this node has led"),
-            false => Ok(()),
+        if self.node.store_handle().statuses().iter().any(|replica| replica.view.lost_quorum) {
+            Err("no quorum: too few replicas answer for a region that this node has led")
+        } else {
+            Ok(())
         }
     }
 

@@ -112,13 +112,12 @@ impl Postgres {
     /// Builds the command for a PostgreSQL program. The server refuses to run as root, so root runs it as postgres.
     fn command(&self, program: &str, arguments: &[&str]) -> Command {
         let program = self.bin.join(program);
-        let mut command = match is_root() {
-            true => {
-                let mut command = Command::new("runuser");
-                command.args(["-u", "postgres", "--"]).arg(program);
-                command
-            }
-            false => Command::new(program),
+        let mut command = if is_root() {
+            let mut command = Command::new("runuser");
+            command.args(["-u", "postgres", "--"]).arg(program);
+            command
+        } else {
+            Command::new(program)
         };
         command.arg("-D").arg(self.dir.path().join("data")).args(arguments);
         // Do not let the server inherit our pipes. It would keep them open, so their readers would never see

@@ -147,9 +147,10 @@ impl CycleSearch<'_> {
                 };
                 // A real-time dependency is a path through vertices that stand for points in time ("moments"). Count
                 // the whole path as one edge, by giving length 0 to every edge that leaves a moment.
-                match self.graph.is_time_vertex(self.vertex(node)) {
-                    true => queue.push_front((to, Some((node, edge)))),
-                    false => queue.push_back((to, Some((node, edge)))),
+                if self.graph.is_time_vertex(self.vertex(node)) {
+                    queue.push_front((to, Some((node, edge))))
+                } else {
+                    queue.push_back((to, Some((node, edge))))
                 }
             }
         }

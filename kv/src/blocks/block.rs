@@ -92,9 +92,10 @@ impl Block {
         (spec, intervals): (&Bytes, &[Interval]),
         delta: &DeltaLayer,
     ) -> Result<(ScanChunk, u64), MvccError> {
-        let mut slices = match *part == self.range {
-            true => delta.slices.get_or_init(|| self.slices(part, delta)).clone(),
-            false => self.slices(part, delta),
+        let mut slices = if *part == self.range {
+            delta.slices.get_or_init(|| self.slices(part, delta)).clone()
+        } else {
+            self.slices(part, delta)
         };
         if self.rules_out(intervals) {
             slices.retain(|(source, _)| *source == DELTA);

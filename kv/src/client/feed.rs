@@ -178,9 +178,10 @@ impl FeedStep {
         let now = self.client.inner.clock.now();
         let mut round = Round::default();
         let broadcasts = self.exhausted_at.is_none_or(|at| now.since(at) >= BROADCAST_AGAIN_AFTER);
-        let outcome = match broadcasts {
-            true => self.read_from_stores(&mut round).await,
-            false => self.read_from_region(&mut round, deadline).await,
+        let outcome = if broadcasts {
+            self.read_from_stores(&mut round).await
+        } else {
+            self.read_from_region(&mut round, deadline).await
         };
         self.changes.append(&mut round.changes);
         outcome?;
@@ -205,9 +206,10 @@ impl FeedStep {
         let until = self.query.until;
         let recent = self.client.inner.recent_ts.lock().0;
         let now = if until <= recent { recent } else { self.client.timestamp().await? };
-        match until <= now {
-            true => Ok(()),
-            false => Err(Error::BadTimestamp(format!("{until} is in the future: PD is at {now}"))),
+        if until <= now {
+            Ok(())
+        } else {
+            Err(Error::BadTimestamp(format!("{until} is in the future: PD is at {now}")))
         }
     }
 

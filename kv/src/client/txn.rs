@@ -496,11 +496,10 @@ impl Txn {
         if let Some(reads) = &mut self.inner.state.lock().reads {
             requested_keys.iter().try_for_each(|key| reads.add_key(key, self.read_ts_taken()))?;
         }
-        let found = match requested_keys.is_empty() {
-            true => Vec::new(),
-            false => {
-                self.read_client().read_many(requested_keys, self.point_read_options(self.read_ts().await?)).await?
-            }
+        let found = if requested_keys.is_empty() {
+            Vec::new()
+        } else {
+            self.read_client().read_many(requested_keys, self.point_read_options(self.read_ts().await?)).await?
         };
         if found.len() == keys.len() && found.iter().zip(keys).all(|(pair, key)| pair.key == *key) {
             return Ok(found.into_iter().map(|pair| Some(pair.value)).collect());

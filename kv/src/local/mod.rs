@@ -496,9 +496,10 @@ impl Pd for LocalPd {
 
     async fn split_at(&self, keys: Vec<Bytes>) -> Result<Vec<u64>, PdError> {
         let is_border = |key: &Bytes| self.regions.iter().any(|r| r.range.start == *key);
-        match keys.iter().all(is_border) {
-            true => Ok(vec![]),
-            false => Err(PdError::Refused("regions of a local store stay as they are".into())),
+        if keys.iter().all(is_border) {
+            Ok(vec![])
+        } else {
+            Err(PdError::Refused("regions of a local store stay as they are".into()))
         }
     }
 

@@ -293,12 +293,11 @@ fn decode_lock(mut record: &[u8]) -> Option<Lock> {
             is_run_entry,
         });
     }
-    let secondaries = match is_async {
-        true => {
-            let count = record.try_get_u32().ok()?;
-            Some((0..count).map(|_| take_key(&mut record)).collect::<Option<Vec<Bytes>>>()?)
-        }
-        false => None,
+    let secondaries = if is_async {
+        let count = record.try_get_u32().ok()?;
+        Some((0..count).map(|_| take_key(&mut record)).collect::<Option<Vec<Bytes>>>()?)
+    } else {
+        None
     };
     let spilled = if is_spilled { Some(SpillHistory::decode(&mut record)?) } else { None };
     let row_end = if has_end { row_end::decode(row_end::split_off(&mut record)?) } else { None };

@@ -230,13 +230,14 @@ impl RequestContext<'_> {
             };
             let met = Some((key.clone(), lock.start_ts));
             let waits = request.policy() == RowLockPolicy::Wait && lock.spilled.is_none() && before != met;
-            let reported = match waits {
-                true => match self.acquire_row_lock(&key, place, request, SOON).await? {
+            let reported = if waits {
+                match self.acquire_row_lock(&key, place, request, SOON).await? {
                     RowLockOutcome::Held => None,
                     RowLockOutcome::Refused(kind) => Some(kind),
                     RowLockOutcome::Waiting | RowLockOutcome::Skipped => Some(Kind::Locked(lock.to_wire(&key))),
-                },
-                false => Some(Kind::Locked(lock.to_wire(&lock.stored_key(&key)))),
+                }
+            } else {
+                Some(Kind::Locked(lock.to_wire(&lock.stored_key(&key))))
             };
             if let Some(kind) = reported {
                 let error = Some(KeyError { kind: Some(kind) });

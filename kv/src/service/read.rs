@@ -156,9 +156,10 @@ impl RequestContext<'_> {
 
     pub(super) fn page(&self, snapshot: &RegionSnapshot, range: &KeyRange, request: &ScanRequest) -> Reply {
         let seen = bypassed_locks(request.own, request.passed.clone());
-        let page = match request.pushdown.is_empty() {
-            true => plain_page(snapshot, range, request, &seen),
-            false => self.pushdown_page(snapshot, range, request, &seen),
+        let page = if request.pushdown.is_empty() {
+            plain_page(snapshot, range, request, &seen)
+        } else {
+            self.pushdown_page(snapshot, range, request, &seen)
         };
         page.unwrap_or_else(|fault| scan_error_reply(fault.into()))
     }
@@ -189,9 +190,8 @@ impl RequestContext<'_> {
         }
         let reader = Reader::new(snapshot.engine.as_ref());
         Ok(answer(
-            match reader.locks_where(&range, MAX_LOCKS_VISITED, |lock| match by_age {
-                true => lock.start_ts < safe_point,
-                false => primaries.contains(&lock.primary),
+            match reader.locks_where(&range, MAX_LOCKS_VISITED, |lock| {
+                if by_age { lock.start_ts < safe_point } else { primaries.contains(&lock.primary) }
             }) {
                 Ok((mut locks, resume)) => {
                     // One lock of a large transaction leads to its neighbours in the same index.

@@ -158,9 +158,10 @@ impl Inner {
             let mut victims = Vec::new();
             for (position, entry) in self.caches.sequences.lock().entries.values().enumerate() {
                 entry.sequence.allocator.lock().decay_demand();
-                match entry.expires_at > now && position < MAX_SEQUENCES {
-                    true => _ = targets.insert(entry.target.region, entry.target),
-                    false => victims.push(entry.clone()),
+                if entry.expires_at > now && position < MAX_SEQUENCES {
+                    _ = targets.insert(entry.target.region, entry.target)
+                } else {
+                    victims.push(entry.clone())
                 }
             }
             targets.into_values().for_each(|target| self.store.keep_awake(&self.with_current_epoch(target)));

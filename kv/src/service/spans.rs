@@ -203,15 +203,16 @@ impl RequestContext<'_> {
             if pages.is_full() {
                 return Ok(Some(PageEnd::More(pages.resume_key(rest).clone())));
             }
-            let stop = match pages.uses_cache {
-                true => self.inner.caches.rows.read().scan(rest, read_ts, reverse, |key, value| {
+            let stop = if pages.uses_cache {
+                self.inner.caches.rows.read().scan(rest, read_ts, reverse, |key, value| {
                     let has_room = !pages.is_full();
                     if has_room {
                         pages.push(key, value);
                     }
                     has_room
-                }),
-                false => ScanStop::Gap,
+                })
+            } else {
+                ScanStop::Gap
             };
             let (key, snapshot) = match (stop, snapshot) {
                 (ScanStop::End, _) => break,
@@ -248,9 +249,10 @@ impl RequestContext<'_> {
         let ScanSpec { read_ts, reverse, .. } = pages.spec;
         let border = pages.uses_cache.then(|| self.inner.caches.rows.read().end_of_gap(rest, read_ts, reverse));
         let Some(border) = border.flatten() else { return self.scan_engine(rest, pages, snapshot).map(Some) };
-        let gap = match reverse {
-            true => KeyRange::new(border.clone(), rest.end.clone()),
-            false => KeyRange::new(rest.start.clone(), border.clone()),
+        let gap = if reverse {
+            KeyRange::new(border.clone(), rest.end.clone())
+        } else {
+            KeyRange::new(rest.start.clone(), border.clone())
         };
         let end = self.scan_engine(&gap, pages, snapshot)?;
         if !matches!(end, PageEnd::Done) {

@@ -91,13 +91,14 @@ impl RequestContext<'_> {
             return self.validate_and_commit_1pc(request, keys, stage).await.map(answer);
         }
         let decides = request.try_one_pc || request.async_commit;
-        let (mode, published) = match decides {
-            false => (PrewriteMode::Locks, None),
-            true => match self.lock_keys_in_memory(&stage.snapshot, keys.clone(), &request).await? {
+        let (mode, published) = if decides {
+            match self.lock_keys_in_memory(&stage.snapshot, keys.clone(), &request).await? {
                 (Some(commit_ts), published) if request.try_one_pc => (PrewriteMode::OnePc(commit_ts), Some(published)),
                 (Some(min_commit_ts), published) => (PrewriteMode::Async(min_commit_ts), Some(published)),
                 (None, _) => (PrewriteMode::Locks, None),
-            },
+            }
+        } else {
+            (PrewriteMode::Locks, None)
         };
         let owner = Timestamp(request.start_ts);
         let place = lock_scope_of(&stage.snapshot);
@@ -192,9 +193,10 @@ impl RequestContext<'_> {
         floor: Timestamp,
         newest_reads: Option<NewestReads>,
     ) -> Result<Timestamp, RegionError> {
-        match self.was_read_since(published, newest_reads) {
-            true => self.fresh_timestamp().await.map(|fresh| fresh.max(floor)),
-            false => Ok(floor),
+        if self.was_read_since(published, newest_reads) {
+            self.fresh_timestamp().await.map(|fresh| fresh.max(floor))
+        } else {
+            Ok(floor)
         }
     }
 
@@ -212,9 +214,10 @@ impl RequestContext<'_> {
         let leadership = LeadershipPeriod { term: snapshot.term, version };
         if !concurrency.is_synced(region, leadership) {
             // During a grace period, the holder of a lost row lock may still choose a commit timestamp.
-            match self.is_in_grace_period(snapshot) {
-                true => concurrency.raise(self.bound_unknown_versions().await?),
-                false => concurrency.sync(region, leadership, self.bound_unknown_versions().await?),
+            if self.is_in_grace_period(snapshot) {
+                concurrency.raise(self.bound_unknown_versions().await?)
+            } else {
+                concurrency.sync(region, leadership, self.bound_unknown_versions().await?)
             }
         }
         Ok(())

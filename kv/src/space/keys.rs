@@ -45,11 +45,12 @@ pub struct Namespace {
 /// Validates a namespace's name. The error says what is wrong.
 pub fn check_name(name: &str) -> Result<(), String> {
     let fine = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'_' | b'-' | b'.');
-    match !name.is_empty() && name.len() <= NAME_BYTES_MAX && name.bytes().all(fine) {
-        true => Ok(()),
-        false => Err(format!(
+    if !name.is_empty() && name.len() <= NAME_BYTES_MAX && name.bytes().all(fine) {
+        Ok(())
+    } else {
+        Err(format!(
             "namespace {name:?}: a name has 1 to {NAME_BYTES_MAX} of the characters a-z, 0-9, '_', '-' and '.'"
-        )),
+        ))
     }
 }
 

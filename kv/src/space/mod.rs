@@ -110,9 +110,10 @@ fn corrupt(description: &str) -> SpaceError {
 
 /// Checks that a key's length is within the limits.
 pub fn check_key(key: &[u8]) -> Result<()> {
-    match (1..=KEY_BYTES_MAX).contains(&key.len()) {
-        true => Ok(()),
-        false => Err(SpaceError::Bad(format!("a key has 1 to {KEY_BYTES_MAX} bytes, this one has {}", key.len()))),
+    if (1..=KEY_BYTES_MAX).contains(&key.len()) {
+        Ok(())
+    } else {
+        Err(SpaceError::Bad(format!("a key has 1 to {KEY_BYTES_MAX} bytes, this one has {}", key.len())))
     }
 }
 
@@ -138,9 +139,10 @@ pub fn check_changes(changes: &[Change]) -> Result<()> {
     }
     let mut changed_keys: Vec<_> = changes.iter().map(|(key, _)| key).collect();
     changed_keys.sort_unstable();
-    match changed_keys.windows(2).any(|w| w[0] == w[1]) {
-        true => Err(SpaceError::Bad("a write names a key twice".into())),
-        false => Ok(()),
+    if changed_keys.windows(2).any(|w| w[0] == w[1]) {
+        Err(SpaceError::Bad("a write names a key twice".into()))
+    } else {
+        Ok(())
     }
 }
 
@@ -328,9 +330,10 @@ impl Namespaces {
         while let Some(rows) = scan.next_page().await? {
             for (key, value) in rows.rows {
                 bytes += key.len() + value.len();
-                match query.reverse {
-                    true => range.end = key.clone(),
-                    false => range.start = after(&key),
+                if query.reverse {
+                    range.end = key.clone()
+                } else {
+                    range.start = after(&key)
                 }
                 page.rows.push((keys::decode(&key).ok_or_else(|| corrupt("a key"))?, value));
             }
@@ -367,9 +370,10 @@ impl Namespaces {
         let Some(token) = token.filter(is_own_token) else {
             return Err(SpaceError::Bad("the token is not from a page of this scan".into()));
         };
-        match token.reverse {
-            true => range.end = token.border,
-            false => range.start = token.border,
+        if token.reverse {
+            range.end = token.border
+        } else {
+            range.start = token.border
         }
         Ok((range, token.read_ts))
     }

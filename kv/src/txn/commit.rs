@@ -24,9 +24,10 @@ pub fn commit(reader: &Reader<'_>, request: &CommitRequest) -> Result<(Batch, Co
                 committed_at = before;
                 continue;
             }
-            return refuse(match reader.is_rolled_back(key, start_ts)? {
-                true => Kind::Aborted(Aborted { start_ts: start_ts.0 }),
-                false => Kind::TxnNotFound(TxnNotFound { primary: request.primary.clone(), start_ts: start_ts.0 }),
+            return refuse(if reader.is_rolled_back(key, start_ts)? {
+                Kind::Aborted(Aborted { start_ts: start_ts.0 })
+            } else {
+                Kind::TxnNotFound(TxnNotFound { primary: request.primary.clone(), start_ts: start_ts.0 })
             });
         };
         if lock.ttl_ms == PREPARED_TTL_MS {

@@ -220,10 +220,8 @@ fn write(
         PrewriteMode::Locks | PrewriteMode::Async(_) => {
             let ttl_ms = request.ttl_ms;
             let primary = request.primary.clone();
-            let secondaries = matches!(mode, PrewriteMode::Async(_)).then(|| match mutation.key == primary {
-                true => request.secondaries.clone(),
-                false => Vec::new(),
-            });
+            let secondaries = matches!(mode, PrewriteMode::Async(_))
+                .then(|| if mutation.key == primary { request.secondaries.clone() } else { Vec::new() });
             let spilled = None;
             let row_end = mutation.row_end.clone();
             let history = mutation.history.clone();

@@ -86,9 +86,10 @@ impl<'a> RunPacker<'a> {
         for mut rest in entries.chunk_by(|a, b| a[0].get(..keyspace::PREFIX_LEN) == b[0].get(..keyspace::PREFIX_LEN)) {
             while let Some(run) = run::pack(id, &header, rest) {
                 let members = rest.split_off(..run.entry_count()).unwrap_or_default();
-                match members.len() >= MIN_ENTRIES && reader.runs().depth(members[0][0], &run.key) < MAX_DEPTH {
-                    true => batch.put(Cf::Lock, run.key, run.record),
-                    false => singles.extend(members),
+                if members.len() >= MIN_ENTRIES && reader.runs().depth(members[0][0], &run.key) < MAX_DEPTH {
+                    batch.put(Cf::Lock, run.key, run.record)
+                } else {
+                    singles.extend(members)
                 }
             }
             singles.extend(rest);

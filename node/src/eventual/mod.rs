@@ -130,12 +130,13 @@ impl EventualWriter {
         let replica = self.store.statuses().into_iter().find(|s| s.view.region.range.contains(key));
         let Some(replica) = replica else { return Ok(None) };
         let snapshot = self.engine.snapshot();
-        match can_read_locally(&*snapshot, replica.view.region.id, key).map_err(corruption_error)? {
-            true => Reader::new(&*snapshot)
+        if can_read_locally(&*snapshot, replica.view.region.id, key).map_err(corruption_error)? {
+            Reader::new(&*snapshot)
                 .get(key, Timestamp::MAX)
                 .map(Some)
-                .map_err(|fault| SpaceError::Kv(Error::Corrupt(fault.to_string()))),
-            false => Ok(None),
+                .map_err(|fault| SpaceError::Kv(Error::Corrupt(fault.to_string())))
+        } else {
+            Ok(None)
         }
     }
 

@@ -148,12 +148,13 @@ impl FoundingState {
     pub fn accept(&self, record: &FoundingRecord) -> Result<bool, String> {
         let me = &self.me.address;
         if let Some(held_record) = &self.stored_record {
-            return match held_record.cluster_id == record.cluster_id {
-                true => Ok(false),
-                false => Err(format!(
+            return if held_record.cluster_id == record.cluster_id {
+                Ok(false)
+            } else {
+                Err(format!(
                     "{me} belongs to cluster {:x} and does not take the record of {:x}",
                     held_record.cluster_id, record.cluster_id
-                )),
+                ))
             };
         }
         record::regions(record)?;

@@ -209,9 +209,10 @@ impl OldVersions {
         let safe_point = self.service.collect_below();
         let target = Target { region: region.id, epoch: region.epoch, term: Some(replica.view.term) };
         let last_sweep = self.last_sweeps.lock().get(&region.id).copied();
-        let mut plan = match last_sweep.is_some_and(|sweep| sweep.needs_complete_sweep(region.id, safe_point)) {
-            true => SweepPlan::complete(region.range.clone()),
-            false => SweepPlan::new(region.range.clone()),
+        let mut plan = if last_sweep.is_some_and(|sweep| sweep.needs_complete_sweep(region.id, safe_point)) {
+            SweepPlan::complete(region.range.clone())
+        } else {
+            SweepPlan::new(region.range.clone())
         };
         while !plan.is_finished() {
             job.batch(async { plan.advance(&*self.engine) }).await.map_err(|e| e.to_string())?;
@@ -286,9 +287,10 @@ impl OldVersions {
             let longest_key = goes.iter().map(|(_, key)| key.len()).max().unwrap_or(1);
             let part = if self.plant.has(Planted::GcMarkerFirst) { 1 } else { PROPOSAL_BYTES.div_ceil(longest_key) };
             for part in goes.chunks(part) {
-                match is_quiet {
-                    true => self.propose_deletes(target, part).await?,
-                    false => job.batch(self.propose_deletes(target, part)).await?,
+                if is_quiet {
+                    self.propose_deletes(target, part).await?
+                } else {
+                    job.batch(self.propose_deletes(target, part)).await?
                 }
                 proposals += 1;
             }

@@ -50,9 +50,10 @@ impl SweepPlan {
     /// Does the next step. Fails if the engine does, or if a sampled record does not decode.
     pub(super) fn advance(&mut self, engine: &dyn Engine) -> Result<(), MvccError> {
         if let Some((range, mut histogram)) = self.candidate.take() {
-            match histogram.advance(engine)? {
-                true => self.candidate = Some((range, histogram)),
-                false => self.sample(engine, range, histogram.outline.buckets())?,
+            if histogram.advance(engine)? {
+                self.candidate = Some((range, histogram))
+            } else {
+                self.sample(engine, range, histogram.outline.buckets())?
             }
             return Ok(());
         }
@@ -65,9 +66,10 @@ impl SweepPlan {
         {
             self.rest = Some(KeyRange::new(end.clone(), std::mem::replace(&mut range.end, end)));
         }
-        match is_large(&range)? {
-            true => self.candidate = Some((range.clone(), SizeHistogramBuilder::new(engine, &range, 1)?)),
-            false => self.include(range),
+        if is_large(&range)? {
+            self.candidate = Some((range.clone(), SizeHistogramBuilder::new(engine, &range, 1)?))
+        } else {
+            self.include(range)
         }
         Ok(())
     }

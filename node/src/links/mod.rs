@@ -74,9 +74,10 @@ impl LinkMonitor {
 
     /// Answers another node's ping. The answer to a node of another cluster is empty.
     pub fn ping(&self, request: &PingRequest) -> PingResponse {
-        match self.cluster.get() == Some(&ClusterId(request.cluster_id)) {
-            true => self.table.lock().report(self.clock.now()),
-            false => PingResponse::default(),
+        if self.cluster.get() == Some(&ClusterId(request.cluster_id)) {
+            self.table.lock().report(self.clock.now())
+        } else {
+            PingResponse::default()
         }
     }
 

@@ -439,9 +439,10 @@ impl Heartbeat {
             return;
         }
         let store = self.record.id;
-        match now.is_empty() {
-            false => tracing::info!(store, reason = now, "PD did not take this store's report"),
-            true => tracing::info!(store, "PD takes this store's reports"),
+        if now.is_empty() {
+            tracing::info!(store, "PD takes this store's reports")
+        } else {
+            tracing::info!(store, reason = now, "PD did not take this store's report")
         }
         *before = now;
     }

@@ -57,9 +57,10 @@ pub fn make(surveys: &[RecoverySurvey], recovery_options: &RecoveryOptions<'_>) 
     let mut rescues = Vec::new();
     let mut left_alone = 0;
     for known_replicas in regions.values().filter(|k| !recovery_options.leave.contains(&k.region.id.0)) {
-        match known_replicas.memberships().all(|region| has_quorum(&region, &lost)) {
-            true => left_alone += 1,
-            false => rescues.push(plan_region_recovery(known_replicas, &lost)?),
+        if known_replicas.memberships().all(|region| has_quorum(&region, &lost)) {
+            left_alone += 1
+        } else {
+            rescues.push(plan_region_recovery(known_replicas, &lost)?)
         }
     }
     if rescues.is_empty() {
@@ -129,12 +130,13 @@ fn check_stores(surveys: &[RecoverySurvey], lost: &BTreeSet<StoreId>) -> Result<
         return Err(format!("store {} is named lost and surveyed: it is here", format_store_ids(both)));
     }
     let missing: Vec<_> = known_stores.iter().filter(|s| !lost.contains(s) && !surveyed.contains(s)).collect();
-    match missing.is_empty() {
-        true => Ok(()),
-        false => Err(format!(
+    if missing.is_empty() {
+        Ok(())
+    } else {
+        Err(format!(
             "store {} is neither surveyed nor named lost: its replicas may be the better ones, or a quorum",
             format_store_ids(missing)
-        )),
+        ))
     }
 }
 
@@ -257,10 +259,7 @@ fn uncovered_ranges<'a>(ranges: impl Iterator<Item = &'a KeyRange>) -> Vec<KeyRa
         if range.start > *from {
             holes.push(KeyRange::new(from.clone(), range.start.clone()));
         }
-        next = match range.end.is_empty() {
-            true => None,
-            false => Some(range.end.clone().max(from.clone())),
-        };
+        next = if range.end.is_empty() { None } else { Some(range.end.clone().max(from.clone())) };
     }
     holes.extend(next.map(|from| KeyRange::new(from, bytes::Bytes::new())));
     holes

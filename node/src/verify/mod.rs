@@ -140,10 +140,7 @@ impl Verifier {
 
     async fn fetch_hashes(&self, store: StoreId, region: RegionId, mark: u64, levels: bool) -> HashReply {
         let answer = self.call(store, self.request(region, mark, levels)).await?;
-        match answer.refusal.is_empty() {
-            true => Ok(answer.hash),
-            false => Err(answer.refusal),
-        }
+        if answer.refusal.is_empty() { Ok(answer.hash) } else { Err(answer.refusal) }
     }
 
     async fn compare_replicas(

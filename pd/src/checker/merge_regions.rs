@@ -77,9 +77,10 @@ pub fn steps(survey: &SchedulingView<'_>, source: &RegionView, target: &RegionVi
     };
     let arriving = not_in(&to, &from);
     let leaving = not_in(&from, &to);
-    let mut steps = match arriving.is_empty() && leaving.is_empty() {
-        true => vec![],
-        false => placement::replace(survey, source, &arriving, &leaving)?,
+    let mut steps = if arriving.is_empty() && leaving.is_empty() {
+        vec![]
+    } else {
+        placement::replace(survey, source, &arriving, &leaving)?
     };
     steps.push(Step::Merge { into: target.id() });
     Some(steps)

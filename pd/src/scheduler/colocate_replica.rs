@@ -93,9 +93,10 @@ impl Copysets {
             format!("the gateway of {gateway} sends most of its requests, and its regions gather on the same stores");
         // If the replica to move is the leader, plan only a leader transfer for now. A transfer on its own waits until
         // the region's row locks are released, whereas one within a move would abort the transactions that hold them.
-        let steps = match view.is_led_by(from) && view.region.peers.len() > 1 {
-            true => vec![Step::TransferLeader { to: placement::best_leader(survey, view, &[from])? }],
-            false => placement::replace(survey, view, &[to], &[from])?,
+        let steps = if view.is_led_by(from) && view.region.peers.len() > 1 {
+            vec![Step::TransferLeader { to: placement::best_leader(survey, view, &[from])? }]
+        } else {
+            placement::replace(survey, view, &[to], &[from])?
         };
         Some(make(view, Kind::Improve, RULE, steps, reason))
     }

@@ -109,10 +109,7 @@ impl ApplyBatch<'_> {
         let apply = keys::decode_apply(&apply).map_err(|e| wrong(&e.to_string()))?;
         let record = self.read_merge_state(source)?.prepared;
         let fits = record.is_some_and(|p| p.at == prepared && (p.into.id, p.into.epoch) == (region.id, region.epoch));
-        match apply.applied.index >= prepared.index && fits {
-            true => Ok(()),
-            false => Err(wrong("which was not prepared for it")),
-        }
+        if apply.applied.index >= prepared.index && fits { Ok(()) } else { Err(wrong("which was not prepared for it")) }
     }
 
     fn read_merge_state(&mut self, region: &Region) -> Result<MergeState, EngineError> {
@@ -123,9 +120,10 @@ impl ApplyBatch<'_> {
 
     fn write_merge_state(&mut self, region: &Region, record: MergeState) {
         let key = keys::merges_key(region.id);
-        self.ops.push(match record.is_empty() {
-            true => WriteOp::Delete(Cf::Meta, key),
-            false => WriteOp::Put(Cf::Meta, key, keys::encode_merges(&record)),
+        self.ops.push(if record.is_empty() {
+            WriteOp::Delete(Cf::Meta, key)
+        } else {
+            WriteOp::Put(Cf::Meta, key, keys::encode_merges(&record))
         });
     }
 

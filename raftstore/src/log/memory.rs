@@ -113,9 +113,10 @@ fn write(logs: &mut Logs, batch: LogBatch) -> Result<(), LogError> {
                 logs.insert(region, Log { truncated, ..Log::default() });
             }
         }
-        match change.hard_state.is_some() || change.truncated.is_some() || !change.entries.is_empty() {
-            true => logs.entry(region).or_default().apply(change),
-            false => Ok(()),
+        if change.hard_state.is_some() || change.truncated.is_some() || !change.entries.is_empty() {
+            logs.entry(region).or_default().apply(change)
+        } else {
+            Ok(())
         }
     })
 }

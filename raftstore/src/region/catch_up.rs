@@ -234,9 +234,10 @@ impl Replica {
         let at = message.get_snapshot().get_metadata();
         let log = &self.node.raft.raft_log;
         let is_known = at.index < log.committed || log.match_term(at.index, at.term);
-        match at.index <= self.applied.index.0 && is_known {
-            true => Ok(()),
-            false => Err(DropReason("a snapshot without its files")),
+        if at.index <= self.applied.index.0 && is_known {
+            Ok(())
+        } else {
+            Err(DropReason("a snapshot without its files"))
         }
     }
 

@@ -644,9 +644,10 @@ impl Replica {
         // A leader may send appends while it is still writing its own log, but not before its new term is on disk.
         // Otherwise a sole voter could crash, be elected in the same term again, and send different entries for the
         // same indexes.
-        match self.write_progress.vote_ready > self.write_progress.persisted_ready {
-            true => promises.splice(..0, messages).for_each(drop),
-            false => out.messages.extend(self.wrap_messages(messages, now)),
+        if self.write_progress.vote_ready > self.write_progress.persisted_ready {
+            promises.splice(..0, messages).for_each(drop)
+        } else {
+            out.messages.extend(self.wrap_messages(messages, now))
         }
         if self.config.has_planted_bug(Planted::AckBeforeSync) {
             let early = |m: &raft::eraftpb::Message| {

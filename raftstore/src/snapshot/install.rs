@@ -220,9 +220,10 @@ impl SnapshotInstaller {
     fn write_region_state(&self) -> Result<(), EngineError> {
         let SnapshotMeta { position, region, merges, .. } = &self.task.content;
         let apply = ApplyState { applied: *position, commit: position.index };
-        let merges = match merges.is_empty() {
-            true => WriteOp::Delete(Cf::Meta, keys::merges_key(region.id)),
-            false => WriteOp::Put(Cf::Meta, keys::merges_key(region.id), keys::encode_merges(merges)),
+        let merges = if merges.is_empty() {
+            WriteOp::Delete(Cf::Meta, keys::merges_key(region.id))
+        } else {
+            WriteOp::Put(Cf::Meta, keys::merges_key(region.id), keys::encode_merges(merges))
         };
         let mut ops = vec![
             merges,

@@ -120,9 +120,10 @@ impl StoreCore {
         // If a newer message is addressed to a different peer id, this store was removed from the region and added
         // again. "Newer" is judged by the epoch. An uninitialised replica has no epoch, so it compares peer ids, which
         // only grow.
-        let newer = match replica.is_initialised() {
-            true => epoch.conf_ver > replica.region().epoch.conf_ver,
-            false => to.is_some_and(|to| to.id > own_id),
+        let newer = if replica.is_initialised() {
+            epoch.conf_ver > replica.region().epoch.conf_ver
+        } else {
+            to.is_some_and(|to| to.id > own_id)
         };
         if newer && to.is_some_and(|to| to.id != own_id) {
             let reason = "another peer takes its place on this store";

@@ -179,9 +179,10 @@ impl StoreCore {
     /// Records whether this store cannot reach PD although its peers can.
     pub(super) fn set_lacks_pd(&mut self, lacks_pd: bool) {
         let store = self.config.store.0;
-        match lacks_pd {
-            true => tracing::warn!(store, "PD answers other stores but not this one: they lead in its place"),
-            false => tracing::info!(store, "the store may lead again"),
+        if lacks_pd {
+            tracing::warn!(store, "PD answers other stores but not this one: they lead in its place")
+        } else {
+            tracing::info!(store, "the store may lead again")
         }
         self.liveness.lacks_pd = lacks_pd && !self.config.has_planted_bug(Planted::LeadWithoutPd);
     }

@@ -83,9 +83,10 @@ fn read_replica(snapshot: &dyn Snapshot, log: &dyn LogEngine, region: Region) ->
     // A region that was split off just before the crash has no log yet.
     let state = log.load(region.id)?;
     let last = state.as_ref().map_or(INITIAL, |l| l.last);
-    let unapplied_memberships = match state.is_some() && !taking_snapshot {
-        true => replay_conf_changes(log, &region, applied.index.0 + 1..last.index.0 + 1)?,
-        false => Vec::new(),
+    let unapplied_memberships = if state.is_some() && !taking_snapshot {
+        replay_conf_changes(log, &region, applied.index.0 + 1..last.index.0 + 1)?
+    } else {
+        Vec::new()
     };
     let term = Term(state.map_or(INITIAL.term.0, |l| l.hard_state.term));
     Ok(SurvivingReplica { region, applied, last, term, taking_snapshot, unapplied_memberships })

@@ -110,9 +110,10 @@ impl NetChanges {
         let mut high = self.0.len();
         while low < high {
             let middle = low.midpoint(high);
-            match change_at(&mut self.0, middle)?.is_some_and(|change| change.key[..] < *key) {
-                true => low = middle + 1,
-                false => high = middle,
+            if change_at(&mut self.0, middle)?.is_some_and(|change| change.key[..] < *key) {
+                low = middle + 1
+            } else {
+                high = middle
             }
         }
         Ok(low)

@@ -57,9 +57,12 @@ fn describe_restorable_times(backups: &[Timestamp], segments: &[Span]) -> String
     for backup in backups {
         windows.entry(timeline::latest_restorable_ts(&log, *backup).unwrap_or(*backup)).or_insert(*backup);
     }
-    let text = |(until, from): (Timestamp, Timestamp)| match until == from {
-        true => format!("the backup of {}", time_text(from)),
-        false => format!("{} to {}", time_text(format::rounded_up(from)), time_text(until)),
+    let text = |(until, from): (Timestamp, Timestamp)| {
+        if until == from {
+            format!("the backup of {}", time_text(from))
+        } else {
+            format!("{} to {}", time_text(format::rounded_up(from)), time_text(until))
+        }
     };
     format!("restorable: {}", Vec::from_iter(windows.into_iter().map(text)).join(", "))
 }

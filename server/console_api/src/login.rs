@@ -65,9 +65,10 @@ impl LoggedInUser {
         let all = self.sql_node.gateway().known_catalog();
         let user = role_oid(self.sql_node.gateway(), &self.identity.user)
             .ok_or_else(|| ApiError::forbidden("no such role"))?;
-        let catalog = match all.roles().is_superuser(user) {
-            true => all,
-            false => self.sql_node.gateway().known_database(all.database(&self.identity.database)?.id),
+        let catalog = if all.roles().is_superuser(user) {
+            all
+        } else {
+            self.sql_node.gateway().known_database(all.database(&self.identity.database)?.id)
         };
         let mut searched = catalog.searched().clone();
         searched.actor.user = user;

@@ -100,9 +100,10 @@ impl FlightSession {
 
     /// Fails with 25P01 if a call names a transaction that is not the session's.
     fn check_transaction(&self, id: Option<&[u8]>) -> SqlResult<()> {
-        match id.is_none_or(|id| id.is_empty() || self.transaction.as_ref().is_some_and(|own| own.as_bytes() == id)) {
-            true => Ok(()),
-            false => Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, "the transaction has ended or is unknown")),
+        if id.is_none_or(|id| id.is_empty() || self.transaction.as_ref().is_some_and(|own| own.as_bytes() == id)) {
+            Ok(())
+        } else {
+            Err(SqlError::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, "the transaction has ended or is unknown"))
         }
     }
 

@@ -131,9 +131,10 @@ impl Backend<'_> {
     /// Appends CopyInResponse or CopyOutResponse.
     pub fn copy_response(&mut self, into_server: bool, format: CopyFormat) {
         let each = (0..format.columns).map(|_| i16::from(format.binary)).collect();
-        match into_server {
-            true => self.message(CopyInResponse::new(i8::from(format.binary), format.columns, each)),
-            false => self.message(CopyOutResponse::new(i8::from(format.binary), format.columns, each)),
+        if into_server {
+            self.message(CopyInResponse::new(i8::from(format.binary), format.columns, each))
+        } else {
+            self.message(CopyOutResponse::new(i8::from(format.binary), format.columns, each))
         }
     }
     /// Appends FunctionCallResponse. `value` holds the result's length, or -1 for NULL, and its bytes.
@@ -161,10 +162,7 @@ impl Backend<'_> {
 
 /// Replaces zero bytes by spaces, because the protocol's strings are zero-terminated.
 fn replace_nul_bytes(text: &str) -> String {
-    match text.as_bytes().contains(&0) {
-        true => text.replace('\0', " "),
-        false => text.to_owned(),
-    }
+    if text.as_bytes().contains(&0) { text.replace('\0', " ") } else { text.to_owned() }
 }
 
 /// Returns the ErrorResponse field "routine" for the one error where drivers need it. pgjdbc and asyncpg read it to

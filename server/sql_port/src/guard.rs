@@ -339,10 +339,7 @@ impl<'a> BodyReader<'a> {
         self.skip_list(2)
     }
     fn expect_end(&self) -> Result<(), MalformedMessage> {
-        match self.0.is_empty() {
-            true => Ok(()),
-            false => Err(MalformedMessage::Body("bytes are left over")),
-        }
+        if self.0.is_empty() { Ok(()) } else { Err(MalformedMessage::Body("bytes are left over")) }
     }
 }
 

@@ -202,9 +202,10 @@ impl SqlListener {
         if self.session_permits.available_permits() <= self.config.reserved_connections {
             return Err("full: this node has as many sessions as --max-connections allows");
         }
-        match self.probed_at.lock().elapsed() > PROBE_AGE_MAX {
-            true => Err("overloaded: a new statement gets no thread or no CPU"),
-            false => Ok(()),
+        if self.probed_at.lock().elapsed() > PROBE_AGE_MAX {
+            Err("overloaded: a new statement gets no thread or no CPU")
+        } else {
+            Ok(())
         }
     }
 

@@ -210,10 +210,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MessageStream<S> {
 
     /// Flushes the output if it has reached `OUTPUT_BYTES_HIGH`.
     pub async fn relieve(&mut self) -> io::Result<()> {
-        match self.output.len() >= OUTPUT_BYTES_HIGH {
-            true => self.flush().await,
-            false => Ok(()),
-        }
+        if self.output.len() >= OUTPUT_BYTES_HIGH { self.flush().await } else { Ok(()) }
     }
 
     /// Sends all buffered output. Cancel-safe: if the future is dropped, the next call sends the rest.

@@ -193,9 +193,10 @@ impl HostCandidate<'_> {
         let unbound = || connection_failure("channel binding is required, but the server does not use it");
         match connection.read().await? {
             Message::AuthenticationSasl(_) => {
-                let (mechanism, binding) = match must_bind {
-                    true => (SCRAM_SHA_256_PLUS, ChannelBinding::tls_server_end_point(hash.ok_or_else(unbound)?)),
-                    false => (SCRAM_SHA_256, ChannelBinding::unsupported()),
+                let (mechanism, binding) = if must_bind {
+                    (SCRAM_SHA_256_PLUS, ChannelBinding::tls_server_end_point(hash.ok_or_else(unbound)?))
+                } else {
+                    (SCRAM_SHA_256, ChannelBinding::unsupported())
                 };
                 run_scram_exchange(connection, mechanism, ScramSha256::new(password()?, binding)).await?;
             }

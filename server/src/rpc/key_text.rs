@@ -29,17 +29,15 @@ pub(super) fn describe_keys(catalog: &CatalogSnapshot, keys: &[Bytes]) -> Vec<St
 
 fn describe_table_key(table: &TableDescriptor, name: &str, key: &[u8]) -> String {
     let index = index_name(table, key).map(|index| format!("@{index}")).unwrap_or_default();
-    match key.len() <= PREFIX_LEN {
-        true => format!("start of {name}{index}"),
-        false => format!("{name}{index} {}", shown_border(table, key)),
+    if key.len() <= PREFIX_LEN {
+        format!("start of {name}{index}")
+    } else {
+        format!("{name}{index} {}", shown_border(table, key))
     }
 }
 
 /// Formats a key whose storage id is that of a system table, of a dropped table, or of none. `rest` follows the id.
 fn describe_unnamed_key(id: u32, rest: &[u8]) -> String {
     let kind = if id < FIRST_USER_TABLE { "system table" } else { "table id" };
-    match rest.is_empty() {
-        true => format!("start of {kind} {id}"),
-        false => format!("{kind} {id} (0x{})", hex::encode(rest)),
-    }
+    if rest.is_empty() { format!("start of {kind} {id}") } else { format!("{kind} {id} (0x{})", hex::encode(rest)) }
 }

@@ -60,9 +60,10 @@ impl<K: Hash + Eq, V> AgingCache<K, V> {
         if self.entries.iter().any(|(key, (_, value))| is_obsolete(key, value)) {
             for _ in 0..self.entries.len() {
                 let Some((key, entry)) = self.entries.pop_lru() else { break };
-                match is_obsolete(&key, &entry.1) {
-                    true => evicted.push((key, entry.1)),
-                    false => drop(self.entries.push(key, entry)),
+                if is_obsolete(&key, &entry.1) {
+                    evicted.push((key, entry.1))
+                } else {
+                    drop(self.entries.push(key, entry))
                 }
             }
         }

@@ -64,9 +64,10 @@ impl Database {
 /// Returns the stored form of a schema name or NOTIFY channel name. It is prefixed with the database id, except in the
 /// database `postgres`.
 pub fn stored(database: u32, schema: &str) -> String {
-    match database == FIRST || schema.contains(SEPARATOR) {
-        true => schema.to_owned(),
-        false => format!("{database}{SEPARATOR}{schema}"),
+    if database == FIRST || schema.contains(SEPARATOR) {
+        schema.to_owned()
+    } else {
+        format!("{database}{SEPARATOR}{schema}")
     }
 }
 
@@ -84,23 +85,26 @@ pub fn unprefixed(schema: &str) -> &str {
 }
 
 fn table_with_schema(table: &Table, schema: &str) -> Table {
-    match table.schema == schema {
-        true => Arc::clone(table),
-        false => Arc::new(TableDescriptor { schema: schema.to_owned(), ..(**table).clone() }),
+    if table.schema == schema {
+        Arc::clone(table)
+    } else {
+        Arc::new(TableDescriptor { schema: schema.to_owned(), ..(**table).clone() })
     }
 }
 
 fn sequence_with_schema(sequence: &Sequence, schema: &str) -> Sequence {
-    match sequence.schema == schema {
-        true => Arc::clone(sequence),
-        false => Arc::new(SequenceDescriptor { schema: schema.to_owned(), ..(**sequence).clone() }),
+    if sequence.schema == schema {
+        Arc::clone(sequence)
+    } else {
+        Arc::new(SequenceDescriptor { schema: schema.to_owned(), ..(**sequence).clone() })
     }
 }
 
 fn object_with_schema(object: &Object, schema: &str) -> Object {
-    match object.schema == schema {
-        true => Arc::clone(object),
-        false => Arc::new(ObjectDescriptor { schema: schema.to_owned(), ..(**object).clone() }),
+    if object.schema == schema {
+        Arc::clone(object)
+    } else {
+        Arc::new(ObjectDescriptor { schema: schema.to_owned(), ..(**object).clone() })
     }
 }
 

@@ -95,9 +95,10 @@ impl MemoryPool for SharedPool {
 
     fn try_grow(&self, reservation: &MemoryReservation, bytes: usize) -> Result<()> {
         // Each partition of each operator has an equal share, which is small in a large plan. Most never use theirs.
-        match self.reserved() + bytes <= self.space.limit() / 4 {
-            true => self.fair_pool.grow(reservation, bytes),
-            false => self.fair_pool.try_grow(reservation, bytes)?,
+        if self.reserved() + bytes <= self.space.limit() / 4 {
+            self.fair_pool.grow(reservation, bytes)
+        } else {
+            self.fair_pool.try_grow(reservation, bytes)?
         }
         if self.space.try_grow(bytes) {
             return Ok(());

@@ -123,11 +123,10 @@ impl ColumnarRun for PlanRun {
             match outcome {
                 Err(error) if is_of_engine(&error) => {
                     // The row executor gives the right answer, so only the log shows a defect of this engine.
-                    match error.sqlstate == SqlState::INTERNAL_ERROR {
-                        true => {
-                            tracing::warn!(%error, "the columnar engine has failed, and leaves a block to the executor")
-                        }
-                        false => tracing::debug!(%error, "the columnar engine gives a block up"),
+                    if error.sqlstate == SqlState::INTERNAL_ERROR {
+                        tracing::warn!(%error, "the columnar engine has failed, and leaves a block to the executor")
+                    } else {
+                        tracing::debug!(%error, "the columnar engine gives a block up")
                     }
                     self.failure = Some(error);
                     Ok(false)

@@ -137,9 +137,10 @@ impl StepRunner {
         let is_large = self.input.distribution != ColumnarMode::Off && rows_read >= least_rows;
         let nodes = if is_large { self.workers.nodes().await } else { Arc::default() };
         let partitions = if nodes.len() > 1 { distributed::partitions_per_task() } else { TARGET_PARTITIONS };
-        let marked = match rows_read >= least_rows || self.broadcast_bytes == 0 {
-            true => join_mode::mark_partitioned(logical.clone(), nodes.len(), least_rows, self.broadcast_bytes)?,
-            false => logical.clone(),
+        let marked = if rows_read >= least_rows || self.broadcast_bytes == 0 {
+            join_mode::mark_partitioned(logical.clone(), nodes.len(), least_rows, self.broadcast_bytes)?
+        } else {
+            logical.clone()
         };
         let mut physical = optimizer::physical_plan(&marked, &self.state(partitions)).await?;
         let is_broadcast =

@@ -50,10 +50,7 @@ fn parse_csv_field(line: &Bytes, start: usize, layout: &Layout) -> SqlResult<(Op
             (_, byte) => out.extend_from_slice(&[byte]),
         }
     }
-    match inside {
-        true => Err(bad_format("unterminated CSV quoted field")),
-        false => Ok((Some(out.freeze()), None)),
-    }
+    if inside { Err(bad_format("unterminated CSV quoted field")) } else { Ok((Some(out.freeze()), None)) }
 }
 
 /// An iterator over the fields of a line in COPY's text format.

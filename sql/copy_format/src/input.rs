@@ -149,9 +149,10 @@ impl Input {
                 input.template[at] = stored.eval(&Env::of_row(&[Datum::Int8(0)]))?;
                 input.sequence_columns.push((at, stored));
             } else if !is_copied && let Some(default) = default::of(&target.table, at)? {
-                match default.is_volatile() {
-                    true => input.volatile_defaults.0.push((at, default)),
-                    false => input.template[at] = default.eval(&env)?,
+                if default.is_volatile() {
+                    input.volatile_defaults.0.push((at, default))
+                } else {
+                    input.template[at] = default.eval(&env)?
                 }
             }
         }

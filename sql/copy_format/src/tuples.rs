@@ -107,9 +107,10 @@ impl Tuples {
 
     fn read_tuple(&mut self, width: usize, fields: &mut Vec<Option<Bytes>>) -> SqlResult<bool> {
         if self.buffer.len() < self.needed_bytes.max(2) {
-            return match self.is_input_finished && self.buffer.len() >= 2 {
-                true => Err(bad_format("unexpected EOF in COPY data")),
-                false => Ok(false),
+            return if self.is_input_finished && self.buffer.len() >= 2 {
+                Err(bad_format("unexpected EOF in COPY data"))
+            } else {
+                Ok(false)
             };
         }
         let count = i16::from_be_bytes([self.buffer[0], self.buffer[1]]);

@@ -51,10 +51,7 @@ impl DdlSavepoint {
         if let Some(last) = last.filter(|last| last.pending.as_ref().is_some_and(|saved| Arc::ptr_eq(saved, pending))) {
             return Ok(last.clone());
         }
-        let snapshot = match pending.unpublished.is_empty() {
-            true => None,
-            false => Some(gateway.client().begin().await?),
-        };
+        let snapshot = if pending.unpublished.is_empty() { None } else { Some(gateway.client().begin().await?) };
         Ok(DdlSavepoint { pending: Some(Arc::clone(pending)), snapshot })
     }
 

@@ -111,9 +111,10 @@ impl RecordKeyChecker {
         let mut fields = Vec::new();
         execution.runtime.activate();
         for (order, value) in key {
-            match order.has_anonymous_rows {
-                true => eval::row_fields(value, &mut bytes, &mut fields)?,
-                false => order.encode(value, execution.runtime, &mut bytes)?,
+            if order.has_anonymous_rows {
+                eval::row_fields(value, &mut bytes, &mut fields)?
+            } else {
+                order.encode(value, execution.runtime, &mut bytes)?
             }
         }
         for field in fields {

@@ -321,9 +321,10 @@ impl Backends {
         if !signal.secret.is_empty() && backend.cancel_key.get() != Some(&signal.secret) {
             return false;
         }
-        match signal.terminate {
-            true => backend.cancel.terminate(SqlError::terminated()),
-            false => backend.cancel.cancel(),
+        if signal.terminate {
+            backend.cancel.terminate(SqlError::terminated())
+        } else {
+            backend.cancel.cancel()
         }
         true
     }
@@ -597,9 +598,10 @@ impl Backend {
     /// Records whether the session has a temporary slot of this name.
     pub fn set_temporary_slot(&self, name: &str, exists: bool) {
         let temporary = &mut self.activity.lock().slots.temporary;
-        match exists {
-            true => temporary.insert(name.to_owned()),
-            false => temporary.remove(name),
+        if exists {
+            temporary.insert(name.to_owned())
+        } else {
+            temporary.remove(name)
         };
     }
 

@@ -261,9 +261,10 @@ impl Gateway {
     /// Fails with a fatal 57P03 if this node is cut off from the cluster: PD has not renewed its catalog lease for longer
     /// than an election takes. Replication then moves to another node, instead of waiting for timeouts here.
     pub fn check_connected(&self) -> SqlResult<()> {
-        match self.lease_age().is_some_and(|age| age <= CUT_OFF_AFTER) {
-            true => Ok(()),
-            false => Err(SqlError::unavailable("This node is cut off from the cluster.").fatal()),
+        if self.lease_age().is_some_and(|age| age <= CUT_OFF_AFTER) {
+            Ok(())
+        } else {
+            Err(SqlError::unavailable("This node is cut off from the cluster.").fatal())
         }
     }
 
@@ -523,12 +524,11 @@ impl Gateway {
         let holder = Holder { session, turn: call.turn, modes: Modes::from_bits(call.modes as u8) };
         let gateway_id = self.id();
         // A requester on this node checks the local sessions' locks itself, so there is nothing to report.
-        let uses = match session.gateway == gateway_id {
-            true => Vec::new(),
-            false => {
-                let wait = Duration::from_millis(call.wait_ms).min(CALL_BACK_WAIT);
-                catalog.called_back(call.table, holder, wait).await
-            }
+        let uses = if session.gateway == gateway_id {
+            Vec::new()
+        } else {
+            let wait = Duration::from_millis(call.wait_ms).min(CALL_BACK_WAIT);
+            catalog.called_back(call.table, holder, wait).await
         };
         GatewayResponse { gateway_id, uses, ..GatewayResponse::default() }
     }

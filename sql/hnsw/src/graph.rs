@@ -128,9 +128,12 @@ impl Graph {
             return Ok(());
         }
         // Zero counts as central in any case, because the mean is misleading while sorted data is loaded.
-        let offset = |node: &UnlinkedNode| match node.coordinates.iter().all(|coordinate| *coordinate == 0.0) {
-            true => 0.0,
-            false => sum_of(&node.coordinates[..], &self.centre[..], |a, b| (a - b) * (a - b)),
+        let offset = |node: &UnlinkedNode| {
+            if node.coordinates.iter().all(|coordinate| *coordinate == 0.0) {
+                0.0
+            } else {
+                sum_of(&node.coordinates[..], &self.centre[..], |a, b| (a - b) * (a - b))
+            }
         };
         let offsets = self.unlinked_nodes.iter().map(offset).enumerate();
         let farthest = offsets.max_by(|left, right| left.1.total_cmp(&right.1)).map_or(0, |(at, _)| at);

@@ -293,9 +293,10 @@ impl Formatter {
         let text = self.text_of(array, row, json_text_format(field))?;
         let is_number = data_type.is_numeric() && text.ends_with(|last: char| last.is_ascii_digit());
         let is_document = || has_extension(field, "arrow.json") && text.parse::<serde_json::Value>().is_ok();
-        match is_number || data_type == &DataType::Boolean || data_type.is_nested() || is_document() {
-            true => self.put(text),
-            false => self.put(serde_json::Value::from(text)),
+        if is_number || data_type == &DataType::Boolean || data_type.is_nested() || is_document() {
+            self.put(text)
+        } else {
+            self.put(serde_json::Value::from(text))
         }
         Ok(())
     }
@@ -360,9 +361,10 @@ impl Formatter {
     }
 
     fn binary(&mut self, bytes: &[u8], is_bytea: bool) -> SqlResult<()> {
-        match is_bytea {
-            true => self.put(format_args!("\\x{}", hex::encode(bytes))),
-            false => self.put(text::checked_text(&Bytes::copy_from_slice(bytes))?.as_str()),
+        if is_bytea {
+            self.put(format_args!("\\x{}", hex::encode(bytes)))
+        } else {
+            self.put(text::checked_text(&Bytes::copy_from_slice(bytes))?.as_str())
         }
         Ok(())
     }

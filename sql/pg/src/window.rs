@@ -204,9 +204,10 @@ impl WindowFrame {
 
     fn eval_edge(&self, is_end: bool, environment: &mut dyn Environment) -> Result<FrameEdge> {
         let frame = self.frame();
-        let (bound, in_range, name) = match is_end {
-            false => (frame.start_bound, frame.start_in_range, "starting"),
-            true => (frame.end_bound, frame.end_in_range, "ending"),
+        let (bound, in_range, name) = if is_end {
+            (frame.end_bound, frame.end_in_range, "ending")
+        } else {
+            (frame.start_bound, frame.start_in_range, "starting")
         };
         let count = if frame.mode == FrameMode::Rows { FrameEdge::Rows } else { FrameEdge::Groups };
         let Some(offset) = &self.offsets[usize::from(is_end)] else {

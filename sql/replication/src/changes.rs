@@ -116,9 +116,10 @@ impl Assembler {
             return Ok(());
         }
         self.finish(events);
-        match is_half {
-            true => self.pending_update_half = Some(change),
-            false => events.push(Event::Row(change)),
+        if is_half {
+            self.pending_update_half = Some(change)
+        } else {
+            events.push(Event::Row(change))
         }
         Ok(())
     }

@@ -174,9 +174,10 @@ impl Encoder {
         self.values.settings.check_name_encoding(&prefix)?;
         let lsn = if transactional { self.stream.transaction.change } else { self.stream.transaction.end };
         let message = Message::Message { flags: transactional.into(), lsn: lsn.0, prefix, content };
-        match transactional {
-            true => self.stream.push_change(&message),
-            false => self.stream.push(&message, lsn, 0, true),
+        if transactional {
+            self.stream.push_change(&message)
+        } else {
+            self.stream.push(&message, lsn, 0, true)
         }
         Ok(())
     }

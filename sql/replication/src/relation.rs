@@ -76,9 +76,10 @@ impl ReplicaIdentity {
     /// Returns the identity of `owner`, which is `table` or a partitioned ancestor of it.
     fn for_table(owner: &TableDescriptor, table: &TableDescriptor) -> Self {
         let is_full = owner.has_full_replica_identity();
-        let columns = match is_full {
-            true => owner.visible().map(|(at, _)| at).collect(),
-            false => owner.replica_identity_index().map(|(_, columns)| columns).unwrap_or_default(),
+        let columns = if is_full {
+            owner.visible().map(|(at, _)| at).collect()
+        } else {
+            owner.replica_identity_index().map(|(_, columns)| columns).unwrap_or_default()
         };
         let columns = columns.into_iter().filter_map(|at| table.position(&owner.columns[at].name)).collect();
         ReplicaIdentity { is_full, columns }
@@ -220,9 +221,10 @@ impl PublishedRelation {
     fn tuple(&self, row: &[Datum], is_old: bool, values: &mut ValueWriter) -> SqlResult<TupleData> {
         let mut tuple = TupleData { columns: Default::default() };
         for column in &self.columns {
-            tuple.columns.push(match is_old && !column.is_identity {
-                true => ColumnData::null(),
-                false => values.column(&row[column.position], column.column_type)?,
+            tuple.columns.push(if is_old && !column.is_identity {
+                ColumnData::null()
+            } else {
+                values.column(&row[column.position], column.column_type)?
             });
         }
         Ok(tuple)

@@ -28,12 +28,11 @@ pub struct OutputSettings {
 impl OutputSettings {
     /// Returns `name` for a message. Fails with 0A000 if it would need conversion, since the encoder takes only UTF-8.
     pub(crate) fn check_name_encoding<'a>(&self, name: &'a str) -> SqlResult<&'a str> {
-        match self.encoding.converts() && !name.is_ascii() {
-            true => {
-                Err(SqlError::unsupported(format!("logical decoding of the name \"{name}\" in this client encoding"))
-                    .with_hint("Connect with client_encoding UTF8."))
-            }
-            false => Ok(name),
+        if self.encoding.converts() && !name.is_ascii() {
+            Err(SqlError::unsupported(format!("logical decoding of the name \"{name}\" in this client encoding"))
+                .with_hint("Connect with client_encoding UTF8."))
+        } else {
+            Ok(name)
         }
     }
 }

@@ -118,9 +118,10 @@ pub fn buffer(geometry: &Geometry, radius: f64, style: BufferStyle) -> Result<Ge
         for line in &components.lines {
             let forth = &line.0[..line.0.len() - 1];
             let back = Vec::from_iter(line.0[1..].iter().rev().copied());
-            match line.is_closed() && forth.len() > 2 {
-                true => [forth, &back].into_iter().for_each(|walk| style.add_strip(walk, false, radius, &mut pieces)),
-                false => style.add_strip(&[forth, &back].concat(), true, radius, &mut pieces),
+            if line.is_closed() && forth.len() > 2 {
+                [forth, &back].into_iter().for_each(|walk| style.add_strip(walk, false, radius, &mut pieces))
+            } else {
+                style.add_strip(&[forth, &back].concat(), true, radius, &mut pieces)
             }
         }
     }

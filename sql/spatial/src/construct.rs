@@ -152,9 +152,12 @@ fn drop_collapsed(shape: &mut Shape) {
 
 /// Implements `ST_SnapToGrid` for X and Y. A size of 0 leaves its axis alone.
 pub fn snap_to_grid(shape: &mut Shape, origin: [f64; 2], size: [f64; 2]) {
-    let snap = |coordinate: f64, axis: usize| match size[axis] > 0.0 {
-        true => ((coordinate - origin[axis]) / size[axis]).round_ties_even() * size[axis] + origin[axis],
-        false => coordinate,
+    let snap = |coordinate: f64, axis: usize| {
+        if size[axis] > 0.0 {
+            ((coordinate - origin[axis]) / size[axis]).round_ties_even() * size[axis] + origin[axis]
+        } else {
+            coordinate
+        }
     };
     shape.each_position(|at| (at.x, at.y) = (snap(at.x, 0), snap(at.y, 1)));
     shape.each_line(Vec::dedup);

@@ -189,9 +189,10 @@ fn overlay_lines(operands: &[PlanarComponents; 2], operation: OverlayOperation) 
     for (owner, piece) in &pieces {
         let (ends, is_reversed) = edge_key(*piece);
         let label = &mut labels.entry(ends).or_default()[paths[*owner].operand];
-        match paths[*owner].is_ring {
-            true => label.sides.get_or_insert_default()[usize::from(is_reversed)] = true,
-            false => label.is_line = true,
+        if paths[*owner].is_ring {
+            label.sides.get_or_insert_default()[usize::from(is_reversed)] = true
+        } else {
+            label.is_line = true
         }
     }
     let is_shared =

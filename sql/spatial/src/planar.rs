@@ -213,9 +213,10 @@ pub fn relate(one: &Shape, other: &Shape) -> Result<String> {
 /// Returns whether the result of [`relate`] matches a pattern such as `T*F**F***`.
 pub fn matches_pattern(matrix: &str, pattern: &str) -> Result<bool> {
     let matches = |(have, want): (char, char)| want == '*' || want == have || (want == 'T' && have != 'F');
-    match matrix.len() == 9 && pattern.len() == 9 {
-        true => Ok(matrix.chars().zip(pattern.to_ascii_uppercase().chars()).all(matches)),
-        false => Err(invalid("an intersection matrix has 9 characters")),
+    if matrix.len() == 9 && pattern.len() == 9 {
+        Ok(matrix.chars().zip(pattern.to_ascii_uppercase().chars()).all(matches))
+    } else {
+        Err(invalid("an intersection matrix has 9 characters"))
     }
 }
 

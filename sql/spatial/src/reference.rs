@@ -126,9 +126,10 @@ fn complete_proj_text(srid: i32) -> Result<&'static str> {
     let text = proj_text(srid)?;
     let wkt = definition(srid).map_or("", |[wkt, _]| wkt);
     let has_grads = text.starts_with("+proj=longlat") && wkt.contains("UNIT[\"grad\"");
-    match has_grads || (wkt.contains(",WEST]") && !text.contains("+axis=")) {
-        true => Err(unsupported(format!("ST_Transform with the SRID {srid}"))),
-        false => Ok(text),
+    if has_grads || (wkt.contains(",WEST]") && !text.contains("+axis=")) {
+        Err(unsupported(format!("ST_Transform with the SRID {srid}")))
+    } else {
+        Ok(text)
     }
 }
 

@@ -337,9 +337,10 @@ impl Geometry {
 
     /// Fails unless both geometries have the same SRID.
     pub fn check_same_srid(&self, other: &Geometry) -> Result<()> {
-        match self.srid == other.srid {
-            true => Ok(()),
-            false => Err(invalid(format!("Operation on mixed SRID geometries ({} != {})", self.srid, other.srid))),
+        if self.srid == other.srid {
+            Ok(())
+        } else {
+            Err(invalid(format!("Operation on mixed SRID geometries ({} != {})", self.srid, other.srid)))
         }
     }
 
@@ -348,9 +349,10 @@ impl Geometry {
         if self.shape.depth() > MAX_DEPTH {
             return Err(unsupported(format!("a collection with more than {MAX_DEPTH} levels")));
         }
-        match self.shape.positions().all(|at| at.x.abs() <= MAX_COORDINATE && at.y.abs() <= MAX_COORDINATE) {
-            true => Ok(()),
-            false => Err(unsupported("a geometry whose X or Y is NaN or beyond 1e100")),
+        if self.shape.positions().all(|at| at.x.abs() <= MAX_COORDINATE && at.y.abs() <= MAX_COORDINATE) {
+            Ok(())
+        } else {
+            Err(unsupported("a geometry whose X or Y is NaN or beyond 1e100"))
         }
     }
 }

@@ -237,9 +237,10 @@ pub fn covers(outer: &Shape, inner: &Shape) -> Result<bool> {
         |shape: &Shape| Shape::collection(shape.paths().into_iter().map(|path| Shape::Line(path.to_vec())).collect());
     let gap =
         nearest_vertices(&outline(outer), &outline(inner)).map_or(0.0, |[from, to]| angle(from.vector, to.vector));
-    match gap < TOLERANCE {
-        true => Err(unsupported("ST_Covers of geographies whose lines or rings touch")),
-        false => Ok(!outer.paths().into_iter().any(|ring| is_in_area(inner, vector_of(ring[0])))),
+    if gap < TOLERANCE {
+        Err(unsupported("ST_Covers of geographies whose lines or rings touch"))
+    } else {
+        Ok(!outer.paths().into_iter().any(|ring| is_in_area(inner, vector_of(ring[0]))))
     }
 }
 

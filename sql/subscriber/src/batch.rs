@@ -473,9 +473,10 @@ impl<'a> ApplyBatch<'a> {
         for table_batch in self.tables.values_mut() {
             let target = &table_batch.destination.target;
             let table = table_batch.destination.table();
-            let check = match self.reader.is_unpublished(table.storage_id) {
-                true => ConflictCheck::Read,
-                false => ConflictCheck::Locked(&self.constraints.locking),
+            let check = if self.reader.is_unpublished(table.storage_id) {
+                ConflictCheck::Read
+            } else {
+                ConflictCheck::Locked(&self.constraints.locking)
             };
             let message_type = match table_batch.counts {
                 [_, 0, _] => "INSERT",
@@ -601,9 +602,10 @@ impl<'a> ApplyBatch<'a> {
 
     fn compute_generated(&mut self, destination: &Destination, row: &mut Row) -> SqlResult<()> {
         for (at, expression) in &destination.generated {
-            row[*at] = match destination.table().columns[*at].is_virtual {
-                true => Datum::Null,
-                false => expression.eval(row, &SessionEvaluator::new(self.session))?,
+            row[*at] = if destination.table().columns[*at].is_virtual {
+                Datum::Null
+            } else {
+                expression.eval(row, &SessionEvaluator::new(self.session))?
             };
         }
         Ok(())

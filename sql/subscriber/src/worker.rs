@@ -388,18 +388,17 @@ impl Worker {
         };
         let subscription = &self.object.name;
         let Failure { sqlstate, detail, context, .. } = &failure;
-        match failure.is_transient {
-            true => {
-                tracing::warn!(subscription, sqlstate, error = failure.message, detail, "a subscription is interrupted")
-            }
-            false => tracing::error!(
+        if failure.is_transient {
+            tracing::warn!(subscription, sqlstate, error = failure.message, detail, "a subscription is interrupted")
+        } else {
+            tracing::error!(
                 subscription,
                 sqlstate,
                 error = failure.message,
                 detail,
                 context,
                 "a subscription has failed"
-            ),
+            )
         }
         let disables = self.parameters.disable_on_error && !failure.is_transient;
         self.report(|report| {

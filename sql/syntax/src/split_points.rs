@@ -80,9 +80,10 @@ pub fn parse(sql: &str, database: &str) -> SqlResult<Option<SplitStatement>> {
     let (head, tail) = tokens.split_at(at);
     operator_chains::check_chain_lengths(&tokens)?;
     let mut parser = parser(head);
-    let target = match parser.parse_keyword(Keyword::ALTER) {
-        true => parse_alter_target(parser).map_err(|error| syntax(error, sql))?,
-        false => parse_create_target(&text_before(sql, &tokens[at]), database)?,
+    let target = if parser.parse_keyword(Keyword::ALTER) {
+        parse_alter_target(parser).map_err(|error| syntax(error, sql))?
+    } else {
+        parse_create_target(&text_before(sql, &tokens[at]), database)?
     };
     Ok(Some(SplitStatement { target, borders: parse_split_points(tail).map_err(|error| syntax(error, sql))? }))
 }

@@ -89,9 +89,10 @@ fn key_condition(catalog: &CatalogSnapshot, table: &TableDescriptor, rows: usize
             .unwrap_or_default();
         (format!("{}{cast} OPERATOR({}.=)", quoted(&table.columns[*at].name), quoted(schema)), oid)
     };
-    let (comparisons, types): (Vec<String>, Vec<u32>) = match has_hidden_key(table) {
-        true => (vec!["ctid =".to_owned()], vec![pg::oid::TID]),
-        false => table.key.iter().map(comparison).unzip(),
+    let (comparisons, types): (Vec<String>, Vec<u32>) = if has_hidden_key(table) {
+        (vec!["ctid =".to_owned()], vec![pg::oid::TID])
+    } else {
+        table.key.iter().map(comparison).unzip()
     };
     let of_row = |row: usize| {
         let parts = comparisons.iter().zip(row * types.len() + 1..);

@@ -56,9 +56,10 @@ pub async fn run(database: &Database<'_>, file: &Path) -> Vec<String> {
         };
         let answer = stage.run_step(step).await;
         let line = written.lines().count() + 1;
-        match block.has_per_engine_answers() {
-            true => written.push_str(&block.text),
-            false => writeln!(written, "{step}\n{answer}").expect("a String takes everything"),
+        if block.has_per_engine_answers() {
+            written.push_str(&block.text)
+        } else {
+            writeln!(written, "{step}\n{answer}").expect("a String takes everything")
         }
         let expected = block.expected_answer(engine);
         if !update && answer.trim_end() != expected.trim_end() {
@@ -245,9 +246,10 @@ impl ScheduleRunner<'_> {
                     left.push(name);
                     continue;
                 };
-                match task.await.expect("it does not panic") == "40P01" {
-                    true => reported += 1,
-                    false => others += 1,
+                if task.await.expect("it does not panic") == "40P01" {
+                    reported += 1
+                } else {
+                    others += 1
                 }
                 session.client.simple_query("ROLLBACK").await.expect("it can be rolled back");
             }

@@ -183,9 +183,12 @@ impl RegionChanger {
         let source = &led_regions[rng.random_range(0..led_regions.len())];
         let range = &source.region.range;
         let merges_right = rng.random_bool(0.5);
-        let touches = |other: &&LedRegion| match merges_right {
-            true => other.region.range.start == range.end && !range.end.is_empty(),
-            false => other.region.range.end == range.start && !range.start.is_empty(),
+        let touches = |other: &&LedRegion| {
+            if merges_right {
+                other.region.range.start == range.end && !range.end.is_empty()
+            } else {
+                other.region.range.end == range.start && !range.start.is_empty()
+            }
         };
         let Some(into) = led_regions.iter().find(touches).map(|l| &l.region) else { return };
         let store = source.store.clone();

@@ -307,9 +307,10 @@ impl Nemesis {
         let all = self.target.nodes();
         let leaders: Vec<_> = (0..all).filter(|node| self.target.leads(*node)).collect();
         let any = self.rng.random_range(0..all);
-        match leaders.is_empty() || self.rng.random_bool(0.5) {
-            true => any,
-            false => leaders[self.rng.random_range(0..leaders.len())],
+        if leaders.is_empty() || self.rng.random_bool(0.5) {
+            any
+        } else {
+            leaders[self.rng.random_range(0..leaders.len())]
         }
     }
 

@@ -416,14 +416,13 @@ impl StoreHost {
     fn install_snapshot(self: &Arc<Self>, thread: usize, mut taking: SnapshotInstaller) {
         let time = self.drivers.machine.disk.sync_time();
         self.schedule(time, "snapshot step", taking.region().0, move |host| {
-            match taking.step().expect("memory does not fail") {
-                false => host.install_snapshot(thread, taking),
-                true => {
-                    host.drivers.world.count("snapshots", 1);
-                    host.drivers.world.count("snapshots beside runs", u64::from(!host.runs().is_empty()));
-                    host.snapshots.taken(&taking);
-                    host.finish_snapshot_task(thread);
-                }
+            if taking.step().expect("memory does not fail") {
+                host.drivers.world.count("snapshots", 1);
+                host.drivers.world.count("snapshots beside runs", u64::from(!host.runs().is_empty()));
+                host.snapshots.taken(&taking);
+                host.finish_snapshot_task(thread);
+            } else {
+                host.install_snapshot(thread, taking)
             }
         });
     }

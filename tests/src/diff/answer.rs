@@ -122,9 +122,10 @@ fn difference(theirs: &Answer, ours: &Answer, ordered: bool) -> Option<Class> {
             "0A000" => Some(Class::Missing(outline(message))),
             _ => Some(Class::State(their_state.clone(), our_state.clone())),
         },
-        (_, Answer::Refused(state, message)) => Some(match MISSING.contains(&state.as_str()) {
-            true => Class::Missing(outline(message)),
-            false => Class::Broken(format!("{state} {}", outline(message))),
+        (_, Answer::Refused(state, message)) => Some(if MISSING.contains(&state.as_str()) {
+            Class::Missing(outline(message))
+        } else {
+            Class::Broken(format!("{state} {}", outline(message)))
         }),
         (Answer::Refused(state, message), _) => Some(Class::Taken(format!("{state} {}", outline(message)))),
         (Answer::Rows(header, theirs), Answer::Rows(other_header, ours)) => {

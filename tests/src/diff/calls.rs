@@ -41,10 +41,7 @@ impl StatementGenerator<'_> {
     pub fn window(&mut self, kind: Kind, scope: &Scope, order: &str) -> Name {
         let rules = if self.once_in(3) { grammar::aggregates() } else { grammar::windows() };
         let fitting: Vec<&Rule> = rules.iter().filter(|rule| rule.gives.is_none_or(|gives| gives == kind)).collect();
-        let rule = match fitting.is_empty() {
-            true => &grammar::windows()[0],
-            false => self.pick(&fitting),
-        };
+        let rule = if fitting.is_empty() { &grammar::windows()[0] } else { self.pick(&fitting) };
         let call = self.apply(rule, kind, scope, 0);
         Name { tree: self.add_over_clause(call, scope, order), kind: rule.gives.unwrap_or(kind), aggregate: true }
     }
@@ -108,9 +105,10 @@ impl StatementGenerator<'_> {
             "SELECT n, s FROM {}, {} WITH ORDINALITY AS s ORDER BY n, s.ordinality",
             "SELECT n, s.* FROM {} LEFT JOIN LATERAL {} WITH ORDINALITY AS s ON true ORDER BY n, s.ordinality",
         ]);
-        match self.once_in(3) {
-            true => Tree::form(Sort::Query, "SELECT n, {} FROM {}", [call, rows]),
-            false => Tree::form(Sort::Query, template, [rows, call]),
+        if self.once_in(3) {
+            Tree::form(Sort::Query, "SELECT n, {} FROM {}", [call, rows])
+        } else {
+            Tree::form(Sort::Query, template, [rows, call])
         }
     }
 

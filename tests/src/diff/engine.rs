@@ -97,11 +97,10 @@ impl Engine {
             }
             let parts: Vec<Bytes> = self.client.copy_out(sql).await?.try_collect().await?;
             self.copy_output = parts.concat();
-            let rows = match sql.contains("binary") {
-                true => parse_binary_copy(&self.copy_output),
-                false => {
-                    String::from_utf8_lossy(&self.copy_output).lines().map(|line| vec![Some(line.to_owned())]).collect()
-                }
+            let rows = if sql.contains("binary") {
+                parse_binary_copy(&self.copy_output)
+            } else {
+                String::from_utf8_lossy(&self.copy_output).lines().map(|line| vec![Some(line.to_owned())]).collect()
             };
             Ok(Answer::Rows(vec![], rows))
         };

@@ -69,12 +69,11 @@ impl StatementGenerator<'_> {
 
     /// Picks a type, usually that of a name in scope.
     pub fn kind(&mut self, scope: &Scope) -> Kind {
-        match scope.is_empty() || self.once_in(8) {
-            true => self.pick(&KINDS),
-            false => {
-                let at = self.below(scope.len());
-                scope[at].kind
-            }
+        if scope.is_empty() || self.once_in(8) {
+            self.pick(&KINDS)
+        } else {
+            let at = self.below(scope.len());
+            scope[at].kind
         }
     }
 
@@ -171,10 +170,7 @@ impl StatementGenerator<'_> {
     /// Generates an operand. A compound condition gets parentheses, because `a = b = c` is a syntax error.
     fn operand(&mut self, kind: Kind, scope: &Scope, depth: usize) -> Tree {
         let value = self.value(kind, scope, depth);
-        match kind == Kind::Bool && value.size() > 1 {
-            true => Tree::form(Sort::Value, "({})", [value]),
-            false => value,
-        }
+        if kind == Kind::Bool && value.size() > 1 { Tree::form(Sort::Value, "({})", [value]) } else { value }
     }
 
     /// Generates a list item: usually a literal, sometimes NULL or an expression.

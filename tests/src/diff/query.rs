@@ -55,9 +55,10 @@ impl StatementGenerator<'_> {
             10..12 => {
                 let operation = self.pick(&SETS);
                 let sides = [self.select(kinds, outer, depth - 1), self.select(kinds, outer, depth - 1)];
-                let template = match sides.iter().any(|side| is_ordered(&side.outline())) {
-                    true => format!("({{}}) {operation} ({{}})"),
-                    false => format!("{{}} {operation} {{}}"),
+                let template = if sides.iter().any(|side| is_ordered(&side.outline())) {
+                    format!("({{}}) {operation} ({{}})")
+                } else {
+                    format!("{{}} {operation} {{}}")
                 };
                 Tree::form(Sort::Query, &template, sides)
             }
@@ -339,9 +340,10 @@ impl StatementGenerator<'_> {
             .filter(|(_, column)| column.1 == kind)
             .map(|(relation, column)| format!("{}.{}", relation.alias, column.0))
             .collect();
-        match partners.is_empty() {
-            true => Tree::text(Sort::Value, "true"),
-            false => Tree::text(Sort::Value, format!("{}.{name} = {}", last.alias, self.pick(&partners))),
+        if partners.is_empty() {
+            Tree::text(Sort::Value, "true")
+        } else {
+            Tree::text(Sort::Value, format!("{}.{name} = {}", last.alias, self.pick(&partners)))
         }
     }
 }

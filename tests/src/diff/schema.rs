@@ -129,12 +129,11 @@ impl Table {
                 row.iter().zip(&self.columns).map(|(value, column)| to_sql_literal(value, column.kind)).collect();
             format!("({})", values.join(", "))
         };
-        match self.rows.is_empty() {
-            true => String::new(),
-            false => {
-                let rows: Vec<String> = self.rows.iter().map(tuple).collect();
-                format!("INSERT INTO {} VALUES {};\n", self.name, rows.join(", "))
-            }
+        if self.rows.is_empty() {
+            String::new()
+        } else {
+            let rows: Vec<String> = self.rows.iter().map(tuple).collect();
+            format!("INSERT INTO {} VALUES {};\n", self.name, rows.join(", "))
         }
     }
 

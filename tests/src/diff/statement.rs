@@ -224,12 +224,11 @@ impl<'a> StatementGenerator<'a> {
         // Join on a key, so that each target row matches at most one row. With several matches, the result is
         // unspecified.
         let filter = Tree::form(Sort::Part, &format!(" WHERE {key} = {table}.id AND ({{}})"), [condition]);
-        let tree = match self.once_in(2) {
-            true => Tree::form(Sort::Part, &format!("DELETE FROM {table} USING {other_name} o{{}}"), [filter]),
-            false => {
-                let set = self.assignments(&scope, table);
-                Tree::form(Sort::Part, &format!("UPDATE {table} SET {{}} FROM {other_name} o{{}}"), [set, filter])
-            }
+        let tree = if self.once_in(2) {
+            Tree::form(Sort::Part, &format!("DELETE FROM {table} USING {other_name} o{{}}"), [filter])
+        } else {
+            let set = self.assignments(&scope, table);
+            Tree::form(Sort::Part, &format!("UPDATE {table} SET {{}} FROM {other_name} o{{}}"), [set, filter])
         };
         (tree, Some(table))
     }

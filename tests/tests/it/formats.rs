@@ -77,9 +77,10 @@ fn dump_log(data_dir: &Path, starts: &BTreeMap<RegionId, Position>) -> String {
 
 /// Dumps the files in `directory` and its subdirectories as lines of `file PATH CONTENT`.
 fn dump_files(root: &Path, directory: &Path) -> String {
-    let of_path = |path: PathBuf| match path.is_dir() {
-        true => dump_files(root, &path),
-        false => {
+    let of_path = |path: PathBuf| {
+        if path.is_dir() {
+            dump_files(root, &path)
+        } else {
             format!("file {} {}\n", path.strip_prefix(root).unwrap().display(), hex::encode(fs::read(&path).unwrap()))
         }
     };

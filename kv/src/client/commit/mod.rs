@@ -89,10 +89,7 @@ impl CommitJob {
         let mutations = std::mem::take(&mut self.mutations);
         let one_pc = self.locks_to_verify.is_empty() || self.lock_lease_end.is_some();
         let reads = !self.reads.spans.is_empty();
-        match self.spilled {
-            true => Committer::spilled(mutations),
-            false => Committer::new(mutations, one_pc, reads),
-        }
+        if self.spilled { Committer::spilled(mutations) } else { Committer::new(mutations, one_pc, reads) }
     }
 }
 
@@ -450,10 +447,8 @@ impl CommitDriver {
         if head != run {
             return Ok(Event::Split(id, self.split_into_batches(run, deadline).await?));
         }
-        let reads = match protocol == Protocol::OnePc && validated.is_none() {
-            true => self.job.reads.spans.as_slice(),
-            false => &[],
-        };
+        let reads =
+            if protocol == Protocol::OnePc && validated.is_none() { self.job.reads.spans.as_slice() } else { &[] };
         if !reads.iter().all(|span| route.region.range.covers(span)) {
             return Ok(Event::ReadsElsewhere(id));
         }
@@ -516,9 +511,10 @@ impl CommitDriver {
             None => Ok(Event::Prewritten(id, Timestamp(response.min_commit_ts))),
             // Only a separate validation can pass the locks of a prepared transaction.
             Some(KeyErrorClass::Locked(lock)) => {
-                match has_reads && self.job.client.is_prepared_lock(&lock, deadline).await? {
-                    true => Ok(self.decline_one_pc(id)),
-                    false => Ok(Event::Locked(id, lock)),
+                if has_reads && self.job.client.is_prepared_lock(&lock, deadline).await? {
+                    Ok(self.decline_one_pc(id))
+                } else {
+                    Ok(Event::Locked(id, lock))
                 }
             }
             Some(KeyErrorClass::Error(Error::ReadConflict { .. } | Error::Fenced)) if has_reads => {

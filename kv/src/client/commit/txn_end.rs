@@ -57,9 +57,10 @@ impl Txn {
             return self.commit_spilled(&spilled, proven, tracked, options).await;
         }
         if locks.is_empty() && guarded.is_empty() {
-            return match mutations.is_empty() {
-                true => Ok(self.inner.start_ts),
-                false => self.commit_writes(mutations, Vec::new(), tracked, Timestamp::ZERO, options).await,
+            return if mutations.is_empty() {
+                Ok(self.inner.start_ts)
+            } else {
+                self.commit_writes(mutations, Vec::new(), tracked, Timestamp::ZERO, options).await
             };
         }
 
@@ -135,15 +136,17 @@ impl Txn {
                 return Box::pin(commit::run(CommitJob { leader_takes_floor: true, lock_lease_end, ..job })).await;
             }
             let floor = async {
-                Ok(match needs_pd {
-                    true => (client.store_read_counts(), client.timestamp().await?),
-                    false => (self.inner.store_read_counts.clone(), start_snapshot),
+                Ok(if needs_pd {
+                    (client.store_read_counts(), client.timestamp().await?)
+                } else {
+                    (self.inner.store_read_counts.clone(), start_snapshot)
                 })
             };
             let lease_start = async {
-                match uses_leases && lease_start.is_none() {
-                    true => Box::pin(client.renew_leases(start_ts, &proven, &mutations)).await.map(Some),
-                    false => Ok(lease_start),
+                if uses_leases && lease_start.is_none() {
+                    Box::pin(client.renew_leases(start_ts, &proven, &mutations)).await.map(Some)
+                } else {
+                    Ok(lease_start)
                 }
             };
             let ((known_reads, floor), lease_start) = try_join(floor, lease_start).await?;

@@ -50,9 +50,10 @@ impl Txn {
                         ..RowLocksRequest::default()
                     })
                 };
-                match is_held(client.call(&anchor, client.deadline(), request).await?.1)? {
-                    true => self.state()?.locks.replace_with_pack(anchor, keys, place),
-                    false => self.state()?.locks.cancel_request(&anchor),
+                if is_held(client.call(&anchor, client.deadline(), request).await?.1)? {
+                    self.state()?.locks.replace_with_pack(anchor, keys, place)
+                } else {
+                    self.state()?.locks.cancel_request(&anchor)
                 }
             }
         }

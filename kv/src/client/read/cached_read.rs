@@ -48,9 +48,10 @@ impl Txn {
         let route = client.inner.regions.read().locate(key)?;
         let target = Target { region: route.region.id, epoch: route.region.epoch, term: None };
         let state = self.inner.state.lock();
-        let read_index = match client.inner.rpc.local_store()? == route.store {
-            true => None,
-            false => Some(self.usable_barrier(&state)?.known_index(ts, &route, is_read)?),
+        let read_index = if client.inner.rpc.local_store()? == route.store {
+            None
+        } else {
+            Some(self.usable_barrier(&state)?.known_index(ts, &route, is_read)?)
         };
         (state.reads.is_none() && state.spill_state.is_none()).then_some((CachedRead { target, ts, read_index }, state))
     }

@@ -75,9 +75,10 @@ impl Client {
             commit_ts: validation.commit_ts.0,
             writes: writes.take().iter().map(Into::into).collect(),
         };
-        match self.inner.conflicts.knows_reads_from(first_change) && self.send_notice(members, notice).await {
-            true => Ok(()),
-            false => Err(Error::ReadConflict { key }),
+        if self.inner.conflicts.knows_reads_from(first_change) && self.send_notice(members, notice).await {
+            Ok(())
+        } else {
+            Err(Error::ReadConflict { key })
         }
     }
 

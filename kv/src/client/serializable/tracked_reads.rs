@@ -74,11 +74,12 @@ impl TrackedReads {
         }
         set.spans.add(range);
         drop(set);
-        match self.client.inner.conflicts.has_hidden_write(snapshot, range)
+        if self.client.inner.conflicts.has_hidden_write(snapshot, range)
             && !self.client.has_planted_bug(Planted::IgnoreNotices)
         {
-            true => Err(Error::ReadConflict { key: range.start.clone() }),
-            false => Ok(()),
+            Err(Error::ReadConflict { key: range.start.clone() })
+        } else {
+            Ok(())
         }
     }
 

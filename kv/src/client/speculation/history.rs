@@ -45,9 +45,10 @@ impl SpeculationHistory {
 
     pub(super) fn record_outcome(&mut self, statement: u64, is_valid: bool) {
         let penalty = &mut self.penalties[statement as usize % SLOTS];
-        *penalty = match is_valid {
-            true => penalty.saturating_sub(FAILURE_PENALTY / 2),
-            false => penalty.saturating_add(FAILURE_PENALTY),
+        *penalty = if is_valid {
+            penalty.saturating_sub(FAILURE_PENALTY / 2)
+        } else {
+            penalty.saturating_add(FAILURE_PENALTY)
         };
     }
 

@@ -115,9 +115,10 @@ impl RequestContext<'_> {
         let Some(part) = block.range.intersect(range) else { return Ok(None) };
         outdated_keys.retain(|key| part.contains(key));
         let bypassed_locks = bypassed_locks(request.own, request.passed.clone());
-        let refreshed = match self.inner.planted_bug.has(Planted::DeltaFromTheFuture) && outdated_keys.is_empty() {
-            true => DeltaRead::Layer(Arc::clone(&cached_delta)),
-            false => cached_delta.refresh(&read, (&part, &block.spec), outdated_keys, &bypassed_locks)?,
+        let refreshed = if self.inner.planted_bug.has(Planted::DeltaFromTheFuture) && outdated_keys.is_empty() {
+            DeltaRead::Layer(Arc::clone(&cached_delta))
+        } else {
+            cached_delta.refresh(&read, (&part, &block.spec), outdated_keys, &bypassed_locks)?
         };
         let delta = match refreshed {
             DeltaRead::Layer(delta) => delta,

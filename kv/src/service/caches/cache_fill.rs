@@ -45,9 +45,10 @@ struct CacheMiss {
 impl CacheMiss {
     /// Returns a snapshot from which the missed keys can be loaded.
     fn snapshot(&self, store: &dyn RegionStore) -> Option<RegionSnapshot> {
-        match self.is_follower {
-            true => store.applied_snapshot(&self.target, LogIndex(0)),
-            false => store.try_snapshot(&self.target)?.ok(),
+        if self.is_follower {
+            store.applied_snapshot(&self.target, LogIndex(0))
+        } else {
+            store.try_snapshot(&self.target)?.ok()
         }
     }
 }
@@ -102,9 +103,10 @@ fn drain_fill_queue(caches: &Caches, store: &dyn RegionStore) {
     };
     while let Some(miss) = next() {
         caches.rebalance();
-        let region = match miss.is_follower {
-            true => store.applied(&miss.target).map(|(view, _)| Arc::clone(&view.region)),
-            false => store.leased(&miss.target),
+        let region = if miss.is_follower {
+            store.applied(&miss.target).map(|(view, _)| Arc::clone(&view.region))
+        } else {
+            store.leased(&miss.target)
         };
         if let Some(region) = region {
             let fill = CacheFill { caches, store, miss: &miss, region: &region.range };

@@ -605,9 +605,10 @@ impl RocksSnapshot {
 
     /// Fails if a read of `cf` `touches` keys whose runs are unknown.
     fn check_readable(&self, cf: Cf, touches: impl FnOnce(&KeyRange) -> bool) -> Result<(), EngineError> {
-        match cf == Cf::Lock && self.unreadable_locks.as_deref().is_some_and(touches) {
-            true => Err(EngineError::Corrupt("a block of locks is damaged".into())),
-            false => Ok(()),
+        if cf == Cf::Lock && self.unreadable_locks.as_deref().is_some_and(touches) {
+            Err(EngineError::Corrupt("a block of locks is damaged".into()))
+        } else {
+            Ok(())
         }
     }
 

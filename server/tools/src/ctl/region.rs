@@ -243,10 +243,13 @@ async fn readable_bounds(client: &mut Client, regions: &[RegionStatus]) -> Vec<S
         keys.extend([range.start_key, range.end_key]);
     }
     let Ok(response) = client.describe_keys(DescribeKeysRequest { keys }).await else { return Vec::new() };
-    let printable = |(text, unbounded): (String, &str)| match text.is_empty() {
-        true => unbounded.to_owned(),
-        // Users choose names and keys, which must not control the administrator's terminal.
-        false => text.replace(char::is_control, "?"),
+    let printable = |(text, unbounded): (String, &str)| {
+        if text.is_empty() {
+            unbounded.to_owned()
+        } else {
+            // Users choose names and keys, which must not control the administrator's terminal.
+            text.replace(char::is_control, "?")
+        }
     };
     response.into_inner().texts.into_iter().zip(["first key", "last key"].into_iter().cycle()).map(printable).collect()
 }

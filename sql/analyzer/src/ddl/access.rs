@@ -244,9 +244,10 @@ impl AccessStatement {
         let text = parsed.text();
         let change = match parsed.node() {
             Node::GrantStmt(grant) => {
-                let objects = match grant.targtype == GrantTargetType::ACL_TARGET_ALL_IN_SCHEMA {
-                    true => name_parts(&grant.objects).into_iter().map(ObjectName::AllIn).collect(),
-                    false => grant.objects.iter().flatten().map(|node| object_name(node, text)).collect(),
+                let objects = if grant.targtype == GrantTargetType::ACL_TARGET_ALL_IN_SCHEMA {
+                    name_parts(&grant.objects).into_iter().map(ObjectName::AllIn).collect()
+                } else {
+                    grant.objects.iter().flatten().map(|node| object_name(node, text)).collect()
                 };
                 Some(AccessChange::Acl(AclChange::from_grant(grant)?, objects))
             }

@@ -156,9 +156,10 @@ impl CreateIndex {
     /// Converts a key WITHOUT OVERLAPS. Fails with 42601 for a single column, and with 42701 for a repeated one.
     pub(super) fn from_temporal_key(node: &Constraint) -> Result<Self> {
         let columns = name_parts(&node.keys);
-        let (key, kind) = match node.contype == ConstrType::CONSTR_PRIMARY {
-            true => (Some(TemporalKey::Primary), "primary key"),
-            false => (Some(TemporalKey::Unique), "unique"),
+        let (key, kind) = if node.contype == ConstrType::CONSTR_PRIMARY {
+            (Some(TemporalKey::Primary), "primary key")
+        } else {
+            (Some(TemporalKey::Unique), "unique")
         };
         if columns.len() < 2 {
             return Err(Error::new(

@@ -135,9 +135,10 @@ fn missing_object(definer: &Definer<'_>, kind: O, name: &Node, error: Error) -> 
         }
         (O::OBJECT_CAST, Node::List(list)) if is_object => {
             let mut probe = Analyzer::new(definer.catalog(), definer.analyzer.session);
-            match type_names(list).all(|name| probe.type_name(name).is_ok()) {
-                true => format!("cast from type {}", types(list).join(" to type ")),
-                false => return error,
+            if type_names(list).all(|name| probe.type_name(name).is_ok()) {
+                format!("cast from type {}", types(list).join(" to type "))
+            } else {
+                return error;
             }
         }
         (O::OBJECT_COLLATION, Node::List(parts)) if is_object => format!("collation \"{}\"", names(parts).join(".")),
@@ -266,9 +267,10 @@ impl Definer<'_> {
     /// Resolves the type of ALTER DOMAIN or of ALTER TYPE with labels. `noun` names the kind that `is_right` accepts.
     fn altered_type(&mut self, name: &List, noun: &str, is_right: fn(&Type) -> bool) -> Result<u32> {
         let oid = self.type_oid(&named_type(name.clone()))?;
-        match self.catalog().type_of(oid).is_some_and(|row| is_right(&row)) {
-            true => Ok(oid),
-            false => Err(wrong_type(format!("{} is not {noun}", self.analyzer.type_text(oid)))),
+        if self.catalog().type_of(oid).is_some_and(|row| is_right(&row)) {
+            Ok(oid)
+        } else {
+            Err(wrong_type(format!("{} is not {noun}", self.analyzer.type_text(oid))))
         }
     }
 }

@@ -86,9 +86,10 @@ fn check(definer: &mut Definer<'_>, cast: &Cast) -> Result<()> {
     }
     // PostgreSQL also calls such a cast from `to_json` and the other functions that build JSON.
     let is_scalar = object_of(cast.source).is_some() && !source.is_row() && source.domain().is_none();
-    match matches!(cast.method, CastMethod::Function(_)) && cast.target == oid::JSON && is_scalar {
-        true => Err(not_yet("a cast function from a user-defined scalar type to json")),
-        false => Ok(()),
+    if matches!(cast.method, CastMethod::Function(_)) && cast.target == oid::JSON && is_scalar {
+        Err(not_yet("a cast function from a user-defined scalar type to json"))
+    } else {
+        Ok(())
     }
 }
 

@@ -103,9 +103,10 @@ pub(super) fn find(definer: &mut Definer<'_>, kind: ObjectType, name: &ObjectWit
     let lists_all =
         (is_procedure || is_routine) && parameters(&name.objfuncargs).all(|one| one.mode == Mode::FUNC_PARAM_DEFAULT);
     let mut all = definer.analyzer.functions_named(&parts)?;
-    all.retain(|row| match name.args_unspecified {
-        true => is_routine || is_procedure == (row.kind == FunctionKind::Procedure),
-        false => {
+    all.retain(|row| {
+        if name.args_unspecified {
+            is_routine || is_procedure == (row.kind == FunctionKind::Procedure)
+        } else {
             row.input_types == types || lists_all && row.arguments.iter().map(|one| one.ty).eq(types.iter().copied())
         }
     });
@@ -311,9 +312,10 @@ fn assign(list: &mut Vec<String>, Assignment { name, value }: Assignment) {
 }
 
 fn check_rows(function: &Function) -> Result<()> {
-    match function.options.rows > 0.0 && !function.returns_set {
-        true => Err(invalid_value("ROWS is not applicable when function does not return a set")),
-        false => Ok(()),
+    if function.options.rows > 0.0 && !function.returns_set {
+        Err(invalid_value("ROWS is not applicable when function does not return a set"))
+    } else {
+        Ok(())
     }
 }
 

@@ -104,9 +104,10 @@ pub(super) fn find_family(definer: &Definer<'_>, method: Method, parts: &[&str])
 /// Returns the access method of a new class or family. Only the script of an extension may use that extension's.
 fn creation_method(definer: &Definer<'_>, name: Option<&str>) -> Result<Method> {
     let method = method_named(name.unwrap_or_default())?;
-    match definer.is_loading() || METHODS.iter().any(|builtin| builtin.oid == method.oid) {
-        true => Ok(method),
-        false => Err(not_yet(&format!("a user-defined operator class or family for access method {}", method.name))),
+    if definer.is_loading() || METHODS.iter().any(|builtin| builtin.oid == method.oid) {
+        Ok(method)
+    } else {
+        Err(not_yet(&format!("a user-defined operator class or family for access method {}", method.name)))
     }
 }
 
@@ -472,9 +473,10 @@ fn check_class(definer: &Definer<'_>, class: &OperatorClass, type_name: &str) ->
         .analyzer
         .default_operator_class(class.input_type, BTREE)
         .is_some_and(|other| object_of(other.oid).is_none());
-    match class.method == BTREE || class.method == HASH && !has_equality {
-        true => Err(not_yet(&format!("a user-defined default {} operator class", method_name(class.method)))),
-        false => Ok(()),
+    if class.method == BTREE || class.method == HASH && !has_equality {
+        Err(not_yet(&format!("a user-defined default {} operator class", method_name(class.method))))
+    } else {
+        Ok(())
     }
 }
 
@@ -502,15 +504,16 @@ fn alter_members(definer: &mut Definer<'_>, definition: &mut Definition, alter: 
             if is_operator { ("operator", method.strategies) } else { ("function", method.functions) };
         let number = item_number(item, noun, highest)?;
         let [left, right] = item_types(definer, item)?.unwrap_or_default();
-        let member = match is_operator {
-            true => operators
+        let member = if is_operator {
+            operators
                 .iter()
                 .find(|row| (row.left, row.right, row.strategy) == (left, right, number))
-                .map(|row| (row.oid, row.class, row.operator)),
-            false => functions
+                .map(|row| (row.oid, row.class, row.operator))
+        } else {
+            functions
                 .iter()
                 .find(|row| (row.left, row.right, row.number) == (left, right, number))
-                .map(|row| (row.oid, row.class, row.function)),
+                .map(|row| (row.oid, row.class, row.function))
         };
         let message =
             || format!("{noun} {number}{} does not exist in operator family \"{name}\"", pair(definer, left, right));

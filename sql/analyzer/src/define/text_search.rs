@@ -157,9 +157,10 @@ fn check_options(template: &TextSearchTemplate, all: &[(&str, &DefElem)]) -> Res
             _ => {}
         }
     }
-    match is_required && !all.iter().any(|(name, _)| name.eq_ignore_ascii_case(known[0])) {
-        true => Err(invalid_value(format!("missing {} parameter", known[0]))),
-        false => Ok(()),
+    if is_required && !all.iter().any(|(name, _)| name.eq_ignore_ascii_case(known[0])) {
+        Err(invalid_value(format!("missing {} parameter", known[0])))
+    } else {
+        Ok(())
     }
 }
 

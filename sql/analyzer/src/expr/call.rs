@@ -260,9 +260,10 @@ impl Analyzer<'_> {
             let names = call.argument_names()?;
             let signature =
                 self.call_signature(call.names, CallShape { types: &types, names: &names, ..CallShape::default() });
-            let (verb, hint) = match call.is_procedure {
-                true => ("is not", "To call a function, use SELECT."),
-                false => ("is", "To call a procedure, use CALL."),
+            let (verb, hint) = if call.is_procedure {
+                ("is not", "To call a function, use SELECT.")
+            } else {
+                ("is", "To call a procedure, use CALL.")
             };
             return Err(error_at(SqlState::WRONG_OBJECT_TYPE, format!("{signature} {verb} a procedure"), call.at)
                 .with_hint(hint));
@@ -450,9 +451,10 @@ const STAR_NEEDED: &str = "{}(*) must be used to call a parameterless aggregate 
 /// is a call of the cast's function or a cast by way of `text`, so it does not depend on the cast itself.
 fn marked_cast(analyzer: &Analyzer<'_>, mut args: Vec<Expr>) -> Expr {
     let is_implicit = args.get(2).and_then(Expr::as_const).and_then(pg::Value::as_bool) == Some(true);
-    let (form, call_form) = match is_implicit {
-        true => (CastForm::Implicit, FuncForm::ImplicitCast),
-        false => (CastForm::Explicit, FuncForm::ExplicitCast),
+    let (form, call_form) = if is_implicit {
+        (CastForm::Implicit, FuncForm::ImplicitCast)
+    } else {
+        (CastForm::Explicit, FuncForm::ExplicitCast)
     };
     let mut conversion = args.swap_remove(0);
     match &mut conversion.kind {

@@ -70,12 +70,11 @@ impl Analyzer<'_> {
         items.iter_mut().for_each(|item| item.lateral = Lateral::No);
 
         let mut join = Join::new(kind, left, right, None);
-        let using = match node.isNatural {
-            true => {
-                let is_common = |name: &&str| right_columns.iter().any(|(own, _)| own == name);
-                left_columns.iter().map(|(name, _)| name.as_str()).filter(is_common).collect()
-            }
-            false => names(&node.usingClause),
+        let using = if node.isNatural {
+            let is_common = |name: &&str| right_columns.iter().any(|(own, _)| own == name);
+            left_columns.iter().map(|(name, _)| name.as_str()).filter(is_common).collect()
+        } else {
+            names(&node.usingClause)
         };
         let mut columns = self.merge_columns(&mut join, &using, &left_columns, &right_columns)?;
         let is_stored_outer = self.source.stored.is_some() && kind != JoinKind::Inner;

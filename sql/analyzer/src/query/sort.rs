@@ -176,9 +176,10 @@ impl Analyzer<'_> {
         is_aggregate: bool,
     ) -> Result<Vec<SortGroup>> {
         if let Some(extra) = sort.iter().map(|key| &targets[key.target]).find(|target| target.junk) {
-            let message = match is_aggregate {
-                true => "in an aggregate with DISTINCT, ORDER BY expressions must appear in argument list",
-                false => "for SELECT DISTINCT, ORDER BY expressions must appear in select list",
+            let message = if is_aggregate {
+                "in an aggregate with DISTINCT, ORDER BY expressions must appear in argument list"
+            } else {
+                "for SELECT DISTINCT, ORDER BY expressions must appear in select list"
             };
             return Err(error_at(SqlState::INVALID_COLUMN_REFERENCE, message, extra.expr.place()));
         }
@@ -188,9 +189,10 @@ impl Analyzer<'_> {
             self.add_equality_key(&mut keys, targets, target, at)?;
         }
         if keys.is_empty() {
-            let message = match is_aggregate {
-                true => "an aggregate with DISTINCT must have at least one argument",
-                false => "SELECT DISTINCT must have at least one column",
+            let message = if is_aggregate {
+                "an aggregate with DISTINCT must have at least one argument"
+            } else {
+                "SELECT DISTINCT must have at least one column"
             };
             return Err(Error::new(SqlState::SYNTAX_ERROR, message));
         }

@@ -100,9 +100,10 @@ impl Analyzer<'_> {
             }
             declared.push(name_of(item).to_owned());
         }
-        let items = match clause.recursive {
-            true => ordered_items(clause)?,
-            false => items_of(clause).map(|item| (item, false)).collect(),
+        let items = if clause.recursive {
+            ordered_items(clause)?
+        } else {
+            items_of(clause).map(|item| (item, false)).collect()
         };
         let level = self.level_mut();
         level.later_items = declared;

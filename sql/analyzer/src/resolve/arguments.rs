@@ -160,9 +160,10 @@ impl Analyzer<'_> {
     pub fn resolve_outputs(&self, function: &Function, actual: &[u32]) -> Result<Vec<(String, u32)>> {
         let column = |(number, output): (usize, &Argument)| {
             let name = if output.name.is_empty() { format!("column{number}") } else { output.name.clone() };
-            match is_polymorphic(output.ty) {
-                true => Ok((name, self.resolve_polymorphic(actual, &mut function.input_types.clone(), output.ty)?)),
-                false => Ok((name, output.ty)),
+            if is_polymorphic(output.ty) {
+                Ok((name, self.resolve_polymorphic(actual, &mut function.input_types.clone(), output.ty)?))
+            } else {
+                Ok((name, output.ty))
             }
         };
         (1..).zip(function.outputs()).map(column).collect()

@@ -118,9 +118,10 @@ impl Analyzer<'_> {
 
     /// Finds the way between the base types of two types. Rows, literals and pseudo-types are not considered.
     pub(crate) fn conversion(&self, from: u32, to: u32, context: Coercion) -> Option<Conversion> {
-        match self.is_younger_cast(from, to) && self.converts_through_text(from, to, context) {
-            true => Some(Conversion::ThroughText),
-            false => self.present_conversion(from, to, context),
+        if self.is_younger_cast(from, to) && self.converts_through_text(from, to, context) {
+            Some(Conversion::ThroughText)
+        } else {
+            self.present_conversion(from, to, context)
         }
     }
 

@@ -66,9 +66,10 @@ impl Analyzer<'_> {
     fn literal_category(&self, declared: impl Iterator<Item = u32>) -> Option<(u8, bool)> {
         let offered = Vec::from_iter(declared.map(|ty| self.type_category(ty)));
         let first = offered.first()?.0;
-        let category = match offered.iter().any(|(category, _)| *category == STRING) {
-            true => STRING,
-            false => offered.iter().all(|(category, _)| *category == first).then_some(first)?,
+        let category = if offered.iter().any(|(category, _)| *category == STRING) {
+            STRING
+        } else {
+            offered.iter().all(|(category, _)| *category == first).then_some(first)?
         };
         Some((category, offered.contains(&(category, true))))
     }

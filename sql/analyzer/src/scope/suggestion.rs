@@ -146,9 +146,10 @@ impl Analyzer<'_> {
             return error.with_hint(format!("Perhaps you meant to reference the table alias \"{own_name}\"."));
         }
         let error = error.with_detail(out_of_reach(own_name));
-        match self.needs_lateral(item) {
-            true => error.with_hint("To reference that table, you must mark this subquery with LATERAL."),
-            false => error,
+        if self.needs_lateral(item) {
+            error.with_hint("To reference that table, you must mark this subquery with LATERAL.")
+        } else {
+            error
         }
     }
 

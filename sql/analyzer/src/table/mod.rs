@@ -177,9 +177,10 @@ impl Analyzer<'_> {
     }
 
     fn check_immutable_generation(&self, expr: &Expr) -> Result<()> {
-        match expr.ty == oid::UNKNOWN || volatility(&**self.catalog, expr)? == Volatility::Immutable {
-            true => Ok(()),
-            false => Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, "generation expression is not immutable")),
+        if expr.ty == oid::UNKNOWN || volatility(&**self.catalog, expr)? == Volatility::Immutable {
+            Ok(())
+        } else {
+            Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, "generation expression is not immutable"))
         }
     }
 }

@@ -182,9 +182,10 @@ impl ConstraintBuilder<'_> {
             self.catalog.type_of(operator.left).is_some_and(|row| matches!(row.kind, TypeKind::Pseudo));
         let ty = if is_polymorphic { self.constant(part, &Value::Null).ty } else { operator.left };
         let value = if self.is_stored { part.collated() } else { part.expr.clone() };
-        match ty == value.ty && (self.is_stored || part.collation == value.collation) {
-            true => value,
-            false => Expr::new(ExprKind::Relabel(Box::new(value), CastForm::Explicit), ty),
+        if ty == value.ty && (self.is_stored || part.collation == value.collation) {
+            value
+        } else {
+            Expr::new(ExprKind::Relabel(Box::new(value), CastForm::Explicit), ty)
         }
     }
 

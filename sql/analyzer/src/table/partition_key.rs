@@ -81,13 +81,14 @@ impl Analyzer<'_> {
         };
         let at = position(element.location);
         let Some((attnum, column)) = table.column_named(name) else {
-            return Err(match SYSTEM_COLUMNS.contains(&name) {
-                true => invalid(format!("cannot use system column \"{name}\" in partition key")).with_position(at),
-                false => error_at(
+            return Err(if SYSTEM_COLUMNS.contains(&name) {
+                invalid(format!("cannot use system column \"{name}\" in partition key")).with_position(at)
+            } else {
+                error_at(
                     SqlState::UNDEFINED_COLUMN,
                     format!("column \"{name}\" named in partition key does not exist"),
                     at,
-                ),
+                )
             });
         };
         let var = ExprKind::Var(Var { relation: 0, attnum, levels_up: 0 });
@@ -194,9 +195,10 @@ let ty = self.type_text(ty);
                 self.catalog.family_operator(class.family, class.input_type, class.input_type, strategy)
             })
         };
-        match self.default_operator_class(ty, BTREE).is_some_and(|default| operators(&default) == operators(class)) {
-            true => Ok(None),
-            false => Err(unsupported("a range or list partition key in the order of a user-defined operator class")),
+        if self.default_operator_class(ty, BTREE).is_some_and(|default| operators(&default) == operators(class)) {
+            Ok(None)
+        } else {
+            Err(unsupported("a range or list partition key in the order of a user-defined operator class"))
         }
     }
 

@@ -82,9 +82,10 @@ impl CatalogSnapshot {
 
     /// Fails with 42501 unless the current user may SET ROLE to `role`.
     pub fn check_can_set_role(&self, role: u32) -> SqlResult<()> {
-        match self.can_set_role(self.user(), role) {
-            true => Ok(()),
-            false => Err(denied(format!("must be able to SET ROLE \"{}\"", self.roles().name_of(role)))),
+        if self.can_set_role(self.user(), role) {
+            Ok(())
+        } else {
+            Err(denied(format!("must be able to SET ROLE \"{}\"", self.roles().name_of(role))))
         }
     }
 

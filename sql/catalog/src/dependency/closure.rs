@@ -152,9 +152,12 @@ impl<'a> DropClosure<'a> {
         };
         let listed = self.drop_order.iter().rev().filter(|(address, _)| is_listed(*address));
         let listed = Vec::from_iter(listed.filter_map(|(address, cause)| Some((*address, (*cause)?))));
-        let mut lines = Vec::from_iter(listed.iter().take(MAX_LISTED).map(|(address, cause)| match cascade {
-            true => format!("drop cascades to {}", described(*address)),
-            false => format!("{} depends on {}", described(*address), described(*cause)),
+        let mut lines = Vec::from_iter(listed.iter().take(MAX_LISTED).map(|(address, cause)| {
+            if cascade {
+                format!("drop cascades to {}", described(*address))
+            } else {
+                format!("{} depends on {}", described(*address), described(*cause))
+            }
         }));
         match listed.len().saturating_sub(MAX_LISTED) {
             0 => {}

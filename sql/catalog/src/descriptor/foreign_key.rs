@@ -54,9 +54,10 @@ impl ForeignKeyDescriptor {
     /// Returns the positions of the columns that a SET NULL or SET DEFAULT action assigns. `deleted` is true for ON
     /// DELETE, and false for ON UPDATE.
     pub fn set_by(&self, deleted: bool) -> Vec<usize> {
-        match deleted && !self.set_on_delete.is_empty() {
-            true => self.set_on_delete.iter().filter_map(|place| self.columns.get(*place)).copied().collect(),
-            false => self.columns.clone(),
+        if deleted && !self.set_on_delete.is_empty() {
+            self.set_on_delete.iter().filter_map(|place| self.columns.get(*place)).copied().collect()
+        } else {
+            self.columns.clone()
         }
     }
 

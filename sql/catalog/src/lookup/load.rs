@@ -73,12 +73,14 @@ impl CatalogSnapshot {
     /// Like [`Self::definition_of`], for a look-up, to which an object that cannot be loaded does not exist.
     pub(super) fn visible_definition(&self, id: u32) -> Option<Arc<Definition>> {
         let cached = self.definitions.slot(id).ok()?.definition.get().cloned();
-        cached.or_else(|| match is_loading(id) {
-            true => self.view_outline(id),
-            false => self
-                .definition_of(id)
-                .inspect_err(|error| tracing::warn!(id, %error, "a definition cannot be read"))
-                .ok(),
+        cached.or_else(|| {
+            if is_loading(id) {
+                self.view_outline(id)
+            } else {
+                self.definition_of(id)
+                    .inspect_err(|error| tracing::warn!(id, %error, "a definition cannot be read"))
+                    .ok()
+            }
         })
     }
 

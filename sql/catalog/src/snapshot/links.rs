@@ -157,9 +157,10 @@ impl CatalogSnapshot {
         };
         let referenced =
             Vec::from_iter(key.referenced.iter().filter_map(|at| holder.position(&parent.columns[*at].name)));
-        let index = match key.period {
-            true => holder.temporal_key_over(&referenced).map(|index| index.id),
-            false => holder.unique_index(&referenced),
+        let index = if key.period {
+            holder.temporal_key_over(&referenced).map(|index| index.id)
+        } else {
+            holder.unique_index(&referenced)
         };
         let index = index.ok_or_else(|| no_unique_index(holder))?;
         Ok(ForeignKeyDescriptor { referenced, index, ..key.clone() })

@@ -263,9 +263,10 @@ impl ColumnBuilder {
     }
     /// Creates a builder for `capacity` values of a table column; see [`stored_field`].
     pub fn stored(column_type: ColumnType, capacity: usize) -> Self {
-        match column_type.is_opaque() {
-            true => ColumnBuilder::Opaque(BinaryBuilder::new(), column_type),
-            false => ColumnBuilder::new(column_type, capacity),
+        if column_type.is_opaque() {
+            ColumnBuilder::Opaque(BinaryBuilder::new(), column_type)
+        } else {
+            ColumnBuilder::new(column_type, capacity)
         }
     }
     /// Appends a value. Fails with XX000 if it is not of the column's type, and with 0A000 for a numeric that is NaN or

@@ -91,9 +91,8 @@ pub(super) fn comparison_operands(left: &BoundExpr, right: &BoundExpr) -> Option
                 _ => 2,
             };
             let to = if wide(left.form) >= wide(right.form) { left.form } else { right.form };
-            let widened = |encoded: &BoundExpr| match encoded.form == to {
-                true => encoded.expr.clone(),
-                false => cast(encoded.expr.clone(), data_type(to)),
+            let widened = |encoded: &BoundExpr| {
+                if encoded.form == to { encoded.expr.clone() } else { cast(encoded.expr.clone(), data_type(to)) }
             };
             (widened(left), widened(right))
         }

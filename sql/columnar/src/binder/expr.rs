@@ -182,15 +182,13 @@ impl Binder<'_> {
             return Err(unsupported_error("LATERAL"));
         }
         let place = usize::try_from(var.attnum - 1).map_err(|_| unsupported_error("a whole row or a system column"))?;
-        let encoded = match level.grouped {
-            false => level.relations.get(var.relation).and_then(|columns| columns.get(place)).cloned(),
+        let encoded = if level.grouped {
             // After grouping, only the columns that the aggregation outputs can be read.
-            true => {
-                let local_var = Var { levels_up: 0, ..var };
-                let computed =
-                    level.computed_exprs.iter().find(|(computed, _)| computed.kind == ExprKind::Var(local_var));
-                computed.map(|(_, encoded)| encoded.clone())
-            }
+            let local_var = Var { levels_up: 0, ..var };
+            let computed = level.computed_exprs.iter().find(|(computed, _)| computed.kind == ExprKind::Var(local_var));
+            computed.map(|(_, encoded)| encoded.clone())
+        } else {
+            level.relations.get(var.relation).and_then(|columns| columns.get(place)).cloned()
         };
         let encoded = encoded.ok_or_else(|| unsupported_error("this column"))?;
         if var.levels_up == 0 {

@@ -187,9 +187,10 @@ impl Binder<'_> {
                 None,
             ))
         };
-        match aggregate.order.is_empty() {
-            true => plan_builtin_aggregate(name, argument, column_type_of(oid)?, distinct, &call),
-            false => Ok(argument.and_then(|argument| plan_percentile(name, aggregate, &argument, &call))),
+        if aggregate.order.is_empty() {
+            plan_builtin_aggregate(name, argument, column_type_of(oid)?, distinct, &call)
+        } else {
+            Ok(argument.and_then(|argument| plan_percentile(name, aggregate, &argument, &call)))
         }
     }
 }
@@ -200,9 +201,10 @@ impl Binder<'_> {
 /// DataFusion assumes that a unique column of one join side determines all other columns, and so drops sort and group
 /// keys (`findings/datafusion_group_order.sh`).
 pub(super) fn group_key(value: &BoundExpr, input: &LogicalPlanBuilder) -> Df {
-    match input.schema().functional_dependencies().is_empty() {
-        true => value.expr.clone(),
-        false => function::call("same", Kernel::Same, vec![value.clone()], value.form),
+    if input.schema().functional_dependencies().is_empty() {
+        value.expr.clone()
+    } else {
+        function::call("same", Kernel::Same, vec![value.clone()], value.form)
     }
 }
 
@@ -293,9 +295,10 @@ fn sum_operand(argument: &BoundExpr) -> Option<(Df, ColumnType)> {
         }
         PgType::Numeric => {
             let (precision, scale) = argument.form.precision_scale()?;
-            let summand = match precision <= SUMMAND_DIGITS {
-                true => cast(argument.expr.clone(), data_type(numeric_type(SUMMAND_DIGITS, scale))),
-                false => Summand::function().call(vec![argument.expr.clone()]),
+            let summand = if precision <= SUMMAND_DIGITS {
+                cast(argument.expr.clone(), data_type(numeric_type(SUMMAND_DIGITS, scale)))
+            } else {
+                Summand::function().call(vec![argument.expr.clone()])
             };
             (summand, numeric_type(MAX_PRECISION, scale))
         }

@@ -269,9 +269,10 @@ impl Binder<'_> {
         let keys = query.sort.iter().map(|item| self.sort_key(query, item, &columns[item.target]));
         let plan = plan.sort(keys.collect::<SqlResult<Vec<_>>>()?).map_err(from_datafusion)?;
         // Preserve the order of a subquery in FROM for the outer query, as PostgreSQL does.
-        match constant_limit(query.limit_clause.count.as_ref())?.is_none() && self.level().in_from {
-            true => Ok(OrderedSubquery::plan(plan.build().map_err(from_datafusion)?).into()),
-            false => Ok(plan),
+        if constant_limit(query.limit_clause.count.as_ref())?.is_none() && self.level().in_from {
+            Ok(OrderedSubquery::plan(plan.build().map_err(from_datafusion)?).into())
+        } else {
+            Ok(plan)
         }
     }
 

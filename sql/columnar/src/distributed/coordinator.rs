@@ -208,9 +208,12 @@ impl Coordinator {
             }
         }
         let mut parts = parts.into_iter();
-        let replace = |node: Plan| match node.is::<DistributedExec>() {
-            true => Ok(Transformed::yes(parts.next().unwrap_or(node))),
-            false => Ok(Transformed::no(node)),
+        let replace = |node: Plan| {
+            if node.is::<DistributedExec>() {
+                Ok(Transformed::yes(parts.next().unwrap_or(node)))
+            } else {
+                Ok(Transformed::no(node))
+            }
         };
         Arc::clone(&plan).transform_up(replace).data().unwrap_or(plan)
     }

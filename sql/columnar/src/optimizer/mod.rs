@@ -108,9 +108,12 @@ fn optimize(plan: LogicalPlan, shared: &mut Vec<[Arc<LogicalPlan>; 2]>) -> Resul
             break;
         }
     }
-    plan.apply_with_subqueries(|node| match matches!(node, LogicalPlan::Join(_)) && has_wide_scan(node)? {
-        true => not_impl_err!("a join of very wide rows, over columns,"),
-        false => Ok(TreeNodeRecursion::Continue),
+    plan.apply_with_subqueries(|node| {
+        if matches!(node, LogicalPlan::Join(_)) && has_wide_scan(node)? {
+            not_impl_err!("a join of very wide rows, over columns,")
+        } else {
+            Ok(TreeNodeRecursion::Continue)
+        }
     })?;
     Ok(join_order::order(plan)?.data)
 }

@@ -25,9 +25,12 @@ pub fn check_subqueries(plan: &LogicalPlan) -> SqlResult<()> {
         if let Some(Subplan { source: SubplanSource::Shared(shared), .. }) = Subplan::of(node) {
             check_subqueries(shared).map_err(external)?;
         }
-        node.apply_expressions(|expr| match expr.exists(|expr| Ok(!is_supported(node, expr)?))? {
-            true => Err(external(SqlError::unsupported("a subquery that is no join, over columns,"))),
-            false => Ok(TreeNodeRecursion::Continue),
+        node.apply_expressions(|expr| {
+            if expr.exists(|expr| Ok(!is_supported(node, expr)?))? {
+                Err(external(SqlError::unsupported("a subquery that is no join, over columns,")))
+            } else {
+                Ok(TreeNodeRecursion::Continue)
+            }
         })
     });
     checked.map(drop).map_err(from_datafusion)

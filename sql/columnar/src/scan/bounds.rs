@@ -258,9 +258,10 @@ impl CompiledBounds {
         let lower = side(&self.bounds.lower)?;
         let upper = side(&self.bounds.upper)?;
         let ranges = keys.into_iter().filter_map(|prefix| range(&prefix, &lower, &upper, *column));
-        Ok(Spans::Ranges(match self.bounds.fixed.is_empty() {
-            true => ranges.flat_map(|range| self.form.shards().spread(&range)).collect(),
-            false => ranges.collect(),
+        Ok(Spans::Ranges(if self.bounds.fixed.is_empty() {
+            ranges.flat_map(|range| self.form.shards().spread(&range)).collect()
+        } else {
+            ranges.collect()
         }))
     }
 }

@@ -125,9 +125,12 @@ impl TableProvider for RegionTable {
         // The optimizer can turn a subquery into a join only while its conditions are in a filter.
         let is_of_subquery =
             |expr: &Expr| Ok(matches!(expr, Expr::OuterReferenceColumn(..) | Expr::Exists(_) | Expr::InSubquery(_)));
-        let support = |filter: &&Expr| match filter.exists(is_of_subquery)? {
-            true => Ok(TableProviderFilterPushDown::Unsupported),
-            false => Ok(TableProviderFilterPushDown::Exact),
+        let support = |filter: &&Expr| {
+            if filter.exists(is_of_subquery)? {
+                Ok(TableProviderFilterPushDown::Unsupported)
+            } else {
+                Ok(TableProviderFilterPushDown::Exact)
+            }
         };
         filters.iter().map(support).collect()
     }

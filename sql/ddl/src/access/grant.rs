@@ -119,13 +119,10 @@ impl RequestedPrivileges {
             if let Some(privilege) = privilege.filter(|privilege| privilege & !valid != 0) {
                 return Err(invalid_grant_error(format!("invalid privilege type {} for {noun}", acl::name(privilege))));
             }
-            match columns.is_empty() {
-                true => {
-                    requested.object_level = requested.object_level.zip(privilege).map(|(earlier, new)| earlier | new)
-                }
-                false => requested
-                    .column_level
-                    .extend(columns.iter().map(|column| (column.clone(), privilege.unwrap_or(valid)))),
+            if columns.is_empty() {
+                requested.object_level = requested.object_level.zip(privilege).map(|(earlier, new)| earlier | new)
+            } else {
+                requested.column_level.extend(columns.iter().map(|column| (column.clone(), privilege.unwrap_or(valid))))
             }
         }
         Ok(requested)
@@ -345,11 +342,10 @@ impl<'a> GrantExecution<'a> {
         let options = if self.change.grant_option { privileges } else { 0 };
         self.grantees.iter().try_for_each(|&grantee| {
             let item = AclItem { grantee, grantor, privileges, options };
-            match self.change.grants {
-                true => acl.grant(item, &grantors),
-                false => {
-                    acl.revoke(AclItem { privileges: privileges & !options, ..item }, self.change.cascade, &grantors)
-                }
+            if self.change.grants {
+                acl.grant(item, &grantors)
+            } else {
+                acl.revoke(AclItem { privileges: privileges & !options, ..item }, self.change.cascade, &grantors)
             }
         })
     }

@@ -63,9 +63,10 @@ impl Administrator<'_> {
                 check_not_granted_back(roles, role, grantor, &members)?;
             }
             for &member in &members {
-                notices.extend(match change.grants {
-                    true => grant(roles, [role, member, grantor], change.options)?,
-                    false => revoke(roles, [role, member, grantor], change)?,
+                notices.extend(if change.grants {
+                    grant(roles, [role, member, grantor], change.options)?
+                } else {
+                    revoke(roles, [role, member, grantor], change)?
                 });
             }
         }
@@ -78,11 +79,10 @@ impl Administrator<'_> {
         let verb = if grants { "grant" } else { "revoke" };
         let name = roles.name_of(role);
         let refusal = || {
-            let detail = match roles.is_superuser(role) {
-                true => {
-                    format!("Only roles with the SUPERUSER attribute may {verb} roles with the SUPERUSER attribute.")
-                }
-                false => format!("Only roles with the ADMIN option on role \"{name}\" may {verb} this role."),
+            let detail = if roles.is_superuser(role) {
+                format!("Only roles with the SUPERUSER attribute may {verb} roles with the SUPERUSER attribute.")
+            } else {
+                format!("Only roles with the ADMIN option on role \"{name}\" may {verb} this role.")
             };
             denied(format!("permission denied to {verb} role \"{name}\"")).with_detail(detail)
         };
@@ -116,9 +116,10 @@ fn check_not_granted_back(roles: &Roles, role: u32, grantor: u32, members: &[u32
     let mut rest = roles.clone();
     rest.memberships.retain(|grant| grant.role != role || !members.contains(&grant.member));
     members.iter().for_each(|member| revoke_dependents(&mut rest, role, *member));
-    match rest.is_direct_admin(grantor, role) && !members.contains(&POSTGRES_OID) {
-        true => Ok(()),
-        false => Err(invalid_grant_error("ADMIN option cannot be granted back to your own grantor")),
+    if rest.is_direct_admin(grantor, role) && !members.contains(&POSTGRES_OID) {
+        Ok(())
+    } else {
+        Err(invalid_grant_error("ADMIN option cannot be granted back to your own grantor"))
     }
 }
 

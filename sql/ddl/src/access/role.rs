@@ -549,11 +549,10 @@ fn check_new_name(roles: &Roles, name: &str) -> SqlResult<()> {
 }
 
 fn check_reserved(name: &str, detail: &str) -> SqlResult<()> {
-    match name.starts_with(RESERVED) {
-        true => {
-            let message = format!("role name \"{name}\" is reserved");
-            Err(SqlError::new(SqlState::RESERVED_NAME, message).with_detail(detail))
-        }
-        false => Ok(()),
+    if name.starts_with(RESERVED) {
+        let message = format!("role name \"{name}\" is reserved");
+        Err(SqlError::new(SqlState::RESERVED_NAME, message).with_detail(detail))
+    } else {
+        Ok(())
     }
 }

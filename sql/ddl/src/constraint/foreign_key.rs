@@ -143,9 +143,10 @@ pub(crate) fn check_persistence_change(
     table: &TableDescriptor,
     unlogged: bool,
 ) -> SqlResult<()> {
-    let (others, to, from) = match unlogged {
-        true => (table.family.referrers.clone(), "unlogged", "logged"),
-        false => (Vec::from_iter(table.foreign_keys.iter().map(|key| key.parent)), "logged", "unlogged"),
+    let (others, to, from) = if unlogged {
+        (table.family.referrers.clone(), "unlogged", "logged")
+    } else {
+        (Vec::from_iter(table.foreign_keys.iter().map(|key| key.parent)), "logged", "unlogged")
     };
     let mut others = others.into_iter().filter(|id| *id != table.id).filter_map(|id| catalog.by_id(id));
     let name = &table.name;
@@ -222,9 +223,10 @@ fn deferrable_key_error(parent: &TableDescriptor, kind: &str) -> SqlError {
 /// deferrable.
 fn unique_index(parent: &TableDescriptor, columns: &[usize]) -> SqlResult<u32> {
     parent.unique_index(columns).ok_or_else(|| {
-        match parent.public_indexes().any(|index| index.unique && index.is_over(columns)) {
-            true => deferrable_key_error(parent, "unique constraint"),
-            false => catalog::snapshot::links::no_unique_index(parent),
+        if parent.public_indexes().any(|index| index.unique && index.is_over(columns)) {
+            deferrable_key_error(parent, "unique constraint")
+        } else {
+            catalog::snapshot::links::no_unique_index(parent)
         }
     })
 }
@@ -367,9 +369,10 @@ pub async fn inherit(
     }
     let columns =
         column_positions(partition, &Vec::from_iter(key.columns.iter().map(|at| table.columns[*at].name.clone())))?;
-    let name = match partition.has_constraint(&key.name) {
-        true => numbered_name(&pending.catalog, partition, &key.name),
-        false => key.name.clone(),
+    let name = if partition.has_constraint(&key.name) {
+        numbered_name(&pending.catalog, partition, &key.name)
+    } else {
+        key.name.clone()
     };
     let copy = ForeignKeyDescriptor { id: gateway.new_ids(1).await?, name, columns, ..key.clone() };
     if copy.enforced && !copy.validated {

@@ -285,19 +285,18 @@ pub async fn create(
         crate::cluster_version::check(gateway, &pending.catalog, &trial).await?;
     }
     if on_expressions.entries != IndexEntryKind::None {
-        match create.concurrently {
-            true => {
-                index::build_concurrently(
-                    gateway,
-                    &calling,
-                    id,
-                    &|table| table.expression_indexes.push(on_expressions.clone()),
-                    create,
-                    transaction,
-                )
-                .await?
-            }
-            false => index::fill_in(gateway, pending, table, new, codec.clone(), transaction).await?,
+        if create.concurrently {
+            index::build_concurrently(
+                gateway,
+                &calling,
+                id,
+                &|table| table.expression_indexes.push(on_expressions.clone()),
+                create,
+                transaction,
+            )
+            .await?
+        } else {
+            index::fill_in(gateway, pending, table, new, codec.clone(), transaction).await?
         }
         wait_for_vector_graphs(gateway, &codec, transaction).await?;
         return Ok(None);

@@ -56,11 +56,10 @@ pub(crate) fn set_key_class(key: &mut IndexKey, found: KeyClass<'_>) {
 
 /// Fails with 0A000 for a unique index whose class has another equality than the key's type `type_oid`.
 pub(crate) fn check_equality(is_unique: bool, found: KeyClass<'_>, type_oid: u32) -> SqlResult<()> {
-    match is_unique && found.class.changes_equality(type_oid) {
-        true => {
-            Err(SqlError::unsupported(format!("uniqueness by the equality of operator class {}", found.class.name)))
-        }
-        false => Ok(()),
+    if is_unique && found.class.changes_equality(type_oid) {
+        Err(SqlError::unsupported(format!("uniqueness by the equality of operator class {}", found.class.name)))
+    } else {
+        Ok(())
     }
 }
 

@@ -125,9 +125,10 @@ fn reset_partition_index(
         || !table.is_valid_index(index_id)
         || partition_options(&table, index_id) != partition_options(root, above);
     if differs && !index_tree(&catalog, &table, index_id).into_iter().any(is_needed) {
-        match table.indexes.iter().any(|index| index.id == index_id) {
-            true => index::remove(pending, &table, index_id),
-            false => expression_index::remove(pending, &table, &name),
+        if table.indexes.iter().any(|index| index.id == index_id) {
+            index::remove(pending, &table, index_id)
+        } else {
+            expression_index::remove(pending, &table, &name)
         }
         return Ok(true);
     }

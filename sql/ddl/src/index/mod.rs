@@ -428,9 +428,10 @@ pub async fn build_concurrently(
     let open = |table: &mut TableDescriptor| set_state(table, index, true, false);
     let (table, version) = update_descriptor(gateway, table.id, None, open).await?;
     gateway.publish(version).await?;
-    match table.stored_indexes().any(|(id, _)| id == index) {
-        true => Ok(()),
-        false => Err(SqlError::serialization("Another session dropped the index while it was built.")),
+    if table.stored_indexes().any(|(id, _)| id == index) {
+        Ok(())
+    } else {
+        Err(SqlError::serialization("Another session dropped the index while it was built."))
     }
 }
 

@@ -118,9 +118,10 @@ pub async fn check(
 fn decode_row(target: &Target, key: &Bytes, value: &Bytes) -> Result<Vec<Datum>, String> {
     let row = target.codec.decode(key, value).map_err(|error| error.message.clone())?;
     let has_key = target.table.key.iter().all(|at| !row[*at].is_null());
-    match has_key && target.codec.key(&row).is_ok_and(|encoded_key| encoded_key == key) {
-        true => Ok(row),
-        false => Err("its values have another key".into()),
+    if has_key && target.codec.key(&row).is_ok_and(|encoded_key| encoded_key == key) {
+        Ok(row)
+    } else {
+        Err("its values have another key".into())
     }
 }
 

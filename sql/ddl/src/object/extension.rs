@@ -141,9 +141,10 @@ async fn create(
     let name = &create.name;
     if name == LANGUAGE || pending.catalog.extension(name).is_some() {
         let message = format!("extension \"{name}\" already exists");
-        return match create.if_not_exists {
-            true => Ok(vec![notice(SqlState::DUPLICATE_OBJECT, format!("{message}, skipping"))]),
-            false => Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message)),
+        return if create.if_not_exists {
+            Ok(vec![notice(SqlState::DUPLICATE_OBJECT, format!("{message}, skipping"))])
+        } else {
+            Err(SqlError::new(SqlState::DUPLICATE_OBJECT, message))
         };
     }
     let schema = target_schema(&pending.catalog, create, session_snapshot)?;

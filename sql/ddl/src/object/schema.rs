@@ -25,9 +25,10 @@ pub(super) fn rename(pending: &mut PendingDdl, schema: &Object, names: &Arc<dyn 
     let mut objects = vec![Arc::clone(schema)];
     for object in before.objects().filter(|object| object.id != schema.id) {
         let is_generated = object.is_bindable() || object.kind == ObjectKind::Collation;
-        let now = match is_generated && affected.contains(&object.id) {
-            true => super::restated(object, super::stored_form(&*before.definition_of(object.id)?, &analysed, names)?),
-            false => ObjectDescriptor::clone(object),
+        let now = if is_generated && affected.contains(&object.id) {
+            super::restated(object, super::stored_form(&*before.definition_of(object.id)?, &analysed, names)?)
+        } else {
+            ObjectDescriptor::clone(object)
         };
         let path = object.path.iter().map(renamed).collect();
         let now = ObjectDescriptor { schema: renamed(&object.schema), path, version: object.version, ..now };

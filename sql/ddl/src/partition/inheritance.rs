@@ -318,14 +318,13 @@ pub fn merge(
             .by_id(id)
             .is_some_and(|old| if is_column { old.position(&name).is_some() } else { has_check(old, &name) })
     };
-    let (inherited, message) = match is_column {
-        true => (
+    let (inherited, message) = if is_column {
+        (
             before.parents_with_column(heir, &name),
             format!("merging definition of column \"{name}\" for child \"{}\"", heir.name),
-        ),
-        false => {
-            (before.parents_with_check(heir, &name), format!("merging constraint \"{name}\" with inherited definition"))
-        }
+        )
+    } else {
+        (before.parents_with_check(heir, &name), format!("merging constraint \"{name}\" with inherited definition"))
     };
     if had(heir.id) && inherited == 0 {
         let names = std::slice::from_ref(&name);
@@ -373,11 +372,12 @@ pub fn check_all_inherited(table: &TableDescriptor) -> SqlResult<()> {
     if table.not_nulls().any(|constraint| constraint.no_inherit) {
         return Err(crate::constraint::not_null::partitioned_no_inherit_error());
     }
-    match table.checks.iter().any(|check| check.no_inherit) {
-        true => Err(invalid_definition_error(format!(
+    if table.checks.iter().any(|check| check.no_inherit) {
+        Err(invalid_definition_error(format!(
             "cannot add NO INHERIT constraint to partitioned table \"{}\"",
             table.name
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }

@@ -181,10 +181,11 @@ fn merge_inherited(
         }
         let inherited_at = all.columns.iter().position(|candidate| candidate.name == *name).filter(|_| !is_partition);
         notices.extend(inherited_at.map(|at| {
-            match at == declared_position {
-                true => notice(format!("merging column \"{name}\" with inherited definition")),
-                false => notice(format!("moving and merging column \"{name}\" with inherited definition"))
-                    .with_detail("User-specified column moved to the position of the inherited column."),
+            if at == declared_position {
+                notice(format!("merging column \"{name}\" with inherited definition"))
+            } else {
+                notice(format!("moving and merging column \"{name}\" with inherited definition"))
+                    .with_detail("User-specified column moved to the position of the inherited column.")
             }
         }));
         merge_column(catalog, &mut all.columns, column, "column")?;
@@ -410,12 +411,13 @@ async fn check_rows(place: DdlScope<'_>, pending: &PendingDdl, id: u32, attached
     let checked = validate::check(place.gateway, place.transaction, table, &check).await;
     checked.map_err(|error| match error.sqlstate {
         SqlState::CHECK_VIOLATION => {
-            let message = match attached {
-                true => format!("partition constraint of relation \"{}\" is violated by some row", table.name),
-                false => format!(
+            let message = if attached {
+                format!("partition constraint of relation \"{}\" is violated by some row", table.name)
+            } else {
+                format!(
                     "updated partition constraint for default partition \"{}\" would be violated by some row",
                     table.name
-                ),
+                )
             };
             SqlError::new(SqlState::CHECK_VIOLATION, message).with_table(&table.schema, &table.name)
         }

@@ -15,9 +15,10 @@ use crate::{PendingDdl, constraint::foreign_key, object::sequence};
 
 /// Returns `error`, or with IF EXISTS a "skipping" notice instead.
 fn error_or_skip_notice(error: SqlError, if_exists: bool) -> SqlResult<Option<SqlError>> {
-    match if_exists {
-        true => Ok(Some(SqlError::notice(Severity::Notice, SqlState::SUCCESS, format!("{}, skipping", error.message)))),
-        false => Err(error),
+    if if_exists {
+        Ok(Some(SqlError::notice(Severity::Notice, SqlState::SUCCESS, format!("{}, skipping", error.message))))
+    } else {
+        Err(error)
     }
 }
 

@@ -290,9 +290,10 @@ fn reject_system_target(catalog: &CatalogSnapshot, table: &Table, action: &Alter
         }
         _ => return Ok(()),
     };
-    match super::column::is_system(name) {
-        true => Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("cannot {verb} system column \"{name}\""))),
-        false => Ok(()),
+    if super::column::is_system(name) {
+        Err(SqlError::new(SqlState::FEATURE_NOT_SUPPORTED, format!("cannot {verb} system column \"{name}\"")))
+    } else {
+        Ok(())
     }
 }
 

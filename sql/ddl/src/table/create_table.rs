@@ -100,9 +100,10 @@ pub fn check_temporary_names(before: &CatalogSnapshot, pending: &PendingDdl) -> 
     let hides = |(schema, name): (&String, &String)| {
         schema.starts_with(catalog::descriptor::TEMPORARY) && pg::relations::named("pg_catalog", name).is_some()
     };
-    match names.any(hides) {
-        true => Err(SqlError::unsupported("a temporary relation with the name of a system relation")),
-        false => Ok(()),
+    if names.any(hides) {
+        Err(SqlError::unsupported("a temporary relation with the name of a system relation"))
+    } else {
+        Ok(())
     }
 }
 
@@ -249,11 +250,10 @@ struct TableDefinition {
 
 /// Fails with 54011 for too many columns.
 pub fn check_width(create: &CreateTable) -> SqlResult<()> {
-    match create.columns.len() < MAX_COLUMNS {
-        true => Ok(()),
-        false => {
-            Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, format!("tables can have at most {MAX_COLUMNS} columns")))
-        }
+    if create.columns.len() < MAX_COLUMNS {
+        Ok(())
+    } else {
+        Err(SqlError::new(SqlState::TOO_MANY_COLUMNS, format!("tables can have at most {MAX_COLUMNS} columns")))
     }
 }
 

@@ -110,9 +110,10 @@ impl Input {
     #[inline]
     pub fn next(&mut self, node: &Node, execution: &mut Execution) -> SqlResult<bool> {
         execution.tick()?;
-        match execution.state.instrumentation.is_empty() {
-            true => self.advance(node, execution),
-            false => self.advance_measured(node, execution),
+        if execution.state.instrumentation.is_empty() {
+            self.advance(node, execution)
+        } else {
+            self.advance_measured(node, execution)
         }
     }
 

@@ -158,9 +158,10 @@ impl SubplanState {
         let spill = &execution.state.spill;
         let (complete, partial) = self.keys.get_or_insert_with(|| (KeySet::new(spill), KeySet::new(spill)));
         while self.input.next(&plan.root, execution)? {
-            match encode_fields(keys, |key| &key.inner, key, execution)? {
-                true => complete.insert(key)?,
-                false => partial.insert(key)?,
+            if encode_fields(keys, |key| &key.inner, key, execution)? {
+                complete.insert(key)?
+            } else {
+                partial.insert(key)?
             };
         }
         if complete.is_empty() && partial.is_empty() {

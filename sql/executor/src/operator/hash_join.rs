@@ -117,10 +117,13 @@ impl Operator for HashJoinState {
                         return Ok(true);
                     }
                 }
-                Phase::UnmatchedInner(_) => match self.load_chunk(&node, execution)? {
-                    true => self.phase = Phase::Outer,
-                    false => return Ok(false),
-                },
+                Phase::UnmatchedInner(_) => {
+                    if self.load_chunk(&node, execution)? {
+                        self.phase = Phase::Outer
+                    } else {
+                        return Ok(false);
+                    }
+                }
             }
         }
     }
@@ -280,9 +283,10 @@ impl JoinTable {
     fn insert(&mut self, key: &[u8], columns: &[ColumnId], execution: &Execution) -> bool {
         let row = self.rows.len();
         let (key, is_new) = self.keys.insert(key);
-        match is_new {
-            true => self.chains.push((row, row)),
-            false => self.rows[std::mem::replace(&mut self.chains[key].1, row)].next = Some(row),
+        if is_new {
+            self.chains.push((row, row))
+        } else {
+            self.rows[std::mem::replace(&mut self.chains[key].1, row)].next = Some(row)
         }
         self.rows.push(InnerRow { key, next: None, has_match: false });
         self.values.extend(execution.values(columns).cloned());

@@ -222,9 +222,10 @@ async fn lock_row(
         None => txn.lock_rows(keys, lock).await.map_err(|error| lock_error(table, error))?.pop().unwrap_or_default(),
     };
     row.own_change = txn.own_change(key).unwrap_or(row.own_change);
-    match *has_waited && known_version(txn.read_ts().await?, &row).is_none() {
-        true => locking.newer_version(txn, table, key, row, lock).await,
-        false => locking.version(txn, table, key, row, lock).await,
+    if *has_waited && known_version(txn.read_ts().await?, &row).is_none() {
+        locking.newer_version(txn, table, key, row, lock).await
+    } else {
+        locking.version(txn, table, key, row, lock).await
     }
 }
 

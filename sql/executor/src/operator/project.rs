@@ -30,9 +30,10 @@ impl Operator for ProjectState {
     type Node = Project;
 
     fn rescan(&mut self, node: NodeRef<Project>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
-        match execution.plan.nextval_batch_node == Some(node.header.id) {
-            true => self.batch.get_or_insert_default().rescan(demand),
-            false => self.input.rescan(demand),
+        if execution.plan.nextval_batch_node == Some(node.header.id) {
+            self.batch.get_or_insert_default().rescan(demand)
+        } else {
+            self.input.rescan(demand)
         }
         Ok(())
     }

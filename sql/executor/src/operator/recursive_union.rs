@@ -37,9 +37,10 @@ impl Operator for RecursiveUnionState {
 
     fn next(&mut self, node: NodeRef<RecursiveUnion>, execution: &mut Execution) -> SqlResult<bool> {
         loop {
-            let (input, branch) = match self.is_recursing {
-                true => (&mut self.recursive, &node.recursive),
-                false => (&mut self.initial, &node.initial),
+            let (input, branch) = if self.is_recursing {
+                (&mut self.recursive, &node.recursive)
+            } else {
+                (&mut self.initial, &node.initial)
             };
             if !input.next(&branch.node, execution)? {
                 execution.state.work_tables.retain(|(name, _)| *name != node.work_table);

@@ -73,9 +73,10 @@ impl ReversibleNode {
             NodeKind::Filter(filter) => {
                 let input = Box::new(reversible(&filter.input));
                 let conditions = filter.conditions.clone();
-                match filter.is_one_time {
-                    true => Self::OneTimeFilter { input, conditions, passes: None },
-                    false => Self::Filter { input, conditions },
+                if filter.is_one_time {
+                    Self::OneTimeFilter { input, conditions, passes: None }
+                } else {
+                    Self::Filter { input, conditions }
                 }
             }
             NodeKind::Project(project) => {
@@ -357,9 +358,10 @@ impl ReversibleLimit {
             }
             _ => {}
         }
-        match has_row {
-            true => self.position += 1,
-            false => self.edge = Some(LimitEdge { direction: Direction::Forward, row: None }),
+        if has_row {
+            self.position += 1
+        } else {
+            self.edge = Some(LimitEdge { direction: Direction::Forward, row: None })
         }
         Ok(has_row)
     }

@@ -59,9 +59,10 @@ impl Operator for SortState {
 impl SortState {
     fn sort_batch(&mut self, node: NodeRef<Sort>, execution: &mut Execution) -> SqlResult<()> {
         let mut sorter = Sorter::new(&execution.state.spill, self.bound.and_then(|rows| rows.try_into().ok()));
-        match node.keys.iter().all(|key| key.order.is_encodable()) {
-            true => self.fill(&mut sorter, node, execution)?,
-            false => self.fill_by_comparisons(&mut sorter, node, execution)?,
+        if node.keys.iter().all(|key| key.order.is_encodable()) {
+            self.fill(&mut sorter, node, execution)?
+        } else {
+            self.fill_by_comparisons(&mut sorter, node, execution)?
         }
         sorter.order_ties_as_postgres();
         execution.record(node.header, |measured| measured.has_spilled |= sorter.has_spilled());

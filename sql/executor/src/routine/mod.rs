@@ -97,9 +97,12 @@ impl<'a> Invocation<'a> {
     }
 
     fn run_plpgsql(&self, runtime: &Runtime<'_>) -> Result<plpgsql::ResultSet> {
-        run_in_frame(runtime, &self.function, |frame| match is_do_block(&self.function) {
-            true => plpgsql::run_inline(frame, &self.function.source, false),
-            false => plpgsql::run_function(frame, self.call(), self.arguments),
+        run_in_frame(runtime, &self.function, |frame| {
+            if is_do_block(&self.function) {
+                plpgsql::run_inline(frame, &self.function.source, false)
+            } else {
+                plpgsql::run_function(frame, self.call(), self.arguments)
+            }
         })
     }
 }

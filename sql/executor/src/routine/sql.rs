@@ -238,9 +238,10 @@ pub(super) fn inlinable_body(frame: &CallFrame<'_>, call: FunctionCall<'_>) -> O
 /// Runs the function. Returns its value, or all values of a set-returning function.
 pub(super) fn call(frame: &CallFrame<'_>, call: FunctionCall<'_>, arguments: &[Value]) -> Result<Vec<Value>> {
     let mut rows = start(frame, call, arguments, false)?;
-    match call.function.returns_set {
-        true => std::iter::from_fn(|| rows.next(&frame.runtime()).transpose()).collect(),
-        false => Ok(vec![rows.next(&frame.runtime())?.unwrap_or(Value::Null)]),
+    if call.function.returns_set {
+        std::iter::from_fn(|| rows.next(&frame.runtime()).transpose()).collect()
+    } else {
+        Ok(vec![rows.next(&frame.runtime())?.unwrap_or(Value::Null)])
     }
 }
 

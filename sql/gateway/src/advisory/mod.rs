@@ -225,10 +225,7 @@ impl SessionAdvisoryLocks {
             state.lease_expirations = lapses;
         }
         state.held_locks.add(name, shared, scope);
-        match state.lease_expirations == self.catalog.lapses() {
-            true => Ok(true),
-            false => Err(SqlError::locks_lost()),
-        }
+        if state.lease_expirations == self.catalog.lapses() { Ok(true) } else { Err(SqlError::locks_lost()) }
     }
 
     /// Releases one session-level hold of a lock. Returns `false` if the session has no such hold.
@@ -452,10 +449,7 @@ async fn read_holders(txn: &Txn, key: &[u8]) -> SqlResult<Vec<Holder>> {
 /// outcome; the caller then retries.
 async fn commit_holders(txn: Txn, records: &[(Bytes, Vec<Holder>)]) -> SqlResult<bool> {
     for (key, holders) in records {
-        match holders.is_empty() {
-            true => txn.delete(key.clone())?,
-            false => txn.put(key.clone(), encode(holders))?,
-        }
+        if holders.is_empty() { txn.delete(key.clone())? } else { txn.put(key.clone(), encode(holders))? }
     }
     match txn.commit(CommitOptions { floor: CommitTsFloor::StartTs, max_commit_ts: None }).await {
         Ok(_) => Ok(true),

@@ -166,9 +166,10 @@ impl TableLocks {
         taking.acquired = true;
         // The lock is valid only if this gateway's catalog lease has not expired during the attempt. If the lease
         // expires later, `SchemaFence` aborts the transaction.
-        match self.catalog.lapses() == lapses && self.catalog.holds() {
-            true => Ok(AttemptOutcome::Granted),
-            false => Err(SqlError::serialization("The gateway's catalog lease ran out.")),
+        if self.catalog.lapses() == lapses && self.catalog.holds() {
+            Ok(AttemptOutcome::Granted)
+        } else {
+            Err(SqlError::serialization("The gateway's catalog lease ran out."))
         }
     }
 
@@ -308,9 +309,10 @@ impl TableLocks {
         let clock = &self.config.clock;
         let key = record::queue_key(table);
         let behind = async {
-            match in_the_way.is_empty() {
-                true => std::future::pending().await,
-                false => txn.wait_behind(&key, in_the_way, &request.label).await,
+            if in_the_way.is_empty() {
+                std::future::pending().await
+            } else {
+                txn.wait_behind(&key, in_the_way, &request.label).await
             }
         };
         let late = async {

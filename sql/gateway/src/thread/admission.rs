@@ -91,9 +91,10 @@ impl Admission {
             freed.take().into_iter().for_each(|number| queue.release(number));
             let Some((waiter, number)) = queue.pop(now) else { return };
             drop(queue);
-            match waiter.is_canceled() {
-                true => freed = Some(number),
-                false => drop(waiter.send(CpuSlot { admission: self, number })),
+            if waiter.is_canceled() {
+                freed = Some(number)
+            } else {
+                drop(waiter.send(CpuSlot { admission: self, number }))
             }
         }
     }

@@ -172,9 +172,10 @@ fn move_to_thread() -> impl Future<Output = SqlResult<()>> {
 /// Completes when the other tasks that are ready have been polled.
 pub async fn yield_now() {
     let mut polled = false;
-    poll_fn(|context| match std::mem::replace(&mut polled, true) {
-        true => Poll::Ready(()),
-        false => {
+    poll_fn(|context| {
+        if std::mem::replace(&mut polled, true) {
+            Poll::Ready(())
+        } else {
             context.waker().wake_by_ref();
             Poll::Pending
         }

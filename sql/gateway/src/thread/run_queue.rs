@@ -159,9 +159,10 @@ impl<W> RunQueue<W> {
         let is_by_age = is_due && self.takes_oldest;
         let mut eligible =
             self.waiters_by_priority.iter().filter(|(priority, _)| self.has_free_slot(**priority, is_due));
-        let priority = match is_by_age {
-            true => *eligible.min_by_key(|(_, level)| level.front().map(|(arrival, _)| *arrival))?.0,
-            false => *eligible.next()?.0,
+        let priority = if is_by_age {
+            *eligible.min_by_key(|(_, level)| level.front().map(|(arrival, _)| *arrival))?.0
+        } else {
+            *eligible.next()?.0
         };
         if is_due {
             self.extra_turn_at = now;

@@ -65,9 +65,10 @@ impl TransitionState {
         let moving = row.moving.as_ref().filter(|_| is_moving && is_users);
         let catalog::Transition { function: forward, final_function: last, final_extra: has_extra, .. } =
             *moving.unwrap_or(&row.plain);
-        let initial = match bivariate::AGGREGATES.contains(&row.oid) {
-            true => Some(bivariate::INITIAL_STATE),
-            false => moving.unwrap_or(&row.plain).initial.as_deref(),
+        let initial = if bivariate::AGGREGATES.contains(&row.oid) {
+            Some(bivariate::INITIAL_STATE)
+        } else {
+            moving.unwrap_or(&row.plain).initial.as_deref()
         };
         let declared = moving.unwrap_or(&row.plain).state_type;
         let inputs = declaration.input_types.iter().copied().zip(arguments.iter().copied());

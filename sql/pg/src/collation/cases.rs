@@ -90,9 +90,12 @@ impl Collator {
         let letters = Vec::from_iter(text.chars());
         let mut result = String::new();
         let mut at = 0;
-        let is_alphanumeric = |letter: char| match self.is_simple_builtin() {
-            true => letter.is_alphabetic() || letter.is_ascii_digit(),
-            false => letter.is_alphanumeric(),
+        let is_alphanumeric = |letter: char| {
+            if self.is_simple_builtin() {
+                letter.is_alphabetic() || letter.is_ascii_digit()
+            } else {
+                letter.is_alphanumeric()
+            }
         };
         let continues = |at: usize| {
             let is_between = |test: fn(char) -> bool| {

@@ -185,9 +185,10 @@ impl Encoding {
         let Some((_, table)) = self.conversion_table(text) else { return Ok(Cow::Borrowed(text)) };
         let mut out = Vec::with_capacity(text.len());
         for character in String::from_utf8_lossy(text).chars() {
-            match character.is_ascii() {
-                true => out.push(character as u8),
-                false => push_code(table.code(character).map_or_else(|| missing(character), Ok)?, &mut out),
+            if character.is_ascii() {
+                out.push(character as u8)
+            } else {
+                push_code(table.code(character).map_or_else(|| missing(character), Ok)?, &mut out)
             }
         }
         Ok(Cow::Owned(out))

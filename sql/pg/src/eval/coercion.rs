@@ -48,13 +48,12 @@ impl Compiler<'_> {
                 }
                 scope.runtime().activate();
                 let text = scope.runtime().output(from, value)?;
-                match gives_text {
-                    true => Ok(Value::Text(text)),
-                    false => {
-                        crate::kernel::register_type(to);
-                        let value = crate::compat::kernels::parse_input(to, &text, scope.runtime())?;
-                        scope.runtime().check_named_schema(to, &text, &value).map(|()| value)
-                    }
+                if gives_text {
+                    Ok(Value::Text(text))
+                } else {
+                    crate::kernel::register_type(to);
+                    let value = crate::compat::kernels::parse_input(to, &text, scope.runtime())?;
+                    scope.runtime().check_named_schema(to, &text, &value).map(|()| value)
                 }
             })
         }))

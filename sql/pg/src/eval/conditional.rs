@@ -114,11 +114,13 @@ impl Compiler<'_> {
     pub fn distinct(self, equal: u32, wants_equal: bool, operands: &[Expr]) -> Result<CompiledExpr> {
         let (equal, pair) = self.operator(equal, operands, oid::BOOL)?;
         Ok(CompiledExpr::predicate(move |scope| {
-            let is_equal =
-                with_evaluated_pair(&pair, scope, |left, right, scope| match left.is_null() || right.is_null() {
-                    true => Ok(Some(left.is_null() == right.is_null())),
-                    false => equal.test(left, right, scope.runtime()),
-                });
+            let is_equal = with_evaluated_pair(&pair, scope, |left, right, scope| {
+                if left.is_null() || right.is_null() {
+                    Ok(Some(left.is_null() == right.is_null()))
+                } else {
+                    equal.test(left, right, scope.runtime())
+                }
+            });
             Ok(is_equal?.map(|is_equal| is_equal == wants_equal))
         }))
     }

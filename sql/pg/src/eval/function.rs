@@ -84,9 +84,10 @@ impl NativeCode {
         static BUILT_IN: LazyLock<Vec<OnceLock<NativeCode>>> =
             LazyLock::new(|| builtin::procs().iter().map(|_| OnceLock::new()).collect());
         let is_alias = oids::object_of(function.oid).is_some() && function.language == oids::INTERNAL;
-        let at = match is_alias {
-            true => builtin::procs().iter().position(|row| row.lang == oids::INTERNAL && row.src == function.source),
-            false => builtin::proc_row(function.oid),
+        let at = if is_alias {
+            builtin::procs().iter().position(|row| row.lang == oids::INTERNAL && row.src == function.source)
+        } else {
+            builtin::proc_row(function.oid)
         };
         let Some((row, slot)) = at.and_then(|at| builtin::procs().get(at).zip(BUILT_IN.get(at))) else {
             return NativeCode::default();

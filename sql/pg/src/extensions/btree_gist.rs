@@ -29,8 +29,9 @@ fn distance(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let minus = minus
         .and_then(|row| rupg_func::kernel(row.code))
         .ok_or_else(|| invalid_parameter_error("the type has no distance"))?;
-    match rupg_func::compare(*argument_type, left, *argument_type, right)?.is_lt() {
-        true => minus(call, &[right.clone(), left.clone()]),
-        false => minus(call, arguments),
+    if rupg_func::compare(*argument_type, left, *argument_type, right)?.is_lt() {
+        minus(call, &[right.clone(), left.clone()])
+    } else {
+        minus(call, arguments)
     }
 }

@@ -151,9 +151,10 @@ pub(crate) fn index_terms(text: &str, rules: LetterRules) -> BTreeSet<Vec<u8>> {
 fn format_trigram(trigram: [i8; 3]) -> String {
     let bytes = trigram.map(|byte| byte as u8);
     let is_printable = bytes.iter().all(|byte| byte.is_ascii_graphic() || *byte == b' ');
-    match is_printable {
-        true => bytes.iter().map(|byte| char::from(*byte)).collect(),
-        false => format!("0x{:02x}{:02x}{:02x}", bytes[0], bytes[1], bytes[2]),
+    if is_printable {
+        bytes.iter().map(|byte| char::from(*byte)).collect()
+    } else {
+        format!("0x{:02x}{:02x}{:02x}", bytes[0], bytes[1], bytes[2])
     }
 }
 

@@ -139,9 +139,10 @@ impl Operator {
     pub fn equality(self, left: &Expr, right: &Expr) -> Option<Expr> {
         const EQUAL: i16 = 3;
         let [from, to] = [left, right].map(|operand| crate::catalog::types::base_type(operand.ty));
-        let row = match is_pseudo_type(self.row.left) {
-            true => Some(self.row).filter(|_| self.strategy == Some(Strategy::Equal))?,
-            false => builtin::operator_by_oid(builtin::opfamily_member(self.family, from, to, EQUAL)?)?,
+        let row = if is_pseudo_type(self.row.left) {
+            Some(self.row).filter(|_| self.strategy == Some(Strategy::Equal))?
+        } else {
+            builtin::operator_by_oid(builtin::opfamily_member(self.family, from, to, EQUAL)?)?
         };
         Some(make_call(row.code, FuncForm::Operator(row.oid), vec![left.clone(), right.clone()], oid::BOOL))
     }

@@ -34,9 +34,10 @@ struct OpenGroup {
 /// Fails with 0A000 if the pattern, which is a function's second argument, has such a back reference.
 pub(crate) fn check(arguments: &[Value]) -> Result<()> {
     let pattern = arguments.get(1).and_then(Value::as_str).unwrap_or_default().as_bytes();
-    match pattern.windows(2).any(|pair| matches!(pair, [b'\\', b'1'..=b'9'])) && is_unsupported(pattern) {
-        true => Err(not_yet("a back reference to a group that may be absent, or empty and repeated,")),
-        false => Ok(()),
+    if pattern.windows(2).any(|pair| matches!(pair, [b'\\', b'1'..=b'9'])) && is_unsupported(pattern) {
+        Err(not_yet("a back reference to a group that may be absent, or empty and repeated,"))
+    } else {
+        Ok(())
     }
 }
 

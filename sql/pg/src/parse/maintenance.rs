@@ -187,9 +187,10 @@ fn check_options(statement: &VacuumStmt, analyzes: bool, full: bool) -> Result<(
             _ => {}
         }
     }
-    match !analyzes && tables(&statement.rels).iter().any(|table| !table.columns.is_empty()) {
-        true => refuse("ANALYZE option must be specified when a column list is provided"),
-        false => Ok(()),
+    if !analyzes && tables(&statement.rels).iter().any(|table| !table.columns.is_empty()) {
+        refuse("ANALYZE option must be specified when a column list is provided")
+    } else {
+        Ok(())
     }
 }
 

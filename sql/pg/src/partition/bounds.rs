@@ -164,13 +164,14 @@ impl PartitionBounds {
             if self.compare_range_bounds(lower, end).is_ge() || self.compare_range_bounds(start, upper).is_ge() {
                 return None;
             }
-            let at = match self.compare_range_bounds(start, lower).is_le() {
-                true => deciding_column(start, lower).unwrap_or(if self.bounds.iter().any(ends_at_lower) {
+            let at = if self.compare_range_bounds(start, lower).is_le() {
+                deciding_column(start, lower).unwrap_or(if self.bounds.iter().any(ends_at_lower) {
                     lower.len() - 1
                 } else {
                     0
-                }),
-                false => lower.len() + deciding_column(start, upper).unwrap_or(0),
+                })
+            } else {
+                lower.len() + deciding_column(start, upper).unwrap_or(0)
             };
             Some(BoundConflict::Overlap(*oid, Some(at)))
         })

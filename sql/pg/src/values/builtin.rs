@@ -104,10 +104,7 @@ impl Builtin {
             let first = self.steps[0].run(arguments, runtime)?;
             self.steps[1..].iter().try_fold(first, |value, step| step.run(&[value], runtime))
         };
-        match self.is_immutable {
-            true => NO_SESSION.with(run),
-            false => run(&Runtime::without_catalog(&session_snapshot())),
-        }
+        if self.is_immutable { NO_SESSION.with(run) } else { run(&Runtime::without_catalog(&session_snapshot())) }
     }
 }
 
@@ -139,9 +136,10 @@ impl Step {
         match self {
             Step::Function(row, kernel, constants) => {
                 let call = Call { session: runtime, args: row.argtypes, ret: row.rettype, variadic: false, want: None };
-                match constants.is_empty() {
-                    true => kernel(&call, arguments),
-                    false => kernel(&call, &[arguments, constants].concat()),
+                if constants.is_empty() {
+                    kernel(&call, arguments)
+                } else {
+                    kernel(&call, &[arguments, constants].concat())
                 }
             }
             Step::Relabel(to) => Ok(match (&arguments[0], *to == oid::INT4) {

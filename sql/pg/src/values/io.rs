@@ -74,10 +74,7 @@ pub fn builtin_parts(oid: u32) -> Vec<u32> {
     let mut next = vec![oid];
     let mut found = Vec::new();
     while let Some(part) = next.pop().map(crate::tree::base_type) {
-        match part < FIRST_USER {
-            true => found.push(part),
-            false => next.extend(domains::part_types(part)),
-        }
+        if part < FIRST_USER { found.push(part) } else { next.extend(domains::part_types(part)) }
     }
     found
 }

@@ -112,9 +112,10 @@ impl Binder<'_, '_> {
             let value = self.bind_expr(operand)?;
             // With grouping sets, copy each key into a separate register (value slot). The key is set to NULL for the
             // sets that lack it, while aggregates over the same column still need the original value.
-            let column = match has_grouping_sets(query) {
-                true => self.assign(value, &mut grouping.inputs),
-                false => self.ensure_register(value, &mut grouping.inputs),
+            let column = if has_grouping_sets(query) {
+                self.assign(value, &mut grouping.inputs)
+            } else {
+                self.ensure_register(value, &mut grouping.inputs)
             };
             grouping.keys.push(SortKey { column, order: SortOrder::new(operand.ty, item) });
             let source = mem::replace(operand, eval::column(column, operand.ty, operand.typmod));
@@ -140,9 +141,10 @@ impl Binder<'_, '_> {
                 .filter_map(|target| query.grouping.keys.iter().position(|item| item.target == *target))
                 .collect()
         };
-        let sets = match has_grouping_sets(query) {
-            true => tree::expand_grouping_sets(&query.grouping.sets, query.grouping.is_distinct),
-            false => Some(vec![query.grouping.keys.iter().map(|item| item.target).collect()]),
+        let sets = if has_grouping_sets(query) {
+            tree::expand_grouping_sets(&query.grouping.sets, query.grouping.is_distinct)
+        } else {
+            Some(vec![query.grouping.keys.iter().map(|item| item.target).collect()])
         };
         let mut sets: Vec<_> = sets.ok_or_else(SqlError::too_complex)?.iter().map(positions).collect();
         for set in &sets {

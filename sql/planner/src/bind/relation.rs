@@ -171,14 +171,15 @@ impl Binder<'_, '_> {
     }
 
     fn bind_system_table(&mut self, relation: &Relation) -> SqlResult<(JoinTree, RelationScope)> {
-        let system = match pg::oids::is_system(relation.oid) {
-            true => self.state.names().relation(relation.oid).and_then(|row| {
+        let system = if pg::oids::is_system(relation.oid) {
+            self.state.names().relation(relation.oid).and_then(|row| {
                 let schema = self.state.names().schema(row.namespace)?.name.clone();
                 Some(SystemRelation::Table { oid: relation.oid, schema, name: row.name.clone() })
-            }),
-            false => pg::oids::id_of(relation.oid)
+            })
+        } else {
+            pg::oids::id_of(relation.oid)
                 .and_then(|id| self.state.request.catalog.sequence(id).cloned())
-                .map(SystemRelation::Sequence),
+                .map(SystemRelation::Sequence)
         };
         let system = system.ok_or_else(|| SqlError::unsupported(format_args!("reading \"{}\"", relation.name)))?;
         if relation.tablesample.is_some() {

@@ -118,9 +118,10 @@ impl<'a> ExprWriter<'a> {
             Some(scanned_relation) => self.is_verbose || scanned_relation != &*column.relation,
             None => self.is_qualified,
         };
-        match is_qualified && !column.relation.is_empty() {
-            true => format!("{}.{}", quoted(&column.relation), quoted(&column.name)),
-            false => quoted(&column.name),
+        if is_qualified && !column.relation.is_empty() {
+            format!("{}.{}", quoted(&column.relation), quoted(&column.name))
+        } else {
+            quoted(&column.name)
         }
     }
 

@@ -114,9 +114,10 @@ impl IndexScan {
     /// Computes the key ranges to read, as [`IndexBounds::spans`] does. For a scan that merges the shards of a
     /// hash-sharded index in key order, each range is returned once, not once per shard.
     pub fn spans(&self, environment: &mut dyn Environment) -> SqlResult<Spans> {
-        match self.merged_shards().is_sharded() {
-            true => self.bounds.spans_before_sharding(environment),
-            false => self.bounds.spans(environment),
+        if self.merged_shards().is_sharded() {
+            self.bounds.spans_before_sharding(environment)
+        } else {
+            self.bounds.spans(environment)
         }
     }
 

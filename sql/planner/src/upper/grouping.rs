@@ -62,9 +62,10 @@ pub(super) fn plan_window(state: &PlannerState, input: OrderedPlan, clause: &Win
     let keys = window_order(clause);
     let OrderedPlan { node: input, order } = input.sort(&keys, None);
     let per_row = calls_cost(state, &clause.calls) + 2.0 * cost::ROW;
-    let estimate = match keys.is_empty() {
-        true => cost::blocking(input.estimate, per_row, input.estimate.rows),
-        false => cost::per_row(input.estimate, per_row, input.estimate.rows),
+    let estimate = if keys.is_empty() {
+        cost::blocking(input.estimate, per_row, input.estimate.rows)
+    } else {
+        cost::per_row(input.estimate, per_row, input.estimate.rows)
     };
     let window = Window {
         input,

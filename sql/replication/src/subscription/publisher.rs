@@ -250,12 +250,10 @@ fn copy_statement(
     let is_plain = !is_partitioned && !columns.is_empty() && rows.iter().all(|row| field_text(row, 4).is_empty());
     let table = format!("{}.{}", identifier(schema), identifier(name));
     let names = list(columns, identifier);
-    let sql = match is_plain && condition.is_empty() {
-        true => format!("COPY {table} ({names}) TO STDOUT"),
-        false => format!(
-            "COPY (SELECT {names} FROM {}{table}{condition}) TO STDOUT",
-            if is_partitioned { "" } else { "ONLY " }
-        ),
+    let sql = if is_plain && condition.is_empty() {
+        format!("COPY {table} ({names}) TO STDOUT")
+    } else {
+        format!("COPY (SELECT {names} FROM {}{table}{condition}) TO STDOUT", if is_partitioned { "" } else { "ONLY " })
     };
     Ok((sql, columns.clone()))
 }

@@ -158,9 +158,10 @@ pub async fn set_tables(txn: &Txn, subscription: u32, table_ids: &[u32], phase: 
     let keys = Vec::from_iter(changed.iter().map(|table| table_key(subscription, *table)));
     records::lock_all::<TableState>(txn, &keys).await?;
     for (table, key) in changed.into_iter().zip(keys) {
-        match table_ids.contains(&table) {
-            true => records::put(txn, key, &TableState::new(table, phase, 0))?,
-            false => txn.delete(key)?,
+        if table_ids.contains(&table) {
+            records::put(txn, key, &TableState::new(table, phase, 0))?
+        } else {
+            txn.delete(key)?
         }
     }
     Ok(())

@@ -171,10 +171,7 @@ fn locking_clause(query: &Query, name: &str) -> Result<Option<RowLockClause>> {
         return if query.locks.is_empty() { Ok(None) } else { Err(CompileError::Unknown) };
     };
     let clause = row_lock::decoded(clause).ok_or(CompileError::Unknown)?;
-    match clause.of.iter().all(|of| folded(of) == name) {
-        true => Ok(Some(clause)),
-        false => Err(CompileError::Unknown),
-    }
+    if clause.of.iter().all(|of| folded(of) == name) { Ok(Some(clause)) } else { Err(CompileError::Unknown) }
 }
 
 fn is_plain_select(select: &Select) -> bool {

@@ -414,15 +414,17 @@ async fn rows_to_change(
     {
         return Ok(vec![(key.clone(), plan.target.codec.decode(key, &value)?)]);
     }
-    let visible_rows = match assigns_key(plan) {
-        true => Box::pin(snapshot_rows(&plan.target, &plan.selection, work, txn, keys.clone())).await?,
-        false => Vec::new(),
+    let visible_rows = if assigns_key(plan) {
+        Box::pin(snapshot_rows(&plan.target, &plan.selection, work, txn, keys.clone())).await?
+    } else {
+        Vec::new()
     };
     let mode = lock_mode(plan, work, visible_rows)?;
     let lock = |keys: Vec<Bytes>| async move {
-        let rows = match may_violate(plan, work.params) {
-            true => Box::pin(check_and_lock(plan, work, locking, &keys, mode)).await?,
-            false => locking.lock(txn, &keys, mode, false).await?,
+        let rows = if may_violate(plan, work.params) {
+            Box::pin(check_and_lock(plan, work, locking, &keys, mode)).await?
+        } else {
+            locking.lock(txn, &keys, mode, false).await?
         };
         Ok(keys.into_iter().zip(rows).collect())
     };
@@ -550,9 +552,10 @@ where
         let row = target.codec.decode(&key, &value)?;
         // Recheck the WHERE clause on the locked row. The filter lacks the conditions on the primary key, so for a
         // lookup by primary key also check that the key is unchanged.
-        match (selection.index.is_some() || key == asked) && passes_filter(selection, &work.env(&row))? {
-            true => rows.push((key, row)),
-            false => unwanted.push(key),
+        if (selection.index.is_some() || key == asked) && passes_filter(selection, &work.env(&row))? {
+            rows.push((key, row))
+        } else {
+            unwanted.push(key)
         }
     }
     unwanted.retain(|key| rows.iter().all(|(locked_key, _)| locked_key != key));

@@ -91,9 +91,10 @@ impl Reader<'_> {
 
     fn member(&mut self, collection: Kind, axes: Axes, depth: usize) -> Result<Shape> {
         let member = self.geometry(depth)?;
-        match member.axes == axes && collection.member().is_none_or(|kind| kind == member.shape.kind()) {
-            true => Ok(member.shape),
-            false => Err(invalid(format!("a {} in WKB has a member of another type", collection.name()))),
+        if member.axes == axes && collection.member().is_none_or(|kind| kind == member.shape.kind()) {
+            Ok(member.shape)
+        } else {
+            Err(invalid(format!("a {} in WKB has a member of another type", collection.name())))
         }
     }
 }

@@ -56,9 +56,10 @@ impl<'a> Parser<'a> {
     }
 
     fn set_axes(&mut self, axes: Axes) -> Result<()> {
-        match *self.axes.get_or_insert(axes) == axes {
-            true => Ok(()),
-            false => Err(invalid("can not mix dimensionality in a geometry")),
+        if *self.axes.get_or_insert(axes) == axes {
+            Ok(())
+        } else {
+            Err(invalid("can not mix dimensionality in a geometry"))
         }
     }
 

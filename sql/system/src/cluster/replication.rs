@@ -107,9 +107,12 @@ fn set_sender_progress(rows: &mut SystemTable, sender: Option<SenderStatus>) {
     let state = sender.map_or("startup", |sender| if sender.is_streaming { "streaming" } else { "catchup" });
     let sender = sender.unwrap_or_default();
     // As in PostgreSQL, a client that has reported every message has no lag.
-    let lag = |reported: u64| match (1..sender.last_transaction_end).contains(&reported) {
-        true => text(format!("{} milliseconds", age(Lsn(reported), Lsn(sender.sent).restart_ts()).as_millis())),
-        false => Datum::Null,
+    let lag = |reported: u64| {
+        if (1..sender.last_transaction_end).contains(&reported) {
+            text(format!("{} milliseconds", age(Lsn(reported), Lsn(sender.sent).restart_ts()).as_millis()))
+        } else {
+            Datum::Null
+        }
     };
     rows.amend(&[
         ("state", text(state)),

@@ -57,9 +57,10 @@ pub(crate) fn description(catalog: &CatalogSnapshot, address: Address) -> Option
     let toast = ToastTable::with_oid(catalog, address.oid).filter(|_| address.class == PG_CLASS)?;
     let [(_, table), (_, index)] = toast.relations();
     let schema = toast.schema();
-    let whole = match address.oid == toast.oid {
-        true => format!("toast table {schema}.{table}"),
-        false => format!("index {schema}.{index}"),
+    let whole = if address.oid == toast.oid {
+        format!("toast table {schema}.{table}")
+    } else {
+        format!("index {schema}.{index}")
     };
     match address.column.checked_sub(1) {
         None => Some(whole),

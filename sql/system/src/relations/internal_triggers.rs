@@ -69,9 +69,10 @@ impl InternalTrigger<'_> {
     /// Returns the text of `pg_get_triggerdef`.
     pub fn definition(&self, catalog: &CatalogSnapshot, is_pretty: bool) -> String {
         let display_name = |table: &Table| catalog.shown_relation(&table.schema, &table.name);
-        let table = match is_pretty {
-            true => display_name(self.table),
-            false => format!("{}.{}", quoted(&self.table.schema), quoted(&self.table.name)),
+        let table = if is_pretty {
+            display_name(self.table)
+        } else {
+            format!("{}.{}", quoted(&self.table.schema), quoted(&self.table.name))
         };
         let from = self.other.map_or_else(String::new, |other| format!(" FROM {}", display_name(other)));
         let timing = match self.deferral {

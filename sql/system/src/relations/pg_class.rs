@@ -240,9 +240,8 @@ fn push_table(rows: &mut SystemTable, snapshot: &CatalogSnapshot, table: &TableD
     let namespace = oids::schema_of(snapshot, &table.schema);
     let persistence = persistence(&table.schema, Some(table));
     let partitioned = table.family.partitioned_by.is_some();
-    let placement = table.placement_parameters().map(|(name, value)| match value.contains(',') {
-        true => format!("\"{name}={value}\""),
-        false => format!("{name}={value}"),
+    let placement = table.placement_parameters().map(|(name, value)| {
+        if value.contains(',') { format!("\"{name}={value}\"") } else { format!("{name}={value}") }
     });
     let hints = stored_options(table).into_iter();
     let options = Vec::from_iter(hints.chain(placement).chain(ttl_option(snapshot, table))).join(",");

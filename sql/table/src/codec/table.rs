@@ -264,13 +264,12 @@ pub(super) fn is_decodable_from_key(column: &ColumnDescriptor) -> bool {
 pub fn alone(column: &ColumnDescriptor, value: &Datum) -> Bytes {
     let mut out = BytesMut::new();
     row::start(&mut out);
-    match column.column_type.is_opaque() && !value.is_null() {
-        true => {
-            let mut bytes = BytesMut::new();
-            binary::send(value, column.column_type, &FormatSettings::default(), &mut bytes);
-            row::push(column.id, &Datum::Other(bytes.freeze()), &mut out);
-        }
-        false => row::push(column.id, value, &mut out),
+    if column.column_type.is_opaque() && !value.is_null() {
+        let mut bytes = BytesMut::new();
+        binary::send(value, column.column_type, &FormatSettings::default(), &mut bytes);
+        row::push(column.id, &Datum::Other(bytes.freeze()), &mut out);
+    } else {
+        row::push(column.id, value, &mut out)
     }
     out.freeze()
 }

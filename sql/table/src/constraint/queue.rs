@@ -429,9 +429,10 @@ impl ConstraintEnforcer<'_> {
                 self.check_references(table, key, &group).await
             }
             EventKind::Removal { child, .. } if let Some((child, key)) = self.foreign_key(child, first.constraint) => {
-                match is_action(first) {
-                    true => self.run_action(queue, child, key, group, settings).await,
-                    false => self.check_removals(table, child, key, &group).await,
+                if is_action(first) {
+                    self.run_action(queue, child, key, group, settings).await
+                } else {
+                    self.check_removals(table, child, key, &group).await
                 }
             }
             EventKind::Unique(_)

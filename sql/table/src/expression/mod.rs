@@ -317,9 +317,10 @@ impl Expression {
             registers.resize_with(*at, || Value::Null);
             registers.push(values::value(&row[*at], *column_type)?);
         }
-        let value = match self.is_self_contained {
-            true => self.compute(&registers, &Runtime::for_execution(&DEFAULT_FACTS, &self.catalog, &NoHost))?,
-            false => evaluator.evaluate(self, &registers)?,
+        let value = if self.is_self_contained {
+            self.compute(&registers, &Runtime::for_execution(&DEFAULT_FACTS, &self.catalog, &NoHost))?
+        } else {
+            evaluator.evaluate(self, &registers)?
         };
         values::datum(value, self.result_type)
     }

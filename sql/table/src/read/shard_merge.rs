@@ -34,17 +34,19 @@ pub(super) async fn first_page(
 
 fn merge(shards: Shards, range: &KeyRange, pages: &[SpanPage], options: SpanOptions) -> SpanPage {
     let rests = pages.iter().filter_map(|page| page.rest.as_ref());
-    let mut rest = match options.reverse {
-        false => rests.map(|rest| shards.unsharded(&rest.start)).min().map(|start| KeyRange { start, ..range.clone() }),
-        true => rests.map(|rest| shards.unsharded(&rest.end)).max().map(|end| KeyRange { end, ..range.clone() }),
+    let mut rest = if options.reverse {
+        rests.map(|rest| shards.unsharded(&rest.end)).max().map(|end| KeyRange { end, ..range.clone() })
+    } else {
+        rests.map(|rest| shards.unsharded(&rest.start)).min().map(|start| KeyRange { start, ..range.clone() })
     };
     let rows = pages.iter().flat_map(|page| page.rows.iter()).map(|(key, value)| (shards.unsharded(key), key, value));
     let mut rows = Vec::from_iter(rows.filter(|(place, ..)| rest.as_ref().is_none_or(|rest| !rest.contains(place))));
     rows.sort_by(|(left, ..), (right, ..)| if options.reverse { right.cmp(left) } else { left.cmp(right) });
     if let Some([(last, ..), (next, ..)]) = rows.get(options.limit - 1..=options.limit) {
-        rest = Some(match options.reverse {
-            false => KeyRange { start: next.clone(), ..range.clone() },
-            true => KeyRange { end: last.clone(), ..range.clone() },
+        rest = Some(if options.reverse {
+            KeyRange { end: last.clone(), ..range.clone() }
+        } else {
+            KeyRange { start: next.clone(), ..range.clone() }
         });
         rows.truncate(options.limit);
     }

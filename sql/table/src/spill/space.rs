@@ -264,9 +264,10 @@ impl SpillFile {
         {
             return Err(disk_full(format!("Temporary files leave {DISK_RESERVE_BYTES} bytes of their disk free.")));
         }
-        let result = match pool.on_disk.fetch_add(length, Relaxed) + length > pool.disk_bytes {
-            true => Err(disk_full(format!("The temporary files of a node may have {} bytes.", pool.disk_bytes))),
-            false => self.file.append(offset, bytes).map_err(write_error),
+        let result = if pool.on_disk.fetch_add(length, Relaxed) + length > pool.disk_bytes {
+            Err(disk_full(format!("The temporary files of a node may have {} bytes.", pool.disk_bytes)))
+        } else {
+            self.file.append(offset, bytes).map_err(write_error)
         };
         if let Err(error) = result {
             pool.on_disk.fetch_sub(length, Relaxed);

@@ -165,11 +165,10 @@ pub(super) fn compute_column_stats(
         let column_type = column.column_type;
         let sampled = sample.rows.iter().map(|row| values::value(&row[at], column_type)).collect::<SqlResult<Vec<_>>>();
         // A descriptor has the collator only of a column whose keys need it.
-        let collator = match is_text_array(column_type.pg_type.oid()) {
-            true => {
-                Expression::computed(&quoted(&column.name), table).ok().and_then(|expression| expression.collator())
-            }
-            false => column.collator,
+        let collator = if is_text_array(column_type.pg_type.oid()) {
+            Expression::computed(&quoted(&column.name), table).ok().and_then(|expression| expression.collator())
+        } else {
+            column.collator
         };
         let order = (column_type.pg_type.oid(), collator);
         let found =

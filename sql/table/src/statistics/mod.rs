@@ -546,9 +546,10 @@ impl Statistics {
         job: Option<&Job>,
     ) -> SqlResult<ExtendedStatsAnalysis> {
         let family = Vec::from_iter(options.catalog.visible_descendants(table.id).into_iter().cloned());
-        let inherited = match family.len() > 1 {
-            true => RowSample::new(&self.sample_tables(&family, job).await?, table, &family)?,
-            false => None,
+        let inherited = if family.len() > 1 {
+            RowSample::new(&self.sample_tables(&family, job).await?, table, &family)?
+        } else {
+            None
         };
         ExtendedStatsAnalysis::new(
             table,
@@ -573,9 +574,10 @@ impl Statistics {
             None => Vec::new(),
         };
         let objects = Vec::from_iter(objects_of(&options.catalog, table.id).map(|object| object.id));
-        let ExtendedStatsAnalysis { records, warnings } = match objects.is_empty() {
-            true => ExtendedStatsAnalysis::default(),
-            false => self.analyze_objects(table, &sampler, options, job).await?,
+        let ExtendedStatsAnalysis { records, warnings } = if objects.is_empty() {
+            ExtendedStatsAnalysis::default()
+        } else {
+            self.analyze_objects(table, &sampler, options, job).await?
         };
         let (summary, sample) = sampler.finish(table)?;
         let analysed_us = self.clock.wall_us();

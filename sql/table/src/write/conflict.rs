@@ -52,17 +52,19 @@ impl Arbiters {
                 .map(|_| columns(named_table, &mut named_table.key.iter().copied())),
         );
         let by_name = names.is_none() || named_table.id == table.id;
-        let matches = |name: &String, positions: &mut dyn Iterator<Item = usize>| match by_name {
-            true => is_named(name),
-            false => key_columns.contains(&columns(table, positions)),
+        let matches = |name: &String, positions: &mut dyn Iterator<Item = usize>| {
+            if by_name { is_named(name) } else { key_columns.contains(&columns(table, positions)) }
         };
         let plain = table
             .indexes
             .iter()
             .filter(|index| index.unique && matches(&index.name, &mut index.columns.iter().map(|key| key.at)));
-        let is_chosen = |index: &catalog::descriptor::ExpressionIndex| match by_name {
-            true => is_named(&index.name),
-            false => named_table.expression_indexes.iter().any(|other| is_named(&other.name) && other.is_like(index)),
+        let is_chosen = |index: &catalog::descriptor::ExpressionIndex| {
+            if by_name {
+                is_named(&index.name)
+            } else {
+                named_table.expression_indexes.iter().any(|other| is_named(&other.name) && other.is_like(index))
+            }
         };
         let on_expressions = table.expression_indexes.iter().filter(|index| index.unique && is_chosen(index));
         let exclusions = || table.exclusions().filter(|(index, _)| is_chosen(index));
@@ -224,10 +226,8 @@ impl ConflictSearch<'_> {
             if let Some((found, probe)) = keys.iter().zip(probes).find(|(_, row)| row.value.is_some()) {
                 let key = row_key(target, found, &probe.value.clone().unwrap_or_default())?;
                 let entry = Some((found, probe.commit_ts));
-                let row = match key == *found && self.mode == RowLockMode::Probe {
-                    true => probe,
-                    false => self.lock_row(&key).await?,
-                };
+                let row =
+                    if key == *found && self.mode == RowLockMode::Probe { probe } else { self.lock_row(&key).await? };
                 if row.value.is_some() {
                     return self.conflicting_row(key, row).map(Some);
                 }

@@ -276,10 +276,7 @@ impl RowLocking {
 
     /// At REPEATABLE READ and above, fails with 40001 if one of these rows has changed since the snapshot.
     pub(crate) fn check_unchanged(&self, txn: &Txn, rows: &[LockedRow]) -> SqlResult<()> {
-        match rows.iter().any(|row| self.is_changed(txn, row)) {
-            true => Err(concurrent_change()),
-            false => Ok(()),
-        }
+        if rows.iter().any(|row| self.is_changed(txn, row)) { Err(concurrent_change()) } else { Ok(()) }
     }
 }
 
@@ -323,9 +320,10 @@ pub(crate) fn absent_read_conflict_error() -> SqlError {
 /// Fails with 40001 if this serializable transaction has read `key` and another transaction has since committed a row
 /// there (PostgreSQL manual, 13.2.3).
 pub fn check_duplicate(txn: &Txn, key: &Bytes, found: &LockedRow) -> SqlResult<()> {
-    match found.value.is_some() && found.commit_ts > txn.first_snapshot() && txn.has_read(key) {
-        true => Err(absent_read_conflict_error()),
-        false => Ok(()),
+    if found.value.is_some() && found.commit_ts > txn.first_snapshot() && txn.has_read(key) {
+        Err(absent_read_conflict_error())
+    } else {
+        Ok(())
     }
 }
 

@@ -301,9 +301,12 @@ impl State {
     /// A history has no old values, so it must begin with the row's first write. That is certain only for a table that
     /// was published from the start.
     fn destination_of(&mut self, table: u32) -> Option<ChangeDestination> {
-        let place = *self.destinations.entry(table).or_insert_with(|| match self.initial_catalog.publishes(table) {
-            true => Some(ChangeDestination::History),
-            false => self.catalog.publishes(table).then_some(ChangeDestination::Note),
+        let place = *self.destinations.entry(table).or_insert_with(|| {
+            if self.initial_catalog.publishes(table) {
+                Some(ChangeDestination::History)
+            } else {
+                self.catalog.publishes(table).then_some(ChangeDestination::Note)
+            }
         });
         place.filter(|_| !self.excluded_tables.contains(&table))
     }

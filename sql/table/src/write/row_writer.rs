@@ -112,9 +112,10 @@ impl<'a> RowWriter<'a> {
 
     /// Deletes a row and its index entries. `moves` is true if an update moves the row to another partition.
     pub fn delete(&mut self, key: &Bytes, row: &[Datum], moves: bool) -> SqlResult<()> {
-        match moves {
-            true => self.txn.delete_moved(key.clone(), None)?,
-            false => self.txn.delete(key.clone())?,
+        if moves {
+            self.txn.delete_moved(key.clone(), None)?
+        } else {
+            self.txn.delete(key.clone())?
         }
         if let Some(recorder) = self.recorder() {
             recorder.record(key.clone(), Some(self.target.codec.value(row)?), None)?;

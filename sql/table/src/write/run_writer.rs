@@ -318,9 +318,10 @@ impl RunWriter {
         }
         self.finish_part().await?;
         // Unique keys conflict like rows. Other entries are protected by their rows, as with `Txn::put_covered`.
-        let (run, seen_ts) = match has_tagged_keys {
-            true => (self.without_tags(&run)?, self.txn.read_ts().await?),
-            false => (run, self.txn.client().timestamp().await?),
+        let (run, seen_ts) = if has_tagged_keys {
+            (self.without_tags(&run)?, self.txn.read_ts().await?)
+        } else {
+            (run, self.txn.client().timestamp().await?)
         };
         if !self.txn.has_spilled() && self.sorters.iter().map(|sorter| sorter.key_count).sum::<usize>() < self.min_keys
         {

@@ -135,9 +135,10 @@ impl Target {
 
     /// Returns the row lock mode of an UPDATE. As in PostgreSQL, it is weaker if no key value changes (manual, 13.3.2).
     pub fn update_lock(&self, changes: &[Change]) -> RowLockMode {
-        match changes.iter().any(|change| self.changes_key(change)) {
-            true => RowLockMode::KeyWrite,
-            false => RowLockMode::NoKeyWrite,
+        if changes.iter().any(|change| self.changes_key(change)) {
+            RowLockMode::KeyWrite
+        } else {
+            RowLockMode::NoKeyWrite
         }
     }
 

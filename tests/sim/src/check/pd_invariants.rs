@@ -100,13 +100,14 @@ impl Observations {
         let voters: Vec<_> = region.peers.iter().filter(votes).collect();
         let alive = voters.iter().filter(|p| lives(p)).count();
         let quorum = voters.len() / 2 + 1;
-        match alive < quorum {
-            true => Err(format!(
+        if alive < quorum {
+            Err(format!(
                 "PD on {pd} removes below quorum: {} would have {} voters, {alive} of them alive as far as it can know",
                 region.id,
                 voters.len()
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 }

@@ -50,10 +50,7 @@ impl RaftInvariantChecker {
             seen.election_waiters.drain(..).for_each(|asker| asker.send(store).unwrap_or_default());
         }
         let first = *seen.leaders.entry((region, term)).or_insert(store);
-        match first == store {
-            true => Ok(()),
-            false => Err(format!("{region}, {term}: two leaders, {first} and {store}")),
-        }
+        if first == store { Ok(()) } else { Err(format!("{region}, {term}: two leaders, {first} and {store}")) }
     }
 
     /// Returns a channel that receives the id of the next store to win a Raft election, in any region.
@@ -100,12 +97,10 @@ impl RaftInvariantChecker {
         store: StoreId,
     ) -> Result<(), String> {
         let first = *self.0.lock().applied_entries.entry((region, index)).or_insert((term, hash));
-        match first == (term, hash) {
-            true => Ok(()),
-            false => Err(format!(
-                "{region}, {index}: {store} applies an entry of {term}, others had another one of {}",
-                first.0
-            )),
+        if first == (term, hash) {
+            Ok(())
+        } else {
+            Err(format!("{region}, {index}: {store} applies an entry of {term}, others had another one of {}", first.0))
         }
     }
 
@@ -152,9 +147,10 @@ impl RaftInvariantChecker {
             peers.iter().filter(|p| matches!(p.role, PeerRole::Voter | PeerRole::IncomingVoter)).collect();
         let alive = |p: &&&Peer| seen.last_activity.get(&p.store).is_some_and(|at| now < *at + silence);
         let living = voters.iter().filter(alive).count();
-        match living > voters.len() / 2 {
-            true => Ok(()),
-            false => Err(format!("{region}: of the voters-to-be {voters:?} only {living} live")),
+        if living > voters.len() / 2 {
+            Ok(())
+        } else {
+            Err(format!("{region}: of the voters-to-be {voters:?} only {living} live"))
         }
     }
 

@@ -100,9 +100,10 @@ impl AdvisoryLocks {
         }
         let liveness = Arc::new(());
         self.record_acquire(&environment.world, &liveness, &request, name, &locks);
-        let hold_time = match environment.rng.random_bool(0.5) {
-            true => HELD_LONG,
-            false => environment.rng.random_range(Duration::ZERO..HELD_MAX),
+        let hold_time = if environment.rng.random_bool(0.5) {
+            HELD_LONG
+        } else {
+            environment.rng.random_range(Duration::ZERO..HELD_MAX)
         };
         environment.world.sleep(environment.owner, hold_time).await;
         let still_held = locks.check();

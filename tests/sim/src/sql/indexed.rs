@@ -179,10 +179,7 @@ impl IndexWorkload {
 
     fn random_update_or_delete(&self, rng: &mut ChaCha8Rng) -> Write {
         let id = rng.random_range(0..ITEMS);
-        match rng.random_bool(0.2) {
-            true => (REMOVE, [id, 0], 1),
-            false => (CHANGE, [id, self.next_value()], 2),
-        }
+        if rng.random_bool(0.2) { (REMOVE, [id, 0], 1) } else { (CHANGE, [id, self.next_value()], 2) }
     }
 
     fn is_time_to_build(&self, now: Duration) -> bool {
@@ -222,9 +219,10 @@ impl SessionActions for IndexWorkload {
         match environment.rng.random_range(0..24) {
             0..8 => check_index(client, &environment.world).await.map(|()| "looks by key and by index"),
             8..12 => {
-                let (statement, params, count) = match environment.rng.random_bool(0.3) {
-                    true => self.random_insert(&mut environment.rng),
-                    false => self.random_update_or_delete(&mut environment.rng),
+                let (statement, params, count) = if environment.rng.random_bool(0.3) {
+                    self.random_insert(&mut environment.rng)
+                } else {
+                    self.random_update_or_delete(&mut environment.rng)
                 };
                 client.connection()?.run(statement, &params[..count]).await?;
                 Ok("items written")

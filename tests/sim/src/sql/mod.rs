@@ -111,9 +111,10 @@ impl Application for Gateways {
         if *self == Gateways::EarlyFlush && rng.random_bool(0.5) {
             patient.flush_keys = EARLY_FLUSH_KEYS;
         }
-        match matches!(self, Gateways::Mixed | Gateways::EarlyFlush) && rng.random_bool(0.5) {
-            true => kv::ClientConfig { operation_timeout: IMPATIENT, outcome_grace: IMPATIENT_GRACE, ..patient },
-            false => patient,
+        if matches!(self, Gateways::Mixed | Gateways::EarlyFlush) && rng.random_bool(0.5) {
+            kv::ClientConfig { operation_timeout: IMPATIENT, outcome_grace: IMPATIENT_GRACE, ..patient }
+        } else {
+            patient
         }
     }
 

@@ -103,10 +103,11 @@ impl Registers for SqlClient {
     async fn write(&mut self, register: usize, value: u64) -> WriteOutcome {
         let done = async {
             let connection = self.connection()?;
-            match connection.write_register(register, value as i64).await? {
-                true => Ok(()),
+            if connection.write_register(register, value as i64).await? {
+                Ok(())
+            } else {
                 // The row does not exist yet, so insert it. A concurrent insert may make this fail.
-                false => connection.run(TABLES[register].insert, &[ROW, value as i64]).await.map(|_| ()),
+                connection.run(TABLES[register].insert, &[ROW, value as i64]).await.map(|_| ())
             }
         };
         match done.await {

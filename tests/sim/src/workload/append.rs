@@ -212,12 +212,11 @@ impl Append {
             let invoked_ns = now_ns(&environment.world);
             let txn = self.begin(client, &environment.world).await?;
             let mut operations = Vec::new();
-            match again {
-                false => {
-                    self.read(&txn, neighbour, false, &mut operations).await?;
-                    self.append(&txn, list, value, &mut operations).await?;
-                }
-                true => self.read(&txn, list, false, &mut operations).await?,
+            if again {
+                self.read(&txn, list, false, &mut operations).await?
+            } else {
+                self.read(&txn, neighbour, false, &mut operations).await?;
+                self.append(&txn, list, value, &mut operations).await?;
             }
             // Commit like an autocommit statement, which does not ask PD for a new timestamp as the commit's lower
             // bound.
@@ -247,13 +246,12 @@ impl Append {
     /// Pauses between two transactions, normally for a random time. In the `without_think_time` mode, transactions run
     /// in periodic bursts, so this pauses only between bursts.
     async fn pause(&self, environment: &mut SessionEnvironment) {
-        let pause = match self.without_think_time {
-            false => environment.rng.random_range(Duration::ZERO..PAUSE_MAX),
-            true => {
-                let since = environment.world.now().as_nanos() % BURST_EVERY.as_nanos();
-                let since = Duration::from_nanos(since as u64);
-                if since < BURST { Duration::ZERO } else { BURST_EVERY - since }
-            }
+        let pause = if self.without_think_time {
+            let since = environment.world.now().as_nanos() % BURST_EVERY.as_nanos();
+            let since = Duration::from_nanos(since as u64);
+            if since < BURST { Duration::ZERO } else { BURST_EVERY - since }
+        } else {
+            environment.rng.random_range(Duration::ZERO..PAUSE_MAX)
         };
         if !pause.is_zero() {
             environment.world.sleep(environment.owner, pause).await;

@@ -99,9 +99,10 @@ impl Bank {
         let from = environment.rng.random_range(0..ACCOUNTS);
         // Half of the transfers stay within one table, and so usually within one region, which exercises one-phase
         // commit.
-        let to = match environment.rng.random_bool(0.5) {
-            true => (from + TABLES) % ACCOUNTS,
-            false => (from + environment.rng.random_range(1..ACCOUNTS)) % ACCOUNTS,
+        let to = if environment.rng.random_bool(0.5) {
+            (from + TABLES) % ACCOUNTS
+        } else {
+            (from + environment.rng.random_range(1..ACCOUNTS)) % ACCOUNTS
         };
         let amount = environment.rng.random_range(1..=AMOUNT_MAX);
         let id = {

@@ -146,9 +146,10 @@ async fn write(client: &kv::Client, environment: &mut SessionEnvironment) -> Res
     let txn = client.begin().await?;
     for _ in 0..environment.rng.random_range(1..4) {
         let key = key(environment.rng.random_range(0..KEYS));
-        match environment.rng.random_bool(0.25) {
-            true => txn.delete(key)?,
-            false => txn.put(key, txn.start_ts().0.to_be_bytes().to_vec())?,
+        if environment.rng.random_bool(0.25) {
+            txn.delete(key)?
+        } else {
+            txn.put(key, txn.start_ts().0.to_be_bytes().to_vec())?
         }
     }
     if environment.rng.random_bool(0.1) {

@@ -198,9 +198,10 @@ impl FeedWorkload {
     fn write_rows(&self, txn: &Txn, environment: &mut SessionEnvironment) -> Result<(), Error> {
         for _ in 0..environment.rng.random_range(1..4) {
             let key = self.random_key(environment);
-            match environment.rng.random_bool(0.2) {
-                true => txn.delete(key)?,
-                false => txn.put(key, txn.start_ts().0.to_be_bytes().to_vec())?,
+            if environment.rng.random_bool(0.2) {
+                txn.delete(key)?
+            } else {
+                txn.put(key, txn.start_ts().0.to_be_bytes().to_vec())?
             }
         }
         Ok(())

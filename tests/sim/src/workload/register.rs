@@ -148,9 +148,10 @@ impl<C: Registers> Workload<C> for Register {
                     let pause = environment.rng.random_range(Duration::ZERO..READ_PAUSE_MAX);
                     environment.world.sleep(environment.owner, pause).await;
                 }
-                let register = match environment.rng.random_bool(SELDOM) {
-                    true => KEYS - 1,
-                    false => environment.rng.random_range(0..KEYS - 1),
+                let register = if environment.rng.random_bool(SELDOM) {
+                    KEYS - 1
+                } else {
+                    environment.rng.random_range(0..KEYS - 1)
                 };
                 match environment.rng.random_range(0..5) {
                     0 | 1 => self.write(&mut client, &environment.world, register).await,

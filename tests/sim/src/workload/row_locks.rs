@@ -127,9 +127,10 @@ async fn withdraw(
     let beside = decode_amount(txn.at_fresh_snapshot().get(&key(other as u32, pair)).await?);
     // Often withdraw the pair's whole balance. If a second transaction wrongly holds the same row lock, the pair's sum
     // then becomes negative.
-    let withdrawal = match environment.rng.random_bool(0.6) {
-        true => (there + beside).max(1),
-        false => environment.rng.random_range(1..=AMOUNT_MAX),
+    let withdrawal = if environment.rng.random_bool(0.6) {
+        (there + beside).max(1)
+    } else {
+        environment.rng.random_range(1..=AMOUNT_MAX)
     };
     let thought = environment.rng.random_range(Duration::ZERO..THOUGHT_MAX);
     environment.world.sleep(environment.owner, thought).await;

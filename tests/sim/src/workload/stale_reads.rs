@@ -149,9 +149,10 @@ impl StaleReadWorkload {
         let from = environment.rng.random_range(0..ACCOUNTS);
         // Half of the transfers stay within one table, and so usually within one region, which exercises one-phase
         // commit.
-        let to = match environment.rng.random_bool(0.5) {
-            true => (from + TABLES) % ACCOUNTS,
-            false => (from + environment.rng.random_range(1..ACCOUNTS)) % ACCOUNTS,
+        let to = if environment.rng.random_bool(0.5) {
+            (from + TABLES) % ACCOUNTS
+        } else {
+            (from + environment.rng.random_range(1..ACCOUNTS)) % ACCOUNTS
         };
         let amount = environment.rng.random_range(1..=INITIAL / 4);
         let id = {
@@ -220,15 +221,13 @@ impl StaleReadWorkload {
         let is_cached = environment.rng.random_bool(0.3);
         let near = !is_cached && environment.rng.random_bool(0.8);
         let txn = if near { client.begin_near(moment.ts) } else { client.begin_at(moment.ts) };
-        let (txn, way) = match is_cached {
-            true => (
+        let (txn, way) = if is_cached {
+            (
                 cached_reads::with_barrier(txn),
                 [ReadMethod::CachedKeys, ReadMethod::CachedSpans][environment.rng.random_range(0..2)],
-            ),
-            false => (
-                txn,
-                [ReadMethod::OneByOne, ReadMethod::Together, ReadMethod::Scan][environment.rng.random_range(0..3)],
-            ),
+            )
+        } else {
+            (txn, [ReadMethod::OneByOne, ReadMethod::Together, ReadMethod::Scan][environment.rng.random_range(0..3)])
         };
         let looked = async {
             let seen = read_balances(&txn, way).await?;

@@ -171,9 +171,12 @@ impl Server {
             Some(reference) => reference.relations.clone(),
             None => self.relations().await?,
         };
-        let queries = relations.iter().map(|(name, is_table)| match is_table {
-            true => Step::simple(INSPECTOR, format!("SELECT * FROM ONLY {name}")),
-            false => Step::simple(INSPECTOR, format!("SELECT last_value, is_called FROM {name}")),
+        let queries = relations.iter().map(|(name, is_table)| {
+            if is_table {
+                Step::simple(INSPECTOR, format!("SELECT * FROM ONLY {name}"))
+            } else {
+                Step::simple(INSPECTOR, format!("SELECT last_value, is_called FROM {name}"))
+            }
         });
         scheduler.run(queries.collect(), None).await?;
         Ok(Trace { relations, ..scheduler.trace })

@@ -128,9 +128,10 @@ impl<'a> Shrinker<'a> {
                 for step in candidate.iter_mut().filter(|step| step.tree.sql(0) == tree.sql(0)) {
                     step.tree = smaller.clone();
                 }
-                match is_wanted && smaller.sql(0) != tree.sql(0) && self.try_candidate(candidate).await? {
-                    true => progress = true,
-                    false => next += 1,
+                if is_wanted && smaller.sql(0) != tree.sql(0) && self.try_candidate(candidate).await? {
+                    progress = true
+                } else {
+                    next += 1
                 }
             }
         }

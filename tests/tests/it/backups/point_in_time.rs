@@ -114,9 +114,10 @@ async fn a_wrong_delete_is_undone_from_an_encrypted_log() {
     let segment = files(&place, "log").into_iter().find(|path| path.starts_with(&format!("log/{since}"))).unwrap();
     for (path, is_missing) in [(changes, false), (segment, true)] {
         let content = fs::read(place.join(&path)).unwrap();
-        match is_missing {
-            true => fs::remove_file(place.join(&path)).unwrap(),
-            false => fs::write(place.join(&path), &content[..content.len() - 1]).unwrap(),
+        if is_missing {
+            fs::remove_file(place.join(&path)).unwrap()
+        } else {
+            fs::write(place.join(&path), &content[..content.len() - 1]).unwrap()
         }
         assert!(refusal(&time).contains(&path), "{path}");
         fs::write(place.join(&path), content).unwrap();

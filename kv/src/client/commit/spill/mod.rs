@@ -273,9 +273,10 @@ impl Txn {
             Box::pin(self.escalate_shared_locks()).await?;
             self.spill().await?;
         }
-        match lock_count()? > limit {
-            true => Err(Error::TooLarge(format!("a transaction shares the locks of at most {limit} rows with others"))),
-            false => Ok(()),
+        if lock_count()? > limit {
+            Err(Error::TooLarge(format!("a transaction shares the locks of at most {limit} rows with others")))
+        } else {
+            Ok(())
         }
     }
 
@@ -316,9 +317,10 @@ impl Txn {
     async fn advance_batch(&self) -> Result<Option<InFlightSpill>, Error> {
         self.finish_batch().await?;
         let has_covered = self.state()?.buffer.has_covered();
-        self.prepare_batch(match has_covered {
-            true => self.inner.client.timestamp().await.inspect_err(|_| self.rollback())?,
-            false => self.inner.start_ts,
+        self.prepare_batch(if has_covered {
+            self.inner.client.timestamp().await.inspect_err(|_| self.rollback())?
+        } else {
+            self.inner.start_ts
         })
     }
 

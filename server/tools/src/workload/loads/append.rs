@@ -120,10 +120,7 @@ impl Append {
         let lists = &mut *self.lists.lock();
         let at = chance.random_range(0..IN_USE);
         let read = Step::Read(lists.in_use[at].0);
-        match chance.random_bool(0.5) {
-            true => vec![read],
-            false => vec![read, lists.next_append((at + IN_USE / 2) % IN_USE)],
-        }
+        if chance.random_bool(0.5) { vec![read] } else { vec![read, lists.next_append((at + IN_USE / 2) % IN_USE)] }
     }
 
     fn choose_steps(&self, chance: &mut ChaCha8Rng) -> Vec<Step> {
@@ -168,29 +165,33 @@ async fn run_step(
         Step::Append(n, value) => {
             attempt.operations.push(Operation::Append(n as u64, value));
             let text = value.to_string();
-            match alone {
-                true => attempt.run_autocommit(table.append_sql, &[&key(n), &n, &text]).await?,
-                false => attempt.query(table.append_sql, &[&key(n), &n, &text]).await?,
+            if alone {
+                attempt.run_autocommit(table.append_sql, &[&key(n), &n, &text]).await?
+            } else {
+                attempt.query(table.append_sql, &[&key(n), &n, &text]).await?
             };
         }
         Step::Read(n) => {
-            let rows = match alone {
-                true => attempt.run_autocommit(table.read_sql, &[&key(n)]).await?,
-                false => attempt.query(table.read_sql, &[&key(n)]).await?,
+            let rows = if alone {
+                attempt.run_autocommit(table.read_sql, &[&key(n)]).await?
+            } else {
+                attempt.query(table.read_sql, &[&key(n)]).await?
             };
             attempt.operations.push(Operation::List(n as u64, list(&rows)?));
         }
         Step::ReadByIndex(n) => {
-            let rows = match alone {
-                true => attempt.run_autocommit(table.read_by_index, &[&n]).await?,
-                false => attempt.query(table.read_by_index, &[&n]).await?,
+            let rows = if alone {
+                attempt.run_autocommit(table.read_by_index, &[&n]).await?
+            } else {
+                attempt.query(table.read_by_index, &[&n]).await?
             };
             attempt.operations.push(Operation::List(n as u64, list(&rows)?));
         }
         Step::ReadRange(first, last) => {
-            let rows = match alone {
-                true => attempt.run_autocommit(table.read_range, &[&first, &last]).await?,
-                false => attempt.query(table.read_range, &[&first, &last]).await?,
+            let rows = if alone {
+                attempt.run_autocommit(table.read_range, &[&first, &last]).await?
+            } else {
+                attempt.query(table.read_range, &[&first, &last]).await?
             };
             record_list_reads(attempt, &rows, first..=last)?;
         }

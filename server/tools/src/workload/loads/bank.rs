@@ -46,10 +46,7 @@ impl Bank {
             attempt.query(half, &[&account, &transfer.amount]).await?;
         }
         attempt.query(RECORD, &[&id, &source, &target, &transfer.amount]).await?;
-        match chance.random_ratio(1, 20) {
-            true => attempt.rollback().await,
-            false => attempt.commit().await,
-        }
+        if chance.random_ratio(1, 20) { attempt.rollback().await } else { attempt.commit().await }
     }
 }
 
@@ -84,14 +81,13 @@ impl Load for Bank {
         if !chance.random_ratio(1, 5) {
             return self.transfer(attempt, chance).await;
         }
-        let rows = match chance.random_bool(0.5) {
-            true => attempt.run_autocommit(BALANCES, &[]).await?,
-            false => {
-                attempt.begin(true).await?;
-                let rows = attempt.query(BALANCES, &[]).await?;
-                attempt.commit().await?;
-                rows
-            }
+        let rows = if chance.random_bool(0.5) {
+            attempt.run_autocommit(BALANCES, &[]).await?
+        } else {
+            attempt.begin(true).await?;
+            let rows = attempt.query(BALANCES, &[]).await?;
+            attempt.commit().await?;
+            rows
         };
         attempt.operations.push(balances_operation(&rows)?);
         Ok(())

@@ -57,14 +57,13 @@ impl Load for Register {
             attempt.query(write, &[&k, &value]).await?;
             return attempt.commit().await;
         }
-        let rows = match in_transaction {
-            false => attempt.run_autocommit(READ, &[&k]).await?,
-            true => {
-                attempt.begin(chance.random_bool(0.5)).await?;
-                let rows = attempt.query(READ, &[&k]).await?;
-                attempt.commit().await?;
-                rows
-            }
+        let rows = if in_transaction {
+            attempt.begin(chance.random_bool(0.5)).await?;
+            let rows = attempt.query(READ, &[&k]).await?;
+            attempt.commit().await?;
+            rows
+        } else {
+            attempt.run_autocommit(READ, &[&k]).await?
         };
         attempt.operations.push(read_operation(k, &rows)?);
         Ok(())

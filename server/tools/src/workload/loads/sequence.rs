@@ -37,10 +37,7 @@ impl Load for Sequence {
             let rows = attempt.query(DRAW, &[]).await?;
             attempt.operations.extend(nextval_operation(&rows)?);
         }
-        match chance.random_bool(0.5) {
-            true => attempt.rollback().await,
-            false => attempt.commit().await,
-        }
+        if chance.random_bool(0.5) { attempt.rollback().await } else { attempt.commit().await }
     }
 
     async fn look(&self, attempt: &mut TransactionAttempt<'_>) -> Result<(), Error> {

@@ -53,10 +53,7 @@ impl Load for Unique {
             attempt.operations.push(Operation::Insert(other as u64));
             attempt.query(INSERT, &[&id, &other]).await?;
         }
-        match chance.random_ratio(1, 10) {
-            true => attempt.rollback().await,
-            false => attempt.commit().await,
-        }
+        if chance.random_ratio(1, 10) { attempt.rollback().await } else { attempt.commit().await }
     }
 
     async fn look(&self, attempt: &mut TransactionAttempt<'_>) -> Result<(), Error> {

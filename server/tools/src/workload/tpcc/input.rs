@@ -139,20 +139,20 @@ impl InputGenerator {
     }
 
     fn payment(&mut self, district: i32) -> Input {
-        let (warehouse, of_customer) = match self.random.chance(15) {
-            true => (self.remote_warehouse(), self.random.uniform(1..=DISTRICTS)),
-            false => (self.warehouse, district),
+        let (warehouse, of_customer) = if self.random.chance(15) {
+            (self.remote_warehouse(), self.random.uniform(1..=DISTRICTS))
+        } else {
+            (self.warehouse, district)
         };
         let amount = Cents(self.random.uniform(100..=500_000) as u64);
         Input::Payment { district, customer: self.customer(warehouse, of_customer), amount }
     }
 
     fn customer(&mut self, warehouse: i32, district: i32) -> Customer {
-        let key = match self.random.chance(60) {
-            true => {
-                CustomerKey::LastName(last_name(self.random.nurand(LAST_NAME, 0..=self.size.last_name_count() - 1)))
-            }
-            false => CustomerKey::Id(self.customer_id()),
+        let key = if self.random.chance(60) {
+            CustomerKey::LastName(last_name(self.random.nurand(LAST_NAME, 0..=self.size.last_name_count() - 1)))
+        } else {
+            CustomerKey::Id(self.customer_id())
         };
         Customer { warehouse, district, key }
     }

@@ -160,9 +160,10 @@ pub(super) fn order_lines(population: Population<'_>) -> Rows<'_> {
     let size = population.size;
     let keys = order_keys(population).flat_map(|(w, d, id, lines)| (1..=lines).map(move |number| (w, d, id, number)));
     Box::new(keys.map(move |(w, d, id, number)| {
-        let (delivered, amount) = match id <= size.delivered_orders() {
-            true => (population.now, Cents(0)),
-            false => (NULL, Cents(random.uniform(1..=999_999) as u64)),
+        let (delivered, amount) = if id <= size.delivered_orders() {
+            (population.now, Cents(0))
+        } else {
+            (NULL, Cents(random.uniform(1..=999_999) as u64))
         };
         let item = random.uniform(1..=size.items);
         let info = random.text(24..=24);

@@ -124,9 +124,12 @@ fn read_keys(
             }
             (name, None) => name.unwrap_or_default(),
         };
-        let (_, column) = table.column_named(name).ok_or_else(|| match SYSTEM_COLUMNS.contains(&name) {
-            true => system_column(),
-            false => Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")),
+        let (_, column) = table.column_named(name).ok_or_else(|| {
+            if SYSTEM_COLUMNS.contains(&name) {
+                system_column()
+            } else {
+                Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist"))
+            }
         })?;
         if !definer.is_loading() {
             check_column(&definer.analyzer, column)?;

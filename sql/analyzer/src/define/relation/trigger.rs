@@ -118,10 +118,8 @@ fn read_transitions(table: &Relation, trigger: &mut Trigger, create: &CreateTrig
         if is_new {
             check_transition(table, trigger, transition.isTable)?;
         }
-        let (word, event, events) = match transition.isNew {
-            true => ("NEW", Trigger::INSERT, "an INSERT"),
-            false => ("OLD", Trigger::DELETE, "a DELETE"),
-        };
+        let (word, event, events) =
+            if transition.isNew { ("NEW", Trigger::INSERT, "an INSERT") } else { ("OLD", Trigger::DELETE, "a DELETE") };
         if trigger.flags & (event | Trigger::UPDATE) == 0 {
             return Err(invalid(format!("{word} TABLE can only be specified for {events} or UPDATE trigger")));
         }

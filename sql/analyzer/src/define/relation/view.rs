@@ -380,9 +380,8 @@ pub(super) fn write(writer: &mut Writer<'_>, view: &Relation) -> Result<()> {
     let deparser = Deparser::stored(writer.new).analysed_under(old);
     let name = writer.identify(ObjectKind::View, view.namespace, &view.name)?;
     let query = analyze_query(&mut analyzer, &stored.query)?;
-    let list = |keyword: &str, items: Vec<String>| match items.is_empty() {
-        true => String::new(),
-        false => format!("{keyword} ({})", items.join(", ")),
+    let list = |keyword: &str, items: Vec<String>| {
+        if items.is_empty() { String::new() } else { format!("{keyword} ({})", items.join(", ")) }
     };
     let columns = list("", view.columns.iter().map(|column| identifier(&column.name)).collect());
     let options = view.options.iter().map(|option| split_option(option));

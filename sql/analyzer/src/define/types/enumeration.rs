@@ -28,12 +28,10 @@ fn check_label(label: &str, oid: u32, id: u32) -> Result<()> {
         return Err(Error::new(SqlState::INVALID_NAME, format!("invalid enum label \"{label}\""))
             .with_detail(format!("Labels must be {MAX_LABEL} bytes or less.")));
     }
-    match oids::object_of(oid) == Some(id) {
-        true => Ok(()),
-        false => Err(Error::new(
-            SqlState::PROGRAM_LIMIT_EXCEEDED,
-            "there are no oids left for another label of this enum type",
-        )),
+    if oids::object_of(oid) == Some(id) {
+        Ok(())
+    } else {
+        Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "there are no oids left for another label of this enum type"))
     }
 }
 

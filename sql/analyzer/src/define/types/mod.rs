@@ -130,9 +130,10 @@ pub(super) fn write(writer: &mut Writer<'_>, definition: &Definition) -> Result<
     let name = writer.identify(ObjectKind::Type, row.namespace, &row.name)?;
     for row in definition.all::<Type>() {
         let address = Address::new(PG_TYPE, row.oid);
-        match row.is_array() {
-            true => writer.depend(address, DependencyKind::Internal, [Address::new(PG_TYPE, row.element)]),
-            false => writer.uses(address, PG_NAMESPACE, [row.namespace]),
+        if row.is_array() {
+            writer.depend(address, DependencyKind::Internal, [Address::new(PG_TYPE, row.element)])
+        } else {
+            writer.uses(address, PG_NAMESPACE, [row.namespace])
         }
     }
     match &row.kind {

@@ -46,9 +46,10 @@ impl Operator for AggregateState {
 
     fn next(&mut self, node: NodeRef<Aggregate>, execution: &mut Execution) -> SqlResult<bool> {
         let mut row = self.row.take().map_or_else(|| InputRow::new(node, execution), Ok)?;
-        let has_group = match node.grouping_sets.is_none() && (node.is_sorted || node.keys.is_empty()) {
-            true => self.next_sorted(node, &mut row, execution),
-            false => self.next_hashed(node, &mut row, execution),
+        let has_group = if node.grouping_sets.is_none() && (node.is_sorted || node.keys.is_empty()) {
+            self.next_sorted(node, &mut row, execution)
+        } else {
+            self.next_hashed(node, &mut row, execution)
         };
         self.row = Some(row);
         self.is_started = true;

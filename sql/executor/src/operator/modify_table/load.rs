@@ -114,9 +114,10 @@ impl ModifyTableCall<'_, '_> {
         for oid in counts.into_keys().take(MAX_WRITERS - load.writers.len()) {
             let table = self.result_table(oid)?;
             let storage_id = table.table().storage_id;
-            let mut writer = match oid == self.node.relation.oid && load.is_full() {
-                true => backend.begin_load(table.table(), commit_follows)?,
-                false => None,
+            let mut writer = if oid == self.node.relation.oid && load.is_full() {
+                backend.begin_load(table.table(), commit_follows)?
+            } else {
+                None
             };
             // A partition may have got a trigger while the statement waited for its lock.
             let triggers = table.triggers(planner::triggers::Operation::Insert);

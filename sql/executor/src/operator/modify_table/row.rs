@@ -210,9 +210,10 @@ impl<'a> ModifyTableCall<'a, '_> {
 
     /// Routes a new row to its partition, if any. Returns the target table, and the row in that table's column layout.
     pub(super) fn route(&mut self, values: Vec<Value>) -> SqlResult<(Arc<ResultTable>, Vec<Datum>)> {
-        let (oid, values) = match self.is_partitioned() {
-            true => self.state.router.route(self.node.relation.oid, values, self.execution.runtime)?,
-            false => (self.node.relation.oid, values),
+        let (oid, values) = if self.is_partitioned() {
+            self.state.router.route(self.node.relation.oid, values, self.execution.runtime)?
+        } else {
+            (self.node.relation.oid, values)
         };
         let table = self.result_table(oid)?;
         let mut row = vec![Datum::Null; table.table().columns.len()];
@@ -227,9 +228,10 @@ impl<'a> ModifyTableCall<'a, '_> {
     /// Computes the stored generated columns, and discards what a trigger has assigned to virtual ones.
     pub(super) fn compute_generated(&self, table: &ResultTable, row: &mut [Datum]) -> SqlResult<()> {
         for (at, expression) in &table.generated {
-            row[*at] = match table.table().columns[*at].is_virtual {
-                true => Datum::Null,
-                false => expression.eval(row, self.execution.runtime)?,
+            row[*at] = if table.table().columns[*at].is_virtual {
+                Datum::Null
+            } else {
+                expression.eval(row, self.execution.runtime)?
             };
         }
         Ok(())

@@ -109,9 +109,10 @@ impl VectorSearch {
         execution: &mut Execution,
     ) -> SqlResult<Self> {
         let query = definition.send(&execution.eval(&scan.query)?)?.map(Bytes::from);
-        let corrections = match execution.state.reader.needs_corrections() {
-            true => execution.wait(Box::pin(RowCorrections::load(&execution.state.reader, &node.table)))?,
-            false => RowCorrections::default(),
+        let corrections = if execution.state.reader.needs_corrections() {
+            execution.wait(Box::pin(RowCorrections::load(&execution.state.reader, &node.table)))?
+        } else {
+            RowCorrections::default()
         };
         let can_search =
             corrections.is_empty() && query.as_ref().is_some_and(|query| definition.coordinates(query).is_some());

@@ -108,9 +108,10 @@ impl NeighbourSearch {
             returned_keys: HashSet::new(),
             sorter: None,
         };
-        let corrections = match execution.state.reader.needs_corrections() {
-            true => execution.wait(Box::pin(RowCorrections::load(&execution.state.reader, &node.table)))?,
-            false => RowCorrections::default(),
+        let corrections = if execution.state.reader.needs_corrections() {
+            execution.wait(Box::pin(RowCorrections::load(&execution.state.reader, &node.table)))?
+        } else {
+            RowCorrections::default()
         };
         match search.first_radius(node, scan, execution)?.filter(|_| corrections.is_empty()) {
             Some(radius) => search.begin_round(scan, radius)?,

@@ -92,9 +92,10 @@ impl PartitionReader<'_, '_> {
                 break;
             }
             self.execution.encode_group(&self.node.partition, &mut partition.key)?;
-            match starts_group(&mut partition.partition_key, &partition.key) && partition.length > 0 {
-                true => partition.input_position = InputPosition::NextPartition,
-                false => self.append()?,
+            if starts_group(&mut partition.partition_key, &partition.key) && partition.length > 0 {
+                partition.input_position = InputPosition::NextPartition
+            } else {
+                self.append()?
             }
         }
         Ok(self.partition.length.min(count))

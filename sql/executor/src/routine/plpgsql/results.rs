@@ -165,9 +165,10 @@ impl FunctionCall<'_, '_> {
                     _ => "returned record type does not match expected record type",
                 };
                 check_types(&row.types, &expected.fields, message)?;
-                let row = match row_type == expected.oid && row_type != oid::RECORD {
-                    true => Value::Record(row),
-                    false => expected.cast_row(frame, TypedValue::fields(*row))?,
+                let row = if row_type == expected.oid && row_type != oid::RECORD {
+                    Value::Record(row)
+                } else {
+                    expected.cast_row(frame, TypedValue::fields(*row))?
                 };
                 if result_type == oid::TRIGGER {
                     Ok(row)

@@ -138,9 +138,10 @@ fn compare_numerics(left: &Numeric, right: &Numeric) -> Ordering {
     fn magnitude(number: &Numeric) -> (bool, i16, &[i16]) {
         (!number.digits().is_empty(), number.weight(), number.digits())
     }
-    match [left.sign(), right.sign()] == [rupg_types::NumericSign::Positive; 2] {
-        true => magnitude(left).cmp(&magnitude(right)),
-        false => left.compare(right),
+    if [left.sign(), right.sign()] == [rupg_types::NumericSign::Positive; 2] {
+        magnitude(left).cmp(&magnitude(right))
+    } else {
+        left.compare(right)
     }
 }
 

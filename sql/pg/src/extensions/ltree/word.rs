@@ -41,9 +41,10 @@ impl LabelPattern<'_> {
             candidate.chars().all(|letter| found.next() == Some(fold(letter)))
                 && (self.is_prefix || found.next().is_none())
         };
-        match self.by_parts {
-            true => parts(self.text).all(|part| parts(label).any(|found| is_like(part, found))),
-            false => is_like(self.text, label),
+        if self.by_parts {
+            parts(self.text).all(|part| parts(label).any(|found| is_like(part, found)))
+        } else {
+            is_like(self.text, label)
         }
     }
 }
@@ -101,9 +102,10 @@ impl<'a> Scanner<'a> {
     /// Returns the syntax error (42601) for the next character.
     pub(super) fn syntax_error(&self) -> Error {
         let message = format!("{} syntax error", self.type_name);
-        match self.rest.is_empty() {
-            true => Error::new(SqlState::SYNTAX_ERROR, message).with_detail("Unexpected end of input."),
-            false => Error::new(SqlState::SYNTAX_ERROR, format!("{message} at character {}", self.position)),
+        if self.rest.is_empty() {
+            Error::new(SqlState::SYNTAX_ERROR, message).with_detail("Unexpected end of input.")
+        } else {
+            Error::new(SqlState::SYNTAX_ERROR, format!("{message} at character {}", self.position))
         }
     }
 

@@ -190,11 +190,10 @@ impl CollatedOperation<'_> {
 
     /// Returns the collator of the inputs. Fails with 42P22 if their collations conflict.
     fn collator(&self, purpose: &str) -> Result<Option<Collator>> {
-        match self.inputs.is_conflict() {
-            true => {
-                Err(runtime::indeterminate_error(format!("could not determine which collation to use for {purpose}")))
-            }
-            false => Ok(self.inputs.collator()),
+        if self.inputs.is_conflict() {
+            Err(runtime::indeterminate_error(format!("could not determine which collation to use for {purpose}")))
+        } else {
+            Ok(self.inputs.collator())
         }
     }
 
@@ -292,9 +291,12 @@ impl CollatedOperation<'_> {
         let Some(collation) = self.inputs.collation().filter(|_| overrides::uses_collation(call.oid)) else {
             return Ok(());
         };
-        let own_cases = collation.collator.filter(|candidate| match overrides::changes_case(call) {
-            true => candidate.has_special_casing(),
-            false => candidate.follows_unicode() && has_pattern(call, regex_locale::may_have_class),
+        let own_cases = collation.collator.filter(|candidate| {
+            if overrides::changes_case(call) {
+                candidate.has_special_casing()
+            } else {
+                candidate.follows_unicode() && has_pattern(call, regex_locale::may_have_class)
+            }
         });
         let own_cases = match builtin_name(call.oid) {
             "initcap" | "casefold" => own_cases.or(collation.simple_cases()?),

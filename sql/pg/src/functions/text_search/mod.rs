@@ -220,9 +220,10 @@ impl TextSearchCall<'_> {
             Ok(())
         };
         let (items, has_only_stop_words) = rupg_types::tsquery_parse_with(text, mode, &mut operand)?;
-        let notice = match has_only_stop_words {
-            true => Some("text-search query contains only stop words or doesn't contain lexemes, ignored".to_owned()),
-            false => items.is_empty().then(|| format!("text-search query doesn't contain lexemes: \"{text}\"")),
+        let notice = if has_only_stop_words {
+            Some("text-search query contains only stop words or doesn't contain lexemes, ignored".to_owned())
+        } else {
+            items.is_empty().then(|| format!("text-search query doesn't contain lexemes: \"{text}\""))
         };
         notice.into_iter().for_each(|text| self.call.session.warn(Error::new(SqlState::SUCCESSFUL_COMPLETION, text)));
         failure.map_or(Ok(Value::TsQuery(items)), Err)

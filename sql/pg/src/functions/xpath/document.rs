@@ -146,9 +146,10 @@ impl XmlDocument {
         rupg_types::xml_in(text.as_bytes(), true, &mut |_| {}).map_err(|_| invalid())?;
         let options = || ParsingOptions { allow_dtd: true, ..ParsingOptions::default() };
         let malformed = |error: roxmltree::Error| invalid().with_detail(error.to_string());
-        let root = match text.contains("<!") {
-            true => Document::parse_with_options(text, options()).map_err(malformed)?.root_element().range().start,
-            false => text.len(),
+        let root = if text.contains("<!") {
+            Document::parse_with_options(text, options()).map_err(malformed)?.root_element().range().start
+        } else {
+            text.len()
         };
         let source = CdataMaskedSource::new(text, root)?;
         let document = Document::parse_with_options(&source.text, options()).map_err(malformed)?;

@@ -65,9 +65,10 @@ pub fn with_quoted_keywords(text: &str) -> Option<String> {
         && let Some(quoted) = edits(body).apply(body)
     {
         let written = tokens.word(at);
-        let literal = match written.starts_with('$') {
-            true => [&written[..(written.len() - body.len()) / 2]; 2].join(quoted.as_str()),
-            false => format!("'{}'", quoted.replace('\'', "''")),
+        let literal = if written.starts_with('$') {
+            [&written[..(written.len() - body.len()) / 2]; 2].join(quoted.as_str())
+        } else {
+            format!("'{}'", quoted.replace('\'', "''"))
         };
         all.replace(tokens.span(at..at + 1), literal);
     }

@@ -244,10 +244,7 @@ impl CopyIn {
             CopyInSink::Insert(insert) => access.backend.set_copied_rows(insert.accepted_rows, insert.excluded_rows),
             _ => access.backend.progresses(read, 0),
         }
-        match self.unstored_bytes > BYTES_AT_ONCE {
-            true => self.store_rows(access).await,
-            false => Ok(()),
-        }
+        if self.unstored_bytes > BYTES_AT_ONCE { self.store_rows(access).await } else { Ok(()) }
     }
 
     /// Decides whether COPY FROM writes files, runs or the write buffer. Called before any row is stored.

@@ -31,9 +31,10 @@ fn invalid_state(cursor: &str, problem: impl std::fmt::Display) -> SqlError {
 /// Returns the error 24000 for a cursor that does not read `table` in a way that identifies its rows.
 fn not_scanned_error(table: &Table, cursor: &str, query: &Statement) -> SqlError {
     let name = &table.name;
-    match query.query().row_marks.is_empty() {
-        true => invalid_state(cursor, format!("is not a simply updatable scan of table \"{name}\"")),
-        false => invalid_state(cursor, format!("does not have a FOR UPDATE/SHARE reference to table \"{name}\"")),
+    if query.query().row_marks.is_empty() {
+        invalid_state(cursor, format!("is not a simply updatable scan of table \"{name}\""))
+    } else {
+        invalid_state(cursor, format!("does not have a FOR UPDATE/SHARE reference to table \"{name}\""))
     }
 }
 

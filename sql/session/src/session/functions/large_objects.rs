@@ -226,9 +226,10 @@ async fn lock_as_owner(access: &mut TransactionAccess<'_>, oid: u32) -> SqlResul
     let objects = lock_large_object(access, oid).await?;
     let metadata = objects.metadata(oid).await?.ok_or_else(|| missing(oid))?;
     let catalog = access.snapshot();
-    match catalog.acts_as(catalog.user(), metadata.owner) {
-        true => Ok((objects, metadata)),
-        false => Err(denied(format!("must be owner of large object {oid}"))),
+    if catalog.acts_as(catalog.user(), metadata.owner) {
+        Ok((objects, metadata))
+    } else {
+        Err(denied(format!("must be owner of large object {oid}")))
     }
 }
 
@@ -271,9 +272,10 @@ async fn create_large_object(
 }
 
 async fn unlink_large_object(access: &mut TransactionAccess<'_>, oid: u32) -> SqlResult<()> {
-    let objects = match access.settings.is_on("lo_compat_privileges") {
-        true => lock_large_object(access, oid).await?,
-        false => lock_as_owner(access, oid).await?.0,
+    let objects = if access.settings.is_on("lo_compat_privileges") {
+        lock_large_object(access, oid).await?
+    } else {
+        lock_as_owner(access, oid).await?.0
     };
     objects.metadata(oid).await?.ok_or_else(|| missing(oid))?;
     objects.delete(oid).await?;

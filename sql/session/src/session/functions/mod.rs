@@ -101,10 +101,13 @@ async fn call_strict_function(access: &mut TransactionAccess<'_>, name: &str, ar
         "pg_client_encoding" => Ok(Datum::text(access.settings.parsed.client_encoding.name())),
         "pg_blocking_pids" => Box::pin(blocking_pids(access.gateway, &access.settings.format, &arguments[0])).await,
         // ALTER SYSTEM takes effect at its commit, so nothing is left to reload.
-        "pg_reload_conf" => match access.snapshot().is_superuser() {
-            true => Ok(Datum::Bool(true)),
-            false => Err(catalog::access::denied("permission denied for function pg_reload_conf")),
-        },
+        "pg_reload_conf" => {
+            if access.snapshot().is_superuser() {
+                Ok(Datum::Bool(true))
+            } else {
+                Err(catalog::access::denied("permission denied for function pg_reload_conf"))
+            }
+        }
         pg::LISTENING_CHANNEL => {
             let place = arguments[0].as_i64().unwrap_or(0) as usize;
             Ok(access.gateway.channels().channel_of(access.backend, place).map_or(Datum::Null, Datum::text))

@@ -89,9 +89,10 @@ impl SessionHost<'_> {
             "pg_get_acl" => Ok(vec![vec![system::access::privilege_inquiry::acl_of(&catalog, arguments)?]]),
             "pg_get_object_address" => {
                 let address = object_address::resolve(&catalog, &object_address::reference_in(arguments)?)?;
-                match self.is_missing_large_object(address)? {
-                    true => Err(large_object::missing(address.oid)),
-                    false => Ok(vec![object_address::address_values(address).to_vec()]),
+                if self.is_missing_large_object(address)? {
+                    Err(large_object::missing(address.oid))
+                } else {
+                    Ok(vec![object_address::address_values(address).to_vec()])
                 }
             }
             "pg_get_publication_tables" => {

@@ -119,9 +119,10 @@ pub(crate) async fn xid_status(gateway: &Gateway, xid: &Datum) -> SqlResult<Datu
     if let Some((_, committed)) = outcome {
         return Ok(Datum::text(if committed { "committed" } else { "aborted" }));
     }
-    Err(match xid >= gateway.config().pd.timestamp().await?.0 {
-        true => SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("transaction ID {xid} is in the future")),
-        false => SqlError::unsupported("the status of a transaction that has ended long ago or on another node"),
+    Err(if xid >= gateway.config().pd.timestamp().await?.0 {
+        SqlError::new(SqlState::INVALID_PARAMETER_VALUE, format!("transaction ID {xid} is in the future"))
+    } else {
+        SqlError::unsupported("the status of a transaction that has ended long ago or on another node")
     })
 }
 

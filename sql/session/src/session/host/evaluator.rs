@@ -54,9 +54,10 @@ impl Evaluator for SessionEvaluator<'_> {
         let value = value?;
         // Fail if the expression has called a function that ran DDL. The enclosing DDL statement works on its own copy
         // of the catalog, and would overwrite that change.
-        match session.names.schema_changes == schema_changes {
-            true => Ok(value),
-            false => Err(SqlError::unsupported("a schema change by a function that another schema change calls")),
+        if session.names.schema_changes == schema_changes {
+            Ok(value)
+        } else {
+            Err(SqlError::unsupported("a schema change by a function that another schema change calls"))
         }
     }
 }

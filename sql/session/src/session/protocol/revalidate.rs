@@ -101,9 +101,10 @@ impl Preparer<'_> {
         let table = &plan.target().table;
         let is_newer =
             plan.index().is_some_and(|index| catalog.is_index_newer((table.id, index.descriptor.id), Some(read_ts)));
-        match is_newer || self.access.transaction.may_have_dead_rows(std::slice::from_ref(table), catalog) {
-            true => self.replace_key_plan(portal, catalog),
-            false => Ok(()),
+        if is_newer || self.access.transaction.may_have_dead_rows(std::slice::from_ref(table), catalog) {
+            self.replace_key_plan(portal, catalog)
+        } else {
+            Ok(())
         }
     }
 

@@ -113,10 +113,7 @@ impl Session {
                 return Ok(Some(step));
             }
             let Some(mut portal) = queue.current_portal.take() else {
-                match self.next_statement(&mut queue).await? {
-                    true => continue,
-                    false => return Ok(None),
-                }
+                if self.next_statement(&mut queue).await? { continue } else { return Ok(None) }
             };
             if matches!(portal.progress, PortalState::New) {
                 self.log().log_statement(&portal);

@@ -67,12 +67,11 @@ impl Session {
             return Ok(CreateAsOutcome::Nothing);
         };
         let lifted = allow_owner_to_fill(&mut self.transaction(), &name)?;
-        let outcome = match create.with_data {
-            true => {
-                let (text, insert) = insert_command(create, &name)?;
-                CreateAsOutcome::Filled(self.fill_table(text, insert, types, params).await?)
-            }
-            false => CreateAsOutcome::Empty,
+        let outcome = if create.with_data {
+            let (text, insert) = insert_command(create, &name)?;
+            CreateAsOutcome::Filled(self.fill_table(text, insert, types, params).await?)
+        } else {
+            CreateAsOutcome::Empty
         };
         set_protection(&mut self.transaction(), lifted)?;
         self.finish_result_table(create, name, is_view).await.map(|()| outcome)

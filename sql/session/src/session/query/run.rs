@@ -119,9 +119,10 @@ impl Session {
         portal: &'a mut Portal,
         single: bool,
     ) -> BoxFuture<'a, SqlResult<RunningStatement>> {
-        match may_fire_event_triggers(&mut self.transaction(), portal) {
-            true => Box::pin(self.run_with_event_triggers(portal, single)),
-            false => self.run_command(portal, single),
+        if may_fire_event_triggers(&mut self.transaction(), portal) {
+            Box::pin(self.run_with_event_triggers(portal, single))
+        } else {
+            self.run_command(portal, single)
         }
     }
 
@@ -609,11 +610,10 @@ impl Session {
             table.map(|table| table.indexes.len() + table.expression_indexes.len())
         };
         let fills = self.transaction.fills.tables();
-        match fills.iter().all(|(id, _)| indexes(&before, *id) == indexes(&self.snapshot(), *id)) {
-            true => Ok(count),
-            false => {
-                Err(SqlError::unsupported("rebuilding a new table within a statement that writes or references it"))
-            }
+        if fills.iter().all(|(id, _)| indexes(&before, *id) == indexes(&self.snapshot(), *id)) {
+            Ok(count)
+        } else {
+            Err(SqlError::unsupported("rebuilding a new table within a statement that writes or references it"))
         }
     }
 }

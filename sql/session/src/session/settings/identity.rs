@@ -30,9 +30,10 @@ impl Transaction {
 impl Settings {
     /// Fails with 42501 within a security-restricted operation. `action` completes "cannot …".
     pub(crate) fn check_unrestricted(&self, action: &str) -> SqlResult<()> {
-        match self.is_restricted() {
-            true => Err(denied(format!("cannot {action} within security-restricted operation"))),
-            false => Ok(()),
+        if self.is_restricted() {
+            Err(denied(format!("cannot {action} within security-restricted operation")))
+        } else {
+            Ok(())
         }
     }
 }
@@ -51,9 +52,10 @@ impl SessionView<'_> {
 
     /// Fails with 42501 if the setting requires a superuser and `user` is not one.
     pub(super) fn check_setting_privilege(&self, name: &str, user: u32) -> SqlResult<()> {
-        match needs_superuser(name) && !self.snapshot().roles().is_superuser(user) {
-            true => Err(denied(format!("permission denied to set parameter \"{}\"", name.to_lowercase()))),
-            false => Ok(()),
+        if needs_superuser(name) && !self.snapshot().roles().is_superuser(user) {
+            Err(denied(format!("permission denied to set parameter \"{}\"", name.to_lowercase())))
+        } else {
+            Ok(())
         }
     }
 

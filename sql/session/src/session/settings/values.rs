@@ -75,9 +75,10 @@ pub(crate) fn cannot_change_error(name: &str) -> SqlError {
 
 /// Returns the error 22023 for a value that the setting does not take.
 pub(crate) fn invalid_value_error(name: &str, value: &str) -> SqlError {
-    let message = match is_boolean(name) {
-        true => format!("parameter \"{name}\" requires a Boolean value"),
-        false => format!("invalid value for parameter \"{name}\": \"{value}\""),
+    let message = if is_boolean(name) {
+        format!("parameter \"{name}\" requires a Boolean value")
+    } else {
+        format!("invalid value for parameter \"{name}\": \"{value}\"")
     };
     SqlError::new(SqlState::INVALID_PARAMETER_VALUE, message)
 }

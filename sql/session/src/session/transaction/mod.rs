@@ -546,9 +546,10 @@ impl Session {
                     }
                     (_, None) => false,
                 };
-                match is_published {
-                    true => self.transaction.tables.end_published(queues),
-                    false => self.transaction.tables.end(queues),
+                if is_published {
+                    self.transaction.tables.end_published(queues)
+                } else {
+                    self.transaction.tables.end(queues)
                 }
                 Ok(())
             }

@@ -120,9 +120,10 @@ pub(crate) async fn emit_message(access: &mut TransactionAccess<'_>, arguments: 
     let txn = if transactional { access.locking_txn().await? } else { gateway.client().begin().await? };
     ChangeRecorder::attach(&txn, database);
     ChangeRecorder::of(&txn).map_or(Ok(()), |recorder| recorder.note(&txn, note))?;
-    let position = replication::Lsn::at(match transactional {
-        true => txn.make_room().await.map(|()| Timestamp::new(txn.start_ts().physical_ms().saturating_sub(1), 0))?,
-        false => txn.commit(CommitOptions::default()).await?,
+    let position = replication::Lsn::at(if transactional {
+        txn.make_room().await.map(|()| Timestamp::new(txn.start_ts().physical_ms().saturating_sub(1), 0))?
+    } else {
+        txn.commit(CommitOptions::default()).await?
     });
     Ok(Datum::Other(position.0.to_be_bytes().to_vec().into()))
 }

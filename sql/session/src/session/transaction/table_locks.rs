@@ -91,9 +91,10 @@ fn check_cron_lock(catalog: &CatalogSnapshot, targets: &[(u32, String)], mode: M
     if mode < Mode::Share || catalog.is_superuser() {
         return Ok(());
     }
-    match catalog.cron_members().iter().any(|(member, _)| targets.iter().any(|(id, _)| id == member)) {
-        true => Err(denied("must be superuser to lock a table of pg_cron in this mode")),
-        false => Ok(()),
+    if catalog.cron_members().iter().any(|(member, _)| targets.iter().any(|(id, _)| id == member)) {
+        Err(denied("must be superuser to lock a table of pg_cron in this mode"))
+    } else {
+        Ok(())
     }
 }
 

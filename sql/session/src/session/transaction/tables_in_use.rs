@@ -71,9 +71,10 @@ impl Session {
                 now.storage_id != table.storage_id || firings.contains(&table.id) && now.columns != table.columns
             });
             if is_replaced || named.contains(&table.id) {
-                let reason = match read.contains(&table.id) {
-                    true => "is being used by active queries in this session",
-                    false => "has pending trigger events",
+                let reason = if read.contains(&table.id) {
+                    "is being used by active queries in this session"
+                } else {
+                    "has pending trigger events"
                 };
                 let command = tag.replace("TRUNCATE TABLE", "TRUNCATE");
                 let message = format!("cannot {command} \"{}\" because it {reason}", table.name);

@@ -177,9 +177,10 @@ impl Session {
         single: bool,
     ) -> SqlResult<Option<&'static str>> {
         gateway::thread::enter().await?;
-        let late_lock = match single {
-            true => self.transaction().begin_online_schema_change(statement).await?,
-            false => self.transaction().begin_schema_change(statement).await.map(|()| None)?,
+        let late_lock = if single {
+            self.transaction().begin_online_schema_change(statement).await?
+        } else {
+            self.transaction().begin_schema_change(statement).await.map(|()| None)?
         };
         let txn = self.open_transaction(false)?.txn.clone();
         self.transaction().rebase();

@@ -180,10 +180,8 @@ impl EventTriggerRunner<'_> {
         if is_watched(self.session, DdlEvent::TableRewrite) {
             Box::pin(self.begin_rewrites()).await?;
         }
-        let named = match is_watched(self.session, DdlEvent::SqlDrop) {
-            true => Some(self.objects_to_drop().await?),
-            false => None,
-        };
+        let named =
+            if is_watched(self.session, DdlEvent::SqlDrop) { Some(self.objects_to_drop().await?) } else { None };
         let (done, executed) = self.run_and_record(portal, is_apart).await?;
         self.session.fire_remaining_rewrites()?;
         let frame = self.session.transaction.routines.command_frame()?;

@@ -167,9 +167,10 @@ impl Session {
         let after = self.open_transaction(false)?.pending.clone();
         let none = CatalogChanges::default();
         let [old, new] = [&before, &after].map(|pending| pending.as_ref().map_or(&none, |pending| &pending.changes));
-        match has_same_changes(old, new) {
-            true => Ok(()),
-            false => Err(SqlError::unsupported("a schema change by a table_rewrite trigger between two tables")),
+        if has_same_changes(old, new) {
+            Ok(())
+        } else {
+            Err(SqlError::unsupported("a schema change by a table_rewrite trigger between two tables"))
         }
     }
 

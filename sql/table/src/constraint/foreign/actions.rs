@@ -245,9 +245,10 @@ impl ConstraintEnforcer<'_> {
         let mut children = self.scan_children_of_removed(child, key, events)?;
         let target = Arc::clone(&children.target);
         let txn = children.view.reading_newest();
-        let conflict_check = match self.reader.is_unpublished(child.storage_id) {
-            true => ConflictCheck::Read,
-            false => ConflictCheck::Locked(&self.state.locking),
+        let conflict_check = if self.reader.is_unpublished(child.storage_id) {
+            ConflictCheck::Read
+        } else {
+            ConflictCheck::Locked(&self.state.locking)
         };
         if !child.family.referrers.is_empty() {
             txn.guard_spills();

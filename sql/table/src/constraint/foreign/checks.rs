@@ -161,9 +161,10 @@ pub fn orphan(
 ) -> SqlError {
     let message =
         format!("insert or update on table \"{}\" violates foreign key constraint \"{}\"", child.name, key.name);
-    let detail = match values.iter().any(Datum::is_null) {
-        true => "MATCH FULL does not allow mixing of null and nonnull key values.".to_owned(),
-        false => format!("{} is not present in table \"{}\".", format_key(child, &key.columns, values), parent.name),
+    let detail = if values.iter().any(Datum::is_null) {
+        "MATCH FULL does not allow mixing of null and nonnull key values.".to_owned()
+    } else {
+        format!("{} is not present in table \"{}\".", format_key(child, &key.columns, values), parent.name)
     };
     violation(child, key, message, detail)
 }

@@ -74,9 +74,10 @@ async fn has_parents(
     key: &ForeignKeyDescriptor,
     keys: &[Vec<Datum>],
 ) -> SqlResult<Vec<bool>> {
-    match key.period {
-        true => Box::pin(super::period::covered(txn, parent, key, keys)).await,
-        false => ParentLookup::new(parent, key)?.present(txn, keys).await,
+    if key.period {
+        Box::pin(super::period::covered(txn, parent, key, keys)).await
+    } else {
+        ParentLookup::new(parent, key)?.present(txn, keys).await
     }
 }
 

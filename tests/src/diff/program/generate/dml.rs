@@ -139,9 +139,10 @@ impl Generator {
             parts.push(sql!("{} AS ({})", name, part.or("SELECT 1 AS id, 1 AS n")));
             input = Some(*name);
         }
-        let main = match returns_rows {
-            true => sql!("SELECT w1.*, x.n FROM w1 LEFT JOIN {} x USING (id)", self.read_source(&self.pick_relation())),
-            false => self.modify(&self.pick_relation(), input),
+        let main = if returns_rows {
+            sql!("SELECT w1.*, x.n FROM w1 LEFT JOIN {} x USING (id)", self.read_source(&self.pick_relation()))
+        } else {
+            self.modify(&self.pick_relation(), input)
         };
         sql!("{}{}", sql!("WITH {} ", Tree::list(", ", 1, parts)).or(""), main.or("SELECT 1"))
     }

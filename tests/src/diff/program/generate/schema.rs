@@ -144,9 +144,10 @@ impl Generator {
             elements.extend(self.foreign_key(table).map(|key| sql!("CONSTRAINT {}_ref {}", &relation.name, key)));
         }
         let definition = sql!("CREATE TABLE public.{} ({})", &relation.name, Tree::list(", ", 1, elements));
-        match is_partitioned {
-            true => self.create_partitions(&relation, definition),
-            false => self.emit(definition),
+        if is_partitioned {
+            self.create_partitions(&relation, definition)
+        } else {
+            self.emit(definition)
         }
         self.emit(self.initial_rows(&relation.name));
         if is_large {

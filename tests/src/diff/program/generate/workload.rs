@@ -139,15 +139,16 @@ impl Generator {
     fn prepare(&self, session: &mut SessionModel) -> Vec<Step> {
         let name = format!("p{}", self.next_serial());
         let tree = self.with_parameter(|| self.statement());
-        let steps = match self.chance(50) {
-            true => vec![Step { session: session.name, action: Action::Bind(1), tree }],
-            false => vec![
+        let steps = if self.chance(50) {
+            vec![Step { session: session.name, action: Action::Bind(1), tree }]
+        } else {
+            vec![
                 Step::simple(
                     session.name,
                     sql!("PREPARE {} (int) AS {}", &name, tree).with(Effect::Defines(name.clone())),
                 ),
                 Step::simple(session.name, sql!("EXECUTE {} ({})", &name, self.likely_key()).with(Effect::Uses(name))),
-            ],
+            ]
         };
         session.execute_steps.extend(steps.last().cloned());
         steps

@@ -118,9 +118,10 @@ impl<'a> Parser<'a> {
         }
         self.expect(&Token::Keyword("LOGICAL"))?;
         let plugin = self.name()?;
-        let options = match self.accept(&Token::Symbol('(')) {
-            true => self.options(Self::slot_option)?,
-            false => std::iter::from_fn(|| self.keyword_option()).take(MAX_OPTIONS).collect(),
+        let options = if self.accept(&Token::Symbol('(')) {
+            self.options(Self::slot_option)?
+        } else {
+            std::iter::from_fn(|| self.keyword_option()).take(MAX_OPTIONS).collect()
         };
         Ok(CreateSlotArgs { name, plugin, is_temporary, snapshot: snapshot_action(&options)? })
     }

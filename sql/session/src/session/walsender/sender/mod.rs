@@ -200,9 +200,10 @@ async fn run_decoder(
         }
         if is_caught_up {
             let read_time = clock.now().since(last_poll);
-            interval = match has_changes {
-                true => (POLL_INTERVAL_PER_READ * read_time).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_BUSY),
-                false => POLL_INTERVAL_MAX.min(2 * interval),
+            interval = if has_changes {
+                (POLL_INTERVAL_PER_READ * read_time).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_BUSY)
+            } else {
+                POLL_INTERVAL_MAX.min(2 * interval)
             };
             clock.sleep((last_poll + interval).since(clock.now())).await;
             last_poll = clock.now();

@@ -54,9 +54,10 @@ fn check_valid(slot: &Slot) -> SqlResult<()> {
     if slot.invalidated_ms == 0 {
         return Ok(());
     }
-    let cause = match slot.is_of_old_timeline {
-        true => "an unsafe recovery has begun a new timeline".to_owned(),
-        false => format!("it lagged by more than {}", slots::KEEP_TIME),
+    let cause = if slot.is_of_old_timeline {
+        "an unsafe recovery has begun a new timeline".to_owned()
+    } else {
+        format!("it lagged by more than {}", slots::KEEP_TIME)
     };
     Err(slot_state_error(format!("cannot read from logical replication slot \"{}\"", slot.name))
         .with_detail(format!("This slot has been invalidated because {cause}."))
