@@ -36,7 +36,19 @@ NUMBERS = itertools.count()
 
 def run_script(system, texts, database="postgres"):
     """The seconds that psql takes for the statements."""
-    command = ["psql", "-XqAt", "-h", "127.0.0.1", "-p", str(system.sql_port()), "-U", "postgres", "-v", "ON_ERROR_STOP=1", database]
+    command = [
+        "psql",
+        "-XqAt",
+        "-h",
+        "127.0.0.1",
+        "-p",
+        str(system.sql_port()),
+        "-U",
+        "postgres",
+        "-v",
+        "ON_ERROR_STOP=1",
+        database,
+    ]
     began = time.monotonic()
     subprocess.run(command, input="\n".join(texts), text=True, check=True, stdout=subprocess.DEVNULL)
     return time.monotonic() - began
@@ -60,14 +72,19 @@ def speed(name, systems, options, measure):
 def speed_of_new_texts(name, statement, systems, options):
     def measure(system):
         """The time without that of starting psql and a session."""
-        return run_script(system, [unseen(statement) for _ in range(REPEATS + 1)]) - run_script(system, [unseen(statement)])
+        return run_script(system, [unseen(statement) for _ in range(REPEATS + 1)]) - run_script(
+            system, [unseen(statement)]
+        )
 
     return speed(name, systems, options, measure)
 
 
 def shop_queries(options):
     """The shop's short statements that are one query each."""
-    scripts = {name: re.sub(r"^\\.*\n", "", text, flags=re.M).strip() for name, text in application.statements("statements.sql", options).items()}
+    scripts = {
+        name: re.sub(r"^\\.*\n", "", text, flags=re.M).strip()
+        for name, text in application.statements("statements.sql", options).items()
+    }
     return {name: text for name, text in scripts.items() if text.count(";") == 1 and re.match("SELECT|WITH", text)}
 
 
@@ -78,7 +95,9 @@ def first(systems, options):
 
 
 def explain(systems, options):
-    ratio = speed_of_new_texts("EXPLAIN of five tables", "EXPLAIN " + shop_queries(options)["five tables by key"], systems, options)
+    ratio = speed_of_new_texts(
+        "EXPLAIN of five tables", "EXPLAIN " + shop_queries(options)["five tables by key"], systems, options
+    )
     return check("EXPLAIN", ratio, EXPLAIN_WALL, ratio >= EXPLAIN_WALL)
 
 
@@ -122,7 +141,11 @@ def objects(systems, options):
         pgbench.execute(system, f"CREATE DATABASE objects_{count}")
         pair = "CREATE FUNCTION f{0}(int) RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN $1; END'; CREATE VIEW v{0} AS SELECT id FROM t;"
         batches = (" ".join(map(pair.format, range(start, min(start + 100, count)))) for start in range(0, count, 100))
-        run_script(system, ["CREATE TABLE t (id int PRIMARY KEY);", *(f"BEGIN; {batch} COMMIT;" for batch in batches)], f"objects_{count}")
+        run_script(
+            system,
+            ["CREATE TABLE t (id int PRIMARY KEY);", *(f"BEGIN; {batch} COMMIT;" for batch in batches)],
+            f"objects_{count}",
+        )
 
     def analyse(count):
         texts = [unseen(f"EXPLAIN SELECT f{n % 10}(id) + 1 FROM v{n % 10} WHERE id > :k;") for n in range(5 * REPEATS)]
@@ -143,18 +166,24 @@ def history(systems, options):
         use = "BEGIN; CREATE TEMP TABLE s{0} (id int, note text) ON COMMIT DROP; INSERT INTO s{0} VALUES (1, 'a'); TABLE s{0}; COMMIT;"
         run_script(system, [use.format(next(NUMBERS)) for _ in range(count)], "history")
         query = "SELECT to_json(t), m::text FROM t WHERE id > :k;"
-        runs = [run_script(system, [unseen(query) for _ in range(5 * REPEATS)], "history") for _ in range(options.rounds)]
+        runs = [
+            run_script(system, [unseen(query) for _ in range(5 * REPEATS)], "history") for _ in range(options.rounds)
+        ]
         return statistics.median(runs)
 
     # The first tables fill the caches that have a limit.
     early = after(options.temporary // 10)
     growth = after(options.temporary) / early
-    return check(f"time after {options.temporary:,} temporary tables ÷ before", growth, GROWTH_WALL, growth <= GROWTH_WALL)
+    return check(
+        f"time after {options.temporary:,} temporary tables ÷ before", growth, GROWTH_WALL, growth <= GROWTH_WALL
+    )
 
 
 def main():
     parts = {part.__name__: part for part in (first, explain, orm, objects, history)}
-    parser = argparse.ArgumentParser(prog="./dev bench analysis", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev bench analysis", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("parts", nargs="*", help=", ".join(parts))
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--temporary", type=int, default=50_000, help="the number of temporary tables in `history`")

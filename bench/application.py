@@ -53,12 +53,28 @@ def loaded(options, orders, flags=()):
         folder.chmod(0o755)
         systems = [FlareDB(folder / "flaredb", flags, pinned=options.pinned), Postgres(folder / "postgres")]
         if options.baseline:
-            systems.append(FlareDB(folder / "baseline", flags, pinned=options.pinned, name="baseline", binary=options.baseline))
+            systems.append(
+                FlareDB(folder / "baseline", flags, pinned=options.pinned, name="baseline", binary=options.baseline)
+            )
         for system in systems:
             stack.enter_context(system)
             began = time.monotonic()
-            psql = ["psql", "-Xq", "-h", "127.0.0.1", "-p", str(system.sql_port()), "-U", "postgres", "-v", "ON_ERROR_STOP=1"]
-            subprocess.run([*psql, "-v", f"n={orders}", "-f", WORKLOADS / options.workload / "schema.sql", "-c", "VACUUM"], check=True)
+            psql = [
+                "psql",
+                "-Xq",
+                "-h",
+                "127.0.0.1",
+                "-p",
+                str(system.sql_port()),
+                "-U",
+                "postgres",
+                "-v",
+                "ON_ERROR_STOP=1",
+            ]
+            subprocess.run(
+                [*psql, "-v", f"n={orders}", "-f", WORKLOADS / options.workload / "schema.sql", "-c", "VACUUM"],
+                check=True,
+            )
             print(f"{system.name}: {orders} orders loaded in {time.monotonic() - began:.0f} s", flush=True)
         yield systems
 
@@ -74,13 +90,18 @@ def check_history(name, value, limit, holds):
 
 def summary(speeds, limits):
     figures = {"geometric mean": statistics.geometric_mean(speeds), "slowest": min(speeds)} if speeds else {}
-    return all([check_history(name, value, limit, value >= limit) for (name, value), limit in zip(figures.items(), limits)])
+    return all(
+        [check_history(name, value, limit, value >= limit) for (name, value), limit in zip(figures.items(), limits)]
+    )
 
 
 def rates(systems, script, orders, options, mode="prepared", clients=1):
     """The median transactions a second of each system."""
     flags = ["-D", f"n={orders}", f"--max-tries={MAX_TRIES}"]
-    runs = [pgbench.run(system, {script: 1}, mode, clients, options.seconds, flags=flags).tps for system in systems * options.rounds]
+    runs = [
+        pgbench.run(system, {script: 1}, mode, clients, options.seconds, flags=flags).tps
+        for system in systems * options.rounds
+    ]
     return [statistics.median(runs[at :: len(systems)]) for at in range(len(systems))]
 
 
@@ -121,10 +142,17 @@ def growth(small, big, options):
     line("time at ten times the orders", *(system.name for system in small))
     flat = []
     for name, script in statements("statements.sql", options).items():
-        factors = [a / b for a, b in zip(rates(small, script, options.orders, options), rates(big, script, 10 * options.orders, options))]
+        factors = [
+            a / b
+            for a, b in zip(
+                rates(small, script, options.orders, options), rates(big, script, 10 * options.orders, options)
+            )
+        ]
         flat += factors[:1] if factors[1] <= FLAT_GROWTH else []
         line(name, *factors)
-    return not flat or check_history("greatest where PostgreSQL's is flat", max(flat), GROWTH_WALL, max(flat) <= GROWTH_WALL)
+    return not flat or check_history(
+        "greatest where PostgreSQL's is flat", max(flat), GROWTH_WALL, max(flat) <= GROWTH_WALL
+    )
 
 
 def memory(flaredb, options):
@@ -137,16 +165,22 @@ def memory(flaredb, options):
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="./dev bench application", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev bench application", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("parts", nargs="*", default=["short", "large"])
     parser.add_argument("--workload", choices=["shop", "tracker"], default="shop")
-    parser.add_argument("--orders", type=int, default=200_000, help="the size of the data; of the tracker, its comments")
+    parser.add_argument(
+        "--orders", type=int, default=200_000, help="the size of the data; of the tracker, its comments"
+    )
     parser.add_argument("--seconds", type=int, default=1, help="of each run of pgbench")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--clients", default="1,8")
     parser.add_argument("--modes", default="prepared,simple")
     parser.add_argument("--only", default="", help="the statements whose names match")
-    parser.add_argument("--pinned", action="store_true", help="the clients' node leads all regions; otherwise PD places the leaders")
+    parser.add_argument(
+        "--pinned", action="store_true", help="the clients' node leads all regions; otherwise PD places the leaders"
+    )
     parser.add_argument("--baseline", help="the binary of another build of FlareDB")
     parser.add_argument("--dir", help="where data goes; must be a disk, not memory")
     options = parser.parse_args()
@@ -160,7 +194,11 @@ def main():
         parser.error(f"--orders must be at least {MIN_ORDERS}")
     if "short" in parts:
         with loaded(options, options.orders) as systems:
-            results += [short(systems, options, mode, int(n)) for mode in options.modes.split(",") for n in options.clients.split(",")]
+            results += [
+                short(systems, options, mode, int(n))
+                for mode in options.modes.split(",")
+                for n in options.clients.split(",")
+            ]
     if "large" in parts:
         with loaded(options, options.orders) as systems:
             results.append(large(systems, options))

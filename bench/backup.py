@@ -25,7 +25,12 @@ SLOWDOWN_AT_MOST = 0.15
 TIME_AT_MOST = 2.0
 QUIET_SECONDS = 15
 # For each table: its sort order, and the column whose sum pgbench keeps equal across tables.
-TABLES = {"accounts": ("aid", "abalance"), "branches": ("bid", "bbalance"), "tellers": ("tid", "tbalance"), "history": ("1, 2, 3, 4, 5", "delta")}
+TABLES = {
+    "accounts": ("aid", "abalance"),
+    "branches": ("bid", "bbalance"),
+    "tellers": ("tid", "tbalance"),
+    "history": ("1, 2, 3, 4, 5", "delta"),
+}
 
 
 def where(system):
@@ -47,7 +52,23 @@ def timed(command, meanwhile=None):
 
 @contextlib.contextmanager
 def load(system, log):
-    command = ["pgbench", *where(system), "-n", "-M", "prepared", "-c", "8", "-T", "3600", "-P", "1", "--progress-timestamp", "--max-tries", "10", "postgres"]
+    command = [
+        "pgbench",
+        *where(system),
+        "-n",
+        "-M",
+        "prepared",
+        "-c",
+        "8",
+        "-T",
+        "3600",
+        "-P",
+        "1",
+        "--progress-timestamp",
+        "--max-tries",
+        "10",
+        "postgres",
+    ]
     with open(log, "w") as file, subprocess.Popen(command, stdout=file, stderr=file) as process:
         try:
             yield
@@ -67,8 +88,15 @@ def slowdown(cluster, folder, rounds):
                 time.sleep(QUIET_SECONDS)
             marks.append(time.time())
     lines = [line.split() for line in (folder / "pgbench.log").read_text().splitlines() if line.startswith("progress:")]
-    tps = [statistics.mean(float(line[3]) for line in lines if start + 1 <= float(line[1]) <= end) for start, end in zip(marks, marks[1:])]
-    print("pgbench tps, quiet and under a backup in turns:", *(f"{rate:.0f}" for rate in tps), f"(the last backup: {marks[-2] - marks[-3]:.0f} s)")
+    tps = [
+        statistics.mean(float(line[3]) for line in lines if start + 1 <= float(line[1]) <= end)
+        for start, end in zip(marks, marks[1:])
+    ]
+    print(
+        "pgbench tps, quiet and under a backup in turns:",
+        *(f"{rate:.0f}" for rate in tps),
+        f"(the last backup: {marks[-2] - marks[-3]:.0f} s)",
+    )
     return statistics.median(1 - 2 * tps[turn] / (tps[turn - 1] + tps[turn + 1]) for turn in range(1, len(tps), 2))
 
 
@@ -113,7 +141,10 @@ def measure(folder, options):
     with five_new_nodes(folder) as target:
         timed(target.command(1, "restore", "--from", folder / "loaded"), lambda: target.kill(1))
         with pgbench.connect(target) as session:
-            books = [session.execute(f"SELECT sum({column}), count(*) FROM pgbench_{table}").fetchone() for table, (_, column) in TABLES.items()]
+            books = [
+                session.execute(f"SELECT sum({column}), count(*) FROM pgbench_{table}").fetchone()
+                for table, (_, column) in TABLES.items()
+            ]
         right = len({total for total, _ in books}) == 1 and books[0][1] == options.scale * 100_000
         yield right, f"sums and counts after a backup under load, with a node killed in backup and in restore: {books}"
     with five_new_nodes(folder) as target:
@@ -121,11 +152,16 @@ def measure(folder, options):
         yield checksums(target) == wanted, "the checksums of all tables are the same on five nodes"
     dump, load_back = peer_seconds(folder, options.scale)
     ratio = (backup + restore) / (dump + load_back)
-    yield ratio <= TIME_AT_MOST, f"backup {backup:.1f} s + restore {restore:.1f} s = {ratio:.2f} × (pg_dump {dump:.1f} s + pg_restore {load_back:.1f} s)"
+    yield (
+        ratio <= TIME_AT_MOST,
+        f"backup {backup:.1f} s + restore {restore:.1f} s = {ratio:.2f} × (pg_dump {dump:.1f} s + pg_restore {load_back:.1f} s)",
+    )
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="./dev bench backup", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev bench backup", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--scale", type=int, default=100)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--dir", help="where data goes; must be a disk, not memory")

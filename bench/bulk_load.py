@@ -30,7 +30,9 @@ def table_bytes(system):
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="./dev bench bulk-load", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev bench bulk-load", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--rows", type=numbers, default=[1_000_000])
     parser.add_argument("--rounds", type=numbers, default=[5], help="for each size; the last number holds for the rest")
     parser.add_argument("--memory", default="2GiB", help="the limit of each node")

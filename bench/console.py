@@ -39,7 +39,10 @@ class Console:
         self.connection = http.client.HTTPConnection("127.0.0.1", port, timeout=60)
         self.headers = {"X-FlareDB-Token": "none"}
         response, body = self.request("login", json.dumps({"user": "postgres", "database": "postgres"}))
-        self.headers = {"X-FlareDB-Token": json.loads(body)["token"], "Cookie": response.getheader("Set-Cookie").split(";")[0]}
+        self.headers = {
+            "X-FlareDB-Token": json.loads(body)["token"],
+            "Cookie": response.getheader("Set-Cookie").split(";")[0],
+        }
         self.refresh_seconds = json.loads(self.request("cluster")[1])["refresh_ms"] / 1000
 
     def request(self, path, body=None):

@@ -33,7 +33,9 @@ def counted(system, work):
     """Returns the result of `work()`, and the count of each perf event while it ran."""
     events, pids = ",".join(sum(COLUMNS.values(), [])), ",".join(str(process.pid) for process in system.processes)
     command = ["perf", "stat", "-x,", "-e", events, "-p", pids, "--", "sh", "-c", "echo; read end"]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as perf:
+    with subprocess.Popen(
+        command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
+    ) as perf:
         if not perf.stdout.readline():
             raise SystemExit(perf.stderr.read())
         result = work()
@@ -47,7 +49,9 @@ def show(name, counts, times=1):
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="./dev bench costs", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev bench costs", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--seconds", type=int, default=2)
     parser.add_argument("--clients", type=int, default=1)
     parser.add_argument("--rows", type=int, default=1_000_000, help="rows of the large table")
@@ -55,14 +59,19 @@ def main():
     with contextlib.ExitStack() as stack:
         folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-costs-")))
         system = stack.enter_context(FlareDB(folder / "flaredb", pinned=False))
-        subprocess.run(["perf", "probe", "-q", "-x", system.binary, *(f"--add={GROUP}:{name}={name}" for name in PROBES)], check=True)
+        subprocess.run(
+            ["perf", "probe", "-q", "-x", system.binary, *(f"--add={GROUP}:{name}={name}" for name in PROBES)],
+            check=True,
+        )
         stack.callback(subprocess.run, ["perf", "probe", "-q", "--del", f"{GROUP}:*"])
         pgbench.initialise(system, 1)
         pgbench.execute(system, "CREATE TABLE bench_inserts (id bigint PRIMARY KEY, n int, body text)", "ANALYZE")
         pgbench.run(system, "tpcb-like", "prepared", 8, WARM_UP)
         print(f"{'':<38}", *(f"{name:>14}" for name in COLUMNS))
         for name, (script, *_) in WORKLOADS.items():
-            result, counts = counted(system, lambda: pgbench.run(system, script, "prepared", options.clients, options.seconds))
+            result, counts = counted(
+                system, lambda: pgbench.run(system, script, "prepared", options.clients, options.seconds)
+            )
             show(name, counts, result.tps * options.seconds)
         steps = large_table.one_round(system, large_table.pieces_of(options.rows))
         while (found := counted(system, lambda: next(steps, None)))[0]:

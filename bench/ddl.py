@@ -36,7 +36,9 @@ def table(n):
 
 def make_tables(system, count, together):
     pgbench.execute(system, "CREATE DATABASE many")
-    with psycopg.connect(host="127.0.0.1", port=system.sql_port(), user="postgres", dbname="many", autocommit=together is None) as session:
+    with psycopg.connect(
+        host="127.0.0.1", port=system.sql_port(), user="postgres", dbname="many", autocommit=together is None
+    ) as session:
         began = time.monotonic()
         for n in range(1, count + 1):
             for statement in table(n):
@@ -61,12 +63,17 @@ def add_columns(system, scale):
             began = time.monotonic()
             session.execute(f"ALTER TABLE pgbench_accounts ADD COLUMN {column}")
             seconds.append(time.monotonic() - began)
-        print(f"ADD COLUMN on {scale * 100_000:,} rows at {load.result().tps:.0f} tps, no error:", ", ".join(f"{took:.3f} s" for took in seconds))
+        print(
+            f"ADD COLUMN on {scale * 100_000:,} rows at {load.result().tps:.0f} tps, no error:",
+            ", ".join(f"{took:.3f} s" for took in seconds),
+        )
     return max(seconds)
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="./dev bench ddl", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev bench ddl", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--tables", type=int, default=1000)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--scale", type=int, default=100)
@@ -88,7 +95,13 @@ def main():
                 seconds[system.name].append(make_tables(system, options.tables, together))
             medians = [statistics.median(runs) for runs in seconds.values()]
             speed = medians[1] / medians[0]
-            print(f"{name:<28}", *(f"{median:10.2f}" for median in medians), f"{speed:10.2f}", "" if speed >= SPEED_WALL else "MISSED", flush=True)
+            print(
+                f"{name:<28}",
+                *(f"{median:10.2f}" for median in medians),
+                f"{speed:10.2f}",
+                "" if speed >= SPEED_WALL else "MISSED",
+                flush=True,
+            )
             missed |= speed < SPEED_WALL
         missed |= options.scale > 0 and add_columns(systems[0], options.scale) > ADD_COLUMN_SECONDS
     sys.exit(missed)

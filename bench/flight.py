@@ -30,7 +30,9 @@ def read_table(connection):
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="./dev bench flight", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev bench flight", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--rows", type=positive, default=5_000_000)
     parser.add_argument("--rounds", type=positive, default=5)
     parser.add_argument("--dir", help="where data goes; must be a disk, not memory")
@@ -41,16 +43,26 @@ def main():
     import psycopg
 
     with contextlib.ExitStack() as stack:
-        folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-flight-", dir=options.dir)))
+        folder = pathlib.Path(
+            stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-flight-", dir=options.dir))
+        )
         folder.chmod(0o755)
-        systems = [stack.enter_context(system) for system in (FlightCluster(folder / "flaredb", pinned=False), Postgres(folder / "postgres", 0))]
+        systems = [
+            stack.enter_context(system)
+            for system in (FlightCluster(folder / "flaredb", pinned=False), Postgres(folder / "postgres", 0))
+        ]
         urls = [f"postgresql://postgres@127.0.0.1:{system.sql_port()}/postgres" for system in systems]
         for url in urls:
             with psycopg.connect(url, autocommit=True) as session:
                 for statement in (TABLE, ROWS.format(options.rows), "VACUUM ANALYZE sales"):
                     session.execute(statement)
-        flight = adbc_driver_flightsql.dbapi.connect(f"grpc://127.0.0.1:{systems[0].flight[0]}", {"username": "postgres", "password": "none"}, autocommit=True)
-        connections = [stack.enter_context(flight), stack.enter_context(adbc_driver_postgresql.dbapi.connect(urls[1], autocommit=True))]
+        flight = adbc_driver_flightsql.dbapi.connect(
+            f"grpc://127.0.0.1:{systems[0].flight[0]}", {"username": "postgres", "password": "none"}, autocommit=True
+        )
+        connections = [
+            stack.enter_context(flight),
+            stack.enter_context(adbc_driver_postgresql.dbapi.connect(urls[1], autocommit=True)),
+        ]
         first, second = (read_table(connection)[0].sort_by("id") for connection in connections)
         is_equal = first.equals(second) and first.num_rows == options.rows
         del first, second

@@ -93,7 +93,9 @@ def timed(session, statement):
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="./dev bench functions", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev bench functions", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--rows", type=int, default=200_000)
     parser.add_argument("--rounds", type=int, default=9)
     parser.add_argument("--nodes", type=int, default=3, help="with 1, PostgreSQL has no standby")
@@ -103,11 +105,20 @@ def main():
     options = parser.parse_args()
     failed, speeds = False, []
     with contextlib.ExitStack() as stack:
-        folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-calls-", dir=options.dir)))
+        folder = pathlib.Path(
+            stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-calls-", dir=options.dir))
+        )
         folder.chmod(0o755)
-        systems = [FlareDB(folder / "flaredb", pinned=False, count=options.nodes), Postgres(folder / "postgres", standbys=options.nodes - 1)]
+        systems = [
+            FlareDB(folder / "flaredb", pinned=False, count=options.nodes),
+            Postgres(folder / "postgres", standbys=options.nodes - 1),
+        ]
         if options.baseline:
-            systems.append(FlareDB(folder / "baseline", pinned=False, name="baseline", binary=options.baseline, count=options.nodes))
+            systems.append(
+                FlareDB(
+                    folder / "baseline", pinned=False, name="baseline", binary=options.baseline, count=options.nodes
+                )
+            )
         sessions = [stack.enter_context(pgbench.connect(stack.enter_context(system))) for system in systems]
         for session in sessions:
             for statement in SETUP.format(rows=options.rows).split(";\n"):
@@ -126,7 +137,13 @@ def main():
             differs = runs[0][-1][1] != runs[1][-1][1]
             medians = [statistics.median(ms for ms, _ in own) for own in runs]
             speeds.append(medians[1] / medians[0])
-            print(f"{name:<36}", *(f"{ms:10.2f}" for ms in medians), f"{speeds[-1]:6.2f}", "DIFFERS" if differs else "", flush=True)
+            print(
+                f"{name:<36}",
+                *(f"{ms:10.2f}" for ms in medians),
+                f"{speeds[-1]:6.2f}",
+                "DIFFERS" if differs else "",
+                flush=True,
+            )
             failed |= differs
     mean = math.prod(speeds) ** (1 / len(speeds))
     print(f"geometric mean of the speeds: {mean:.2f} (limit {LEAST_SPEED})")

@@ -30,7 +30,10 @@ def htap(systems, table, options):
                 alone, scans = tpcb(system), pool.submit(pgbench.run, system, AGGREGATE, "prepared", 1, options.seconds)
                 rounds.append((alone, tpcb(system), scans.result().tps))
         alone, beside, scans = (statistics.median(figures) for figures in zip(*rounds))
-        print(f"  {system.name:<10} {alone:6.0f} tps, then {beside:6.0f} = {beside / alone:.0%}, with {scans:.1f} aggregates a second", flush=True)
+        print(
+            f"  {system.name:<10} {alone:6.0f} tps, then {beside:6.0f} = {beside / alone:.0%}, with {scans:.1f} aggregates a second",
+            flush=True,
+        )
         table.missed += ["tpcb-like beside aggregates"] * (system is systems[0] and beside < KEPT_AT_LEAST * alone)
 
 

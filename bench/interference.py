@@ -33,7 +33,9 @@ def measure(system, options, checks):
         session.execute(f"INSERT INTO counter SELECT id, 0 FROM generate_series(1, {COUNTERS}) id")
         session.execute("VACUUM ANALYZE")
         wait_until_idle(system)
-        with Load(types.SimpleNamespace(sql=[system.sql_port()]), [0], "counter", (1, COUNTERS), options.rate) as writes:
+        with Load(
+            types.SimpleNamespace(sql=[system.sql_port()]), [0], "counter", (1, COUNTERS), options.rate
+        ) as writes:
             time.sleep(WARM_UP_SECONDS)
             cpu = system.cpu_seconds()
             time.sleep(options.seconds)
@@ -43,9 +45,17 @@ def measure(system, options, checks):
             wait_until_idle(system, load_share=load_share)
             idle = time.time()
             done, errors = writes.done(idle), writes.errors()
-    checks.holds(f"{system.name} deletes {options.rows:,} rows, and no write fails", deleted == options.rows and not errors, "; ".join(errors[:3]))
+    checks.holds(
+        f"{system.name} deletes {options.rows:,} rows, and no write fails",
+        deleted == options.rows and not errors,
+        "; ".join(errors[:3]),
+    )
     p99 = {}
-    for name, start, end in [("quiet", began - options.seconds, began), ("until the answer", began, answer), ("until idle", began, idle)]:
+    for name, start, end in [
+        ("quiet", began - options.seconds, began),
+        ("until the answer", began, answer),
+        ("until idle", began, idle),
+    ]:
         if took := [write.took_ms for write in done if start <= write.due < end]:
             p99[name] = percentile(took, 99)
             figures = f"median {percentile(took, 50):.1f}, p99 {p99[name]:.1f}, longest {max(took):.1f} ms"
@@ -54,7 +64,9 @@ def measure(system, options, checks):
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="./dev bench interference", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev bench interference", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--rows", type=positive, default=1_000_000, help="to delete")
     parser.add_argument("--seconds", type=positive, default=5, help="of the quiet measurement")
     parser.add_argument("--rate", type=positive, default=200, help="single-row writes a second")
@@ -66,7 +78,13 @@ def main():
         options.folder.chmod(0o755)
         with systems.systems(options, 3) as servers:
             ours, *theirs = (measure(system, options, checks) for system in servers)
-    checks.ratio("p99 during the DELETE", *ours, P99_LIMIT, "ms", "".join(f"PostgreSQL: {busy / quiet:.2f} times" for busy, quiet in theirs))
+    checks.ratio(
+        "p99 during the DELETE",
+        *ours,
+        P99_LIMIT,
+        "ms",
+        "".join(f"PostgreSQL: {busy / quiet:.2f} times" for busy, quiet in theirs),
+    )
     checks.end()
 
 

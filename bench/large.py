@@ -47,10 +47,15 @@ SCHEMA = """
 def blocks(rows):
     """COPY data with ids from 0, ascending times and scattered accounts. A block is a template with its number and its minute filled in."""
     rng, start = random.Random(0), datetime.datetime(2026, 1, 1)
-    lines = (f"#{n:04}\t{rng.randrange(10**4)}#\t@:00.{n:04}\t{rng.randrange(1000)}\tnote {rng.randrange(10**6)}\n" for n in range(BLOCK_ROWS))
+    lines = (
+        f"#{n:04}\t{rng.randrange(10**4)}#\t@:00.{n:04}\t{rng.randrange(1000)}\tnote {rng.randrange(10**6)}\n"
+        for n in range(BLOCK_ROWS)
+    )
     template = "".join(lines).encode()
     for block in range(rows // BLOCK_ROWS):
-        yield template.replace(b"#", b"%05d" % block).replace(b"@", f"{start + datetime.timedelta(minutes=block):%F %R}".encode())
+        yield template.replace(b"#", b"%05d" % block).replace(
+            b"@", f"{start + datetime.timedelta(minutes=block):%F %R}".encode()
+        )
 
 
 def load(system, rows):
@@ -77,12 +82,21 @@ class Run:
 
     def __init__(self, stack, rows, options, checks):
         self.stack, self.rows, self.options, self.checks = stack, rows, options, checks
-        self.folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-large-", dir=options.dir)))
+        self.folder = pathlib.Path(
+            stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-large-", dir=options.dir))
+        )
         self.costs, self.peak_bytes, self.peak_log_mib, self.first_id = {}, 0, 0, 0
         self.start_cluster("source")
 
     def start_cluster(self, name):
-        flags = ["--memory", "1GiB", "--split-size", str(self.options.split_size), "--gc-retention", str(GC_RETENTION_SECONDS)]
+        flags = [
+            "--memory",
+            "1GiB",
+            "--split-size",
+            str(self.options.split_size),
+            "--gc-retention",
+            str(GC_RETENTION_SECONDS),
+        ]
         self.cluster = self.stack.enter_context(systems.flaredb(self.folder / name, 3, flags))
 
     def data_mib(self):
@@ -95,7 +109,9 @@ class Run:
     def report(self, name, cost, detail):
         self.costs[name], self.peak_bytes = cost, max(self.peak_bytes, *self.cluster.peak_bytes())
         self.peak_log_mib = max(self.peak_log_mib, self.log_mib())
-        self.checks.say(f"{name:<9}{cost:9.2f} s a million   {detail}; peak so far {self.peak_bytes >> 20} MiB, data files {self.data_mib():,.0f} MiB")
+        self.checks.say(
+            f"{name:<9}{cost:9.2f} s a million   {detail}; peak so far {self.peak_bytes >> 20} MiB, data files {self.data_mib():,.0f} MiB"
+        )
 
     @contextlib.contextmanager
     def timer(self, name, share=lambda: 1):
@@ -120,14 +136,18 @@ class Run:
     def time_random_rows(self, name, statement):
         script = f"\\set id random(0, {self.rows - 1})\n{statement} WHERE id = :id"
         # Clients use all nodes, so that the share of remote leaders is the same at each size. The first run fills the caches.
-        run = lambda port: pgbench.run(self.cluster, {script: 1}, "prepared", CLIENTS_PER_NODE, self.options.seconds, port=port).tps
+        run = lambda port: pgbench.run(
+            self.cluster, {script: 1}, "prepared", CLIENTS_PER_NODE, self.options.seconds, port=port
+        ).tps
         with concurrent.futures.ThreadPoolExecutor(len(self.cluster.sql)) as pool:
             _, tps = [sum(pool.map(run, self.cluster.sql)) for _ in range(2)]
         self.report(name, 1e6 / tps, f"{tps:,.0f} statements a second")
 
     def checksum(self):
         with pgbench.connect(self.cluster) as session:
-            return session.execute("SELECT count(*), sum(id), sum(account), sum(amount), max(created), sum(length(note)) FROM event").fetchone()
+            return session.execute(
+                "SELECT count(*), sum(id), sum(account), sum(amount), max(created), sum(length(note)) FROM event"
+            ).fetchone()
 
     def load(self):
         with region_sizes.monitor(self.cluster, self.checks, "event", self.options), self.timer("load"):
@@ -148,7 +168,11 @@ class Run:
         began, limit = time.monotonic(), DISK_SHARE_LIMIT * before
         while (size := self.data_mib()) > limit and time.monotonic() - began < self.options.reclaim:
             time.sleep(1)
-        self.checks.holds("disk space comes back", size <= limit, f"from {before:,.0f} to {size:,.0f} MiB after {time.monotonic() - began:.0f} s")
+        self.checks.holds(
+            "disk space comes back",
+            size <= limit,
+            f"from {before:,.0f} to {size:,.0f} MiB after {time.monotonic() - began:.0f} s",
+        )
 
     def add_node(self):
         """Ends when the new node has half of the data, give or take a region, and PD moves nothing. PD does not even out small differences."""
@@ -157,7 +181,9 @@ class Run:
             return sum(region["bytes"] for region in self.cluster.ctl("region", "list", *flags))
 
         def has_its_share():
-            return size("--store", store) >= size() / 2 - (self.options.split_size << 20) and not self.cluster.ctl("operator", "list")
+            return size("--store", store) >= size() / 2 - (self.options.split_size << 20) and not self.cluster.ctl(
+                "operator", "list"
+            )
 
         with self.timer("add-node", share=lambda: size("--store", store) / size()):
             store = self.cluster.store(self.cluster.join())
@@ -180,16 +206,25 @@ class Run:
 
     def check(self):
         count = self.rows - self.first_id
-        self.checks.holds(f"the table has its {count:,} rows", self.checksum()[:2] == (count, count * (self.first_id + self.rows - 1) // 2))
+        self.checks.holds(
+            f"the table has its {count:,} rows",
+            self.checksum()[:2] == (count, count * (self.first_id + self.rows - 1) // 2),
+        )
         self.time_command("check", "ctl", "check")
 
 
 def arguments():
-    parser = argparse.ArgumentParser(prog="./dev bench large", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev bench large", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--rows", type=numbers, default=[10_000_000, 100_000_000], help=f"multiples of {BLOCK_ROWS}")
     parser.add_argument("--steps", type=lambda text: text.split(","), default=STEPS, help=f"some of {','.join(STEPS)}")
-    parser.add_argument("--seconds", type=positive, default=20, help="of the random reads, and of the updates, after as long a warm-up")
-    parser.add_argument("--reclaim", type=int, default=600, metavar="SECONDS", help="the longest wait for disk space after the delete")
+    parser.add_argument(
+        "--seconds", type=positive, default=20, help="of the random reads, and of the updates, after as long a warm-up"
+    )
+    parser.add_argument(
+        "--reclaim", type=int, default=600, metavar="SECONDS", help="the longest wait for disk space after the delete"
+    )
     parser.add_argument("--dir", default=tempfile.gettempdir(), help="where data goes; must be a disk, not memory")
     region_sizes.add_arguments(parser)
     options = parser.parse_args()
@@ -199,7 +234,9 @@ def arguments():
         parser.error(f"--rows takes multiples of {BLOCK_ROWS}")
     needed, free = DISK_RESERVE_BYTES + DISK_BYTES_PER_ROW * max(options.rows), shutil.disk_usage(options.dir).free
     if free < needed:
-        parser.error(f"{max(options.rows):,} rows need {needed >> 30} GiB in {options.dir}, but only {free >> 30} are free")
+        parser.error(
+            f"{max(options.rows):,} rows need {needed >> 30} GiB in {options.dir}, but only {free >> 30} are free"
+        )
     steps = [each for step in ["load", *options.steps] for each in (PREREQUISITES.get(step), step) if each]
     options.steps = list(dict.fromkeys(steps))
     return options
@@ -217,7 +254,13 @@ def main():
         checks.at_most("the peak memory of a node", run.peak_bytes / 2**30, PEAK_LIMIT_GIB, "GiB")
         checks.at_most("the Raft log of a node after a step", run.peak_log_mib, LOG_LIMIT_MIB, "MiB")
         for name, cost in first.items():
-            checks.at_most(f"growth of {name}", run.costs[name] / cost, GROWTH_LIMIT, "times", f"{run.costs[name]:.2f} against {cost:.2f} s a million")
+            checks.at_most(
+                f"growth of {name}",
+                run.costs[name] / cost,
+                GROWTH_LIMIT,
+                "times",
+                f"{run.costs[name]:.2f} against {cost:.2f} s a million",
+            )
         first = first or run.costs
     checks.end()
 

@@ -41,7 +41,11 @@ def one_round(system, pieces):
 
         run("DROP TABLE IF EXISTS sales, shops, older", f"CREATE TABLE older {TABLE}")
         run("CREATE TABLE shops AS SELECT id, id % 10 AS town FROM generate_series(0, 999) AS id")
-        yield "COPY, table of the same transaction", 0.7, *run("BEGIN", f"CREATE TABLE sales {TABLE}", "COPY sales FROM STDIN", "COMMIT")
+        yield (
+            "COPY, table of the same transaction",
+            0.7,
+            *run("BEGIN", f"CREATE TABLE sales {TABLE}", "COPY sales FROM STDIN", "COMMIT"),
+        )
         yield "CREATE INDEX", 0.3, *run("CREATE INDEX ON sales (amount)")
         yield "VACUUM ANALYZE", None, *run("VACUUM ANALYZE sales, shops")
         yield "first scan (sums), after ANALYZE", 1.0, *run(QUERIES["sums"])

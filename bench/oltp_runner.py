@@ -14,7 +14,9 @@ WARM_UP = 10
 def run(benchmark, description):
     """Starts both systems and calls `benchmark(systems, table, options)`. Fails when it misses a limit."""
     name = benchmark.__name__
-    parser = argparse.ArgumentParser(prog=f"./dev bench {name}", description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog=f"./dev bench {name}", description=description, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--seconds", type=int, default=2)
     parser.add_argument("--rounds", type=int, default=7)
     parser.add_argument("--clients", type=int, default=8)

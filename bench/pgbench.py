@@ -30,7 +30,11 @@ WORKLOADS = {
     "insert-one": ({ID + "INSERT INTO bench_inserts VALUES (:id, 1, 'some text')": 1}, 0.8, None),
     "insert-100": ({ID + f"INSERT INTO bench_inserts VALUES {HUNDRED}": 1}, None, [8]),
     "select-only": ("select-only", 0.9, None),
-    "range-100": ({AID + "\\set end :aid + 99\nSELECT aid, abalance FROM pgbench_accounts WHERE aid BETWEEN :aid AND :end": 1}, None, [8]),
+    "range-100": (
+        {AID + "\\set end :aid + 99\nSELECT aid, abalance FROM pgbench_accounts WHERE aid BETWEEN :aid AND :end": 1},
+        None,
+        [8],
+    ),
 }
 SECTIONS = [*WORKLOADS, "planning", "latency", "large"]
 # Seconds of load before the first measurement. Caches fill, and PD moves the leaders.
@@ -38,7 +42,9 @@ WARM_UP = 10
 
 
 def arguments():
-    parser = argparse.ArgumentParser(prog="./dev bench pgbench", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev bench pgbench", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--scale", type=int, default=10)
     parser.add_argument("--seconds", type=int, default=3)
     parser.add_argument("--rounds", type=int, default=5)
@@ -46,7 +52,9 @@ def arguments():
     parser.add_argument("--mode", default="prepared", choices=["simple", "extended", "prepared"])
     parser.add_argument("--only", type=lambda text: text.split(","), default=SECTIONS, help=", ".join(SECTIONS))
     parser.add_argument("--rows", type=int, default=1_000_000, help="rows of the large table")
-    parser.add_argument("--baseline", help="the binary of another build of FlareDB, which takes the place of the pinned cluster")
+    parser.add_argument(
+        "--baseline", help="the binary of another build of FlareDB, which takes the place of the pinned cluster"
+    )
     parser.add_argument("--dir", help="where data goes; must be a disk, not memory")
     options = parser.parse_args()
     if unknown := set(options.only) - set(SECTIONS):
@@ -57,10 +65,20 @@ def arguments():
 def main():
     options = arguments()
     with contextlib.ExitStack() as stack:
-        folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-bench-", dir=options.dir)))
+        folder = pathlib.Path(
+            stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-bench-", dir=options.dir))
+        )
         folder.chmod(0o755)
-        third = FlareDB(folder / "third", pinned=not options.baseline, name="baseline" if options.baseline else "pinned", binary=options.baseline)
-        systems = [stack.enter_context(system) for system in (FlareDB(folder / "flaredb", pinned=False), Postgres(folder / "postgres"), third)]
+        third = FlareDB(
+            folder / "third",
+            pinned=not options.baseline,
+            name="baseline" if options.baseline else "pinned",
+            binary=options.baseline,
+        )
+        systems = [
+            stack.enter_context(system)
+            for system in (FlareDB(folder / "flaredb", pinned=False), Postgres(folder / "postgres"), third)
+        ]
         for system in systems:
             pgbench.initialise(system, options.scale)
             pgbench.execute(system, "CREATE TABLE bench_inserts (id bigint PRIMARY KEY, n int, body text)", "ANALYZE")
@@ -88,7 +106,9 @@ def compare(systems, table, name, options):
         def measure(system):
             return pgbench.run(system, script, options.mode, clients, options.seconds, options.scale)
 
-        pgbench.compare(systems, table, f"{name}, {clients} client{'s' * (clients > 1)}", limit, options.rounds, measure)
+        pgbench.compare(
+            systems, table, f"{name}, {clients} client{'s' * (clients > 1)}", limit, options.rounds, measure
+        )
 
 
 def planning(systems):
@@ -102,7 +122,9 @@ def planning(systems):
             for session, times in sessions.values():
                 for number in range(first, first + 40):
                     began = time.monotonic()
-                    session.execute(f"EXPLAIN SELECT a.aid AS c{number}, t.tbalance, o.abalance FROM {joins} WHERE h.delta > {number}")
+                    session.execute(
+                        f"EXPLAIN SELECT a.aid AS c{number}, t.tbalance, o.abalance FROM {joins} WHERE h.delta > {number}"
+                    )
                     times.append(time.monotonic() - began)
     for name, (_, times) in sessions.items():
         print(f"  {name:<10} {statistics.median(times) * 1000:9.3f} ms", flush=True)
@@ -111,7 +133,9 @@ def planning(systems):
 def latency(systems, folder):
     sync, trip = hardware_latency.fdatasync_ms(folder), hardware_latency.round_trip_ms()
     print("\none-row commit of a single connection (median), -M prepared")
-    print(f"  floor      {sync + trip:9.3f} ms = fdatasync while three processes sync {sync:.3f} + loopback round trip {trip:.3f}")
+    print(
+        f"  floor      {sync + trip:9.3f} ms = fdatasync while three processes sync {sync:.3f} + loopback round trip {trip:.3f}"
+    )
     for system in systems:
         pgbench.execute(
             system,

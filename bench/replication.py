@@ -42,7 +42,18 @@ def value(system, query):
 
 
 def small_transactions(system, changes):
-    command = ["pgbench", *where(system), "-n", "-M", "prepared", "-c", str(CLIENTS), "-t", str(changes // (4 * CLIENTS)), "postgres"]
+    command = [
+        "pgbench",
+        *where(system),
+        "-n",
+        "-M",
+        "prepared",
+        "-c",
+        str(CLIENTS),
+        "-t",
+        str(changes // (4 * CLIENTS)),
+        "postgres",
+    ]
     subprocess.run(command, check=True, capture_output=True)
 
 
@@ -50,7 +61,9 @@ def large_updates(system, changes):
     with pgbench.connect(system) as session:
         for done in range(0, changes, ROWS_OF_AN_UPDATE):
             first = done % (SCALE * 100_000)
-            session.execute(f"UPDATE pgbench_accounts SET abalance = abalance + 1 WHERE aid > {first} AND aid <= {first + ROWS_OF_AN_UPDATE}")
+            session.execute(
+                f"UPDATE pgbench_accounts SET abalance = abalance + 1 WHERE aid > {first} AND aid <= {first + ROWS_OF_AN_UPDATE}"
+            )
 
 
 BACKLOGS = {"pgbench's transactions": small_transactions, "UPDATEs of 1,000 rows": large_updates}
@@ -59,15 +72,39 @@ BACKLOGS = {"pgbench's transactions": small_transactions, "UPDATEs of 1,000 rows
 @contextlib.contextmanager
 def logical_postgres(folder, standbys):
     with Postgres(folder, standbys) as postgres:
-        pgbench.execute(postgres, "ALTER SYSTEM SET wal_level = logical", "ALTER SYSTEM SET max_wal_senders = 10", "CHECKPOINT")
+        pgbench.execute(
+            postgres, "ALTER SYSTEM SET wal_level = logical", "ALTER SYSTEM SET max_wal_senders = 10", "CHECKPOINT"
+        )
         postgres.crash()
         yield postgres
 
 
 def receiver(system, slot, end=None):
     """The command line of pg_recvlogical, which writes the slot's messages to its output without syncing it."""
-    options = ["-o", "proto_version=1", "-o", "publication_names=everything", "-f", "-", "-F", "0", "-s", "1", "--no-loop"]
-    return ["pg_recvlogical", *where(system), "-d", "postgres", "-S", slot, "--start", *options, *(["--endpos", end] if end else [])]
+    options = [
+        "-o",
+        "proto_version=1",
+        "-o",
+        "publication_names=everything",
+        "-f",
+        "-",
+        "-F",
+        "0",
+        "-s",
+        "1",
+        "--no-loop",
+    ]
+    return [
+        "pg_recvlogical",
+        *where(system),
+        "-d",
+        "postgres",
+        "-S",
+        slot,
+        "--start",
+        *options,
+        *(["--endpos", end] if end else []),
+    ]
 
 
 def create_slot(system, name):
@@ -75,7 +112,11 @@ def create_slot(system, name):
 
 
 def drop_slot(system, name):
-    wait_for("the slot is free", PATIENCE_SECONDS, lambda: not value(system, f"SELECT active FROM pg_replication_slots WHERE slot_name = '{name}'"))
+    wait_for(
+        "the slot is free",
+        PATIENCE_SECONDS,
+        lambda: not value(system, f"SELECT active FROM pg_replication_slots WHERE slot_name = '{name}'"),
+    )
     pgbench.execute(system, f"SELECT pg_drop_replication_slot('{name}')")
 
 
@@ -105,7 +146,9 @@ def apply_seconds(system, source, marker):
     """Lets a disabled subscription catch up. The time counts from its connection, because launchers start workers at intervals."""
     name = system.name.lower()
     with pgbench.connect(source) as publisher, pgbench.connect(system) as subscriber:
-        is_active = lambda: publisher.execute(f"SELECT active FROM pg_replication_slots WHERE slot_name = '{name}'").fetchone()[0]
+        is_active = lambda: publisher.execute(
+            f"SELECT active FROM pg_replication_slots WHERE slot_name = '{name}'"
+        ).fetchone()[0]
         has_marker = lambda: subscriber.execute(f"SELECT 1 FROM markers WHERE id = {marker}").fetchone()
         subscriber.execute(f"ALTER SUBSCRIPTION {name} ENABLE")
         wait_for("the subscriber connects", PATIENCE_SECONDS, is_active, every=0.005)
@@ -120,10 +163,15 @@ def subscribers(systems, source, table, options):
     for system in (source, *systems):
         pgbench.initialise(system, SCALE)
         pgbench.execute(system, "CREATE TABLE markers (id int PRIMARY KEY)")
-    pgbench.execute(source, "CREATE PUBLICATION everything FOR ALL TABLES", "ALTER ROLE postgres SET synchronous_commit = off")
+    pgbench.execute(
+        source, "CREATE PUBLICATION everything FOR ALL TABLES", "ALTER ROLE postgres SET synchronous_commit = off"
+    )
     connection = f"CONNECTION 'host=127.0.0.1 port={source.sql_port()} user=postgres dbname=postgres'"
     for system in systems:
-        pgbench.execute(system, f"CREATE SUBSCRIPTION {system.name} {connection} PUBLICATION everything WITH (copy_data = false, enabled = false)")
+        pgbench.execute(
+            system,
+            f"CREATE SUBSCRIPTION {system.name} {connection} PUBLICATION everything WITH (copy_data = false, enabled = false)",
+        )
     markers = iter(range(len(BACKLOGS) * options.rounds))
     for name, write in BACKLOGS.items():
         runs = {system.name: [] for system in systems}
@@ -183,7 +231,10 @@ def cost(cluster, folder, report, options):
     compare("beside a slot and the change log", 0.85, quiet, busy)
     if not options.baseline:
         return
-    with FlareDB(folder / "old", pinned=False, binary=options.baseline) as old, FlareDB(folder / "new", pinned=False) as new:
+    with (
+        FlareDB(folder / "old", pinned=False, binary=options.baseline) as old,
+        FlareDB(folder / "new", pinned=False) as new,
+    ):
         for system in (old, new):
             pgbench.initialise(system, SCALE)
             tps(system, WARM_UP)
@@ -204,18 +255,24 @@ def large_transaction(folder, report, rows):
         began, end = time.monotonic(), value(cluster, "SELECT pg_current_wal_lsn()::text")
         # pg_recvlogical ends each message with a newline, so each row is a line that ends with its last column.
         with subprocess.Popen(receiver(cluster, "large", end), stdout=subprocess.PIPE) as consumer:
-            counted = subprocess.run(["grep", "-ac", "an event$"], stdin=consumer.stdout, capture_output=True, env={"LC_ALL": "C"})
+            counted = subprocess.run(
+                ["grep", "-ac", "an event$"], stdin=consumer.stdout, capture_output=True, env={"LC_ALL": "C"}
+            )
         report.line("seconds to stream it", time.monotonic() - began)
         report.holds("all rows have arrived", int(counted.stdout) == rows, f"{int(counted.stdout):,}")
         report.at_most("the nodes' peak memory, MiB", max(cluster.peak_bytes()) >> 20, 1024)
 
 
 def arguments():
-    parser = argparse.ArgumentParser(prog="./dev bench replication", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev bench replication", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--only", type=lambda text: text.split(","), default=SECTIONS, help=", ".join(SECTIONS))
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--changes", type=int, default=100_000, help="changed rows of each backlog")
-    parser.add_argument("--seconds", type=int, default=10, help="of each run of pgbench; the change log is written every 10 s")
+    parser.add_argument(
+        "--seconds", type=int, default=10, help="of each run of pgbench; the change log is written every 10 s"
+    )
     parser.add_argument("--rows", type=int, default=5_000_000, help="of the large transaction")
     parser.add_argument("--baseline", help="the binary of a build without logical replication")
     parser.add_argument("--dir", help="where data goes; must be a disk, not memory")
@@ -231,7 +288,10 @@ def main():
         folder = pathlib.Path(name)
         folder.chmod(0o755)
         for section in (section for section in ("publisher", "subscriber") if section in options.only):
-            with FlareDB(folder / f"{section}-flaredb", pinned=False) as cluster, logical_postgres(folder / f"{section}-postgres", 2) as peer:
+            with (
+                FlareDB(folder / f"{section}-flaredb", pinned=False) as cluster,
+                logical_postgres(folder / f"{section}-postgres", 2) as peer,
+            ):
                 table = Table([cluster, peer])
                 if section == "publisher":
                     for system in (cluster, peer):

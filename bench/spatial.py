@@ -40,7 +40,9 @@ def places(source):
 
 def copy_data(rows):
     """Returns the table's rows in COPY's text format, in blocks."""
-    lines = (f"{number}\tPOINT({x} {y})\tPOINT({x} {y})\n" for number, (x, y) in zip(range(rows), places(random.Random(1))))
+    lines = (
+        f"{number}\tPOINT({x} {y})\tPOINT({x} {y})\n" for number, (x, y) in zip(range(rows), places(random.Random(1)))
+    )
     return list(iter(lambda: "".join(itertools.islice(lines, BLOCK_ROWS)), ""))
 
 
@@ -78,14 +80,18 @@ def rate(session, search, queries, seconds):
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="./dev bench spatial", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev bench spatial", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--rows", type=int, default=1_000_000)
     parser.add_argument("--seconds", type=float, default=3, help="the length of one round of queries")
     parser.add_argument("--dir", help="where data goes; must be a disk, not memory")
     options = parser.parse_args()
     queries, ratios = list(itertools.islice(places(random.Random(2)), QUERIES)), []
     with contextlib.ExitStack() as stack:
-        folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-spatial-", dir=options.dir)))
+        folder = pathlib.Path(
+            stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-spatial-", dir=options.dir))
+        )
         folder.chmod(0o755)
         systems = [FlareDB(folder / "flaredb"), PostGIS(folder / "postgres")]
         sessions = [stack.enter_context(pgbench.connect(stack.enter_context(system))) for system in systems]
@@ -96,7 +102,9 @@ def main():
         for session in sessions:
             session.prepare_threshold = 0
         for name, search in searches(options.rows).items():
-            ours, theirs = ([sorted(session.execute(search, query)) for query in queries[:CHECKED_QUERIES]] for session in sessions)
+            ours, theirs = (
+                [sorted(session.execute(search, query)) for query in queries[:CHECKED_QUERIES]] for session in sessions
+            )
             if ours != theirs:
                 raise SystemExit(f"the answers differ: {search}")
             rounds = [[rate(session, search, queries, options.seconds) for session in sessions] for _ in range(ROUNDS)]

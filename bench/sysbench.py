@@ -17,7 +17,13 @@ LIMIT_RATIO = 0.8
 
 def sysbench(systems, table, options):
     def call(system, verb, seconds=0):
-        server = ["--db-driver=pgsql", "--pgsql-host=127.0.0.1", f"--pgsql-port={system.sql_port()}", "--pgsql-user=postgres", "--pgsql-db=postgres"]
+        server = [
+            "--db-driver=pgsql",
+            "--pgsql-host=127.0.0.1",
+            f"--pgsql-port={system.sql_port()}",
+            "--pgsql-user=postgres",
+            "--pgsql-db=postgres",
+        ]
         load = [f"--table-size={options.rows}", f"--threads={options.clients}", f"--time={seconds}"]
         done = subprocess.run(["sysbench", "oltp_read_write", *server, *load, verb], capture_output=True, text=True)
         if done.returncode != 0:

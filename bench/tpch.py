@@ -64,7 +64,13 @@ FOREIGN_KEYS = {
 # Without this index PostgreSQL needs hours for queries 17 and 20.
 INDEX = "CREATE INDEX ON lineitem (l_partkey, l_suppkey)"
 # The limits of --cluster: speeds as multiples of DuckDB's, the speed under changes as a multiple of that at rest, and shares.
-MEAN_SPEED_LIMIT, SLOWEST_SPEED_LIMIT, CHANGED_SPEED_LIMIT, GATEWAY_SHARE_LIMIT, PEAK_MEMORY_LIMIT = 0.35, 0.1, 0.6, 0.5, 1.1
+MEAN_SPEED_LIMIT, SLOWEST_SPEED_LIMIT, CHANGED_SPEED_LIMIT, GATEWAY_SHARE_LIMIT, PEAK_MEMORY_LIMIT = (
+    0.35,
+    0.1,
+    0.6,
+    0.5,
+    1.1,
+)
 PARTS = ["rest", "changes", "gateway"]
 CHANGED_SHARE_A_MINUTE, CHANGES_A_SECOND, LINES_AN_ORDER = 0.01, 10, 4
 # No query reads l_comment, so the answers stay those of DuckDB.
@@ -88,7 +94,10 @@ def load_with_foreign_keys(system, folder, tables):
     """Returns the seconds until the last answer, those until the servers are idle, and the row counts."""
     with pgbench.connect(system) as session:
         for name, key in KEYS.items():
-            references = "".join(f", FOREIGN KEY ({columns}) REFERENCES {parent}" for columns, parent in FOREIGN_KEYS.get(name, {}).items())
+            references = "".join(
+                f", FOREIGN KEY ({columns}) REFERENCES {parent}"
+                for columns, parent in FOREIGN_KEYS.get(name, {}).items()
+            )
             session.execute(with_primary_key(tables[name], key, references))
         print(f"{system.name}, seconds:", end=" ")
         marks = [time.monotonic()]
@@ -103,7 +112,10 @@ def load_with_foreign_keys(system, folder, tables):
 
 def compare_loads(folder, tables, options):
     checks, flags = Checks(), ["--split-size", str(options.split_size)]
-    with FlareDB(folder / "flaredb", flags, pinned=False) as cluster, region_sizes.monitor(cluster, checks, "lineitem", options):
+    with (
+        FlareDB(folder / "flaredb", flags, pinned=False) as cluster,
+        region_sizes.monitor(cluster, checks, "lineitem", options),
+    ):
         answer, idle, counts = load_with_foreign_keys(cluster, folder, tables)
     with Postgres(folder / "postgres") as postgres:
         their_answer, their_idle, their_counts = load_with_foreign_keys(postgres, folder, tables)
@@ -112,7 +124,11 @@ def compare_loads(folder, tables, options):
             load_with_foreign_keys(baseline, folder, tables)
     checks.holds("the row counts equal PostgreSQL's", counts == their_counts)
     speed = their_answer / answer
-    checks.holds(f"the speed is at least {LOAD_SPEED_LIMIT}", speed >= LOAD_SPEED_LIMIT, f"{speed:.2f}; until idle {their_idle / idle:.2f}")
+    checks.holds(
+        f"the speed is at least {LOAD_SPEED_LIMIT}",
+        speed >= LOAD_SPEED_LIMIT,
+        f"{speed:.2f}; until idle {their_idle / idle:.2f}",
+    )
     checks.end()
 
 
@@ -152,7 +168,9 @@ def compare_with_postgres(folder, tables, queries, options):
     with contextlib.ExitStack() as stack:
         systems = [Postgres(folder / "postgres", standbys=0), FlareDB(folder / "flaredb", pinned=False, count=1)]
         if options.baseline:
-            systems.append(FlareDB(folder / "baseline", pinned=False, count=1, name="baseline", binary=options.baseline))
+            systems.append(
+                FlareDB(folder / "baseline", pinned=False, count=1, name="baseline", binary=options.baseline)
+            )
         sessions = [stack.enter_context(load(stack.enter_context(system), folder, tables)) for system in systems]
         for session in sessions:
             session.execute(f"SET statement_timeout = '{options.timeout}s'")
@@ -162,7 +180,11 @@ def compare_with_postgres(folder, tables, queries, options):
             results.append(compare(sessions, query, options.rounds))
             print(f"{number:>5}", *(f"{seconds:10.3f}" for seconds in results[-1]), flush=True)
     totals = [sum(column) for column in zip(*results)]
-    print("total", *(f"{seconds:10.3f}" for seconds in totals), f"  FlareDB takes {totals[1] / totals[0]:.2f} × PostgreSQL's time")
+    print(
+        "total",
+        *(f"{seconds:10.3f}" for seconds in totals),
+        f"  FlareDB takes {totals[1] / totals[0]:.2f} × PostgreSQL's time",
+    )
     if options.baseline:
         both = [row for row in results if not math.isnan(row[2])]
         print(f"the {len(both)} queries that the baseline answers:", *(f"{sum(column):10.3f}" for column in zip(*both)))
@@ -172,9 +194,15 @@ def compare_with_postgres(folder, tables, queries, options):
 def equals_duckdb(rows, wanted):
     """Whether two answers have the same rows, in any order. DuckDB's quotients are doubles, so those may differ from the tenth digit on."""
     key = lambda row: [(value is None, value) for value in row]
-    same = lambda ours, theirs: math.isclose(ours, theirs, rel_tol=1e-9) if isinstance(theirs, float) and ours is not None else ours == theirs
+    same = (
+        lambda ours, theirs: math.isclose(ours, theirs, rel_tol=1e-9)
+        if isinstance(theirs, float) and ours is not None
+        else ours == theirs
+    )
     pairs = zip(sorted(rows, key=key), sorted(wanted, key=key))
-    return len(rows) == len(wanted) and all(len(ours) == len(theirs) and all(map(same, ours, theirs)) for ours, theirs in pairs)
+    return len(rows) == len(wanted) and all(
+        len(ours) == len(theirs) and all(map(same, ours, theirs)) for ours, theirs in pairs
+    )
 
 
 class ClusterRun:
@@ -221,13 +249,24 @@ class ClusterRun:
             again = lambda: first if math.isnan(first) or self.options.memory else self.seconds(query)
             rounds = [(again(), self.peer.timed(query)[1]) for _ in range(self.options.rounds)]
             ours[number], theirs[number] = map(median, zip(*rounds))
-            print(f"{number:>5} {ours[number]:10.3f} {theirs[number]:10.3f} {theirs[number] / ours[number]:6.2f} {first:10.3f}", flush=True)
+            print(
+                f"{number:>5} {ours[number]:10.3f} {theirs[number]:10.3f} {theirs[number] / ours[number]:6.2f} {first:10.3f}",
+                flush=True,
+            )
         print(f"total {sum(ours.values()):10.3f} {sum(theirs.values()):10.3f}")
         if speeds := self.speeds("at rest", ours, theirs):
             mean, slowest = statistics.geometric_mean(speeds.values()), min(speeds, key=speeds.get)
-            self.check(f"the geometric mean of the speeds is at least {MEAN_SPEED_LIMIT}", f"{mean:.2f}", mean >= MEAN_SPEED_LIMIT)
+            self.check(
+                f"the geometric mean of the speeds is at least {MEAN_SPEED_LIMIT}",
+                f"{mean:.2f}",
+                mean >= MEAN_SPEED_LIMIT,
+            )
             least = speeds[slowest]
-            self.check(f"each speed is at least {SLOWEST_SPEED_LIMIT}", f"{least:.2f} in query {slowest}", least >= SLOWEST_SPEED_LIMIT)
+            self.check(
+                f"each speed is at least {SLOWEST_SPEED_LIMIT}",
+                f"{least:.2f} in query {slowest}",
+                least >= SLOWEST_SPEED_LIMIT,
+            )
         return ours, theirs
 
     def speeds(self, when, seconds, reference):
@@ -264,20 +303,33 @@ class ClusterRun:
         with in_background(change, every=0.005):
             time.sleep(self.options.warm_up)
             before, first = changed, time.monotonic() - began
-            rounds = [[(self.seconds(query), peer_seconds(query)) for _, query in self.queries] for _ in range(self.options.rounds)]
+            rounds = [
+                [(self.seconds(query), peer_seconds(query)) for _, query in self.queries]
+                for _ in range(self.options.rounds)
+            ]
             share = (changed - before) / rows / (time.monotonic() - began - first) * 60
         print("query   changing     DuckDB    at rest  speed")
         seconds, reference = {}, {}
         for (number, _), pairs in zip(self.queries, zip(*rounds)):
             seconds[number], theirs = map(median, zip(*pairs))
             reference[number] = at_rest[number] * theirs / peer_at_rest[number]
-            print(f"{number:>5} {seconds[number]:10.3f} {theirs:10.3f} {at_rest[number]:10.3f} {reference[number] / seconds[number]:6.2f}")
-        self.check("the writer keeps nine tenths of its pace", f"{share:.2%} of lineitem a minute", share >= 0.9 * CHANGED_SHARE_A_MINUTE)
+            print(
+                f"{number:>5} {seconds[number]:10.3f} {theirs:10.3f} {at_rest[number]:10.3f} {reference[number] / seconds[number]:6.2f}"
+            )
+        self.check(
+            "the writer keeps nine tenths of its pace",
+            f"{share:.2%} of lineitem a minute",
+            share >= 0.9 * CHANGED_SHARE_A_MINUTE,
+        )
         if speeds := self.speeds("under changes", seconds, reference):
             mean = statistics.geometric_mean(speeds.values())
             by_clock = statistics.geometric_mean(at_rest[number] / seconds[number] for number in speeds)
             figure = f"{mean:.2f}; by the clock alone {by_clock:.2f}"
-            self.check(f"the speed under changes is at least {CHANGED_SPEED_LIMIT} of that at rest", figure, min(mean, by_clock) >= CHANGED_SPEED_LIMIT)
+            self.check(
+                f"the speed under changes is at least {CHANGED_SPEED_LIMIT} of that at rest",
+                figure,
+                min(mean, by_clock) >= CHANGED_SPEED_LIMIT,
+            )
 
     def gateway_share(self):
         """Runs the large join through each node in turn, and checks the largest share that a gateway has of the cluster's CPU time."""
@@ -290,15 +342,25 @@ class ClusterRun:
                 times.append(self.seconds(LARGE_JOIN, node))
             spent = [after - start for start, after in zip(before, used())]
             shares.append(spent[node] / sum(spent) if sum(spent) else math.nan)
-            print(f"the join through node {node + 1}: {times[-1]:.3f} s; the nodes' CPU seconds:", *(f"{seconds:.2f}" for seconds in spent))
+            print(
+                f"the join through node {node + 1}: {times[-1]:.3f} s; the nodes' CPU seconds:",
+                *(f"{seconds:.2f}" for seconds in spent),
+            )
         self.checks.holds("the join's answers equal DuckDB's", not math.isnan(sum(times)))
         held = all(share <= GATEWAY_SHARE_LIMIT for share in shares)
-        self.check(f"the gateway's share of the CPU is at most {GATEWAY_SHARE_LIMIT}", ", ".join(f"{share:.2f}" for share in shares), held)
+        self.check(
+            f"the gateway's share of the CPU is at most {GATEWAY_SHARE_LIMIT}",
+            ", ".join(f"{share:.2f}" for share in shares),
+            held,
+        )
 
     def run(self):
         options, [(version,)] = self.options, self.peer.rows("SELECT version()")
         leaders = collections.Counter(region["leader_store"] for region in regions_of(self.cluster, "lineitem"))
-        print(f"DuckDB {version}; the regions of lineitem that each node leads:", *(leaders[self.cluster.store(n)] for n in range(self.cluster.count)))
+        print(
+            f"DuckDB {version}; the regions of lineitem that each node leads:",
+            *(leaders[self.cluster.store(n)] for n in range(self.cluster.count)),
+        )
         at_rest = self.at_rest() if {"rest", "changes"} & set(options.parts) else None
         # The changes come last, because they leave work for the garbage collector.
         if "gateway" in options.parts:
@@ -306,7 +368,9 @@ class ClusterRun:
         if "changes" in options.parts:
             self.under_changes(*at_rest)
         for node, peak in enumerate(self.cluster.peak_bytes() if options.memory else []):
-            self.checks.at_most(f"the peak memory of node {node + 1}", peak / 2**20, PEAK_MEMORY_LIMIT * options.memory, "MiB")
+            self.checks.at_most(
+                f"the peak memory of node {node + 1}", peak / 2**20, PEAK_MEMORY_LIMIT * options.memory, "MiB"
+            )
         self.checks.end()
 
 
@@ -345,7 +409,9 @@ def mebibytes(text):
 
 
 def arguments():
-    parser = argparse.ArgumentParser(prog="./dev bench tpch", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev bench tpch", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--scale", type=float, default=0.1)
     parser.add_argument("--rounds", type=positive, default=3)
     parser.add_argument("--queries", type=int, nargs="+", choices=range(1, 23), metavar="N", help="only these")
@@ -361,7 +427,12 @@ def arguments():
     nodes.add_argument("--memory", type=mebibytes, help="the memory limit of each node, such as 1GiB")
     nodes.add_argument("--keep", type=pathlib.Path, metavar="FOLDER", help="keeps the loaded data there, or reuses it")
     nodes.add_argument("--warm-up", type=float, default=60, help="seconds of changes before the queries begin")
-    nodes.add_argument("--duckdb", default="2.0.1", metavar="VERSION", help="the release to compare with; pip installs it into the cache folder")
+    nodes.add_argument(
+        "--duckdb",
+        default="2.0.1",
+        metavar="VERSION",
+        help="the release to compare with; pip installs it into the cache folder",
+    )
     options = parser.parse_args()
     if options.cluster and (options.load_only or options.baseline):
         parser.error("--cluster excludes --load-only and --baseline")

@@ -82,7 +82,9 @@ def rate(session, queries, seconds):
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="./dev bench vectors", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev bench vectors", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--rows", type=int, default=100_000)
     parser.add_argument("--dimensions", type=int, default=384)
     parser.add_argument("--seconds", type=float, default=5, help="the length of one round of queries")
@@ -91,7 +93,9 @@ def main():
     vectors = embeddings(options.dimensions)
     queries, rows = list(itertools.islice(vectors, QUERIES)), list(itertools.islice(vectors, options.rows))
     with contextlib.ExitStack() as stack:
-        folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-vectors-", dir=options.dir)))
+        folder = pathlib.Path(
+            stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-vectors-", dir=options.dir))
+        )
         folder.chmod(0o755)
         postgres = Postgres(folder / "postgres")
         systems = [FlareDB(folder / "flaredb", pinned=False), postgres]
@@ -105,7 +109,10 @@ def main():
         for session in sessions:
             session.prepare_threshold = 0
         # Tune in each round: while FlareDB builds the graph of a region that was split, its searches there are exact.
-        rounds = [[(*tune(session, truths), rate(session, queries, options.seconds)) for session in sessions] for _ in range(ROUNDS)]
+        rounds = [
+            [(*tune(session, truths), rate(session, queries, options.seconds)) for session in sessions]
+            for _ in range(ROUNDS)
+        ]
     medians = [sorted(own, key=lambda measured: measured[2])[ROUNDS // 2] for own in zip(*rounds)]
     rates = [queries_a_second for _, _, queries_a_second in medians]
     print(f"{'':<12}{'build, s':>10}{'ef_search':>11}{'recall':>8}{'queries/s':>11}")

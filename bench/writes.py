@@ -31,7 +31,11 @@ CHECKSUMS = [
 
 def has_run_locks(system):
     """Whether a node has locks to unpack. That takes little CPU while it gives way to other transactions."""
-    ports = [port for port, process in zip(system.http, system.processes) if process.poll() is None] if hasattr(system, "http") else []
+    ports = (
+        [port for port, process in zip(system.http, system.processes) if process.poll() is None]
+        if hasattr(system, "http")
+        else []
+    )
     pages = (urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics").read() for port in ports)
     return any(re.search(rb"^flaredb_run_locks\S* [1-9]", page, re.M) for page in pages)
 
@@ -69,8 +73,12 @@ def timed(system, statement, data):
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="./dev bench writes", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--rows", type=int, default=300_000, help="of the table `payment`; two others have twice as many")
+    parser = argparse.ArgumentParser(
+        prog="./dev bench writes", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument(
+        "--rows", type=int, default=300_000, help="of the table `payment`; two others have twice as many"
+    )
     parser.add_argument("--rounds", type=int, default=1, help="each on newly loaded servers; medians are reported")
     parser.add_argument("--only", default="", help="the statements whose names match")
     parser.add_argument("--baseline", help="the binary of another build of FlareDB")
@@ -83,14 +91,23 @@ def main():
                 wait_until_idle(system)
             for name, statement in application.statements("large.sql", options).items():
                 times[name].append([seconds for system in systems for seconds in timed(system, statement, data)])
-            agrees &= all(application.timed(systems[0], query)[1] == application.timed(systems[1], query)[1] for query in CHECKSUMS)
-    application.line("seconds", "speed", "until idle", *(cell for system in systems for cell in (system.name, "until idle")))
+            agrees &= all(
+                application.timed(systems[0], query)[1] == application.timed(systems[1], query)[1]
+                for query in CHECKSUMS
+            )
+    application.line(
+        "seconds", "speed", "until idle", *(cell for system in systems for cell in (system.name, "until idle"))
+    )
     speeds = {}
     for name, rounds in times.items():
         seconds = [statistics.median(column) for column in zip(*rounds)]
         speeds[name] = seconds[2] / seconds[0]
         application.line(name, speeds[name], seconds[3] / seconds[1], *seconds)
-    holds = [application.check_history(name, speeds[name], wall, speeds[name] >= wall) for name, wall in SINGLE_WALLS.items() if name in speeds]
+    holds = [
+        application.check_history(name, speeds[name], wall, speeds[name] >= wall)
+        for name, wall in SINGLE_WALLS.items()
+        if name in speeds
+    ]
     holds.append(application.summary(list(speeds.values()), WALLS))
     sys.exit("the tables differ from PostgreSQL's" if not agrees else not all(holds))
 

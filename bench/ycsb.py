@@ -34,7 +34,9 @@ YCSB = {
 def ycsb(systems, table, options):
     for system in systems:
         with pgbench.connect(system) as session, session.transaction():
-            session.execute(f"CREATE TABLE usertable (id bigint PRIMARY KEY, {', '.join(f'{field} text' for field in FIELDS)})")
+            session.execute(
+                f"CREATE TABLE usertable (id bigint PRIMARY KEY, {', '.join(f'{field} text' for field in FIELDS)})"
+            )
             with session.cursor().copy("COPY usertable FROM STDIN") as copy:
                 for key in range(options.rows):
                     copy.write_row([key, *(f"{hash((key, n)):020}"[-20:] * 5 for n in range(len(FIELDS)))])

@@ -52,7 +52,9 @@ class Section:
         self.name, self.runs, self.chance = name, itertools.count(1), random.Random(name)
         self.statements = re.findall(r"^(\w.*);$", script, flags=re.M)
         self.limits = re.search(r"^-- limit: (.*), aim: (.*)$", script, flags=re.M)
-        ranges = re.findall(r"^\\set (\w+) random\(1, (\d+)(?: / (\d+))?\)$", script.replace(":n", str(size)), flags=re.M)
+        ranges = re.findall(
+            r"^\\set (\w+) random\(1, (\d+)(?: / (\d+))?\)$", script.replace(":n", str(size)), flags=re.M
+        )
         self.maxima = {variable: int(last) // int(divisor or 1) for variable, last, divisor in ranges}
 
     def run(self, session):
@@ -61,7 +63,10 @@ class Section:
         values |= {"run": next(self.runs), "key": next(self.keys)}
         latencies = []
         for statement in self.statements:
-            text, parameters = VARIABLE.sub("%s", statement.replace("%", "%%")), [str(values[name]) for name in VARIABLE.findall(statement)]
+            text, parameters = (
+                VARIABLE.sub("%s", statement.replace("%", "%%")),
+                [str(values[name]) for name in VARIABLE.findall(statement)],
+            )
             began = time.monotonic()
             session.execute(text, parameters, prepare=True)
             latencies.append(1000 * (time.monotonic() - began))
@@ -70,7 +75,9 @@ class Section:
 
 def place_leaders(cluster, options):
     with connect(cluster, 0) as session:
-        files = session.execute("SELECT relfilenode FROM pg_class WHERE relkind = 'r' AND relnamespace = 'public'::regnamespace").fetchall()
+        files = session.execute(
+            "SELECT relfilenode FROM pg_class WHERE relkind = 'r' AND relnamespace = 'public'::regnamespace"
+        ).fetchall()
     tables = [f"{SQL_KEYSPACE:08x}{(file - FIRST_TABLE_OID) // TABLE_OIDS:08x}" for (file,) in files]
     borders = sorted(tables + [f"{table}{1:08x}" for table in tables])
     cluster.ctl("region", "split", *(f"--key={border}" for border in borders))
@@ -141,12 +148,24 @@ def measure_tpcc(cluster, options, report):
 
 def main():
     workloads = [*SIZES, "tpcc"]
-    parser = argparse.ArgumentParser(prog="./dev bench zones", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--only", type=lambda text: text.split(","), default=workloads, help="workloads, separated by commas")
+    parser = argparse.ArgumentParser(
+        prog="./dev bench zones", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument(
+        "--only", type=lambda text: text.split(","), default=workloads, help="workloads, separated by commas"
+    )
     parser.add_argument("--statements", default="", metavar="REGEX", help="the statements whose names match")
-    parser.add_argument("--round-trip", type=positive, default=80, metavar="MS", help="a debug build's CPU time weighs less in a longer one")
+    parser.add_argument(
+        "--round-trip",
+        type=positive,
+        default=80,
+        metavar="MS",
+        help="a debug build's CPU time weighs less in a longer one",
+    )
     parser.add_argument("--spread", action="store_true", help="the three nodes lead the tables and indexes in turn")
-    parser.add_argument("--rounds", type=positive, default=3, help="runs of a short statement, of which the median counts")
+    parser.add_argument(
+        "--rounds", type=positive, default=3, help="runs of a short statement, of which the median counts"
+    )
     parser.add_argument("--seconds", type=positive, default=25, help="of TPC-C through each node")
     parser.add_argument("--dir", help="where data goes")
     options, report = parser.parse_args(), Report()

@@ -41,26 +41,42 @@ def counts(text):
 
 
 def arguments():
-    parser = argparse.ArgumentParser(prog="./dev bench", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev bench", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     kinds = "; ".join(f"{name}: {', '.join(kinds)}" for name, (_, _, kinds) in PARTS.items() if kinds)
     parser.add_argument("parts", nargs="+", choices=PARTS, metavar="NAME")
     parser.add_argument("--seconds", type=positive, help="the duration of one measurement")
     parser.add_argument("--rounds", type=positive, default=3, help="measurements of which the median counts")
-    parser.add_argument("--only", choices=["flaredb"], help="leaves PostgreSQL out, and the limits that are ratios to it")
+    parser.add_argument(
+        "--only", choices=["flaredb"], help="leaves PostgreSQL out, and the limits that are ratios to it"
+    )
     parser.add_argument("--kinds", type=lambda text: text.split(","), help=kinds)
-    parser.add_argument("--busy", type=counts, default=[0, 16], help="overload, truncates: numbers of busy loops [0,16]")
+    parser.add_argument(
+        "--busy", type=counts, default=[0, 16], help="overload, truncates: numbers of busy loops [0,16]"
+    )
     parser.add_argument("--rows", type=positive, default=500_000, help="overload: rows of the large table")
-    parser.add_argument("--jobs", type=positive, default=500_000, help="queue: finished jobs; a counter gets a tenth as many updates")
-    parser.add_argument("--snapshot", choices=["without", "with", "both"], default="both", help="queue: an open snapshot")
+    parser.add_argument(
+        "--jobs", type=positive, default=500_000, help="queue: finished jobs; a counter gets a tenth as many updates"
+    )
+    parser.add_argument(
+        "--snapshot", choices=["without", "with", "both"], default="both", help="queue: an open snapshot"
+    )
     parser.add_argument("--scale", type=positive, default=10, help="clients, gateways: pgbench's scale")
     parser.add_argument("--clients", type=positive, default=3, help="gateways: clients of each node")
     parser.add_argument("--warehouses", type=positive, help="tpcc [4], scale [9]")
     parser.add_argument("--sessions", type=positive, help="terminals: tpcc [12], scale [18]")
     parser.add_argument("--shrink", type=positive, default=1, help="tpcc, scale: divides TPC-C's items and customers")
     parser.add_argument("--split", action="store_true", help="tpcc: a region for each warehouse and table, as in scale")
-    parser.add_argument("--random-node", action="store_true", help="tpcc, scale: each transaction goes through a random node")
-    parser.add_argument("--baseline", metavar="BINARY", help="tpcc: another build of FlareDB, which runs in turns with this one")
-    parser.add_argument("--warm-up", type=positive, default=10, help="seconds of load in which caches fill and PD moves leaders")
+    parser.add_argument(
+        "--random-node", action="store_true", help="tpcc, scale: each transaction goes through a random node"
+    )
+    parser.add_argument(
+        "--baseline", metavar="BINARY", help="tpcc: another build of FlareDB, which runs in turns with this one"
+    )
+    parser.add_argument(
+        "--warm-up", type=positive, default=10, help="seconds of load in which caches fill and PD moves leaders"
+    )
     parser.add_argument("--dir", help="where data goes; must be a disk, not memory")
     options = parser.parse_args()
     if unknown := set(options.kinds or ()) - {kind for part in options.parts for kind in PARTS[part][2]}:

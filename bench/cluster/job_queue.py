@@ -27,18 +27,26 @@ class JobQueue:
     index: str = ""
 
     def create(self, session, table):
-        session.execute(f"CREATE TABLE {table} (id bigserial PRIMARY KEY, state text NOT NULL DEFAULT 'new', body text)")
+        session.execute(
+            f"CREATE TABLE {table} (id bigserial PRIMARY KEY, state text NOT NULL DEFAULT 'new', body text)"
+        )
         if self.index:
             session.execute(f"CREATE INDEX ON {table} {self.index}")
 
     def finish(self, table, condition):
-        return f"UPDATE {table} SET state = 'done' WHERE {condition}" if self.index else f"DELETE FROM {table} WHERE {condition}"
+        return (
+            f"UPDATE {table} SET state = 'done' WHERE {condition}"
+            if self.index
+            else f"DELETE FROM {table} WHERE {condition}"
+        )
 
     def age(self, session, table, jobs):
         """Leaves `jobs` finished jobs in front of the backlog."""
         batches = [(first, min(first + BATCH - 1, jobs)) for first in range(1, jobs + 1, BATCH)]
         for first, last in batches:
-            session.execute(f"INSERT INTO {table} (id, body) SELECT id, md5(id::text) FROM generate_series({first}, {last}) id")
+            session.execute(
+                f"INSERT INTO {table} (id, body) SELECT id, md5(id::text) FROM generate_series({first}, {last}) id"
+            )
         for first, last in batches:
             session.execute(self.finish(table, f"id BETWEEN {first} AND {last}"))
         session.execute(f"SELECT setval('{table}_id_seq', {jobs + 1})")

@@ -19,11 +19,18 @@ HEAVY = {
     "sort": ["SELECT id, pad FROM big ORDER BY pad OFFSET {rows} - 10"],
     "window": ["SELECT max(r) FROM (SELECT rank() OVER (PARTITION BY g ORDER BY pad) AS r FROM big) x"],
     "join": ["SELECT count(*) FROM big a JOIN big b USING (pad)"],
-    "load": ["DROP TABLE IF EXISTS copy_{seat}", "CREATE TABLE copy_{seat} AS SELECT * FROM big WHERE id <= {rows} / 5"],
+    "load": [
+        "DROP TABLE IF EXISTS copy_{seat}",
+        "CREATE TABLE copy_{seat} AS SELECT * FROM big WHERE id <= {rows} / 5",
+    ],
     "update": ["BEGIN", "UPDATE big SET pad = pad || 'x' WHERE id % 16 = {seat}", "COMMIT"],
 }
 KINDS = (*HEAVY, "mix")
-LIGHT = ["UPDATE small SET n = n + 1 WHERE id = 7", "SELECT n FROM small WHERE id = 7", "SELECT id % 7, sum(n) FROM small GROUP BY 1"]
+LIGHT = [
+    "UPDATE small SET n = n + 1 WHERE id = 7",
+    "SELECT n FROM small WHERE id = 7",
+    "SELECT id % 7, sum(n) FROM small GROUP BY 1",
+]
 # The pause between two rounds of the light session, and after an error.
 PAUSE_SECONDS = 0.01
 # The time in which all sessions must end after they are cancelled.
@@ -102,7 +109,9 @@ def heavy_rounds(kind, seat, rows):
     return itertools.islice(itertools.cycle(rounds), seat, None)
 
 
-Measurement = collections.namedtuple("Measurement", "p99_ms median_ms longest_ms rounds finished cancel_seconds light_errors heavy_errors")
+Measurement = collections.namedtuple(
+    "Measurement", "p99_ms median_ms longest_ms rounds finished cancel_seconds light_errors heavy_errors"
+)
 
 
 def measure(system, kind, loops, options):
@@ -124,7 +133,9 @@ def measure(system, kind, loops, options):
 def create_tables(system, rows):
     with pgbench.connect(system) as session:
         session.execute("CREATE TABLE big (id int PRIMARY KEY, g int, pad text)")
-        session.execute(f"INSERT INTO big SELECT id, id % 1000, repeat(md5(id::text), 6) FROM generate_series(1, {rows}) id")
+        session.execute(
+            f"INSERT INTO big SELECT id, id % 1000, repeat(md5(id::text), 6) FROM generate_series(1, {rows}) id"
+        )
         session.execute("CREATE TABLE small (id int PRIMARY KEY, n int)")
         session.execute("INSERT INTO small SELECT id, 0 FROM generate_series(1, 49) id")
         session.execute("ANALYZE")
@@ -156,7 +167,9 @@ def compare(report, ours, theirs):
         report.line(name, getattr(ours, field), f"PostgreSQL {round(getattr(theirs, field), 2):,}" if theirs else "")
     if theirs:
         report.at_most("light session's p99 ÷ PostgreSQL's", ours.p99_ms / theirs.p99_ms, 3, 1)
-        report.details(f"PostgreSQL: {count} × {error}" for error, count in (theirs.light_errors + theirs.heavy_errors).items())
+        report.details(
+            f"PostgreSQL: {count} × {error}" for error, count in (theirs.light_errors + theirs.heavy_errors).items()
+        )
 
 
 def truncates(options, report):
@@ -189,7 +202,9 @@ def truncates(options, report):
                 finish(cluster, probe, [writer])
             report.none("statements that failed or did not end in time", len(load) - done)
             report.details(f"{count} × {error}" for error, count in writer.errors.items())
-            report.line("the INSERT and the TRUNCATEs, s", sum(writer.seconds), f"the INSERT alone {writer.seconds[0]:.2f}")
+            report.line(
+                "the INSERT and the TRUNCATEs, s", sum(writer.seconds), f"the INSERT alone {writer.seconds[0]:.2f}"
+            )
             report.errors(f"errors of {len(probe.seconds)} new sessions", probe.errors)
             report.at_most("longest wait of a new session, s", max(probe.seconds), ANSWER_SECONDS)
             report.line(f"CPU of the node in the {options.seconds} s afterwards, s", cpu)

@@ -35,8 +35,12 @@ def clients(options, report):
                     rates.append(pgbench.run(system, KINDS[kind][0], "prepared", count, seconds, options.scale).tps)
             rates = {system: [statistics.median(rates) for rates in runs[system].values()] for system in started}
             ratios = {system: most / max(fewer) for system, (*fewer, most) in rates.items()}
-            report.at_least(kind, ratios[started[0]], 0.7, 0.9, "".join(f"PostgreSQL {ratios[peer]:.2f}" for peer in started[1:]))
-            report.details(f"{system.name}, tps: {', '.join(f'{rate:,.0f}' for rate in rates[system])}" for system in started)
+            report.at_least(
+                kind, ratios[started[0]], 0.7, 0.9, "".join(f"PostgreSQL {ratios[peer]:.2f}" for peer in started[1:])
+            )
+            report.details(
+                f"{system.name}, tps: {', '.join(f'{rate:,.0f}' for rate in rates[system])}" for system in started
+            )
 
 
 def through_all_nodes(system, script, seconds, options):
@@ -68,4 +72,10 @@ def gateways(options, report):
             if options.only:
                 report.line(f"{kind}, tps", round(rates[0]), f"CPU µs {cpu}")
             else:
-                report.at_least(f"{kind} ÷ PostgreSQL", rates[0] / rates[1], limit, aim, f"tps {rates[0]:,.0f} : {rates[1]:,.0f}, CPU µs {cpu}")
+                report.at_least(
+                    f"{kind} ÷ PostgreSQL",
+                    rates[0] / rates[1],
+                    limit,
+                    aim,
+                    f"tps {rates[0]:,.0f} : {rates[1]:,.0f}, CPU µs {cpu}",
+                )

@@ -24,7 +24,9 @@ QUIET = ["--verify-every", "0"]
 
 
 def arguments():
-    parser = argparse.ArgumentParser(prog="./dev bench regions", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev bench regions", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--only", help="sections, separated by commas", default=",".join(SECTIONS))
     parser.add_argument("--dir", help="where data goes; must be a disk, not memory")
     options = parser.parse_args()
@@ -40,9 +42,15 @@ def main():
     wanted = lambda *names: [name for name in names if name in options.only]
     with tempfile.TemporaryDirectory(prefix="flaredb-regions-", dir=options.dir) as folder:
         folder = pathlib.Path(folder)
-        for name, measure in [("split", operations.split), ("transfer", operations.transfer), ("move", operations.move)]:
+        for name, measure in [
+            ("split", operations.split),
+            ("transfer", operations.transfer),
+            ("move", operations.move),
+        ]:
             section(folder, checks, wanted(name), {name: measure}, FlareDB(folder / name, QUIET))
-        section(folder, checks, wanted("failover"), {"failover": many_regions.failover}, FlareDB(folder / "failover", QUIET))
+        section(
+            folder, checks, wanted("failover"), {"failover": many_regions.failover}, FlareDB(folder / "failover", QUIET)
+        )
         section(folder, checks, wanted("idle"), {"idle": many_regions.idle}, FlareDB(folder / "idle", QUIET))
         # A drain needs the five nodes.
         both = {"scale-out": membership.out, "drain": membership.drain}

@@ -32,7 +32,22 @@ class Done:
 
 
 def options(port, script, clients):
-    return ["pgbench", "-h", "127.0.0.1", "-p", str(port), "-U", "postgres", "-n", "-f", script, "-M", "prepared", "-c", str(clients)]
+    return [
+        "pgbench",
+        "-h",
+        "127.0.0.1",
+        "-p",
+        str(port),
+        "-U",
+        "postgres",
+        "-n",
+        "-f",
+        script,
+        "-M",
+        "prepared",
+        "-c",
+        str(clients),
+    ]
 
 
 class Load:
@@ -50,9 +65,18 @@ class Load:
         self.processes = []
         for node in self.nodes:
             command = options(self.cluster.sql[node], str(script), self.clients)
-            command += ["-T", "100000", "-R", str(self.rate / len(self.nodes)), "-l", f"--log-prefix={self.folder}/log{node}"]
+            command += [
+                "-T",
+                "100000",
+                "-R",
+                str(self.rate / len(self.nodes)),
+                "-l",
+                f"--log-prefix={self.folder}/log{node}",
+            ]
             with open(self.folder / f"errors{node}", "w") as errors:
-                self.processes.append(subprocess.Popen([*command, "postgres"], stdout=subprocess.DEVNULL, stderr=errors))
+                self.processes.append(
+                    subprocess.Popen([*command, "postgres"], stdout=subprocess.DEVNULL, stderr=errors)
+                )
         return self
 
     def __exit__(self, *_):

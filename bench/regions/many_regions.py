@@ -86,12 +86,15 @@ def failover(cluster, checks):
         text = f"first {took[0]:.2f}, median {statistics.median(took):.2f}{base}"
         checks.at_most(f"last of {FAILED_OVER:,} regions, {state}, written after kill -9", took[-1], 3, "s", text)
         cluster.restart(victim)
-        wait_for("all replicas", PATIENCE_SECONDS, lambda: metric(cluster, victim, "flaredb_store_regions") > FAILED_OVER)
+        wait_for(
+            "all replicas", PATIENCE_SECONDS, lambda: metric(cluster, victim, "flaredb_store_regions") > FAILED_OVER
+        )
         cluster.ctl("cluster", "wait-ready", "--timeout", str(PATIENCE_SECONDS))
 
 
 def all_led_by(cluster, store, through):
     """Transfers the leadership of all the table's regions to `store`."""
+
     def hand_over(region):
         verb = ["region", "transfer-leader", region["id"], store]
         wait_for(f"{' '.join(map(str, verb))}", PATIENCE_SECONDS, lambda: cluster.ask(through, *verb)[0])
@@ -145,16 +148,33 @@ def idle(cluster, checks):
         keys = [1 + rows * n // IDLE for n in range(1, IDLE)][made - 1 : wanted - 1]
         started = time.monotonic()
         again = tables.cut(session, "sleepers", keys)
-        checks.say(f"       {wanted - made} regions made in {time.monotonic() - started:.1f} s, {again} statements repeated")
+        checks.say(
+            f"       {wanted - made} regions made in {time.monotonic() - started:.1f} s, {again} statements repeated"
+        )
         made = wanted
         settled = settle(cluster, wanted)
         cpu, memory = rest(cluster)
         each = [(m - b) / wanted / 1024 for m, b in zip(memory, base_memory)]
-        beside = f"{percents(cpu)} on the three nodes; without regions {percents(base_cpu)}; at rest after {settled:.0f} s"
+        beside = (
+            f"{percents(cpu)} on the three nodes; without regions {percents(base_cpu)}; at rest after {settled:.0f} s"
+        )
         if wanted == IDLE:
-            checks.ratio(f"CPU of a store with {wanted:,} idle regions", max(cpu), max(base_cpu), IDLE_CPU_RATIO, "% of a core", beside)
+            checks.ratio(
+                f"CPU of a store with {wanted:,} idle regions",
+                max(cpu),
+                max(base_cpu),
+                IDLE_CPU_RATIO,
+                "% of a core",
+                beside,
+            )
             checks.at_most(f"{wanted:,} new regions come to rest", settled, REST_SECONDS, "s")
-            checks.at_most(f"memory of each of {wanted:,} idle regions", max(each), 50, "KiB", f"{percents(each)} on the three nodes")
+            checks.at_most(
+                f"memory of each of {wanted:,} idle regions",
+                max(each),
+                50,
+                "KiB",
+                f"{percents(each)} on the three nodes",
+            )
         else:
             checks.say(f"       {wanted:,} idle regions: {beside} %; memory {percents(each)} KiB each")
     restart(cluster, checks, base_memory)
@@ -175,7 +195,12 @@ def restart(cluster, checks, base_memory):
     cluster.restart(victim)
     wait_for("the node to serve SQL", PATIENCE_SECONDS, lambda: answers(cluster, victim, "SELECT 1"), every=0.02)
     sql = time.monotonic() - started
-    wait_for("all of its replicas", PATIENCE_SECONDS, lambda: metric(cluster, victim, "flaredb_store_regions") > IDLE, every=0.05)
+    wait_for(
+        "all of its replicas",
+        PATIENCE_SECONDS,
+        lambda: metric(cluster, victim, "flaredb_store_regions") > IDLE,
+        every=0.05,
+    )
     took = time.monotonic() - started
     checks.at_most(f"restart of a store with {IDLE:,} regions after kill -9", took, 10, "s", f"SQL after {sql:.2f}")
     cluster.kill(0, 1, 2)
@@ -186,7 +211,9 @@ def restart(cluster, checks, base_memory):
     first = time.monotonic() - started
     cluster.ctl("cluster", "wait-ready", "--timeout", str(PATIENCE_SECONDS))
     ready = time.monotonic() - started
-    checks.say(f"       restart of all three: first write after {first:.1f} s, every region led and known to PD after {ready:.1f}")
+    checks.say(
+        f"       restart of all three: first write after {first:.1f} s, every region led and known to PD after {ready:.1f}"
+    )
     settle(cluster, IDLE)
     cpu, memory = rest(cluster)
     each = [(m - b) / IDLE / 1024 for m, b in zip(memory, base_memory)]

@@ -66,7 +66,9 @@ def out(cluster, checks):
     """A fourth and a fifth node join a cluster of 200 regions."""
     session = tables.connect(cluster, 0)
     tables.create(session, TABLE, ROWS, REGIONS)
-    wait_for("the first three to be even", 120, lambda: max(uneven(c, [1, 2, 3]) for c in spread(cluster)) < 0.1, every=1)
+    wait_for(
+        "the first three to be even", 120, lambda: max(uneven(c, [1, 2, 3]) for c in spread(cluster)) < 0.1, every=1
+    )
     pace = rate(cluster, checks)
     with load.Load(cluster, [0, 1, 2], TABLE, (1, ROWS), pace, CLIENTS) as paced:
         time.sleep(3)
@@ -91,7 +93,9 @@ def even(cluster, checks, stores):
         if max(uneven(replicas, stores), uneven(leaders, stores)) <= 0.1:
             return time.monotonic() - started
         if time.monotonic() - started > 2 * BALANCED_SECONDS:
-            checks.say(f"       uneven: replicas {[replicas[s] for s in stores]}, leaders {[leaders[s] for s in stores]}")
+            checks.say(
+                f"       uneven: replicas {[replicas[s] for s in stores]}, leaders {[leaders[s] for s in stores]}"
+            )
             return time.monotonic() - started
         time.sleep(1)
 
@@ -137,8 +141,14 @@ def drain(cluster, checks):
         done, errors = paced.done(time.time()), paced.errors()
         replicas, _ = spread(cluster)
         checks.holds("no client error while a node is drained and removed", not errors, "; ".join(errors[:3]))
-        checks.holds("no region had fewer than 3 voters meanwhile", lowest.voters >= 3, f"{lowest.voters} in {lowest.looks} looks")
-        checks.holds("nothing is left on it", replicas[leaving] == 0, f"removed after {ended - began:.1f} s, its process ended")
+        checks.holds(
+            "no region had fewer than 3 voters meanwhile",
+            lowest.voters >= 3,
+            f"{lowest.voters} in {lowest.looks} looks",
+        )
+        checks.holds(
+            "nothing is left on it", replicas[leaving] == 0, f"removed after {ended - began:.1f} s, its process ended"
+        )
         judge(checks, "drain", done, quiet, (began, ended))
         cluster.kill(dead)
         whole = lambda: is_whole(cluster, lost)

@@ -44,7 +44,9 @@ class Watch:
 
 
 def beside(quiet):
-    return f"without: median {statistics.median(quiet):.1f}, p99 {percentile(quiet, 99):.1f}, {len(quiet)} windows as long"
+    return (
+        f"without: median {statistics.median(quiet):.1f}, p99 {percentile(quiet, 99):.1f}, {len(quiet)} windows as long"
+    )
 
 
 def pairs(cluster, table):
@@ -75,10 +77,19 @@ def split(cluster, checks):
     text = f"median {statistics.median(applied):.1f}, of {ROUNDS}"
     checks.ratio("split applied, p99", percentile(applied, 99), percentile(quiet, 99), SPLIT_APPLIED_RATIO, "ms", text)
     text = f"median {statistics.median(stalls):.1f}; {beside(quiet)}; {RATE} writes/s on that region"
-    checks.ratio("p99 of what a client waits at a split", percentile(stalls, 99), percentile(quiet, 99), SPLIT_WAIT_RATIO, "ms", text)
+    checks.ratio(
+        "p99 of what a client waits at a split",
+        percentile(stalls, 99),
+        percentile(quiet, 99),
+        SPLIT_WAIT_RATIO,
+        "ms",
+        text,
+    )
     stalls, quiet = merges.stalls(done)
     text = f"{statistics.median(stalls):.1f}, p99 {percentile(stalls, 99):.1f} ms; {beside(quiet)}"
-    checks.say(f"       merge by ctl, process included: median {statistics.median(merged):.0f} ms; a client waits {text}")
+    checks.say(
+        f"       merge by ctl, process included: median {statistics.median(merged):.0f} ms; a client waits {text}"
+    )
 
 
 def two(cluster):
@@ -102,7 +113,14 @@ def transfer(cluster, checks):
     checks.holds("no client error while leaderships move", not errors, "; ".join(errors[:3]))
     stalls, quiet = watch.stalls(done)
     text = f"median {statistics.median(stalls):.1f}; {beside(quiet)}; the command {statistics.median(took):.0f} ms, process included"
-    checks.ratio("p99 of what a client waits at a hand-over", percentile(stalls, 99), percentile(quiet, 99), TRANSFER_WAIT_RATIO, "ms", text)
+    checks.ratio(
+        "p99 of what a client waits at a hand-over",
+        percentile(stalls, 99),
+        percentile(quiet, 99),
+        TRANSFER_WAIT_RATIO,
+        "ms",
+        text,
+    )
 
 
 def move(cluster, checks):
@@ -128,6 +146,12 @@ def move(cluster, checks):
         done, errors = paced.done(time.time()), paced.errors()
     size = tables.regions_of(cluster, "heavy")[0]["bytes"] >> 20
     checks.holds("no client error while a region moves", not errors, "; ".join(errors[:3]))
-    checks.at_most("move of a 64 MiB region, the slowest", max(took), 5, "s", f"median {statistics.median(took):.2f}, of {MOVES}; {size} MiB by PD")
+    checks.at_most(
+        "move of a 64 MiB region, the slowest",
+        max(took),
+        5,
+        "s",
+        f"median {statistics.median(took):.2f}, of {MOVES}; {size} MiB by PD",
+    )
     stalls, quiet = watch.stalls(done)
     checks.say(f"       a client of another region waits {max(stalls):.1f} ms at most; {beside(quiet)}")

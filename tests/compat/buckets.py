@@ -50,7 +50,9 @@ def start_buckets(stack, folder):
     """Starts both object stores with the bucket `backups`, and sets the environment variables that point to them."""
     xml_port, blob_port = free_ports(2)
     (folder / "xml/backups").mkdir(parents=True)
-    xml = stack.enter_context(serving(xml_port, "rclone", "-q", "serve", "s3", "--addr", f"127.0.0.1:{xml_port}", folder / "xml"))
+    xml = stack.enter_context(
+        serving(xml_port, "rclone", "-q", "serve", "s3", "--addr", f"127.0.0.1:{xml_port}", folder / "xml")
+    )
     run("npm", "install", "--prefix", folder, AZURITE)
     flags = ["--blobPort", str(blob_port), "--inMemoryPersistence", "--skipApiVersionCheck", "--disableTelemetry"]
     blob = stack.enter_context(serving(blob_port, folder / "node_modules/.bin/azurite-blob", *flags))
@@ -58,13 +60,23 @@ def start_buckets(stack, folder):
     os.environ.update(AWS_ENDPOINT=xml, AWS_ALLOW_HTTP="true", AWS_ACCESS_KEY_ID="any", AWS_SECRET_ACCESS_KEY="any")
     os.environ.update(GOOGLE_SERVICE_ACCOUNT_KEY=json.dumps(account), GOOGLE_ALLOW_HTTP="true")
     os.environ.update(AZURE_STORAGE_USE_EMULATOR="true", AZURITE_BLOB_STORAGE_URL=blob, NO_PROXY="127.0.0.1")
-    run("rclone", "mkdir", ":azureblob:backups", "--azureblob-use-emulator", "--azureblob-endpoint", f"{blob}/devstoreaccount1")
+    run(
+        "rclone",
+        "mkdir",
+        ":azureblob:backups",
+        "--azureblob-use-emulator",
+        "--azureblob-endpoint",
+        f"{blob}/devstoreaccount1",
+    )
 
 
 def scheduled_change(source, place):
     """Lets a schedule delete its first backup, and log a change after its last one."""
+
     def status(*verb):
-        return json.loads(subprocess.run(source.command(0, "backup", "schedule", *verb), check=True, capture_output=True).stdout)
+        return json.loads(
+            subprocess.run(source.command(0, "backup", "schedule", *verb), check=True, capture_output=True).stdout
+        )
 
     status("set", "--to", place, "--every", "1s", "--keep", "1s", "--log-every", "500ms")
     first, _ = wait_for("a scheduled backup", READY_SECONDS, lambda: status("show")["restorable_from"])
@@ -77,7 +89,9 @@ def scheduled_change(source, place):
 
 
 def main():
-    argparse.ArgumentParser(prog="./dev compat buckets", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter).parse_args()
+    argparse.ArgumentParser(
+        prog="./dev compat buckets", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    ).parse_args()
     if len(sys.argv) > 1 or not shutil.which("rclone"):
         sys.exit(__doc__)
     with contextlib.ExitStack() as stack:

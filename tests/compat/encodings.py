@@ -52,7 +52,9 @@ def compare(sessions, codes, source, target):
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="./dev compat encodings", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev compat encodings", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("names", nargs="*", help=", ".join(SINGLE_BYTE + MULTIBYTE))
     names, count = parser.parse_args().names or SINGLE_BYTE + MULTIBYTE, 0
     with contextlib.ExitStack() as stack:
@@ -61,7 +63,9 @@ def main():
         sessions = []
         for server in [FlareDB(folder / "flaredb", pinned=False, count=1), Postgres(folder / "postgres", standbys=0)]:
             port = stack.enter_context(server).sql_port()
-            sessions.append(stack.enter_context(psycopg.connect(host="127.0.0.1", port=port, user="postgres", autocommit=True)))
+            sessions.append(
+                stack.enter_context(psycopg.connect(host="127.0.0.1", port=port, user="postgres", autocommit=True))
+            )
             sessions[-1].execute(CONVERT)
         for name in names:
             in_decoding, characters = compare(sessions, codes_of(name), name, "UTF8")

@@ -37,7 +37,9 @@ CONFLICTS = ("40001", "40P01")
 
 
 def arguments():
-    parser = argparse.ArgumentParser(prog="./dev compat isolation", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev compat isolation", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("specs", nargs="*", help="names without .spec")
     parser.add_argument("--permutations", type=int, help="at most so many of each spec, evenly spread")
     parser.add_argument("--jobs", type=int, default=2, help="specs at a time, each on a node of its own")
@@ -52,7 +54,10 @@ def table(path):
 
 
 def read_rules():
-    rules, kinds = table("tests/compat/isolation_differences.txt"), [row[0] for row in table("tests/known_failures.txt")]
+    rules, kinds = (
+        table("tests/compat/isolation_differences.txt"),
+        [row[0] for row in table("tests/known_failures.txt")],
+    )
     for _specs, _steps, _differences, name, _reason in rules:
         if name not in (*CLASSES, *kinds):
             raise SystemExit(f"{name} is neither a class nor a kind of tests/known_failures.txt")
@@ -61,7 +66,11 @@ def read_rules():
 
 def classify(rules, spec, step, difference):
     for specs, steps, differences, name, _ in rules:
-        if spec in specs.split() and difference in differences.split(", ") and any(fnmatch.fnmatchcase(step, known) for known in steps.split()):
+        if (
+            spec in specs.split()
+            and difference in differences.split(", ")
+            and any(fnmatch.fnmatchcase(step, known) for known in steps.split())
+        ):
             return name
     return "unclassed"
 
@@ -74,7 +83,10 @@ def first_difference(ours, theirs):
             for state in CONFLICTS:
                 own, other = (sum(step.state == state for step in run) for run in (ours, theirs))
                 if {our.state, their.state} == {"ok", state} and own and other:
-                    return our.step, f"{state} {'elsewhere' if own == other else 'more often' if own > other else 'less often'}"
+                    return (
+                        our.step,
+                        f"{state} {'elsewhere' if own == other else 'more often' if own > other else 'less often'}",
+                    )
             return our.step, f"{our.state} for {their.state}"
         if our.results != their.results:
             return our.step, "rows"
@@ -135,7 +147,11 @@ def run_specs(options):
         folder.chmod(0o755)
         CACHE.mkdir(parents=True, exist_ok=True)
         tests = options.sources / TESTS if options.sources else cached_tests(folder)
-        schedule = [line.split()[1] for line in (tests / "isolation_schedule").read_text().splitlines() if line.startswith("test: ")]
+        schedule = [
+            line.split()[1]
+            for line in (tests / "isolation_schedule").read_text().splitlines()
+            if line.startswith("test: ")
+        ]
         paths = [tests / "specs" / f"{name}.spec" for name in options.specs or schedule]
         with Postgres(folder / "postgres", standbys=0) as postgres:
             expected = [postgres_outcomes(path, postgres) for path in paths]
@@ -146,7 +162,11 @@ def run_specs(options):
         def run(path, outcomes):
             node, start = idle.get(), time.monotonic()
             try:
-                return path.stem, list(compare(Spec(path), outcomes, node, options.permutations)), time.monotonic() - start
+                return (
+                    path.stem,
+                    list(compare(Spec(path), outcomes, node, options.permutations)),
+                    time.monotonic() - start,
+                )
             finally:
                 idle.put(node)
 
@@ -179,7 +199,9 @@ def main():
     print_counts("all", total, time.monotonic() - start)
     if same_results:
         same, count = sum(same_results), len(same_results)
-        print(f"Of the {count} permutations whose setup runs, {same} have the same errors and rows: {100 * same / count:.1f} %")
+        print(
+            f"Of the {count} permutations whose setup runs, {same} have the same errors and rows: {100 * same / count:.1f} %"
+        )
     if total["unclassed"]:
         raise SystemExit(f"{total['unclassed']} differences have no line in tests/compat/isolation_differences.txt")
 

@@ -25,7 +25,14 @@ class Spec:
     A permutation is a list of (step, whether it has a marker)."""
 
     def __init__(self, path):
-        self.name, self.sessions, self.steps, self.setup, self.teardown, self.permutations = path.stem, [], {}, [], [], []
+        self.name, self.sessions, self.steps, self.setup, self.teardown, self.permutations = (
+            path.stem,
+            [],
+            {},
+            [],
+            [],
+            [],
+        )
         tokens, session = filter(None, TOKEN.findall(path.read_text())), None
         for token in tokens:
             if token == "session":
@@ -71,7 +78,9 @@ class Outcome:
 
 class Connection:
     def __init__(self, port, database, name=""):
-        self.link = pq.PGconn.connect(f"host=127.0.0.1 port={port} user=postgres dbname={database} application_name='{name}'".encode())
+        self.link = pq.PGconn.connect(
+            f"host=127.0.0.1 port={port} user=postgres dbname={database} application_name='{name}'".encode()
+        )
         if self.link.status != pq.ConnStatus.OK:
             raise SystemExit(self.link.error_message.decode())
         self.link.notice_handler, self.running = self.notice, None
@@ -98,7 +107,10 @@ class Connection:
         while self.running and not self.link.is_busy():
             outcome, result = self.running, self.link.get_result()
             if result is None:
-                outcome.notices += [f"NOTIFY {notify.relname.decode()} {notify.extra.decode()}" for notify in iter(self.link.notifies, None)]
+                outcome.notices += [
+                    f"NOTIFY {notify.relname.decode()} {notify.extra.decode()}"
+                    for notify in iter(self.link.notifies, None)
+                ]
                 self.running = None
             elif result.status == pq.ExecStatus.FATAL_ERROR:
                 outcome.state = (result.error_field(pq.DiagnosticField.SQLSTATE) or b"08006").decode()
@@ -107,7 +119,12 @@ class Connection:
                     self.close()
             elif result.command_status != b"EXPLAIN":
                 is_ordered = re.search(r"\border\s+by\b", outcome.sql, re.IGNORECASE)
-                outcome.results.append((result.command_status.decode(), rows_of(result) if is_ordered else sorted(rows_of(result), key=repr)))
+                outcome.results.append(
+                    (
+                        result.command_status.decode(),
+                        rows_of(result) if is_ordered else sorted(rows_of(result), key=repr),
+                    )
+                )
 
     def close(self):
         self.running = None
@@ -120,7 +137,9 @@ def rows_of(result):
 
 
 def blocked_in_postgres(monitor):
-    blocked = "SELECT pid FROM pg_stat_activity WHERE pg_blocking_pids(pid) || pg_safe_snapshot_blocking_pids(pid) <> '{}'"
+    blocked = (
+        "SELECT pid FROM pg_stat_activity WHERE pg_blocking_pids(pid) || pg_safe_snapshot_blocking_pids(pid) <> '{}'"
+    )
     return {int(pid) for (pid,) in monitor.rows(blocked)}
 
 
@@ -129,7 +148,9 @@ def blocked_in_flaredb(monitor):
     waits = [(pid, holders.split(", ")) for _, pid, holders in locks if pid and holders]
     if not waits:
         return set()
-    alive = {name for (name,) in monitor.rows("SELECT transaction FROM flaredb.transactions")} | {name for name, pid, _ in locks if pid}
+    alive = {name for (name,) in monitor.rows("SELECT transaction FROM flaredb.transactions")} | {
+        name for name, pid, _ in locks if pid
+    }
     return {int(pid) for pid, holders in waits if alive.issuperset(holders)}
 
 
@@ -176,7 +197,9 @@ class Runner:
         for name, sql in getattr(self.spec, kind):
             outcomes.append(Outcome(kind, name, sql))
             self.sessions[name].start(outcomes[-1])
-            if not self.finish(self.sessions[name]) or (outcomes[-1].state != "ok" and (kind == "setup" or name is None)):
+            if not self.finish(self.sessions[name]) or (
+                outcomes[-1].state != "ok" and (kind == "setup" or name is None)
+            ):
                 return False
             outcomes[-1].notices.clear()
         return True
@@ -192,16 +215,24 @@ class Runner:
             self.settle()
             # A marker says that it depends on timing whether the step is seen to wait.
             outcome.waits = session.running is not None and not has_marker
-        return all(self.finish(session) and session.link.status == pq.ConnStatus.OK for session in self.sessions.values())
+        return all(
+            self.finish(session) and session.link.status == pq.ConnStatus.OK for session in self.sessions.values()
+        )
 
     def settle(self):
         """Waits until each session is idle or blocked on a lock. Returns False after STEP_SECONDS."""
         end, confirmations, pause = time.monotonic() + STEP_SECONDS, 0, POLL_SECONDS
-        while confirmations < CONFIRMATIONS and (busy := [session for session in self.sessions.values() if session.running]):
+        while confirmations < CONFIRMATIONS and (
+            busy := [session for session in self.sessions.values() if session.running]
+        ):
             if time.monotonic() > end:
                 return False
-            is_likely = confirmations or all(session.running.waits or session.running.step in self.likely_to_wait for session in busy)
-            if select.select([session.link.socket for session in busy], [], [], pause if is_likely else max(pause, PATIENT_SECONDS))[0]:
+            is_likely = confirmations or all(
+                session.running.waits or session.running.step in self.likely_to_wait for session in busy
+            )
+            if select.select(
+                [session.link.socket for session in busy], [], [], pause if is_likely else max(pause, PATIENT_SECONDS)
+            )[0]:
                 confirmations, pause = 0, POLL_SECONDS
                 for session in busy:
                     session.poll()

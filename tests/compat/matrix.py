@@ -25,7 +25,17 @@ DELETE FROM cells WHERE place = 'domain' AND kind LIKE 'user cast%' RETURNING fo
 
 
 def client(program, server, database, *arguments, text=None):
-    command = [reference_bin() / program, "-h", "127.0.0.1", "-p", str(server.sql_port()), "-U", "postgres", *arguments, database]
+    command = [
+        reference_bin() / program,
+        "-h",
+        "127.0.0.1",
+        "-p",
+        str(server.sql_port()),
+        "-U",
+        "postgres",
+        *arguments,
+        database,
+    ]
     return subprocess.run(command, input=text, stdout=subprocess.PIPE, text=True, check=True).stdout
 
 
@@ -37,18 +47,33 @@ def answers_after(script, server, database):
 
 
 def main():
-    argparse.ArgumentParser(prog="./dev compat matrix", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter).parse_args()
+    argparse.ArgumentParser(
+        prog="./dev compat matrix", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    ).parse_args()
     with contextlib.ExitStack() as stack:
         folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-matrix-")))
         folder.chmod(0o755)
-        servers = [stack.enter_context(server) for server in (Postgres(folder / "postgres", standbys=0), FlareDB(folder / "flaredb", pinned=False))]
-        results = {server.name: answers_after(SCRIPT.read_text() + WITHOUT_DOMAINS_OVER_CASTS, server, "original") for server in servers}
+        servers = [
+            stack.enter_context(server)
+            for server in (Postgres(folder / "postgres", standbys=0), FlareDB(folder / "flaredb", pinned=False))
+        ]
+        results = {
+            server.name: answers_after(SCRIPT.read_text() + WITHOUT_DOMAINS_OVER_CASTS, server, "original")
+            for server in servers
+        }
         for number, source in enumerate(servers):
             dump = client("pg_dump", source, "original")
-            results |= {f"{source.name}, restored on {target.name}": answers_after(dump, target, f"copy_{number}") for target in servers}
+            results |= {
+                f"{source.name}, restored on {target.name}": answers_after(dump, target, f"copy_{number}")
+                for target in servers
+            }
     expected = results[servers[0].name]
     for name, lines in results.items():
-        print(f"{name}: {'agrees' if lines == expected else 'differs'}", *difflib.unified_diff(expected, lines, n=0, lineterm=""), sep="\n")
+        print(
+            f"{name}: {'agrees' if lines == expected else 'differs'}",
+            *difflib.unified_diff(expected, lines, n=0, lineterm=""),
+            sep="\n",
+        )
     sys.exit(any(lines != expected for lines in results.values()))
 
 

@@ -99,9 +99,21 @@ class Migration:
     def started(self, *flags):
         """Runs the command in the background, and kills it at the end of the block."""
         source = f"postgresql://postgres@127.0.0.1:{self.postgres.sql_port()}/{self.database}"
-        command = [self.cluster.binary, "migrate", "--from", source, "--to", f"127.0.0.1:{self.cluster.sql_port()}", "--quiet-period", "2s"]
+        command = [
+            self.cluster.binary,
+            "migrate",
+            "--from",
+            source,
+            "--to",
+            f"127.0.0.1:{self.cluster.sql_port()}",
+            "--quiet-period",
+            "2s",
+        ]
         command += ["--pg-dump", f"{self.postgres.bin}/pg_dump", *flags]
-        with open(self.log, "w") as log, subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log) as process:
+        with (
+            open(self.log, "w") as log,
+            subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log) as process,
+        ):
             try:
                 yield process
             finally:
@@ -119,11 +131,17 @@ class Migration:
 
     def check_same(self, name, queries):
         """Checks that both sides give the same rows, in any order."""
-        different = [query for query in queries if sorted(self.source(query).splitlines()) != sorted(self.target(query).splitlines())]
+        different = [
+            query
+            for query in queries
+            if sorted(self.source(query).splitlines()) != sorted(self.target(query).splitlines())
+        ]
         self.checks.holds(name, not different, "; ".join(different))
 
     def check_source_is_clean(self):
-        left = self.source("SELECT slot_name FROM pg_replication_slots WHERE database = current_database() UNION ALL SELECT pubname FROM pg_publication")
+        left = self.source(
+            "SELECT slot_name FROM pg_replication_slots WHERE database = current_database() UNION ALL SELECT pubname FROM pg_publication"
+        )
         self.checks.holds("the source has no slot and no publication", not left, left)
 
     def check_result(self):
@@ -131,16 +149,34 @@ class Migration:
         tables, sequences = (self.source(names.format(kind)).splitlines() for kind in "rS")
         # The rows of these partitions depend on oids.
         tables = [name for name in tables if not name.startswith("hashed_")]
-        self.check_same(f"{len(tables)} tables are equal", [f"SET TimeZone = UTC; SELECT * FROM ONLY {name}" for name in tables])
-        self.check_same(f"{len(sequences)} sequences are equal", [f"SELECT last_value, is_called FROM {name}" for name in sequences])
+        self.check_same(
+            f"{len(tables)} tables are equal", [f"SET TimeZone = UTC; SELECT * FROM ONLY {name}" for name in tables]
+        )
+        self.check_same(
+            f"{len(sequences)} sequences are equal", [f"SELECT last_value, is_called FROM {name}" for name in sequences]
+        )
         self.check_source_is_clean()
-        left = self.target("SELECT subname FROM pg_subscription UNION ALL SELECT datname FROM pg_database WHERE datname ~ 'migrate'")
+        left = self.target(
+            "SELECT subname FROM pg_subscription UNION ALL SELECT datname FROM pg_database WHERE datname ~ 'migrate'"
+        )
         self.checks.holds("the cluster has no subscription and no scratch database", not left, left)
 
     @contextlib.contextmanager
     def load(self, scripts, *flags):
         """Runs pgbench at the source, and checks that none of its clients has failed."""
-        command = ["pgbench", "-n", "-h", "127.0.0.1", "-p", str(self.postgres.sql_port()), "-U", "postgres", "-c", "2", "--max-tries=10"]
+        command = [
+            "pgbench",
+            "-n",
+            "-h",
+            "127.0.0.1",
+            "-p",
+            str(self.postgres.sql_port()),
+            "-U",
+            "postgres",
+            "-c",
+            "2",
+            "--max-tries=10",
+        ]
         for number, script in enumerate(scripts):
             path = self.cluster.folder / f"{self.database}-{number}.sql"
             path.write_text(script)
@@ -163,29 +199,46 @@ def shop(migration, options):
     with contextlib.ExitStack() as command:
         with migration.load(writes, "-D", f"n={options.orders}", "--rate", str(options.rate)):
             process = command.enter_context(migration.started("--cut-over"))
-            wait_for("the cluster follows", PATIENCE_SECONDS, lambda: "Waiting until" in migration.log.read_text() or process.poll())
+            wait_for(
+                "the cluster follows",
+                PATIENCE_SECONDS,
+                lambda: "Waiting until" in migration.log.read_text() or process.poll(),
+            )
             migration.checks.say(f"caught up after {time.monotonic() - began:.1f} s")
             time.sleep(FOLLOW_SECONDS)
             migration.checks.holds("there is no cut-over under load", "Cutting over" not in migration.log.read_text())
         stopped = time.monotonic()
-        migration.ends("one command moves the shop", process, True, "accepts the whole schema", "All 8 tables are equal")
+        migration.ends(
+            "one command moves the shop", process, True, "accepts the whole schema", "All 8 tables are equal"
+        )
     migration.checks.say(f"complete {time.monotonic() - stopped:.1f} s after the last write")
     migration.check_result()
     audited = "UPDATE product SET price = 1 WHERE id = 1; SELECT max(id) FROM audit"
-    migration.check_same("triggers and identities go on", [audited, "INSERT INTO orders (customer_id, total) VALUES (1, 1) RETURNING id"])
+    migration.check_same(
+        "triggers and identities go on", [audited, "INSERT INTO orders (customer_id, total) VALUES (1, 1) RETURNING id"]
+    )
 
 
 def objects(migration, _):
     migration.source(OBJECTS)
     remarks = ["keyless", "public.deferred", "public.child", "it is unlogged", "Large objects (1)", "a_view"]
     migration.run("the report names what is copied at the cut-over", ["--check"], True, *remarks)
-    left = psql(migration.cluster, "postgres", "-c", "SELECT datname FROM pg_database UNION ALL SELECT rolname FROM pg_roles")
+    left = psql(
+        migration.cluster, "postgres", "-c", "SELECT datname FROM pg_database UNION ALL SELECT rolname FROM pg_roles"
+    )
     migration.checks.holds("the report leaves nothing behind", "objects" not in left and "migrate" not in left)
     migration.run("the cluster catches up", [], True, "has caught up")
     migration.source(OBJECT_WRITES)
     for write in ["lo_put(4711, 1, float8send(random()))", "nextval('log_id_seq')"]:
-        with migration.load([f"SELECT {write}"], "--rate", "200", "-c", "1"), migration.started("--cut-over") as process:
-            wait_for("the command waits", PATIENCE_SECONDS, lambda: migration.log.read_text().count("following:") > 4 or process.poll() is not None)
+        with (
+            migration.load([f"SELECT {write}"], "--rate", "200", "-c", "1"),
+            migration.started("--cut-over") as process,
+        ):
+            wait_for(
+                "the command waits",
+                PATIENCE_SECONDS,
+                lambda: migration.log.read_text().count("following:") > 4 or process.poll() is not None,
+            )
             migration.checks.holds(f"{write} holds the cut-over back", process.poll() is None)
     migration.run("the cut-over completes", ["--cut-over"], True, "tables are equal", "objects_reader NOLOGIN CREATEDB")
     migration.check_result()
@@ -237,7 +290,12 @@ def failures(migration, options):
     def killed_after(line, *flags):
         """Kills the command shortly after it has printed `line`. It may also succeed before that, but not fail."""
         with migration.started(*flags) as process:
-            wait_for(line, PATIENCE_SECONDS, lambda: line in migration.log.read_text() or process.poll() is not None, every=0.005)
+            wait_for(
+                line,
+                PATIENCE_SECONDS,
+                lambda: line in migration.log.read_text() or process.poll() is not None,
+                every=0.005,
+            )
             time.sleep(chance.uniform(0, 0.3))
             if process.poll():
                 migration.ends("a run after a kill", process, True)
@@ -248,21 +306,34 @@ def failures(migration, options):
         for line in ["", "Creating the slot", "copying", "following"]:
             killed_after(line)
         with migration.started("--cut-over") as process:
-            wait_for("the cluster follows", PATIENCE_SECONDS, lambda: "Waiting until" in migration.log.read_text() or process.poll())
+            wait_for(
+                "the cluster follows",
+                PATIENCE_SECONDS,
+                lambda: "Waiting until" in migration.log.read_text() or process.poll(),
+            )
             migration.cluster.kill(0)
             migration.cluster.restart(0)
-            wait_for("the command follows again", PATIENCE_SECONDS, lambda: migration.log.read_text().count("Waiting until") > 1 or process.poll())
+            wait_for(
+                "the command follows again",
+                PATIENCE_SECONDS,
+                lambda: migration.log.read_text().count("Waiting until") > 1 or process.poll(),
+            )
             migration.checks.holds("the command outlasts the death of its node", process.poll() is None)
     for line in ["Cutting over", "Cutting over", "tables are equal", "tables are equal", ""]:
         killed_after(line, "--cut-over")
     migration.run("the migration completes after the kills", ["--cut-over"], True, "is complete")
-    migration.check_same("--restart grants nothing", ["SELECT relacl FROM pg_class WHERE relname = 'trail'", "SELECT defaclacl FROM pg_default_acl"])
+    migration.check_same(
+        "--restart grants nothing",
+        ["SELECT relacl FROM pg_class WHERE relname = 'trail'", "SELECT defaclacl FROM pg_default_acl"],
+    )
     migration.check_result()
 
 
 def main():
     parts = {part.__name__: part for part in (shop, objects, failures)}
-    parser = argparse.ArgumentParser(prog="./dev compat migrate", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev compat migrate", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("parts", nargs="*", default=list(parts))
     parser.add_argument("--orders", type=int, default=20_000, help="the size of the shop; at least 20,000")
     parser.add_argument("--rate", type=int, default=200, help="transactions a second at the source")

@@ -34,11 +34,15 @@ LEAST_AGREEMENT = 0.95
 USER_CACHE = pathlib.Path(os.environ.get("XDG_CACHE_HOME") or pathlib.Path.home() / ".cache")
 CACHE = pathlib.Path(os.environ.get("FLAREDB_CACHE_DIR") or USER_CACHE / "flaredb")
 # A message below the level of an error, with the lines that continue it.
-NOTICE = re.compile(r"^(?:NOTICE|WARNING|INFO):  .*\n(?:(?:DETAIL:  |HINT:  |CONTEXT:  |drop cascades to ).*\n)*", re.MULTILINE)
+NOTICE = re.compile(
+    r"^(?:NOTICE|WARNING|INFO):  .*\n(?:(?:DETAIL:  |HINT:  |CONTEXT:  |drop cascades to ).*\n)*", re.MULTILINE
+)
 # A function that the file defines to return a plan or a part of one. The group is its name.
 PLAN_FUNCTION = re.compile(r"\bcreate\s+(?:or\s+replace\s+)?function\s+(\w+).*\bexplain\b", re.IGNORECASE | re.DOTALL)
 # The name of an object that a statement creates.
-CREATED = re.compile(r"\bcreate\s+(?:\w+\s+){0,3}?(?:table|view|index|sequence|function|type|domain|schema|role|user)\s+(?:\w+\.)?(\w+)")
+CREATED = re.compile(
+    r"\bcreate\s+(?:\w+\s+){0,3}?(?:table|view|index|sequence|function|type|domain|schema|role|user)\s+(?:\w+\.)?(\w+)"
+)
 KINDS = {
     "value": "both succeed, with other rows: a silent difference",
     "sequel": "the same, but after a statement that names the same object failed on one server only",
@@ -54,10 +58,14 @@ KINDS = {
 
 
 def arguments():
-    parser = argparse.ArgumentParser(prog="./dev compat pg_regress", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev compat pg_regress", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("files", nargs="*", help="names without .sql")
     parser.add_argument("--sources", type=pathlib.Path, help="unpacked sources of PostgreSQL 18")
-    parser.add_argument("--differences", type=pathlib.Path, help="both answers of each statement that differs go there, as FILE.txt")
+    parser.add_argument(
+        "--differences", type=pathlib.Path, help="both answers of each statement that differs go there, as FILE.txt"
+    )
     parser.add_argument("--reasons", type=int, default=40, help="how many of the most frequent errors are listed")
     return parser.parse_args()
 
@@ -81,7 +89,12 @@ def selected(tests, files):
     """Returns the names of the files to run, in their order."""
     if files not in ([], ["all"]):
         return ["test_setup", *files]
-    schedule = [name for line in (tests / "parallel_schedule").read_text().splitlines() if line.startswith("test: ") for name in line[6:].split()]
+    schedule = [
+        name
+        for line in (tests / "parallel_schedule").read_text().splitlines()
+        if line.startswith("test: ")
+        for name in line[6:].split()
+    ]
     omitted = {name for name, *_ in listed("pg_regress_omitted.txt")}
     return [name for name in schedule if files or name not in omitted]
 
@@ -99,7 +112,9 @@ def run(server, scripts, folder):
 
 def expected(scripts, folder):
     """Returns PostgreSQL's answers to each script. They depend on the earlier scripts, so the cache has one entry for the whole list."""
-    digest = hashlib.sha256(subprocess.run([reference_bin() / "psql", "--version"], check=True, capture_output=True).stdout)
+    digest = hashlib.sha256(
+        subprocess.run([reference_bin() / "psql", "--version"], check=True, capture_output=True).stdout
+    )
     for text in (os.environ.get("PGOPTIONS", ""), *("".join(script.out) for script in scripts)):
         digest.update(text.encode(errors="surrogateescape"))
     cached = CACHE / "pg_regress" / f"{digest.hexdigest()[:16]}.json"
@@ -124,18 +139,25 @@ def kind(statement, ours, theirs):
 
 def compare(script, ours, theirs, explained):
     """Returns how many statements were compared, and the number and kind of each one that differs. The rows of those in `explained` may."""
-    counted = [(at, statement) for at, statement in enumerate(script.statements) if statement is not None and at in theirs]
+    counted = [
+        (at, statement) for at, statement in enumerate(script.statements) if statement is not None and at in theirs
+    ]
     text = re.sub(r"--.*", "", "".join(script.out).lower())
     plan_functions = {match.group(1) for match in map(PLAN_FUNCTION.search, text.split("\\echo ~~")) if match}
     created, diverged, differences = set(CREATED.findall(text)), set(), []
     for at, statement in counted:
         if at in ours and agrees(statement, ours[at].text, theirs[at].text):
             continue
-        label, words = kind(statement, ours.get(at), theirs[at]), re.findall(r"\w+", re.sub(r"--.*", "", statement.lower()))
+        label, words = (
+            kind(statement, ours.get(at), theirs[at]),
+            re.findall(r"\w+", re.sub(r"--.*", "", statement.lower())),
+        )
         if label == "value" and at in explained:
             label = "listed"
         elif label == "value":
-            label = "plan" if plan_functions.intersection(words) else "sequel" if diverged.intersection(words) else label
+            label = (
+                "plan" if plan_functions.intersection(words) else "sequel" if diverged.intersection(words) else label
+            )
         elif at in ours and ours[at].failed() != theirs[at].failed() and words[:1] != ["select"]:
             diverged.update(created.intersection(words))
         differences.append((at, label))
@@ -164,7 +186,9 @@ def report(names, scripts, results, options):
     for name, script, (ours, theirs) in zip(names, scripts, results):
         count, differences = compare(script, ours, theirs, explained[name])
         found = collections.Counter(label for _, label in differences)
-        reasons.update(reason(ours.get(at), theirs[at]) for at, label in differences if label in ("internal", "refused", "error"))
+        reasons.update(
+            reason(ours.get(at), theirs[at]) for at, label in differences if label in ("internal", "refused", "error")
+        )
         kinds, total = kinds + found, total + count
         if options.differences:
             options.differences.mkdir(parents=True, exist_ok=True)

@@ -29,7 +29,12 @@ def fetch(folder, part):
     sources.write_text(source_packages())
     options = [*APT, "-o", f"Dir::Etc::sourcelist={sources}", "-o", f"Dir::State::lists={lists}"]
     subprocess.run(["apt-get", *options, "-qq", "update"], check=True)
-    subprocess.run(["apt-get", *options, "-qq", "source", "--download-only", "postgresql-18"], cwd=folder, check=True, stderr=subprocess.DEVNULL)
+    subprocess.run(
+        ["apt-get", *options, "-qq", "source", "--download-only", "postgresql-18"],
+        cwd=folder,
+        check=True,
+        stderr=subprocess.DEVNULL,
+    )
     archive = next(folder.glob("*.orig.tar.*"))
     subprocess.run(["tar", "xf", archive, "--wildcards", f"*/{part}/*"], cwd=folder, check=True)
     return next(path for path in folder.glob("postgresql-*") if path.is_dir())

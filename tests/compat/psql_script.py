@@ -111,13 +111,17 @@ class Script:
     def end(self):
         """Ends a statement at its semicolon. Takes the inline rows of a COPY, and inlines the data of a COPY from a server-side file."""
         body = self.text[self.begun : self.at]
-        counted = not re.search(r"\blanguage\s+'?(c|internal)\b|^\s*explain\b|:'?\w*lib", body, re.IGNORECASE | re.MULTILINE)
+        counted = not re.search(
+            r"\blanguage\s+'?(c|internal)\b|^\s*explain\b|:'?\w*lib", body, re.IGNORECASE | re.MULTILINE
+        )
         if re.search(r"\bcopy\b.*\bfrom\s+stdin\b", body, re.IGNORECASE | re.DOTALL):
             self.take(self.line_end())
             end = re.compile(r"^\\\.$", re.MULTILINE).search(self.text, self.at)
             rows = self.text[self.at : end.start() if end else None]
             # A COPY that is meant to fail has no rows. The next terminator is then that of a later COPY.
-            if not re.search(r"^(?:copy|select|insert|create|drop|alter|set|reset|rollback)\b.*;", rows, re.IGNORECASE | re.MULTILINE):
+            if not re.search(
+                r"^(?:copy|select|insert|create|drop|alter|set|reset|rollback)\b.*;", rows, re.IGNORECASE | re.MULTILINE
+            ):
                 self.take(end.end() + 1 if end else len(self.text))
         elif re.search(r"\bcopy\b.*\bfrom\s+:'filename'", body, re.IGNORECASE | re.DOTALL):
             file_names = re.findall(r"\\set filename :abs_srcdir '/data/([^']*)'", self.text[: self.at])
@@ -132,7 +136,20 @@ class Script:
 
 def answers(script, port, folder, database="postgres"):
     """Returns an `Answer` by statement number. Statements after a lost connection have no entry."""
-    command = [reference_bin() / "psql", "-X", "-a", "-q", "-h", "127.0.0.1", "-p", str(port), "-U", "postgres", "-d", database]
+    command = [
+        reference_bin() / "psql",
+        "-X",
+        "-a",
+        "-q",
+        "-h",
+        "127.0.0.1",
+        "-p",
+        str(port),
+        "-U",
+        "postgres",
+        "-d",
+        database,
+    ]
     environment = {
         **os.environ,
         "PG_ABS_SRCDIR": str(folder),
@@ -143,7 +160,9 @@ def answers(script, port, folder, database="postgres"):
     }
     text = "".join(script.out).encode(errors="surrogateescape")
     try:
-        done = subprocess.run(command, input=text, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=FILE_SECONDS)
+        done = subprocess.run(
+            command, input=text, env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, timeout=FILE_SECONDS
+        )
         output = done.stdout
     except subprocess.TimeoutExpired as late:
         output = late.stdout or b""

@@ -47,7 +47,12 @@ Answer = collections.namedtuple("Answer", "columns rows error")
 
 
 def connect(system, options=""):
-    return psycopg.connect(f"postgresql://postgres@127.0.0.1:{system.sql_port()}/reports", autocommit=True, prepare_threshold=None, options=options)
+    return psycopg.connect(
+        f"postgresql://postgres@127.0.0.1:{system.sql_port()}/reports",
+        autocommit=True,
+        prepare_threshold=None,
+        options=options,
+    )
 
 
 def ask(session, query):
@@ -72,7 +77,11 @@ def first_misplaced_row(reference, query, wanted, rows):
         ties = ask(reference, f"{LAST_LIMIT.sub('', query)}\nFETCH FIRST {at + 1} ROWS WITH TIES")
         if ties.error:
             # WITH TIES is a syntax error without ORDER BY. Then any order is legal.
-            return None if ties.error.sqlstate == SYNTAX_ERROR and collections.Counter(rows) == collections.Counter(wanted) else at
+            return (
+                None
+                if ties.error.sqlstate == SYNTAX_ERROR and collections.Counter(rows) == collections.Counter(wanted)
+                else at
+            )
         end = len(ties.rows)
         if collections.Counter(rows[:end]) - collections.Counter(ties.rows):
             return at
@@ -84,7 +93,11 @@ def difference(reference, query, wanted, found):
     if wanted.error or found.error:
         if wanted.error and found.error and wanted.error.sqlstate == found.error.sqlstate:
             return None
-        return "; ".join(f"{name}: {systems.error_kind(answer.error)}" for name, answer in [("PostgreSQL", wanted), ("FlareDB", found)] if answer.error)
+        return "; ".join(
+            f"{name}: {systems.error_kind(answer.error)}"
+            for name, answer in [("PostgreSQL", wanted), ("FlareDB", found)]
+            if answer.error
+        )
     if found.columns != wanted.columns:
         return f"the columns {found.columns} instead of {wanted.columns}"
     if len(found.rows) != len(wanted.rows):
@@ -118,9 +131,13 @@ class Mode:
             return
         plan = "\n".join(line.decode() for (line,) in explanation.rows)
         # A columnar node shows its row plan if the engine has not run, or has given up.
-        blocks, row_plans = (len(re.findall(rf"^[ >-]*{title}\b", plan, re.MULTILINE)) for title in ("Columnar", "Row Plan"))
+        blocks, row_plans = (
+            len(re.findall(rf"^[ >-]*{title}\b", plan, re.MULTILINE)) for title in ("Columnar", "Row Plan")
+        )
         # A reason ends with the names of the block's tables, in parentheses.
-        reasons = {reason[:REASON_LETTERS] for reason in re.findall(r"(?m)Row Executor: (.*?)(?: \([^()\n]*\))?$", plan)}
+        reasons = {
+            reason[:REASON_LETTERS] for reason in re.findall(r"(?m)Row Executor: (.*?)(?: \([^()\n]*\))?$", plan)
+        }
         reasons |= {"the row plan of a columnar node has run"} if row_plans else set()
         if blocks > row_plans:
             self.columnar.append(name)
@@ -132,10 +149,20 @@ class Mode:
 
     def report(self, checks):
         checks.holds(f"{self.name}: the answers equal PostgreSQL's", not self.wrong, " ".join(self.wrong))
-        faulty = sorted({name for reason, names in self.reasons.items() if reason.startswith("Internal error") for name in names})
-        checks.holds(f"{self.name}: the row executor hides no internal error of the columnar engine", not faulty, " ".join(faulty))
-        count = lambda names: ", ".join(f"{sum(name.startswith(prefix) for name in names)} {prefix}" for prefix in ("ds", "pv"))
-        checks.say(f"       ran a block on the columnar engine: {count(self.columnar)}; in stages: {count(self.distributed)}")
+        faulty = sorted(
+            {name for reason, names in self.reasons.items() if reason.startswith("Internal error") for name in names}
+        )
+        checks.holds(
+            f"{self.name}: the row executor hides no internal error of the columnar engine",
+            not faulty,
+            " ".join(faulty),
+        )
+        count = lambda names: ", ".join(
+            f"{sum(name.startswith(prefix) for name in names)} {prefix}" for prefix in ("ds", "pv")
+        )
+        checks.say(
+            f"       ran a block on the columnar engine: {count(self.columnar)}; in stages: {count(self.distributed)}"
+        )
         for reason, names in sorted(self.reasons.items(), key=lambda pair: -len(pair[1])):
             checks.say(f"       {len(names)} with a block on the row executor, {reason}: {' '.join(names)}")
 
@@ -143,16 +170,26 @@ class Mode:
 def generate(folder, options):
     """Writes the files of the tables. Returns their CREATE TABLE and their primary key by their names, and the queries by theirs."""
     script = pathlib.Path(__file__).with_name("reports_page_views.sql").read_text()
-    table, *page_view_queries = (part.strip() for part in re.sub(r"(?m)^--.*\n", "", script).split(";\n") if part.strip())
+    table, *page_view_queries = (
+        part.strip() for part in re.sub(r"(?m)^--.*\n", "", script).split(";\n") if part.strip()
+    )
     with DuckDB(":memory:", ["tpcds"], options.python) as generator:
         generator.rows(f"CALL dsdgen(sf = {options.scale})")
         generator.rows(f"SET VARIABLE views = {round(options.scale * PAGE_VIEWS_AT_SCALE_1)}; {table}")
-        definitions = {name: re.sub(r"\bDOUBLE\b", "float8", definition) for name, definition in generator.export(folder).items()}
-        queries = {f"ds{number}": query.strip().removesuffix(";").strip() for number, query in generator.rows("FROM tpcds_queries()")}
+        definitions = {
+            name: re.sub(r"\bDOUBLE\b", "float8", definition) for name, definition in generator.export(folder).items()
+        }
+        queries = {
+            f"ds{number}": query.strip().removesuffix(";").strip()
+            for number, query in generator.rows("FROM tpcds_queries()")
+        }
     queries |= {f"pv{number}": query for number, query in enumerate(page_view_queries, 1)}
     if unknown := set(options.queries or []) - set(queries):
         raise SystemExit(f"no such queries: {' '.join(sorted(unknown))}")
-    keyed = {name: (definition, KEYS.get(name) or re.search(r"\((\w+)", definition)[1]) for name, definition in definitions.items()}
+    keyed = {
+        name: (definition, KEYS.get(name) or re.search(r"\((\w+)", definition)[1])
+        for name, definition in definitions.items()
+    }
     return keyed, {name: queries[name] for name in options.queries or queries}
 
 
@@ -202,8 +239,12 @@ def compare(reference, modes, queries):
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="./dev compat reports", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--scale", type=float, default=0.02, help=f"that of TPC-DS; scale 1 has {PAGE_VIEWS_AT_SCALE_1:,} page views")
+    parser = argparse.ArgumentParser(
+        prog="./dev compat reports", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument(
+        "--scale", type=float, default=0.02, help=f"that of TPC-DS; scale 1 has {PAGE_VIEWS_AT_SCALE_1:,} page views"
+    )
     parser.add_argument("--queries", nargs="+", metavar="NAME", help="only these: ds1 to ds99, and pv1 and so on")
     parser.add_argument("--timeout", type=int, default=120, help="seconds for one query")
     parser.add_argument("--python", help="one that has the packages duckdb and duckdb-extension-tpcds")
@@ -220,7 +261,11 @@ def main():
             load(system, folder, definitions)
         reference = connect(postgres, f"{timeout} {REFERENCE_OPTIONS}")
         spread(cluster, reference, definitions)
-        checks = compare(reference, [Mode(name, connect(cluster, f"{timeout} {settings}")) for name, settings in MODES.items()], queries)
+        checks = compare(
+            reference,
+            [Mode(name, connect(cluster, f"{timeout} {settings}")) for name, settings in MODES.items()],
+            queries,
+        )
     checks.end()
 
 

@@ -43,11 +43,17 @@ SCHEMAS = {
     "kamailio": ("kamailio-postgres-modules", "kamailio/postgres/standard-create.sql kamailio/postgres/*-create.sql"),
     "kea": ("kea-admin", "kea/scripts/pgsql/dhcpdb_create.pgsql"),
     "ledgersmb": ("ledgersmb", "ledgersmb/sql/Pg-database.sql"),
-    "mediawiki": ("mediawiki", "mediawiki/maintenance/postgres/tables-generated.sql mediawiki/maintenance/postgres/tables.sql"),
+    "mediawiki": (
+        "mediawiki",
+        "mediawiki/maintenance/postgres/tables-generated.sql mediawiki/maintenance/postgres/tables.sql",
+    ),
     "powerdns": ("pdns-backend-pgsql", "pdns-backend-pgsql/schema/schema.pgsql.sql"),
     "request_tracker": ("request-tracker5", "request-tracker5/etc/schema.Pg"),
     "roundcube": ("roundcube-core", "roundcube/SQL/postgres.initial.sql"),
-    "sql_ledger": ("sql-ledger", "sql-ledger/sql/Pg-tables.sql sql-ledger/sql/Pg-functions.sql sql-ledger/sql/Pg-indices.sql"),
+    "sql_ledger": (
+        "sql-ledger",
+        "sql-ledger/sql/Pg-tables.sql sql-ledger/sql/Pg-functions.sql sql-ledger/sql/Pg-indices.sql",
+    ),
     "tiny_tiny_rss": ("tt-rss", "tt-rss/schema/ttrss_schema_pgsql.sql"),
     "zabbix": ("zabbix-server-pgsql", "zabbix-server-pgsql/schema.sql.gz"),
     "chado": ("libchado-perl", "gmod/chado/modules/complete.sql"),
@@ -64,9 +70,16 @@ def fetched(name, folder):
             subprocess.run(["apt-get", "-qq", "download", *packages.split()], cwd=root, check=True, capture_output=True)
             for package in list(root.glob("*.deb")):
                 subprocess.run(["dpkg-deb", "-x", package, root], check=True)
-            found = [sorted((root / "usr/share").glob(pattern)) or sys.exit(f"{name}: no file {pattern}") for pattern in patterns.split()]
+            found = [
+                sorted((root / "usr/share").glob(pattern)) or sys.exit(f"{name}: no file {pattern}")
+                for pattern in patterns.split()
+            ]
             paths = dict.fromkeys(path for paths in found for path in paths)
-            whole.write_bytes(b"\n".join(gzip.decompress(path.read_bytes()) if path.suffix == ".gz" else path.read_bytes() for path in paths))
+            whole.write_bytes(
+                b"\n".join(
+                    gzip.decompress(path.read_bytes()) if path.suffix == ".gz" else path.read_bytes() for path in paths
+                )
+            )
     return Script(whole)
 
 
@@ -76,21 +89,42 @@ def run(name, script, server, folder):
     began = time.monotonic()
     results = answers(script, server.sql_port(), folder, name)
     took = time.monotonic() - began
-    command = [reference_bin() / "pg_dump", "--schema-only", "-h", "127.0.0.1", "-p", str(server.sql_port()), "-U", "postgres", name]
+    command = [
+        reference_bin() / "pg_dump",
+        "--schema-only",
+        "-h",
+        "127.0.0.1",
+        "-p",
+        str(server.sql_port()),
+        "-U",
+        "postgres",
+        name,
+    ]
     dump = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace").stdout
     pgbench.execute(server, f"DROP DATABASE {name}")
-    return results, took, collections.Counter(line for line in dump.splitlines() if line and not line.startswith(("--", "\\")))
+    return (
+        results,
+        took,
+        collections.Counter(line for line in dump.splitlines() if line and not line.startswith(("--", "\\"))),
+    )
 
 
 def compare(name, servers, folder, differences):
     """Prints a line. Returns the share of PostgreSQL's statements that FlareDB takes."""
     script = fetched(name, folder)
-    (ours, our_time, our_dump), (theirs, their_time, their_dump) = (run(name, script, server, folder) for server in servers)
+    (ours, our_time, our_dump), (theirs, their_time, their_dump) = (
+        run(name, script, server, folder) for server in servers
+    )
     counted = [at for at, answer in theirs.items() if script.statements[at] and not answer.failed()]
     refused = [at for at in counted if at not in ours or ours[at].failed()]
     for at in refused:
-        print(f"==== {name} {at}: {reason(ours.get(at), theirs[at])}\n{ours[at].text if at in ours else ''}", file=differences)
-    lines = [f"+{line}" for line in (our_dump - their_dump).elements()] + [f"-{line}" for line in (their_dump - our_dump).elements()]
+        print(
+            f"==== {name} {at}: {reason(ours.get(at), theirs[at])}\n{ours[at].text if at in ours else ''}",
+            file=differences,
+        )
+    lines = [f"+{line}" for line in (our_dump - their_dump).elements()] + [
+        f"-{line}" for line in (their_dump - our_dump).elements()
+    ]
     print(f"==== {name}: the dump", *lines, sep="\n", file=differences, flush=True)
     share = 1 - len(refused) / len(counted)
     print(
@@ -102,10 +136,14 @@ def compare(name, servers, folder, differences):
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="./dev compat schemas", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev compat schemas", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("names", nargs="*", help=", ".join(SCHEMAS))
     parser.add_argument("--dir", type=pathlib.Path, help="keeps the schemas for the next run")
-    parser.add_argument("--differences", type=pathlib.Path, help="refused statements and differing lines of the dumps go there")
+    parser.add_argument(
+        "--differences", type=pathlib.Path, help="refused statements and differing lines of the dumps go there"
+    )
     options = parser.parse_args()
     if unknown := set(options.names) - set(SCHEMAS):
         parser.error(f"no such schema: {', '.join(unknown)}")

@@ -24,15 +24,21 @@ from tests.harness.servers import FlareDB, PostGIS
 TOLERANCE = 1e-9
 # The inputs: planar shapes a and b of any kind, a line l, a point p, and shapes g and h near each other on the globe; r is from 0 to 1.
 CALLS = [
-    *(f"{name}(a)" for name in """
+    *(
+        f"{name}(a)"
+        for name in """
         ST_AsText ST_AsEWKT ST_AsBinary ST_AsEWKB ST_AsGeoJSON ST_AsGML ST_AsSVG GeometryType ST_Dimension ST_NPoints ST_NumGeometries ST_IsEmpty
         ST_IsValid ST_IsSimple ST_IsClosed ST_Area ST_Length ST_Perimeter ST_XMin ST_YMax ST_Envelope ST_Centroid ST_PointOnSurface ST_ConvexHull
         ST_Boundary ST_Multi ST_Reverse ST_ForcePolygonCW ST_ExteriorRing ST_UnaryUnion
-    """.split()),
-    *(f"{name}(a, b)" for name in """
+    """.split()
+    ),
+    *(
+        f"{name}(a, b)"
+        for name in """
         ST_Intersects ST_Contains ST_Within ST_ContainsProperly ST_Covers ST_CoveredBy ST_Crosses ST_Equals ST_Overlaps ST_Touches ST_Relate
         ST_Distance ST_Intersection ST_Union ST_Difference ST_SymDifference ST_Collect
-    """.split()),
+    """.split()
+    ),
     *(f"a {operator} b" for operator in "&& ~ @ ~= << &< |>> <->".split()),
     "ST_GeomFromText(ST_AsText(ST_Force4D(a, r, 2)))::text",
     "ST_GeomFromWKB(ST_AsBinary(ST_Force3DM(a, r), 'XDR'))::text",
@@ -74,7 +80,10 @@ CALLS = [
     "ST_Project(ST_StartPoint(g::geometry)::geography, 1e6 * r, 6 * r)::geometry",
     "ST_DistanceSphere(ST_StartPoint(g::geometry), ST_StartPoint(h::geometry))",
     # A millimetre, in the systems whose datum is WGS 84 or as good as that.
-    *((f"ST_Transform(ST_SetSRID(ST_Translate(a, 5, 42), 4326), {srid})", 1e-3) for srid in (3857, 32632, 3035, 2154, 3413)),
+    *(
+        (f"ST_Transform(ST_SetSRID(ST_Translate(a, 5, 42), 4326), {srid})", 1e-3)
+        for srid in (3857, 32632, 3035, 2154, 3413)
+    ),
     "ST_Transform(ST_SetSRID(ST_Scale(a, 5e4, 5e5), 32633), 4326)",
     ("ST_Buffer(ST_StartPoint(g::geometry)::geography, 1e3 * r)::geometry", 1e-4),
 ]
@@ -152,9 +161,17 @@ def centre(source):
 def inputs(source, reference, count):
     rows = []
     while len(rows) < count:
-        planar, middle, degrees = [in_plane(source).shape(kind) for kind in (None, None, "LINESTRING", "POINT")], centre(source), source.choice((0.01, 0.5))
-        if reference.execute("SELECT bool_and(ST_IsValid(shape::geometry)) FROM unnest(%s::text[]) shape", [planar]).fetchone()[0]:
-            rows.append((len(rows), *planar, *(on_globe(source, middle, degrees).shape() for _ in range(2)), source.random()))
+        planar, middle, degrees = (
+            [in_plane(source).shape(kind) for kind in (None, None, "LINESTRING", "POINT")],
+            centre(source),
+            source.choice((0.01, 0.5)),
+        )
+        if reference.execute(
+            "SELECT bool_and(ST_IsValid(shape::geometry)) FROM unnest(%s::text[]) shape", [planar]
+        ).fetchone()[0]:
+            rows.append(
+                (len(rows), *planar, *(on_globe(source, middle, degrees).shape() for _ in range(2)), source.random())
+            )
     return rows
 
 
@@ -168,19 +185,34 @@ def load(session, table, columns, rows):
 def results(session, call, first, end):
     """The results of a call for a range of inputs. A failing statement is halved until the failing inputs are known."""
     try:
-        return [value for (value,) in session.execute(f"SELECT {call} FROM inputs WHERE id >= {first} AND id < {end} ORDER BY id")]
+        return [
+            value
+            for (value,) in session.execute(f"SELECT {call} FROM inputs WHERE id >= {first} AND id < {end} ORDER BY id")
+        ]
     except psycopg.DatabaseError as error:
         if error.sqlstate is None:
             raise
         middle = (first + end) // 2
-        return [Failure(error.sqlstate)] if middle == first else results(session, call, first, middle) + results(session, call, middle, end)
+        return (
+            [Failure(error.sqlstate)]
+            if middle == first
+            else results(session, call, first, middle) + results(session, call, middle, end)
+        )
 
 
 def agreements(reference, call, tolerance, ours, theirs):
     """Yields for each input whether the results agree."""
-    is_shape = reference.execute(f"SELECT pg_typeof({call})::text FROM (SELECT (NULL::inputs).*) nulls").fetchone()[0] == "geometry"
-    needs_test = [is_shape and own != other and isinstance(own, str) and isinstance(other, str) for own, other in zip(ours, theirs)]
-    texts = [[value if is_needed else None for value, is_needed in zip(values, needs_test)] for values in (ours, theirs)]
+    is_shape = (
+        reference.execute(f"SELECT pg_typeof({call})::text FROM (SELECT (NULL::inputs).*) nulls").fetchone()[0]
+        == "geometry"
+    )
+    needs_test = [
+        is_shape and own != other and isinstance(own, str) and isinstance(other, str)
+        for own, other in zip(ours, theirs)
+    ]
+    texts = [
+        [value if is_needed else None for value, is_needed in zip(values, needs_test)] for values in (ours, theirs)
+    ]
     verdicts = reference.execute(SAME_SHAPES, {"ours": texts[0], "theirs": texts[1], "tolerance": tolerance})
     for own, other, (is_same_shape,) in zip(ours, theirs, verdicts, strict=True):
         if isinstance(own, float) and isinstance(other, float):
@@ -194,22 +226,36 @@ def compare_calls(sessions, source, options):
     calls = [call if isinstance(call, tuple) else (call, TOLERANCE) for call in CALLS]
     rows, counts = inputs(source, sessions[1], math.ceil(options.calls / len(calls))), collections.Counter()
     for session in sessions:
-        load(session, "inputs", "a geometry, b geometry, l geometry, p geometry, g geography, h geography, r float8", rows)
+        load(
+            session,
+            "inputs",
+            "a geometry, b geometry, l geometry, p geometry, g geography, h geography, r float8",
+            rows,
+        )
     for call, tolerance in (call for call in calls if options.only in call[0]):
         ours, theirs = (results(session, call, 0, len(rows)) for session in sessions)
         verdicts = zip(ours, agreements(sessions[1], call, tolerance, ours, theirs))
-        verdicts = ["refused" if own == Failure("0A000") else "agree" if agrees else "differ" for own, agrees in verdicts]
+        verdicts = [
+            "refused" if own == Failure("0A000") else "agree" if agrees else "differ" for own, agrees in verdicts
+        ]
         counts.update(verdicts)
         if "differ" in verdicts:
             at = verdicts.index("differ")
-            print(f"{call}: {verdicts.count('differ')} differ, such as\n  inputs   {rows[at]}\n  FlareDB  {ours[at]}\n  PostGIS  {theirs[at]}")
-    print(f"{counts.total()} calls: {counts['agree']} agree, {counts['differ']} differ, {counts['refused']} are refused with 0A000")
+            print(
+                f"{call}: {verdicts.count('differ')} differ, such as\n  inputs   {rows[at]}\n  FlareDB  {ours[at]}\n  PostGIS  {theirs[at]}"
+            )
+    print(
+        f"{counts.total()} calls: {counts['agree']} agree, {counts['differ']} differ, {counts['refused']} are refused with 0A000"
+    )
     return counts["differ"]
 
 
 def compare_indexes(session, source, options):
     """Returns the number of searches whose answers differ between a table with an index and one without."""
-    planar, spherical = (lambda: in_plane(source, 150)), (lambda: on_globe(source, centre(source), source.choice((0.001, 0.1, 2))))
+    planar, spherical = (
+        (lambda: in_plane(source, 150)),
+        (lambda: on_globe(source, centre(source), source.choice((0.001, 0.1, 2)))),
+    )
     tables = [
         ("geometry", None, planar, 20),
         ("geometry(Point)", "POINT", planar, 20),
@@ -224,7 +270,9 @@ def compare_indexes(session, source, options):
         session.execute("CREATE INDEX ON indexed USING gist (shape)")
         for search in SEARCHES * options.searches:
             query, distance = f"'{shapes().shape()}'::{column_type.split('(')[0]}", reach * source.random() ** 3
-            plain, indexed = (search.format(table=table, query=query, distance=distance) for table in ("plain", "indexed"))
+            plain, indexed = (
+                search.format(table=table, query=query, distance=distance) for table in ("plain", "indexed")
+            )
             unindexed += not any("indexed_shape_idx" in line for (line,) in session.execute(f"EXPLAIN {indexed}"))
             searches += 1
             if session.execute(plain).fetchall() != session.execute(indexed).fetchall():
@@ -236,7 +284,9 @@ def compare_indexes(session, source, options):
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="./dev compat spatial", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev compat spatial", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--calls", type=int, default=20_000)
     parser.add_argument("--only", default="", help="only the calls that contain this text")
     parser.add_argument("--rows", type=int, default=2000, help="the size of the indexed tables")

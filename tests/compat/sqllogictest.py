@@ -34,7 +34,9 @@ BATCH = 250
 
 
 def arguments():
-    parser = argparse.ArgumentParser(prog="./dev compat sqllogictest", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev compat sqllogictest", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("files", nargs="*", help="parts of paths, as index/orderby")
     parser.add_argument("--repository", default=REPOSITORY, help="what git clones")
     parser.add_argument("--sources", type=pathlib.Path, help="a checkout")
@@ -119,7 +121,9 @@ def judged(result, head, expected):
 
 
 def connected(server):
-    connection = psycopg.connect(host="127.0.0.1", port=server.sql_port(), user="postgres", dbname="postgres", autocommit=True)
+    connection = psycopg.connect(
+        host="127.0.0.1", port=server.sql_port(), user="postgres", dbname="postgres", autocommit=True
+    )
     connection.pgconn.exec_(f"SET statement_timeout = '{RECORD_SECONDS}s'".encode())
     return connection
 
@@ -128,7 +132,9 @@ def compare(path, ours, theirs, drawn, differences):
     """Runs one file. Counts the records that FlareDB passes, those that only PostgreSQL passes, and those that neither passes."""
     counts = collections.Counter(passed=0, differ=0, neither=0)
     for connection in (ours, theirs):
-        connection.pgconn.exec_(b"DROP SCHEMA IF EXISTS records CASCADE; CREATE SCHEMA records; SET search_path = records")
+        connection.pgconn.exec_(
+            b"DROP SCHEMA IF EXISTS records CASCADE; CREATE SCHEMA records; SET search_path = records"
+        )
     # PostgreSQL is asked only after FlareDB has failed a record. Until then its statements wait here.
     behind = []
     chosen = (record for record in records(path) if record[0][0] != "query" or drawn())
@@ -144,14 +150,27 @@ def compare(path, ours, theirs, drawn, differences):
         behind.clear()
         if judged(theirs.pgconn.exec_(sql.encode()), head, expected)[0]:
             counts["differ"] += 1
-            print(f"==== {path}", sql, "---- FlareDB", actual, "---- the file", *expected, sep="\n", file=differences, flush=True)
+            print(
+                f"==== {path}",
+                sql,
+                "---- FlareDB",
+                actual,
+                "---- the file",
+                *expected,
+                sep="\n",
+                file=differences,
+                flush=True,
+            )
         else:
             counts["neither"] += 1
     return counts
 
 
 def report(name, counts):
-    print("{}: {passed} pass, {differ} pass only on PostgreSQL, {neither} pass on neither".format(name, **counts), flush=True)
+    print(
+        "{}: {passed} pass, {differ} pass only on PostgreSQL, {neither} pass on neither".format(name, **counts),
+        flush=True,
+    )
 
 
 def main():

@@ -34,30 +34,50 @@ LOAD_TPS = 20
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="./dev compat sqlsmith", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev compat sqlsmith", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--minutes", type=float, default=30)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--log", default=os.devnull)
     options = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="flaredb-smith-") as folder:
         folder = pathlib.Path(folder)
-        with FlareDB(folder / "flaredb", pinned=False, count=1) as node, open(folder / "smith", "w+") as stderr, open(options.log, "w") as log:
+        with (
+            FlareDB(folder / "flaredb", pinned=False, count=1) as node,
+            open(folder / "smith", "w+") as stderr,
+            open(options.log, "w") as log,
+        ):
             pgbench.initialise(node, 1)
             pgbench.execute(node, *TABLES)
             target = f"host=127.0.0.1 port={node.sql_port()} dbname=postgres"
-            command = ["sqlsmith", "--verbose", "--dump-all-queries", f"--seed={options.seed}", f"--target={target} user=smith"]
+            command = [
+                "sqlsmith",
+                "--verbose",
+                "--dump-all-queries",
+                f"--seed={options.seed}",
+                f"--target={target} user=smith",
+            ]
             with subprocess.Popen(command, stdout=log, stderr=stderr) as smith:
                 seconds = str(round(options.minutes * 60))
-                load = subprocess.run(["pgbench", "-n", "-R", str(LOAD_TPS), "-T", seconds, f"{target} user=postgres"], capture_output=True, text=True)
+                load = subprocess.run(
+                    ["pgbench", "-n", "-R", str(LOAD_TPS), "-T", seconds, f"{target} user=postgres"],
+                    capture_output=True,
+                    text=True,
+                )
                 has_ended = smith.poll() is not None
                 smith.terminate()
             stderr.seek(0)
             report = stderr.read()
-        faults = collections.Counter(re.findall(r"(?:XX000|panicked).*", (folder / "flaredb" / "node1.log").read_text()))
+        faults = collections.Counter(
+            re.findall(r"(?:XX000|panicked).*", (folder / "flaredb" / "node1.log").read_text())
+        )
     # sqlsmith prints a letter for each statement, 80 in a line. C is a lost connection.
     letters = "".join(re.findall(r"^[.etSC]{80}$", report, re.MULTILINE))
     load_failed = load.returncode != 0 or "number of failed transactions: 0 " not in load.stdout
-    print(f"{len(letters)} statements, {letters.count('.')} without an error, {letters.count('C')} lost sessions, {sum(faults.values())} faults")
+    print(
+        f"{len(letters)} statements, {letters.count('.')} without an error, {letters.count('C')} lost sessions, {sum(faults.values())} faults"
+    )
     for fault, count in faults.most_common():
         print(f"{count:>6}  {fault}")
     if has_ended or load_failed:

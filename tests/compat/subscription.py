@@ -39,7 +39,12 @@ class LogicalPostgres(Postgres):
         self.serve_tls()
         self.sql("ALTER SYSTEM SET wal_level = logical")
         self.sql("ALTER SYSTEM SET wal_retrieve_retry_interval = 200")
-        for limit in ("max_wal_senders", "max_replication_slots", "max_logical_replication_workers", "max_worker_processes"):
+        for limit in (
+            "max_wal_senders",
+            "max_replication_slots",
+            "max_logical_replication_workers",
+            "max_worker_processes",
+        ):
             self.sql(f"ALTER SYSTEM SET {limit} = 40")
         self.crash()
         return self
@@ -47,7 +52,20 @@ class LogicalPostgres(Postgres):
     def serve_tls(self):
         """Makes a certificate for 127.0.0.1, which is its own authority. It takes effect at the next start."""
         key, self.certificate = self.folder / "primary" / "server.key", self.folder / "primary" / "server.crt"
-        command = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-keyout", key, "-out", self.certificate, "-subj", "/CN=publisher"]
+        command = [
+            "openssl",
+            "req",
+            "-x509",
+            "-newkey",
+            "rsa:2048",
+            "-nodes",
+            "-keyout",
+            key,
+            "-out",
+            self.certificate,
+            "-subj",
+            "/CN=publisher",
+        ]
         extensions = ["-addext", "subjectAltName=IP:127.0.0.1", "-addext", "basicConstraints=critical,CA:FALSE"]
         subprocess.run(command + extensions, check=True, capture_output=True)
         shutil.chown(key, self.folder.stat().st_uid)
@@ -67,7 +85,9 @@ class Pair:
         for server in (publisher, subscriber):
             with psycopg.connect(host="127.0.0.1", port=server.sql_port(), user="postgres", autocommit=True) as session:
                 session.execute(f"CREATE DATABASE {name}")
-            sessions.append(psycopg.connect(host="127.0.0.1", port=server.sql_port(), user="postgres", dbname=name, autocommit=True))
+            sessions.append(
+                psycopg.connect(host="127.0.0.1", port=server.sql_port(), user="postgres", dbname=name, autocommit=True)
+            )
         self.source, self.target = sessions
         # No server listens on the first port.
         self.conninfo = f"host=127.0.0.1,127.0.0.1 port=1,{publisher.sql_port()} user=postgres dbname={name}"
@@ -78,7 +98,9 @@ class Pair:
 
     def subscribe(self, published="ALL TABLES", options=""):
         self.source.execute(f"CREATE PUBLICATION {self.name} FOR {published}")
-        self.target.execute(f"CREATE SUBSCRIPTION {self.name} CONNECTION '{self.conninfo}' PUBLICATION {self.name} {options}")
+        self.target.execute(
+            f"CREATE SUBSCRIPTION {self.name} CONNECTION '{self.conninfo}' PUBLICATION {self.name} {options}"
+        )
 
     def alter(self, action):
         self.target.execute(f"ALTER SUBSCRIPTION {self.name} {action}")
@@ -89,7 +111,9 @@ class Pair:
             wait_for(query, PATIENCE_SECONDS, lambda: rows(self.target, query) == expected)
         except SystemExit:
             state = rows(self.target, "TABLE flaredb.subscriptions") if self.is_flaredb else ""
-            raise AssertionError(f"{query}: {str(rows(self.target, query))[:500]} instead of {str(expected)[:500]} {state}") from None
+            raise AssertionError(
+                f"{query}: {str(rows(self.target, query))[:500]} instead of {str(expected)[:500]} {state}"
+            ) from None
 
     def ready(self):
         self.expect("SELECT count(*) FROM pg_subscription_rel WHERE srsubstate <> 'r'", [(0,)])
@@ -123,7 +147,9 @@ def changes(pair):
         CREATE TABLE t (id int PRIMARY KEY, u int UNIQUE, long text, m mood[], p positive, n numeric, j jsonb, at timestamptz, i interval, b bytea);
         CREATE TABLE by_index (a int NOT NULL, b text); CREATE UNIQUE INDEX a ON by_index (a); ALTER TABLE by_index REPLICA IDENTITY USING INDEX a""")
     values = f"{LONG}, '{{sad,NULL}}', 1, 1.50, '{{\"a\": [1]}}', now(), '1 mon -2 days', '\\x00ff'"
-    pair.source.execute(f"INSERT INTO t SELECT i, i, {values} FROM generate_series(1, 5) i; INSERT INTO by_index VALUES (1, E'a\\tb\\n\\\\')")
+    pair.source.execute(
+        f"INSERT INTO t SELECT i, i, {values} FROM generate_series(1, 5) i; INSERT INTO by_index VALUES (1, E'a\\tb\\n\\\\')"
+    )
     pair.subscribe(options="WITH (binary, streaming)")
     pair.ready()
     pair.source.execute(f"""INSERT INTO t SELECT i, i, {values} FROM generate_series(6, 9) i; UPDATE t SET id = 20 WHERE id = 6;
@@ -131,8 +157,12 @@ def changes(pair):
         INSERT INTO t (id, u) VALUES (3, 7); INSERT INTO by_index VALUES (2, 'x'), (3, 'y'); UPDATE by_index SET a = a + 10;
         UPDATE by_index SET b = NULL WHERE a = 12; DELETE FROM by_index WHERE a = 13""")
     pair.same("t", "by_index")
-    pair.source.execute("INSERT INTO by_index VALUES (4); TRUNCATE by_index; INSERT INTO by_index VALUES (4), (5); UPDATE by_index SET b = 'z'")
-    pair.source.execute("TRUNCATE t; INSERT INTO t (id) VALUES (1), (2); UPDATE t SET u = id; DELETE FROM t WHERE id = 1")
+    pair.source.execute(
+        "INSERT INTO by_index VALUES (4); TRUNCATE by_index; INSERT INTO by_index VALUES (4), (5); UPDATE by_index SET b = 'z'"
+    )
+    pair.source.execute(
+        "TRUNCATE t; INSERT INTO t (id) VALUES (1), (2); UPDATE t SET u = id; DELETE FROM t WHERE id = 1"
+    )
     pair.same("t", "by_index")
     pair.target.execute(f"DROP SUBSCRIPTION {pair.name}")
     assert not rows(pair.source, "SELECT slot_name FROM pg_replication_slots WHERE database = current_database()")
@@ -141,23 +171,31 @@ def changes(pair):
 @case
 def large(pair):
     """The copy is a bulk load, and the transaction is larger than the subscriber's memory for changes."""
-    pair.both("CREATE TABLE parent (id int PRIMARY KEY); CREATE TABLE t (id int PRIMARY KEY, p int REFERENCES parent, v text)")
+    pair.both(
+        "CREATE TABLE parent (id int PRIMARY KEY); CREATE TABLE t (id int PRIMARY KEY, p int REFERENCES parent, v text)"
+    )
     pair.source.execute("INSERT INTO parent VALUES (1); INSERT INTO t SELECT i, 1 FROM generate_series(1, 11000) i")
     pair.subscribe("TABLE t")
     pair.ready()
-    pair.source.execute("UPDATE t SET v = repeat('x', 1900) WHERE id <= 3000; DELETE FROM t WHERE id BETWEEN 2990 AND 3010")
+    pair.source.execute(
+        "UPDATE t SET v = repeat('x', 1900) WHERE id <= 3000; DELETE FROM t WHERE id BETWEEN 2990 AND 3010"
+    )
     pair.expect("SELECT count(*), sum(length(v)) FROM t", rows(pair.source, "SELECT count(*), sum(length(v)) FROM t"))
 
 
 @case
 def filters_and_local_columns(pair):
-    pair.source.execute("CREATE TABLE t (id int PRIMARY KEY, v int, secret text); INSERT INTO t VALUES (1, 1, 's'), (20, 20, 's')")
+    pair.source.execute(
+        "CREATE TABLE t (id int PRIMARY KEY, v int, secret text); INSERT INTO t VALUES (1, 1, 's'), (20, 20, 's')"
+    )
     pair.target.execute("""CREATE DOMAIN tag AS text DEFAULT 'new';
         CREATE TABLE t (n serial, v bigint, id int PRIMARY KEY, twice bigint GENERATED ALWAYS AS (2 * v) STORED, d text DEFAULT 'd', g tag)""")
     pair.subscribe("TABLE t (id, v) WHERE (id < 10)")
     pair.ready()
     pair.target.execute("UPDATE t SET d = 'mine'")
-    pair.source.execute("UPDATE t SET v = 5; UPDATE t SET id = 2 WHERE id = 20; INSERT INTO t VALUES (3, 3), (30, 30); UPDATE t SET id = 40 WHERE id = 3")
+    pair.source.execute(
+        "UPDATE t SET v = 5; UPDATE t SET id = 2 WHERE id = 20; INSERT INTO t VALUES (3, 3), (30, 30); UPDATE t SET id = 40 WHERE id = 3"
+    )
     pair.expect("SELECT n, id, twice, d, g FROM t ORDER BY id", [(1, 1, 10, "mine", "new"), (2, 2, 10, "d", "new")])
 
 
@@ -191,7 +229,9 @@ def triggers(pair):
     pair.source.execute("INSERT INTO t VALUES (1, 'copied')")
     pair.subscribe()
     pair.ready()
-    pair.source.execute("INSERT INTO t VALUES (2, 'a'), (-1, 'skipped'); UPDATE t SET v = 'b' WHERE id = 2; DELETE FROM t WHERE id = 1")
+    pair.source.execute(
+        "INSERT INTO t VALUES (2, 'a'), (-1, 'skipped'); UPDATE t SET v = 'b' WHERE id = 2; DELETE FROM t WHERE id = 1"
+    )
     entries = ["late INSERT COPIED", "late INSERT A", "late UPDATE A B", "late DELETE COPIED"]
     pair.expect("SELECT entry FROM log ORDER BY n", [(entry,) for entry in entries])
 
@@ -229,7 +269,9 @@ def object_names(pair):
 @flaredb_case
 def full_identity(pair):
     pair.both("CREATE TABLE t (n numeric, i interval, j json); ALTER TABLE t REPLICA IDENTITY FULL")
-    pair.source.execute("INSERT INTO t VALUES (1.0, '1 mon', '{}'), (1.00, '30 days', '{}'), (2, NULL, NULL), (2, NULL, NULL)")
+    pair.source.execute(
+        "INSERT INTO t VALUES (1.0, '1 mon', '{}'), (1.00, '30 days', '{}'), (2, NULL, NULL), (2, NULL, NULL)"
+    )
     pair.subscribe()
     pair.ready()
     pair.source.execute("""DELETE FROM t WHERE n::text = '1.00'; UPDATE t SET n = 3 WHERE n = 2;
@@ -242,13 +284,24 @@ def conflict(pair):
     pair.both("CREATE TABLE t (id int PRIMARY KEY, u int UNIQUE)")
     pair.subscribe(options="WITH (enabled = false, copy_data = false, disable_on_error)")
     pair.target.execute("INSERT INTO t VALUES (100, 3)")
-    for statements in ["INSERT INTO t VALUES (1, 1)", "INSERT INTO t VALUES (2, 2)", "INSERT INTO t VALUES (3, 3); UPDATE t SET u = 9 WHERE id = 3"]:
+    for statements in [
+        "INSERT INTO t VALUES (1, 1)",
+        "INSERT INTO t VALUES (2, 2)",
+        "INSERT INTO t VALUES (3, 3); UPDATE t SET u = 9 WHERE id = 3",
+    ]:
         pair.source.execute(statements)
     pair.source.execute("INSERT INTO t VALUES (4, 4); DELETE FROM t WHERE id = 3")
     pair.alter("ENABLE")
     detail, context, lsn = pair.failure("23505")
-    assert "(u)=(3)" in detail and 'message type "INSERT" for replication target relation "public.t"' in context and lsn in context, (detail, context)
-    pair.expect("SELECT state, (SELECT array_agg(id ORDER BY id) FROM t) FROM flaredb.subscriptions", [("disabled", [1, 2, 100])])
+    assert (
+        "(u)=(3)" in detail
+        and 'message type "INSERT" for replication target relation "public.t"' in context
+        and lsn in context
+    ), (detail, context)
+    pair.expect(
+        "SELECT state, (SELECT array_agg(id ORDER BY id) FROM t) FROM flaredb.subscriptions",
+        [("disabled", [1, 2, 100])],
+    )
     pair.alter(f"SKIP (lsn = '{lsn}')")
     pair.alter("ENABLE")
     pair.expect("SELECT id FROM t ORDER BY id", [(1,), (2,), (4,), (100,)])
@@ -287,8 +340,13 @@ def missing_long_value(pair):
 def owner(pair):
     pair.both("CREATE TABLE t (id int PRIMARY KEY)")
     pair.subscribe(options="WITH (copy_data = false)")
-    pair.target.execute(f"CREATE ROLE keeper SUPERUSER; ALTER SUBSCRIPTION {pair.name} OWNER TO keeper; ALTER ROLE keeper NOSUPERUSER")
-    pair.expect("SELECT usename, backend_type FROM pg_stat_activity JOIN flaredb.subscriptions USING (pid)", [("keeper", "logical replication worker")])
+    pair.target.execute(
+        f"CREATE ROLE keeper SUPERUSER; ALTER SUBSCRIPTION {pair.name} OWNER TO keeper; ALTER ROLE keeper NOSUPERUSER"
+    )
+    pair.expect(
+        "SELECT usename, backend_type FROM pg_stat_activity JOIN flaredb.subscriptions USING (pid)",
+        [("keeper", "logical replication worker")],
+    )
     pair.source.execute("INSERT INTO t VALUES (1)")
     pair.failure("42501")
     pair.target.execute(f"GRANT INSERT ON t TO keeper; ALTER SUBSCRIPTION {pair.name} ENABLE")
@@ -302,7 +360,9 @@ def passwords(pair):
     pair.source.execute(f"CREATE PUBLICATION {pair.name} FOR TABLE t")
     for method in ("scram-sha-256", "md5"):
         user = method[:3]
-        pair.source.execute(f"SET password_encryption = '{method}'; CREATE ROLE {user} LOGIN REPLICATION PASSWORD 'right'")
+        pair.source.execute(
+            f"SET password_encryption = '{method}'; CREATE ROLE {user} LOGIN REPLICATION PASSWORD 'right'"
+        )
         create = f"CREATE SUBSCRIPTION {user} CONNECTION '{pair.conninfo} user={user} password=%s' PUBLICATION {pair.name} WITH (copy_data = false)"
         with contextlib.suppress(psycopg.errors.ConnectionFailure):
             pair.target.execute(create % "wrong")
@@ -316,11 +376,19 @@ def passwords(pair):
 def tls(pair):
     """A connection that cannot be verified is refused. FlareDB as the publisher has no certificate here."""
     pair.both("CREATE TABLE t (id int)")
-    pair.source.execute("SET password_encryption = 'scram-sha-256'; CREATE ROLE bound LOGIN SUPERUSER PASSWORD 'right'; INSERT INTO t VALUES (1)")
+    pair.source.execute(
+        "SET password_encryption = 'scram-sha-256'; CREATE ROLE bound LOGIN SUPERUSER PASSWORD 'right'; INSERT INTO t VALUES (1)"
+    )
     has_tls = isinstance(pair.publisher, LogicalPostgres)
-    verified = f"sslmode=verify-full sslrootcert={pair.publisher.certificate} channel_binding=require" if has_tls else "sslmode=require"
+    verified = (
+        f"sslmode=verify-full sslrootcert={pair.publisher.certificate} channel_binding=require"
+        if has_tls
+        else "sslmode=require"
+    )
     with contextlib.suppress(psycopg.errors.ConnectionFailure):
-        pair.target.execute(f"CREATE SUBSCRIPTION s CONNECTION '{pair.conninfo} user=bound password=right {verified} host=localhost,localhost' PUBLICATION p")
+        pair.target.execute(
+            f"CREATE SUBSCRIPTION s CONNECTION '{pair.conninfo} user=bound password=right {verified} host=localhost,localhost' PUBLICATION p"
+        )
         raise AssertionError("an unverified server was accepted")
     if has_tls:
         pair.conninfo += f" user=bound password=right {verified}"
@@ -356,21 +424,32 @@ def run(function, publisher, subscriber):
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="./dev compat subscription", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev compat subscription", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--publisher", choices=("postgresql", "postgresql-18", "flaredb"), default="postgresql")
     parser.add_argument("--subscriber", choices=("flaredb", "postgresql"), default="flaredb")
-    parser.add_argument("--only", action="append", choices=[function.__name__ for function in CASES], help="may be repeated")
+    parser.add_argument(
+        "--only", action="append", choices=[function.__name__ for function in CASES], help="may be repeated"
+    )
     options, checks = parser.parse_args(), Checks()
-    cases = [function for function in CASES if options.subscriber == "flaredb" or not hasattr(function, "needs_flaredb")]
+    cases = [
+        function for function in CASES if options.subscriber == "flaredb" or not hasattr(function, "needs_flaredb")
+    ]
     cases = [function for function in cases if not options.only or function.__name__ in options.only]
     with tempfile.TemporaryDirectory(prefix="flaredb-subscription-") as name:
         folder = pathlib.Path(name)
         # PostgreSQL runs as another user than root.
         folder.chmod(0o755)
-        with server(options.publisher, folder / "publisher") as publisher, server(options.subscriber, folder / "subscriber") as subscriber:
+        with (
+            server(options.publisher, folder / "publisher") as publisher,
+            server(options.subscriber, folder / "subscriber") as subscriber,
+        ):
             ask_for_passwords(publisher)
             with concurrent.futures.ThreadPoolExecutor(len(cases)) as pool:
-                for function, failure in zip(cases, pool.map(lambda function: run(function, publisher, subscriber), cases)):
+                for function, failure in zip(
+                    cases, pool.map(lambda function: run(function, publisher, subscriber), cases)
+                ):
                     checks.holds(function.__name__, not failure, failure)
         for log in sorted(folder.glob("*/*.log")) if checks.missed else []:
             print(f"  {log.relative_to(folder)}: {log.read_text(errors='replace')[-3000:]}", file=sys.stderr)

@@ -34,7 +34,9 @@ LASTS = (0.5, 9)
 # A long fault outlasts every timeout. The throughput before it is measured for BASELINE_SECONDS.
 LONG_SECONDS, BASELINE_SECONDS = 30, 5
 # The faults that may be long, and the part of the throughput that must be left. A faulty node holds up its own sessions.
-FLOORS = dict.fromkeys(["part", "one_way", "slow_link", "lossy_link"], 0.5) | dict.fromkeys(["kill", "pause", "isolate", "mute", "slow"], 0.25)
+FLOORS = dict.fromkeys(["part", "one_way", "slow_link", "lossy_link"], 0.5) | dict.fromkeys(
+    ["kill", "pause", "isolate", "mute", "slow"], 0.25
+)
 # A node with a full disk transfers its leaderships, so clients do not wait for an election timeout.
 FULL_DISK_PAUSE_SECONDS = 3
 # The delay of every sync on a slow disk.
@@ -44,13 +46,19 @@ CALM_SECONDS = 5
 
 
 def arguments():
-    parser = argparse.ArgumentParser(prog="./dev faults chaos", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev faults chaos", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--seconds", type=int, default=300, help="how long each workload runs")
     parser.add_argument("--only", help="workloads, separated by commas", default=",".join(WORKLOADS))
-    parser.add_argument("--isolation", help="the isolation level of all workloads; without it each runs at its usual level")
+    parser.add_argument(
+        "--isolation", help="the isolation level of all workloads; without it each runs at its usual level"
+    )
     parser.add_argument("--rate", type=int, default=0, help="transactions a second of each workload; 0: no limit")
     parser.add_argument("--long", type=float, default=0.25, help="the part of the faults that outlast every timeout")
-    parser.add_argument("--round-trip", type=float, default=0, metavar="MS", help="a constant delay of each round trip between nodes")
+    parser.add_argument(
+        "--round-trip", type=float, default=0, metavar="MS", help="a constant delay of each round trip between nodes"
+    )
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--dir", help="where data goes; must be a disk, not memory")
     parser.add_argument("--faults", help="what happens, separated by commas", default=",".join(FAULTS))
@@ -68,7 +76,9 @@ def arguments():
 def main():
     options, checks = arguments(), Checks()
     with contextlib.ExitStack() as stack:
-        folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-faults-", dir=options.dir)))
+        folder = pathlib.Path(
+            stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-faults-", dir=options.dir))
+        )
         cluster = stack.enter_context(FaultyDiskCluster(folder / "flaredb", pinned=False))
         cluster.add_latency(options.round_trip)
         runs = {name: start(cluster, folder, name, options) for name in options.only}
@@ -86,7 +96,18 @@ def main():
 
 def start(cluster, folder, name, options):
     dsns = ",".join(f"127.0.0.1:{port}" for port in cluster.sql)
-    command = [cluster.binary, "workload", "run", name, "--dsn", dsns, "--sessions", SESSIONS, "--duration", f"{options.seconds}s"]
+    command = [
+        cluster.binary,
+        "workload",
+        "run",
+        name,
+        "--dsn",
+        dsns,
+        "--sessions",
+        SESSIONS,
+        "--duration",
+        f"{options.seconds}s",
+    ]
     command += ["--seed", options.seed, "--rate", options.rate, "--history", folder / f"{name}.history"]
     if options.isolation:
         command += ["--isolation", options.isolation]
@@ -98,7 +119,9 @@ def faults(cluster, throughput, options, checks):
     """Injects one fault after another until the time is up. Returns the count of each kind."""
     chance, happened, kinds = random.Random(options.seed), {}, list(options.faults)
     cluster.pauses = {}
-    with psycopg.connect(host="127.0.0.1", port=cluster.sql[0], user="postgres", dbname="postgres", autocommit=True) as session:
+    with psycopg.connect(
+        host="127.0.0.1", port=cluster.sql[0], user="postgres", dbname="postgres", autocommit=True
+    ) as session:
         WriteProbe.prepare(session)
     if "fill" in kinds and not cluster.may_fill:
         checks.say("       no disk fills up: only root may mount small ones")
@@ -108,7 +131,11 @@ def faults(cluster, throughput, options, checks):
         time.sleep(chance.uniform(*QUIET))
         kind = chance.choices(kinds, [FAULTS[kind][1] for kind in kinds])[0]
         happened[kind] = happened.get(kind, 0) + 1
-        if kind in FLOORS and chance.random() < options.long and time.monotonic() + BASELINE_SECONDS + LONG_SECONDS < end:
+        if (
+            kind in FLOORS
+            and chance.random() < options.long
+            and time.monotonic() + BASELINE_SECONDS + LONG_SECONDS < end
+        ):
             long_fault(cluster, chance, kind, throughput, checks)
         else:
             FAULTS[kind][0](cluster, chance, chance.uniform(*LASTS))
@@ -130,7 +157,11 @@ def long_fault(cluster, chance, kind, throughput, checks):
     threading.Timer(RECOVERY_SECONDS, throughput.rates).start()
     FAULTS[kind][0](cluster, chance, LONG_SECONDS)
     during = sum(throughput.rates())
-    checks.holds(f"throughput in a long fault ({kind})", during > FLOORS[kind] * before, f"{during:.0f} against {before:.0f} a second")
+    checks.holds(
+        f"throughput in a long fault ({kind})",
+        during > FLOORS[kind] * before,
+        f"{during:.0f} against {before:.0f} a second",
+    )
 
 
 def kill(cluster, chance, seconds):
@@ -220,10 +251,23 @@ def on_a_disk(kind, cluster, chance, harm):
 
 
 # Each fault's function and relative frequency, by name.
-FAULTS = {kind.__name__: (kind, weight) for kind, weight in [
-    (kill, 2), (pause, 2), (isolate, 2), (mute, 1), (part, 1), (one_way, 1), (slow_link, 1), (lossy_link, 1),
-    (kill_all, 1), (slow, 1), (stall, 1), (fill, 2),
-]}
+FAULTS = {
+    kind.__name__: (kind, weight)
+    for kind, weight in [
+        (kill, 2),
+        (pause, 2),
+        (isolate, 2),
+        (mute, 1),
+        (part, 1),
+        (one_way, 1),
+        (slow_link, 1),
+        (lossy_link, 1),
+        (kill_all, 1),
+        (slow, 1),
+        (stall, 1),
+        (fill, 2),
+    ]
+}
 
 
 if __name__ == "__main__":

@@ -134,7 +134,11 @@ class Changers:
     def pick(self, chance):
         """Picks a change of idle regions. Returns (kind, region ids, ctl arguments), or None."""
         regions, _ = self.cluster.ask(0, "region", "list", "--table", TABLE)
-        free = [r for r in regions or [] if r["id"] not in self.busy and r["leader_store"] and not any(" " in p for p in r["peers"])]
+        free = [
+            r
+            for r in regions or []
+            if r["id"] not in self.busy and r["leader_store"] and not any(" " in p for p in r["peers"])
+        ]
         free = [r for r in free if len(r["peers"]) < len(self.stores)]
         if not free:
             return None
@@ -159,7 +163,11 @@ class Changers:
         return "split", {region["id"]}, ["split", region["id"], "--key", key]
 
     def row(self, key, otherwise):
-        return int(key[-16:], 16) - 2**63 if key.startswith(self.prefix) and len(key) == len(self.prefix) + 16 else otherwise
+        return (
+            int(key[-16:], 16) - 2**63
+            if key.startswith(self.prefix) and len(key) == len(self.prefix) + 16
+            else otherwise
+        )
 
     def merge(self, regions, region):
         after = next((r for r in regions if r["start"] == region["end"] and r["id"] not in self.busy), None)
@@ -186,7 +194,11 @@ def churn(cluster, checks, minutes):
 def report(cluster, checks, bank, changers):
     done, failed = sum(changers.done.values()), len(changers.failed)
     counts = ", ".join(f"{n} {kind}s" for kind, n in sorted(changers.done.items()))
-    checks.holds("99 of 100 operators succeed", done and done / (done + failed) >= 0.99, f"{counts}; {failed} failed, {len(changers.refused)} refused")
+    checks.holds(
+        "99 of 100 operators succeed",
+        done and done / (done + failed) >= 0.99,
+        f"{counts}; {failed} failed, {len(changers.refused)} refused",
+    )
     for what in changers.failed[:20] + changers.refused[:3]:
         checks.say(f"       {what}")
     text = f"{bank.transfers} transfers, {bank.repeats} repeated after a conflict, {bank.audits} sums"
@@ -194,14 +206,18 @@ def report(cluster, checks, bank, changers):
     checks.holds("no client error", not bank.errors, str(dict(bank.errors)) if bank.errors else "")
     wait_for("PD to have nothing to do", 120, lambda: cluster.ctl("operator", "list") == [], every=1)
     ended = collections.Counter((op["rule"], op["state"]) for op in cluster.ctl("operator", "list", "--all"))
-    checks.say("       PD's last operators: " + ", ".join(f"{rule} {state} {n}" for (rule, state), n in sorted(ended.items())))
+    checks.say(
+        "       PD's last operators: " + ", ".join(f"{rule} {state} {n}" for (rule, state), n in sorted(ended.items()))
+    )
     regions, reason = cluster.ask(0, "region", "verify", "--all")
     text = f"{len(regions)} of them" if regions else reason[-500:]
     checks.holds("all regions verify equal on all their stores", regions is not None, text)
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="./dev faults churn", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev faults churn", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--minutes", type=float, default=10, help="the duration")
     parser.add_argument("--dir", help="where data goes; must be a disk, not memory")
     options, checks = parser.parse_args(), Checks()

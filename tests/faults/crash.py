@@ -28,7 +28,9 @@ PATIENCE_SECONDS = 60
 
 
 def arguments():
-    parser = argparse.ArgumentParser(prog="./dev faults crash", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev faults crash", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--scale", type=int, default=10)
     parser.add_argument("--seconds", type=int, default=30)
     parser.add_argument("--clients", type=int, default=8)
@@ -40,7 +42,9 @@ def arguments():
 def main():
     options = arguments()
     with contextlib.ExitStack() as stack:
-        folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-crash-", dir=options.dir)))
+        folder = pathlib.Path(
+            stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-crash-", dir=options.dir))
+        )
         cluster = stack.enter_context(FlareDB(folder / "flaredb"))
         if not options.skip_pgbench:
             print(f"pgbench -i -s {options.scale}: {pgbench.initialise(cluster, options.scale):.1f} s", flush=True)
@@ -57,7 +61,12 @@ def scripts(cluster, workload, options):
         print(f"{workload:<14} -M {mode:<9} {result.tps:8.0f} tps, no transaction failed", flush=True)
     sums = [
         int(query(cluster, f"SELECT coalesce(sum({column}), 0) FROM pgbench_{table}"))
-        for table, column in [("accounts", "abalance"), ("history", "delta"), ("tellers", "tbalance"), ("branches", "bbalance")]
+        for table, column in [
+            ("accounts", "abalance"),
+            ("history", "delta"),
+            ("tellers", "tbalance"),
+            ("branches", "bbalance"),
+        ]
     ]
     # simple-update leaves tellers and branches alone.
     agree = len(set(sums)) == 1 if workload == "tpcb-like" else sums[0] == sums[1] and sums[2] == sums[3]
@@ -107,7 +116,9 @@ class Load:
 
 
 def connect(cluster, node):
-    return psycopg.connect(host="127.0.0.1", port=cluster.sql[node], user="postgres", dbname="postgres", autocommit=True)
+    return psycopg.connect(
+        host="127.0.0.1", port=cluster.sql[node], user="postgres", dbname="postgres", autocommit=True
+    )
 
 
 def survive(cluster):
@@ -130,7 +141,9 @@ def one_of_three(cluster, victim, name):
     acknowledged = load.end()
     after = [t for t, _ in acknowledged if t >= killed - 0.5]
     gap = max(b - a for a, b in zip(after, after[1:]))
-    print(f"kill -9 of {name}: {len(acknowledged)} writes acknowledged, longest pause {gap:.2f} s, errors {load.errors or 'none'}")
+    print(
+        f"kill -9 of {name}: {len(acknowledged)} writes acknowledged, longest pause {gap:.2f} s, errors {load.errors or 'none'}"
+    )
     nothing_lost(cluster, acknowledged)
 
 
@@ -153,7 +166,9 @@ def all_three(cluster):
                 raise
             time.sleep(0.05)
     took = time.monotonic() - started
-    print(f"kill -9 of all three: {len(acknowledged)} writes acknowledged before, first write {took:.2f} s after the restart")
+    print(
+        f"kill -9 of all three: {len(acknowledged)} writes acknowledged before, first write {took:.2f} s after the restart"
+    )
     nothing_lost(cluster, acknowledged)
 
 

@@ -57,7 +57,11 @@ def node_of(cluster, condition):
 def cut_off(cluster, postgres, checks, role, table):
     """Cuts off the node of the subscription `table`'s sender or worker, once as PD and once not."""
     for is_pd in (False, True):
-        wait_for("all stores are up", SETTLE_SECONDS, lambda: all(store["state"] == "up" for store in cluster.ctl("store", "list")))
+        wait_for(
+            "all stores are up",
+            SETTLE_SECONDS,
+            lambda: all(store["state"] == "up" for store in cluster.ctl("store", "list")),
+        )
         time.sleep(RESTART_SECONDS)
         node = node_of(cluster, f"application_name = '{table}'")
         others = [n for n in range(3) if n != node]
@@ -72,11 +76,15 @@ def cut_off(cluster, postgres, checks, role, table):
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="./dev faults cut-off", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev faults cut-off", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--dir", help="where data goes")
     options, checks = parser.parse_args(), Checks()
     with contextlib.ExitStack() as stack:
-        folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-cut-off-", dir=options.dir)))
+        folder = pathlib.Path(
+            stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-cut-off-", dir=options.dir))
+        )
         folder.chmod(0o755)
         cluster = stack.enter_context(ProxiedCluster(folder / "flaredb", pinned=False))
         server = stack.enter_context(LogicalPostgres(folder / "postgres", "postgresql"))
@@ -85,7 +93,10 @@ def main():
         postgres = stack.enter_context(connect(server.sql_port()))
         cluster.switch("disable", "balance-leader", "colocate-leader")
         with connect(cluster.sql[0]) as flaredb:
-            for table, publisher, subscriber, ports in [("outbound", flaredb, postgres, cluster.sql), ("inbound", postgres, flaredb, [server.sql_port()])]:
+            for table, publisher, subscriber, ports in [
+                ("outbound", flaredb, postgres, cluster.sql),
+                ("inbound", postgres, flaredb, [server.sql_port()]),
+            ]:
                 for session in (publisher, subscriber):
                     session.execute(f"CREATE TABLE {table} (id int PRIMARY KEY, at float8)")
                 publisher.execute(f"INSERT INTO {table} VALUES (1, 0)")

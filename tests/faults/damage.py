@@ -35,7 +35,9 @@ DIGEST = "SELECT count(*), md5(string_agg(pad, '' ORDER BY id)) FROM t WHERE id 
 
 
 def arguments():
-    parser = argparse.ArgumentParser(prog="./dev faults damage", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev faults damage", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--runs", type=positive, default=300)
     parser.add_argument("--clusters", type=positive, default=1, help="how many clusters share the runs")
     parser.add_argument("--seed", type=int, default=1)
@@ -93,17 +95,23 @@ class Trial:
     def fill(self):
         with contextlib.suppress(psycopg.OperationalError), self.connect(0) as session:
             session.execute("CREATE TABLE IF NOT EXISTS t (id int PRIMARY KEY, pad text)")
-            session.execute(f"INSERT INTO t SELECT g, md5(g::text) FROM generate_series(1, {BASE_ROWS}) g ON CONFLICT DO NOTHING")
+            session.execute(
+                f"INSERT INTO t SELECT g, md5(g::text) FROM generate_series(1, {BASE_ROWS}) g ON CONFLICT DO NOTHING"
+            )
             return True
 
     def connect(self, n):
-        return psycopg.connect(host="127.0.0.1", port=self.cluster.sql[n], user="postgres", autocommit=True, connect_timeout=5)
+        return psycopg.connect(
+            host="127.0.0.1", port=self.cluster.sql[n], user="postgres", autocommit=True, connect_timeout=5
+        )
 
     def write(self, n):
         def insert():
             with contextlib.suppress(psycopg.Error), self.connect(n) as session:
                 while self.rows < last:
-                    session.execute("INSERT INTO t VALUES (%(id)s, md5(%(id)s::text)) ON CONFLICT DO NOTHING", {"id": self.rows + 1})
+                    session.execute(
+                        "INSERT INTO t VALUES (%(id)s, md5(%(id)s::text)) ON CONFLICT DO NOTHING", {"id": self.rows + 1}
+                    )
                     self.rows += 1
                 return True
 
@@ -122,7 +130,10 @@ class Trial:
         return False
 
     def metric(self, n, name):
-        with contextlib.suppress(OSError), urllib.request.urlopen(f"http://127.0.0.1:{self.cluster.http[n]}/metrics", timeout=10) as page:
+        with (
+            contextlib.suppress(OSError),
+            urllib.request.urlopen(f"http://127.0.0.1:{self.cluster.http[n]}/metrics", timeout=10) as page,
+        ):
             return float(re.search(rf"^flaredb_{name} (\S+)$", page.read().decode(), re.MULTILINE)[1])
 
     def is_healed(self, victim):
@@ -156,17 +167,30 @@ class Trial:
             if has_second_down:
                 cluster.restart(absent)
                 end = time.monotonic() + ALONE_SECONDS
-                wait_for("the two have run alone", HEAL_SECONDS, lambda: self.read(absent) or time.monotonic() > end, every=0.5)
+                wait_for(
+                    "the two have run alone",
+                    HEAL_SECONDS,
+                    lambda: self.read(absent) or time.monotonic() > end,
+                    every=0.5,
+                )
                 cluster.restart(holder)
             wait_for("the cluster answers", HEAL_SECONDS, lambda: self.read(holder), every=0.5)
             wait_for("three equal replicas", HEAL_SECONDS, lambda: self.is_healed(victim), every=1)
             wait_for("all nodes answer", HEAL_SECONDS, lambda: all(map(self.read, range(3))), every=0.5)
         except SystemExit as error:
             for n in victim, absent, holder:
-                print(f"node {n + 1}:", *(cluster.folder / f"node{n + 1}.log").read_text().splitlines()[-15:], sep="\n", flush=True)
+                print(
+                    f"node {n + 1}:",
+                    *(cluster.folder / f"node{n + 1}.log").read_text().splitlines()[-15:],
+                    sep="\n",
+                    flush=True,
+                )
             raise SystemExit(f"node {victim + 1}, {description}: {error}") from None
         is_replaced = len(list(directory.glob("damaged/*"))) > replacements
-        print(f"  {description}{', second node down' * has_second_down}: {'replaced' if is_replaced else 'harmless'}", flush=True)
+        print(
+            f"  {description}{', second node down' * has_second_down}: {'replaced' if is_replaced else 'harmless'}",
+            flush=True,
+        )
         return kind, is_replaced
 
 
@@ -186,14 +210,26 @@ def run_cluster(folder, seed, runs):
 
 def main():
     options, checks = arguments(), Checks()
-    with tempfile.TemporaryDirectory(prefix="flaredb-damage-") as folder, concurrent.futures.ThreadPoolExecutor(options.clusters) as pool:
+    with (
+        tempfile.TemporaryDirectory(prefix="flaredb-damage-") as folder,
+        concurrent.futures.ThreadPoolExecutor(options.clusters) as pool,
+    ):
         share = lambda n: range(n * options.runs // options.clusters, (n + 1) * options.runs // options.clusters)
-        results = list(pool.map(lambda n: run_cluster(pathlib.Path(folder, str(n)), f"{options.seed} {n}", share(n)), range(options.clusters)))
+        results = list(
+            pool.map(
+                lambda n: run_cluster(pathlib.Path(folder, str(n)), f"{options.seed} {n}", share(n)),
+                range(options.clusters),
+            )
+        )
     counts = collections.Counter(outcome for outcomes, _ in results for outcome in outcomes)
     for kind in sorted({kind for kind, _ in counts}):
         checks.say(f"{kind:<20} {counts[kind, True]:4} stores replaced, {counts[kind, False]:4} harmless")
     failures = [failure for _, failure in results if failure]
-    checks.holds("no row is lost or wrong, and the cluster heals", not failures, "\n".join([f"{counts.total()} of {options.runs} runs", *failures]))
+    checks.holds(
+        "no row is lost or wrong, and the cluster heals",
+        not failures,
+        "\n".join([f"{counts.total()} of {options.runs} runs", *failures]),
+    )
     checks.end()
 
 

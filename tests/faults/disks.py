@@ -77,7 +77,13 @@ class WriteProbe:
     """Writes continuously through one node during a `with` block. `longest` is then the longest gap between writes, in seconds."""
 
     def __init__(self, cluster, node):
-        self.at = {"host": "127.0.0.1", "port": cluster.sql[node], "user": "postgres", "dbname": "postgres", "autocommit": True}
+        self.at = {
+            "host": "127.0.0.1",
+            "port": cluster.sql[node],
+            "user": "postgres",
+            "dbname": "postgres",
+            "autocommit": True,
+        }
         self.thread, self.ends = threading.Thread(target=self.beat), False
         self.longest = 0.0
 

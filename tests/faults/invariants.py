@@ -34,7 +34,13 @@ def check_history(folder, checks, name, run):
 
 
 def check_cluster(cluster, checks):
-    connection = {"host": "127.0.0.1", "port": cluster.sql[0], "user": "postgres", "dbname": "postgres", "autocommit": True}
+    connection = {
+        "host": "127.0.0.1",
+        "port": cluster.sql[0],
+        "user": "postgres",
+        "dbname": "postgres",
+        "autocommit": True,
+    }
 
     def no_locks():
         with contextlib.suppress(psycopg.Error), psycopg.connect(**connection) as session:

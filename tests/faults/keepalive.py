@@ -64,12 +64,19 @@ def cases(arguments):
     yield Case("an unacknowledged reply, with tcp_user_timeout", before="SET tcp_user_timeout = '3s'", running=reply)
     if not arguments.postgres:
         yield Case("an unacknowledged reply", before=by_set, running=reply, seconds=5)
-        yield Case("an unacknowledged long result", before=by_set, running=f"{reply}, repeat('x', 1000) FROM generate_series(1, 20000)", seconds=5)
+        yield Case(
+            "an unacknowledged long result",
+            before=by_set,
+            running=f"{reply}, repeat('x', 1000) FROM generate_series(1, 20000)",
+            seconds=5,
+        )
 
 
 def connect(server, **parameters):
     parameters = {"user": "postgres", "dbname": "postgres", **parameters}
-    return psycopg.connect(host="127.0.0.1", port=server.sql_port(), autocommit=True, prepare_threshold=None, **parameters)
+    return psycopg.connect(
+        host="127.0.0.1", port=server.sql_port(), autocommit=True, prepare_threshold=None, **parameters
+    )
 
 
 def lock_row(server, row, case):
@@ -98,12 +105,25 @@ def free_at(server, row, seconds):
 def run(server, arguments, checks):
     admin = connect(server)
     admin.execute("CREATE TABLE t (id int PRIMARY KEY, v int); INSERT INTO t SELECT generate_series(0, 99), 0")
-    admin.execute(f"CREATE USER brief; CREATE USER local; GRANT ALL ON t TO PUBLIC; SELECT pg_advisory_lock({NEVER_FREE}), pg_advisory_lock({FREE_LATER})")
-    admin.execute("; ".join(assignments("ALTER ROLE brief SET") + assignments("ALTER ROLE local IN DATABASE postgres SET")))
-    slow = lock_row(server, 99, Case("", before="; ".join(assignments("SET")), running="SELECT repeat('x', 1000) FROM generate_series(1, 20000)"))
+    admin.execute(
+        f"CREATE USER brief; CREATE USER local; GRANT ALL ON t TO PUBLIC; SELECT pg_advisory_lock({NEVER_FREE}), pg_advisory_lock({FREE_LATER})"
+    )
+    admin.execute(
+        "; ".join(assignments("ALTER ROLE brief SET") + assignments("ALTER ROLE local IN DATABASE postgres SET"))
+    )
+    slow = lock_row(
+        server,
+        99,
+        Case(
+            "", before="; ".join(assignments("SET")), running="SELECT repeat('x', 1000) FROM generate_series(1, 20000)"
+        ),
+    )
     chosen = list(cases(arguments))
     if arguments.defaults:
-        chosen += [Case("idle, by default", seconds=DEFAULT_SECONDS), Case("sleeps, by default", running="SELECT pg_sleep(600)", seconds=DEFAULT_SECONDS)]
+        chosen += [
+            Case("idle, by default", seconds=DEFAULT_SECONDS),
+            Case("sleeps, by default", running="SELECT pg_sleep(600)", seconds=DEFAULT_SECONDS),
+        ]
     clients = [lock_row(server, row, case) for row, case in enumerate(chosen)]
     for statement in [*assignments("ALTER SYSTEM SET"), "SELECT pg_reload_conf()"]:
         admin.execute(statement)
@@ -111,7 +131,11 @@ def run(server, arguments, checks):
     chosen.append(Case("sleeps, by ALTER SYSTEM", running="SELECT pg_sleep(600)"))
     clients.append(lock_row(server, len(clients), chosen[-1]))
     active = "SELECT count(*) FROM pg_stat_activity WHERE state = 'active' AND backend_type = 'client backend'"
-    wait_for("the statements", 30, lambda: admin.execute(active).fetchone()[0] >= 2 + sum(bool(case.running) for case in chosen))
+    wait_for(
+        "the statements",
+        30,
+        lambda: admin.execute(active).fetchone()[0] >= 2 + sum(bool(case.running) for case in chosen),
+    )
 
     ports = ", ".join(str(port_of(client)) for client in clients)
     subprocess.run(["nft", f"add element inet vanish ports {{ {ports} }}"], check=True)
@@ -121,7 +145,9 @@ def run(server, arguments, checks):
         waits = [pool.submit(free_at, server, row, case.seconds + 20) for row, case in enumerate(chosen)]
         slow_wait = pool.submit(free_at, server, 99, 3 * SHORT_SECONDS)
         for case, wait in zip(chosen, waits):
-            checks.at_most(f"{case.name}: the lock is free after", wait.result() - vanished, case.seconds + SLACK_SECONDS, "s")
+            checks.at_most(
+                f"{case.name}: the lock is free after", wait.result() - vanished, case.seconds + SLACK_SECONDS, "s"
+            )
         checks.holds("a client that does not read its result keeps its lock", slow_wait.result() == float("inf"))
     for client in (admin, slow, *clients):
         client.close()
@@ -129,13 +155,18 @@ def run(server, arguments, checks):
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--defaults", action="store_true", help="also wait for clients with the default settings: two minutes")
+    parser.add_argument(
+        "--defaults", action="store_true", help="also wait for clients with the default settings: two minutes"
+    )
     parser.add_argument("--postgres", action="store_true", help="run the cases on PostgreSQL instead; needs root")
     parser.add_argument("--in-namespace", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     if not arguments.in_namespace:
         user = [] if os.getuid() == 0 else ["--map-root-user"]
-        os.execvp("unshare", ["unshare", "--net", *user, sys.executable, "-B", "-m", __spec__.name, "--in-namespace", *sys.argv[1:]])
+        os.execvp(
+            "unshare",
+            ["unshare", "--net", *user, sys.executable, "-B", "-m", __spec__.name, "--in-namespace", *sys.argv[1:]],
+        )
     os.environ["PATH"] += ":/usr/sbin"
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     subprocess.run(["nft", "--file", "-"], input=RULES, text=True, check=True)

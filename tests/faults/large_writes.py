@@ -72,11 +72,19 @@ class Run:
         Model("published", self.rng).execute(subscriber)
         subscriber.execute("ALTER SYSTEM SET wal_retrieve_retry_interval = '200ms'")
         subscriber.execute("SELECT pg_reload_conf()")
-        source = f"host={','.join(['127.0.0.1'] * 3)} port={','.join(map(str, cluster.sql))} user=postgres dbname=postgres"
-        subscriber.execute(f"CREATE SUBSCRIPTION large CONNECTION '{source}' PUBLICATION large WITH (copy_data = false)")
+        source = (
+            f"host={','.join(['127.0.0.1'] * 3)} port={','.join(map(str, cluster.sql))} user=postgres dbname=postgres"
+        )
+        subscriber.execute(
+            f"CREATE SUBSCRIPTION large CONNECTION '{source}' PUBLICATION large WITH (copy_data = false)"
+        )
 
     def retry(self, node, statement):
-        wait_for(statement, READY_SECONDS, lambda: attempt(self.cluster, node, lambda session: session.execute(statement)) == "ok")
+        wait_for(
+            statement,
+            READY_SECONDS,
+            lambda: attempt(self.cluster, node, lambda session: session.execute(statement)) == "ok",
+        )
 
     def write_small(self, ids):
         def increment(session):
@@ -97,9 +105,13 @@ class Run:
         node = random.randrange(3)
         if random.random() < 0.5:
             if regions := self.cluster.ask(node, "region", "list", "--table", table)[0]:
-                self.progress["splits"] += not self.cluster.ask(node, "region", "split", random.choice(regions)["id"], "--at-half", "--timeout", 2)[1]
+                self.progress["splits"] += not self.cluster.ask(
+                    node, "region", "split", random.choice(regions)["id"], "--at-half", "--timeout", 2
+                )[1]
             return
-        relation, key = random.choice([(f"TABLE {table}", random.choice(ids)), (f"INDEX {table}_v_hits_idx", random.randrange(100_000))])
+        relation, key = random.choice(
+            [(f"TABLE {table}", random.choice(ids)), (f"INDEX {table}_v_hits_idx", random.randrange(100_000))]
+        )
         with contextlib.suppress(psycopg.OperationalError), connect(self.cluster, node) as session:
             session.execute(f"ALTER {relation} SPLIT AT VALUES ({key})")
             self.progress["splits"] += 1
@@ -107,11 +119,19 @@ class Run:
     def execute_with_kill(self, model, kind, table, count):
         """Runs the model's queue, and kills and restarts a node. Returns the client's outcome and a description of the kill."""
         rng, cluster = self.rng, self.cluster
-        leaders = lambda: [region["leader_store"] for region in cluster.ctl("region", "list", "--table", table) if region["leader_store"] in self.stores]
+        leaders = lambda: [
+            region["leader_store"]
+            for region in cluster.ctl("region", "list", "--table", table)
+            if region["leader_store"] in self.stores
+        ]
         leader = self.stores.index(rng.choice(wait_for("a leader", READY_SECONDS, leaders)[0]))
         gateway = rng.randrange(3)
         victim = rng.choice([gateway, leader])
-        delay = None if rng.random() < LATE_KILL_SHARE else rng.random() * count * self.seconds_per_row.get(kind, INITIAL_SECONDS_PER_ROW)
+        delay = (
+            None
+            if rng.random() < LATE_KILL_SHARE
+            else rng.random() * count * self.seconds_per_row.get(kind, INITIAL_SECONDS_PER_ROW)
+        )
         pool, began = concurrent.futures.ThreadPoolExecutor(1), time.monotonic()
         answer = pool.submit(attempt, cluster, gateway, model.execute)
         pool.shutdown(wait=False)
@@ -119,7 +139,9 @@ class Run:
             self.seconds_per_row[kind] = (time.monotonic() - began) / count
             time.sleep(LATE_KILL_SECONDS * rng.random() ** 2)
         moment = "after the answer" if answer.done() else "before the answer"
-        description = f"{'gateway' if victim == gateway else 'leader'} killed at {time.monotonic() - began:.2f} s, {moment}"
+        description = (
+            f"{'gateway' if victim == gateway else 'leader'} killed at {time.monotonic() - began:.2f} s, {moment}"
+        )
         if any(process.poll() is not None for process in cluster.processes):
             raise SystemExit("a node has exited by itself")
         cluster.kill(victim)
@@ -139,7 +161,10 @@ class Run:
         ids, turns = {name: list(before.rows[name] | after.rows[name]) for name in before.tables}, itertools.count()
         # A session that uses an empty table can keep a load off the bulk path, so the small writer often leaves it alone.
         targets = {name: ids[name] for name in ids if before.rows[name] or self.rng.random() < 0.5}
-        with in_background(lambda: self.write_small(targets), every=0.01), in_background(lambda: self.split(table, ids[table], turns), every=0.1):
+        with (
+            in_background(lambda: self.write_small(targets), every=0.01),
+            in_background(lambda: self.split(table, ids[table], turns), every=0.1),
+        ):
             outcome, kill = self.execute_with_kill(after, kind, table, count)
         self.progress["acknowledged large writes"] += outcome == "ok"
         node, allowed = self.rng.randrange(3), {"all": after} if outcome == "ok" else {"nothing": before}
@@ -158,19 +183,30 @@ class Run:
             faults = [] if effect else [f"not {name}: {difference}" for name, difference in differences.items()]
             for table, rows in contents.items():
                 faults += map(str, session.execute(f"SELECT * FROM flaredb.check_table('{table}')").fetchmany(3))
-                wrong = [key for key, _, _, hits in rows if not self.min_hits[table, key] <= hits <= self.max_hits[table, key]]
+                wrong = [
+                    key
+                    for key, _, _, hits in rows
+                    if not self.min_hits[table, key] <= hits <= self.max_hits[table, key]
+                ]
                 faults += [f"{table} has lost or doubled small writes to the ids {wrong[:5]}"] * bool(wrong)
         self.checks.holds(title, not faults, "; ".join(faults) or effect)
         if faults:
             self.checks.end()
         self.contents.update(contents)
         if (model := allowed[effect]).is_published:
-            wait_for("the subscriber has the same rows", READY_SECONDS, lambda: model.read(self.subscriber) == contents, every=0.5)
+            wait_for(
+                "the subscriber has the same rows",
+                READY_SECONDS,
+                lambda: model.read(self.subscriber) == contents,
+                every=0.5,
+            )
         return model
 
     def restore_point(self):
         """Lets a full second pass without writes, and returns it with the contents. After a failover PD's time may be ahead of the clock."""
-        second = int(max(time.time(), (self.cluster.ctl("cluster", "status")["last_timestamp"] >> LOGICAL_BITS) / 1000)) + 1
+        second = (
+            int(max(time.time(), (self.cluster.ctl("cluster", "status")["last_timestamp"] >> LOGICAL_BITS) / 1000)) + 1
+        )
         time.sleep(max(0, second + 0.1 - time.time()))
         return second, dict(self.contents)
 
@@ -190,10 +226,16 @@ class Run:
 
 
 def arguments():
-    parser = argparse.ArgumentParser(prog="./dev faults large-writes", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev faults large-writes", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--seconds", type=positive, default=300)
-    parser.add_argument("--rows", type=positive, default=60_000, help="a statement writes between a third of this and all of it")
-    parser.add_argument("--kinds", type=lambda names: names.split(","), default=KINDS, help=f"some of {','.join(KINDS)}")
+    parser.add_argument(
+        "--rows", type=positive, default=60_000, help="a statement writes between a third of this and all of it"
+    )
+    parser.add_argument(
+        "--kinds", type=lambda names: names.split(","), default=KINDS, help=f"some of {','.join(KINDS)}"
+    )
     parser.add_argument("--restores", type=positive, default=3)
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
     parser.add_argument("--dir", help="where data goes; must be a disk, not memory")
@@ -208,9 +250,16 @@ def main():
     checks.say(f"seed {options.seed}")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
     signal.signal(signal.SIGALRM, lambda *_: sys.exit(f"no progress for {ROUND_DEADLINE_SECONDS} s"))
-    with tempfile.TemporaryDirectory(prefix="flaredb-large-writes-", dir=options.dir) as name, systems.logs_on_failure(folder := pathlib.Path(name)):
+    with (
+        tempfile.TemporaryDirectory(prefix="flaredb-large-writes-", dir=options.dir) as name,
+        systems.logs_on_failure(folder := pathlib.Path(name)),
+    ):
         folder.chmod(0o755)
-        with systems.flaredb(folder / "source", 3) as cluster, Postgres(folder / "postgres", standbys=0) as postgres, pgbench.connect(postgres) as subscriber:
+        with (
+            systems.flaredb(folder / "source", 3) as cluster,
+            Postgres(folder / "postgres", standbys=0) as postgres,
+            pgbench.connect(postgres) as subscriber,
+        ):
             run = Run(cluster, subscriber, options, checks)
             # With one backup at the start, the restores get all writes from the change log.
             schedule(cluster, "set", "--to", folder / "backups", "--every", "86400s", "--log-every", "1s")
@@ -219,15 +268,29 @@ def main():
             for event in ["acknowledged large writes", "kills before the answer", "small writes", "splits"]:
                 checks.holds(f"there were {event}", run.progress[event] > 0, str(run.progress[event]))
             check_cluster(cluster, checks)
-            wait_for("the log catches up", READY_SECONDS, lambda: (schedule(cluster, "show")["restorable_to"] or "") >= text(points[-1][0]), every=0.5)
+            wait_for(
+                "the log catches up",
+                READY_SECONDS,
+                lambda: (schedule(cluster, "show")["restorable_to"] or "") >= text(points[-1][0]),
+                every=0.5,
+            )
         signal.alarm(0)
         for second, wanted in points:
             with systems.flaredb(folder / str(second), 1) as target:
                 call(target.command(0, "restore", "--from", folder / "backups", "--to-time", text(second)))
                 with connect(target, 0) as session:
-                    faults = [f"{table} differs" for model in run.models for table, rows in model.read(session).items() if rows != wanted[table]]
+                    faults = [
+                        f"{table} differs"
+                        for model in run.models
+                        for table, rows in model.read(session).items()
+                        if rows != wanted[table]
+                    ]
                 result, damage = target.ask(0, "check")
-                checks.holds(f"a restore to {text(second)} has the same rows", not faults and result is not None, "; ".join(faults) + damage)
+                checks.holds(
+                    f"a restore to {text(second)} has the same rows",
+                    not faults and result is not None,
+                    "; ".join(faults) + damage,
+                )
     checks.end()
 
 

@@ -35,10 +35,14 @@ FAULTS = {
 
 
 def arguments():
-    parser = argparse.ArgumentParser(prog="./dev faults links", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev faults links", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--nodes", type=int, default=3, choices=[3, 5])
     parser.add_argument("--seconds", type=int, default=60, help="how long each fault lasts")
-    parser.add_argument("--calm", type=int, default=15, help="for how many seconds the throughput is measured before each fault")
+    parser.add_argument(
+        "--calm", type=int, default=15, help="for how many seconds the throughput is measured before each fault"
+    )
     parser.add_argument("--floor", type=float, default=0.5, help="the part of that throughput that must be left")
     parser.add_argument("--links", help="pairs of nodes, which are numbered from 1, such as 1-2,2-3; without it all")
     parser.add_argument("--faults", default="one-way,both-ways", help=f"some of {','.join(FAULTS)}")
@@ -57,20 +61,42 @@ def arguments():
 
 def readiness(cluster, n):
     try:
-        return urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://127.0.0.1:{cluster.http[n]}/readyz").read().decode()
+        return (
+            urllib.request.build_opener(urllib.request.ProxyHandler({}))
+            .open(f"http://127.0.0.1:{cluster.http[n]}/readyz")
+            .read()
+            .decode()
+        )
     except urllib.error.HTTPError as refusal:
         return refusal.read().decode()
 
 
 def try_fault(cluster, fault, options, checks):
     (name, method, directions), folder = fault, cluster.folder
-    wait_for("all links are direct", HEALING_SECONDS, lambda: all(readiness(cluster, n) == "ok\n" for n in range(options.nodes)), every=0.5)
+    wait_for(
+        "all links are direct",
+        HEALING_SECONDS,
+        lambda: all(readiness(cluster, n) == "ok\n" for n in range(options.nodes)),
+        every=0.5,
+    )
     sessions, dsn = SESSIONS_PER_NODE * options.nodes, ",".join(f"127.0.0.1:{port}" for port in cluster.sql)
     subprocess.run([cluster.binary, "workload", "init", "bank", "--dsn", dsn], check=True)
     history, ends = folder / "bank.history", {n: cluster.store(n) for n in directions[0]}
     history.write_text("")
     checks.say(f"{name}; node {cluster.pd_leader() + 1} is PD")
-    command = [cluster.binary, "workload", "run", "bank", "--prepared", "--dsn", dsn, "--sessions", sessions, "--history", history]
+    command = [
+        cluster.binary,
+        "workload",
+        "run",
+        "bank",
+        "--prepared",
+        "--dsn",
+        dsn,
+        "--sessions",
+        sessions,
+        "--history",
+        history,
+    ]
     command += ["--duration", f"{options.calm + options.seconds + 2 * MARGIN_SECONDS}s"]
     with open(folder / "bank.out", "w") as output:
         run = subprocess.Popen([str(word) for word in command], stdout=output, stderr=output)
@@ -82,7 +108,9 @@ def try_fault(cluster, fault, options, checks):
     during = throughput.measure(options.seconds - RECOVERY_SECONDS)
     reports = {n: readiness(cluster, n) for n in ends}
     cluster.heal()
-    figures = f"{sum(during):.0f} against {sum(before):.0f} a second; by node " + ", ".join(f"{d:.0f}/{b:.0f}" for d, b in zip(during, before))
+    figures = f"{sum(during):.0f} against {sum(before):.0f} a second; by node " + ", ".join(
+        f"{d:.0f}/{b:.0f}" for d, b in zip(during, before)
+    )
     checks.holds(f"{name}: throughput", sum(during) >= options.floor * sum(before) and all(during), figures)
     names_link = all(f"the link to s{ends[other]} " in reports[n] for n, other in itertools.permutations(ends))
     if method == "cut":

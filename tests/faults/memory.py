@@ -22,7 +22,14 @@ from tests.harness.servers import FlareDB
 MOST_GROWTH = 1.2
 TABLES_PER_SESSION = 25
 # The gauges of the caches, which have their own limits. All column families report the one block cache.
-CACHES = ("row_cache_bytes", "column_block_bytes", "vector_graph_bytes", "plan_cache_bytes", "rocksdb_memtable_bytes", 'rocksdb_block_cache_bytes{cf="data"}')
+CACHES = (
+    "row_cache_bytes",
+    "column_block_bytes",
+    "vector_graph_bytes",
+    "plan_cache_bytes",
+    "rocksdb_memtable_bytes",
+    'rocksdb_block_cache_bytes{cf="data"}',
+)
 SCHEMA = """
 CREATE TABLE customer (id serial PRIMARY KEY, name text NOT NULL UNIQUE CHECK (name <> ''));
 CREATE TABLE invoice (id serial PRIMARY KEY, customer int REFERENCES customer, state text DEFAULT 'open', total numeric);
@@ -77,7 +84,10 @@ def mebibytes(port):
     """A node's resident memory outside its caches, and that of its caches."""
     with urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics") as answer:
         lines = [line.removeprefix("flaredb_") for line in answer.read().decode().splitlines()]
-    resident, caches = (sum(float(line.split()[-1]) for line in lines if line.startswith(names)) / 2**20 for names in ("memory_resident_bytes", CACHES))
+    resident, caches = (
+        sum(float(line.split()[-1]) for line in lines if line.startswith(names)) / 2**20
+        for names in ("memory_resident_bytes", CACHES)
+    )
     return resident - caches, caches
 
 
@@ -85,27 +95,40 @@ def measure(server, options, start, end):
     """Does the work from tenth `start` to tenth `end`. Returns each idle node's memory outside its caches."""
     began = time.monotonic()
     for tenth in range(start, end):
-        databases, tables = (range(count * tenth // 10, count * (tenth + 1) // 10) for count in (options.databases, options.temporary_tables))
+        databases, tables = (
+            range(count * tenth // 10, count * (tenth + 1) // 10)
+            for count in (options.databases, options.temporary_tables)
+        )
         use_databases(server, databases, options.user_types)
         use_temporary_tables(server, tables)
     seconds = time.monotonic() - began
     time.sleep(options.idle_seconds)
     nodes = [mebibytes(port) for port in server.http]
-    print(f"after {end} of 10 ({seconds:.0f} s):", "; ".join(f"{own:.1f} MiB and {caches:.1f} MiB of caches" for own, caches in nodes), flush=True)
+    print(
+        f"after {end} of 10 ({seconds:.0f} s):",
+        "; ".join(f"{own:.1f} MiB and {caches:.1f} MiB of caches" for own, caches in nodes),
+        flush=True,
+    )
     return [own for own, _ in nodes]
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="./dev faults memory", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev faults memory", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--databases", type=int, default=2000)
     parser.add_argument("--temporary-tables", type=int, default=50000)
     parser.add_argument("--nodes", type=int, default=3)
-    parser.add_argument("--user-types", action="store_true", help="also create a type, a function and a view in each database")
+    parser.add_argument(
+        "--user-types", action="store_true", help="also create a type, a function and a view in each database"
+    )
     parser.add_argument("--idle-seconds", type=int, default=70, help="the pause before each measurement")
     parser.add_argument("--dir", help="where data goes; must be a disk, not memory")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="flaredb-memory-", dir=options.dir) as folder:
-        with FlareDB(pathlib.Path(folder) / "flaredb", ["--memory", "1500MiB"], pinned=False, count=options.nodes) as server:
+        with FlareDB(
+            pathlib.Path(folder) / "flaredb", ["--memory", "1500MiB"], pinned=False, count=options.nodes
+        ) as server:
             try:
                 first, last = measure(server, options, 0, 1), measure(server, options, 1, 10)
             finally:

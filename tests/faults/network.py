@@ -80,7 +80,9 @@ class ProxiedCluster(FlareDB):
         return self.links[sender, receiver]
 
     async def serve(self, n):
-        await asyncio.start_server(lambda reader, writer: self.connection(n, reader, writer), "127.0.0.1", self.proxies[n])
+        await asyncio.start_server(
+            lambda reader, writer: self.connection(n, reader, writer), "127.0.0.1", self.proxies[n]
+        )
 
     async def connection(self, n, reader, writer):
         dialler = self.owner(writer.get_extra_info("peername")[1], self.proxies[n])

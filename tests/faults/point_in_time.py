@@ -60,7 +60,9 @@ RELATIONS = """
 
 
 def arguments():
-    parser = argparse.ArgumentParser(prog="./dev faults point-in-time", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev faults point-in-time", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--seconds", type=positive, default=120)
     parser.add_argument("--restores", type=positive, default=20)
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32))
@@ -69,7 +71,14 @@ def arguments():
 
 
 def connect(cluster, node):
-    return psycopg.connect(host="127.0.0.1", port=cluster.sql[node], user="postgres", autocommit=True, prepare_threshold=None, connect_timeout=2)
+    return psycopg.connect(
+        host="127.0.0.1",
+        port=cluster.sql[node],
+        user="postgres",
+        autocommit=True,
+        prepare_threshold=None,
+        connect_timeout=2,
+    )
 
 
 def text(second):
@@ -79,7 +88,9 @@ def text(second):
 def contents(session, relations):
     """A checksum of each table, the value of each sequence, and the large object."""
     queries = {"r": "SELECT count(*), sum(hashtext(r::text)) FROM {} r", "S": "SELECT last_value, is_called FROM {}"}
-    found = {name: session.execute(queries[kind].format(name)).fetchone() for name, kind, *_ in relations if kind in queries}
+    found = {
+        name: session.execute(queries[kind].format(name)).fetchone() for name, kind, *_ in relations if kind in queries
+    }
     return {**found, "relations": relations, "large object": session.execute("SELECT md5(lo_get(4711))").fetchone()}
 
 
@@ -92,7 +103,10 @@ class Run:
         # False from a failed DDL statement to the next successful one: it may have committed without being published.
         self.is_schema_known = True
         clients = [self.transfer, self.transfer, self.change_schema, self.sample]
-        self.threads = [threading.Thread(target=self.repeat, args=(client, random.Random(seed + n))) for n, client in enumerate(clients)]
+        self.threads = [
+            threading.Thread(target=self.repeat, args=(client, random.Random(seed + n)))
+            for n, client in enumerate(clients)
+        ]
         for thread in self.threads:
             thread.start()
 
@@ -120,7 +134,9 @@ class Run:
         table, step = divmod(self.statements, len(TABLE_LIFE))
         self.statements += 1
         try:
-            session.execute(TABLE_LIFE[step].format(t=f"t{table + 1}", before=f"t{table}", n=rng.randrange(1, 999), rows=BULK_ROWS))
+            session.execute(
+                TABLE_LIFE[step].format(t=f"t{table + 1}", before=f"t{table}", n=rng.randrange(1, 999), rows=BULK_ROWS)
+            )
             self.is_schema_known |= step == 0
         except (psycopg.errors.UndefinedTable, psycopg.errors.UniqueViolation):
             session.execute("ROLLBACK")
@@ -177,7 +193,17 @@ def record(folder, flags, options, checks, rng):
     with FlareDB(folder / "source", pinned=False) as cluster:
         with connect(cluster, 0) as session:
             session.execute(SCHEMA)
-        schedule(cluster, "set", "--to", folder / "backups", "--every", f"{options.seconds // 3 + 1}s", "--log-every", "1s", *flags)
+        schedule(
+            cluster,
+            "set",
+            "--to",
+            folder / "backups",
+            "--every",
+            f"{options.seconds // 3 + 1}s",
+            "--log-every",
+            "1s",
+            *flags,
+        )
         wait_for("the first backup", READY_SECONDS, lambda: schedule(cluster, "show")["restorable_from"])
         run = Run(cluster, options.seed)
         try:
@@ -185,9 +211,16 @@ def record(folder, flags, options, checks, rng):
         finally:
             run.end()
         end = text(time.time() + 1)
-        wait_for("the log catches up", READY_SECONDS, lambda: (schedule(cluster, "show")["restorable_to"] or "") >= end, every=0.5)
+        wait_for(
+            "the log catches up",
+            READY_SECONDS,
+            lambda: (schedule(cluster, "show")["restorable_to"] or "") >= end,
+            every=0.5,
+        )
         status = schedule(cluster, "show")
-    checks.say(f"seed {options.seed}: {run.transfers} transfers, {run.statements} schema steps, {kills} kills, {len(run.samples)} seconds read")
+    checks.say(
+        f"seed {options.seed}: {run.transfers} transfers, {run.statements} schema steps, {kills} kills, {len(run.samples)} seconds read"
+    )
     checks.holds("the log has no gap", status["last_gap_at"] is None, status["last_gap_at"] or "")
     checks.holds("enough seconds were read", len(run.samples) >= options.restores)
     return run.samples
@@ -211,8 +244,16 @@ def main():
                     session.execute("INSERT INTO transfers (amount) VALUES (0)")
                     [repeats] = session.execute("SELECT count(*) - count(DISTINCT id) FROM transfers").fetchone()
                 wanted, (_, damage) = samples[second], target.ask(0, "check")
-                differences = [f"{key}: {found.get(key)}, then {wanted.get(key)}" for key in sorted(found | wanted) if found.get(key) != wanted.get(key)]
-                faults = differences + [damage] * bool(damage) + [f"sum {total}, {repeats} repeated ids"] * bool(total or repeats)
+                differences = [
+                    f"{key}: {found.get(key)}, then {wanted.get(key)}"
+                    for key in sorted(found | wanted)
+                    if found.get(key) != wanted.get(key)
+                ]
+                faults = (
+                    differences
+                    + [damage] * bool(damage)
+                    + [f"sum {total}, {repeats} repeated ids"] * bool(total or repeats)
+                )
                 checks.holds(f"{text(second)} with {len(found['relations'])} relations", not faults, "; ".join(faults))
     checks.end()
 

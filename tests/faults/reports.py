@@ -43,7 +43,11 @@ REPORTS = {
         False,
     ),
     # If the two scans read different snapshots, a changed account has no partner.
-    "join of two scans": (f"SELECT count(*), sum(a.n) FROM {TABLE} a JOIN {TABLE} b ON a.id + 1 = b.id + 1 AND a.n = b.n", (ACCOUNTS, TOTAL), False),
+    "join of two scans": (
+        f"SELECT count(*), sum(a.n) FROM {TABLE} a JOIN {TABLE} b ON a.id + 1 = b.id + 1 AND a.n = b.n",
+        (ACCOUNTS, TOTAL),
+        False,
+    ),
 }
 # Joins 1.6 * 10^11 triples of cards, in little memory.
 ENDLESS = "SELECT count(*) FROM card a JOIN card b USING (branch) JOIN card c USING (branch) WHERE (a.id + b.id + c.id) % 7 = 0"
@@ -58,7 +62,9 @@ REPORT_SECONDS, SILENCE_SECONDS_MAX = 20, 60
 
 def connect(cluster, node):
     session = tables.connect(cluster, node)
-    session.execute(f"SET flaredb.columnar = force; SET flaredb.distribute = force; SET statement_timeout = '{REPORT_SECONDS}s'")
+    session.execute(
+        f"SET flaredb.columnar = force; SET flaredb.distribute = force; SET statement_timeout = '{REPORT_SECONDS}s'"
+    )
     return session
 
 
@@ -87,7 +93,9 @@ def is_distributed(session, name):
 
 def check_stop(cluster, checks, cause):
     """Ends a long query by `cause`, "cancel" or "timeout", and checks that the other nodes have worked on it and then stop."""
-    everyone, workers = ({process.pid for process in processes} for processes in (cluster.processes, cluster.processes[1:]))
+    everyone, workers = (
+        {process.pid for process in processes} for processes in (cluster.processes, cluster.processes[1:])
+    )
 
     def share(pids, action):
         before, began = cpu_seconds(pids), time.monotonic()
@@ -108,11 +116,19 @@ def check_stop(cluster, checks, cause):
                 outcome = systems.error_kind(error)
             timer.cancel()
             took = time.monotonic() - began
-            checks.holds(f"{cause}: the query ends in time", outcome.startswith("57014") and took < ENDLESS_SECONDS + STOP_SECONDS, f"{outcome}, {took:.1f} s")
+            checks.holds(
+                f"{cause}: the query ends in time",
+                outcome.startswith("57014") and took < ENDLESS_SECONDS + STOP_SECONDS,
+                f"{outcome}, {took:.1f} s",
+            )
 
     sample = lambda: time.sleep(SAMPLE_SECONDS)
     idle, during = min(share(everyone, sample) for _ in range(2)), share(workers, run)
-    checks.holds(f"{cause}: the other nodes have worked", during > idle + BUSY_SHARE, f"{during:.2f} cores; the idle cluster takes {idle:.2f}")
+    checks.holds(
+        f"{cause}: the other nodes have worked",
+        during > idle + BUSY_SHARE,
+        f"{during:.2f} cores; the idle cluster takes {idle:.2f}",
+    )
     time.sleep(STOP_SECONDS)
     after = share(everyone, sample)
     checks.holds(f"{cause}: all nodes stop", after <= idle + BUSY_SHARE, f"{after:.2f} cores")
@@ -130,7 +146,12 @@ class Reporter:
         self.cluster, self.node, self.session = cluster, node, None
         self.names, self.chance = itertools.cycle(REPORTS), random.Random(node)
         # `answered` has the times of the right answers of each report.
-        self.answered, self.wrong, self.errors, self.plans = collections.defaultdict(list), [], collections.Counter(), collections.Counter()
+        self.answered, self.wrong, self.errors, self.plans = (
+            collections.defaultdict(list),
+            [],
+            collections.Counter(),
+            collections.Counter(),
+        )
 
     def step(self):
         name = next(self.names)
@@ -152,7 +173,11 @@ class Reporter:
 
 def run_faults(cluster, options):
     """Returns the bank, the reporters and the changes of regions, and how often each fault has struck."""
-    chance, kinds, struck = random.Random(options.seed), itertools.cycle(["kill", "cut", "pause"]), collections.Counter()
+    chance, kinds, struck = (
+        random.Random(options.seed),
+        itertools.cycle(["kill", "cut", "pause"]),
+        collections.Counter(),
+    )
 
     def fault():
         kind, node, seconds = next(kinds), chance.randrange(NODES), chance.uniform(*FAULT_SECONDS)
@@ -184,15 +209,31 @@ def check_faults(cluster, checks, options):
     began = time.monotonic()
     bank, reporters, events = run_faults(cluster, options)
     ended, wrong = time.monotonic(), [text for reporter in reporters for text in reporter.wrong]
-    checks.holds("every kind of fault has struck", all(events[kind] for kind in ["kill", "cut", "pause", "split", "merge", "move"]), str(dict(events)))
-    checks.holds("money moves, and its sum stays", bank.transfers and not bank.wrong, f"{bank.transfers} transfers {bank.wrong[:3] or ''}")
+    checks.holds(
+        "every kind of fault has struck",
+        all(events[kind] for kind in ["kill", "cut", "pause", "split", "merge", "move"]),
+        str(dict(events)),
+    )
+    checks.holds(
+        "money moves, and its sum stays",
+        bank.transfers and not bank.wrong,
+        f"{bank.transfers} transfers {bank.wrong[:3] or ''}",
+    )
     checks.holds("no report is wrong", not wrong, "; ".join(wrong[:10]))
     for name in REPORTS:
         times = sorted(at for reporter in reporters for at in reporter.answered[name])
         silence = max(later - earlier for earlier, later in itertools.pairwise([began, *times, ended]))
-        checks.holds(f"{name}: it keeps answering", times and silence <= SILENCE_SECONDS_MAX, f"{len(times)} answers, at most {silence:.1f} s apart")
+        checks.holds(
+            f"{name}: it keeps answering",
+            times and silence <= SILENCE_SECONDS_MAX,
+            f"{len(times)} answers, at most {silence:.1f} s apart",
+        )
     plans = sum((reporter.plans for reporter in reporters), collections.Counter())
-    checks.holds("most plans are distributed during the faults", plans[True] > plans[False], f"{plans[True]} of {plans.total()} samples")
+    checks.holds(
+        "most plans are distributed during the faults",
+        plans[True] > plans[False],
+        f"{plans[True]} of {plans.total()} samples",
+    )
     for kind, count in sum((reporter.errors for reporter in reporters), collections.Counter()).most_common():
         checks.say(f"       {count} times {kind}")
 
@@ -200,22 +241,35 @@ def check_faults(cluster, checks, options):
 def check_recovery(cluster, checks):
     def answers(node):
         with contextlib.suppress(psycopg.Error), connect(cluster, node) as session:
-            return all(is_distributed(session, name) for name in REPORTS) and [run_report(session, name) for name in REPORTS]
+            return all(is_distributed(session, name) for name in REPORTS) and [
+                run_report(session, name) for name in REPORTS
+            ]
 
     for node in range(NODES):
-        rows, seconds = wait_for(f"node {node + 1} runs all reports in stages", SILENCE_SECONDS_MAX, lambda: answers(node), every=1)
-        checks.holds(f"node {node + 1} answers afterwards", rows == [[answer] for _, answer, _ in REPORTS.values()], f"in {seconds:.1f} s")
+        rows, seconds = wait_for(
+            f"node {node + 1} runs all reports in stages", SILENCE_SECONDS_MAX, lambda: answers(node), every=1
+        )
+        checks.holds(
+            f"node {node + 1} answers afterwards",
+            rows == [[answer] for _, answer, _ in REPORTS.values()],
+            f"in {seconds:.1f} s",
+        )
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="./dev faults reports", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev faults reports", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--seconds", type=float, default=300, help="the duration of the faults")
     parser.add_argument("--seed", type=int, default=1, help="chooses the nodes and the lengths of the faults")
     parser.add_argument("--dir", help="where data goes; must be a disk, not memory")
     options, checks = parser.parse_args(), Checks()
     with tempfile.TemporaryDirectory(prefix="flaredb-reports-", dir=options.dir) as name:
         folder = pathlib.Path(name)
-        with systems.logs_on_failure(folder), ProxiedCluster(folder / "flaredb", ["--verify-every", "0"], pinned=False, count=NODES - 1) as cluster:
+        with (
+            systems.logs_on_failure(folder),
+            ProxiedCluster(folder / "flaredb", ["--verify-every", "0"], pinned=False, count=NODES - 1) as cluster,
+        ):
             # PD would gather the leaders of these small tables on one store.
             cluster.switch("disable", "colocate-leader", "colocate-replica")
             create_tables(cluster)

@@ -96,7 +96,9 @@ def terminate(server, victim):
 def burst(server, name, count):
     """Runs one burst and prints its result. Returns whether it passed."""
     with contextlib.ExitStack() as stack:
-        holder, victim, *sessions = (stack.enter_context(contextlib.closing(pgbench.connect(server))) for _ in range(count + 2))
+        holder, victim, *sessions = (
+            stack.enter_context(contextlib.closing(pgbench.connect(server))) for _ in range(count + 2)
+        )
         holder.execute(SCHEMA.format(work=WORK[name]))
         holder.execute("BEGIN; UPDATE total SET is_open = true WHERE id = 1")
         done = threading.Event()
@@ -106,7 +108,10 @@ def burst(server, name, count):
         for n, session in enumerate([victim, *sessions]):
             session.pgconn.send_query(f"INSERT INTO event VALUES ({n})".encode())
         # An answer at this point is an error, which is shown below.
-        wait_for("all sessions arrive", lambda: value(holder, "SELECT last_value FROM arrivals") > count or any(map(has_answer, sessions)))
+        wait_for(
+            "all sessions arrive",
+            lambda: value(holder, "SELECT last_value FROM arrivals") > count or any(map(has_answer, sessions)),
+        )
         arrived, terminated = time.monotonic() - began, terminate(server, victim)
         holder.execute("COMMIT")
         errors = collections.Counter(map(answer, sessions))
@@ -126,7 +131,9 @@ def burst(server, name, count):
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="./dev faults session-burst", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev faults session-burst", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("names", nargs="*", help=", ".join(WORK))
     parser.add_argument("--sessions", type=int, default=1000)
     parser.add_argument("--nodes", type=int, default=3)

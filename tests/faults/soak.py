@@ -64,14 +64,22 @@ class SqlLoad:
     """Threads that repeat `step` on a session, and turn to the next node after an error."""
 
     def __init__(self, cluster, stop, sessions, pause):
-        self.cluster, self.stop, self.pause, self.lock, self.errors = cluster, stop, pause, threading.Lock(), collections.Counter()
+        self.cluster, self.stop, self.pause, self.lock, self.errors = (
+            cluster,
+            stop,
+            pause,
+            threading.Lock(),
+            collections.Counter(),
+        )
         self.threads = [threading.Thread(target=self.work, args=(seat,), daemon=True) for seat in range(sessions)]
 
     def work(self, seat):
         for node in itertools.count(seat + 1):
             port = self.cluster.sql[node % len(self.cluster.sql)]
             try:
-                with psycopg.connect(host="127.0.0.1", port=port, user="postgres", autocommit=True, prepare_threshold=None) as session:
+                with psycopg.connect(
+                    host="127.0.0.1", port=port, user="postgres", autocommit=True, prepare_threshold=None
+                ) as session:
                     while not self.stop.wait(self.pause):
                         self.step(session)
             except psycopg.Error as error:
@@ -81,8 +89,13 @@ class SqlLoad:
                 return
 
     def report_errors(self, report, name):
-        report.errors(f"{name}: errors that no kill explains", collections.Counter({k: n for k, n in self.errors.items() if k.startswith(UNEXPECTED)}))
-        report.details(f"{count} × {error}" for error, count in self.errors.most_common(8) if not error.startswith(UNEXPECTED))
+        report.errors(
+            f"{name}: errors that no kill explains",
+            collections.Counter({k: n for k, n in self.errors.items() if k.startswith(UNEXPECTED)}),
+        )
+        report.details(
+            f"{count} × {error}" for error, count in self.errors.most_common(8) if not error.startswith(UNEXPECTED)
+        )
 
 
 class QueueLoad(SqlLoad):
@@ -94,9 +107,13 @@ class QueueLoad(SqlLoad):
         pgbench.execute(cluster, "CREATE TABLE soak_jobs (id bigserial PRIMARY KEY, body text)")
 
     def step(self, session):
-        self.added.add(session.execute("INSERT INTO soak_jobs (body) VALUES (md5(random()::text)) RETURNING id").fetchone()[0])
+        self.added.add(
+            session.execute("INSERT INTO soak_jobs (body) VALUES (md5(random()::text)) RETURNING id").fetchone()[0]
+        )
         session.execute("BEGIN")
-        jobs = [job for (job,) in session.execute("SELECT id FROM soak_jobs ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED")]
+        jobs = [
+            job for (job,) in session.execute("SELECT id FROM soak_jobs ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED")
+        ]
         for job in jobs:
             session.execute("DELETE FROM soak_jobs WHERE id = %s", (job,))
         try:
@@ -153,16 +170,29 @@ class RegionChanges:
             at = self.chance.randrange(1, len(regions))
             return [verb, regions[at]["id"], regions[at - 1]["id"]]
         if verb == "split":
-            return [verb, self.chance.choices(regions, [1 + region["bytes"] for region in regions])[0]["id"], "--at-half"]
+            return [
+                verb,
+                self.chance.choices(regions, [1 + region["bytes"] for region in regions])[0]["id"],
+                "--at-half",
+            ]
         region = self.chance.choice(regions)
         stores = {int(peer.split("@s")[1].split()[0]) for peer in region["peers"]}
         if verb == "move" and stores < self.stores:
-            return [verb, region["id"], "--from", self.chance.choice(sorted(stores)), "--to", self.chance.choice(sorted(self.stores - stores))]
+            return [
+                verb,
+                region["id"],
+                "--from",
+                self.chance.choice(sorted(stores)),
+                "--to",
+                self.chance.choice(sorted(self.stores - stores)),
+            ]
         return ["transfer-leader", region["id"], self.chance.choice(sorted(stores - {region["leader_store"]}))]
 
     def report(self, report):
         for verb in sorted({"split", "move", *self.tried}):
-            report.at_least(f"regions: {verb}", self.done[verb], int(verb in ("split", "move")), "", f"of {self.tried[verb]} tried")
+            report.at_least(
+                f"regions: {verb}", self.done[verb], int(verb in ("split", "move")), "", f"of {self.tried[verb]} tried"
+            )
 
 
 class MemorySamples:
@@ -184,7 +214,9 @@ class MemorySamples:
             return report.holds("memory: the run has a sample in each quarter", False)
         quarters = [statistics.median(self.samples[count * n // 4 : count * (n + 1) // 4]) for n in range(4)]
         note = f"MiB by quarter: {', '.join(f'{mib:.0f}' for mib in quarters)}"
-        report.at_most("memory of the first node: the last quarter ÷ the third", quarters[3] / quarters[2], 1.15, 1.05, note)
+        report.at_most(
+            "memory of the first node: the last quarter ÷ the third", quarters[3] / quarters[2], 1.15, 1.05, note
+        )
         report.at_most("memory of the first node: peak, MiB", max(self.samples), MEMORY_MIB)
 
 
@@ -214,7 +246,17 @@ def start_workloads(stack, cluster, seconds, options):
     commands = {"tpcc": ["tpcc", "run", "--sessions", options.sessions, "--rate", TPCC_RATE]}
     for name in HISTORIES:
         subprocess.run(tpcc.workload_command(cluster, "init", name), check=True)
-        commands[name] = ["run", name, "--prepared", "--sessions", 4, "--rate", HISTORY_RATE, "--history", options.folder / f"{name}.history"]
+        commands[name] = [
+            "run",
+            name,
+            "--prepared",
+            "--sessions",
+            4,
+            "--rate",
+            HISTORY_RATE,
+            "--history",
+            options.folder / f"{name}.history",
+        ]
     runs = {}
     for name, words in commands.items():
         with open(options.folder / f"{name}.out", "w") as output:
@@ -231,8 +273,16 @@ def soak(options, report):
         cluster = stack.enter_context(flaredb(options.folder / "flaredb", 3, FLAGS))
         cluster.store(cluster.join())
         tpcc.load(cluster, options.warehouses, options, is_split=True)
-        loads = [QueueLoad(cluster, stop), SchemaChanges(cluster, stop), RegionChanges(cluster, stop, options.seed), MemorySamples(cluster, stop)]
-        runs, threads = start_workloads(stack, cluster, seconds, options), [thread for load in loads for thread in load.threads]
+        loads = [
+            QueueLoad(cluster, stop),
+            SchemaChanges(cluster, stop),
+            RegionChanges(cluster, stop, options.seed),
+            MemorySamples(cluster, stop),
+        ]
+        runs, threads = (
+            start_workloads(stack, cluster, seconds, options),
+            [thread for load in loads for thread in load.threads],
+        )
         stack.callback(stop.set)
         for thread in threads:
             thread.start()
@@ -254,7 +304,9 @@ def soak(options, report):
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="./dev faults soak", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev faults soak", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--minutes", type=positive, default=60, help="the duration")
     parser.add_argument("--seconds", type=positive, help="the duration; overrides --minutes")
     parser.add_argument("--warehouses", type=positive, default=2, help="TPC-C warehouses")

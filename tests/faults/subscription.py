@@ -84,7 +84,9 @@ def disturb(publisher, cluster, load, options):
                 pass
         else:
             with (killed, paused)[number % 3](cluster, nodes[store]):
-                takeovers.append(await_worker([port for n, port in enumerate(cluster.sql) if n != nodes[store]], store)[1])
+                takeovers.append(
+                    await_worker([port for n, port in enumerate(cluster.sql) if n != nodes[store]], store)[1]
+                )
         for port in (*cluster.sql, *publisher.client_ports()):
             wait_for("all nodes serve", PATIENCE_SECONDS, lambda: ask([port], "SELECT true"))
         wait_for("the load goes on", PATIENCE_SECONDS, lambda: load.changes >= load.allowed)
@@ -98,7 +100,9 @@ def follow(publisher, cluster, options, checks):
         with bank.connect(cluster.sql) as session:
             # The table of transfers has no key here, so that a transaction that is applied twice shows.
             session.execute(f"{bank.ACCOUNTS_DDL}; {bank.TRANSFERS_DDL}")
-            session.execute(f"CREATE SUBSCRIPTION bank CONNECTION '{bank.conninfo(ports)}' PUBLICATION {bank.PUBLICATION}")
+            session.execute(
+                f"CREATE SUBSCRIPTION bank CONNECTION '{bank.conninfo(ports)}' PUBLICATION {bank.PUBLICATION}"
+            )
         with Auditor(cluster.sql) as auditor:
             takeovers = disturb(publisher, cluster, load, options)
     expected = bank.close(ports)
@@ -110,12 +114,20 @@ def follow(publisher, cluster, options, checks):
         session.execute("DROP SUBSCRIPTION bank")
     replica.commits, replica.wrong_sums = len(auditor.sums), sum(total != bank.TOTAL for total in auditor.sums)
     replica.compare("the subscriber", expected, checks)
-    checks.at_most("the longest takeover", max(takeovers), TAKEOVER_SECONDS_AT_MOST, "s", ", ".join(f"{seconds:.1f}" for seconds in takeovers))
+    checks.at_most(
+        "the longest takeover",
+        max(takeovers),
+        TAKEOVER_SECONDS_AT_MOST,
+        "s",
+        ", ".join(f"{seconds:.1f}" for seconds in takeovers),
+    )
     checks.holds("no slot is left", ask(ports, "SELECT count(*) FROM pg_replication_slots") == 0)
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="./dev faults subscription", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev faults subscription", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--publisher", choices=PUBLISHERS, default="postgresql")
     parser.add_argument("--changes", type=positive, default=200_000, help="the number of changed rows")
     parser.add_argument("--rounds", type=positive, default=12, help="the number of faults")
@@ -125,7 +137,10 @@ def main():
         # PostgreSQL runs as another user than root.
         folder.chmod(0o755)
         try:
-            with PUBLISHERS[options.publisher](folder / "publisher") as publisher, FlareDB(folder / "subscriber", pinned=False) as cluster:
+            with (
+                PUBLISHERS[options.publisher](folder / "publisher") as publisher,
+                FlareDB(folder / "subscriber", pinned=False) as cluster,
+            ):
                 follow(publisher, cluster, options, checks)
             checks.end()
         except (SystemExit, psycopg.Error):

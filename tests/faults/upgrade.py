@@ -91,7 +91,11 @@ class Writer:
     """Inserts consecutive ids during a `with` block. After an error it retries the same id on the next node."""
 
     def __init__(self, cluster):
-        self.cluster, self.stop, self.thread = cluster, threading.Event(), threading.Thread(target=self.write, daemon=True)
+        self.cluster, self.stop, self.thread = (
+            cluster,
+            threading.Event(),
+            threading.Thread(target=self.write, daemon=True),
+        )
         # The ids below this number are acknowledged.
         self.acknowledged = 0
         self.errors, self.messages = collections.Counter(), {}
@@ -112,10 +116,14 @@ class Writer:
                 with self.cluster.connect(node) as session:
                     while not self.stop.wait(0.01):
                         # The previous attempt may have committed without an answer.
-                        session.execute("INSERT INTO upgrade_writes VALUES (%s) ON CONFLICT DO NOTHING", (self.acknowledged,))
+                        session.execute(
+                            "INSERT INTO upgrade_writes VALUES (%s) ON CONFLICT DO NOTHING", (self.acknowledged,)
+                        )
                         self.acknowledged += 1
             except psycopg.Error as error:
-                kind = error.sqlstate or ("connection" if isinstance(error, psycopg.OperationalError) else type(error).__name__)
+                kind = error.sqlstate or (
+                    "connection" if isinstance(error, psycopg.OperationalError) else type(error).__name__
+                )
                 self.errors[kind] += 1
                 self.messages[kind] = str(error)
             if self.stop.wait(0.05):
@@ -127,8 +135,14 @@ class Writer:
         checks.holds("the writer sees only allowed errors", not unexpected, f"{dict(self.errors)} {unexpected or ''}")
         for n in range(NODES):
             with self.cluster.connect(n) as session:
-                lost = set(range(self.acknowledged)) - {row[0] for row in session.execute("SELECT id FROM upgrade_writes")}
-            checks.holds(f"node {n + 1} has all acknowledged rows", self.acknowledged and not lost, f"{len(lost)} of {self.acknowledged} lost")
+                lost = set(range(self.acknowledged)) - {
+                    row[0] for row in session.execute("SELECT id FROM upgrade_writes")
+                }
+            checks.holds(
+                f"node {n + 1} has all acknowledged rows",
+                self.acknowledged and not lost,
+                f"{len(lost)} of {self.acknowledged} lost",
+            )
 
 
 def run_gated_statement(cluster, n):
@@ -190,15 +204,29 @@ def finish_upgrade(cluster, checks):
     is_new = eventually(lambda: cluster.ctl("cluster", "status").get("cluster_version") == NEW_CLUSTER_VERSION)
     checks.holds(f"the cluster version is {NEW_CLUSTER_VERSION}", is_new)
     for n in range(NODES):
-        checks.holds(f"a view of uuidv7() succeeds on node {n + 1}", eventually(lambda: run_gated_statement(cluster, n) == "ok"))
+        checks.holds(
+            f"a view of uuidv7() succeeds on node {n + 1}", eventually(lambda: run_gated_statement(cluster, n) == "ok")
+        )
 
 
 def start_bank(stack, cluster, folder, seconds):
     dsn = ["--dsn", ",".join(f"127.0.0.1:{port}" for port in cluster.sql)]
     subprocess.run([cluster.new, "workload", "init", "bank", *dsn], check=True, stdout=subprocess.DEVNULL)
-    options = ["--prepared", "--sessions", 2 * NODES, "--rate", BANK_RATE, "--duration", f"{seconds}s", "--history", folder / "bank.history"]
+    options = [
+        "--prepared",
+        "--sessions",
+        2 * NODES,
+        "--rate",
+        BANK_RATE,
+        "--duration",
+        f"{seconds}s",
+        "--history",
+        folder / "bank.history",
+    ]
     with open(folder / "bank.out", "w") as output:
-        bank = subprocess.Popen([cluster.new, "workload", "run", "bank", *dsn, *map(str, options)], stdout=output, stderr=output)
+        bank = subprocess.Popen(
+            [cluster.new, "workload", "run", "bank", *dsn, *map(str, options)], stdout=output, stderr=output
+        )
     stack.callback(bank.kill)
     return bank
 
@@ -213,7 +241,9 @@ def upgrade(stack, cluster, folder, checks, seconds):
         finish_upgrade(cluster, checks)
         write_large(cluster, checks, model, "finalized", 0)
         left = bank_ends - time.monotonic()
-        checks.holds("the bank runs throughout", left > 0 and bank.poll() is None, f"{left:.0f} s of --seconds are left")
+        checks.holds(
+            "the bank runs throughout", left > 0 and bank.poll() is None, f"{left:.0f} s of --seconds are left"
+        )
         time.sleep(max(0, left))
     check_history(folder, checks, "bank", bank)
     writer.check(checks)
@@ -221,15 +251,21 @@ def upgrade(stack, cluster, folder, checks, seconds):
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="./dev faults upgrade", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev faults upgrade", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--old", type=pathlib.Path, required=True, metavar="BINARY", help="the build to upgrade from")
-    parser.add_argument("--seconds", type=int, default=240, help="the duration of the bank workload; it must outlast all restarts")
+    parser.add_argument(
+        "--seconds", type=int, default=240, help="the duration of the bank workload; it must outlast all restarts"
+    )
     parser.add_argument("--dir", help="where data goes; must be a disk, not memory")
     options, checks = parser.parse_args(), Checks()
     # SIGTERM unwinds the stack as Ctrl-C does, so that the servers are stopped.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
     with contextlib.ExitStack() as stack:
-        folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-upgrade-", dir=options.dir)))
+        folder = pathlib.Path(
+            stack.enter_context(tempfile.TemporaryDirectory(prefix="flaredb-upgrade-", dir=options.dir))
+        )
         cluster = MixedCluster(folder / "flaredb", options.old)
         if cluster.old == cluster.new:
             parser.error("--old names the current build")

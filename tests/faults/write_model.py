@@ -2,7 +2,17 @@
 
 import copy
 
-KINDS = ["delete", "cascade", "update", "insert-select", "copy", "copy-empty", "savepoints", "create-index", "alter-type"]
+KINDS = [
+    "delete",
+    "cascade",
+    "update",
+    "insert-select",
+    "copy",
+    "copy-empty",
+    "savepoints",
+    "create-index",
+    "alter-type",
+]
 DEFINITION = """
     SELECT atttypid::regtype::text, (SELECT count(*) FROM pg_class WHERE relname = '{0}_extra')
     FROM pg_attribute WHERE attrelid = '{0}'::regclass AND attname = 'v'"""
@@ -47,7 +57,9 @@ class Model:
 
     def read(self, session):
         """The sorted rows of each table on a server."""
-        return {table: sorted(session.execute(f"SELECT id, ref, v, hits FROM {table}").fetchall()) for table in self.tables}
+        return {
+            table: sorted(session.execute(f"SELECT id, ref, v, hits FROM {table}").fetchall()) for table in self.tables
+        }
 
     def differences(self, session, contents):
         """Describes how the server's definitions and `contents`, a result of `read`, differ from the model. Empty if they agree."""
@@ -56,14 +68,21 @@ class Model:
             actual, wanted = [(row[0], row[1:3]) for row in rows], list(self.rows[table].items())
             if actual != wanted:
                 wrong = sorted({key for key, _ in set(actual) ^ set(wanted)})
-                found.append(f"{table} has {len(actual)} rows for {len(wanted)}, and {len(wrong)} ids differ, first {wrong[:3]}")
-            if (definition := session.execute(DEFINITION.format(table)).fetchone()) != (self.types[table], self.has_index[table]):
+                found.append(
+                    f"{table} has {len(actual)} rows for {len(wanted)}, and {len(wrong)} ids differ, first {wrong[:3]}"
+                )
+            if (definition := session.execute(DEFINITION.format(table)).fetchone()) != (
+                self.types[table],
+                self.has_index[table],
+            ):
                 found.append(f"{table} has the type and the number of extra indexes {definition}")
         return "; ".join(found)
 
     def prepare(self, kind, count):
         """Queues what must precede a write of this kind to `count` rows. Returns the table for that write."""
-        table = {"delete": self.child, "copy": self.child, "copy-empty": self.child, "cascade": self.parent}.get(kind) or self.rng.choice(self.tables)
+        table = {"delete": self.child, "copy": self.child, "copy-empty": self.child, "cascade": self.parent}.get(
+            kind
+        ) or self.rng.choice(self.tables)
         if max(map(len, self.rows.values())) > 4 * count:
             self.truncate(*self.tables)
         for name in self.tables:
@@ -94,7 +113,9 @@ class Model:
         self.add(f"DELETE FROM {table} WHERE {condition}", count)
         for key in ids:
             del self.rows[table][key]
-        self.rows[self.child] = {key: row for key, row in self.rows[self.child].items() if row[0] in self.rows[self.parent]}
+        self.rows[self.child] = {
+            key: row for key, row in self.rows[self.child].items() if row[0] in self.rows[self.parent]
+        }
 
     def update(self, table, count):
         (ids, condition), rows = self.choose_range(table, count), self.rows[table]
@@ -104,7 +125,9 @@ class Model:
     def insert_select(self, table, count):
         ids, condition = self.choose_range(self.parent, count)
         offset = self.next_id - ids[0]
-        self.add(f"INSERT INTO {table} (id, ref, v) SELECT id + {offset}, id, v FROM {self.parent} WHERE {condition}", count)
+        self.add(
+            f"INSERT INTO {table} (id, ref, v) SELECT id + {offset}, id, v FROM {self.parent} WHERE {condition}", count
+        )
         self.rows[table].update({key + offset: (key, self.rows[self.parent][key][1]) for key in ids})
         self.next_id = ids[-1] + offset + 1
 

@@ -23,7 +23,13 @@ class Checks:
     def ratio(self, name, value, quiet, most, unit, beside=""):
         """Checks that `value` is at most `most` times `quiet`, the same figure measured without the disturbance."""
         figures = f"{value:,.4g} against {quiet:,.4g} {unit}"
-        self.at_most(name, value / quiet if quiet else float("inf"), most, "times the quiet figure", f"{figures}; {beside}" if beside else figures)
+        self.at_most(
+            name,
+            value / quiet if quiet else float("inf"),
+            most,
+            "times the quiet figure",
+            f"{figures}; {beside}" if beside else figures,
+        )
 
     def holds(self, name, held, detail=""):
         if not held:

@@ -20,7 +20,15 @@ class Table:
         is_missed = limit is not None and speeds[0] < limit
         figures = (f"{median:10.{3 if are_seconds else 0}f}" for median in medians)
         others = (f"{speed:9.2f}" for speed in speeds[2:])
-        print(f"{name:<42}", *figures, f"{speeds[0]:9.2f} {limit or '':>5}", *others, note, "MISSED" * is_missed, flush=True)
+        print(
+            f"{name:<42}",
+            *figures,
+            f"{speeds[0]:9.2f} {limit or '':>5}",
+            *others,
+            note,
+            "MISSED" * is_missed,
+            flush=True,
+        )
         self.missed += [name] * is_missed
         return speeds[0]
 

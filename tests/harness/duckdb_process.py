@@ -35,7 +35,9 @@ def install(extensions, version=VERSION):
     if not (environment / "bin/pip").exists():
         venv.create(environment, with_pip=True)
     packages = ["duckdb", *(f"duckdb-extension-{name}" for name in extensions)]
-    subprocess.run([environment / "bin/pip", "install", "--quiet", *(f"{name}=={version}" for name in packages)], check=True)
+    subprocess.run(
+        [environment / "bin/pip", "install", "--quiet", *(f"{name}=={version}" for name in packages)], check=True
+    )
     return environment / "bin/python"
 
 

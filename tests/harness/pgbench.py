@@ -19,7 +19,17 @@ class Result:
 
 
 def _run(system, *arguments, port=None):
-    command = ["pgbench", "-h", "127.0.0.1", "-p", str(port or system.sql_port()), "-U", "postgres", *arguments, "postgres"]
+    command = [
+        "pgbench",
+        "-h",
+        "127.0.0.1",
+        "-p",
+        str(port or system.sql_port()),
+        "-U",
+        "postgres",
+        *arguments,
+        "postgres",
+    ]
     environment = {**os.environ, "PGOPTIONS": ""}
     done = subprocess.run(command, capture_output=True, text=True, env=environment)
     if done.returncode != 0:
@@ -49,7 +59,21 @@ def run(system, workload, mode, clients, seconds, scale=1, flags=(), port=None):
             path = pathlib.Path(folder, f"{at}.sql")
             path.write_text(text.rstrip(";\n") + ";\n")
             scripts += ["-f", f"{path}@{weight}"]
-        out = _run(system, "-n", *scripts, *flags, "-M", mode, "-c", str(clients), "-j", str(min(clients, 2)), "-T", str(seconds), port=port)
+        out = _run(
+            system,
+            "-n",
+            *scripts,
+            *flags,
+            "-M",
+            mode,
+            "-c",
+            str(clients),
+            "-j",
+            str(min(clients, 2)),
+            "-T",
+            str(seconds),
+            port=port,
+        )
     cpu = system.cpu_seconds() - before
     transactions = _number(r"number of transactions actually processed: (\d+)", out)
     failed = _number(r"number of failed transactions: (\d+)", out, 0)
@@ -73,7 +97,9 @@ def compare(systems, table, name, limit, rounds, measure):
     for system in systems * rounds:
         runs[system.name].append(measure(system))
     cpu = " : ".join(f"{statistics.median(run.cpu_us for run in results):.0f}" for results in runs.values())
-    table.line(name, limit, {system: [run.tps for run in results] for system, results in runs.items()}, note=f"  CPU µs {cpu}")
+    table.line(
+        name, limit, {system: [run.tps for run in results] for system, results in runs.items()}, note=f"  CPU µs {cpu}"
+    )
 
 
 def execute(system, *statements):
@@ -86,7 +112,9 @@ def connect(system):
     """A session in autocommit."""
     import psycopg
 
-    return psycopg.connect(host="127.0.0.1", port=system.sql_port(), user="postgres", autocommit=True, prepare_threshold=None)
+    return psycopg.connect(
+        host="127.0.0.1", port=system.sql_port(), user="postgres", autocommit=True, prepare_threshold=None
+    )
 
 
 def latency_ms(system, *statements, **numbers):
@@ -100,7 +128,9 @@ def latency_ms(system, *statements, **numbers):
             drawn = (f"\\set {name} random({first}, {last})" for name, (first, last) in numbers.items())
             file.write("\n".join([*drawn, *(f"{statement};" for statement in statements), ""]))
         prefix = os.path.join(folder, "log")
-        _run(system, "-n", "-f", script, "-M", "prepared", "-c", "1", "-t", str(COMMITS), "-l", f"--log-prefix={prefix}")
+        _run(
+            system, "-n", "-f", script, "-M", "prepared", "-c", "1", "-t", str(COMMITS), "-l", f"--log-prefix={prefix}"
+        )
         [name] = [name for name in os.listdir(folder) if name.startswith("log")]
         with open(os.path.join(folder, name)) as log:
             return statistics.median(int(line.split()[2]) for line in log) / 1000

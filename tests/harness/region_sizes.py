@@ -15,7 +15,13 @@ MIB = 1 << 20
 
 def add_arguments(parser):
     parser.add_argument("--split-size", type=positive, default=96, metavar="MIB", help="the nodes' flag of that name")
-    parser.add_argument("--settle", type=int, default=60, metavar="SECONDS", help="how long after the load the regions' average size is taken")
+    parser.add_argument(
+        "--settle",
+        type=int,
+        default=60,
+        metavar="SECONDS",
+        help="how long after the load the regions' average size is taken",
+    )
 
 
 @contextlib.contextmanager
@@ -31,7 +37,13 @@ def monitor(cluster, checks, table, options):
         yield
         time.sleep(options.settle)
     sizes = [region["bytes"] / MIB for region in tables.regions_of(cluster, table)]
-    checks.at_most("the largest region", max(largest + sizes), FACTOR * options.split_size, "MiB", f"{len(largest)} samples")
+    checks.at_most(
+        "the largest region", max(largest + sizes), FACTOR * options.split_size, "MiB", f"{len(largest)} samples"
+    )
     mean = statistics.mean(sizes)
     detail = f"{len(sizes)} regions of {min(sizes):.1f} to {max(sizes):.1f} MiB, {mean:.1f} on average, {options.settle} s after the load"
-    checks.holds(f"the regions of {table} average 1/{FACTOR} of the split size", len(sizes) == 1 or mean >= options.split_size / FACTOR, detail)
+    checks.holds(
+        f"the regions of {table} average 1/{FACTOR} of the split size",
+        len(sizes) == 1 or mean >= options.split_size / FACTOR,
+        detail,
+    )

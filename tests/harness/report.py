@@ -18,7 +18,10 @@ class Report:
         print(f"\n{title:<{NAME_WIDTH + 2}} {'figure':>10} {'limit':>7} {'aim':>7}", flush=True)
 
     def line(self, name, figure, note="", limit="", aim="", is_missed=False):
-        print(f"  {name:<{NAME_WIDTH}} {number(figure):>10} {limit:>7} {aim:>7}  {'MISSED  ' * is_missed}{note}".rstrip(), flush=True)
+        print(
+            f"  {name:<{NAME_WIDTH}} {number(figure):>10} {limit:>7} {aim:>7}  {'MISSED  ' * is_missed}{note}".rstrip(),
+            flush=True,
+        )
         self.missed += [f"{self.title}: {name}"] * is_missed
 
     def at_least(self, name, figure, limit, aim, note=""):

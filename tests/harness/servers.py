@@ -53,12 +53,14 @@ def cpu_seconds(root_pids):
         pid, rest = int(text.split(" ", 1)[0]), text.rsplit(")", 1)[1].split()
         parents[pid] = int(rest[1])
         times[pid] = sum(int(t) for t in rest[11:15]) / TICKS
+
     def belongs(pid):
         while pid in parents:
             if pid in root_pids:
                 return True
             pid = parents[pid]
         return False
+
     return sum(seconds for pid, seconds in times.items() if belongs(pid))
 
 
@@ -80,7 +82,7 @@ class FlareDB:
     def __enter__(self):
         self.folder.mkdir()
         ports = free_ports(3 * self.count)
-        self.grpc, self.sql, self.http = (ports[kind :: 3] for kind in range(3))
+        self.grpc, self.sql, self.http = (ports[kind::3] for kind in range(3))
         self.founders = self.reached_at()
         self.processes = [self.start(n) for n in range(self.count)]
         self.wait_for_all_nodes()
@@ -152,7 +154,15 @@ class FlareDB:
         join = ",".join(f"127.0.0.1:{p}" for p in self.founders)
         command = [self.binary, "start", "--data-dir", str(self.folder / f"node{n + 1}"), "--join", join]
         command += ["--listen", f"127.0.0.1:{self.grpc[n]}", "--sql-listen", f"127.0.0.1:{self.sql[n]}"]
-        command += ["--http-listen", f"127.0.0.1:{self.http[n]}", "--log", "warn", *self.security(), *self.advertised(n), *self.flags]
+        command += [
+            "--http-listen",
+            f"127.0.0.1:{self.http[n]}",
+            "--log",
+            "warn",
+            *self.security(),
+            *self.advertised(n),
+            *self.flags,
+        ]
         if user_regions := os.environ.get("FLAREDB_USER_REGIONS"):
             command += ["--user-regions", user_regions]
         with open(self.folder / f"node{n + 1}.log", "a") as log:
@@ -190,7 +200,15 @@ class FlareDB:
 
     def command(self, n, program, *arguments):
         """The command line of `flaredb ctl`, `backup` or `restore` through one node."""
-        return [self.binary, program, "--endpoint", f"127.0.0.1:{self.grpc[n]}", "--output", "json", *map(str, arguments)]
+        return [
+            self.binary,
+            program,
+            "--endpoint",
+            f"127.0.0.1:{self.grpc[n]}",
+            "--output",
+            "json",
+            *map(str, arguments),
+        ]
 
     def ask(self, n, *verb):
         """Runs `flaredb ctl` through one node. Returns (parsed output, "") or (None, error message)."""
@@ -242,8 +260,18 @@ class SecuredFlareDB(FlareDB):
             subprocess.run([self.binary, "cert", *self.security(), *verb], check=True, capture_output=True)
         super().__enter__()
         password, root = os.urandom(12).hex(), str(self.certs / "ca.crt")
-        subprocess.run(self.command(0, "ctl", "login", "set-password", "postgres"), input=password.encode(), check=True, capture_output=True)
-        self.login = {"PGPASSWORD": password, "PGSSLMODE": "verify-full", "PGSSLROOTCERT": root, "NODE_EXTRA_CA_CERTS": root}
+        subprocess.run(
+            self.command(0, "ctl", "login", "set-password", "postgres"),
+            input=password.encode(),
+            check=True,
+            capture_output=True,
+        )
+        self.login = {
+            "PGPASSWORD": password,
+            "PGSSLMODE": "verify-full",
+            "PGSSLROOTCERT": root,
+            "NODE_EXTRA_CA_CERTS": root,
+        }
         return self
 
     def security(self):
@@ -273,7 +301,9 @@ class Postgres:
         self.do("initdb", "-D", primary, "-A", "trust", "-U", "postgres", "--no-sync")
         names = ", ".join(f"standby{n}" for n in self.standbys)
         with open(primary / "postgresql.conf", "a") as conf:
-            conf.write(f"wal_level = replica\nmax_wal_senders = 4\nmax_connections = {self.connections}\nshared_buffers = 256MB\n")
+            conf.write(
+                f"wal_level = replica\nmax_wal_senders = 4\nmax_connections = {self.connections}\nshared_buffers = 256MB\n"
+            )
             conf.write("max_wal_size = 4GB\n")
             # The default is 0, with which PostgreSQL's tests of prepared transactions skip themselves or fail.
             conf.write("max_prepared_transactions = 20\n")

@@ -60,7 +60,9 @@ def busy_loops(count):
     loops = []
     try:
         for _ in range(count):
-            loops.append(subprocess.Popen(["sh", "-c", "while kill -0 $PPID 2>/dev/null; do :; done"], start_new_session=True))
+            loops.append(
+                subprocess.Popen(["sh", "-c", "while kill -0 $PPID 2>/dev/null; do :; done"], start_new_session=True)
+            )
         yield
     finally:
         for loop in loops:
@@ -117,7 +119,9 @@ class HealthMonitor:
 
     def report(self, report):
         if (code := self.cluster.processes[0].poll()) is not None:
-            raise SystemExit(f"FlareDB ended with code {code}:\n{(self.cluster.folder / 'node1.log').read_text()[-2000:]}")
+            raise SystemExit(
+                f"FlareDB ended with code {code}:\n{(self.cluster.folder / 'node1.log').read_text()[-2000:]}"
+            )
         report.none("lost catalog leases", self.lost_leases() - self.lost_before)
         if terms := self.terms():
             # A region that was split off meanwhile has had its first election, which is no fault.

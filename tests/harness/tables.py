@@ -16,7 +16,9 @@ def connect(cluster, node):
     end = time.monotonic() + STARTING_SECONDS
     while True:
         try:
-            return psycopg.connect(host="127.0.0.1", port=cluster.sql[node], user="postgres", dbname="postgres", autocommit=True)
+            return psycopg.connect(
+                host="127.0.0.1", port=cluster.sql[node], user="postgres", dbname="postgres", autocommit=True
+            )
         except psycopg.OperationalError as error:
             if "starting up" not in str(error) or time.monotonic() > end:
                 raise
@@ -60,7 +62,9 @@ def cut(session, name, keys):
 
 def spread_leaders(cluster, session, names):
     """Has the regions of these tables, in the order of their keys, led by their first, second and third replica in turn."""
-    wanted = session.execute("SELECT region_id FROM flaredb.regions WHERE string_to_array(table_names, ',') && %s::text[]", [list(names)]).fetchall()
+    wanted = session.execute(
+        "SELECT region_id FROM flaredb.regions WHERE string_to_array(table_names, ',') && %s::text[]", [list(names)]
+    ).fetchall()
     for at, region in enumerate(region for region in cluster.ctl("region", "list") if (region["id"],) in wanted):
         stores = sorted(int(peer.split("@s")[1]) for peer in region["peers"] if " " not in peer)
         cluster.lead(region["id"], stores[at % len(stores)])

@@ -29,9 +29,13 @@ ERROR = re.compile(r"^(?:psql: )?(?:error|ERROR): .+|^.+(?=\n(?:DETAIL|HINT|CONT
 
 def arguments():
     names = [application.name for application in APPLICATIONS]
-    parser = argparse.ArgumentParser(prog="./dev compat apps", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev compat apps", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--only", default=",".join(names), help="names, with commas between (%(default)s)")
-    parser.add_argument("--postgres", action="store_true", help="on PostgreSQL instead, which shows whether a command is right")
+    parser.add_argument(
+        "--postgres", action="store_true", help="on PostgreSQL instead, which shows whether a command is right"
+    )
     parser.add_argument("--dir", type=pathlib.Path, help="where the applications are kept")
     options = parser.parse_args()
     options.only = options.only.split(",")
@@ -106,7 +110,13 @@ def problem(prefix, commands, home, variables, log):
     with log.open("a") as output:
         streams = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": output}
         try:
-            done = subprocess.run([*prefix, "bash", "-euxo", "pipefail", "-c", commands], cwd=home, env=variables, timeout=STEP_SECONDS, **streams)
+            done = subprocess.run(
+                [*prefix, "bash", "-euxo", "pipefail", "-c", commands],
+                cwd=home,
+                env=variables,
+                timeout=STEP_SECONDS,
+                **streams,
+            )
         except subprocess.TimeoutExpired:
             return f"no end within {STEP_SECONDS} s"
         finally:
@@ -138,7 +148,9 @@ def main():
         folder = pathlib.Path(folder)
         # PostgreSQL runs as another user, who must be able to enter the folder.
         folder.chmod(0o755)
-        targets = [install((options.dir or folder / "installed").resolve(), application) for application in applications]
+        targets = [
+            install((options.dir or folder / "installed").resolve(), application) for application in applications
+        ]
         for application, target in zip(applications, targets):
             name = application.name
             log = logs / f"{name}.log"

@@ -20,53 +20,84 @@ class Application:
 
 
 APPLICATIONS = [
-    Application("procrastinate", PyPI(f"procrastinate==3.10.0 {PSYCOPG3}"), "PYTHONPATH=. procrastinate --app tasks.app schema --apply", """
+    Application(
+        "procrastinate",
+        PyPI(f"procrastinate==3.10.0 {PSYCOPG3}"),
+        "PYTHONPATH=. procrastinate --app tasks.app schema --apply",
+        """
         export PYTHONPATH=. PROCRASTINATE_APP=tasks.app
         for _ in 1 2; do procrastinate defer --queueing-lock once --ignore-already-enqueued add '{"a": 1, "b": 2}'; done
         procrastinate worker --one-shot
         procrastinate healthchecks
         answers 'SELECT status FROM procrastinate_jobs' succeeded
-    """),
-    Application("graphile-worker", Npm("graphile-worker@0.17.3"), 'graphile-worker -c "$URL" --schema-only', """
+    """,
+    ),
+    Application(
+        "graphile-worker",
+        Npm("graphile-worker@0.17.3"),
+        'graphile-worker -c "$URL" --schema-only',
+        """
         psql -c "SELECT graphile_worker.add_job('hello', json_build_object('name', 'world'))"
         graphile-worker -c "$URL" --once | tee output
         grep 'hello world' output
         answers 'SELECT count(*) FROM graphile_worker.jobs' 0
-    """),
+    """,
+    ),
     Application("pg-boss", Npm("pg-boss@10.4.2"), "node action.js", "node action.js job"),
-    Application("optuna", PyPI(f"optuna==5.1.0 {PSYCOPG2}"), 'optuna create-study --storage "$URL_PSYCOPG2" --study-name study'),
-    Application("geodjango", PyPI(f"django==5.2.20 {PSYCOPG2}"), """
+    Application(
+        "optuna", PyPI(f"optuna==5.1.0 {PSYCOPG2}"), 'optuna create-study --storage "$URL_PSYCOPG2" --study-name study'
+    ),
+    Application(
+        "geodjango",
+        PyPI(f"django==5.2.20 {PSYCOPG2}"),
+        """
         export PYTHONPATH=. DJANGO_SETTINGS_MODULE=settings
         django-admin makemigrations places
         django-admin migrate
-    """, "DJANGO_SETTINGS_MODULE=settings python action.py"),
+    """,
+        "DJANGO_SETTINGS_MODULE=settings python action.py",
+    ),
     Application("geoalchemy", PyPI(f"geoalchemy2==0.21.0 {PSYCOPG2}"), "python action.py create"),
     # UUID7 and virtual columns need PostgreSQL 18, and AnyValue needs 16.
-    Application("django", PyPI(f"django==6.1.4 {PSYCOPG3}", python="3.13"), """
+    Application(
+        "django",
+        PyPI(f"django==6.1.4 {PSYCOPG3}", python="3.13"),
+        """
         export PYTHONPATH=. DJANGO_SETTINGS_MODULE=settings
         django-admin makemigrations ledger
         django-admin migrate
-    """, "DJANGO_SETTINGS_MODULE=settings python action.py"),
+    """,
+        "DJANGO_SETTINGS_MODULE=settings python action.py",
+    ),
     # Plain's preflight check refuses a PostgreSQL before 16. With --check, sync fails if the catalogs differ from the models.
-    Application("plain", PyPI(f"{PLAIN} {PSYCOPG3}", python="3.13"), """
+    Application(
+        "plain",
+        PyPI(f"{PLAIN} {PSYCOPG3}", python="3.13"),
+        """
         plain preflight
         plain migrations create notes
         plain postgres sync
         plain postgres sync --check
-    """, """
+    """,
+        """
         plain shell < action.py
         plain jobs worker --max-processes 1 &
         eventually answers 'SELECT status FROM plainjobs_jobresult' SUCCESSFUL
         answers 'SELECT key, value FROM plaincache_cacheditem' 'words|5'
-    """),
+    """,
+    ),
     # TaskQ asks for the SET option of a role, which came with PostgreSQL 16. Its migrations stop halfway, until the database is bound to an environment.
-    Application("taskq", PyPI("outlabs-taskq==0.1.0a41", python="3.13"), """
+    Application(
+        "taskq",
+        PyPI("outlabs-taskq==0.1.0a41", python="3.13"),
+        """
         . ./environment.sh
         migrate && exit 1
         identity=$(command taskq --dsn-env URL --output json target show | field installation_id)
         taskq --expected-installation-id "$identity" target bind test --expected-binding-version 0
         migrate
-    """, """
+    """,
+        """
         . ./environment.sh
         echo '{}' > profile.json
         taskq queue ensure sums --input profile.json
@@ -74,49 +105,87 @@ APPLICATIONS = [
         taskq worker run --registry tasks:registry --queue sums --environment test &
         eventually answers 'SELECT status, result FROM taskq.jobs' 'succeeded|{"total": 3}'
         taskq db verify
-    """),
+    """,
+    ),
     Application("dbos", PyPI(f"dbos==3.8.0 {PSYCOPG3}"), 'dbos migrate --sys-db-url "$URL"'),
-    Application("kinto", PyPI("kinto[postgresql]==26.5.0"), "kinto migrate --ini kinto.ini", """
+    Application(
+        "kinto",
+        PyPI("kinto[postgresql]==26.5.0"),
+        "kinto migrate --ini kinto.ini",
+        """
         kinto start --ini kinto.ini --port "$PORT" &
         python action.py
-    """),
-    Application("jupyterhub", PyPI(f"jupyterhub==6.1.1 {PSYCOPG2}"), """
+    """,
+    ),
+    Application(
+        "jupyterhub",
+        PyPI(f"jupyterhub==6.1.1 {PSYCOPG2}"),
+        """
         python -c 'import os; from jupyterhub import orm; orm.new_session_factory(os.environ["URL_PSYCOPG2"])'
         jupyterhub upgrade-db
-    """),
+    """,
+    ),
     # Newer versions of SQLAlchemy choose psycopg 3, for which dagster's NOTIFY is not written.
-    Application("dagster", PyPI(f"dagster==1.13.27 dagster-postgres==0.29.27 SQLAlchemy==2.0.59 {PSYCOPG2}"), "dagster instance migrate"),
-    Application("buildbot", PyPI(f"buildbot==4.3.0 buildbot-worker==4.3.0 {PSYCOPG2}"), """
+    Application(
+        "dagster",
+        PyPI(f"dagster==1.13.27 dagster-postgres==0.29.27 SQLAlchemy==2.0.59 {PSYCOPG2}"),
+        "dagster instance migrate",
+    ),
+    Application(
+        "buildbot",
+        PyPI(f"buildbot==4.3.0 buildbot-worker==4.3.0 {PSYCOPG2}"),
+        """
         buildbot create-master --db "$URL_PSYCOPG2" .
         buildbot upgrade-master .
-    """, """
+    """,
+        """
         buildbot start .
         buildbot sendchange --master "127.0.0.1:$PORT" --auth alice:password --who alice --revision 1 file
         eventually answers 'SELECT results FROM builds WHERE complete_at IS NOT NULL' 0
         answers 'SELECT sum(num_lines) > 3000 FROM logs' t
         buildbot stop .
-    """),
-    Application("prefect", PyPI("prefect==3.9.8 asyncpg==0.32.0"), "prefect server database upgrade -y", """
+    """,
+    ),
+    Application(
+        "prefect",
+        PyPI("prefect==3.9.8 asyncpg==0.32.0"),
+        "prefect server database upgrade -y",
+        """
         PREFECT_SERVER_ALLOW_EPHEMERAL_MODE=true python action.py
         answers 'SELECT count(*) FROM task_run' 1
-    """),
-    Application("wagtail", PyPI(f"wagtail==8.0.1 {PSYCOPG3}"), """
+    """,
+    ),
+    Application(
+        "wagtail",
+        PyPI(f"wagtail==8.0.1 {PSYCOPG3}"),
+        """
         wagtail start pages
         cp local.py pages/pages/settings/
         python pages/manage.py migrate --noinput
-    """, """
+    """,
+        """
         python pages/manage.py createsuperuser --noinput --username alice --email alice@example.org
         python pages/manage.py shell < action.py
-    """),
-    Application("tryton", PyPI(f"trytond==8.2.1 trytond_party==8.2.* {PSYCOPG3}"), """
+    """,
+    ),
+    Application(
+        "tryton",
+        PyPI(f"trytond==8.2.1 trytond_party==8.2.* {PSYCOPG3}"),
+        """
         echo 'a long password' > password
         export TRYTOND_DATABASE__URI=${URL%/*}/ TRYTONPASSFILE=password
         trytond-admin -d postgres -u party --activate-dependencies --email alice@example.org
-    """, 'TRYTOND_DATABASE__URI=${URL%/*}/ python action.py'),
-    Application("dbt", PyPI("dbt-postgres==1.11.0 dbt-core==1.11.16"), """
+    """,
+        "TRYTOND_DATABASE__URI=${URL%/*}/ python action.py",
+    ),
+    Application(
+        "dbt",
+        PyPI("dbt-postgres==1.11.0 dbt-core==1.11.16"),
+        """
         psql -f source.sql
         dbt build
-    """, """
+    """,
+        """
         psql -c "INSERT INTO orders VALUES (1001, 1, 5, 'open'); UPDATE orders SET state = 'paid' WHERE id = 1"
         dbt build
         answers 'SELECT count(*), sum(total) FROM marts.totals' '10|500505'
@@ -124,22 +193,37 @@ APPLICATIONS = [
         answers 'SELECT state FROM marts.history WHERE id = 1 AND dbt_valid_to IS NOT NULL' open
         dbt docs generate
         grep -q model.shop.ledger target/catalog.json
-    """),
-    Application("postgraphile", Npm("postgraphile@4.14.1"), "psql -f schema.sql", """
+    """,
+    ),
+    Application(
+        "postgraphile",
+        Npm("postgraphile@4.14.1"),
+        "psql -f schema.sql",
+        """
         postgraphile -c "$URL" -s blog --default-role visitor --host 127.0.0.1 --port "$PORT" &
         eventually listens
         node action.js
-    """),
-    Application("pgtap", Debian("postgresql-15-pgtap libtap-parser-sourcehandler-pgtap-perl"), """
+    """,
+    ),
+    Application(
+        "pgtap",
+        Debian("postgresql-15-pgtap libtap-parser-sourcehandler-pgtap-perl"),
+        """
         psql -q -f /usr/share/postgresql/15/extension/pgtap--1.2.0.sql -f schema.sql
-    """, """
+    """,
+        """
         pg_prove --verbose passing.sql
         pg_prove --verbose --runtests --schema checks
         pg_prove failing.sql > output && exit 1
         grep 'Failed 4/4 subtests' output
-    """),
+    """,
+    ),
     # The collector bgwriter of this release reads columns that PostgreSQL 17 has removed.
-    Application("postgres-exporter", Debian("prometheus-postgres-exporter"), "pgbench --initialize --init-steps dtp", """
+    Application(
+        "postgres-exporter",
+        Debian("prometheus-postgres-exporter"),
+        "pgbench --initialize --init-steps dtp",
+        """
         DATA_SOURCE_NAME="$URL?sslmode=disable" prometheus-postgres-exporter --no-collector.bgwriter --web.listen-address "127.0.0.1:$PORT" 2> log &
         eventually listens
         curl -fsS -o metrics "127.0.0.1:$PORT/metrics"
@@ -149,9 +233,14 @@ APPLICATIONS = [
         grep '^pg_stat_database_xact_commit{.*datname="postgres".*} [1-9]' metrics
         grep '^pg_stat_activity_count{datname="postgres".*state="active".*} 1' metrics
         grep '^pg_settings_max_connections{.*} [1-9]' metrics
-    """),
+    """,
+    ),
     # PgBouncer refuses to run as root, which everybody is in the namespace.
-    Application("pgbouncer", Debian("pgbouncer"), "pgbench --initialize", """
+    Application(
+        "pgbouncer",
+        Debian("pgbouncer"),
+        "pgbench --initialize",
+        """
         printf '[databases]\\n* = host=%s port=%s\\n[pgbouncer]\\nlisten_port = %s\\n' "$PGHOST" "$PGPORT" "$PORT" | cat - pool.ini > pgbouncer.ini
         unshare --map-user=1 /usr/sbin/pgbouncer pgbouncer.ini &
         eventually listens
@@ -163,21 +252,31 @@ APPLICATIONS = [
         eventually answers "SELECT count(*) FROM pg_stat_activity WHERE query = 'SELECT pg_sleep(600)'" 1
         kill -INT $!
         eventually grep 'canceling statement due to user request' output
-    """),
-    Application("redmine", Debian("redmine redmine-pgsql"), """
+    """,
+    ),
+    Application(
+        "redmine",
+        Debian("redmine redmine-pgsql"),
+        """
         . ./environment.sh
         rake db:migrate
         rake redmine:load_default_data
-    """, """
+    """,
+        """
         . ./environment.sh
         bin/rails runner ~/action.rb
-    """),
-    Application("mediawiki", Debian("mediawiki php-cli php-pgsql"), """
+    """,
+    ),
+    Application(
+        "mediawiki",
+        Debian("mediawiki php-cli php-pgsql"),
+        """
         . ./environment.sh
         run install --confpath ~ --dbtype postgres --dbserver "$PGHOST" --dbport "$PGPORT" --dbname postgres \\
             --dbuser postgres --dbpass password --pass 'a long password' Wiki Alice
         run update --quick
-    """, """
+    """,
+        """
         . ./environment.sh
         echo 'A first text.' | run edit --user Alice Fox
         echo 'The quick brown fox jumps over the [[Dog]]. [[Category:Animals]]' | run edit --user Alice Fox
@@ -192,11 +291,16 @@ APPLICATIONS = [
         ask 'list=recentchanges&rcprop=loginfo' '"logtype":"move"'
         echo 'Red fox' | run deleteBatch
         answers 'SELECT count(*) FROM mediawiki.archive' 3
-    """),
-    Application("gitea", CondaForge("gitea=1.25.5"), """
+    """,
+    ),
+    Application(
+        "gitea",
+        CondaForge("gitea=1.25.5"),
+        """
         . ./environment.sh
         gitea migrate
-    """, """
+    """,
+        """
         . ./environment.sh
         gitea admin user create --admin --username alice --password password --email alice@example.org --must-change-password=false
         gitea web --port "$PORT" &
@@ -212,9 +316,14 @@ APPLICATIONS = [
         shows api/v1/users/alice/heatmap '"contributions":[1-9]'
         shows alice/notes/issues/1 Often
         shows alice/notes/activity 'A fix'
-    """),
+    """,
+    ),
     Application("minion", Debian("libminion-perl libmojo-pg-perl"), "perl action.pl", "perl action.pl jobs"),
-    Application("powerdns", Debian("pdns-server pdns-backend-pgsql pdns-tools"), "psql -f /usr/share/pdns-backend-pgsql/schema/schema.pgsql.sql", """
+    Application(
+        "powerdns",
+        Debian("pdns-server pdns-backend-pgsql pdns-tools"),
+        "psql -f /usr/share/pdns-backend-pgsql/schema/schema.pgsql.sql",
+        """
         util() { pdnsutil --config-dir . "$@"; }
         util load-zone example.org example.org.zone
         util secure-zone example.org
@@ -227,5 +336,6 @@ APPLICATIONS = [
         util rectify-zone example.org
         sdig 127.0.0.1 "$PORT" www.example.org A | grep 192.0.2.2
         sdig 127.0.0.1 "$PORT" other.example.org A dnssec | grep '^1.ns.example.org.*NSEC.www.example.org'
-    """),
+    """,
+    ),
 ]

@@ -52,7 +52,9 @@ class PyPI(Packages):
         if not uv.exists():
             venv.create(target.parent / "uv", with_pip=True)
             subprocess.run([uv.with_name("pip"), "install", "--quiet", UV], check=True)
-        subprocess.run([uv, "venv", "--quiet", "--clear", "--python", self.interpreter(target.parent), target], check=True)
+        subprocess.run(
+            [uv, "venv", "--quiet", "--clear", "--python", self.interpreter(target.parent), target], check=True
+        )
         quiet = ["--quiet", "--exclude-newer", PACKAGES_BEFORE, "--python", target]
         subprocess.run([uv, "pip", "install", *quiet, *self.names.split()], check=True)
 
@@ -77,8 +79,23 @@ class Npm(Packages):
 class CondaForge(Packages):
     def install(self, target):
         if not shutil.which("micromamba"):
-            sys.exit(f"{self.names} comes from conda-forge: install micromamba, or name the other applications with --only")
-        subprocess.run(["micromamba", "create", "--quiet", "--yes", "--prefix", target, "--channel", "conda-forge", *self.names.split()], check=True)
+            sys.exit(
+                f"{self.names} comes from conda-forge: install micromamba, or name the other applications with --only"
+            )
+        subprocess.run(
+            [
+                "micromamba",
+                "create",
+                "--quiet",
+                "--yes",
+                "--prefix",
+                target,
+                "--channel",
+                "conda-forge",
+                *self.names.split(),
+            ],
+            check=True,
+        )
 
 
 class Debian(Packages):
@@ -91,12 +108,23 @@ class Debian(Packages):
     def install(self, target):
         target.mkdir(exist_ok=True)
         with tempfile.TemporaryDirectory(dir=target) as archives:
-            options = ["-qq", "--download-only", "--reinstall", "--no-install-recommends", "-oDebug::NoLocking=1", "-oAPT::Sandbox::User=root"]
-            subprocess.run(["apt-get", "install", *options, f"-oDir::Cache::archives={archives}", *self.names.split()], check=True)
+            options = [
+                "-qq",
+                "--download-only",
+                "--reinstall",
+                "--no-install-recommends",
+                "-oDebug::NoLocking=1",
+                "-oAPT::Sandbox::User=root",
+            ]
+            subprocess.run(
+                ["apt-get", "install", *options, f"-oDir::Cache::archives={archives}", *self.names.split()], check=True
+            )
             for package in target.glob("*/*.deb"):
                 subprocess.run(["dpkg-deb", "--extract", package, target], check=True)
                 if package.name.startswith(f"{self.names.split()[0]}_"):
-                    (target / "version").write_bytes(subprocess.check_output(["dpkg-deb", "--field", package, "Version"]))
+                    (target / "version").write_bytes(
+                        subprocess.check_output(["dpkg-deb", "--field", package, "Version"])
+                    )
         # Debian 12 keeps the contents of these folders in /usr.
         for top in ("bin", "sbin", "lib"):
             if (target / top).exists():

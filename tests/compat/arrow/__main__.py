@@ -17,4 +17,8 @@ if "--help" in sys.argv:
     print(__doc__)
 else:
     restart_with_packages()
-    unittest.main(None, argv=["./dev compat arrow", *sys.argv[1:], *(f"tests.compat.arrow.{name}" for name in MODULES)], warnings="ignore")
+    unittest.main(
+        None,
+        argv=["./dev compat arrow", *sys.argv[1:], *(f"tests.compat.arrow.{name}" for name in MODULES)],
+        warnings="ignore",
+    )

@@ -47,13 +47,21 @@ class Case(unittest.TestCase):
         self.sql = self.connect()
 
     def connect(self, user="postgres"):
-        options = {"host": "127.0.0.1", "port": self.node.sql[0], "user": user, "dbname": self.database, "options": "-c statement_timeout=60s"}
+        options = {
+            "host": "127.0.0.1",
+            "port": self.node.sql[0],
+            "user": user,
+            "dbname": self.database,
+            "options": "-c statement_timeout=60s",
+        }
         return self.enterContext(psycopg.connect(**options, autocommit=True))
 
     def flight(self, user="postgres", autocommit=True):
         options = {"username": user, "password": "any", "adbc.flight.sql.rpc.call_header.database": self.database}
         options |= {f"adbc.flight.sql.rpc.timeout_seconds.{kind}": "60" for kind in ("query", "fetch", "update")}
-        connection = adbc_driver_flightsql.dbapi.connect(f"grpc://127.0.0.1:{self.node.flight[0]}", options, autocommit=autocommit)
+        connection = adbc_driver_flightsql.dbapi.connect(
+            f"grpc://127.0.0.1:{self.node.flight[0]}", options, autocommit=autocommit
+        )
         return self.enterContext(connection)
 
     def cursor(self, **options):

@@ -31,13 +31,17 @@ class FlightCase(Case):
     def new_client(self):
         """Returns a client with a TCP connection of its own."""
         options = [("grpc.use_local_subchannel_pool", 1)]
-        return self.enterContext(pyarrow.flight.connect(f"grpc://127.0.0.1:{self.node.flight[0]}", generic_options=options))
+        return self.enterContext(
+            pyarrow.flight.connect(f"grpc://127.0.0.1:{self.node.flight[0]}", generic_options=options)
+        )
 
     def plain_client(self, *headers, user="postgres"):
         """Returns a client that has logged in, and the options for its calls."""
         client = self.new_client()
         login = pyarrow.flight.FlightCallOptions(headers=[(b"database", self.database.encode())], timeout=30)
-        return client, pyarrow.flight.FlightCallOptions(headers=[client.authenticate_basic_token(user, "x", login), *headers], timeout=30)
+        return client, pyarrow.flight.FlightCallOptions(
+            headers=[client.authenticate_basic_token(user, "x", login), *headers], timeout=30
+        )
 
     def wait_for_sessions(self, condition, count):
         others = f"SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid() AND {condition}"
@@ -47,7 +51,9 @@ class FlightCase(Case):
 class Statements(FlightCase):
     def test_a_write_runs_without_doget(self):
         client, options = self.plain_client()
-        flight = client.get_flight_info(command("CommandStatementQuery", (1, b"INSERT INTO t VALUES (1, 'a') RETURNING id")), options)
+        flight = client.get_flight_info(
+            command("CommandStatementQuery", (1, b"INSERT INTO t VALUES (1, 'a') RETURNING id")), options
+        )
         self.assertEqual(self.rows("TABLE t"), [(1, "a")])
         [endpoint] = flight.endpoints
         table = client.do_get(endpoint.ticket, options).read_all()
@@ -58,7 +64,9 @@ class Statements(FlightCase):
             self.cursor().execute("INSERT INTO t VALUES (1, 'a')")
 
     def test_a_write_whose_result_arrow_cannot_hold_changes_nothing(self):
-        insert = "INSERT INTO t SELECT generate_series(1, 50000) RETURNING CASE WHEN id = {} THEN 'NaN' END::numeric(5, 2)"
+        insert = (
+            "INSERT INTO t SELECT generate_series(1, 50000) RETURNING CASE WHEN id = {} THEN 'NaN' END::numeric(5, 2)"
+        )
         for failing_row in [1, 50000]:
             with self.fails("0A000"):
                 self.cursor().execute(insert.format(failing_row))
@@ -88,19 +96,28 @@ class Statements(FlightCase):
     def test_statements_of_other_kinds(self):
         cursor = self.cursor()
         self.assertEqual(cursor.execute("SHOW server_encoding").fetchall(), [("UTF8",)])
-        self.assertEqual(cursor.execute("SELECT ROW(1, 'a'), NULL, 'x', pg_sleep(0)").fetchall(), [("(1,a)", None, "x", "")])
+        self.assertEqual(
+            cursor.execute("SELECT ROW(1, 'a'), NULL, 'x', pg_sleep(0)").fetchall(), [("(1,a)", None, "x", "")]
+        )
         self.assertEqual(cursor.execute("SELECT FROM generate_series(1, 3)").fetch_arrow_table().num_rows, 3)
         cursor.execute("PREPARE p AS SELECT 1.5, '1 day'::interval")
         self.assertEqual(cursor.execute("EXECUTE p").fetchall(), [("1.5", "1 day")])
         cursor.execute(f"COPY t TO 'file://{self.new_folder()}' (FORMAT parquet)")
-        for statement, sqlstate in [("COPY t FROM STDIN", "0A000"), ("COPY t TO STDOUT", "0A000"), ("SELECT 1; SELECT 2", "42601"), ("TABLE x", "42P01")]:
+        for statement, sqlstate in [
+            ("COPY t FROM STDIN", "0A000"),
+            ("COPY t TO STDOUT", "0A000"),
+            ("SELECT 1; SELECT 2", "42601"),
+            ("TABLE x", "42P01"),
+        ]:
             with self.subTest(statement), self.fails(sqlstate):
                 cursor.execute(statement)
         self.assertEqual(cursor.execute("SELECT 1").fetchall(), [(1,)])
 
     def test_large_batches_are_split_and_late_errors_arrive(self):
         cursor = self.cursor()
-        self.sql.execute("INSERT INTO t SELECT n, repeat('x', CASE WHEN n > 960 THEN 500000 ELSE 1 END) FROM generate_series(1, 1000) n")
+        self.sql.execute(
+            "INSERT INTO t SELECT n, repeat('x', CASE WHEN n > 960 THEN 500000 ELSE 1 END) FROM generate_series(1, 1000) n"
+        )
         cursor.execute("SET flaredb.columnar = force")
         self.assertEqual(cursor.execute("TABLE t").fetch_arrow_table().num_rows, 1000)
         with self.fails("22012"):
@@ -124,7 +141,10 @@ class Statements(FlightCase):
 
     def test_cancel(self):
         cursor = self.cursor()
-        for query in ["SELECT pg_sleep(50)", "SELECT n FROM generate_series(1, 50000) n WHERE n < 49999 OR pg_sleep(50) IS NULL"]:
+        for query in [
+            "SELECT pg_sleep(50)",
+            "SELECT n FROM generate_series(1, 50000) n WHERE n < 49999 OR pg_sleep(50) IS NULL",
+        ]:
             canceller = threading.Timer(2, cursor.adbc_cancel)
             canceller.start()
             began = time.monotonic()
@@ -157,7 +177,9 @@ class Endpoints(FlightCase):
 
     def test_each_row_arrives_once(self):
         readers = [fetch() for fetch in self.open("SELECT generate_series(1, 300000) AS n")]
-        self.assertTrue(sorted(n for reader in readers for n in reader.read_all()["n"].to_pylist()) == list(range(1, 300001)))
+        self.assertTrue(
+            sorted(n for reader in readers for n in reader.read_all()["n"].to_pylist()) == list(range(1, 300001))
+        )
 
     def test_an_error_reaches_every_endpoint(self):
         for fetch in self.open("SELECT 1 / (100000 - n) FROM generate_series(1, 100000) n"):
@@ -181,7 +203,9 @@ class Endpoints(FlightCase):
 
     def test_only_the_same_user_reads_a_ticket(self):
         self.sql.execute("CREATE ROLE stranger LOGIN")
-        (owner, own), (stranger, foreign), (reader, same) = (self.plain_client(user=user) for user in ["postgres", "stranger", "postgres"])
+        (owner, own), (stranger, foreign), (reader, same) = (
+            self.plain_client(user=user) for user in ["postgres", "stranger", "postgres"]
+        )
         ticket = owner.get_flight_info(command("CommandStatementQuery", (1, b"SELECT 1 AS n")), own).endpoints[0].ticket
         with self.fails("08P01"):
             stranger.do_get(ticket, foreign).read_all()
@@ -309,7 +333,9 @@ class Ingest(FlightCase):
         for name, mode, closes in [("t", "append", True), ("u", "create", True), ("t", "append", False)]:
             cursor = connection.cursor()
             with self.assertRaisesRegex(Exception, "the source is gone"):
-                cursor.adbc_ingest(name, pa.RecordBatchReader.from_batches(pa.schema({"id": pa.int64()}), batches()), mode=mode)
+                cursor.adbc_ingest(
+                    name, pa.RecordBatchReader.from_batches(pa.schema({"id": pa.int64()}), batches()), mode=mode
+                )
             cursor.close() if closes else connection.adbc_get_table_types()
             self.wait_for_sessions("state = 'active'", 0)
         self.assertEqual(self.rows("SELECT count(*), to_regclass('u') FROM t"), [(0, None)])
@@ -321,11 +347,19 @@ class Catalogs(FlightCase):
         connection = self.flight()
         self.assertEqual(connection.adbc_get_info()["vendor_name"], "FlareDB")
         self.assertIn("VIEW", connection.adbc_get_table_types())
-        self.assertEqual(connection.adbc_get_table_schema("t"), pa.schema([pa.field("id", pa.int32(), False), ("v", pa.string())]))
+        self.assertEqual(
+            connection.adbc_get_table_schema("t"), pa.schema([pa.field("id", pa.int32(), False), ("v", pa.string())])
+        )
         [catalog] = connection.adbc_get_objects(db_schema_filter="pub%").read_all().to_pylist()
         [schema] = catalog["catalog_db_schemas"]
-        tables = [(table["table_name"], table["table_type"], len(table["table_columns"] or [])) for table in schema["db_schema_tables"]]
-        self.assertEqual((catalog["catalog_name"], tables), (self.database, [("nothing", "TABLE", 0), ("t", "TABLE", 2), ("w", "VIEW", 2)]))
+        tables = [
+            (table["table_name"], table["table_type"], len(table["table_columns"] or []))
+            for table in schema["db_schema_tables"]
+        ]
+        self.assertEqual(
+            (catalog["catalog_name"], tables),
+            (self.database, [("nothing", "TABLE", 0), ("t", "TABLE", 2), ("w", "VIEW", 2)]),
+        )
 
     def test_keys(self):
         self.sql.execute("CREATE TABLE c (a int REFERENCES t ON DELETE SET NULL, b int, PRIMARY KEY (b, a))")
@@ -336,7 +370,9 @@ class Catalogs(FlightCase):
             return [tuple(row.values()) for row in client.do_get(ticket, options).read_all().to_pylist()]
 
         place = (self.database, "public")
-        self.assertEqual(rows("CommandGetPrimaryKeys", (3, b"c")), [(*place, "c", "b", "c_pkey", 1), (*place, "c", "a", "c_pkey", 2)])
+        self.assertEqual(
+            rows("CommandGetPrimaryKeys", (3, b"c")), [(*place, "c", "b", "c_pkey", 1), (*place, "c", "a", "c_pkey", 2)]
+        )
         self.assertEqual(rows("CommandGetPrimaryKeys", (2, b"other"), (3, b"c")), [])
         key = [(*place, "t", "id", *place, "c", "a", 1, "c_a_fkey", "t_pkey", 3, 2)]
         self.assertEqual(rows("CommandGetImportedKeys", (3, b"c")), key)
@@ -348,10 +384,15 @@ class Catalogs(FlightCase):
     def test_privileges_and_policies(self):
         self.sql.execute("CREATE ROLE reader LOGIN; CREATE ROLE nobody; INSERT INTO t VALUES (1), (2)")
         cursor = self.cursor(user="reader")
-        for attempt in [lambda: cursor.execute("TABLE t"), lambda: cursor.adbc_ingest("t", pa.table({"id": [3]}), mode="append")]:
+        for attempt in [
+            lambda: cursor.execute("TABLE t"),
+            lambda: cursor.adbc_ingest("t", pa.table({"id": [3]}), mode="append"),
+        ]:
             with self.fails("42501"):
                 attempt()
-        self.sql.execute("GRANT SELECT ON t TO reader; ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY one ON t USING (id = 1)")
+        self.sql.execute(
+            "GRANT SELECT ON t TO reader; ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY one ON t USING (id = 1)"
+        )
         cursor.execute("SET flaredb.columnar = force")
         self.assertEqual(cursor.execute("SELECT id FROM t").fetchall(), [(1,)])
         with self.fails("28000"):

@@ -27,7 +27,11 @@ class Folders(Case):
         with concurrent.futures.ThreadPoolExecutor() as threads:
             export = threads.submit(self.connect().execute, f"COPY ({waiting}) TO {self.url}")
             try:
-                wait_for("the export's wait", 20, lambda: self.value("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'advisory'"))
+                wait_for(
+                    "the export's wait",
+                    20,
+                    lambda: self.value("SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'advisory'"),
+                )
                 with self.fails("55000"):
                     self.sql.execute(f"COPY u FROM {self.url}")
                 with self.fails("58P02"):
@@ -39,7 +43,9 @@ class Folders(Case):
                 self.sql.execute("SELECT pg_advisory_unlock(1)")
         self.assertEqual(export.result().statusmessage, "COPY 2000")
         self.assertEqual(self.sql.execute(f"COPY u FROM {self.url}").statusmessage, "COPY 2000")
-        self.assertEqual(sorted(file.name for file in self.folder.iterdir()), ["_flaredb_export.json", "part-000001.parquet"])
+        self.assertEqual(
+            sorted(file.name for file in self.folder.iterdir()), ["_flaredb_export.json", "part-000001.parquet"]
+        )
 
     def test_a_failed_export_leaves_nothing(self):
         with self.fails("22012"):
@@ -59,7 +65,10 @@ class Folders(Case):
         self.sql.execute(f"COPY (SELECT id, ({noise}) AS noise FROM t WHERE id <= 900 ORDER BY id DESC) TO {self.url}")
         parts = sorted(self.folder.glob("*.parquet"))
         self.assertGreater(len(parts), 1)
-        self.assertEqual([n for part in parts for n in pyarrow.parquet.read_table(part, columns=["id"])["id"].to_pylist()], list(range(900, 0, -1)))
+        self.assertEqual(
+            [n for part in parts for n in pyarrow.parquet.read_table(part, columns=["id"])["id"].to_pylist()],
+            list(range(900, 0, -1)),
+        )
         # A missing part is noticed before any row is read.
         parts[-1].unlink()
         with self.fails("22P04"):
@@ -94,7 +103,10 @@ class Folders(Case):
         self.sql.execute("CREATE ROLE exporter LOGIN; GRANT SELECT ON t TO exporter; GRANT INSERT ON u TO exporter")
         self.sql.execute("ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY few ON t USING (id <= 3)")
         session = self.connect("exporter")
-        for statement, role in [(f"COPY t TO {self.url}", "pg_write_server_files"), (f"COPY u FROM {self.url}", "pg_read_server_files")]:
+        for statement, role in [
+            (f"COPY t TO {self.url}", "pg_write_server_files"),
+            (f"COPY u FROM {self.url}", "pg_read_server_files"),
+        ]:
             with self.fails("42501"):
                 session.execute(statement)
             self.sql.execute(f"GRANT {role} TO exporter")
@@ -125,7 +137,10 @@ class Loads(Case):
         with self.fails("23514"):
             self.copy_in("t (id, v)", data)
         self.copy_in("t (id, v)", data, condition="WHERE id < 100")
-        self.assertEqual(self.rows("SELECT tableoid::regclass::text, v, twice, n > 0 FROM t ORDER BY id"), [("low", "A", 2, True), ("high", "B", 40, True)])
+        self.assertEqual(
+            self.rows("SELECT tableoid::regclass::text, v, twice, n > 0 FROM t ORDER BY id"),
+            [("low", "A", 2, True), ("high", "B", 40, True)],
+        )
 
     def test_columns_match_by_name(self):
         self.sql.execute("CREATE TABLE t (a int, b int)")
@@ -155,28 +170,53 @@ class Loads(Case):
         for data in [b"", b"PAR1", own[:-9], own[1:], b"id,v\n1,a\n"]:
             with self.fails("22P04"):
                 self.copy_in("t", data)
-        for data in [own, parquet_bytes(table, compression="none"), parquet_bytes(table, data_page_version="2.0", use_dictionary=False)]:
+        for data in [
+            own,
+            parquet_bytes(table, compression="none"),
+            parquet_bytes(table, data_page_version="2.0", use_dictionary=False),
+        ]:
             for _ in range(150):
                 changed, at = bytearray(data), draws.randrange(len(data))
                 changed[at] ^= draws.choice([1, 0x80, 0xFF, draws.randrange(1, 256)])
                 try:
                     with self.sql.transaction(force_rollback=True):
                         self.copy_in("t", changed)
-                        self.assertTrue(data is not own or self.rows("SELECT * FROM t ORDER BY id") == wanted, f"byte {at}")
+                        self.assertTrue(
+                            data is not own or self.rows("SELECT * FROM t ORDER BY id") == wanted, f"byte {at}"
+                        )
                 except (psycopg.DataError, psycopg.NotSupportedError):
                     pass
         self.assertEqual(self.value("SELECT count(*) FROM t"), 0)
 
     def test_delta_encodings_dictionaries_and_fixed_lists(self):
         self.sql.execute("CREATE TABLE t (id int, v text, l text[], d text, f int[])")
-        rows = [(n, f"{n:05}" * (n % 9) if n % 5 else None, ["a" * (n % 40), None], str(n % 3), [n, 1]) for n in range(3000)]
-        types = [pa.int32(), pa.string(), pa.list_(pa.string()), pa.dictionary(pa.int32(), pa.string()), pa.list_(pa.int32(), 2)]
-        table = pa.table([pa.array(column, of) for column, of in zip(zip(*rows), types)], names=["id", "v", "l", "d", "f"])
+        rows = [
+            (n, f"{n:05}" * (n % 9) if n % 5 else None, ["a" * (n % 40), None], str(n % 3), [n, 1]) for n in range(3000)
+        ]
+        types = [
+            pa.int32(),
+            pa.string(),
+            pa.list_(pa.string()),
+            pa.dictionary(pa.int32(), pa.string()),
+            pa.list_(pa.int32(), 2),
+        ]
+        table = pa.table(
+            [pa.array(column, of) for column, of in zip(zip(*rows), types)], names=["id", "v", "l", "d", "f"]
+        )
         for encoding in ["DELTA_LENGTH_BYTE_ARRAY", "DELTA_BYTE_ARRAY"]:
             for version, codec in [("1.0", "gzip"), ("2.0", "gzip"), ("2.0", "zstd"), ("2.0", "lz4")]:
                 self.sql.execute("TRUNCATE t")
                 encodings = {"v": encoding, "l.list.element": encoding}
-                self.copy_in("t", parquet_bytes(table, use_dictionary=False, column_encoding=encodings, data_page_version=version, compression=codec))
+                self.copy_in(
+                    "t",
+                    parquet_bytes(
+                        table,
+                        use_dictionary=False,
+                        column_encoding=encodings,
+                        data_page_version=version,
+                        compression=codec,
+                    ),
+                )
                 self.assertTrue(self.rows("TABLE t ORDER BY id") == rows, (encoding, version))
 
     def test_many_zstd_columns_load_and_brotli_is_refused(self):

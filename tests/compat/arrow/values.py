@@ -19,7 +19,13 @@ DEFINITIONS = """
     CREATE DOMAIN price AS numeric(6, 2) CHECK (VALUE >= 0); CREATE DOMAIN numbers AS int[]
 """
 TEXTS = ["", "\\N", "\\.", 'tab\t line\n return\r "quote" \\ ü 🦀', "x" * 100_000]
-TIMESTAMPS = ["-infinity", "4714-11-24 00:00:00 BC", "1969-12-31 23:59:59.999999", "294246-12-31 23:59:59.999999", "infinity"]
+TIMESTAMPS = [
+    "-infinity",
+    "4714-11-24 00:00:00 BC",
+    "1969-12-31 23:59:59.999999",
+    "294246-12-31 23:59:59.999999",
+    "infinity",
+]
 UUID, JSON = pa.uuid(), pa.json_()
 # The SQL type, the Arrow type and literals.
 TYPES = [
@@ -29,7 +35,11 @@ TYPES = [
     ("bigint", pa.int64(), ["-9223372036854775808", "9223372036854775807"]),
     ("oid", pa.uint32(), ["0", "4294967295"]),
     ("real", pa.float32(), ["NaN", "-Infinity", "Infinity", "-0", "1e-45", "3.4028235e38", "0.1"]),
-    ("double precision", pa.float64(), ["NaN", "-Infinity", "Infinity", "-0", "5e-324", "1.7976931348623157e308", "0.1"]),
+    (
+        "double precision",
+        pa.float64(),
+        ["NaN", "-Infinity", "Infinity", "-0", "5e-324", "1.7976931348623157e308", "0.1"],
+    ),
     ("numeric(1, 0)", pa.decimal128(1, 0), ["-9", "9"]),
     ("numeric(18, 2)", pa.decimal128(18, 2), ["-9999999999999999.99", "0", "0.01"]),
     ("numeric(38, 0)", pa.decimal128(38, 0), ["9" * 38, "-" + "9" * 38]),
@@ -51,7 +61,11 @@ TYPES = [
     ("timestamp", pa.timestamp("us"), TIMESTAMPS),
     ("timestamp(0)", pa.timestamp("us"), ["2024-02-29 12:00:01"]),
     ("timestamptz", pa.timestamp("us", "UTC"), TIMESTAMPS),
-    ("interval", pa.string(), ["1200 hours", "-1 year -2 mons +3 days -00:00:00.000001", "178000000 years", "infinity", "-infinity"]),
+    (
+        "interval",
+        pa.string(),
+        ["1200 hours", "-1 year -2 mons +3 days -00:00:00.000001", "178000000 years", "infinity", "-infinity"],
+    ),
     ("uuid", UUID, ["00000000-0000-0000-0000-000000000000", "ffffffff-ffff-ffff-ffff-ffffffffffff"]),
     ("json", JSON, ['{"a": 1,  "a": 1e400}', "null", '"text"']),
     ("jsonb", JSON, ['{"a": [0.10000000000000000001, null]}', "null"]),
@@ -108,14 +122,29 @@ TYPES = [
     ("regclass[]", pa.string(), ["{pg_class}"]),
 ]
 # Settings that change the text of values, and must not change what is exported or imported.
-ODD_SETTINGS = ["DateStyle = 'SQL, DMY'", "IntervalStyle = sql_standard", "TimeZone = 'Asia/Kathmandu'", "extra_float_digits = -5", "bytea_output = escape"]
+ODD_SETTINGS = [
+    "DateStyle = 'SQL, DMY'",
+    "IntervalStyle = sql_standard",
+    "TimeZone = 'Asia/Kathmandu'",
+    "extra_float_digits = -5",
+    "bytea_output = escape",
+]
 # The columnar engine takes no part with `off`. With `force`, its batches reach the client.
 ENGINES = ["off", "force"]
 
 
 def plain(values):
     """Makes values comparable: NaN equals itself, and -0 differs from 0."""
-    return [plain(v) if isinstance(v, list) else repr(v) if isinstance(v, float) else v.bytes if isinstance(v, uuid.UUID) else v for v in values]
+    return [
+        plain(v)
+        if isinstance(v, list)
+        else repr(v)
+        if isinstance(v, float)
+        else v.bytes
+        if isinstance(v, uuid.UUID)
+        else v
+        for v in values
+    ]
 
 
 class RoundTrips(Case):
@@ -136,7 +165,9 @@ class RoundTrips(Case):
 
     def check_copied(self):
         original, copied = self.texts("original"), self.texts("copied")
-        self.assertEqual({name: (original[name], copied[name]) for name in original if original[name] != copied[name]}, {})
+        self.assertEqual(
+            {name: (original[name], copied[name]) for name in original if original[name] != copied[name]}, {}
+        )
         self.sql.execute("DELETE FROM copied")
 
     def check_arrow(self, table):
@@ -145,7 +176,9 @@ class RoundTrips(Case):
         for n, (name, arrow_type, _) in enumerate(TYPES):
             self.assertEqual(table[f"c{n}"].type, arrow_type, name)
             if arrow_type in (pa.string(), JSON):
-                self.assertEqual([None if text is None else text.encode() for text in table[f"c{n}"].to_pylist()], texts[name], name)
+                self.assertEqual(
+                    [None if text is None else text.encode() for text in table[f"c{n}"].to_pylist()], texts[name], name
+                )
 
     def test_parquet(self):
         self.fill()
@@ -169,13 +202,23 @@ class RoundTrips(Case):
         self.check_arrow(table)
         self.assertEqual(cursor.adbc_ingest("copied", table, mode="append"), len(table))
         self.check_copied()
-        cursor.executemany(f"INSERT INTO copied VALUES ({', '.join(f'${n + 1}' for n in range(table.num_columns))})", table)
+        cursor.executemany(
+            f"INSERT INTO copied VALUES ({', '.join(f'${n + 1}' for n in range(table.num_columns))})", table
+        )
         self.check_copied()
 
     def test_both_engines_give_the_same_arrow(self):
         self.fill()
         cursor, columnar = self.cursor(), 0
-        computed = ["c8 * 2", "(c8 / 7)::numeric(20, 3)", "c18 || ''", "c18::character(7)", "c14::text", "ARRAY[c2]", "c25 + interval '0'"]
+        computed = [
+            "c8 * 2",
+            "(c8 / 7)::numeric(20, 3)",
+            "c18 || ''",
+            "c18::character(7)",
+            "c14::text",
+            "ARRAY[c2]",
+            "c25 + interval '0'",
+        ]
         for expression in [*(f"c{n}" for n in range(len(TYPES))), *computed]:
             query, results = f"SELECT {expression} AS x FROM original", []
             for engine in ENGINES:
@@ -197,25 +240,53 @@ class RoundTrips(Case):
         for n, (name, arrow_type, _) in enumerate(TYPES):
             with self.subTest(name):
                 # DuckDB's text must mean the same value to PostgreSQL.
-                shown = "'\\x' || hex(x)" if name == "bytea" else "replace(x::text, ' (BC)', '') || if(x::text LIKE '%(BC)%', ' BC', '')"
+                shown = (
+                    "'\\x' || hex(x)"
+                    if name == "bytea"
+                    else "replace(x::text, ' (BC)', '') || if(x::text LIKE '%(BC)%', ' BC', '')"
+                )
                 # Its calendar for time zones is not exact in far years.
-                source = f"if(isfinite(c{n}), make_timestamp(epoch_us(c{n})), c{n}::text::timestamp)" if name == "timestamptz" else f"c{n}"
+                source = (
+                    f"if(isfinite(c{n}), make_timestamp(epoch_us(c{n})), c{n}::text::timestamp)"
+                    if name == "timestamptz"
+                    else f"c{n}"
+                )
                 if not pa.types.is_list(arrow_type):
-                    cells = [cell for cell, in duck.sql(f"SELECT {shown} FROM (SELECT {source} AS x FROM '{files}' ORDER BY id)").fetchall()]
-                    again = [self.reference.execute(f"SELECT %s::text::{name}", [cell]).pgresult.get_value(0, 0) for cell in cells]
+                    cells = [
+                        cell
+                        for (cell,) in duck.sql(
+                            f"SELECT {shown} FROM (SELECT {source} AS x FROM '{files}' ORDER BY id)"
+                        ).fetchall()
+                    ]
+                    again = [
+                        self.reference.execute(f"SELECT %s::text::{name}", [cell]).pgresult.get_value(0, 0)
+                        for cell in cells
+                    ]
                     self.assertEqual(again, texts[name])
                 if not any(word in name for word in ("date", "timestamp")):
                     wanted = plain(expected[f"c{n}"].to_pylist())
-                    self.assertEqual(plain(cell for cell, in duck.sql(f"SELECT c{n} FROM '{files}' ORDER BY id").fetchall()), wanted)
-                    self.assertEqual(plain(polars.read_parquet(files, columns=[f"c{n}"]).to_arrow()[0].to_pylist()), wanted)
+                    self.assertEqual(
+                        plain(cell for (cell,) in duck.sql(f"SELECT c{n} FROM '{files}' ORDER BY id").fetchall()),
+                        wanted,
+                    )
+                    self.assertEqual(
+                        plain(polars.read_parquet(files, columns=[f"c{n}"]).to_arrow()[0].to_pylist()), wanted
+                    )
 
     def test_values_that_would_change_are_refused(self):
         cursor = self.cursor()
         for engine in ENGINES:
             self.sql.execute(f"SET flaredb.columnar = {engine}")
             cursor.execute(f"SET flaredb.columnar = {engine}")
-            for name, literal in [("numeric(5, 2)", "NaN"), ("time", "24:00:00"), ("int[]", "{{1},{2}}"), ("int[]", "[0:1]={1,2}")]:
-                self.sql.execute(f"DROP TABLE IF EXISTS t; CREATE TABLE t (x {name}); INSERT INTO t VALUES ('{literal}')")
+            for name, literal in [
+                ("numeric(5, 2)", "NaN"),
+                ("time", "24:00:00"),
+                ("int[]", "{{1},{2}}"),
+                ("int[]", "[0:1]={1,2}"),
+            ]:
+                self.sql.execute(
+                    f"DROP TABLE IF EXISTS t; CREATE TABLE t (x {name}); INSERT INTO t VALUES ('{literal}')"
+                )
                 with self.fails("0A000"):
                     self.copy_out("t")
                 with self.fails("0A000"):
@@ -224,7 +295,9 @@ class RoundTrips(Case):
                 self.assertEqual(self.rows("SELECT x::text FROM t"), [(literal,)] * 2)
 
     def test_filters_of_readers_keep_nan(self):
-        self.sql.execute(f"COPY (SELECT unnest('{{1,NaN,1}}'::float8[]) AS x) TO 'file://{(folder := self.new_folder())}' (FORMAT parquet)")
+        self.sql.execute(
+            f"COPY (SELECT unnest('{{1,NaN,1}}'::float8[]) AS x) TO 'file://{(folder := self.new_folder())}' (FORMAT parquet)"
+        )
         self.assertEqual(duckdb.sql(f"SELECT count(*) FROM '{folder}/*.parquet' WHERE x = 1").fetchall(), [(2,)])
         self.assertTrue(math.isnan(pyarrow.parquet.read_table(folder, filters=[("x", "!=", 1.0)])["x"][0].as_py()))
 
@@ -261,7 +334,11 @@ class ForeignValues(Case):
         (pa.array([[[1, 2], [3, None]]]), "int[]", "{{1,2},{3,NULL}}"),
         (pa.array([[[1], [2, 3]]]), "int[]", "22P02"),
         (pa.array([[0.5, 2]], pa.list_(pa.float32(), 2)), "vector", "[0.5,2]"),
-        (pa.array([{"a": [1, None], 'b"': "\n", "c": math.inf}]), "jsonb", '{"a": [1, null], "c": "inf", "b\\"": "\\n"}'),
+        (
+            pa.array([{"a": [1, None], 'b"': "\n", "c": math.inf}]),
+            "jsonb",
+            '{"a": [1, null], "c": "inf", "b\\"": "\\n"}',
+        ),
         (pa.array([[(1, True)]], pa.map_(pa.int32(), pa.bool_())), "jsonb", '{"1": true}'),
     ]
 
@@ -283,7 +360,11 @@ class ForeignValues(Case):
     def test_from_ingest(self):
         cursor = self.cursor()
         only_in_arrow = [
-            (pa.array([(-14, 3, -1000)], pa.month_day_nano_interval()), "interval", "-1 years -2 mons +3 days -00:00:00.000001"),
+            (
+                pa.array([(-14, 3, -1000)], pa.month_day_nano_interval()),
+                "interval",
+                "-1 years -2 mons +3 days -00:00:00.000001",
+            ),
             (pa.array([decimal.Decimal("1200")], pa.decimal128(2, -2)), "int", "1200"),
         ]
         self.check(lambda name, table: cursor.adbc_ingest(name, table, mode="append"), self.CASES + only_in_arrow)
@@ -291,7 +372,9 @@ class ForeignValues(Case):
     def test_zones_and_member_types_of_duckdb(self):
         self.sql.execute("CREATE TABLE t (at timetz, doc jsonb); SET TimeZone = 'Asia/Tokyo'")
         path, key = self.new_folder(), "00000000-0000-0000-0000-000000000001"
-        duckdb.sql(f"""COPY (SELECT timetz '10:00:00+00' AS "at", {{'a': '[1]'::json, 'u': ['{key}'::uuid]}} AS doc) TO '{path}' (FORMAT parquet)""")
+        duckdb.sql(
+            f"""COPY (SELECT timetz '10:00:00+00' AS "at", {{'a': '[1]'::json, 'u': ['{key}'::uuid]}} AS doc) TO '{path}' (FORMAT parquet)"""
+        )
         self.copy_in("t", path.read_bytes())
         self.assertEqual(self.rows("SELECT at::text, doc FROM t"), [("10:00:00+00", {"a": [1], "u": [key]})])
 
@@ -304,8 +387,12 @@ class ForeignValues(Case):
     def test_files_of_duckdb_and_polars(self):
         self.sql.execute("CREATE TABLE t (d date, s timestamp, u uuid); CREATE TABLE i (x interval)")
         (folder := self.new_folder()).mkdir()
-        duckdb.sql(f"COPY (SELECT '-infinity'::date d, '-infinity'::timestamp s, '{uuid.UUID(int=7)}'::uuid u) TO '{folder}/a.parquet'")
-        frame = polars.DataFrame({"U": [str(uuid.UUID(int=8))], "s": [datetime.datetime(2024, 1, 2)], "d": [datetime.date(2024, 1, 3)]})
+        duckdb.sql(
+            f"COPY (SELECT '-infinity'::date d, '-infinity'::timestamp s, '{uuid.UUID(int=7)}'::uuid u) TO '{folder}/a.parquet'"
+        )
+        frame = polars.DataFrame(
+            {"U": [str(uuid.UUID(int=8))], "s": [datetime.datetime(2024, 1, 2)], "d": [datetime.date(2024, 1, 3)]}
+        )
         frame.write_parquet(folder / "b.parquet")
         self.sql.execute(f"COPY t FROM 'file://{folder}' (FORMAT parquet)")
         wanted = [("-infinity", "-infinity", uuid.UUID(int=7)), ("2024-01-03", "2024-01-02 00:00:00", uuid.UUID(int=8))]

@@ -30,13 +30,23 @@ ENDED = (0, 1, 5)
 
 
 def arguments():
-    parser = argparse.ArgumentParser(prog="./dev compat client-suites", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev compat client-suites", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--only", default=",".join(SUITES), help="names, with commas between (%(default)s)")
-    parser.add_argument("--apps", default=",".join(Django.apps), help="Django's apps or dotted names of tests, with commas between")
-    parser.add_argument("--app-seconds", type=int, default=Django.seconds, help="the time limit of each of them (%(default)s)")
-    parser.add_argument("--differences", type=pathlib.Path, help="the tests that fail only on FlareDB go there, with their reasons")
+    parser.add_argument(
+        "--apps", default=",".join(Django.apps), help="Django's apps or dotted names of tests, with commas between"
+    )
+    parser.add_argument(
+        "--app-seconds", type=int, default=Django.seconds, help="the time limit of each of them (%(default)s)"
+    )
+    parser.add_argument(
+        "--differences", type=pathlib.Path, help="the tests that fail only on FlareDB go there, with their reasons"
+    )
     parser.add_argument("--dir", type=pathlib.Path, help="where the clients and suites are kept")
-    parser.add_argument("--mirror", default="https://github.com", help="URL or folder with the repositories OWNER/NAME (%(default)s)")
+    parser.add_argument(
+        "--mirror", default="https://github.com", help="URL or folder with the repositories OWNER/NAME (%(default)s)"
+    )
     options = parser.parse_args()
     options.only = options.only.split(",")
     Django.apps, Django.seconds = options.apps.split(","), options.app_seconds
@@ -51,7 +61,12 @@ def outcomes(suite, server, folder):
     file.touch()
     port = server.sql_port()
     dsn = f"host=127.0.0.1 port={port} user=postgres dbname=postgres"
-    environment = {"SUITES_OUTCOMES": str(file), "SUITES_SECONDS": str(TEST_SECONDS), "SUITES_DSN": dsn, "PYTHONPATH": str(HERE)}
+    environment = {
+        "SUITES_OUTCOMES": str(file),
+        "SUITES_SECONDS": str(TEST_SECONDS),
+        "SUITES_DSN": dsn,
+        "PYTHONPATH": str(HERE),
+    }
     environment = {**os.environ, **environment, **suite.environment(port)}
     for command in suite.commands(port):
         lines, end = -1, time.monotonic() + suite.seconds
@@ -61,7 +76,9 @@ def outcomes(suite, server, folder):
             suite.prepare(dsn)
             with log.open("a") as output, contextlib.suppress(subprocess.TimeoutExpired):
                 streams = {"stdin": subprocess.DEVNULL, "stdout": output, "stderr": output}
-                run = subprocess.run(command, cwd=suite.tests, env=environment, timeout=end - time.monotonic(), **streams)
+                run = subprocess.run(
+                    command, cwd=suite.tests, env=environment, timeout=end - time.monotonic(), **streams
+                )
                 if run.returncode in ENDED:
                     break
     if not file.stat().st_size:
@@ -89,12 +106,17 @@ def compare(suite, servers, folder, differences):
             # Numbers and names are masked, so that similar failures are counted together.
             reasons[re.sub(r"\d+", "N", reason.split("\n")[0])].append((name, reason))
     for tests in sorted(reasons.values(), key=len, reverse=True):
-        differences.write(f"==== {suite.name}, {len(tests)} times: {tests[0][1]}\n" + "".join(f"  {name}\n" for name, _ in tests))
+        differences.write(
+            f"==== {suite.name}, {len(tests)} times: {tests[0][1]}\n" + "".join(f"  {name}\n" for name, _ in tests)
+        )
     lost = collections.Counter(suite.part(name) for tests in reasons.values() for name, _ in tests)
     for part, count in collections.Counter(filter(None, map(suite.part, counted))).items():
         print(f"  {part}: {count - lost[part]} of {count}")
     failed = sum(map(len, reasons.values()))
-    print(f"{suite.name} {suite.version}: {len(counted) - failed} of {len(counted)} tests that PostgreSQL passes", flush=True)
+    print(
+        f"{suite.name} {suite.version}: {len(counted) - failed} of {len(counted)} tests that PostgreSQL passes",
+        flush=True,
+    )
 
 
 def main():

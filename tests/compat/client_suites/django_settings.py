@@ -2,7 +2,12 @@
 
 import os
 
-SERVER = {"ENGINE": "django.db.backends.postgresql", "HOST": "127.0.0.1", "PORT": os.environ["PGPORT"], "USER": "postgres"}
+SERVER = {
+    "ENGINE": "django.db.backends.postgresql",
+    "HOST": "127.0.0.1",
+    "PORT": os.environ["PGPORT"],
+    "USER": "postgres",
+}
 DATABASES = {alias: {**SERVER, "NAME": "postgres", "TEST": {"NAME": f"test_{alias}"}} for alias in ("default", "other")}
 TEST_RUNNER = "django_outcomes.Runner"
 # Settings that Django's suite requires.

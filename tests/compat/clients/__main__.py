@@ -27,10 +27,16 @@ CLIENT_SECONDS = 120
 
 
 def arguments():
-    parser = argparse.ArgumentParser(prog="./dev compat clients", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev compat clients", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--only", default=",".join(CLIENTS), help="names, with commas between (%(default)s)")
     parser.add_argument("--postgres", action="store_true", help="run them on PostgreSQL too")
-    parser.add_argument("--tls", choices=["postgres", "direct"], help="log in by SCRAM, with sslmode=verify-full and this sslnegotiation")
+    parser.add_argument(
+        "--tls",
+        choices=["postgres", "direct"],
+        help="log in by SCRAM, with sslmode=verify-full and this sslnegotiation",
+    )
     parser.add_argument("--dir", type=pathlib.Path, help="where the clients are kept")
     options = parser.parse_args()
     options.only = options.only.split(",")
@@ -57,7 +63,11 @@ def main():
         if options.tls:
             os.environ.update(servers[0].login, PGSSLNEGOTIATION=options.tls)
         tried = servers if options.postgres else servers[:1]
-        ends = {f"{name} on {server.name}": run(name, server, servers, installed) for name in options.only for server in tried}
+        ends = {
+            f"{name} on {server.name}": run(name, server, servers, installed)
+            for name in options.only
+            for server in tried
+        }
     failed, skipped = (", ".join(name for name in ends if ends[name] == end) for end in ("FAILED", "SKIPPED"))
     if failed:
         raise SystemExit(f"failed: {failed}")
@@ -83,7 +93,10 @@ def run(name, server, servers, installed):
     """Runs a client, and prints and returns its status."""
     port = str(server.sql_port())
     try:
-        if name == "pgvector" and "vector" not in dump.psql(port, "postgres", "SELECT name FROM pg_available_extensions").split():
+        if (
+            name == "pgvector"
+            and "vector" not in dump.psql(port, "postgres", "SELECT name FROM pg_available_extensions").split()
+        ):
             raise installs.Missing("the server has no pgvector")
         if name == "pg_dump":
             name = dump.version()

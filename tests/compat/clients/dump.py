@@ -221,7 +221,9 @@ def steps(port, postgres):
             for server in {port, postgres}:
                 psql(server, "postgres", ROLE)
             go_round(first, (port, postgres))
-            with_vectors = [server for server in (port, postgres) if "is available" in psql(server, "postgres", HAS_VECTOR)]
+            with_vectors = [
+                server for server in (port, postgres) if "is available" in psql(server, "postgres", HAS_VECTOR)
+            ]
             if first in with_vectors:
                 go_round(first, with_vectors, VECTORS, VECTOR_QUESTIONS)
         except Wrong as wrong:

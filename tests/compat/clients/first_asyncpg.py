@@ -14,13 +14,17 @@ BORN = datetime.date(1815, 12, 10)
 
 async def statements(connection):
     await connection.execute("DROP TABLE IF EXISTS asyncpg_people")
-    await connection.execute("CREATE TABLE asyncpg_people (id int PRIMARY KEY, name varchar(40), born date, pay numeric(10, 2))")
+    await connection.execute(
+        "CREATE TABLE asyncpg_people (id int PRIMARY KEY, name varchar(40), born date, pay numeric(10, 2))"
+    )
     insert = "INSERT INTO asyncpg_people VALUES ($1, $2, $3, $4)"
     assert await connection.execute(insert, 1, "Ada", BORN, decimal.Decimal("1.50")) == "INSERT 0 1"
     await connection.executemany(insert, [(number, f"p{number}", None, None) for number in range(2, 50)])
     row = await connection.fetchrow("SELECT * FROM asyncpg_people WHERE id = $1", 1)
     assert tuple(row) == (1, "Ada", BORN, decimal.Decimal("1.50")), row
-    page = await connection.fetch("SELECT id FROM asyncpg_people WHERE id > $1 ORDER BY id LIMIT $2 OFFSET $3", 10, 3, 2)
+    page = await connection.fetch(
+        "SELECT id FROM asyncpg_people WHERE id > $1 ORDER BY id LIMIT $2 OFFSET $3", 10, 3, 2
+    )
     assert [row["id"] for row in page] == [13, 14, 15], page
     prepared = await connection.prepare("SELECT name FROM asyncpg_people WHERE id = $1")
     assert [parameter.name for parameter in prepared.get_parameters()] == ["int4"]
@@ -68,7 +72,9 @@ async def pooled(_):
 
 def main():
     wait = asyncio.new_event_loop().run_until_complete
-    connection = wait(asyncpg.connect(**WHERE, server_settings={"application_name": "first", "search_path": "public", "jit": "off"}))
+    connection = wait(
+        asyncpg.connect(**WHERE, server_settings={"application_name": "first", "search_path": "public", "jit": "off"})
+    )
     steps.run([settings, statements, transactions, types, drop, pooled], connection, wait=wait)
 
 

@@ -39,7 +39,13 @@ def tables(cursor):
 
 
 def columns(cursor):
-    are(cursor.columns("author"), "column_name type_name column_size nullable", "id int4 10 0", "name varchar 40 0", "age int4 10 1")
+    are(
+        cursor.columns("author"),
+        "column_name type_name column_size nullable",
+        "id int4 10 0",
+        "name varchar 40 0",
+        "age int4 10 1",
+    )
 
 
 def primary_keys(cursor):
@@ -48,7 +54,11 @@ def primary_keys(cursor):
 
 def foreign_keys(cursor):
     for side in ({"table": "author"}, {"foreignTable": "book"}):
-        are(cursor.foreignKeys(**side), "pkcolumn_name fkcolumn_name delete_rule fk_name", "id author 0 book_author_fkey")
+        are(
+            cursor.foreignKeys(**side),
+            "pkcolumn_name fkcolumn_name delete_rule fk_name",
+            "id author 0 book_author_fkey",
+        )
 
 
 def indexes(cursor):
@@ -93,13 +103,18 @@ def upsert(cursor):
 
 def escapes(cursor):
     joined = "{oj author a LEFT OUTER JOIN book b ON a.id = b.author}"
-    cursor.execute("SELECT {fn UCASE(name)} AS n, {fn YEAR(made)} AS y FROM " + joined + " WHERE made > {d '2024-01-01'}")
+    cursor.execute(
+        "SELECT {fn UCASE(name)} AS n, {fn YEAR(made)} AS y FROM " + joined + " WHERE made > {d '2024-01-01'}"
+    )
     are(cursor, "n y", "ADA 2024")
     same(cursor.execute("{call twice(?)}", 4).fetchval(), 8)
 
 
 def error_codes(cursor):
-    same([refusal(cursor, statement) for statement in ("UPDATE book SET author = 99", "SELECT * FROM nothing")], ["23503", "42P01"])
+    same(
+        [refusal(cursor, statement) for statement in ("UPDATE book SET author = 99", "SELECT * FROM nothing")],
+        ["23503", "42P01"],
+    )
 
 
 def savepoints(cursor):
@@ -122,5 +137,15 @@ def alter(cursor):
 
 
 CATALOG = [tables, columns, primary_keys, foreign_keys, indexes, procedures]
-STATEMENTS = [array_of_parameters, row_versions, values, enums_json_arrays, upsert, escapes, error_codes, savepoints, declare_and_fetch]
+STATEMENTS = [
+    array_of_parameters,
+    row_versions,
+    values,
+    enums_json_arrays,
+    upsert,
+    escapes,
+    error_codes,
+    savepoints,
+    declare_and_fetch,
+]
 run([create, *CATALOG, *STATEMENTS, alter], pyodbc.connect(WHERE, autocommit=True).cursor())

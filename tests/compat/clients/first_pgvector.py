@@ -46,7 +46,12 @@ def psycopg_in_text_and_binary(session):
             copy.write_row([number, numpy.array([number, 1, 1]), HalfVector([number, 1, 1])])
     session.execute("CREATE INDEX by_half ON item USING ivfflat (h halfvec_l2_ops)")
     session.execute("CREATE INDEX by_cast ON item USING hnsw ((v::halfvec(3)) halfvec_l2_ops)")
-    searches = [("v", QUERY, "by_vector"), ("h", HalfVector(QUERY), "by_half"), ("h", QUERY, "by_half"), ("v::halfvec(3)", QUERY, "by_cast")]
+    searches = [
+        ("v", QUERY, "by_vector"),
+        ("h", HalfVector(QUERY), "by_half"),
+        ("h", QUERY, "by_half"),
+        ("v::halfvec(3)", QUERY, "by_cast"),
+    ]
     for key, query, index in searches:
         for placeholder, binary in (("%t", False), ("%b", True)):
             search = f"SELECT id, v, h FROM item ORDER BY {key} <-> {placeholder} LIMIT %s"
@@ -77,18 +82,29 @@ def sqlalchemy_with_reflection(_):
     options = next(index for index in item.indexes if index.name == "by_vector").dialect_options["postgresql"]
     same((options["using"], options["ops"], options["with"]), ("hnsw", {"v": "vector_l2_ops"}, {"m": "8"}))
     half = sqlalchemy.cast(item.c.v, HALFVEC(3))
-    taxicab = sqlalchemy.Index("by_taxicab", half.label("v"), postgresql_using="hnsw", postgresql_ops={"v": "halfvec_l1_ops"})
+    taxicab = sqlalchemy.Index(
+        "by_taxicab", half.label("v"), postgresql_using="hnsw", postgresql_ops={"v": "halfvec_l1_ops"}
+    )
     with engine.begin() as connection:
         taxicab.create(connection)
         for distance, index in ((item.c.v.l2_distance(QUERY), "by_vector"), (half.l1_distance(QUERY), "by_taxicab")):
             search = sqlalchemy.select(item.c.id).order_by(distance).limit(3)
             same(connection.scalars(search).all(), NEAREST)
-            uses(connection.exec_driver_sql(f"EXPLAIN {search.compile(engine, compile_kwargs={'literal_binds': True})}").all(), index)
+            uses(
+                connection.exec_driver_sql(
+                    f"EXPLAIN {search.compile(engine, compile_kwargs={'literal_binds': True})}"
+                ).all(),
+                index,
+            )
     engine.dispose()
 
 
 def django_with_introspection(_):
-    database = {"ENGINE": "django.db.backends.postgresql", "NAME": "client", **{name.upper(): value for name, value in WHERE.items()}}
+    database = {
+        "ENGINE": "django.db.backends.postgresql",
+        "NAME": "client",
+        **{name.upper(): value for name, value in WHERE.items()},
+    }
     settings.configure(DATABASES={"default": database}, INSTALLED_APPS=["django.contrib.postgres"])
     django.setup()
     from django.contrib.postgres.indexes import OpClass
@@ -103,14 +119,19 @@ def django_with_introspection(_):
         class Meta:
             app_label = "notes"
             indexes = (
-                HnswIndex(name="note_vector", fields=["embedding"], m=16, ef_construction=64, opclasses=["vector_l2_ops"]),
+                HnswIndex(
+                    name="note_vector", fields=["embedding"], m=16, ef_construction=64, opclasses=["vector_l2_ops"]
+                ),
                 HnswIndex(OpClass(half, name="halfvec_l2_ops"), name="note_half"),
             )
 
     with django_connection.schema_editor() as editor:
         editor.create_model(Note)
     Note.objects.bulk_create(Note(number, [number, 1, 1]) for number in range(ROWS))
-    for distance, index in ((L2Distance("embedding", QUERY), "note_vector"), (L2Distance(half, HalfVector(QUERY)), "note_half")):
+    for distance, index in (
+        (L2Distance("embedding", QUERY), "note_vector"),
+        (L2Distance(half, HalfVector(QUERY)), "note_half"),
+    ):
         search = Note.objects.annotate(distance=distance).filter(distance__lt=1.5).order_by("distance")[:10]
         same([note.id for note in search], NEAREST)
         uses(search.explain(), index)
@@ -140,7 +161,10 @@ def langchain_stores(session):
     table.apply_vector_index(HNSWIndex(name="by_document"))
     for store in (collections, table):
         same([int(document.page_content) for document in store.similarity_search("100.25", k=3)], NEAREST)
-    same([document.page_content for document in collections.similarity_search("100.25", k=2, filter={"odd": 1})], ["101", "99"])
+    same(
+        [document.page_content for document in collections.similarity_search("100.25", k=2, filter={"odd": 1})],
+        ["101", "99"],
+    )
 
 
 def pg_dump_round_trip(_):
@@ -153,5 +177,12 @@ def pg_dump_round_trip(_):
     same(dump.psql(PORT, "restored", search).split()[1:4], [str(number) for number in NEAREST])
 
 
-ALL = [psycopg_in_text_and_binary, asyncpg_in_binary, sqlalchemy_with_reflection, django_with_introspection, langchain_stores, pg_dump_round_trip]
+ALL = [
+    psycopg_in_text_and_binary,
+    asyncpg_in_binary,
+    sqlalchemy_with_reflection,
+    django_with_introspection,
+    langchain_stores,
+    pg_dump_round_trip,
+]
 steps.run(ALL, psycopg.connect(**WHERE, dbname="client", autocommit=True))

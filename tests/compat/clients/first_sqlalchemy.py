@@ -57,7 +57,11 @@ def reflection(engine):
     assert not columns["title"]["nullable"]
     assert inspector.get_pk_constraint("sa_book")["constrained_columns"] == ["id"]
     (key,) = inspector.get_foreign_keys("sa_book")
-    assert (key["constrained_columns"], key["referred_table"], key["referred_columns"]) == (["author_id"], "sa_author", ["id"])
+    assert (key["constrained_columns"], key["referred_table"], key["referred_columns"]) == (
+        ["author_id"],
+        "sa_author",
+        ["id"],
+    )
     assert key["options"] == {"ondelete": "CASCADE"}
     (index,) = inspector.get_indexes("sa_book")
     assert (index["name"], index["column_names"], index["unique"]) == ("ix_sa_book_title", ["title"], False)
@@ -95,7 +99,9 @@ def alembic_downgrade(engine):
 
 
 def main():
-    engine = sa.create_engine(f"postgresql+psycopg://postgres@127.0.0.1:{sys.argv[1]}/client?options=-c%20statement_timeout%3D60000")
+    engine = sa.create_engine(
+        f"postgresql+psycopg://postgres@127.0.0.1:{sys.argv[1]}/client?options=-c%20statement_timeout%3D60000"
+    )
     alembic = [alembic_comparison, alembic_upgrade, alembic_downgrade]
     steps.run([Base.metadata.create_all, statements, reflection, *alembic, Base.metadata.drop_all], engine)
     engine.dispose()

@@ -11,7 +11,13 @@ PYTHON = {
     "asyncpg": ["asyncpg==0.32.0"],
     "sqlalchemy": ["psycopg[binary]==3.3.10", "SQLAlchemy==2.1.10", "alembic==1.20.1"],
     "odbc": ["pyodbc==5.5.0"],
-    "pgvector": ["pgvector==0.3.6", "langchain-postgres==0.0.19", "Django==5.2.20", "asyncpg==0.32.0", "psycopg[binary]==3.3.10"],
+    "pgvector": [
+        "pgvector==0.3.6",
+        "langchain-postgres==0.0.19",
+        "Django==5.2.20",
+        "asyncpg==0.32.0",
+        "psycopg[binary]==3.3.10",
+    ],
 }
 # The engine version that this release of Prisma names in @prisma/engines.
 PRISMA_ENGINE = "@prisma/schema-engine-wasm@8.1.0-1.d1b3f377ca835d73fd50954a5e22128b9ebdd6b8"
@@ -53,5 +59,7 @@ def command(folder, name):
     if name == "diesel" and not any(pathlib.Path("/usr/lib").glob("*/libpq.so")):
         raise Missing("apt-get install libpq-dev")
     project = shutil.copytree(HERE / "rust", folder / "rust", dirs_exist_ok=True)
-    subprocess.run(["cargo", "build", "--quiet", "--target-dir", "target", "--bin", f"first_{name}"], cwd=project, check=True)
+    subprocess.run(
+        ["cargo", "build", "--quiet", "--target-dir", "target", "--bin", f"first_{name}"], cwd=project, check=True
+    )
     return [project / f"target/debug/first_{name}"]

@@ -112,7 +112,9 @@ def await_streams(ports, consumers):
     """Waits until every consumer has its initial copy and reads its slot."""
     for consumer in consumers:
         active = f"SELECT count(*) FROM pg_replication_slots WHERE active AND slot_name = '{consumer.slot}'"
-        wait_for(f"{consumer.name} streams", PATIENCE_SECONDS, lambda: consumer.has_copy() and ask(ports, active), every=0.3)
+        wait_for(
+            f"{consumer.name} streams", PATIENCE_SECONDS, lambda: consumer.has_copy() and ask(ports, active), every=0.3
+        )
 
 
 def disturb(publisher, consumers, load, options, checks):
@@ -122,7 +124,9 @@ def disturb(publisher, consumers, load, options, checks):
         # Until the consumers stream, the load only trickles. So the first copies are made under load too.
         await_streams(ports, consumers)
         load.allowed = (number + 1) * share
-        reach = lambda part: wait_for("the load goes on", PATIENCE_SECONDS, lambda: load.changes >= (number + part) * share, every=0.01)
+        reach = lambda part: wait_for(
+            "the load goes on", PATIENCE_SECONDS, lambda: load.changes >= (number + part) * share, every=0.01
+        )
         reach(0.5)
         node = VICTIMS[number % len(VICTIMS)]
         victim = "the consumers" if node is None else f"node {node + 1}"
@@ -160,12 +164,16 @@ def follow(publisher, folder, options, checks):
 
 
 def arguments():
-    parser = argparse.ArgumentParser(prog="./dev compat replication", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        prog="./dev compat replication", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("--consumers", default=",".join(CONSUMERS), help="separated by commas; they all run at once")
     parser.add_argument("--changes", type=int, default=200_000, help="the number of changed rows")
     parser.add_argument("--rounds", type=int, default=12, help="the number of faults")
     parser.add_argument("--publisher", choices=PUBLISHERS, default="flaredb")
-    parser.add_argument("--dir", type=lambda text: pathlib.Path(text).resolve(), help="keeps the installed consumers for the next run")
+    parser.add_argument(
+        "--dir", type=lambda text: pathlib.Path(text).resolve(), help="keeps the installed consumers for the next run"
+    )
     options = parser.parse_args()
     options.consumers = options.consumers.split(",")
     if unknown := set(options.consumers) - set(CONSUMERS):

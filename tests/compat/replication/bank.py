@@ -71,11 +71,16 @@ class Load:
         chance, ids = random.Random(seat), itertools.count(seat * IDS_OF_A_WRITER)
         while not self.stop.wait(0.05):
             # Whether a failed transaction has committed does not matter: consumers are compared with the tables.
-            with contextlib.suppress(psycopg.OperationalError), connect(self.ports[seat:] + self.ports[:seat]) as session:
+            with (
+                contextlib.suppress(psycopg.OperationalError),
+                connect(self.ports[seat:] + self.ports[:seat]) as session,
+            ):
                 while not self.stop.is_set():
                     is_trickle = self.changes >= self.allowed
                     size = 1 if is_trickle else chance.choices(SIZES, WEIGHTS)[0]
-                    changes = transfer(session, [(next(ids), *chance.sample(range(1, ACCOUNTS + 1), 2)) for _ in range(size)])
+                    changes = transfer(
+                        session, [(next(ids), *chance.sample(range(1, ACCOUNTS + 1), 2)) for _ in range(size)]
+                    )
                     with self.lock:
                         self.changes, self.transactions = self.changes + changes, self.transactions + 1
                     self.stop.wait(TRICKLE_PAUSE_SECONDS if is_trickle else 0)
@@ -88,7 +93,10 @@ def transfer(session, transfers):
         amounts.update({source: -1, target: 1})
     with session.transaction(), session.cursor() as cursor:
         # The order of the accounts prevents deadlocks.
-        cursor.executemany(f"UPDATE {ACCOUNTS_TABLE} SET n = n + %s WHERE id = %s", [(amounts[account], account) for account in sorted(amounts)])
+        cursor.executemany(
+            f"UPDATE {ACCOUNTS_TABLE} SET n = n + %s WHERE id = %s",
+            [(amounts[account], account) for account in sorted(amounts)],
+        )
         cursor.executemany("INSERT INTO transfers VALUES (%s, %s, %s)", transfers)
     return len(amounts) + len(transfers)
 
@@ -97,7 +105,11 @@ class Replica:
     """The balances by account and the ids of the transfers, with what went wrong while transactions were applied to them."""
 
     def __init__(self, balances, transfers):
-        self.balances, self.transfers, self.total = dict(balances), collections.Counter(transfers), sum(dict(balances).values())
+        self.balances, self.transfers, self.total = (
+            dict(balances),
+            collections.Counter(transfers),
+            sum(dict(balances).values()),
+        )
         self.commits, self.wrong_sums, self.repeats, self.wrong_repeats = 0, 0, 0, 0
 
     @classmethod
@@ -126,6 +138,14 @@ class Replica:
         wrong = sum(self.balances.get(account) != balance for account, balance in expected.balances.items())
         counts = f"{self.transfers.total():,} transfers; {lost} lost, {doubled} doubled, {wrong} wrong balances"
         checks.holds(f"{name} has the publisher's rows", not (lost or doubled or wrong), counts)
-        checks.holds(f"{name} has the right sum at each commit", self.commits and not self.wrong_sums, f"{self.wrong_sums} of {self.commits:,} wrong")
+        checks.holds(
+            f"{name} has the right sum at each commit",
+            self.commits and not self.wrong_sums,
+            f"{self.wrong_sums} of {self.commits:,} wrong",
+        )
         if self.repeats:
-            checks.holds(f"{name} gets the same when it resumes", not self.wrong_repeats, f"{self.wrong_repeats} of {self.repeats:,} repeats differ")
+            checks.holds(
+                f"{name} gets the same when it resumes",
+                not self.wrong_repeats,
+                f"{self.wrong_repeats} of {self.repeats:,} repeats differ",
+            )

@@ -1,6 +1,6 @@
 """Writes the messages of a slot to a file, and confirms each transaction once it is written.
 
-    follow_psycopg2.py CONNINFO SLOT PUBLICATION FILE
+follow_psycopg2.py CONNINFO SLOT PUBLICATION FILE
 """
 
 import sys

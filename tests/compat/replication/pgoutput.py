@@ -47,7 +47,9 @@ def transactions(path):
                 case b"C":
                     _, lsn, end_lsn, _ = reader.numbers("BQQQ")
                     if not commit_lsn == lsn < end_lsn:
-                        raise SystemExit(f"{path}: Begin at {commit_lsn:X} has a Commit at {lsn:X} that ends at {end_lsn:X}")
+                        raise SystemExit(
+                            f"{path}: Begin at {commit_lsn:X} has a Commit at {lsn:X} that ends at {end_lsn:X}"
+                        )
                     yield commit_lsn, changes
                 case other:
                     raise SystemExit(f"{path}: unexpected message {other} at byte {reader.at}")

@@ -32,11 +32,16 @@ def prose(path):
 
 def anchors(path):
     """Returns the anchors that GitHub makes of a file's headings."""
-    return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in re.findall(r"^#+ (.*)$", prose(path), re.M)}
+    return {
+        re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-")
+        for heading in re.findall(r"^#+ (.*)$", prose(path), re.M)
+    }
 
 
 def check_links():
-    listed = subprocess.check_output(["git", "ls-files", "--cached", "--others", "--exclude-standard", "*.md"], cwd=ROOT, text=True)
+    listed = subprocess.check_output(
+        ["git", "ls-files", "--cached", "--others", "--exclude-standard", "*.md"], cwd=ROOT, text=True
+    )
     broken = []
     for path in filter(pathlib.Path.exists, (ROOT / name for name in listed.splitlines())):
         for link in re.findall(r"\]\((?!\w+:)([^)\s]+)\)", re.sub(r"`[^`\n]*`", "", prose(path))):
@@ -71,7 +76,13 @@ def run_blocks(name, ports):
         environment = {key: value for key, value in os.environ.items() if not key.startswith("PG")}
         environment["PATH"] = f"{folder}:{environment['PATH']}"
         shell = subprocess.Popen(
-            ["bash", "-c", script], cwd=folder, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
+            ["bash", "-c", script],
+            cwd=folder,
+            env=environment,
+            stdin=subprocess.DEVNULL,
+            stdout=log,
+            stderr=log,
+            start_new_session=True,
         )
         try:
             status = shell.wait(DEADLINE_SECONDS)

@@ -15,5 +15,5 @@ def steps():
 
 with DagsterInstance.get() as instance:
     assert steps.execute_in_process(instance=instance).success
-    run, = instance.get_runs()
+    (run,) = instance.get_runs()
     assert instance.get_runs_count() == 1 and len(instance.all_logs(run.run_id)) > 5

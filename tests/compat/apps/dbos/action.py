@@ -19,6 +19,6 @@ def workflow():
 
 DBOS.launch()
 assert workflow() == 1
-found, = DBOS.list_workflows()
+(found,) = DBOS.list_workflows()
 assert found.status == "SUCCESS" and len(DBOS.list_workflow_steps(found.workflow_id)) == 1
 DBOS.destroy()

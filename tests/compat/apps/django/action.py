@@ -10,7 +10,10 @@ from django.db.models.functions import UUID7
 django.setup()
 Sale = django.apps.apps.get_model("ledger", "Sale")
 
-sales = [Sale.objects.create(product=product, price=price, quantity=2) for product, price in (("tea", 3), ("jam", 5), ("tea", 3))]
+sales = [
+    Sale.objects.create(product=product, price=price, quantity=2)
+    for product, price in (("tea", 3), ("jam", 5), ("tea", 3))
+]
 assert [(sale.id.version, sale.total) for sale in sales] == [(7, 6), (7, 10), (7, 6)]
 earlier = Sale.objects.create(id=UUID7(datetime.timedelta(days=-1)), product="jam", price=5, quantity=1)
 assert list(Sale.objects.order_by("id")) == [earlier, *sales]

@@ -29,7 +29,9 @@ if sys.argv[1:] == ["create"]:
 
 with orm.Session(engine) as session:
     for name, x in (("north", 0), ("south", 3)):
-        session.add(Lake(name=name, shore=f"SRID=4326;POLYGON(({x} 0,{x + 1} 0,{x + 1} 1,{x} 1,{x} 0))", pier=f"POINT({x} 0)"))
+        session.add(
+            Lake(name=name, shore=f"SRID=4326;POLYGON(({x} 0,{x + 1} 0,{x + 1} 1,{x} 1,{x} 0))", pier=f"POINT({x} 0)")
+        )
     session.commit()
     north, point = session.get(Lake, "north"), WKTElement("POINT(3.5 0.5)", srid=4326)
     assert session.scalars(select(Lake.name).where(Lake.shore.ST_Contains(point))).all() == ["south"]

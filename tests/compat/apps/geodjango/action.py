@@ -21,8 +21,13 @@ def of_vienna(expression):
 
 
 CITIES = {"Vienna": (16.37, 48.21), "Bratislava": (17.11, 48.15), "Suva": (178.44, -18.14), "Apia": (-171.77, -13.83)}
-City.objects.bulk_create(City(name=name, centre=Point(at), place=Point(at), summit=Point(*at, 100)) for name, at in CITIES.items())
-west, east = (Region.objects.create(name=name, outline=MultiPolygon(Polygon.from_bbox((x, 46, x + 8, 49)))) for name, x in (("west", 9), ("east", 17)))
+City.objects.bulk_create(
+    City(name=name, centre=Point(at), place=Point(at), summit=Point(*at, 100)) for name, at in CITIES.items()
+)
+west, east = (
+    Region.objects.create(name=name, outline=MultiPolygon(Polygon.from_bbox((x, 46, x + 8, 49))))
+    for name, x in (("west", 9), ("east", 17))
+)
 vienna, bratislava = (Point(CITIES[name], srid=4326) for name in ("Vienna", "Bratislava"))
 
 assert names(City.objects.filter(centre__within=west.outline)) == ["Vienna"]
@@ -32,7 +37,9 @@ assert names(City.objects.filter(centre__distance_lte=(vienna, D(km=60)))) == ["
 assert names(City.objects.filter(centre__distance_lte=(vienna, D(km=50), "spheroid"))) == ["Vienna"]
 assert names(City.objects.filter(place__dwithin=(Point(180, -16, srid=4326), D(km=1000)))) == ["Apia", "Suva"]
 assert names(City.objects.filter(place__coveredby=east.outline)) == ["Bratislava"]
-assert City.objects.order_by(functions.GeometryDistance("centre", Point(18, 48, srid=4326))).first().name == "Bratislava"
+assert (
+    City.objects.order_by(functions.GeometryDistance("centre", Point(18, 48, srid=4326))).first().name == "Bratislava"
+)
 
 assert round(of_vienna(functions.Distance("place", bratislava)).km) == 55
 assert round(of_vienna(functions.Transform("centre", 3857)).x) == 1822300
@@ -41,8 +48,15 @@ assert "<coordinates>16.37,48.21</coordinates>" in of_vienna(functions.AsKML("ce
 assert of_vienna(functions.GeoHash("centre", precision=5)) == "u2edk"
 assert Region.objects.annotate(middle=functions.Centroid("outline")).get(name="west").middle.coords == (13, 47.5)
 assert Region.objects.aggregate(whole=Union("outline"))["whole"].area == 48
-found = City.objects.aggregate(box=Extent("centre"), solid=Extent3D("summit"), all=Collect("centre"), route=MakeLine("centre"))
-assert (found["box"], found["solid"][2], len(found["all"]), len(found["route"])) == ((-171.77, -18.14, 178.44, 48.21), 100, 4, 4)
+found = City.objects.aggregate(
+    box=Extent("centre"), solid=Extent3D("summit"), all=Collect("centre"), route=MakeLine("centre")
+)
+assert (found["box"], found["solid"][2], len(found["all"]), len(found["route"])) == (
+    (-171.77, -18.14, 178.44, 48.21),
+    100,
+    4,
+    4,
+)
 
 assert connection.ops.spatial_ref_sys().objects.get(srid=3857).projected
 with connection.cursor() as cursor:

@@ -20,5 +20,7 @@ with get_client(sync_client=True) as client:
     flow_id = client.create_flow(steps)
     deployment = client.create_deployment(flow_id=flow_id, name="deployment", work_pool_name="pool")
     run = client.create_flow_run_from_deployment(deployment)
-    fetched = client.request("POST", "/work_pools/{name}/get_scheduled_flow_runs", path_params={"name": "pool"}, json={})
+    fetched = client.request(
+        "POST", "/work_pools/{name}/get_scheduled_flow_runs", path_params={"name": "pool"}, json={}
+    )
     assert [found["flow_run"]["id"] for found in fetched.json()] == [str(run.id)]

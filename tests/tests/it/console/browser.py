@@ -26,7 +26,13 @@ class Console:
     def __init__(self, node):
         options = webdriver.ChromeOptions()
         options.binary_location = shutil.which("chromium") or shutil.which("chromium-browser")
-        for flag in ("--headless=new", "--window-size=1440,900", "--no-proxy-server", "--disable-dev-shm-usage", "--disable-gpu"):
+        for flag in (
+            "--headless=new",
+            "--window-size=1440,900",
+            "--no-proxy-server",
+            "--disable-dev-shm-usage",
+            "--disable-gpu",
+        ):
             options.add_argument(flag)
         if os.geteuid() == 0:
             options.add_argument("--no-sandbox")  # Chromium's sandbox refuses to run as root.
@@ -42,7 +48,9 @@ class Console:
         try:
             return wait.until(lambda _: condition())
         except TimeoutException:
-            raise AssertionError(f"{what}: not within {DEADLINE_SECONDS} s. The page says:\n{self.text('body')}") from None
+            raise AssertionError(
+                f"{what}: not within {DEADLINE_SECONDS} s. The page says:\n{self.text('body')}"
+            ) from None
 
     def expect(self, selector, text):
         self.until(f"{selector} shows {text!r}", lambda: text in self.text(selector))
@@ -93,7 +101,9 @@ def failover(console, nodes, sql):
     console.expect("#attention", "under-replicated")
     console.expect(".figures", "2 of 3")
     regions = sql.execute("SELECT count(*) FROM flaredb.regions").fetchone()[0]
-    console.until("the others lead all regions", lambda: leaders(victim) == 0 and leaders(nodes[0]) + leaders(nodes[2]) == regions)
+    console.until(
+        "the others lead all regions", lambda: leaders(victim) == 0 and leaders(nodes[0]) + leaders(nodes[2]) == regions
+    )
     console.expect("#events", f"moved from store {stores[victim['grpc']]} to store")
 
 
@@ -104,7 +114,9 @@ def blocked_statement(console, nodes, sql):
     sql.execute("UPDATE accounts SET balance = 1 WHERE id = 7")
     waiter = connect(nodes[0])
     waiter.execute(f"SET statement_timeout = '{3 * DEADLINE_SECONDS}s'")
-    blocked = concurrent.futures.ThreadPoolExecutor().submit(waiter.execute, "UPDATE accounts SET balance = 2 WHERE id = 7")
+    blocked = concurrent.futures.ThreadPoolExecutor().submit(
+        waiter.execute, "UPDATE accounts SET balance = 2 WHERE id = 7"
+    )
 
     console.log_in()
     console.click("1 statement is blocked for over 5 s")
@@ -164,7 +176,10 @@ def hostile_names(console, nodes, sql):
         console.expect(selector, text)
         assert not console.driver.find_elements(By.TAG_NAME, "u"), page
     console.driver.find_element(By.CSS_SELECTOR, "input[type=search]").send_keys(f'FROM "{MARKUP}"')
-    console.until("one statement is found", lambda: len(console.driver.find_elements(By.CSS_SELECTOR, "#statements tbody tr")) == 1)
+    console.until(
+        "one statement is found",
+        lambda: len(console.driver.find_elements(By.CSS_SELECTOR, "#statements tbody tr")) == 1,
+    )
     console.click("Plan", "//tr[contains(., 'SELECT count(*) FROM \"')]")
     console.expect("#plan", MARKUP)
     assert not console.driver.find_elements(By.TAG_NAME, "u")
@@ -178,7 +193,9 @@ def shared_region(console, _nodes, sql):
     sql.execute("INSERT INTO busy SELECT n, n FROM generate_series(1, 500) n")
 
     def cells(name):
-        return [cell.text for cell in console.driver.find_elements(By.XPATH, f"//*[@id='tables']//tr[td[1]='{name}']/td")]
+        return [
+            cell.text for cell in console.driver.find_elements(By.XPATH, f"//*[@id='tables']//tr[td[1]='{name}']/td")
+        ]
 
     def shows_writes():
         sql.execute("UPDATE busy SET n = -n WHERE id = 1")

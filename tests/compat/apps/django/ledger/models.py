@@ -9,7 +9,9 @@ class Sale(models.Model):
     product = models.TextField()
     price = models.IntegerField()
     quantity = models.IntegerField()
-    total = models.GeneratedField(expression=models.F("price") * models.F("quantity"), output_field=models.IntegerField(), db_persist=False)
+    total = models.GeneratedField(
+        expression=models.F("price") * models.F("quantity"), output_field=models.IntegerField(), db_persist=False
+    )
 
     class Meta:
         constraints = (models.CheckConstraint(condition=models.Q(total__lt=1000), name="small_total"),)

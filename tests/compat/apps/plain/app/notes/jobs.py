@@ -12,4 +12,6 @@ class CountWords(Job):
         self.folder = folder
 
     def run(self):
-        cache.set("words", sum(len(note.text.split()) for note in Note.query.filter(folder=self.folder)), expiration=3600)
+        cache.set(
+            "words", sum(len(note.text.split()) for note in Note.query.filter(folder=self.folder)), expiration=3600
+        )
