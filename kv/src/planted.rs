@@ -188,5 +188,7 @@ fn partial_copy(snapshot: &dyn Snapshot, keeps_runs: bool) -> Result<Arc<dyn Sna
             is_valid = cursor.next()?;
         }
     }
-    copy.write(WriteBatch { ops }).map(|()| copy.snapshot())
+
+    copy.write(WriteBatch { ops })?;
+    Ok(copy.snapshot())
 }

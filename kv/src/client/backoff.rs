@@ -12,12 +12,14 @@ impl Jitter {
     pub(crate) fn new(seed: u64) -> Self {
         Jitter(AtomicU64::new(seed))
     }
+
     fn next(&self) -> u64 {
         let mut z = self.0.fetch_add(0x9E37_79B9_7F4A_7C15, Ordering::Relaxed).wrapping_add(0x9E37_79B9_7F4A_7C15);
         z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
         z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
         z ^ (z >> 31)
     }
+
     /// Returns a random duration between half of `pause` and all of it, so that callers that failed together do not
     /// retry together.
     fn randomize(&self, pause: Duration) -> Duration {
@@ -36,11 +38,11 @@ pub(crate) struct Backoff {
 
 /// The timeout of a request's first attempt. It is short, so that the client soon turns from a hung leader to the new
 /// one. A store that is merely slow gets a longer timeout on the next attempt.
-const FIRST_PATIENCE: Duration = Duration::from_secs(1);
+const FIRST_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Returns the timeout of an attempt after `lost` unanswered ones.
-pub(crate) fn timeout_after(lost: u32) -> Duration {
-    FIRST_PATIENCE * (1 << lost.min(5))
+/// Returns the timeout of an attempt that follows `unanswered_attempts` others.
+pub(crate) fn timeout_after(unanswered_attempts: u32) -> Duration {
+    FIRST_ATTEMPT_TIMEOUT * (1 << unanswered_attempts.min(5))
 }
 
 /// A write with at least this many keys counts as large.
@@ -84,6 +86,7 @@ impl Backoff {
 
     /// Returns the pause before retry number `count`, which starts at 1.
     pub(crate) fn nth(self, count: u32, jitter: &Jitter) -> Duration {
-        jitter.randomize(self.next_pause.saturating_mul(1 << count.saturating_sub(1).min(16)).min(self.max))
+        let doublings = count.saturating_sub(1).min(16);
+        jitter.randomize(self.next_pause.saturating_mul(1 << doublings).min(self.max))
     }
 }

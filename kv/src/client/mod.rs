@@ -172,7 +172,6 @@ struct Inner {
     /// The cached ids of the cluster's stores, and the time at which they were requested from PD.
     stores: Mutex<Option<(Vec<StoreId>, Instant)>>,
     hot_rows: HotRows,
-
     jobs: Arc<JobScheduler>,
     config: ClientConfig,
 }
@@ -202,27 +201,21 @@ impl Client {
         spawn: Arc<dyn Spawn>,
         config: ClientConfig,
     ) -> Self {
-        let jitter = Jitter::new(config.seed);
-        let regions = RwLock::default();
-        let lock_heartbeat = LockHeartbeat::default();
-        let in_use = Arc::default();
-        let (conflicts, recent, store_reports, stores) = Default::default();
         let inner = Inner {
             jobs: JobScheduler::new(Arc::clone(&clock)),
             rpc,
             pd,
             clock,
             spawn,
-            regions,
-            jitter,
-            lock_heartbeat,
-            in_use,
-            conflicts,
-            recent_ts: recent,
-            store_reports,
-            stores,
+            regions: RwLock::default(),
+            jitter: Jitter::new(config.seed),
+            lock_heartbeat: LockHeartbeat::default(),
+            in_use: Arc::default(),
+            conflicts: Arc::default(),
+            recent_ts: Mutex::default(),
+            store_reports: StoreReports::default(),
+            stores: Mutex::default(),
             hot_rows: HotRows::default(),
-
             config,
         };
         Client { inner: Arc::new(inner), trips: None }
@@ -242,6 +235,7 @@ impl Client {
 
     /// Begins a transaction with a current snapshot.
     pub async fn begin(&self) -> Result<Txn, Error> {
+        // The counts come first: all reads that they include are then older than the start timestamp.
         let known_reads = self.store_read_counts();
         Ok(Txn::new(self.clone(), self.timestamp().await?, known_reads))
     }
@@ -259,7 +253,9 @@ impl Client {
     /// COMMITTED, because [`Txn::first_snapshot`] is older than that snapshot.
     pub async fn begin_without_waiting(&self) -> Result<Txn, Error> {
         let pd = &self.inner.pd;
-        let Some(start_ts) = pd.is_remote().then(|| pd.spare_timestamp()).flatten() else { return self.begin().await };
+        let spare_ts = if pd.is_remote() { pd.spare_timestamp() } else { None };
+        let Some(start_ts) = spare_ts else { return self.begin().await };
+
         let mut txn = Txn::new(self.clone(), start_ts, self.store_read_counts());
         txn.snapshot = read::snapshot::LazyReadTs::prefetch(self);
         txn.inner.state.lock().start_snapshot = Some(txn.snapshot.clone());
@@ -301,7 +297,7 @@ impl Client {
     /// The regions themselves may, if the cache is outdated after a merge.
     pub async fn regions(&self, range: &KeyRange) -> Result<Vec<RegionRoute>, Error> {
         let deadline = self.deadline();
-        let mut found = Vec::new();
+        let mut routes = Vec::new();
         let mut key = range.start.clone();
         loop {
             let route = self.locate(&key, deadline).await?;
@@ -309,10 +305,11 @@ impl Client {
             let leader = route.known_leader.then_some(route.store);
             let rest = KeyRange::new(key, range.end.clone());
             if let Some(part) = rest.intersect(&route.region.range) {
-                found.push(RegionRoute { part, leader, region: route.region });
+                routes.push(RegionRoute { part, leader, region: route.region });
             }
+
             if end.is_empty() || (!range.end.is_empty() && end >= range.end) {
-                return Ok(found);
+                return Ok(routes);
             }
             key = end;
         }
@@ -326,12 +323,8 @@ impl Client {
     /// Returns whether one of the first few cached routes of `range` leads to another node's store.
     pub fn is_partly_remote(&self, range: &KeyRange) -> bool {
         const MAX_ROUTES: usize = 16;
-        self.inner
-            .regions
-            .read()
-            .routes_in(range)
-            .take(MAX_ROUTES)
-            .any(|route| Some(route.store) != self.inner.rpc.local_store())
+        let regions = self.inner.regions.read();
+        regions.routes_in(range).take(MAX_ROUTES).any(|route| Some(route.store) != self.inner.rpc.local_store())
     }
 
     /// The oldest timestamp that a transaction of this client reads or writes at.
@@ -354,6 +347,7 @@ impl Client {
     pub async fn timestamp(&self) -> Result<Timestamp, Error> {
         let requested_at = self.inner.clock.now();
         let ts = self.inner.pd.timestamp().await?;
+
         let mut recent = self.inner.recent_ts.lock();
         if recent.0 == Timestamp::ZERO {
             self.inner.conflicts.note_first_timestamp(ts);
@@ -388,9 +382,10 @@ mod tests {
             peers: vec![Peer { id: PeerId(9), store: StoreId(1), role: PeerRole::Voter }],
         };
         client.inner.regions.write().learn(before, None, Term(1));
-        let found = client.regions(&KeyRange::new("a", "n")).await.unwrap();
-        let found: Vec<_> = found.into_iter().map(|route| (route.region.id.0, route.part)).collect();
+
+        let parts = client.regions(&KeyRange::new("a", "n")).await.unwrap();
+        let parts: Vec<_> = parts.into_iter().map(|route| (route.region.id.0, route.part)).collect();
         let expected = [(9, "a", "b"), (2, "b", "d"), (3, "d", "m"), (4, "m", "n")];
-        assert_eq!(found, expected.map(|(id, start, end)| (id, KeyRange::new(start, end))));
+        assert_eq!(parts, expected.map(|(id, start, end)| (id, KeyRange::new(start, end))));
     }
 }

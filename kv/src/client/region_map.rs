@@ -78,15 +78,15 @@ impl Entry {
     /// Returns the stores that may lead, in order. The unresponsive store is left out unless it is the only voter.
     fn candidates(&self) -> impl Iterator<Item = StoreId> {
         let voters = || self.region.peers.iter().filter(|p| p.role != PeerRole::Learner).map(|p| p.store);
-        let silent = self.unresponsive_store.as_ref().map(|s| s.store).filter(|_| voters().count() > 1);
-        voters().filter(move |&store| Some(store) != silent)
+        let unresponsive = self.unresponsive_store.as_ref().map(|s| s.store).filter(|_| voters().count() > 1);
+        voters().filter(move |&store| Some(store) != unresponsive)
     }
 }
 
 /// After a store has failed to answer, followers may still name it as the leader in `NotLeader` errors. This many of
 /// those hints are ignored before the store is tried again, which takes about a third of a second. That is short if
 /// only a message was lost, and avoids most timeouts if the store is down.
-const DECLINES: usize = 8;
+const HINTS_TO_IGNORE: usize = 8;
 /// How many times all peers of a region are tried without finding its leader, before the region is looked up at PD
 /// again.
 const ROUNDS_BEFORE_LOOKUP: usize = 2;
@@ -113,9 +113,10 @@ impl RegionMap {
         } else {
             self.by_start.range::<[u8], _>((std::ops::Bound::Unbounded, std::ops::Bound::Excluded(end))).next_back()?
         };
-        let upper = &entry.region.range.end;
-        let holds = upper.is_empty() || (!end.is_empty() && upper.as_ref() >= end);
-        if holds { entry.route() } else { None }
+
+        let region_end = &entry.region.range.end;
+        let reaches_end = region_end.is_empty() || (!end.is_empty() && region_end.as_ref() >= end);
+        if reaches_end { entry.route() } else { None }
     }
 
     /// Returns the cached regions that overlap `range`, in key order.
@@ -132,32 +133,34 @@ impl RegionMap {
         let overlapping: Vec<Bytes> = self
             .by_start
             .iter()
-            .filter(|(_, e)| e.region.range.intersect(&region.range).is_some())
+            .filter(|(_, entry)| entry.region.range.intersect(&region.range).is_some())
             .map(|(start, _)| start.clone())
             .collect();
+
         let mut leadership = (leader, term, 0);
-        let mut silent = None;
         for start in &overlapping {
             let old = &self.by_start[start];
-            if old.region.epoch.version > region.epoch.version
-                || (old.region.id == region.id && old.region.epoch.conf_ver > region.epoch.conf_ver)
-            {
+            let is_same_region = old.region.id == region.id;
+            let is_outdated = old.region.epoch.version > region.epoch.version
+                || (is_same_region && old.region.epoch.conf_ver > region.epoch.conf_ver);
+            if is_outdated {
                 return;
             }
-            if old.region.id == region.id && (leader.is_none() || old.term > term) {
-                leadership = (old.leader.filter(|&s| region.peer_on(s).is_some()), old.term, old.guess);
+            // Keep the cached leader if the report names none, or one of an older term.
+            if is_same_region && (leader.is_none() || old.term > term) {
+                leadership = (old.leader.filter(|&store| region.peer_on(store).is_some()), old.term, old.guess);
             }
         }
+
+        let mut unresponsive_store = None;
         for start in overlapping {
-            silent = self
-                .by_start
-                .remove(&start)
-                .filter(|old| old.region.id == region.id)
-                .and_then(|old| old.unresponsive_store);
+            let old = self.by_start.remove(&start);
+            unresponsive_store = old.filter(|old| old.region.id == region.id).and_then(|old| old.unresponsive_store);
         }
+
         let (leader, term, guess) = leadership;
         let region = Arc::new(region);
-        let entry = Entry { region, leader, term, guess, misses: 0, unresponsive_store: silent };
+        let entry = Entry { region, leader, term, guess, misses: 0, unresponsive_store };
         self.by_start.insert(entry.region.range.start.clone(), entry);
     }
 
@@ -175,7 +178,7 @@ impl RegionMap {
     /// Records that the store of `route` did not answer, so that another peer is tried next.
     pub fn on_silence(&mut self, route: &Route) {
         if let Some(entry) = self.entry_of(route) {
-            entry.unresponsive_store = Some(UnresponsiveStore { store: route.store, hints_to_ignore: DECLINES });
+            entry.unresponsive_store = Some(UnresponsiveStore { store: route.store, hints_to_ignore: HINTS_TO_IGNORE });
         }
         self.record_leader_miss(route);
     }
@@ -190,12 +193,12 @@ impl RegionMap {
     /// Updates the map from a region error, and returns how to retry.
     pub fn on_error(&mut self, route: &Route, error: &RegionError) -> RetryDecision {
         match &error.kind {
-            Some(Kind::NotLeader(not)) => {
+            Some(Kind::NotLeader(not_leader)) => {
                 let Some(leader) = error.leader_hint() else {
                     self.record_leader_miss(route);
                     return RetryDecision::Pause(0);
                 };
-                self.set_leader(route, leader.store, Term(not.term))
+                self.set_leader(route, leader.store, Term(not_leader.term))
             }
             Some(Kind::EpochMismatch(mismatch)) => {
                 self.forget(route);
@@ -203,11 +206,13 @@ impl RegionMap {
                     let leader = region.peer_on(route.store).map(|p| p.store);
                     self.learn(region, leader, Term(0));
                 }
+
                 // Retry at once only if the cache has learnt a newer region. Otherwise pause first, because PD may
                 // still report the outdated one.
-                let now = self.locate(&route.region.range.start);
-                let is_news = |r: &Route| (r.region.id, r.region.epoch) != (route.region.id, route.region.epoch);
-                if now.as_ref().is_some_and(is_news) { RetryDecision::Retry } else { RetryDecision::Pause(0) }
+                let new_route = self.locate(&route.region.range.start);
+                let has_changed = new_route
+                    .is_some_and(|new| (new.region.id, new.region.epoch) != (route.region.id, route.region.epoch));
+                if has_changed { RetryDecision::Retry } else { RetryDecision::Pause(0) }
             }
             Some(Kind::KeyNotInRegion(_)) => {
                 self.forget(route);
@@ -235,6 +240,7 @@ impl RegionMap {
         self.by_start.get_mut(&route.region.range.start).filter(|e| e.region.id == route.region.id)
     }
 
+    /// Follows the hint of the store of `route` that `leader` leads in `term`, unless the hint cannot be trusted.
     fn set_leader(&mut self, route: &Route, leader: StoreId, term: Term) -> RetryDecision {
         let asked_store = route.store;
         let Some(entry) = self.entry_of(route) else { return RetryDecision::Retry };
@@ -243,33 +249,41 @@ impl RegionMap {
             self.record_leader_miss(route);
             return RetryDecision::Pause(0);
         }
-        let no_newer = entry.term == Term(0) || term == entry.term;
-        if let Some(silent) = entry.unresponsive_store.as_mut().filter(|s| s.store == leader && no_newer) {
+
+        // Followers go on naming a leader that has hung. Only a newer term shows that it is alive.
+        let is_same_term = entry.term == Term(0) || term == entry.term;
+        if let Some(unresponsive) = entry.unresponsive_store.as_mut().filter(|s| s.store == leader && is_same_term) {
             entry.term = term;
-            silent.hints_to_ignore = silent.hints_to_ignore.saturating_sub(1);
-            if silent.hints_to_ignore > 0 {
+            unresponsive.hints_to_ignore = unresponsive.hints_to_ignore.saturating_sub(1);
+            if unresponsive.hints_to_ignore > 0 {
                 self.record_leader_miss(route);
                 return RetryDecision::Pause(0);
             }
             entry.unresponsive_store = None;
         }
-        let news = entry.leader != Some(leader) || entry.leader == Some(asked_store);
+
+        let is_worth_retrying = entry.leader != Some(leader) || entry.leader == Some(asked_store);
         entry.leader = Some(leader);
         entry.term = term;
-        if news { RetryDecision::Retry } else { RetryDecision::Pause(0) }
+        if is_worth_retrying { RetryDecision::Retry } else { RetryDecision::Pause(0) }
     }
 
+    /// Records that the store of `route` did not serve as the leader, so that the next voter is tried.
     fn record_leader_miss(&mut self, route: &Route) {
         let Some(entry) = self.entry_of(route) else { return };
         // Keep the cached leader if another request has meanwhile found a different one.
         if entry.leader.is_some_and(|l| l != route.store) {
             return;
         }
+
         entry.leader = None;
         entry.misses += 1;
         let candidates: Vec<StoreId> = entry.candidates().collect();
-        let next = candidates.iter().position(|&s| s == route.store).map_or(entry.guess, |candidate| candidate + 1);
+        let position = candidates.iter().position(|&store| store == route.store);
+        let next = position.map_or(entry.guess, |position| position + 1);
         entry.guess = next % candidates.len().max(1);
+
+        // The cached peers may be outdated. Without the entry, the next request asks PD.
         if entry.misses >= ROUNDS_BEFORE_LOOKUP * entry.region.peers.len().max(1) {
             self.forget(route);
         }

@@ -51,16 +51,15 @@ impl Client {
         self.remaining(deadline) < LEAST_REMAINING
     }
 
-    /// Sleeps for the next pause of `backoff`, but at least `least`. Fails with the reason `reason` if the deadline
-    /// would pass.
+    /// Sleeps for the next pause of `backoff`, but at least `min_pause`. Fails with `reason` if the deadline would pass.
     pub(crate) async fn pause(
         &self,
         backoff: &mut Backoff,
-        least: Duration,
+        min_pause: Duration,
         deadline: Deadline,
         reason: &str,
     ) -> Result<(), Error> {
-        let pause = backoff.next_pause(&self.inner.jitter).max(least);
+        let pause = backoff.next_pause(&self.inner.jitter).max(min_pause);
         if self.remaining(deadline) <= pause {
             return Err(Error::Unavailable(format!(
                 "gave up after {:?}: {reason}",
@@ -78,8 +77,9 @@ impl Client {
             if let Some(route) = self.inner.regions.read().locate(key) {
                 return Ok(route);
             }
-            let looked_up = self.inner.pd.region_of(key).await.map_err(|e| e.to_string());
-            let reason = match looked_up.and_then(|status| self.handle_status(status)) {
+
+            let status = self.inner.pd.region_of(key).await.map_err(|error| error.to_string());
+            let reason = match status.and_then(|status| self.cache_region(status)) {
                 Ok(()) => match self.inner.regions.read().locate(key) {
                     Some(route) => return Ok(route),
                     // The cache has rejected PD's region as outdated: PD has not yet heard of a recent split.
@@ -93,33 +93,43 @@ impl Client {
 
     /// Returns the region that holds the last keys of `range`.
     pub(crate) async fn locate_before(&self, range: &KeyRange, deadline: Deadline) -> Result<Route, Error> {
-        /// The number of regions fetched by one request to PD.
-        const LOOKUP: u32 = 128;
         let mut backoff = Backoff::ROUTING;
         loop {
             if let Some(route) = self.inner.regions.read().locate_before(&range.end) {
                 return Ok(route);
             }
-            let mut rest = range.clone();
-            loop {
-                let found = match self.inner.pd.regions(&rest, LOOKUP).await {
-                    Ok(found) => found,
-                    Err(e) => {
-                        self.pause(&mut backoff, Duration::ZERO, deadline, &e.to_string()).await?;
-                        continue;
-                    }
-                };
-                let last_end = found.last().and_then(|s| s.region.as_ref()?.range.as_ref().map(|r| r.end_key.clone()));
-                for status in found {
-                    self.handle_status(status).map_err(Error::Unavailable)?;
-                }
-                match last_end {
-                    Some(end) if !end.is_empty() && (rest.end.is_empty() || end < rest.end) => rest.start = end,
-                    _ => break,
-                }
-            }
+
+            self.cache_regions_of(range, &mut backoff, deadline).await?;
+
             if self.inner.regions.read().locate_before(&range.end).is_none() {
                 self.pause(&mut backoff, Duration::ZERO, deadline, "PD knows no region for the range").await?;
+            }
+        }
+    }
+
+    /// Fetches all regions of `range` from PD into the region map. PD lists regions only in key order.
+    async fn cache_regions_of(&self, range: &KeyRange, backoff: &mut Backoff, deadline: Deadline) -> Result<(), Error> {
+        const REGIONS_PER_REQUEST: u32 = 128;
+
+        let mut rest = range.clone();
+        loop {
+            let statuses = match self.inner.pd.regions(&rest, REGIONS_PER_REQUEST).await {
+                Ok(statuses) => statuses,
+                Err(error) => {
+                    self.pause(backoff, Duration::ZERO, deadline, &error.to_string()).await?;
+                    continue;
+                }
+            };
+
+            let last_range = statuses.last().and_then(|status| status.region.as_ref()?.range.as_ref());
+            let last_end = last_range.map(|range| range.end_key.clone());
+            for status in statuses {
+                self.cache_region(status).map_err(Error::Unavailable)?;
+            }
+
+            match last_end {
+                Some(end) if !end.is_empty() && (rest.end.is_empty() || end < rest.end) => rest.start = end,
+                _ => return Ok(()),
             }
         }
     }
@@ -127,72 +137,67 @@ impl Client {
     /// Removes the cached regions that a split at `keys` has outdated, so that PD is asked for the new ones.
     pub fn on_split(&self, keys: &[Bytes]) {
         let mut regions = self.inner.regions.write();
-        keys.iter().for_each(|key| regions.on_split(key));
+        for key in keys {
+            regions.on_split(key);
+        }
     }
 
-    fn handle_status(&self, status: RegionStatus) -> Result<(), String> {
-        let leader = status.leader.map(|p| StoreId(p.store_id)).filter(|s| s.0 != 0);
+    /// Puts a region that PD has reported into the region map. Fails with a reason if the report is malformed.
+    fn cache_region(&self, status: RegionStatus) -> Result<(), String> {
+        let leader = status.leader.map(|peer| StoreId(peer.store_id)).filter(|store| store.0 != 0);
         let region = status.region.ok_or("PD named no region")?;
         let region = Region::try_from(region).map_err(|e| e.to_string())?;
         self.inner.regions.write().learn(region, leader, Term(status.term));
         Ok(())
     }
 
-    /// Sends a request once, with the timeout `patience`, and updates the region map from the result.
+    /// Sends a request once, and updates the region map from the result.
     pub(crate) async fn send_once(
         &self,
         route: &Route,
         body: Body,
-        patience: Duration,
+        timeout: Duration,
         deadline: Deadline,
     ) -> AttemptOutcome {
-        self.send_once_to(route, ReadSource::Leader, body, patience, deadline).await
+        self.send_once_to(route, ReadSource::Leader, body, timeout, deadline).await
     }
 
-    pub(super) fn request(&self, route: &Route, body: Body, patience: Duration, from: ReadSource) -> KvRequest {
+    pub(super) fn request(&self, route: &Route, body: Body, timeout: Duration, source: ReadSource) -> KvRequest {
         let header = RequestHeader {
-            deadline_ms: patience.as_millis() as u64,
+            deadline_ms: timeout.as_millis() as u64,
             protocol_version: PROTOCOL_VERSION,
             region_id: route.region.id.0,
             epoch: Some(route.region.epoch.into()),
-            any_replica: from == ReadSource::Nearest,
+            any_replica: source == ReadSource::Nearest,
             ..RequestHeader::default()
         };
         KvRequest { header: Some(header), body: Some(body) }
     }
 
-    /// Sends a request once, and updates the region map from the result. If `from` is `Nearest`, a follower may answer
+    /// Sends a request once, and updates the region map from the result. If `source` is `Nearest`, a follower may answer
     /// it.
     pub(crate) async fn send_once_to(
         &self,
         route: &Route,
-        from: ReadSource,
+        source: ReadSource,
         body: Body,
-        patience: Duration,
+        timeout: Duration,
         deadline: Deadline,
     ) -> AttemptOutcome {
-        let remaining = self.remaining(deadline).min(patience);
+        let remaining = self.remaining(deadline).min(timeout);
         if remaining < LEAST_REMAINING {
             return AttemptOutcome::Failed(Error::Unavailable(format!(
                 "no time left to ask region {}",
                 route.region.id
             )));
         }
-        let request = self.request(route, body, remaining, from);
-        self.trips.iter().for_each(|trips| trips.add(route.region.id));
+
+        let request = self.request(route, body, remaining, source);
+        self.count_round_trip(route);
         match self.inner.rpc.call(route.store, request).await {
             Ok(mut reply) => match reply.response.region_error.take() {
                 None => {
-                    if let Some(newest_reads) = reply.response.newest_reads.take() {
-                        self.record_read_count(route.store, newest_reads);
-                    }
-                    self.record_store_time(route.store, &reply);
-                    if let index @ 1.. = reply.response.pushed_index {
-                        self.speculation_history().record_pushed_index(route.region.id, proto::LogIndex(index));
-                    }
-                    if !route.known_leader && !reply.response.of_the_past {
-                        self.inner.regions.write().on_answer(route);
-                    }
+                    self.learn_from_answer(route, &mut reply);
                     AttemptOutcome::Answer(reply)
                 }
                 Some(error) => self.on_region_error(route, error),
@@ -206,6 +211,31 @@ impl Client {
                 self.inner.regions.write().on_silence(route);
                 AttemptOutcome::Lost(format!("{}: no answer from store {store}: {reason}", route.region.id))
             }
+        }
+    }
+
+    /// Counts a request for EXPLAIN ANALYZE, if this clone of the client counts them.
+    pub(super) fn count_round_trip(&self, route: &Route) {
+        if let Some(trips) = &self.trips {
+            trips.add(route.region.id);
+        }
+    }
+
+    /// Records what a successful reply reports about its store and its region.
+    fn learn_from_answer(&self, route: &Route, reply: &mut Reply) {
+        if let Some(newest_reads) = reply.response.newest_reads.take() {
+            self.record_read_count(route.store, newest_reads);
+        }
+        self.record_store_time(route.store, reply);
+
+        let pushed_index = reply.response.pushed_index;
+        if pushed_index > 0 {
+            self.speculation_history().record_pushed_index(route.region.id, proto::LogIndex(pushed_index));
+        }
+
+        // A follower can answer a historical read, so such an answer does not show who leads.
+        if !route.known_leader && !reply.response.of_the_past {
+            self.inner.regions.write().on_answer(route);
         }
     }
 
@@ -223,9 +253,9 @@ impl Client {
     }
 
     fn on_region_error(&self, route: &Route, error: proto::wire::RegionError) -> AttemptOutcome {
-        let verdict = self.inner.regions.write().on_error(route, &error);
+        let decision = self.inner.regions.write().on_error(route, &error);
         let reason = format!("{} on {}: {error}", route.region.id, route.store);
-        match verdict {
+        match decision {
             RetryDecision::Retry => AttemptOutcome::Again { pause: None, why: reason },
             RetryDecision::Pause(ms) => AttemptOutcome::Again { pause: Some(Duration::from_millis(ms)), why: reason },
             RetryDecision::Unknown => AttemptOutcome::Lost(reason),
@@ -248,9 +278,8 @@ impl Client {
         loop {
             let route = self.locate(key, deadline).await?;
             let attempt = self.send_once(&route, body(), backoff.attempt_timeout(), deadline).await;
-            match self.finish_attempt(attempt, &mut backoff, deadline).await? {
-                Some(reply) => return Ok((route, reply)),
-                None => continue,
+            if let Some(reply) = self.finish_attempt(attempt, &mut backoff, deadline).await? {
+                return Ok((route, reply));
             }
         }
     }
@@ -261,12 +290,12 @@ impl Client {
         &self,
         range: &KeyRange,
         reverse: bool,
-        from: ReadSource,
+        source: ReadSource,
         deadline: Deadline,
         body: impl Fn(KeyRange) -> Body,
     ) -> Result<(KeyRange, Reply), Error> {
         let mut backoff = Backoff::ROUTING;
-        let mut near = from == ReadSource::Nearest;
+        let mut tries_follower = source == ReadSource::Nearest;
         loop {
             let route = if reverse {
                 self.locate_before(range, deadline).await?
@@ -276,13 +305,16 @@ impl Client {
             let Some(part) = route.region.range.intersect(range) else {
                 return Ok((KeyRange::new(range.start.clone(), range.start.clone()), Reply::default()));
             };
-            if std::mem::take(&mut near)
+
+            // This node's follower gets only the first attempt.
+            if std::mem::take(&mut tries_follower)
                 && let Some(reply) = self.read_local_follower(&route, body(part.clone()), deadline).await
             {
                 return Ok((part, reply));
             }
+
             let attempt =
-                self.send_once_to(&route, from, body(part.clone()), backoff.attempt_timeout(), deadline).await;
+                self.send_once_to(&route, source, body(part.clone()), backoff.attempt_timeout(), deadline).await;
             if let Some(reply) = self.finish_attempt(attempt, &mut backoff, deadline).await? {
                 return Ok((part, reply));
             }
@@ -300,8 +332,8 @@ impl Client {
         match attempt {
             AttemptOutcome::Answer(reply) => Ok(Some(reply)),
             AttemptOutcome::Again { pause: None, .. } => Ok(None),
-            AttemptOutcome::Again { pause: Some(least), why } => {
-                self.pause(backoff, least, deadline, &why).await?;
+            AttemptOutcome::Again { pause: Some(min_pause), why } => {
+                self.pause(backoff, min_pause, deadline, &why).await?;
                 Ok(None)
             }
             AttemptOutcome::Lost(reason) => {

@@ -36,7 +36,11 @@ impl Client {
     async fn first_size(&self, range: &KeyRange) -> Result<(KeyRange, u64), Error> {
         let request = |part: KeyRange| Body::Size(SizeRequest { range: Some((&part).into()) });
         let (part, reply) = self.call_clipped(range, false, ReadSource::Leader, self.deadline(), request).await?;
+
         let Some(kv_response::Body::Size(size)) = reply.response.body else { return Err(wrong_answer("size")) };
-        size.error.map_or(Ok((part, size.bytes)), |error| Err(unexpected_key_error(error.into())))
+        if let Some(error) = size.error {
+            return Err(unexpected_key_error(error.into()));
+        }
+        Ok((part, size.bytes))
     }
 }

@@ -81,7 +81,10 @@ fn entry_key(ts: Timestamp, route: &Route) -> EntryKey {
 /// Returns the region's read index, unless the answer has none or `is_read` accepts the key of a write in flight.
 fn usable_index(answer: &[RegionReadIndex], route: &Route, is_read: impl Fn(&Bytes) -> bool) -> Option<LogIndex> {
     let region = answer.iter().find(|region| region.region_id == route.region.id.0)?;
-    (!region.keys_in_flight.iter().any(is_read)).then_some(LogIndex(region.read_index))
+    if region.keys_in_flight.iter().any(is_read) {
+        return None;
+    }
+    Some(LogIndex(region.read_index))
 }
 
 /// Returns whether `request` may read `key`.
@@ -134,7 +137,9 @@ impl ReadBarrier {
         route: &Route,
         is_read: impl Fn(&Bytes) -> bool,
     ) -> Option<LogIndex> {
-        usable_index(self.entries.lock().get(&entry_key(ts, route))?.answer.as_ref()?.peek()?, route, is_read)
+        let entries = self.entries.lock();
+        let answer = entries.get(&entry_key(ts, route))?.answer.as_ref()?.peek()?;
+        usable_index(answer, route, is_read)
     }
 
     /// Reads this node's replica of a region that is led elsewhere. Returns `None` if the leader must answer.
@@ -152,6 +157,8 @@ impl ReadBarrier {
         {
             return Some(reply);
         }
+
+        // This read goes to the leader, which brings the next barrier closer.
         if let Some(entry) = self.entries.lock().get_mut(&entry_key(ts, route)) {
             entry.leader_reads_left = entry.leader_reads_left.saturating_sub(1);
         }
@@ -165,27 +172,25 @@ impl ReadBarrier {
         let routes = match entries.get(&key) {
             Some(entry) if entry.leader_reads_left > 0 => return entry.answer.clone(),
             _ if !client.inner.pd.known_cluster_version().allows(Feature::FewRoundTrips) => return None,
+            // The region's second read, or a renewal: a barrier for this region alone.
             Some(_) => vec![route.clone()],
+            // The region's first read: a barrier for all announced regions that have none yet.
             None => {
                 let mut routes = client.barrier_routes(self.ranges.as_deref().unwrap_or_default());
                 routes.retain(|route| entries.get(&entry_key(ts, route)).is_none_or(|entry| entry.answer.is_none()));
                 routes
             }
         };
+
         while entries.len() >= MAX_ENTRIES {
             entries.pop_first();
         }
+        // Even if no barrier is sent for the region now, the entry makes its next read send one.
         entries.insert(key, Entry::default());
-        let mut by_store = BTreeMap::<StoreId, (Vec<Route>, Vec<FollowerProgress>)>::new();
-        for route in routes.into_iter().filter(|route| route.known_leader) {
-            let target = Target { region: route.region.id, epoch: route.region.epoch, term: None };
-            if let Some(progress) = client.inner.rpc.follower_progress(&target) {
-                let (routes, followers) = by_store.entry(route.store).or_default();
-                routes.push(route);
-                followers.push(progress);
-            }
-        }
-        for (routes, followers) in by_store.into_values() {
+
+        let by_leader = client.group_by_leader(routes);
+
+        for (routes, followers) in by_leader.into_values() {
             let keys = Vec::from_iter(routes.iter().map(|route| entry_key(ts, route)));
             let request = ReadBarrierRequest { read_ts: ts.0, followers };
             let mut answer = client.clone().send_barrier(routes, request).boxed();
@@ -195,31 +200,57 @@ impl ReadBarrier {
                 client.inner.spawn.spawn(answer.map(|regions| drop(send.send(regions))).boxed());
                 answer = receive.map(Result::unwrap_or_default).boxed();
             }
+
             let answer = answer.shared();
             let entry = || Entry { answer: Some(answer.clone()), leader_reads_left: READS_BEFORE_RENEWAL };
             entries.extend(keys.into_iter().map(|key| (key, entry())));
         }
+
         entries.get(&key)?.answer.clone()
     }
 }
 
 impl Client {
+    /// Groups the regions that this node follows by their leader's store, each with the progress of its follower.
+    /// Regions whose leader is not known are left out.
+    fn group_by_leader(&self, routes: Vec<Route>) -> BTreeMap<StoreId, (Vec<Route>, Vec<FollowerProgress>)> {
+        let mut by_leader = BTreeMap::<StoreId, (Vec<Route>, Vec<FollowerProgress>)>::new();
+        for route in routes.into_iter().filter(|route| route.known_leader) {
+            let target = Target { region: route.region.id, epoch: route.region.epoch, term: None };
+            if let Some(progress) = self.inner.rpc.follower_progress(&target) {
+                let (routes, followers) = by_leader.entry(route.store).or_default();
+                routes.push(route);
+                followers.push(progress);
+            }
+        }
+        by_leader
+    }
+
     /// Wakes the regions that this node leads, and that hold all of one of `ranges`. Each would otherwise cost its first
     /// read a round trip. Of a larger range, it is not known which regions will be read.
     fn wake_own_regions(&self, ranges: &[KeyRange]) {
         let regions = self.inner.regions.read();
-        let store = self.inner.rpc.local_store();
+        let local_store = self.inner.rpc.local_store();
         let sole_target = |range: &KeyRange| {
             let mut routes = regions.routes_in(range);
-            let route = routes.next().filter(|route| Some(route.store) == store && routes.next().is_none())?;
+            let route = routes.next()?;
+            if Some(route.store) != local_store || routes.next().is_some() {
+                return None;
+            }
             Some(Target { region: route.region.id, epoch: route.region.epoch, term: None })
         };
+
         let mut targets = Vec::from_iter(ranges.iter().take(MAX_RANGE_REGIONS).filter_map(sole_target));
         drop(regions);
+
         targets.sort_unstable_by_key(|target| target.region);
         targets.dedup_by_key(|target| target.region);
         if targets.len() > 1 {
-            raftstore::together(|| targets.iter().for_each(|target| self.inner.rpc.wake(target)));
+            raftstore::together(|| {
+                for target in &targets {
+                    self.inner.rpc.wake(target);
+                }
+            });
         }
     }
 
@@ -229,16 +260,23 @@ impl Client {
         let mut routes = Vec::new();
         let mut remote_ranges = 0;
         for range in ranges.iter().take(MAX_BARRIER_REGIONS) {
-            let found = Vec::from_iter(regions.routes_in(range).take(MAX_RANGE_REGIONS + 1));
+            let range_routes = Vec::from_iter(regions.routes_in(range).take(MAX_RANGE_REGIONS + 1));
             let is_followed = |route: &Route| self.local_follower(route).is_some();
-            remote_ranges += usize::from(found.iter().any(is_followed));
-            if found.len() <= MAX_RANGE_REGIONS {
-                routes.extend(found.into_iter().filter(is_followed));
+            if range_routes.iter().any(is_followed) {
+                remote_ranges += 1;
+            }
+            if range_routes.len() <= MAX_RANGE_REGIONS {
+                routes.extend(range_routes.into_iter().filter(is_followed));
             }
         }
+
+        if remote_ranges < 2 {
+            return Vec::new();
+        }
+
         routes.sort_unstable_by_key(|route| route.region.id);
         routes.dedup_by_key(|route| route.region.id);
-        routes.truncate(if remote_ranges > 1 { MAX_BARRIER_REGIONS } else { 0 });
+        routes.truncate(MAX_BARRIER_REGIONS);
         routes
     }
 
@@ -252,7 +290,9 @@ impl Client {
             }
             // Spare the reads of the other regions a second timeout.
             AttemptOutcome::Lost(_) => {
-                routes[1..].iter().for_each(|route| self.inner.regions.write().on_silence(route))
+                for route in &routes[1..] {
+                    self.inner.regions.write().on_silence(route);
+                }
             }
             AttemptOutcome::Again { .. } | AttemptOutcome::Failed(_) => {}
         }
@@ -268,13 +308,16 @@ impl Client {
         committed_txns: Vec<u64>,
         deadline: Deadline,
     ) -> Option<Reply> {
-        let patience = self.remaining(deadline).min(timeout_after(0));
-        let mut request = self.request(route, body, patience, ReadSource::Nearest);
+        let timeout = self.remaining(deadline).min(timeout_after(0));
+        let mut request = self.request(route, body, timeout, ReadSource::Nearest);
+
         let header = request.header.as_mut()?;
         header.read_index = index.0;
         header.committed_txns = committed_txns;
-        self.trips.iter().for_each(|trips| trips.add(route.region.id));
+
+        self.count_round_trip(route);
         let reply = self.inner.rpc.call(self.inner.rpc.local_store()?, request).await.ok()?;
+
         let is_complete = match reply.response.body.as_ref()? {
             kv_response::Body::Get(response) => response.error.is_none(),
             kv_response::Body::ScanSpans(response) => response.error.is_none(),

@@ -18,6 +18,8 @@ impl Txn {
     pub fn get_cached(&self, keys: &[Bytes]) -> Option<Vec<Option<Bytes>>> {
         let (read, state) = self.cached_read(keys.first()?, |key| keys.contains(key))?;
         let mut values = self.inner.client.inner.rpc.get_cached(read, keys)?;
+
+        // The transaction's own writes replace the committed values.
         for (key, value) in keys.iter().zip(&mut values) {
             match state.lookup_own_write(key, self.generation()) {
                 BufferLookup::Value(own_value) => *value = Some(own_value),
@@ -33,10 +35,13 @@ impl Txn {
         if span.is_empty() {
             return None;
         }
+
         let (read, mut state) = self.cached_read(&span.start, |key| span.contains(key))?;
         let (rows, rest) = self.inner.client.inner.rpc.scan_cached(read, span, options.limit, options.reverse)?;
+
         let mut page = SpanPage { rows, rest };
-        self.complete_page(&mut state, span, options, &mut page).ok().map(|()| page)
+        self.complete_page(&mut state, span, options, &mut page).ok()?;
+        Some(page)
     }
 
     /// Describes a read of the region of `key` in this node's store, and locks the transaction's state. Returns `None`
@@ -47,12 +52,18 @@ impl Txn {
         let ts = self.read_ts_taken().filter(|_| self.trips.is_none() && !self.is_speculating())?;
         let route = client.inner.regions.read().locate(key)?;
         let target = Target { region: route.region.id, epoch: route.region.epoch, term: None };
+
         let state = self.inner.state.lock();
         let read_index = if client.inner.rpc.local_store()? == route.store {
             None
         } else {
+            // A follower may answer only at a read index from the leader.
             Some(self.usable_barrier(&state)?.known_index(ts, &route, is_read)?)
         };
-        (state.reads.is_none() && state.spill_state.is_none()).then_some((CachedRead { target, ts, read_index }, state))
+
+        if state.reads.is_some() || state.spill_state.is_some() {
+            return None;
+        }
+        Some((CachedRead { target, ts, read_index }, state))
     }
 }

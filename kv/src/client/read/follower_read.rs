@@ -49,10 +49,9 @@ impl Client {
 
     /// Returns this node's store if it has a replica of the region, and the leader is elsewhere.
     pub(in crate::client) fn local_follower(&self, route: &Route) -> Option<StoreId> {
-        self.inner
-            .rpc
-            .local_store()
-            .filter(|local_store| *local_store != route.store && route.region.peer_on(*local_store).is_some())
+        let local_store = self.inner.rpc.local_store()?;
+        let is_follower = local_store != route.store && route.region.peer_on(local_store).is_some();
+        is_follower.then_some(local_store)
     }
 
     /// Like [`Client::read_local_follower`], but first passes the read's barrier if it has one.
@@ -60,11 +59,11 @@ impl Client {
         &self,
         route: &Route,
         body: Body,
-        at: PointReadOptions<'_>,
+        options: PointReadOptions<'_>,
         deadline: Deadline,
     ) -> Option<Reply> {
-        match at.barrier {
-            Some(barrier) => barrier.read(self, at.ts, route, body, deadline).await,
+        match options.barrier {
+            Some(barrier) => barrier.read(self, options.ts, route, body, deadline).await,
             None => self.read_local_follower(route, body, deadline).await,
         }
     }
@@ -79,7 +78,8 @@ impl Client {
     ) -> Option<Reply> {
         let follower = self.local_follower(route)?;
         let request = self.request(route, body, self.remaining(deadline), ReadSource::Nearest);
-        self.trips.iter().for_each(|trips| trips.add(route.region.id));
+        self.count_round_trip(route);
+
         let reply = self.inner.rpc.call(follower, request).await.ok()?;
         reply.response.region_error.is_none().then_some(reply)
     }

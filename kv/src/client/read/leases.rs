@@ -86,12 +86,15 @@ impl Client {
         let clock = &self.inner.clock;
         let leases = &self.inner.store_reports.read_leases;
         let start = clock.now();
+
         let mut wants_lease = false;
         let scope = self.inner.regions.read().locate(key).and_then(|route| self.lease_scope(&route, key));
         if let Some(scope) = scope {
             let (is_due, lease) = leases.update(scope, |entry| (entry.claim_request(start), entry.lease));
             wants_lease = is_due && self.inner.pd.known_cluster_version().allows(Feature::FewRoundTrips);
+
             let target = Target { region: scope.0, epoch: scope.1, term: None };
+            // The lease must still hold after the read, because the leader may accept a write as soon as it has ended.
             if let Some((end, read_index)) = lease.filter(|(end, _)| !wants_lease && start < *end)
                 && let Some(value) = self.inner.rpc.get_under_lease(&target, read_index, key)
                 && clock.now() < end
@@ -100,15 +103,19 @@ impl Client {
                 return Ok(Ok(value));
             }
         }
+
         let request = || Body::Get(GetRequest { keys: vec![key.clone()], wants_lease, ..Default::default() });
         let (route, reply) = self.call(key, self.deadline(), request).await?;
+
         if let (Some(scope), Some(kv_response::Body::Get(get))) = (self.lease_scope(&route, key), &reply.response.body)
         {
             leases.update(scope, |entry| {
                 entry.count_read(start, clock.now());
+                // The lease counts from before the request, so it ends here no later than at the leader.
                 entry.lease = entry.lease.max(get.lease_index.map(|index| (start + READ_LEASE, LogIndex(index))));
             });
         }
+
         Ok(parse_get_reply(reply)?.map(|pairs| pairs.into_iter().next().map(|pair| pair.value)))
     }
 
@@ -134,6 +141,7 @@ mod tests {
             }
             requests
         };
+
         assert_eq!([requests_in_a_second(1, 1), requests_in_a_second(30, 1), requests_in_a_second(1, 30)], [25, 0, 0]);
     }
 }

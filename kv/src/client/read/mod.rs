@@ -17,7 +17,7 @@ use proto::{
 };
 
 use self::{barrier::ReadBarrier, follower_read::ReadSource};
-use super::{Client, backoff::Backoff, locks::resolver::LockResolveState, route::Deadline};
+use super::{Client, Route, backoff::Backoff, locks::resolver::LockResolveState, route::Deadline};
 use crate::{Error, Reply, error::KeyErrorClass};
 
 /// Maximum number of keys in one request. Bounds the memory that a store uses for one caller.
@@ -48,30 +48,27 @@ impl Client {
     /// Returns the newest committed value of `key`. If a lock blocks the read, reads at a fresh timestamp instead.
     pub(crate) async fn read_latest(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         let key = Bytes::copy_from_slice(key);
-        let result = self.try_read_latest(&key).await?;
-        match result {
+        match self.try_read_latest(&key).await? {
             Ok(value) => Ok(value),
             Err(KeyErrorClass::Locked(_)) => {
                 let ts = self.timestamp().await?;
-                self.read_at(
-                    key,
-                    PointReadOptions { ts, source: ReadSource::Leader, own: None, barrier: None, speculation: None },
-                )
-                .await
+                let options =
+                    PointReadOptions { ts, source: ReadSource::Leader, own: None, barrier: None, speculation: None };
+                self.read_at(key, options).await
             }
             Err(refusal) => Err(unexpected_key_error(refusal)),
         }
     }
 
-    /// Returns the value of `key` that is visible at `at`.
+    /// Returns the value of `key` that is visible at `options.ts`.
     pub(crate) fn read_at<'a>(
         &'a self,
         key: Bytes,
-        at: PointReadOptions<'a>,
+        options: PointReadOptions<'a>,
     ) -> BoxFuture<'a, Result<Option<Bytes>, Error>> {
         Box::pin(async move {
-            let pairs = self.read_region(vec![key], at, self.deadline()).await?;
-            Ok(pairs.into_iter().next().map(|p| p.value))
+            let pairs = self.read_region(vec![key], options, self.deadline()).await?;
+            Ok(pairs.into_iter().next().map(|pair| pair.value))
         })
     }
 
@@ -79,82 +76,105 @@ impl Client {
     pub(crate) fn read_many<'a>(
         &'a self,
         keys: Vec<Bytes>,
-        at: PointReadOptions<'a>,
+        options: PointReadOptions<'a>,
     ) -> BoxFuture<'a, Result<Vec<KeyValue>, Error>> {
         Box::pin(async move {
             let deadline = self.deadline();
             let is_in_one_region = |first: &Bytes, last: &Bytes| {
                 self.inner.regions.read().locate(first).is_some_and(|route| route.region.range.contains(last))
             };
-            if !matches!(&keys[..], [first, .., last] if keys.len() > MAX_KEYS || !is_in_one_region(first, last)) {
-                return self.read_region(keys, at, deadline).await;
+            let fits_one_request = match &keys[..] {
+                [first, .., last] => keys.len() <= MAX_KEYS && is_in_one_region(first, last),
+                _ => true,
+            };
+            if fits_one_request {
+                return self.read_region(keys, options, deadline).await;
             }
-            let groups = self.group(keys, |k| k, deadline).await?;
-            let parts = groups.iter().flat_map(|(_, keys)| keys.chunks(MAX_KEYS));
-            let parts = try_join_all(parts.map(|keys| self.read_region(keys.to_vec(), at, deadline))).await?;
-            Ok(parts.into_iter().flatten().collect())
+
+            let groups = self.group(keys, |key| key, deadline).await?;
+            let batches = groups.iter().flat_map(|(_, keys)| keys.chunks(MAX_KEYS));
+            let answers = try_join_all(batches.map(|keys| self.read_region(keys.to_vec(), options, deadline))).await?;
+            Ok(answers.into_iter().flatten().collect())
         })
     }
 
-    /// Reads keys that are expected to lie in one region. Uses several requests if the region has been split meanwhile.
+    /// Reads sorted keys that are expected to lie in one region, and returns those that exist. Uses several requests if
+    /// the region has been split meanwhile.
     async fn read_region(
         &self,
-        keys: Vec<Bytes>,
-        at @ PointReadOptions { ts, source: from, own, .. }: PointReadOptions<'_>,
+        mut unread_keys: Vec<Bytes>,
+        options: PointReadOptions<'_>,
         deadline: Deadline,
     ) -> Result<Vec<KeyValue>, Error> {
-        let mut found: Vec<KeyValue> = Vec::new();
-        let mut rest = keys;
+        debug_assert!(unread_keys.is_sorted(), "the keys of a read are sorted");
+
+        let mut pairs: Vec<KeyValue> = Vec::new();
         let mut backoff = Backoff::ROUTING;
-        let mut wait = LockResolveState::for_point_read(ts);
-        let mut ask_near = at.allows_follower();
-        while !rest.is_empty() {
-            let route = self.locate(&rest[0], deadline).await?;
-            let inside = rest.partition_point(|k| route.region.range.contains(k)).max(1);
-            let request = GetRequest {
-                keys: rest[..inside].to_vec(),
-                read_ts: ts.0,
-                own,
-                passed: wait.bypassed_txns(),
+        let mut lock_wait = LockResolveState::for_point_read(options.ts);
+        let mut tries_follower = options.allows_follower();
+        while !unread_keys.is_empty() {
+            // The keys are sorted, so those in the first key's region are a prefix.
+            let route = self.locate(&unread_keys[0], deadline).await?;
+            let keys_in_region = unread_keys.partition_point(|key| route.region.range.contains(key)).max(1);
+            let request = Body::Get(GetRequest {
+                keys: unread_keys[..keys_in_region].to_vec(),
+                read_ts: options.ts.0,
+                own: options.own,
+                passed: lock_wait.bypassed_txns(),
                 wants_lease: false,
-            };
-            let reply = match std::mem::take(&mut ask_near) && self.local_follower(&route).is_some() {
-                _ if let Some(txn) = at.speculation => {
-                    Some(Box::pin(txn.read_speculatively(&route, Body::Get(request), deadline)).await?)
-                }
-                true => Box::pin(self.read_nearby(&route, Body::Get(request), at, deadline)).await,
-                false => {
-                    let request = Body::Get(request);
-                    let patience = backoff.attempt_timeout();
-                    let attempt = self.send_once_to(&route, from, request, patience, deadline).await;
-                    self.finish_attempt(attempt, &mut backoff, deadline).await?
-                }
-            };
+            });
+
+            let reply = self.attempt_read(&route, request, options, tries_follower, &mut backoff, deadline).await?;
+            // This node's follower gets one attempt for each region. Retries go to the leader.
+            tries_follower = false;
             let Some(reply) = reply else { continue };
+
             match parse_get_reply(reply)? {
-                Ok(mut pairs) => {
-                    if inside == rest.len() && found.is_empty() {
-                        return Ok(pairs);
-                    }
-                    found.append(&mut pairs);
-                    rest.drain(..inside);
-                    ask_near = at.allows_follower();
+                // Usually one answer covers all keys, and its pairs need not be copied.
+                Ok(region_pairs) if keys_in_region == unread_keys.len() && pairs.is_empty() => return Ok(region_pairs),
+                Ok(mut region_pairs) => {
+                    pairs.append(&mut region_pairs);
+                    unread_keys.drain(..keys_in_region);
+                    tries_follower = options.allows_follower();
                 }
-                Err(KeyErrorClass::Locked(lock)) => self.resolve_or_wait(&lock, &mut wait, deadline).await?,
+                // The lock's transaction may commit below the snapshot. The keys stay unread, and are asked for again.
+                Err(KeyErrorClass::Locked(lock)) => self.resolve_or_wait(&lock, &mut lock_wait, deadline).await?,
                 Err(refusal) => return Err(unexpected_key_error(refusal)),
             }
         }
-        Ok(found)
+        Ok(pairs)
+    }
+
+    /// Sends a read of one region once: as part of a speculation, to this node's follower, or to the leader. Returns
+    /// `None`, after any backoff pause, if the caller should route it again.
+    async fn attempt_read(
+        &self,
+        route: &Route,
+        request: Body,
+        options: PointReadOptions<'_>,
+        tries_follower: bool,
+        backoff: &mut Backoff,
+        deadline: Deadline,
+    ) -> Result<Option<Reply>, Error> {
+        // These two futures are boxed, so that they do not enlarge that of a read from the leader.
+        if let Some(txn) = options.speculation {
+            return Box::pin(txn.read_speculatively(route, request, deadline)).await.map(Some);
+        }
+        if tries_follower && self.local_follower(route).is_some() {
+            return Ok(Box::pin(self.read_nearby(route, request, options, deadline)).await);
+        }
+
+        let attempt = self.send_once_to(route, options.source, request, backoff.attempt_timeout(), deadline).await;
+        self.finish_attempt(attempt, backoff, deadline).await
     }
 }
 
+/// Returns the pairs of a reply, or the store's refusal. Fails if the reply is of another kind.
 fn parse_get_reply(reply: Reply) -> Result<Result<Vec<KeyValue>, KeyErrorClass>, Error> {
-    match reply.response.body {
-        Some(kv_response::Body::Get(get)) => Ok(match get.error {
-            Some(error) => Err(KeyErrorClass::from(error)),
-            None => Ok(get.pairs),
-        }),
-        _ => Err(wrong_answer("get")),
+    let Some(kv_response::Body::Get(response)) = reply.response.body else { return Err(wrong_answer("get")) };
+    match response.error {
+        Some(error) => Ok(Err(KeyErrorClass::from(error))),
+        None => Ok(Ok(response.pairs)),
     }
 }
 

@@ -88,24 +88,24 @@ struct FetchedPage {
 impl Scan {
     pub(crate) fn new(
         client: Client,
-        (snapshot, from): (LazyReadTs, ReadSource),
+        (snapshot, source): (LazyReadTs, ReadSource),
         options: ScanOptions,
         own_writes: Vec<(Bytes, BufferLookup)>,
-        reader: Option<Arc<txn::Inner>>,
-        spills: SpillReadView,
+        serializable_txn: Option<Arc<txn::Inner>>,
+        spill_view: SpillReadView,
     ) -> Self {
-        let rest = (!options.range.is_empty()).then(|| options.range.clone());
-        let left = (options.limit > 0).then_some(options.limit);
+        let remaining_range = (!options.range.is_empty()).then(|| options.range.clone());
+        let remaining_rows = (options.limit > 0).then_some(options.limit);
         Scan {
             client,
             snapshot,
-            source: from,
+            source,
             options,
             own_writes,
-            serializable_txn: reader,
-            spill_view: spills,
-            remaining_range: rest,
-            remaining_rows: left,
+            serializable_txn,
+            spill_view,
+            remaining_range,
+            remaining_rows,
             changed_after: Timestamp::ZERO,
             nearest: None,
             speculation: None,
@@ -148,8 +148,9 @@ impl Scan {
             if self.remaining_rows == Some(0) {
                 return Ok(None);
             }
+
             let fetched = match self.pending_page.take() {
-                Some(fetching) => match fetching.await {
+                Some(prefetch) => match prefetch.await {
                     Ok(fetched) => fetched?,
                     Err(oneshot::Canceled) => return Err(Error::Unavailable("this node is stopping".into())),
                 },
@@ -157,23 +158,23 @@ impl Scan {
                     let Some(rest) = self.remaining_range.take() else { return Ok(None) };
                     let read_ts = self.snapshot.get_or_fetch(&self.client).await?;
                     let request = self.request(rest, read_ts);
+                    let wants_plain_rows =
+                        self.options.pushdown.is_none() && !request.keys_only && request.changed_after == 0;
                     match &self.speculation {
-                        Some(txn)
-                            if self.options.pushdown.is_none() && !request.keys_only && request.changed_after == 0 =>
-                        {
-                            Box::pin(fetch_speculatively(txn, request)).await?
-                        }
+                        Some(txn) if wants_plain_rows => Box::pin(fetch_speculatively(txn, request)).await?,
                         _ => fetch(&self.client, request, self.source).await?,
                     }
                 }
             };
-            if let Some(reader) = &self.serializable_txn {
-                reader.record_range_read(&fetched.scanned_range, self.snapshot.known_ts().unwrap_or_default())?;
+            if let Some(txn) = &self.serializable_txn {
+                txn.record_range_read(&fetched.scanned_range, self.snapshot.known_ts().unwrap_or_default())?;
             }
-            let page = self.page(fetched.scanned_range, fetched.response, fetched.chunk);
-            if let Some(left) = &mut self.remaining_rows {
-                *left = left.saturating_sub(page.row_count);
+
+            let page = self.build_page(fetched.scanned_range, fetched.response, fetched.chunk);
+            if let Some(remaining_rows) = &mut self.remaining_rows {
+                *remaining_rows = remaining_rows.saturating_sub(page.row_count);
             }
+
             self.remaining_range = fetched.remaining_range;
             self.prefetch();
             Ok(Some(page))
@@ -211,6 +212,7 @@ impl Scan {
         }
     }
 
+    /// Starts to fetch the next page in a background task, if this kind of scan reads ahead.
     fn prefetch(&mut self) {
         if self.remaining_rows == Some(0)
             || self.options.on_demand
@@ -219,35 +221,39 @@ impl Scan {
         {
             return;
         }
+
         let (Some(rest), Some(read_ts)) = (self.remaining_range.take(), self.snapshot.known_ts()) else { return };
         let request = ScanRequest { is_bulk: true, ..self.request(rest, read_ts) };
         let client = self.client.clone();
-        let from = self.source;
+        let source = self.source;
+
         let (send, receive) = oneshot::channel();
         self.pending_page = Some(receive);
         let task = async move {
             // The send fails if the scan was dropped.
-            let _ = send.send(fetch(&client, request, from).await);
+            let _ = send.send(fetch(&client, request, source).await);
         };
         self.client.inner.spawn.spawn_bulk(task.boxed());
     }
 
     /// Builds a page of results from the store's rows and the transaction's buffered writes in `covered`.
-    fn page(&self, covered: KeyRange, response: ScanResponse, chunk: Option<ScanChunk>) -> Page {
+    fn build_page(&self, covered: KeyRange, response: ScanResponse, chunk: Option<ScanChunk>) -> Page {
         if self.options.pushdown.is_some() {
             return Page { rows: Vec::new(), chunk, row_count: response.rows };
         }
-        let mut stored: Vec<(Bytes, Bytes)> = response.pairs.into_iter().map(|p| (p.key, p.value)).collect();
+
+        let mut rows: Vec<(Bytes, Bytes)> = response.pairs.into_iter().map(|pair| (pair.key, pair.value)).collect();
         if !self.own_writes.is_empty() {
-            stored = self.merge(&covered, stored);
+            rows = self.merge_own_writes(&covered, rows);
         }
-        if let Some(left) = self.remaining_rows {
-            stored.truncate(left as usize);
+        if let Some(remaining_rows) = self.remaining_rows {
+            rows.truncate(remaining_rows as usize);
         }
-        Page { row_count: stored.len() as u64, rows: stored, chunk: None }
+        Page { row_count: rows.len() as u64, rows, chunk: None }
     }
 
-    fn merge(&self, covered: &KeyRange, stored: Vec<(Bytes, Bytes)>) -> Vec<(Bytes, Bytes)> {
+    /// Merges the buffered writes in `covered` into `stored`, in scan order. A write replaces or deletes its key's row.
+    fn merge_own_writes(&self, covered: &KeyRange, stored: Vec<(Bytes, Bytes)>) -> Vec<(Bytes, Bytes)> {
         let reverse = self.options.reverse;
         let from = self.own_writes.partition_point(|(key, _)| *key < covered.start);
         let to = self.own_writes.partition_point(|(key, _)| covered.end.is_empty() || *key < covered.end);
@@ -255,17 +261,19 @@ impl Scan {
         if reverse {
             own_writes.reverse();
         }
-        let before = |a: &Bytes, b: &Bytes| if reverse { a > b } else { a < b };
-        let mut merged = Vec::with_capacity(stored.len() + own_writes.len());
-        let mut own_writes = own_writes.into_iter().peekable();
+
+        let precedes = |a: &Bytes, b: &Bytes| if reverse { a > b } else { a < b };
         let push_own = |merged: &mut Vec<(Bytes, Bytes)>, (key, own_write): &(Bytes, BufferLookup)| {
             if let BufferLookup::Value(value) = own_write {
                 let value = if self.options.keys_only { Bytes::new() } else { value.clone() };
                 merged.push((key.clone(), value));
             }
         };
+
+        let mut merged = Vec::with_capacity(stored.len() + own_writes.len());
+        let mut own_writes = own_writes.into_iter().peekable();
         for row in stored {
-            while let Some(write) = own_writes.next_if(|(key, _)| before(key, &row.0)) {
+            while let Some(write) = own_writes.next_if(|(key, _)| precedes(key, &row.0)) {
                 push_own(&mut merged, write);
             }
             match own_writes.next_if(|(key, _)| *key == row.0) {
@@ -273,38 +281,43 @@ impl Scan {
                 Some(write) => push_own(&mut merged, write),
             }
         }
-        own_writes.for_each(|write| push_own(&mut merged, write));
+        for write in own_writes {
+            push_own(&mut merged, write);
+        }
         merged
     }
 }
 
 /// Fetches one page of results from the first region of the request's range (the last one, for a reverse scan).
-async fn fetch(client: &Client, request: ScanRequest, mut from: ReadSource) -> Result<FetchedPage, Error> {
+async fn fetch(client: &Client, request: ScanRequest, mut source: ReadSource) -> Result<FetchedPage, Error> {
     let deadline = client.deadline();
     let range: KeyRange = request.range.clone().unwrap_or_default().into();
-    let mut wait = LockResolveState::for_scan(Timestamp(request.read_ts));
+    let mut lock_wait = LockResolveState::for_scan(Timestamp(request.read_ts));
     loop {
         let body = |part: KeyRange| {
             let range = Some((&part).into());
-            let passed = wait.bypassed_txns();
+            let passed = lock_wait.bypassed_txns();
             Body::Scan(ScanRequest { range, passed, ..request.clone() })
         };
-        let (part, reply) = client.call_clipped(&range, request.reverse, from, deadline, body).await?;
+        let (part, reply) = client.call_clipped(&range, request.reverse, source, deadline, body).await?;
+
         let chunk = reply.chunk;
         let Some(kv_response::Body::Scan(mut response)) = reply.response.body else {
             return Err(wrong_answer("scan"));
         };
+
         match response.error.take().map(KeyErrorClass::from) {
             None => {}
             Some(KeyErrorClass::Locked(lock)) => {
-                client.resolve_or_wait(&lock, &mut wait, deadline).await?;
-                from = ReadSource::Leader;
+                client.resolve_or_wait(&lock, &mut lock_wait, deadline).await?;
+                source = ReadSource::Leader;
                 continue;
             }
             Some(refusal) => return Err(unexpected_key_error(refusal)),
         }
-        let (covered, rest) = split_scanned_range(&range, part, &response, request.reverse);
-        return Ok(FetchedPage { scanned_range: covered, remaining_range: rest, response, chunk });
+
+        let (scanned_range, remaining_range) = split_scanned_range(&range, part, &response, request.reverse);
+        return Ok(FetchedPage { scanned_range, remaining_range, response, chunk });
     }
 }
 
@@ -312,9 +325,11 @@ async fn fetch(client: &Client, request: ScanRequest, mut from: ReadSource) -> R
 async fn fetch_speculatively(txn: &Txn, request: ScanRequest) -> Result<FetchedPage, Error> {
     let spans = [KeyRange::from(request.range.unwrap_or_default())];
     let options = SpanOptions { limit: request.limit as usize, reverse: request.reverse };
-    let at = txn.point_read_options(Timestamp(request.read_ts));
-    let page = txn.client().read_spans(&spans, options, at).await?.pop().ok_or_else(misspeculation)?;
+
+    let read_options = txn.point_read_options(Timestamp(request.read_ts));
+    let page = txn.client().read_spans(&spans, options, read_options).await?.pop().ok_or_else(misspeculation)?;
     let scanned_range = page.scanned_range(&spans[0], options.reverse).ok_or_else(misspeculation)?;
+
     let pair = |(key, value)| KeyValue { key: Bytes::copy_from_slice(key), value: Bytes::copy_from_slice(value) };
     let response = ScanResponse { pairs: page.rows.iter().map(pair).collect(), ..ScanResponse::default() };
     Ok(FetchedPage { scanned_range, remaining_range: page.rest, response, chunk: None })
@@ -333,11 +348,12 @@ fn split_scanned_range(
         (true, false) => KeyRange::new(part.start, resume.clone()),
         (true, true) => KeyRange::new(resume.clone(), part.end),
     };
+
     let rest = if reverse {
         (covered.start > range.start).then(|| KeyRange::new(range.start.clone(), covered.start.clone()))
     } else {
-        let done = covered.end.is_empty() || covered.end == range.end;
-        (!done).then(|| KeyRange::new(covered.end.clone(), range.end.clone()))
+        let is_complete = covered.end.is_empty() || covered.end == range.end;
+        (!is_complete).then(|| KeyRange::new(covered.end.clone(), range.end.clone()))
     };
     (covered, rest)
 }

@@ -45,7 +45,9 @@ impl LazyReadTs {
     /// Returns the timestamp, and fetches it from PD on first use.
     pub(crate) async fn get_or_fetch(&self, client: &Client) -> Result<Timestamp, Error> {
         let ts = self.ts.get_or_try_init(|| client.timestamp()).await?;
-        self.prefetch.iter().for_each(|mark| mark.record(1));
+        if let Some(mark) = &self.prefetch {
+            mark.record(1);
+        }
         Ok(*ts)
     }
 }

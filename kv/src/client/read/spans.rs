@@ -65,10 +65,14 @@ impl SpanPage {
 
 /// Returns the remainder of `span` after a scan has reached `border`. An empty border means the end of the key space.
 fn remaining_span(span: &KeyRange, border: &Bytes, reverse: bool) -> Option<KeyRange> {
-    match reverse {
-        _ if border.is_empty() => None,
-        true => (span.start < *border).then(|| KeyRange::new(span.start.clone(), border.clone())),
-        false => (span.end.is_empty() || *border < span.end).then(|| KeyRange::new(border.clone(), span.end.clone())),
+    if border.is_empty() {
+        return None;
+    }
+
+    if reverse {
+        (span.start < *border).then(|| KeyRange::new(span.start.clone(), border.clone()))
+    } else {
+        (span.end.is_empty() || *border < span.end).then(|| KeyRange::new(border.clone(), span.end.clone()))
     }
 }
 
@@ -78,22 +82,26 @@ impl Txn {
     ///
     /// A serializable transaction adds the scanned ranges to its read set.
     pub async fn scan_spans(&self, spans: &[KeyRange], options: SpanOptions) -> Result<Vec<SpanPage>, Error> {
-        let mut at = self.point_read_options(self.read_ts().await?);
+        let mut read_options = self.point_read_options(self.read_ts().await?);
         // Always ask the stores to include this transaction's uncommitted writes. Even if it has sent none yet, it may
         // do so while the request is in flight.
-        at.own =
+        read_options.own =
             (!self.is_historical()).then(|| OwnWrites { start_ts: self.start_ts().0, generation: self.generation() });
-        let parts_left = |state: &State| state.spill_state.as_ref().map_or(0, SpillState::finished_batches);
+
+        let finished_batches = |state: &State| state.spill_state.as_ref().map_or(0, SpillState::finished_batches);
         loop {
-            let before = parts_left(&self.inner.state.lock());
-            let mut pages = self.read_client().read_spans(spans, options, at).await?;
+            let batches_before = finished_batches(&self.inner.state.lock());
+            let mut pages = self.read_client().read_spans(spans, options, read_options).await?;
+
             let mut state = self.inner.state.lock();
             // Read again if buffered writes were moved to the stores during the read. They may have arrived too late
             // for it, and are no longer in the buffer either.
-            if parts_left(&state) != before {
-                at.barrier = None;
+            if finished_batches(&state) != batches_before {
+                // A follower may lack the spilled writes.
+                read_options.barrier = None;
                 continue;
             }
+
             if !state.buffer.is_empty() || state.spill_state.is_some() || state.reads.is_some() {
                 for (span, page) in spans.iter().zip(&mut pages) {
                     self.complete_page(&mut state, span, options, page)?;
@@ -115,6 +123,7 @@ impl Txn {
             // The send fails if the scan was dropped.
             let _ = send.send(txn.scan_spans(&[span], options).await);
         };
+
         self.inner.client.inner.spawn.spawn_bulk(task.boxed());
         receive.map(|page| page.unwrap_or_else(|_| Err(Error::Unavailable("this node is stopping".into())))).boxed()
     }
@@ -129,11 +138,16 @@ impl Txn {
         page: &mut SpanPage,
     ) -> Result<(), Error> {
         let Some(covered) = page.scanned_range(span, options.reverse) else { return Ok(()) };
-        match state.spill_state.as_ref().and_then(SpillState::batch_in_flight) {
-            Some(_) => merge(page, span, options, state.own_writes_in(&covered, self.generation()).into_iter()),
-            None => merge(page, span, options, state.buffer.range(&covered, self.generation())),
+
+        // A batch that is being spilled has left the buffer, but may not have reached the stores.
+        if state.spill_state.as_ref().and_then(SpillState::batch_in_flight).is_some() {
+            merge_own_writes(page, span, options, state.own_writes_in(&covered, self.generation()).into_iter());
+        } else {
+            merge_own_writes(page, span, options, state.buffer.range(&covered, self.generation()));
         }
+
         if let Some(reads) = &mut state.reads {
+            // The merge may have cut the page short, so its range is computed again.
             reads.add(&page.scanned_range(span, options.reverse).unwrap_or(covered), self.read_ts_taken())?;
         }
         Ok(())
@@ -142,7 +156,7 @@ impl Txn {
 
 /// Merges `own_writes`, the transaction's buffered writes in key order, into a page of rows from the store. Truncates
 /// the result at the row limit.
-fn merge(
+fn merge_own_writes(
     page: &mut SpanPage,
     span: &KeyRange,
     options: SpanOptions,
@@ -154,44 +168,54 @@ fn merge(
     if own_writes.peek().is_none() {
         return;
     }
+
     let stored = std::mem::take(&mut page.rows);
     let mut buffer = Vec::with_capacity(stored.buffer().len());
-    let mut rows = 0;
-    let mut last = Vec::new();
+    let mut row_count = 0;
+    let mut last_key = Vec::new();
     let mut stored = stored.iter().peekable();
     loop {
-        let ahead = stored.peek().map(|(key, _)| *key);
-        let write = own_writes
-            .next_if(|(key, _)| ahead.is_none_or(|ahead| if reverse { **key >= *ahead } else { **key <= *ahead }));
-        let row = stored.next_if(|(key, _)| write.as_ref().is_none_or(|(written, _)| **written == **key));
+        // Take whichever comes first in scan order. If both have the same key, take both, and the write wins.
+        let next_stored_key = stored.peek().map(|(key, _)| *key);
+        let write = own_writes.next_if(|(key, _)| {
+            next_stored_key.is_none_or(|stored_key| if reverse { **key >= *stored_key } else { **key <= *stored_key })
+        });
+        let row = stored.next_if(|(key, _)| write.as_ref().is_none_or(|(written_key, _)| **written_key == **key));
+
         let (key, value) = match (&write, row) {
             (Some((key, BufferLookup::Value(value))), _) => (&key[..], &value[..]),
+            // The transaction has deleted the key.
             (Some(_), _) => continue,
             (None, Some(row)) => row,
             (None, None) => break,
         };
-        if rows > 0 && (rows == limit || buffer.len() as u64 >= 2 * PAGE_BYTES) {
-            page.rest = remaining_span(span, &Bytes::copy_from_slice(if reverse { &last } else { key }), reverse);
+
+        let is_full = row_count > 0 && (row_count == limit || buffer.len() as u64 >= 2 * PAGE_BYTES);
+        if is_full {
+            let border = Bytes::copy_from_slice(if reverse { &last_key } else { key });
+            page.rest = remaining_span(span, &border, reverse);
             break;
         }
+
         packed::push(&mut buffer, key, value);
-        key.clone_into(&mut last);
-        rows += 1;
+        key.clone_into(&mut last_key);
+        row_count += 1;
     }
-    page.rows = PackedRows::new(buffer, rows);
+    page.rows = PackedRows::new(buffer, row_count);
 }
 
 impl Client {
+    /// Reads the first stored rows of each span, without the transaction's buffered writes.
     pub(super) fn read_spans<'a>(
         &'a self,
         spans: &'a [KeyRange],
         options: SpanOptions,
-        at: PointReadOptions<'a>,
+        read_options: PointReadOptions<'a>,
     ) -> BoxFuture<'a, Result<Vec<SpanPage>, Error>> {
         Box::pin(async move {
             match spans {
-                [one] if !one.is_empty() => self.read_region_spans(&[one], options, at, PAGE_BYTES).await,
-                _ => Box::pin(self.read_regions(spans, options, at)).await,
+                [span] if !span.is_empty() => self.read_region_spans(&[span], options, read_options, PAGE_BYTES).await,
+                _ => Box::pin(self.read_regions(spans, options, read_options)).await,
             }
         })
     }
@@ -201,33 +225,41 @@ impl Client {
         &self,
         spans: &[KeyRange],
         options: SpanOptions,
-        at: PointReadOptions<'_>,
+        read_options: PointReadOptions<'_>,
     ) -> Result<Vec<SpanPage>, Error> {
-        let mut groups: BTreeMap<RegionId, (Vec<usize>, Vec<&KeyRange>)> = BTreeMap::new();
+        // Group the spans by region, each with its index in `spans`. Neighbours often share a route.
         let deadline = self.deadline();
-        let mut last = None::<Route>;
-        for (place, span) in spans.iter().enumerate().filter(|(_, span)| !span.is_empty()) {
-            let route = match last.take().filter(|route| route.region.range.covers(span)) {
+        let mut groups: BTreeMap<RegionId, (Vec<usize>, Vec<&KeyRange>)> = BTreeMap::new();
+        let mut last_route = None::<Route>;
+        for (index, span) in spans.iter().enumerate().filter(|(_, span)| !span.is_empty()) {
+            let route = match last_route.take().filter(|route| route.region.range.covers(span)) {
                 Some(route) => route,
                 None => self.locate_span(span, options.reverse, deadline).await?,
             };
-            let (places, spans) = groups.entry(last.insert(route).region.id).or_default();
-            places.push(place);
-            spans.push(span);
+            let (indexes, region_spans) = groups.entry(route.region.id).or_default();
+            indexes.push(index);
+            region_spans.push(span);
+            last_route = Some(route);
         }
+
         let max_bytes = PAGE_BYTES.div_ceil(groups.len().max(1) as u64);
         let mut reads = Vec::new();
         for (_, spans) in groups.values() {
-            reads.push(self.read_region_spans(spans, options, at, max_bytes));
+            reads.push(self.read_region_spans(spans, options, read_options, max_bytes));
         }
         let answers = try_join_all(reads).await?;
+
+        // Put the pages back into the order of `spans`.
         let mut pages = vec![SpanPage::default(); spans.len()];
-        for ((places, _), answer) in groups.values().zip(answers) {
-            places.iter().zip(answer).for_each(|(place, page)| pages[*place] = page);
+        for ((indexes, _), answer) in groups.values().zip(answers) {
+            for (index, page) in indexes.iter().zip(answer) {
+                pages[*index] = page;
+            }
         }
         Ok(pages)
     }
 
+    /// Returns the region in which the scan of `span` begins.
     async fn locate_span(&self, span: &KeyRange, reverse: bool, deadline: Deadline) -> Result<Route, Error> {
         if reverse { self.locate_before(span, deadline).await } else { self.locate(&span.start, deadline).await }
     }
@@ -238,54 +270,61 @@ impl Client {
         &self,
         spans: &[&KeyRange],
         SpanOptions { limit, reverse }: SpanOptions,
-        at @ PointReadOptions { ts, source: from, own, .. }: PointReadOptions<'_>,
+        read_options: PointReadOptions<'_>,
         mut max_bytes: u64,
     ) -> Result<Vec<SpanPage>, Error> {
         let deadline = self.deadline();
         let mut backoff = Backoff::ROUTING;
-        let mut wait = LockResolveState::for_scan(ts);
+        let mut lock_wait = LockResolveState::for_scan(read_options.ts);
+        let mut tries_follower = read_options.allows_follower();
         let mut pages = Vec::with_capacity(spans.len());
-        let mut ask_near = at.allows_follower();
         while pages.len() < spans.len() && max_bytes > 0 {
-            let pending = &spans[pages.len()..];
-            let route = self.locate_span(pending[0], reverse, deadline).await?;
-            let spans = clip_to_region(&route.region.range, pending, reverse);
-            let passed = wait.bypassed_txns();
-            let read_ts = ts.0;
-            let limit = limit as u64;
-            let span_count = spans.len();
-            let request = Body::ScanSpans(ScanSpansRequest { spans, read_ts, limit, max_bytes, reverse, own, passed });
-            let reply = match std::mem::take(&mut ask_near) && self.local_follower(&route).is_some() {
-                _ if let Some(txn) = at.speculation => {
-                    Some(Box::pin(txn.read_speculatively(&route, request, deadline)).await?)
-                }
-                true => Box::pin(self.read_nearby(&route, request, at, deadline)).await,
-                false => {
-                    let attempt = self.send_once_to(&route, from, request, backoff.attempt_timeout(), deadline).await;
-                    self.finish_attempt(attempt, &mut backoff, deadline).await?
-                }
-            };
-            let mut response = match reply.map(|reply| reply.response.body) {
-                None => continue,
-                Some(Some(kv_response::Body::ScanSpans(response))) if response.pages.len() <= span_count => response,
-                Some(_) => return Err(wrong_answer("span scan")),
+            let unread_spans = &spans[pages.len()..];
+            let route = self.locate_span(unread_spans[0], reverse, deadline).await?;
+            let clipped_spans = clip_to_region(&route.region.range, unread_spans, reverse);
+            let span_count = clipped_spans.len();
+            let request = Body::ScanSpans(ScanSpansRequest {
+                spans: clipped_spans,
+                read_ts: read_options.ts.0,
+                limit: limit as u64,
+                max_bytes,
+                reverse,
+                own: read_options.own,
+                passed: lock_wait.bypassed_txns(),
+            });
+
+            let reply =
+                self.attempt_read(&route, request, read_options, tries_follower, &mut backoff, deadline).await?;
+            // This node's follower gets only the first attempt.
+            tries_follower = false;
+            let Some(reply) = reply else { continue };
+            let mut response = match reply.response.body {
+                Some(kv_response::Body::ScanSpans(response)) if response.pages.len() <= span_count => response,
+                _ => return Err(wrong_answer("span scan")),
             };
             max_bytes = max_bytes.saturating_sub(response.rows.len() as u64);
+
+            // The rows of all spans arrive in one buffer. Each extent says how many bytes of it belong to its span.
             let region_border = if reverse { &route.region.range.start } else { &route.region.range.end };
-            for (span, SpanExtent { bytes, more, resume_key }) in pending.iter().zip(response.pages) {
-                let rows = (bytes <= response.rows.len() as u64).then(|| response.rows.split_to(bytes as usize));
-                let rows = rows.and_then(PackedRows::parse).ok_or_else(|| wrong_answer("span scan"))?;
-                pages.push(SpanPage {
-                    rows,
-                    rest: remaining_span(span, if more { &resume_key } else { region_border }, reverse),
-                });
+            for (span, SpanExtent { bytes, more, resume_key }) in unread_spans.iter().zip(response.pages) {
+                if bytes > response.rows.len() as u64 {
+                    return Err(wrong_answer("span scan"));
+                }
+                let rows = PackedRows::parse(response.rows.split_to(bytes as usize))
+                    .ok_or_else(|| wrong_answer("span scan"))?;
+                let border = if more { &resume_key } else { region_border };
+                pages.push(SpanPage { rows, rest: remaining_span(span, border, reverse) });
             }
+
+            // An error concerns the first span without a page. The pages before it are valid.
             match response.error.map(KeyErrorClass::from) {
                 None => {}
-                Some(KeyErrorClass::Locked(lock)) => self.resolve_or_wait(&lock, &mut wait, deadline).await?,
+                Some(KeyErrorClass::Locked(lock)) => self.resolve_or_wait(&lock, &mut lock_wait, deadline).await?,
                 Some(refusal) => return Err(unexpected_key_error(refusal)),
             }
         }
+
+        // The spans for which no bytes were left get empty pages, so that the caller asks for them again.
         let unread = &spans[pages.len()..];
         pages.extend(unread.iter().map(|span| SpanPage { rows: PackedRows::default(), rest: Some((*span).clone()) }));
         Ok(pages)
@@ -295,10 +334,10 @@ impl Client {
 /// Returns the parts of `spans` that lie in `region`, for one request. Stops at the first span whose scan begins
 /// outside the region.
 fn clip_to_region(region: &KeyRange, spans: &[&KeyRange], reverse: bool) -> Vec<wire::KeyRange> {
-    let part = |span: &&KeyRange| {
+    let clip = |span: &&KeyRange| {
         let part = if region.covers(span) { (*span).clone() } else { region.intersect(span)? };
         let begins_here = if reverse { part.end == span.end } else { part.start == span.start };
         begins_here.then_some(wire::KeyRange { start_key: part.start, end_key: part.end })
     };
-    spans.iter().take(MAX_SPANS).map_while(part).collect()
+    spans.iter().take(MAX_SPANS).map_while(clip).collect()
 }
