@@ -8,7 +8,7 @@ use crate::source;
 pub struct KnownFailure {
     /// The failure's name, under which the differential tests count its occurrences.
     pub kind: String,
-    /// The test scripts that show this failure, each as `SUITE::FILE`.
+    /// The test scripts that show this failure, each named by its path under `tests`, such as `psql::ddl::alter`.
     pub scripts: Vec<String>,
 }
 

@@ -5,7 +5,8 @@
 //!
 //! Each test has a process and a server of its own. To start those costs more than a short script, so on FlareDB a test
 //! runs a *batch* of scripts, and has a name such as `flaredb::slt::2_of_4`. A filter that does not select a batch
-//! selects among its scripts, whose names are `ENGINE::SUITE::FILE`, such as `flaredb::slt::pg_keys`.
+//! selects among its scripts, whose names are the engine and the path under `tests`, such as `flaredb::slt::pg_keys`
+//! or `flaredb::psql::ddl::alter`.
 //!
 //! A script starts in a new database, unless `tests/scripts/own_cluster.txt` lists it: see [`shared_server`].
 //! A script that is listed in `tests/known_failures.txt` must fail on FlareDB, so that the list cannot go stale.

@@ -1,6 +1,6 @@
 //! Finds the script files, and runs one of them on a server.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use libtest_mimic::Failed;
 use tests::{known_failures, postgres::REFERENCE_BIN, source};
@@ -45,9 +45,8 @@ impl Suite {
             Suite::Schedules | Suite::Races => "txt",
         };
         let folder = source::root().join("tests").join(self.folder());
-        let entries = std::fs::read_dir(folder).expect("the suite's folder is readable");
 
-        let mut files: Vec<PathBuf> = entries.map(|entry| entry.expect("an entry").path()).collect();
+        let mut files = files_under(&folder);
         files.retain(|path| path.extension().is_some_and(|found| found == extension));
         files.sort();
         assert!(!files.is_empty(), "there are scripts in tests/{}", self.folder());
@@ -57,7 +56,7 @@ impl Suite {
 
 #[derive(Clone)]
 pub struct Script {
-    /// `SUITE::FILE`, without the file's extension.
+    /// See [`script_name`].
     name: String,
     file: PathBuf,
     pub suite: Suite,
@@ -77,7 +76,7 @@ impl Script {
         let mut scripts = Vec::new();
         for suite in [Suite::Slt, Suite::Psql, Suite::Schedules, Suite::Races] {
             for file in suite.files() {
-                let name = format!("{}::{}", suite.folder(), file.file_stem().unwrap_or_default().display());
+                let name = script_name(&file);
                 scripts.push(Script {
                     needs_own_cluster: own_cluster.contains(&name),
                     needs_reference: std::fs::read_to_string(&file).is_ok_and(|text| text.contains(REFERENCE_BIN)),
@@ -121,6 +120,26 @@ impl Script {
         }
         Ok(())
     }
+}
+
+/// Returns the files of `folder` and of all folders in it.
+fn files_under(folder: &Path) -> Vec<PathBuf> {
+    let mut files = Vec::new();
+    for entry in std::fs::read_dir(folder).expect("the suite's folder is readable") {
+        let path = entry.expect("an entry").path();
+        if path.is_dir() {
+            files.extend(files_under(&path));
+        } else {
+            files.push(path);
+        }
+    }
+    files
+}
+
+/// Returns the name by which lists and filters know a script: `psql::ddl::alter` for `tests/psql/ddl/alter.sql`.
+fn script_name(file: &Path) -> String {
+    let path = file.strip_prefix(source::root().join("tests")).expect("the script lies under tests");
+    path.with_extension("").to_string_lossy().replace('/', "::")
 }
 
 fn own_cluster_names() -> Vec<String> {

@@ -1,5 +1,5 @@
-//! Checks that cached statements are not planned again. `tests/psql/plan_cache.sql` checks that their results stay
-//! correct.
+//! Checks that cached statements are not planned again. `tests/psql/prepared_statements/plan_cache.sql` checks that
+//! their results stay correct.
 
 use std::sync::Arc;
 

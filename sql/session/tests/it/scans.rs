@@ -1,5 +1,5 @@
 //! Checks that statements read only a few rows of a large table, with both generic and custom plans.
-//! `tests/psql/scans.sql` and `index_bounds.sql` check that they return the right rows.
+//! `tests/psql/queries/scans.sql` and `index_bounds.sql` check that they return the right rows.
 
 use session::LocalSession;
 
