@@ -76,40 +76,41 @@ impl CallerRegistry {
 
     /// Records that the node of `caller` has restarted, and waits for the running writes of its earlier processes.
     async fn fence_previous_processes(&self, caller: Caller) {
-        let latest = {
+        let latest_boot = {
             let mut state = self.state.lock();
-            let latest = state.latest_boot_ids.entry(caller.store).or_default();
-            *latest = caller.boot.max(*latest);
-            *latest
+            let latest_boot = state.latest_boot_ids.entry(caller.store).or_default();
+            *latest_boot = caller.boot.max(*latest_boot);
+            *latest_boot
         };
-        let earlier = Caller { boot: 0, ..caller }..Caller { boot: latest, ..caller };
+
+        let earlier_callers = Caller { boot: 0, ..caller }..Caller { boot: latest_boot, ..caller };
         loop {
-            let ended = self.write_ended.notified();
-            let mut ended = std::pin::pin!(ended);
+            let mut write_ended = std::pin::pin!(self.write_ended.notified());
             // Register for the notification before the check, so that a write that ends in between is not missed.
-            ended.as_mut().enable();
+            write_ended.as_mut().enable();
             {
-                let writing = &mut self.state.lock().running_writes;
-                writing.retain(|caller, count| *count > 0 || !earlier.contains(caller));
-                if writing.range(earlier.clone()).next().is_none() {
+                let running_writes = &mut self.state.lock().running_writes;
+                running_writes.retain(|caller, count| *count > 0 || !earlier_callers.contains(caller));
+                if running_writes.range(earlier_callers.clone()).next().is_none() {
                     return;
                 }
             }
-            ended.await;
+            write_ended.await;
         }
     }
 }
 
 impl Drop for WriteGuard {
     fn drop(&mut self) {
-        let ended = {
+        let has_caller_ended = {
             let mut state = self.callers.state.lock();
             if let Some(count) = state.running_writes.get_mut(&self.caller) {
                 *count -= 1;
             }
             state.has_ended(self.caller)
         };
-        if ended {
+        // Only the writes of a process that has ended are waited for.
+        if has_caller_ended {
             self.callers.write_ended.notify_waiters();
         }
     }
@@ -119,11 +120,8 @@ impl RequestContext<'_> {
     /// Handles a restarted node's announcement: refuses new writes of its earlier processes, and waits for running
     /// ones.
     pub(super) async fn handle_node_restart(&self) -> Result<Reply, RegionError> {
-        self.before_deadline(
-            "waiting for writes of earlier processes",
-            self.inner.callers.fence_previous_processes(self.caller),
-        )
-        .await?;
+        let fence = self.inner.callers.fence_previous_processes(self.caller);
+        self.before_deadline("waiting for writes of earlier processes", fence).await?;
         Ok(reply(Body::Outlive(OutliveResponse {})))
     }
 
@@ -151,12 +149,14 @@ mod tests {
         let idle = callers.begin(first, false).expect("it lives");
         drop(idle);
         let _other = callers.begin(other, false).expect("it lives");
-        let begun = callers.begin(first, false).expect("it lives");
-        let mut outlived = std::pin::pin!(callers.fence_previous_processes(second));
-        assert!(poll!(outlived.as_mut()).is_pending(), "it may still be carried out");
+        let running_write = callers.begin(first, false).expect("it lives");
+
+        let mut fence = std::pin::pin!(callers.fence_previous_processes(second));
+        assert!(poll!(fence.as_mut()).is_pending(), "it may still be carried out");
         assert!(callers.begin(first, false).is_none() && callers.begin(second, false).is_some());
-        drop(begun);
-        assert!(poll!(outlived.as_mut()).is_ready());
+
+        drop(running_write);
+        assert!(poll!(fence.as_mut()).is_ready());
         assert!(
             callers.fence_previous_processes(second).now_or_never().is_some() && callers.begin(other, false).is_some()
         );

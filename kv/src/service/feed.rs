@@ -37,20 +37,25 @@ struct LedRegion {
 impl RequestContext<'_> {
     pub(super) async fn feed(&self, request: FeedRequest) -> Result<Reply, RegionError> {
         let response = self.feed_response(&FeedQuery::from(request)).await?;
-        let refused = |error| FeedResponse { error: Some(error), ..FeedResponse::default() };
-        Ok(reply(Body::Feed(response.unwrap_or_else(refused))))
+        let error_response = |error| FeedResponse { error: Some(error), ..FeedResponse::default() };
+        Ok(reply(Body::Feed(response.unwrap_or_else(error_response))))
     }
 
     async fn feed_response(&self, query: &FeedQuery) -> Result<Result<FeedResponse, KeyError>, RegionError> {
-        if let Err(refused) = self.check_timestamp(query.until).await? {
-            return Ok(Err(refused));
+        if let Err(refusal) = self.check_timestamp(query.until).await? {
+            return Ok(Err(refusal));
         }
+
+        // From now on, no 1PC or async commit of this store chooses a timestamp at or below `until`.
         self.inner.concurrency.close(query.until);
         self.activate_feed_index().await?;
+
         let response = match self.target.region {
             RegionId(0) => self.store_feed(query).await,
             _ => self.region_feed(query).await?,
         };
+
+        // As after any read, the safe point is checked once the snapshot has been taken.
         Ok(self.check_safe_point(query.since).await?.and_then(|()| response.map_err(KeyError::from)))
     }
 
@@ -66,9 +71,12 @@ impl RequestContext<'_> {
 
     /// Returns a fresh timestamp from PD, and tells the index of recent writes that no version unknown to it is newer.
     pub(super) async fn bound_unknown_versions(&self) -> Result<proto::Timestamp, RegionError> {
+        // The token is taken first, so that the timestamp is newer than every version that it stands for.
         let token = self.inner.caches.feed.lock().unknown_bounds_token();
         let fresh = self.fresh_timestamp().await?;
-        token.into_iter().for_each(|token| self.inner.caches.feed.lock().set_unknown_bounds(token, fresh));
+        if let Some(token) = token {
+            self.inner.caches.feed.lock().set_unknown_bounds(token, fresh);
+        }
         Ok(fresh)
     }
 
@@ -79,12 +87,14 @@ impl RequestContext<'_> {
         let RegionSnapshot { region, term, .. } = self.snapshot().await?;
         let ranges = RangeSet::from_iter(query.ranges.within(&region.range));
         self.before_deadline("waiting for a write in flight", self.wait_for_writes(query, &ranges)).await?;
+
         let locks = self.lock_hints(query, &ranges).await;
         let mut snapshot = self.snapshot().await?;
         self.inner.planted_bug.hide_locks(Planted::FeedSkipsRuns, &mut snapshot.engine);
         if snapshot.term != term {
             return Err(RegionError::stale_command());
         }
+
         let pages = self.read_pages(query, &locks, &*snapshot.engine, &[&snapshot.region.range]);
         Ok(pages.map(|pages| FeedResponse { pages, ..FeedResponse::default() }))
     }
@@ -96,19 +106,22 @@ impl RequestContext<'_> {
         views.retain(|view| view.region.id != PD_REGION && query.ranges.overlaps(&view.region.range));
         let term = |view: &Arc<ReplicaView>| ReplicaTerm { region_id: view.region.id.0, term: view.term.0 };
         let hibernating = views.iter().filter(|view| view.asleep).map(term).collect();
+
         let mut led_regions = Vec::from_iter(views.into_iter().filter_map(|view| self.led_region(view)));
         led_regions.sort_by(|a, b| a.view.region.range.start.cmp(&b.view.region.range.start));
         // The views are not of one instant, so a region and its predecessor may both be among them.
         led_regions.dedup_by(|later, earlier| earlier.view.region.range.contains(&later.view.region.range.start));
-        let ranges = RangeSet::from_iter(
-            led_regions.iter().flat_map(|led_region| query.ranges.within(&led_region.view.region.range)),
-        );
+
+        let ranges = led_regions.iter().flat_map(|led_region| query.ranges.within(&led_region.view.region.range));
+        let ranges = RangeSet::from_iter(ranges);
         let writes_ended = pin!(self.wait_for_writes(query, &ranges));
         if let Either::Right(_) = select(writes_ended, self.inner.clock.sleep(WRITE_PATIENCE)).await {
+            // Leave out the regions that still have a write in flight.
             led_regions.retain(|led_region| {
                 self.inner.concurrency.in_flight_in(&led_region.view.region.range, query.until).is_none()
             });
         }
+
         let locks = self.lock_hints(query, &ranges).await;
         let mut snapshot = store.engine_snapshot();
         self.inner.planted_bug.hide_locks(Planted::FeedSkipsRuns, &mut snapshot);
@@ -116,13 +129,15 @@ impl RequestContext<'_> {
         led_regions.retain(|led_region| {
             store.replica_view(led_region.view.region.id).is_some_and(|now| is_same_leader(&led_region.view, &now))
         });
+
         let regions = Vec::from_iter(led_regions.iter().map(|led_region| &led_region.view.region.range));
         let mut pages = self.read_pages(query, &locks, &*snapshot, &regions)?;
         for (page, LedRegion { view, voters }) in pages.iter_mut().zip(led_regions) {
             page.region_id = view.region.id.0;
             page.term = view.term.0;
             page.voters = voters;
-            if let Some(child) = view.split_off.last().filter(|_| self.inner.planted_bug.has(Planted::FeedIgnoresSplit))
+            if self.inner.planted_bug.has(Planted::FeedIgnoresSplit)
+                && let Some(child) = view.split_off.last()
             {
                 page.range = Some((&KeyRange::new(view.region.range.start.clone(), child.range.end.clone())).into());
             }
@@ -134,10 +149,12 @@ impl RequestContext<'_> {
         if view.role != Role::Leader || !view.serves || view.merging {
             return None;
         }
+
         let target = Target { region: view.region.id, epoch: view.region.epoch, term: Some(view.term) };
         if self.inner.store.leased(&target).is_some() {
             return Some(LedRegion { view, voters: Vec::new() });
         }
+
         // A hibernating leader has applied its whole log, and is in no joint state.
         let voters = view.region.peers.iter().filter(|peer| peer.role == PeerRole::Voter);
         let voters = Vec::from_iter(voters.map(|peer| peer.store.0));
@@ -159,6 +176,7 @@ impl RequestContext<'_> {
         if self.inner.planted_bug.has(Planted::FeedPassesLocks) {
             return LockHints::default();
         }
+
         let index = &self.inner.caches.feed;
         for _ in 0..LOCK_POLLS {
             let is_blocked = index.lock().locks().blocks(query, ranges);
@@ -181,6 +199,7 @@ impl RequestContext<'_> {
         if regions.is_empty() {
             return Ok(Vec::new());
         }
+
         let index = &self.inner.caches.feed;
         let limits = index.lock().limits();
         let versions = index.lock().version_hints(query);

@@ -44,7 +44,7 @@ use super::{
 /// concurrent writes to later timestamps.
 const LAG: Duration = Duration::from_secs(1);
 /// The interval at which the timestamp for follower reads is published.
-const EVERY: Duration = Duration::from_millis(500);
+const PUBLISH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Counts the outcomes of follower reads since the store started.
 #[derive(Debug, Default)]
@@ -66,7 +66,7 @@ impl Service {
     /// maintains the change feed's index and the read leases. Never returns.
     pub async fn keep_resolving(self) {
         loop {
-            self.inner.clock.sleep(EVERY).await;
+            self.inner.clock.sleep(PUBLISH_INTERVAL).await;
             self.inner.caches.feed.lock().expire(self.inner.clock.now());
             self.inner.maintain_read_leases();
             self.advance_resolved_ts().await;
@@ -79,22 +79,30 @@ impl Service {
         if led_regions.is_empty() {
             return;
         }
+
+        // The token is taken first, so that the timestamp is newer than every version that it stands for.
         let unknown_bounds = inner.caches.feed.lock().unknown_bounds_token();
         // Without PD the timestamp cannot advance.
         let Ok(now) = inner.pd_time.fresh_ts().await else { return };
         if let Some(token) = unknown_bounds {
             inner.caches.feed.lock().set_unknown_bounds(token, now);
         }
-        led_regions.iter().for_each(|region| inner.caches.feed.lock().split_zones_at(&region.range));
-        let ts = Timestamp::new(now.physical_ms().saturating_sub(LAG.as_millis() as u64), now.logical());
-        let ts = if inner.planted_bug.has(Planted::ResolveWithoutMaxTs) { now } else { ts };
-        let announced = !inner.planted_bug.has(Planted::ResolveWithoutMaxTs);
-        if announced {
+        for region in &led_regions {
+            inner.caches.feed.lock().split_zones_at(&region.range);
+        }
+
+        // As in a read, `max_ts` is raised before the writes in flight are looked at.
+        let raises_max_ts = !inner.planted_bug.has(Planted::ResolveWithoutMaxTs);
+        let lagging_ts = Timestamp::new(now.physical_ms().saturating_sub(LAG.as_millis() as u64), now.logical());
+        let ts = if raises_max_ts { lagging_ts } else { now };
+        if raises_max_ts {
             inner.concurrency.raise(ts);
         }
-        let held_up = |range: &KeyRange| announced && inner.concurrency.in_flight_in(range, ts).is_some();
-        let free = led_regions.iter().filter(|region| !held_up(&region.range));
-        let regions: Vec<(RegionId, Epoch)> = free.map(|region| (region.id, region.epoch)).collect();
+
+        let has_write_in_flight =
+            |range: &KeyRange| raises_max_ts && inner.concurrency.in_flight_in(range, ts).is_some();
+        let resolved_regions = led_regions.iter().filter(|region| !has_write_in_flight(&region.range));
+        let regions: Vec<(RegionId, Epoch)> = resolved_regions.map(|region| (region.id, region.epoch)).collect();
         if !regions.is_empty() {
             inner.store.resolve(ts, regions);
         }
@@ -112,16 +120,20 @@ impl RequestContext<'_> {
     pub(super) async fn follower_get(&self, request: &GetRequest) -> Result<Option<Reply>, RegionError> {
         let read_ts = Timestamp(request.read_ts);
         let Some(snapshot) = self.follower_snapshot(read_ts).await else { return self.fall_back_to_leader() };
+
+        // The row cache is no snapshot, so its values count only if the replica is still readable afterwards.
         let cached = self.read_index.map(|_| self.cached_values(&request.keys, read_ts));
         let cached = cached.filter(|_| self.inner.store.applied(&self.target).is_some()).unwrap_or_default();
-        let missed = request.keys.iter().zip(&cached).filter(|(_, value)| value.is_none());
-        self.cache_rows(missed.map(|(key, _)| (key, 0)));
-        check_keys(&snapshot.region, request.keys.iter().map(|k| k.as_ref()))?;
-        if let Err(refused) = self.check_safe_point(read_ts).await? {
-            return Ok(Some(get_error_reply(refused)));
+        let misses = request.keys.iter().zip(&cached).filter(|(_, value)| value.is_none());
+        self.cache_rows(misses.map(|(key, _)| (key, 0)));
+
+        check_keys(&snapshot.region, request.keys.iter().map(|key| key.as_ref()))?;
+        if let Err(refusal) = self.check_safe_point(read_ts).await? {
+            return Ok(Some(get_error_reply(refusal)));
         }
-        let seen = self.with_known_commits(bypassed_locks(request.own, request.passed.clone()));
-        match self.read_keys(&snapshot, request.keys.clone(), cached, read_ts, &seen) {
+
+        let bypass = self.with_known_commits(bypassed_locks(request.own, request.passed.clone()));
+        match self.read_keys(&snapshot, request.keys.clone(), cached, read_ts, &bypass) {
             Ok(Ok(pairs)) => {
                 Ok(Some(self.mark_as_follower_read(reply(Body::Get(GetResponse { pairs, ..Default::default() })))))
             }
@@ -143,6 +155,7 @@ impl RequestContext<'_> {
                 response.pairs.extend(value.map(|value| KeyValue { key: key.clone(), value }));
             }
         }
+
         let mut reply = reply(Body::Get(response));
         reply.response.of_the_past = true;
         Ok(reply)
@@ -158,16 +171,18 @@ impl RequestContext<'_> {
         let read_ts = Timestamp(request.read_ts);
         let watch = self.watch_writes(range, request);
         let Some(snapshot) = self.follower_snapshot(read_ts).await else { return self.fall_back_to_leader() };
+
         if !snapshot.region.range.covers(range) {
             return Err(RegionError::key_not_in_region(&range.start, &snapshot.region));
         }
-        if let Err(refused) = self.check_safe_point(read_ts).await? {
-            return Ok(Some(scan_error_reply(refused)));
+        if let Err(refusal) = self.check_safe_point(read_ts).await? {
+            return Ok(Some(scan_error_reply(refusal)));
         }
+
         let page = self.scan_page_via_blocks(watch, &snapshot, range, request);
-        let locked = |error: &KeyError| matches!(error.kind, Some(key_error::Kind::Locked(_)));
+        let is_lock_error = |error: &KeyError| matches!(error.kind, Some(key_error::Kind::Locked(_)));
         match &page.response.body {
-            Some(Body::Scan(scan)) if scan.error.as_ref().is_some_and(locked) => self.fall_back_on_lock(),
+            Some(Body::Scan(scan)) if scan.error.as_ref().is_some_and(is_lock_error) => self.fall_back_on_lock(),
             _ => Ok(Some(self.mark_as_follower_read(page))),
         }
     }
@@ -178,10 +193,10 @@ impl RequestContext<'_> {
         BypassedLocks { commits: commits.collect(), ..locks }
     }
 
-    pub(super) async fn follower_snapshot(&self, at: Timestamp) -> Option<RegionSnapshot> {
+    pub(super) async fn follower_snapshot(&self, read_ts: Timestamp) -> Option<RegionSnapshot> {
         let mut snapshot = match self.read_index {
             Some(index) => self.snapshot_at_index(index).await,
-            None => self.inner.store.past_snapshot(&self.target, at),
+            None => self.inner.store.past_snapshot(&self.target, read_ts),
         };
         match &mut snapshot {
             Some(snapshot) => self.inner.planted_bug.hide_locks(Planted::FollowerSkipsRuns, &mut snapshot.engine),

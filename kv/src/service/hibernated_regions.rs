@@ -23,30 +23,42 @@ impl RequestContext<'_> {
     pub(super) async fn report_hibernated_regions(&self, request: SleepersRequest) -> Result<Reply, RegionError> {
         let safe_point = Timestamp(request.started_before);
         let answer = |response| reply(Body::Sleepers(response));
-        if let Err(refused) = self.check_timestamp(safe_point).await? {
-            return Ok(answer(SleepersResponse { error: Some(refused), ..Default::default() }));
+        if let Err(refusal) = self.check_timestamp(safe_point).await? {
+            return Ok(answer(SleepersResponse { error: Some(refusal), ..Default::default() }));
         }
+
+        // Raising the safe point first refuses new prewrites below it. After the wait, the engine has all old locks.
         self.inner.safe_point.raise(safe_point);
         self.before_deadline("waiting for older writes", self.inner.safe_point.wait_for_prewrites(safe_point)).await?;
         let (replicas, mut engine) = self.before_deadline("looking at the replicas", self.inner.store.look()).await?;
         self.inner.planted_bug.hide_locks(Planted::GcSkipsRuns, &mut engine);
-        let older = Reader::new(&*engine)
+
+        let search = Reader::new(&*engine)
             .locks_where(&KeyRange::default(), MAX_LOCKS_VISITED, |lock| lock.start_ts < safe_point);
-        let (locks, resume) = match older {
-            Ok(found) => found,
+        let (locks, resume_key) = match search {
+            Ok(page) => page,
             Err(fault) => return Ok(answer(SleepersResponse { error: Some(fault.into()), ..Default::default() })),
         };
-        let seen =
-            |range: &KeyRange| resume.as_ref().is_none_or(|resume| !range.end.is_empty() && range.end <= *resume);
+
+        let was_searched = |range: &KeyRange| {
+            resume_key.as_ref().is_none_or(|resume_key| !range.end.is_empty() && range.end <= *resume_key)
+        };
         // `locks` is sorted by key.
-        let holds_one = |range: &KeyRange| {
+        let has_old_lock = |range: &KeyRange| {
             let first = locks.partition_point(|lock| lock.key < range.start);
             locks.get(first).is_some_and(|lock| range.contains(&lock.key))
         };
-        let sleeps = |r: &&ReplicaStatus| r.view.asleep && r.view.role == Role::Leader && r.view.serves;
-        let is_clear = |r: &&ReplicaStatus| seen(&r.view.region.range) && !holds_one(&r.view.region.range);
-        let clear = replicas.iter().filter(sleeps).filter(is_clear).map(lock_free_region_report).collect();
-        let term = |r: &ReplicaStatus| ReplicaTerm { region_id: r.view.region.id.0, term: r.view.term.0 };
+
+        let is_hibernating_leader =
+            |replica: &&ReplicaStatus| replica.view.asleep && replica.view.role == Role::Leader && replica.view.serves;
+        let is_clear = |replica: &&ReplicaStatus| {
+            was_searched(&replica.view.region.range) && !has_old_lock(&replica.view.region.range)
+        };
+        let clear =
+            replicas.iter().filter(is_hibernating_leader).filter(is_clear).map(lock_free_region_report).collect();
+
+        let term =
+            |replica: &ReplicaStatus| ReplicaTerm { region_id: replica.view.region.id.0, term: replica.view.term.0 };
         Ok(answer(SleepersResponse { clear, terms: replicas.iter().map(term).collect(), error: None }))
     }
 }

@@ -36,10 +36,10 @@ impl LatchTable {
 
     /// Takes the latches of `keys`, after all commands that requested one of them earlier.
     pub(super) async fn take(self: &Arc<Self>, keys: &[Bytes]) -> LatchGuard {
-        let set = (keys.len() >= BULK_KEYS).then(|| KeySet::new(keys.iter().map(|key| &key[..])));
+        let bulk_keys = (keys.len() >= BULK_KEYS).then(|| KeySet::new(keys.iter().map(|key| &key[..])));
         self.queue(move |latches, id| {
-            if set.is_some() {
-                latches.acquire_bulk(id, set)
+            if bulk_keys.is_some() {
+                latches.acquire_bulk(id, bulk_keys)
             } else {
                 latches.acquire(id, keys.iter().map(|key| &key[..]))
             }
@@ -58,22 +58,26 @@ impl LatchTable {
         state.latches.oldest_command().unwrap_or(state.next)..state.next
     }
 
+    /// Registers a command, and waits for its latches unless `acquire` gets them at once.
     async fn queue(self: &Arc<Self>, acquire: impl FnOnce(&mut Latches, CommandId) -> bool) -> LatchGuard {
-        let (turn, come) = {
+        let (latch_guard, wakeup) = {
             let mut state = self.state.lock();
             let id = state.next;
             state.next += 1;
-            let turn = LatchGuard { table: self.clone(), id };
+            // The guard exists before the wait, so that a cancelled command leaves the queues.
+            let latch_guard = LatchGuard { table: self.clone(), id };
             if acquire(&mut state.latches, id) {
-                return turn;
+                return latch_guard;
             }
-            let (call, come) = oneshot::channel();
-            state.waiters.insert(id, call);
-            (turn, come)
+
+            let (sender, wakeup) = oneshot::channel();
+            state.waiters.insert(id, sender);
+            (latch_guard, wakeup)
         };
+
         // This cannot fail: the sender lives in the latch table until it has sent.
-        let _ = come.await;
-        turn
+        let _ = wakeup.await;
+        latch_guard
     }
 }
 
@@ -81,10 +85,10 @@ impl Drop for LatchGuard {
     fn drop(&mut self) {
         let mut state = self.table.state.lock();
         state.waiters.remove(&self.id);
-        for ready in state.latches.release(self.id) {
-            if let Some(call) = state.waiters.remove(&ready) {
+        for ready_id in state.latches.release(self.id) {
+            if let Some(sender) = state.waiters.remove(&ready_id) {
                 // The send fails if the command was cancelled. Its own `LatchGuard` then releases the latches.
-                let _ = call.send(());
+                let _ = sender.send(());
             }
         }
     }

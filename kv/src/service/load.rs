@@ -18,9 +18,10 @@ impl RequestContext<'_> {
     pub(super) async fn load(&self, request: LoadRequest) -> Result<Reply, RegionError> {
         let answer = |error| Ok(reply(Body::Load(LoadResponse { error })));
         let ts = Timestamp(request.ts);
-        if let Err(refused) = self.check_timestamp(ts).await? {
-            return answer(Some(refused));
+        if let Err(refusal) = self.check_timestamp(ts).await? {
+            return answer(Some(refusal));
         }
+
         let run = match SortedRun::parse(request.run.clone()) {
             Ok(run) => run,
             Err(reason) => return answer(Some(MvccError::corrupt(&[], reason).into())),
@@ -28,32 +29,39 @@ impl RequestContext<'_> {
         let (Some(first), Some(last)) = (run.first_key(), run.last_key()) else {
             return answer(Some(MvccError::corrupt(&[], "a load has no rows").into()));
         };
+
         self.throttle(request.run.len()).await;
+
         // Make garbage collection wait for this load. Otherwise a delayed load could bring back rows that were deleted
         // and collected in the meantime.
-        let begun = self.inner.safe_point.begin_write(ts);
+        let prewrite_guard = self.inner.safe_point.begin_write(ts);
         let snapshot = self.snapshot().await?;
         check_keys(&snapshot.region, [first, last])?;
-        if let Err(refused) = self.check_safe_point(ts).await? {
-            return answer(Some(refused));
+        if let Err(refusal) = self.check_safe_point(ts).await? {
+            return answer(Some(refusal));
         }
 
         let batch = match self.evaluate_load(&snapshot, &request, &run, [first, last]) {
             Ok(batch) => batch,
-            Err(refused) => return answer(Some(refused)),
+            Err(refusal) => return answer(Some(refusal)),
         };
+
         // A merge adds keys at an end of the region, so the run's ends show whether it has any of them.
         let ends = [Bytes::copy_from_slice(first), Bytes::copy_from_slice(last)];
         self.wait_for_grace_period(&snapshot, &ends).await?;
         // A guard without keys counts as a write in flight, which holds new read leases off.
         let latch_guard = self.before_deadline("waiting for latches", self.inner.latches.take(&[])).await?;
+        // The zero byte makes the range's exclusive end the key just after `last`.
         let range = KeyRange::new(ends[0].clone(), [last, &[0_u8][..]].concat());
         self.wait_for_read_leases_in(&range).await?;
+
         let recent_write = self.recent_write(&snapshot, None);
-        self.propose(&snapshot, batch, move |_| drop((recent_write, begun, latch_guard))).await?;
+        self.propose(&snapshot, batch, move |_| drop((recent_write, prewrite_guard, latch_guard))).await?;
         answer(None)
     }
 
+    /// Checks a load, and returns its batch: an SST file to ingest, or plain puts. `ends` are its first and last
+    /// key.
     fn evaluate_load(
         &self,
         snapshot: &RegionSnapshot,
@@ -63,13 +71,15 @@ impl RequestContext<'_> {
     ) -> Result<Batch, KeyError> {
         let ts = Timestamp(request.ts);
         if request.distinct
-            && let Some(refused) = load::check_distinct(&self.reader(snapshot), run, ts)?
+            && let Some(refusal) = load::check_distinct(&self.reader(snapshot), run, ts)?
         {
-            return Err(refused);
+            return Err(refusal);
         }
+
         if !request.ingest {
             return Ok(load::puts(run, ts));
         }
+
         let file = self.inner.store.sorted_file(&|put| load::records(run, ts, put)).map_err(MvccError::from)?;
         let [first_key, last_key] = ends.map(Bytes::copy_from_slice);
         let mut batch = Batch::default();

@@ -100,11 +100,15 @@ impl Inner {
     fn grace_period_end(&self, region: &Region, term: Term, is_affected: impl Fn(&KeyRange) -> bool) -> Instant {
         let tenure = self.store.tenure(region.id);
         let now = self.clock.now();
-        let of_election = tenure.elected_at.map(|at| at + GRACE_PERIOD).filter(|end| *end > now);
-        let of_election =
-            of_election.map(|end| end.min(self.row_locks.handovers.leases_end(region, term).unwrap_or(end)));
-        let of_merge = tenure.last_merge.filter(|(at, keys)| *at + GRACE_PERIOD > now && is_affected(keys));
-        of_election.max(of_merge.map(|(at, _)| at + GRACE_PERIOD)).unwrap_or_default()
+
+        // A handover tells when the predecessors' leases really end, which may shorten the wait after an election.
+        let election_end = tenure.elected_at.map(|elected_at| elected_at + GRACE_PERIOD).filter(|end| *end > now);
+        let election_end =
+            election_end.map(|end| end.min(self.row_locks.handovers.leases_end(region, term).unwrap_or(end)));
+
+        let merge = tenure.last_merge.filter(|(merged_at, keys)| *merged_at + GRACE_PERIOD > now && is_affected(keys));
+        let merge_end = merge.map(|(merged_at, _)| merged_at + GRACE_PERIOD);
+        election_end.max(merge_end).unwrap_or_default()
     }
 
     /// Returns this store's monotonic time, or `None` while its process has no id.
@@ -124,13 +128,16 @@ impl RequestContext<'_> {
         let inner = self.inner;
         let is_affected = |range: &KeyRange| keys.iter().any(|key| range.contains(key));
         loop {
+            // Listen before the check, so that a handover that arrives in between is not missed.
             let handover = pin!(inner.row_locks.handovers.arrival.notified());
-            let rest = inner.grace_period_end(&snapshot.region, snapshot.term, is_affected).since(inner.clock.now());
-            if rest.is_zero() || inner.planted_bug.has(Planted::SkipGracePeriod) {
+            let remaining =
+                inner.grace_period_end(&snapshot.region, snapshot.term, is_affected).since(inner.clock.now());
+            if remaining.is_zero() || inner.planted_bug.has(Planted::SkipGracePeriod) {
                 return Ok(());
             }
+
             // A timer may round a very short pause down to none.
-            let timer = inner.clock.sleep(rest.max(Duration::from_millis(1)));
+            let timer = inner.clock.sleep(remaining.max(Duration::from_millis(1)));
             self.before_deadline("waiting for the lock leases of the previous leader", select(handover, timer)).await?;
         }
     }

@@ -42,7 +42,7 @@ pub(super) struct RowLockTable {
 struct State {
     locks: RowLocks,
     waiters: BTreeMap<(Timestamp, Bytes), WaiterHandle>,
-    next: u64,
+    last_waiter_id: u64,
     /// The regions whose row locks are being drained for a leader transfer (`quiesce.rs`). Each has the start timestamp
     /// of the youngest transaction that may still lock rows there.
     draining_regions: BTreeMap<RegionId, Timestamp>,
@@ -92,13 +92,10 @@ pub(super) struct ReleaseOnApply {
 
 impl RowLockTable {
     pub(super) fn new(pd: Arc<dyn Pd>, clock: Arc<dyn Clock>, spawn: Arc<dyn Spawn>) -> Arc<Self> {
-        let state = Mutex::default();
-        let count = AtomicUsize::new(0);
-        let reporting = AtomicBool::new(false);
         Arc::new(RowLockTable {
-            state,
-            count,
-            is_reporting: reporting,
+            state: Mutex::default(),
+            count: AtomicUsize::new(0),
+            is_reporting: AtomicBool::new(false),
             wait_counts: Default::default(),
             handovers: Default::default(),
             durable: Default::default(),
@@ -113,41 +110,45 @@ impl RowLockTable {
         let mut state = self.state.lock();
         let mut grants = Vec::new();
         let result = change(&mut state, &mut grants);
+
         for Grant { owner, key } in grants {
-            if let Some(call) = state.waiters.remove(&(owner, key)) {
+            if let Some(waiter) = state.waiters.remove(&(owner, key)) {
                 // The send fails if the request has timed out. Its retry then finds the lock already granted.
-                let _ = call.sender.send(WakeReason::Granted);
+                let _ = waiter.sender.send(WakeReason::Granted);
             }
         }
+
         self.count.store(state.locks.len(), Ordering::SeqCst);
         result
     }
 
     /// Requests the lock of a row, and queues the request if it has to wait.
-    pub(super) fn claim(self: &Arc<Self>, key: &Bytes, place: LockScope, claim: LockRequest) -> LockAttempt {
+    pub(super) fn claim(self: &Arc<Self>, key: &Bytes, scope: LockScope, request: LockRequest) -> LockAttempt {
         let now = self.clock.now();
-        let name = (claim.owner, key.clone());
+        let waiter_key = (request.owner, key.clone());
         let attempt = self.update_and_wake(|state, grants| {
-            if state.draining_regions.get(&place.region).is_some_and(|youngest| claim.owner > *youngest) {
+            if state.draining_regions.get(&scope.region).is_some_and(|youngest| request.owner > *youngest) {
                 return LockAttempt::Gated;
             }
-            if let Some((_, anchor)) = state.locks.blocking_pack(key, claim.owner, claim.mode, place, now) {
+            if let Some((_, anchor)) = state.locks.blocking_pack(key, request.owner, request.mode, scope, now) {
                 return LockAttempt::Packed(anchor.clone());
             }
-            match state.locks.claim(key, place, claim, now, grants) {
+
+            match state.locks.claim(key, scope, request, now, grants) {
                 AcquireOutcome::Held => LockAttempt::Held,
                 AcquireOutcome::Full => LockAttempt::Full,
                 AcquireOutcome::Waits => {
-                    let (sender, woken) = oneshot::channel();
-                    state.next += 1;
-                    let id = state.next;
+                    let (sender, wake_receiver) = oneshot::channel();
+                    state.last_waiter_id += 1;
+                    let id = state.last_waiter_id;
                     // If the transaction has an earlier request waiting for this row, this replaces it. The earlier
                     // request's caller is told to retry.
-                    state.waiters.insert(name.clone(), WaiterHandle { id, sender });
-                    LockAttempt::Waits(LockWaiter { table: self.clone(), waiter_key: name, id, wake_receiver: woken })
+                    state.waiters.insert(waiter_key.clone(), WaiterHandle { id, sender });
+                    LockAttempt::Waits(LockWaiter { table: self.clone(), waiter_key, id, wake_receiver })
                 }
             }
         });
+
         if let LockAttempt::Waits(_) = attempt {
             self.report_waits();
         }
@@ -177,10 +178,10 @@ impl RowLockTable {
         self.state.lock().draining_regions.remove(&region);
     }
 
-    /// Transfers the in-memory row lock from `claimant` to the owner of `stored`, a lock that turns out to be stored
+    /// Transfers the in-memory row lock from `claimant` to the owner of `stored_lock`, a lock that turns out to be stored
     /// for the row. The transferred lock expires after `patience`.
-    pub(super) fn transfer_lock_to(&self, stored: &Lock, key: &Bytes, claimant: Timestamp, patience: Duration) {
-        let holder = (stored.start_ts, stored.row_lock_mode().unwrap_or(RowLockMode::KeyWrite));
+    pub(super) fn transfer_lock_to(&self, stored_lock: &Lock, key: &Bytes, claimant: Timestamp, patience: Duration) {
+        let holder = (stored_lock.start_ts, stored_lock.row_lock_mode().unwrap_or(RowLockMode::KeyWrite));
         let until = self.clock.now() + patience;
         self.update_and_wake(|state, _| state.locks.yield_to(holder, key, claimant, until));
     }
@@ -192,21 +193,22 @@ impl RowLockTable {
         owner: Timestamp,
         key: &Bytes,
         others: Vec<Timestamp>,
-        who: Waiter,
+        waiter: Waiter,
     ) -> Option<WaitEdgeGuard> {
-        let (sender, woken) = oneshot::channel();
-        let name = (owner, key.clone());
+        let (sender, wake_receiver) = oneshot::channel();
+        let waiter_key = (owner, key.clone());
         let id = self.update_and_wake(|state, _| {
-            if !state.locks.wait_behind(owner, key, others, who) {
+            if !state.locks.wait_behind(owner, key, others, waiter) {
                 return None;
             }
-            state.next += 1;
-            let id = state.next;
-            state.waiters.insert(name.clone(), WaiterHandle { id, sender });
+            state.last_waiter_id += 1;
+            let id = state.last_waiter_id;
+            state.waiters.insert(waiter_key.clone(), WaiterHandle { id, sender });
             Some(id)
         })?;
+
         self.report_waits();
-        Some(WaitEdgeGuard(LockWaiter { table: self.clone(), waiter_key: name, id, wake_receiver: woken }))
+        Some(WaitEdgeGuard(LockWaiter { table: self.clone(), waiter_key, id, wake_receiver }))
     }
 
     /// Releases the owner's locks on `keys`, and cancels its waits for them.
@@ -217,7 +219,9 @@ impl RowLockTable {
         self.update_and_wake(|state, grants| {
             *grants = state.locks.release(owner, keys);
             if !state.waiters.is_empty() {
-                keys.iter().for_each(|key| drop(state.waiters.remove(&(owner, key.clone()))));
+                for key in keys {
+                    state.waiters.remove(&(owner, key.clone()));
+                }
             }
         });
     }
@@ -229,10 +233,10 @@ impl RowLockTable {
 
     /// Merges the owner's shared row locks into one compact lock; see [`RowLocks::pack`]. `keys` starts with the
     /// synthetic key for the merged lock, followed by the rows.
-    pub(super) fn pack(&self, owner: Timestamp, keys: &[Bytes], mode: RowLockMode, granted: LockScope) -> bool {
+    pub(super) fn pack(&self, owner: Timestamp, keys: &[Bytes], mode: RowLockMode, grant_scope: LockScope) -> bool {
         let now = self.clock.now();
-        keys.split_first()
-            .is_some_and(|keys| self.update_and_wake(|state, _| state.locks.pack(owner, keys, mode, granted, now)))
+        let Some(anchor_and_rows) = keys.split_first() else { return false };
+        self.update_and_wake(|state, _| state.locks.pack(owner, anchor_and_rows, mode, grant_scope, now))
     }
 
     pub(super) fn has_packs(&self, owner: Timestamp) -> bool {
@@ -242,8 +246,8 @@ impl RowLockTable {
     /// Returns a handle with which to release the owner's locks on `keys` once its write is applied. Returns `None` if
     /// the store has no row locks at all.
     pub(super) fn release_on_apply(self: &Arc<Self>, owner: Timestamp, keys: &[Bytes]) -> Option<ReleaseOnApply> {
-        let any = self.count.load(Ordering::SeqCst) > 0;
-        any.then(|| ReleaseOnApply { table: self.clone(), owner, keys: keys.to_vec() })
+        let has_locks = self.count.load(Ordering::SeqCst) > 0;
+        has_locks.then(|| ReleaseOnApply { table: self.clone(), owner, keys: keys.to_vec() })
     }
 
     /// Starts a lease on the owner's locks. Call it before the snapshot that confirms the leadership, so that a handover
@@ -259,7 +263,9 @@ impl RowLockTable {
     pub(super) fn extend_ttl(&self, owners: &[u64], until: Instant) {
         let now = self.clock.now();
         self.update_and_wake(|state, grants| {
-            owners.iter().for_each(|owner| grants.extend(state.locks.keep(Timestamp(*owner), until, now)));
+            for owner in owners {
+                grants.extend(state.locks.keep(Timestamp(*owner), until, now));
+            }
         });
     }
 
@@ -269,34 +275,35 @@ impl RowLockTable {
         key: &[u8],
         owner: Timestamp,
         mode: RowLockMode,
-        place: LockScope,
+        scope: LockScope,
     ) -> Option<Timestamp> {
         if self.count.load(Ordering::SeqCst) == 0 {
             return None;
         }
-        self.state.lock().locks.blocker(key, owner, mode, place, self.clock.now())
+        self.state.lock().locks.blocker(key, owner, mode, scope, self.clock.now())
     }
 
     /// Returns whether the owner holds the locks on `keys` now. Unlike `has_held_continuously`, it does not check that
     /// they were held without interruption.
-    pub(super) fn holds_now(&self, keys: &[Bytes], owner: Timestamp, place: LockScope) -> bool {
+    pub(super) fn holds_now(&self, keys: &[Bytes], owner: Timestamp, scope: LockScope) -> bool {
         let state = self.state.lock();
         let now = self.clock.now();
-        keys.iter().all(|key| state.locks.excludes(key, owner, place, now))
+        keys.iter().all(|key| state.locks.excludes(key, owner, scope, now))
     }
 
-    /// Returns whether the owner's locks on `keys` were held without interruption. `granted` is the region and Raft
-    /// term in which they were granted, and `present` the current one.
+    /// Returns whether the owner's locks on `keys` were held without interruption. `grant_scope` is the region and Raft
+    /// term in which they were granted.
     pub(super) fn has_held_continuously(
         &self,
         keys: &[Bytes],
         owner: Timestamp,
-        granted: LockScope,
-        present: LockScope,
+        grant_scope: LockScope,
+        current_scope: LockScope,
     ) -> bool {
         let state = self.state.lock();
         let now = self.clock.now();
-        state.locks.continues(granted, present) && keys.iter().all(|key| state.locks.holds(key, owner, granted, now))
+        state.locks.continues(grant_scope, current_scope)
+            && keys.iter().all(|key| state.locks.holds(key, owner, grant_scope, now))
     }
 
     /// Records a region split, so that row locks granted in `parent` can be verified in `child`. See
@@ -334,24 +341,30 @@ impl RowLockTable {
         if self.is_reporting.swap(true, Ordering::SeqCst) {
             return;
         }
-        let rows = self.clone();
+
+        let table = self.clone();
         let report = async move {
-            let mut count = 0;
+            let mut wait_count = 0;
             loop {
-                rows.clock.sleep(report_pause(count)).await;
-                let waits = rows.wait_edges_to_report();
-                count = waits.len();
+                table.clock.sleep(report_pause(wait_count)).await;
+                let waits = table.wait_edges_to_report();
+                wait_count = waits.len();
                 if waits.is_empty() {
-                    rows.is_reporting.store(false, Ordering::SeqCst);
+                    table.is_reporting.store(false, Ordering::SeqCst);
                     // Check again. A new waiter may have arrived before `is_reporting` was cleared, and started no
                     // task.
-                    if rows.wait_edges_to_report().is_empty() || rows.is_reporting.swap(true, Ordering::SeqCst) {
+                    if table.wait_edges_to_report().is_empty() || table.is_reporting.swap(true, Ordering::SeqCst) {
                         return;
                     }
                     continue;
                 }
-                match rows.pd.report_waits(waits).await {
-                    Ok(deadlocks) => deadlocks.into_iter().for_each(|deadlock| rows.resolve_deadlock(deadlock)),
+
+                match table.pd.report_waits(waits).await {
+                    Ok(deadlocks) => {
+                        for deadlock in deadlocks {
+                            table.resolve_deadlock(deadlock);
+                        }
+                    }
                     // Without PD no deadlocks are detected, and the waiters keep waiting.
                     Err(error) => tracing::debug!(%error, "who waits for whom was not reported"),
                 }
@@ -367,16 +380,20 @@ impl RowLockTable {
     /// release the row.
     fn resolve_deadlock(&self, deadlock: crate::deadlock::Deadlock) {
         let Some(wait) = deadlock.cycle.first() else { return };
-        let soft = wait.soft;
-        let name = (if soft { wait.holder } else { deadlock.victim }, wait.key.clone());
+        let is_soft = wait.soft;
+        let txn = if is_soft { wait.holder } else { deadlock.victim };
+        let waiter_key = (txn, wait.key.clone());
+
         self.update_and_wake(|state, grants| {
-            if soft && !state.locks.is_behind(name.0, &name.1) {
-                grants.extend(state.locks.jump_queue(deadlock.victim, &name.1));
+            let key = &waiter_key.1;
+            if is_soft && !state.locks.is_behind(txn, key) {
+                grants.extend(state.locks.jump_queue(deadlock.victim, key));
                 return;
             }
-            let Some(call) = state.waiters.remove(&name) else { return };
-            let _ = call.sender.send(WakeReason::Deadlock(deadlock.into()));
-            *grants = state.locks.give_up(name.0, &name.1);
+
+            let Some(waiter) = state.waiters.remove(&waiter_key) else { return };
+            let _ = waiter.sender.send(WakeReason::Deadlock(deadlock.into()));
+            *grants = state.locks.give_up(txn, key);
         });
     }
 }
@@ -418,7 +435,7 @@ impl Drop for WaitEdgeGuard {
     fn drop(&mut self) {
         let mut state = self.0.table.state.lock();
         // Unregister the wait, unless a newer request of the same transaction has registered it again.
-        if state.waiters.get(&self.0.waiter_key).is_none_or(|call| call.id == self.0.id) {
+        if state.waiters.get(&self.0.waiter_key).is_none_or(|waiter| waiter.id == self.0.id) {
             state.locks.go_on(self.0.waiter_key.0);
         }
     }
@@ -427,7 +444,7 @@ impl Drop for WaitEdgeGuard {
 impl Drop for LockWaiter {
     fn drop(&mut self) {
         let mut state = self.table.state.lock();
-        if state.waiters.get(&self.waiter_key).is_some_and(|call| call.id == self.id) {
+        if state.waiters.get(&self.waiter_key).is_some_and(|waiter| waiter.id == self.id) {
             state.waiters.remove(&self.waiter_key);
         }
     }

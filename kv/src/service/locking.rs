@@ -13,7 +13,7 @@
 //! A request that locks only existing rows does not wait for a key that has no committed row. It also waits only at its
 //! first key. If a later key is locked, it returns the results for the keys before it, and the client asks again.
 //!
-//! A request waits at most [`SLICE`], and the client then repeats it. It keeps its position in the queue, and the
+//! A request waits at most [`MAX_WAIT`], and the client then repeats it. It keeps its position in the queue, and the
 //! client notices if the leader has changed.
 
 mod durable;
@@ -63,12 +63,12 @@ const MAX_LISTED: usize = 10_000;
 const MAX_AWAITED: usize = 1_000;
 /// How long a row lock request waits for another transaction's prewrite on the row to be resolved. After that, the
 /// client is told to resolve it.
-const SOON: Duration = Duration::from_millis(50);
+const PREWRITE_WAIT: Duration = Duration::from_millis(50);
 /// The TTL of a row lock that the store takes on behalf of a large transaction, after a waiter has found that
 /// transaction's prewritten lock. During this time, the waiter's client checks whether the transaction is alive.
-const SPILLED_STANDS_IN: Duration = Duration::from_secs(2);
+const SPILLED_ROW_LOCK_TTL: Duration = Duration::from_secs(2);
 /// The longest wait of one request. The caller then repeats it.
-const SLICE: Duration = Duration::from_millis(500);
+const MAX_WAIT: Duration = Duration::from_millis(500);
 /// The upper limit on the lock TTL that a caller requests.
 const MAX_TTL: Duration = Duration::from_secs(60);
 
@@ -123,12 +123,17 @@ impl RequestContext<'_> {
             if keys.is_empty() {
                 return Ok(response);
             }
+
+            // A lock request needs sorted keys, but the response keeps the caller's order.
             request.keys.clone_from(&keys);
             request.keys.sort_unstable();
             let step = self.lock_and_read(request).await?;
+            // A step that is incomplete, or from another leader's term than the earlier ones, does not add up with
+            // them.
             if step.rows.len() != keys.len() || (!response.rows.is_empty() && step.term != response.term) {
                 return Ok(LockRowsResponse { waiting: true, ..Default::default() });
             }
+
             response.region_id = step.region_id;
             response.term = step.term;
             for key in &keys {
@@ -141,49 +146,48 @@ impl RequestContext<'_> {
     }
 
     async fn lock_and_read(&self, request: &mut LockRowsRequest) -> Result<LockRowsResponse, RegionError> {
-        if let Err(refused) = self.check_timestamp(Timestamp(request.start_ts)).await? {
-            return Ok(LockRowsResponse { error: Some(refused), ..Default::default() });
+        if let Err(refusal) = self.check_timestamp(Timestamp(request.start_ts)).await? {
+            return Ok(error_response(refusal));
         }
         let keys = &request.keys;
         let owner = Timestamp(request.start_ts);
         if keys.len() > MAX_LOCK_KEYS || !keys.is_sorted_by(|a, b| a < b) {
             let reason = "the keys of a lock request are too many, not sorted, or not distinct";
-            let refused = MvccError::corrupt(b"", reason).into();
-            return Ok(LockRowsResponse { error: Some(refused), ..Default::default() });
+            return Ok(error_response(MvccError::corrupt(b"", reason).into()));
         }
-        let (place, own_locks, uncommitted) = {
+
+        let (scope, own_keys, mut unlocked) = {
             let snapshot = self.snapshot().await?;
             check_keys(&snapshot.region, keys.iter().map(|key| key.as_ref()))?;
             self.wait_for_grace_period(&snapshot, keys).await?;
             self.look_for_durable_locks(&snapshot);
-            (
-                lock_scope_of(&snapshot),
-                self.own_prewritten_keys(&snapshot, request),
-                self.uncommitted_rows(&snapshot, request),
-            )
-        };
-        let (own_locks, mut unlocked) = match (own_locks, uncommitted) {
-            (Ok(own_locks), Ok(uncommitted)) => (own_locks, uncommitted),
-            (Err(fault), _) | (_, Err(fault)) => {
-                return Ok(LockRowsResponse { error: Some(fault.into()), ..Default::default() });
+            match (self.own_prewritten_keys(&snapshot, request), self.uncommitted_rows(&snapshot, request)) {
+                (Ok(own_keys), Ok(absent_rows)) => (lock_scope_of(&snapshot), own_keys, absent_rows),
+                (Err(fault), _) | (_, Err(fault)) => return Ok(error_response(fault.into())),
             }
         };
-        for (at, key) in request.keys.iter().enumerate() {
-            let ends_early = at > 0 && !request.absent;
-            let row = match own_locks.contains(key) {
-                true if request.mode() >= RowLockMode::Update
-                    && self.inner.row_locks.blocker(key, owner, request.mode(), place).is_some() =>
-                {
-                    Box::pin(self.wait_for_key_share_holders(key, place, request)).await?
+
+        for (index, key) in request.keys.iter().enumerate() {
+            // A request for existing rows waits only at its first key. At a later one, it answers for the keys before.
+            let ends_early = index > 0 && !request.absent;
+            let outcome = if own_keys.contains(key) {
+                // The requester's own prewrite locks the row, but may not have excluded KEY SHARE locks.
+                let has_key_share_holder = request.mode() >= RowLockMode::Update
+                    && self.inner.row_locks.blocker(key, owner, request.mode(), scope).is_some();
+                if !has_key_share_holder {
+                    continue;
                 }
-                false if !unlocked.contains_key(key) => {
-                    self.acquire_row_lock(key, place, request, if ends_early { Duration::ZERO } else { SLICE }).await?
-                }
-                _ => continue,
+                Box::pin(self.wait_for_key_share_holders(key, scope, request)).await?
+            } else if unlocked.contains_key(key) {
+                continue;
+            } else {
+                let patience = if ends_early { Duration::ZERO } else { MAX_WAIT };
+                self.acquire_row_lock(key, scope, request, patience).await?
             };
-            match row {
+
+            match outcome {
                 RowLockOutcome::Waiting if ends_early => {
-                    request.keys.truncate(at);
+                    request.keys.truncate(index);
                     break;
                 }
                 RowLockOutcome::Held => {}
@@ -191,13 +195,11 @@ impl RequestContext<'_> {
                     unlocked.insert(key.clone(), LockedRow { skipped: true, ..Default::default() });
                 }
                 RowLockOutcome::Waiting => return Ok(LockRowsResponse { waiting: true, ..Default::default() }),
-                RowLockOutcome::Refused(kind) => {
-                    let error = Some(KeyError { kind: Some(kind) });
-                    return Ok(LockRowsResponse { error, ..Default::default() });
-                }
+                RowLockOutcome::Refused(kind) => return Ok(error_response(KeyError { kind: Some(kind) })),
             }
         }
-        self.read_granted_rows(request, place, &unlocked, &own_locks).await
+
+        self.read_granted_rows(request, scope, &unlocked, &own_keys).await
     }
 
     /// Releases the row locks that this request has newly taken after `key`. Called when the request is blocked at
@@ -205,8 +207,8 @@ impl RequestContext<'_> {
     ///
     /// The large transaction may have written those rows too, and must not end up waiting for this request's locks.
     fn release_locks_after(&self, request: &LockRowsRequest, key: &Bytes) {
-        let new = request.keys.iter().filter(|later| *later > key && request.held.binary_search(later).is_err());
-        self.inner.row_locks.release(Timestamp(request.start_ts), &Vec::from_iter(new.cloned()));
+        let new_keys = request.keys.iter().filter(|later| *later > key && request.held.binary_search(later).is_err());
+        self.inner.row_locks.release(Timestamp(request.start_ts), &Vec::from_iter(new_keys.cloned()));
     }
 
     /// Reads the rows whose locks were just granted. If another transaction has prewritten one of them, waits briefly
@@ -214,11 +216,11 @@ impl RequestContext<'_> {
     async fn read_granted_rows(
         &self,
         request: &LockRowsRequest,
-        place: LockScope,
+        scope: LockScope,
         unlocked: &BTreeMap<Bytes, LockedRow>,
         own_keys: &BTreeSet<Bytes>,
     ) -> Result<LockRowsResponse, RegionError> {
-        let mut before = None;
+        let mut last_conflict = None;
         loop {
             if comes_with_lease(request.mode()) {
                 self.inner.row_locks.start_lease(Timestamp(request.start_ts));
@@ -226,24 +228,25 @@ impl RequestContext<'_> {
             let decided_commits = self.inner.caches.decided_commits.of_keys(&request.keys);
             let (key, lock) = match self.read_locked(request, unlocked, own_keys, &decided_commits).await? {
                 Ok(response) => return Ok(response),
-                Err(met) => met,
+                Err(conflict) => conflict,
             };
-            let met = Some((key.clone(), lock.start_ts));
-            let waits = request.policy() == RowLockPolicy::Wait && lock.spilled.is_none() && before != met;
-            let reported = if waits {
-                match self.acquire_row_lock(&key, place, request, SOON).await? {
-                    RowLockOutcome::Held => None,
-                    RowLockOutcome::Refused(kind) => Some(kind),
-                    RowLockOutcome::Waiting | RowLockOutcome::Skipped => Some(Kind::Locked(lock.to_wire(&key))),
+
+            // Wait only once for a lock. If it is still there afterwards, the client must check on its transaction.
+            let conflict = Some((key.clone(), lock.start_ts));
+            let waits = request.policy() == RowLockPolicy::Wait && lock.spilled.is_none() && last_conflict != conflict;
+            let error = if waits {
+                match self.acquire_row_lock(&key, scope, request, PREWRITE_WAIT).await? {
+                    RowLockOutcome::Held => {
+                        last_conflict = conflict;
+                        continue;
+                    }
+                    RowLockOutcome::Refused(kind) => kind,
+                    RowLockOutcome::Waiting | RowLockOutcome::Skipped => Kind::Locked(lock.to_wire(&key)),
                 }
             } else {
-                Some(Kind::Locked(lock.to_wire(&lock.stored_key(&key))))
+                Kind::Locked(lock.to_wire(&lock.stored_key(&key)))
             };
-            if let Some(kind) = reported {
-                let error = Some(KeyError { kind: Some(kind) });
-                return Ok(LockRowsResponse { error, ..Default::default() });
-            }
-            before = met;
+            return Ok(error_response(KeyError { kind: Some(error) }));
         }
     }
 
@@ -282,20 +285,20 @@ impl RequestContext<'_> {
         if request.absent || request.policy() == RowLockPolicy::Skip {
             return Ok(rows);
         }
+
         for key in request.keys.iter().filter(|key| request.held.binary_search(key).is_err()) {
-            if self.inner.row_locks.blocker(key, owner, request.mode(), lock_scope_of(snapshot)).is_some() {
-                let cached = self.inner.caches.rows.read().latest(key).filter(|latest| latest.value.is_some());
-                let reader = self.reader(snapshot).knowing(Vec::from_iter(cached.map(|latest| (key.clone(), latest))));
-                match reader.newest_value(key)? {
-                    (deleted_at, None) if reader.lock(key)?.is_none() => {
-                        let row = LockedRow { commit_ts: deleted_at.0, ..Default::default() };
-                        rows.insert(key.clone(), with_row_end(row, &reader, key, request.snapshot_ts)?);
-                    }
-                    (version, _) if request.snapshot_ts == 0 && request.keys.len() == 1 => {
-                        request.snapshot_ts = version.0
-                    }
-                    _ => {}
-                }
+            if self.inner.row_locks.blocker(key, owner, request.mode(), lock_scope_of(snapshot)).is_none() {
+                continue;
+            }
+
+            let cached = self.inner.caches.rows.read().latest(key).filter(|latest| latest.value.is_some());
+            let reader = self.reader(snapshot).knowing(Vec::from_iter(cached.map(|latest| (key.clone(), latest))));
+            let (commit_ts, value) = reader.newest_value(key)?;
+            if value.is_none() && reader.lock(key)?.is_none() {
+                let row = LockedRow { commit_ts: commit_ts.0, ..Default::default() };
+                rows.insert(key.clone(), with_row_end(row, &reader, key, request.snapshot_ts)?);
+            } else if request.snapshot_ts == 0 && request.keys.len() == 1 {
+                request.snapshot_ts = commit_ts.0;
             }
         }
         Ok(rows)
@@ -306,28 +309,31 @@ impl RequestContext<'_> {
     async fn wait_for_key_share_holders(
         &self,
         key: &Bytes,
-        place: LockScope,
+        scope: LockScope,
         request: &LockRowsRequest,
     ) -> Result<RowLockOutcome, RegionError> {
-        let rows = &self.inner.row_locks;
+        let row_locks = &self.inner.row_locks;
         let owner = Timestamp(request.start_ts);
-        let row = self.acquire_row_lock(key, place, request, SLICE).await?;
-        let (RowLockOutcome::Held, Some(sharer)) = (&row, rows.blocker(key, owner, request.mode(), place)) else {
-            return Ok(row);
+        let outcome = self.acquire_row_lock(key, scope, request, MAX_WAIT).await?;
+        let (RowLockOutcome::Held, Some(sharer)) = (&outcome, row_locks.blocker(key, owner, request.mode(), scope))
+        else {
+            return Ok(outcome);
         };
+
         // The requester holds the row although `sharer` still has a conflicting lock. This happens if the store took
         // the row lock on the requester's behalf (`transfer_lock_to`). The queue cannot represent this wait, so wait
         // explicitly.
-        let who = Waiter { label: request.label.clone(), twin: Timestamp(request.twin) };
-        let mut behind = match request.policy() {
+        let waiter = Waiter { label: request.label.clone(), twin: Timestamp(request.twin) };
+        let mut txn_wait = match request.policy() {
             RowLockPolicy::Skip => return Ok(RowLockOutcome::Skipped),
             RowLockPolicy::Refuse => {
                 return Ok(RowLockOutcome::Refused(Kind::RowLocked(RowLocked { key: key.clone(), owner: 0 })));
             }
-            RowLockPolicy::Wait => rows.register_txn_wait(owner, key, vec![sharer], who),
+            RowLockPolicy::Wait => row_locks.register_txn_wait(owner, key, vec![sharer], waiter),
         };
-        let deadlock = pin!(async { behind.as_mut()?.wait_for_deadlock().await });
-        Ok(match select(deadlock, self.inner.clock.sleep(SLICE / 2)).await {
+
+        let deadlock = pin!(async { txn_wait.as_mut()?.wait_for_deadlock().await });
+        Ok(match select(deadlock, self.inner.clock.sleep(MAX_WAIT / 2)).await {
             Either::Left((Some(deadlock), _)) => RowLockOutcome::Refused(Kind::Deadlock(deadlock)),
             _ => RowLockOutcome::Waiting,
         })
@@ -338,31 +344,33 @@ impl RequestContext<'_> {
     async fn acquire_row_lock(
         &self,
         key: &Bytes,
-        place: LockScope,
+        scope: LockScope,
         request: &LockRowsRequest,
         patience: Duration,
     ) -> Result<RowLockOutcome, RegionError> {
-        let anchor = match self.request_row_lock(key, place, request) {
+        let anchor = match self.request_row_lock(key, scope, request) {
             LockAttempt::Packed(anchor) => anchor,
             attempt => return self.wait_for_grant(attempt, key, request, patience).await,
         };
-        let row = self.wait_for_grant(self.request_row_lock(&anchor, place, request), key, request, patience).await;
+
+        // The pack's anchor is locked only to wait for the pack's end. The row itself must then be requested again.
+        let outcome = self.wait_for_grant(self.request_row_lock(&anchor, scope, request), key, request, patience).await;
         self.inner.row_locks.release(Timestamp(request.start_ts), &[anchor]);
-        if matches!(row, Ok(RowLockOutcome::Held)) { Ok(RowLockOutcome::Waiting) } else { row }
+        if matches!(outcome, Ok(RowLockOutcome::Held)) { Ok(RowLockOutcome::Waiting) } else { outcome }
     }
 
-    fn request_row_lock(&self, key: &Bytes, place: LockScope, request: &LockRowsRequest) -> LockAttempt {
-        let rows = &self.inner.row_locks;
+    fn request_row_lock(&self, key: &Bytes, scope: LockScope, request: &LockRowsRequest) -> LockAttempt {
+        let row_locks = &self.inner.row_locks;
         let clock = &self.inner.clock;
         let claim = LockRequest {
             owner: Timestamp(request.start_ts),
             mode: request.mode(),
-            until: clock.now() + Duration::from_millis(request.ttl_ms).min(MAX_TTL) + SLICE,
+            until: clock.now() + Duration::from_millis(request.ttl_ms).min(MAX_TTL) + MAX_WAIT,
             label: request.label.clone(),
             twin: Timestamp(request.twin),
             downgrades: request.downgrades,
         };
-        rows.claim(key, place, claim)
+        row_locks.claim(key, scope, claim)
     }
 
     async fn wait_for_grant(
@@ -373,7 +381,7 @@ impl RequestContext<'_> {
         patience: Duration,
     ) -> Result<RowLockOutcome, RegionError> {
         let clock = &self.inner.clock;
-        let mut waiting = match attempt {
+        let mut lock_wait = match attempt {
             LockAttempt::Held => return Ok(RowLockOutcome::Held),
             LockAttempt::Full => {
                 return Ok(RowLockOutcome::Refused(Kind::TooManyRowLocks(TooManyRowLocks { limit: MAX_ROWS as u64 })));
@@ -384,28 +392,33 @@ impl RequestContext<'_> {
             }
             // As in PostgreSQL, a request to lock an existing row skips the queue if it conflicts with no holder. A
             // request that also locks absent keys, as for an INSERT, always waits its turn.
-            LockAttempt::Waits(waiting) if !request.absent && waiting.jump_queue() => return Ok(RowLockOutcome::Held),
-            LockAttempt::Waits(waiting) => waiting,
+            LockAttempt::Waits(lock_wait) if !request.absent && lock_wait.jump_queue() => {
+                return Ok(RowLockOutcome::Held);
+            }
+            LockAttempt::Waits(lock_wait) => lock_wait,
         };
+
         match request.policy() {
             RowLockPolicy::Wait => {}
             RowLockPolicy::Skip => {
-                waiting.cancel();
+                lock_wait.cancel();
                 return Ok(RowLockOutcome::Skipped);
             }
             RowLockPolicy::Refuse => {
-                waiting.cancel();
+                lock_wait.cancel();
                 return Ok(RowLockOutcome::Refused(Kind::RowLocked(RowLocked { key: key.clone(), owner: 0 })));
             }
         }
+
         // Wait at most half the remaining time, so that the response arrives before the caller considers this store
         // down.
-        let began = clock.now();
+        let started_at = clock.now();
         let counts = &self.inner.row_locks.wait_counts;
-        let slice = (self.deadline.since(began) / 2).min(patience);
-        let woken = pin!(waiting.wait_for_wakeup());
-        let outcome = select(woken, clock.sleep(slice)).await;
-        counts.waited_us.fetch_add(clock.now().since(began).as_micros() as u64, Ordering::Relaxed);
+        let slice = (self.deadline.since(started_at) / 2).min(patience);
+        let wakeup = pin!(lock_wait.wait_for_wakeup());
+        let outcome = select(wakeup, clock.sleep(slice)).await;
+        counts.waited_us.fetch_add(clock.now().since(started_at).as_micros() as u64, Ordering::Relaxed);
+
         Ok(match outcome {
             Either::Left((Some(WakeReason::Granted), _)) => {
                 counts.granted.fetch_add(1, Ordering::Relaxed);
@@ -433,18 +446,21 @@ impl RequestContext<'_> {
     ) -> Result<Result<LockRowsResponse, (Bytes, Lock)>, RegionError> {
         let owner = Timestamp(request.start_ts);
         let held_keys: Vec<Bytes> = request.keys.iter().filter(|key| !unlocked.contains_key(*key)).cloned().collect();
-        let mut latch_keys = std::borrow::Cow::Borrowed(&held_keys[..]);
+        let mut keys_to_latch = std::borrow::Cow::Borrowed(&held_keys[..]);
         for commit in decided_commits {
-            latch_keys.to_mut().retain(|key| commit.keys.binary_search(key).is_err());
+            keys_to_latch.to_mut().retain(|key| commit.keys.binary_search(key).is_err());
         }
-        let turn = self.before_deadline("waiting for latches", self.inner.latches.take(&latch_keys)).await?;
+
+        let latch_guard = self.before_deadline("waiting for latches", self.inner.latches.take(&keys_to_latch)).await?;
         let snapshot = self.snapshot().await?;
+
         // If the term has changed, another store may have led in between, and the row locks are void.
-        let claimed: Vec<Bytes> = held_keys.iter().filter(|key| !own_keys.contains(*key)).cloned().collect();
-        if !self.inner.row_locks.holds_now(&claimed, owner, lock_scope_of(&snapshot)) {
+        let row_locked_keys: Vec<Bytes> = held_keys.iter().filter(|key| !own_keys.contains(*key)).cloned().collect();
+        if !self.inner.row_locks.holds_now(&row_locked_keys, owner, lock_scope_of(&snapshot)) {
             return Ok(Ok(LockRowsResponse { waiting: true, ..Default::default() }));
         }
         check_keys(&snapshot.region, held_keys.iter().map(|key| key.as_ref()))?;
+
         let read = match (self.first_durable_conflict(&held_keys, request.mode()), decided_commits) {
             (Err(fault), _) => Err(fault),
             (Ok(Some(conflict)), _) => Ok(Err(conflict)),
@@ -455,40 +471,52 @@ impl RequestContext<'_> {
             Ok(Ok(rows)) => rows,
             // Passing the row lock to the writer is only safe under the latch, so read again with all latches.
             Ok(Err(_)) if !decided_commits.is_empty() => {
-                drop(turn);
+                drop(latch_guard);
                 return Box::pin(self.read_locked(request, unlocked, own_keys, &[])).await;
             }
             Ok(Err((key, lock))) => {
-                // Give the row lock to the transaction that has prewritten the row, and queue this request behind it.
-                // That transaction cannot commit while this call holds the latch, so its commit will wake this request.
-                match (&lock.spilled, request.policy()) {
-                    (Some(_), _) => {
-                        self.inner.row_locks.transfer_lock_to(&lock, &key, owner, SPILLED_STANDS_IN);
-                        self.release_locks_after(request, &key);
-                    }
-                    (None, RowLockPolicy::Wait) => self.inner.row_locks.transfer_lock_to(&lock, &key, owner, SOON),
-                    // With NOWAIT and SKIP LOCKED, the requester keeps the row lock. Its client resolves the prewritten
-                    // lock and retries, and the retry would be refused if the row lock had gone to the writer.
-                    (None, RowLockPolicy::Refuse | RowLockPolicy::Skip) => {}
-                }
+                self.yield_to_writer(request, &key, &lock);
                 return Ok(Err((key, lock)));
             }
-            Err(fault) => return Ok(Ok(LockRowsResponse { error: Some(fault.into()), ..Default::default() })),
+            Err(fault) => return Ok(Ok(error_response(fault.into()))),
         };
-        drop(turn);
-        self.cache_rows(
-            request.keys.iter().zip(&rows).filter(|(_, row)| row.exists).map(|(key, row)| (key, row.value.len())),
-        );
+        drop(latch_guard);
+
+        let existing_rows = request.keys.iter().zip(&rows).filter(|(_, row)| row.exists);
+        self.cache_rows(existing_rows.map(|(key, row)| (key, row.value.len())));
+        self.release_unwanted_locks(request, &rows);
+
+        let LockScope { region, term } = lock_scope_of(&snapshot);
+        Ok(Ok(LockRowsResponse { rows, region_id: region.0, term: term.0, ..Default::default() }))
+    }
+
+    /// Gives the row lock of `key` to the transaction that has prewritten the row, so that the request queues behind it.
+    /// The caller must hold the key's latch. The writer then cannot commit meanwhile, so its commit will wake the request.
+    fn yield_to_writer(&self, request: &LockRowsRequest, key: &Bytes, lock: &Lock) {
+        let owner = Timestamp(request.start_ts);
+        match (&lock.spilled, request.policy()) {
+            (Some(_), _) => {
+                self.inner.row_locks.transfer_lock_to(lock, key, owner, SPILLED_ROW_LOCK_TTL);
+                self.release_locks_after(request, key);
+            }
+            (None, RowLockPolicy::Wait) => self.inner.row_locks.transfer_lock_to(lock, key, owner, PREWRITE_WAIT),
+            // With NOWAIT and SKIP LOCKED, the requester keeps the row lock. Its client resolves the prewritten
+            // lock and retries, and the retry would be refused if the row lock had gone to the writer.
+            (None, RowLockPolicy::Refuse | RowLockPolicy::Skip) => {}
+        }
+    }
+
+    /// Releases the locks that the request has taken only to read `rows`: those of a probe, and those of absent rows that
+    /// it did not ask to lock. Locks that the transaction had before stay.
+    fn release_unwanted_locks(&self, request: &LockRowsRequest, rows: &[LockedRow]) {
         let is_unwanted = |(key, row): &(&Bytes, &LockedRow)| {
             let is_wanted = request.mode() != RowLockMode::Probe && (row.exists || request.absent);
             !is_wanted && !row.skipped && request.held.binary_search(key).is_err()
         };
-        let unwanted = Vec::from_iter(request.keys.iter().zip(&rows).filter(is_unwanted).map(|(key, _)| key.clone()));
-        if !unwanted.is_empty() {
-            self.inner.row_locks.release(owner, &unwanted);
+        let keys = Vec::from_iter(request.keys.iter().zip(rows).filter(is_unwanted).map(|(key, _)| key.clone()));
+        if !keys.is_empty() {
+            self.inner.row_locks.release(Timestamp(request.start_ts), &keys);
         }
-        let LockScope { region, term } = lock_scope_of(&snapshot);
-        Ok(Ok(LockRowsResponse { rows, region_id: region.0, term: term.0, ..Default::default() }))
     }
 
     pub(super) async fn row_locks(&self, request: RowLocksRequest) -> Result<Reply, RegionError> {
@@ -498,15 +526,17 @@ impl RequestContext<'_> {
             RowLocksAction::Release => {
                 // The releasing transaction may have read these rows, so their next writer must commit after it. To
                 // ensure that, treat the release as a latest-version read of each row (`newest.rs`).
-                request.keys.iter().for_each(|key| self.inner.concurrency.newest_reads().record_read(key));
+                for key in &request.keys {
+                    self.inner.concurrency.newest_reads().record_read(key);
+                }
                 if self.inner.row_locks.has_packs(owner) {
                     self.inner.concurrency.newest_reads().record_read_of_all();
                 }
                 self.inner.row_locks.release(owner, &request.keys);
             }
             RowLocksAction::Pack => {
-                let granted = request.granted.unwrap_or_default().into();
-                return answer(self.inner.row_locks.pack(owner, &request.keys, request.mode(), granted));
+                let grant_scope = request.granted.unwrap_or_default().into();
+                return answer(self.inner.row_locks.pack(owner, &request.keys, request.mode(), grant_scope));
             }
             RowLocksAction::Downgrade => {
                 self.inner.row_locks.downgrade(owner, &request.keys, request.mode(), request.downgrades)
@@ -517,46 +547,51 @@ impl RequestContext<'_> {
             }
             RowLocksAction::Await => return Ok(self.wait_for_txns(request).await),
             RowLocksAction::Keep => {
-                request.handover.into_iter().for_each(|handover| self.accept_handover(handover));
+                for handover in request.handover {
+                    self.accept_handover(handover);
+                }
                 let ttl = Duration::from_millis(request.ttl_ms).min(MAX_TTL);
                 self.inner.row_locks.extend_ttl(&request.transactions, self.inner.clock.now() + ttl);
             }
             RowLocksAction::Check => {
+                // The lease begins before the check, so that no moment lies between the two in which a lock could be
+                // lost.
                 self.inner.row_locks.start_lease(owner);
                 let snapshot = self.snapshot().await?;
                 check_keys(&snapshot.region, request.keys.iter().map(|key| key.as_ref()))?;
-                let place = lock_scope_of(&snapshot);
+
                 // A lock granted in another term does not count: another transaction may have held the row in between.
+                let grant_scope = request.granted.unwrap_or_default().into();
                 let is_held = self.inner.row_locks.has_held_continuously(
                     &request.keys,
                     owner,
-                    request.granted.unwrap_or_default().into(),
-                    place,
+                    grant_scope,
+                    lock_scope_of(&snapshot),
                 );
                 return answer(is_held || self.inner.planted_bug.has(Planted::TrustLostRowLocks));
             }
         }
         answer(true)
     }
-}
 
-impl RequestContext<'_> {
+    /// Registers a wait for other transactions with deadlock detection, and answers after a while or at a deadlock.
     async fn wait_for_txns(&self, request: RowLocksRequest) -> Reply {
-        let rows = &self.inner.row_locks;
+        let row_locks = &self.inner.row_locks;
         let clock = &self.inner.clock;
         let owner = Timestamp(request.start_ts);
         let others: Vec<Timestamp> = request.transactions.into_iter().take(MAX_AWAITED).map(Timestamp).collect();
-        let who = Waiter { label: request.label, twin: Timestamp(request.twin) };
-        let behind = request.keys.first().and_then(|key| rows.register_txn_wait(owner, key, others, who));
-        let slice = (self.deadline.since(clock.now()) / 2).min(SLICE);
-        let deadlock = match behind {
+        let waiter = Waiter { label: request.label, twin: Timestamp(request.twin) };
+        let txn_wait = request.keys.first().and_then(|key| row_locks.register_txn_wait(owner, key, others, waiter));
+
+        let slice = (self.deadline.since(clock.now()) / 2).min(MAX_WAIT);
+        let deadlock = match txn_wait {
             // The transaction no longer holds the row, for example after a leader change. Sleep anyway, or the client
             // would repeat the request in a tight loop.
             None => {
                 clock.sleep(slice).await;
                 None
             }
-            Some(mut behind) => match select(pin!(behind.wait_for_deadlock()), clock.sleep(slice)).await {
+            Some(mut txn_wait) => match select(pin!(txn_wait.wait_for_deadlock()), clock.sleep(slice)).await {
                 Either::Left((Some(deadlock), _)) => Some(KeyError { kind: Some(Kind::Deadlock(deadlock)) }),
                 Either::Left((None, _)) | Either::Right(_) => None,
             },
@@ -565,6 +600,12 @@ impl RequestContext<'_> {
     }
 }
 
+fn error_response(error: KeyError) -> LockRowsResponse {
+    LockRowsResponse { error: Some(error), ..Default::default() }
+}
+
+/// Reads the newest version of each requested row, as the requester sees it. Returns the first key and lock of another
+/// transaction instead, unless that is among `decided_commits`.
 fn read_rows(
     reader: &Reader<'_>,
     request: &LockRowsRequest,
@@ -578,6 +619,7 @@ fn read_rows(
             rows.push(row.clone());
             continue;
         }
+
         let lock = reader.lock(key)?;
         if let Some(lock) = lock.as_ref().filter(|lock| lock.start_ts != owner) {
             // A write that ends the row is left to become a version, from which `with_row_end` reports it.
@@ -586,6 +628,7 @@ fn read_rows(
             else {
                 return Ok(Err((key.clone(), lock.clone())));
             };
+
             let row = LockedRow {
                 exists: true,
                 value: lock.value.clone(),
@@ -595,18 +638,22 @@ fn read_rows(
             rows.push(with_row_end(row, reader, key, request.snapshot_ts)?);
             continue;
         }
-        let (newest, stored) = reader.newest_value(key)?;
+
+        // A write that the requester has spilled takes the place of the committed value.
+        let (commit_ts, committed_value) = reader.newest_value(key)?;
         let is_own = lock.is_some();
-        let change = lock.as_ref().filter(|lock| lock.kind != WriteKind::Lock);
-        let own_generation = change.and_then(|lock| lock.spilled.as_ref()).map_or(0, |spilled| spilled.generation);
+        let own_write = lock.as_ref().filter(|lock| lock.kind != WriteKind::Lock);
+        let own_generation = own_write.and_then(|lock| lock.spilled.as_ref()).map_or(0, |spilled| spilled.generation);
         let value = match lock.map_or(OwnWrite::Unchanged, |lock| lock.own(u64::MAX)) {
             OwnWrite::Value(value) => Some(value),
             OwnWrite::Gone => None,
-            OwnWrite::Unchanged => stored,
+            OwnWrite::Unchanged => committed_value,
         };
+
         let exists = value.is_some();
         let value = value.unwrap_or_default();
-        let row = LockedRow { exists, value, commit_ts: newest.0, own: is_own, own_generation, ..Default::default() };
+        let row =
+            LockedRow { exists, value, commit_ts: commit_ts.0, own: is_own, own_generation, ..Default::default() };
         rows.push(with_row_end(row, reader, key, request.snapshot_ts)?);
     }
     Ok(Ok(rows))
@@ -615,9 +662,8 @@ fn read_rows(
 /// Checks whether the row that was under `key` at `snapshot_ts` has since been deleted or given a new key. If so,
 /// records how and when in `row.row_end` and `row.ended_ts`.
 fn with_row_end(mut row: LockedRow, reader: &Reader<'_>, key: &[u8], snapshot_ts: u64) -> Result<LockedRow, MvccError> {
-    if (1..row.commit_ts).contains(&snapshot_ts)
-        && let Some((ended_ts, end)) = reader.row_end(key, Timestamp(snapshot_ts))?
-    {
+    let has_newer_version = snapshot_ts != 0 && snapshot_ts < row.commit_ts;
+    if has_newer_version && let Some((ended_ts, end)) = reader.row_end(key, Timestamp(snapshot_ts))? {
         row.ended_ts = ended_ts.0;
         row.row_end = Some(end);
     }

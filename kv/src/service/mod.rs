@@ -173,9 +173,10 @@ impl Service {
         spawn: Arc<dyn Spawn>,
         scan: Option<Arc<dyn StoreScan>>,
     ) -> Self {
-        let rows = RowLockTable::new(pd.clone(), clock.clone(), spawn.clone());
+        let row_locks = RowLockTable::new(pd.clone(), clock.clone(), spawn.clone());
         let caches = Arc::<Caches>::default();
         store.observe(caches.clone());
+
         let inner = Inner {
             store,
             clock: clock.clone(),
@@ -186,7 +187,7 @@ impl Service {
             pd_time: PdTimeEstimator::new(pd.clone(), clock.clone()),
             safe_point: SafePointLease::new(pd, clock),
             latches: LatchTable::new(),
-            row_locks: rows,
+            row_locks,
             concurrency: Arc::default(),
             callers: Arc::default(),
             follower_reads: FollowerReads::default(),
@@ -312,7 +313,7 @@ impl Service {
 
 impl Inner {
     async fn handle_request(self: &Arc<Self>, header: &RequestHeader, body: Body) -> Result<Reply, RegionError> {
-        let limit = match header.deadline_ms {
+        let timeout = match header.deadline_ms {
             0 => DEFAULT_DEADLINE,
             ms => Duration::from_millis(ms).min(MAX_DEADLINE),
         };
@@ -321,23 +322,27 @@ impl Inner {
             epoch: header.epoch.map(Epoch::from).unwrap_or_default(),
             term: None,
         };
+        // PD's region holds PD's own state, which no client may read or write.
         if target.region == PD_REGION {
             return Err(RegionError::region_not_found(PD_REGION));
         }
-        let began = self.clock.now();
+
+        let started_at = self.clock.now();
         let caller_store = header.caller_store.into();
         let call = RequestContext {
             inner: self,
             target,
-            deadline: began + limit,
+            deadline: started_at + timeout,
             any_replica: header.any_replica,
             read_index: (header.read_index > 0).then_some(LogIndex(header.read_index)),
             committed_txns: &header.committed_txns,
             caller: header.into(),
         };
+
         let reports_time =
             matches!(body, Body::LockRows(_) | Body::RowLocks(_) | Body::Prewrite(_) | Body::Speculation(_));
         let is_short_prewrite = matches!(&body, Body::Prewrite(request) if request.try_one_pc || request.async_commit);
+
         // Box all futures except that of `Get`, so that this function's future is no larger than a point read needs.
         let mut reply = match body {
             Body::Get(request) => call.get(request).await,
@@ -369,14 +374,17 @@ impl Inner {
             Body::Feed(request) => Box::pin(call.feed(request)).await,
             Body::Gateway(request) => Box::pin(call.forward_to_gateway(request)).await,
         }?;
-        if reply.response.body.as_ref().is_some_and(is_engine_read_error) && self.store.read_failed(call.target.region)
-        {
+
+        let is_unreadable = reply.response.body.as_ref().is_some_and(is_engine_read_error);
+        if is_unreadable && self.store.read_failed(call.target.region) {
             let message = "the replica cannot be read, and another is to lead".into();
             return Err(RegionError { message, ..RegionError::server_busy("", BUSY_BACKOFF_MS) });
         }
+
         reply.response.newest_reads = self.concurrency.newest_reads().read_counter();
-        reply.response.pushed_index = if is_short_prewrite { call.push_commit_index(caller_store, began) } else { 0 };
-        reply.response.store_time = reports_time.then(|| self.store_time()).flatten();
+        reply.response.pushed_index =
+            if is_short_prewrite { call.push_commit_index(caller_store, started_at) } else { 0 };
+        reply.response.store_time = if reports_time { self.store_time() } else { None };
         Ok(reply)
     }
 }
@@ -386,15 +394,16 @@ impl RequestContext<'_> {
     async fn before_deadline<T>(&self, description: &str, future: impl Future<Output = T>) -> Result<T, RegionError> {
         let mut future = pin!(future);
         // Most futures are ready at once, so poll before setting a timer.
-        if let std::task::Poll::Ready(done) = futures::poll!(future.as_mut()) {
-            return Ok(done);
+        if let std::task::Poll::Ready(output) = futures::poll!(future.as_mut()) {
+            return Ok(output);
         }
+
         let remaining = self.deadline.since(self.inner.clock.now());
         if remaining.is_zero() {
             return Err(RegionError::deadline_exceeded(description));
         }
         match select(future, self.inner.clock.sleep(remaining)).await {
-            Either::Left((done, _)) => Ok(done),
+            Either::Left((output, _)) => Ok(output),
             Either::Right(_) => Err(RegionError::deadline_exceeded(description)),
         }
     }
@@ -413,8 +422,8 @@ impl RequestContext<'_> {
     /// election or merge is in progress, waits briefly for it, which is usually faster than a retry by the client.
     async fn snapshot(&self) -> Result<RegionSnapshot, RegionError> {
         let store = &self.inner.store;
-        let mut view = store.try_snapshot(&self.target);
-        if let Some(Err(error)) = &view
+        let mut attempt = store.try_snapshot(&self.target);
+        if let Some(Err(error)) = &attempt
             && error.is_passing()
         {
             let patience = self.deadline.since(self.inner.clock.now()).min(SETTLING_PATIENCE);
@@ -422,10 +431,11 @@ impl RequestContext<'_> {
             if let Either::Right(_) = select(settled, self.inner.clock.sleep(patience)).await {
                 tracing::debug!(region = self.target.region.0, %error, "it does not settle");
             }
-            view = store.try_snapshot(&self.target);
+            attempt = store.try_snapshot(&self.target);
         }
-        match view {
-            Some(view) => view,
+
+        match attempt {
+            Some(snapshot) => snapshot,
             None => self.before_deadline("asking the quorum", store.snapshot(&self.target)).await?,
         }
     }

@@ -33,9 +33,9 @@ impl PdTimeEstimator {
     pub(super) async fn fresh_ts(&self) -> Result<Timestamp, PdError> {
         let requested_at = self.clock.now();
         let ts = self.pd.timestamp().await?;
-        let mut seen = self.newest_fetched.write();
-        if ts > seen.0 {
-            *seen = (ts, requested_at);
+        let mut newest_fetched = self.newest_fetched.write();
+        if ts > newest_fetched.0 {
+            *newest_fetched = (ts, requested_at);
         }
         Ok(ts)
     }
@@ -45,21 +45,22 @@ impl PdTimeEstimator {
         if self.is_plausible(ts) {
             return Ok(Ok(()));
         }
+
         let fresh = self.fresh_ts().await?;
-        Ok(if ts <= fresh {
-            Ok(())
-        } else {
+        if ts > fresh {
             let reason = format!("{ts} is in the future: PD is at {fresh}");
-            Err(wire::BadTimestamp { ts: ts.0, reason })
-        })
+            return Ok(Err(wire::BadTimestamp { ts: ts.0, reason }));
+        }
+        Ok(Ok(()))
     }
 
+    /// Returns whether `ts` is at or below the estimate of PD's time.
     pub(super) fn is_plausible(&self, ts: Timestamp) -> bool {
-        let (seen, at) = *self.newest_fetched.read();
-        if ts <= seen {
+        let (newest_ts, requested_at) = *self.newest_fetched.read();
+        if ts <= newest_ts {
             return true;
         }
-        let passed = self.clock.now().since(at) + SLACK;
-        seen != Timestamp::ZERO && ts.physical_ms() <= seen.physical_ms() + passed.as_millis() as u64
+        let elapsed = self.clock.now().since(requested_at) + SLACK;
+        newest_ts != Timestamp::ZERO && ts.physical_ms() <= newest_ts.physical_ms() + elapsed.as_millis() as u64
     }
 }

@@ -22,21 +22,21 @@ pub(super) struct Proposal {
 }
 
 impl Proposal {
-    /// Proposes `batch`. Once the outcome is known, `then` is called with whether the batch was applied. The closure
+    /// Proposes `batch`. Once the outcome is known, `on_outcome` is called with whether the batch was applied. The closure
     /// should own the latches and other guards that must be held until then.
     pub(super) fn start(
         store: Arc<dyn RegionStore>,
         spawn: Arc<dyn Spawn>,
         target: Target,
         batch: Batch,
-        then: impl FnOnce(bool) + Send + 'static,
+        on_outcome: impl FnOnce(bool) + Send + 'static,
     ) -> Self {
-        let running = async move {
+        let future = async move {
             let result = store.propose(&target, batch).await;
-            then(result.is_ok());
+            on_outcome(result.is_ok());
             result
         };
-        Proposal { future: Some(running.boxed()), spawn }
+        Proposal { future: Some(future.boxed()), spawn }
     }
 }
 
@@ -44,8 +44,8 @@ impl Future for Proposal {
     type Output = Result<(), ProposeError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let running = self.future.as_mut().expect("a proposal is not polled after its result");
-        let result = running.as_mut().poll(cx);
+        let future = self.future.as_mut().expect("a proposal is not polled after its result");
+        let result = future.as_mut().poll(cx);
         if result.is_ready() {
             self.future = None;
         }
@@ -55,8 +55,8 @@ impl Future for Proposal {
 
 impl Drop for Proposal {
     fn drop(&mut self) {
-        if let Some(running) = self.future.take() {
-            self.spawn.spawn(running.map(|_| ()).boxed());
+        if let Some(future) = self.future.take() {
+            self.spawn.spawn(future.map(|_| ()).boxed());
         }
     }
 }

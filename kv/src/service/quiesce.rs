@@ -16,9 +16,9 @@ use super::{Service, lock_table::RowLockTable};
 /// that are refused during this time also pause this long.
 pub(super) const POLL: Duration = Duration::from_millis(2);
 /// How long a leader transfer waits for the region's current lock owners to finish, before it is given up.
-const WATCH: Duration = Duration::from_millis(500);
+const OWNERS_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long a leader transfer may block new transactions from locking rows while it waits for the remaining locks.
-const GATE: Duration = Duration::from_millis(250);
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Keeps a region free of row locks during a leader transfer: all lock requests are refused until the guard is dropped.
 pub struct QuiesceGuard {
@@ -36,18 +36,23 @@ impl Service {
     /// Waits until no row of `region` is locked. Returns `None` if transactions hold rows for too long. Calls for one
     /// region must not overlap.
     pub async fn quiesce_row_locks(&self, region: &Region) -> Option<QuiesceGuard> {
-        let rows = &self.inner.row_locks;
-        let present = rows.owners_in(&region.range);
-        self.poll(WATCH, || rows.owners_in(&region.range).is_disjoint(&present)).await?;
-        let quiesced = QuiesceGuard { row_locks: rows.clone(), region: region.id };
-        self.poll(GATE, || rows.advance_drain(region.id, &region.range)).await.map(|()| quiesced)
+        // Block nobody while the current owners finish: one of them may run for long.
+        let row_locks = &self.inner.row_locks;
+        let first_owners = row_locks.owners_in(&region.range);
+        self.poll_until(OWNERS_TIMEOUT, || row_locks.owners_in(&region.range).is_disjoint(&first_owners)).await?;
+
+        // The guard exists before the drain begins, so that a timeout ends the drain too.
+        let guard = QuiesceGuard { row_locks: row_locks.clone(), region: region.id };
+        self.poll_until(DRAIN_TIMEOUT, || row_locks.advance_drain(region.id, &region.range)).await?;
+        Some(guard)
     }
 
-    async fn poll(&self, limit: Duration, holds: impl Fn() -> bool) -> Option<()> {
+    /// Waits until `condition` holds. Returns `None` after `timeout`.
+    async fn poll_until(&self, timeout: Duration, condition: impl Fn() -> bool) -> Option<()> {
         let clock = &self.inner.clock;
         let mut pause = POLL;
-        let until = clock.now() + limit;
-        while !holds() {
+        let until = clock.now() + timeout;
+        while !condition() {
             if clock.now() >= until {
                 return None;
             }

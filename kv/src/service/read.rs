@@ -39,14 +39,15 @@ const ARENA_BYTES: usize = 64 << 10;
 impl RequestContext<'_> {
     pub(super) async fn get(&self, request: GetRequest) -> Result<Reply, RegionError> {
         let read_ts = Timestamp(request.read_ts);
-        let newest = read_ts == Timestamp::ZERO;
-        if request.keys.len() > MAX_GET_KEYS || (newest && request.keys.len() != 1) {
+        let reads_newest = read_ts == Timestamp::ZERO;
+        if request.keys.len() > MAX_GET_KEYS || (reads_newest && request.keys.len() != 1) {
             return Ok(get_error_reply(bad_timestamp(
                 read_ts,
                 "the newest version is read of one key, a snapshot of 4096 at most",
             )));
         }
-        if self.any_replica && newest {
+
+        if self.any_replica && reads_newest {
             return self.get_speculative(&request.keys[0]);
         }
         if self.any_replica
@@ -54,41 +55,54 @@ impl RequestContext<'_> {
         {
             return Ok(reply);
         }
-        if newest {
+
+        // Order the read with the writes in flight before looking at any data.
+        if reads_newest {
             self.prepare_newest_read(&request.keys[0]).await?;
-        } else if let Err(refused) = self.prepare_read(read_ts, |c, ts| c.in_flight_on(&request.keys, ts)).await? {
-            return Ok(get_error_reply(refused));
+        } else if let Err(refusal) =
+            self.prepare_read(read_ts, |concurrency, ts| concurrency.in_flight_on(&request.keys, ts)).await?
+        {
+            return Ok(get_error_reply(refusal));
         }
-        let at = if newest { Timestamp::MAX } else { read_ts };
-        let leased = self.inner.store.leased(&self.target);
-        let cached = if leased.is_some() { self.cached_values(&request.keys, at) } else { Vec::new() };
-        let (region, snapshot) = match leased {
+
+        // Under the leader lease, a read that the row cache answers in full needs no snapshot.
+        let version_ts = if reads_newest { Timestamp::MAX } else { read_ts };
+        let leased_region = self.inner.store.leased(&self.target);
+        let cached = if leased_region.is_some() { self.cached_values(&request.keys, version_ts) } else { Vec::new() };
+        let (region, snapshot) = match leased_region {
             Some(region) if cached.iter().all(Option::is_some) => (region, None),
-            _ => self.snapshot().await.map(|snapshot| (snapshot.region.clone(), Some(snapshot)))?,
+            _ => {
+                let snapshot = self.snapshot().await?;
+                (snapshot.region.clone(), Some(snapshot))
+            }
         };
-        check_keys(&region, request.keys.iter().map(|k| k.as_ref()))?;
-        if !newest && let Err(refused) = self.check_safe_point(read_ts).await? {
-            return Ok(get_error_reply(refused));
+
+        check_keys(&region, request.keys.iter().map(|key| key.as_ref()))?;
+        if !reads_newest && let Err(refusal) = self.check_safe_point(read_ts).await? {
+            return Ok(get_error_reply(refusal));
         }
-        let lease_index = if newest && request.wants_lease { self.grant_read_lease(&request.keys[0]) } else { None };
+        let lease_index =
+            if reads_newest && request.wants_lease { self.grant_read_lease(&request.keys[0]) } else { None };
+
         let Some(snapshot) = snapshot else {
             let pair = |(key, value): (Bytes, Option<Option<Bytes>>)| Some(KeyValue { key, value: value?? });
             let pairs = request.keys.into_iter().zip(cached).filter_map(pair).collect();
             return Ok(reply(Body::Get(GetResponse { pairs, lease_index, ..Default::default() })));
         };
+
         let commits = self.inner.caches.decided_commits.timestamps();
-        let seen = BypassedLocks { commits, ..bypassed_locks(request.own, request.passed) };
-        let unknown = request.keys.iter().zip(&cached).filter(|(_, value)| value.is_none());
-        let missed = Vec::from_iter(unknown.map(|(key, _)| key.clone()).take(MISSES_OF_A_REQUEST));
-        Ok(match self.read_keys(&snapshot, request.keys, cached, at, &seen) {
-            Ok(Ok(pairs)) => {
-                let bytes = |key: &Bytes| pairs.iter().find(|pair| pair.key == *key).map_or(0, |pair| pair.value.len());
-                self.cache_rows(missed.iter().map(|key| (key, bytes(key))));
-                reply(Body::Get(GetResponse { pairs, lease_index, ..Default::default() }))
-            }
-            Ok(Err(error)) => get_error_reply(error),
-            Err(fault) => get_error_reply(fault.into()),
-        })
+        let bypass = BypassedLocks { commits, ..bypassed_locks(request.own, request.passed) };
+        let misses = request.keys.iter().zip(&cached).filter(|(_, value)| value.is_none());
+        let uncached_keys = Vec::from_iter(misses.map(|(key, _)| key.clone()).take(MISSES_OF_A_REQUEST));
+        let pairs = match self.read_keys(&snapshot, request.keys, cached, version_ts, &bypass) {
+            Ok(Ok(pairs)) => pairs,
+            Ok(Err(error)) => return Ok(get_error_reply(error)),
+            Err(fault) => return Ok(get_error_reply(fault.into())),
+        };
+
+        let value_len = |key: &Bytes| pairs.iter().find(|pair| pair.key == *key).map_or(0, |pair| pair.value.len());
+        self.cache_rows(uncached_keys.iter().map(|key| (key, value_len(key))));
+        Ok(reply(Body::Get(GetResponse { pairs, lease_index, ..Default::default() })))
     }
 
     /// Reads `keys` at `read_ts`, or returns the error for the first blocking lock. `cached` has the row cache's
@@ -99,7 +113,7 @@ impl RequestContext<'_> {
         keys: Vec<Bytes>,
         cached: CachedValues,
         read_ts: Timestamp,
-        seen: &BypassedLocks,
+        bypass: &BypassedLocks,
     ) -> Result<Result<Vec<KeyValue>, KeyError>, MvccError> {
         let reader = Reader::for_keys(snapshot.engine.as_ref(), &keys);
         let mut pairs = Vec::with_capacity(keys.len());
@@ -108,7 +122,7 @@ impl RequestContext<'_> {
             let read = match cached.next().flatten() {
                 Some(value) => Ok(value),
                 None if self.inner.planted_bug.has(Planted::IgnoreLocks) => Ok(reader.get(&key, read_ts)?),
-                None => reader.read(&key, read_ts, seen)?,
+                None => reader.read(&key, read_ts, bypass)?,
             };
             match read {
                 Ok(None) => {}
@@ -125,12 +139,15 @@ impl RequestContext<'_> {
         if range.is_empty() {
             return Ok(page_reply(PageEnd::Done, 0, Vec::new()));
         }
+
+        // These two requests read no rows: they ask the store to build a column block or a vector index's graph.
         if request.keys_only && !request.pushdown.is_empty() {
             return self.build_block(&range, &request).await;
         }
         if let Some(search) = request.nearest.as_ref().filter(|search| search.count == 0) {
             return self.prepare_graph(&range, &search.index).await;
         }
+
         if self.any_replica
             && let Some(reply) = self.follower_scan(&range, &request).await?
         {
@@ -139,27 +156,31 @@ impl RequestContext<'_> {
         if request.pushdown.is_empty() && request.changed_after == 0 && request.nearest.is_none() {
             return self.plain_scan(range, request).await;
         }
-        let announced = self.prepare_read(read_ts, |c, ts| c.in_flight_in(&range, ts)).await?;
-        if let Err(refused) = announced {
-            return Ok(scan_error_reply(refused));
+
+        if let Err(refusal) = self.prepare_read(read_ts, |concurrency, ts| concurrency.in_flight_in(&range, ts)).await?
+        {
+            return Ok(scan_error_reply(refusal));
         }
+
+        // The watch begins before the snapshot, so that no write falls between the two.
         let watch = self.watch_writes(&range, &request);
         let snapshot = self.snapshot().await?;
         if !snapshot.region.range.covers(&range) {
             return Err(RegionError::key_not_in_region(&range.start, &snapshot.region));
         }
-        if let Err(refused) = self.check_safe_point(read_ts).await? {
-            return Ok(scan_error_reply(refused));
+        if let Err(refusal) = self.check_safe_point(read_ts).await? {
+            return Ok(scan_error_reply(refusal));
         }
+
         Ok(self.scan_page_via_blocks(watch, &snapshot, &range, &request))
     }
 
     pub(super) fn page(&self, snapshot: &RegionSnapshot, range: &KeyRange, request: &ScanRequest) -> Reply {
-        let seen = bypassed_locks(request.own, request.passed.clone());
+        let bypass = bypassed_locks(request.own, request.passed.clone());
         let page = if request.pushdown.is_empty() {
-            plain_page(snapshot, range, request, &seen)
+            plain_page(snapshot, range, request, &bypass)
         } else {
-            self.pushdown_page(snapshot, range, request, &seen)
+            self.pushdown_page(snapshot, range, request, &bypass)
         };
         page.unwrap_or_else(|fault| scan_error_reply(fault.into()))
     }
@@ -175,37 +196,41 @@ impl RequestContext<'_> {
         if range.is_empty() || (!by_age && primaries.is_empty()) {
             return Ok(answer(FindLocksResponse::default()));
         }
+
         if by_age {
-            if let Err(refused) = self.check_timestamp(safe_point).await? {
-                return Ok(answer(FindLocksResponse { error: Some(refused), ..Default::default() }));
+            if let Err(refusal) = self.check_timestamp(safe_point).await? {
+                return Ok(answer(FindLocksResponse { error: Some(refusal), ..Default::default() }));
             }
+            // Raising the safe point first refuses new prewrites below it. After the wait, the snapshot has all old
+            // locks.
             self.inner.safe_point.raise(safe_point);
             self.before_deadline("waiting for older writes", self.inner.safe_point.wait_for_prewrites(safe_point))
                 .await?;
         }
+
         let mut snapshot = self.snapshot().await?;
         self.inner.planted_bug.hide_locks(Planted::GcSkipsRuns, &mut snapshot.engine);
         if !snapshot.region.range.covers(&range) {
             return Err(RegionError::key_not_in_region(&range.start, &snapshot.region));
         }
+
         let reader = Reader::new(snapshot.engine.as_ref());
-        Ok(answer(
-            match reader.locks_where(&range, MAX_LOCKS_VISITED, |lock| {
-                if by_age { lock.start_ts < safe_point } else { primaries.contains(&lock.primary) }
-            }) {
-                Ok((mut locks, resume)) => {
-                    // One lock of a large transaction leads to its neighbours in the same index.
-                    let index_of = |key: &[u8]| key.first_chunk::<{ proto::keyspace::PREFIX_LEN }>().copied();
-                    locks.dedup_by(|lock, previous| {
-                        lock.spilled
-                            && lock.start_ts == previous.start_ts
-                            && index_of(&lock.key).is_some_and(|index| Some(index) == index_of(&previous.key))
-                    });
-                    FindLocksResponse { locks, resume_key: resume.unwrap_or_default(), error: None }
-                }
-                Err(fault) => FindLocksResponse { error: Some(fault.into()), ..Default::default() },
-            },
-        ))
+        let search = reader.locks_where(&range, MAX_LOCKS_VISITED, |lock| {
+            if by_age { lock.start_ts < safe_point } else { primaries.contains(&lock.primary) }
+        });
+        let (mut locks, resume_key) = match search {
+            Ok(page) => page,
+            Err(fault) => return Ok(answer(FindLocksResponse { error: Some(fault.into()), ..Default::default() })),
+        };
+
+        // One lock of a large transaction leads to its neighbours in the same index.
+        let index_of = |key: &[u8]| key.first_chunk::<{ proto::keyspace::PREFIX_LEN }>().copied();
+        locks.dedup_by(|lock, previous| {
+            lock.spilled
+                && lock.start_ts == previous.start_ts
+                && index_of(&lock.key).is_some_and(|index| Some(index) == index_of(&previous.key))
+        });
+        Ok(answer(FindLocksResponse { locks, resume_key: resume_key.unwrap_or_default(), error: None }))
     }
 
     fn pushdown_page(
@@ -213,14 +238,16 @@ impl RequestContext<'_> {
         snapshot: &RegionSnapshot,
         range: &KeyRange,
         request: &ScanRequest,
-        seen: &BypassedLocks,
+        bypass: &BypassedLocks,
     ) -> Result<Reply, MvccError> {
         let Some(scan) = &self.inner.pushdown_scan else {
             return Err(MvccError::Pushdown("this store has no such half".into()));
         };
+
         let mut sink = scan.start(&request.pushdown).map_err(MvccError::Pushdown)?;
         let push = |key: &[u8], value: &[u8]| sink.push(key, value).map_err(MvccError::Pushdown);
-        let (end, rows) = scan_page(snapshot.engine.as_ref(), range, spec(request), seen, push)?;
+        let (end, rows) = scan_page(snapshot.engine.as_ref(), range, spec(request), bypass, push)?;
+
         let chunk: ScanChunk = sink.finish().map_err(MvccError::Pushdown)?;
         let mut page = page_reply(end, rows, Vec::new());
         page.chunk = Some(chunk);
@@ -237,12 +264,14 @@ impl RequestContext<'_> {
         if read_ts == Timestamp::ZERO {
             return Ok(Err(bad_timestamp(read_ts, "a scan needs a snapshot")));
         }
-        if let Err(refused) = self.check_timestamp(read_ts).await? {
-            return Ok(Err(refused));
+        if let Err(refusal) = self.check_timestamp(read_ts).await? {
+            return Ok(Err(refusal));
         }
         if self.inner.planted_bug.has(Planted::SkipMaxTs) {
             return Ok(Ok(()));
         }
+
+        // Raise `max_ts` first: a write that the loop does not find yet will then commit above the read.
         let concurrency = &self.inner.concurrency;
         concurrency.raise(read_ts);
         while let Some(write) = in_flight(concurrency, read_ts) {
@@ -269,19 +298,23 @@ impl RequestContext<'_> {
         }
         match self.before_deadline("asking PD for the safe point", self.inner.safe_point.check(ts)).await? {
             Ok(Ok(())) => Ok(Ok(())),
-            Ok(Err(old)) => Ok(Err(KeyError { kind: Some(Kind::SnapshotTooOld(old)) })),
-            Err(pd) => Err(RegionError::server_busy(&format!("{pd}; the queue for it"), super::BUSY_BACKOFF_MS)),
+            Ok(Err(too_old)) => Ok(Err(KeyError { kind: Some(Kind::SnapshotTooOld(too_old)) })),
+            Err(pd_error) => {
+                Err(RegionError::server_busy(&format!("{pd_error}; the queue for it"), super::BUSY_BACKOFF_MS))
+            }
         }
     }
 
     /// Refuses a timestamp that PD cannot have issued.
     pub(super) async fn check_timestamp(&self, ts: Timestamp) -> Result<Result<(), KeyError>, RegionError> {
-        let checked =
+        let verdict =
             self.before_deadline("asking PD whether it issued a timestamp", self.inner.pd_time.check(ts)).await?;
-        match checked {
+        match verdict {
             Ok(Ok(())) => Ok(Ok(())),
             Ok(Err(bad)) => Ok(Err(KeyError { kind: Some(Kind::BadTimestamp(bad)) })),
-            Err(pd) => Err(RegionError::server_busy(&format!("{pd}; the queue for it"), super::BUSY_BACKOFF_MS)),
+            Err(pd_error) => {
+                Err(RegionError::server_busy(&format!("{pd_error}; the queue for it"), super::BUSY_BACKOFF_MS))
+            }
         }
     }
 }
@@ -308,23 +341,24 @@ fn plain_page(
     snapshot: &RegionSnapshot,
     range: &KeyRange,
     request: &ScanRequest,
-    seen: &BypassedLocks,
+    bypass: &BypassedLocks,
 ) -> Result<Reply, MvccError> {
     let mut arena = BytesMut::new();
-    let mut cut = |bytes: &[u8]| {
+    let mut copy_to_arena = |bytes: &[u8]| {
         if arena.capacity() < bytes.len() {
             arena = BytesMut::with_capacity(ARENA_BYTES.max(bytes.len()));
         }
         arena.extend_from_slice(bytes);
         arena.split().freeze()
     };
+
     let mut pairs = Vec::new();
     let push = |key: &[u8], value: &[u8]| {
-        let value = if request.keys_only { Bytes::new() } else { cut(value) };
-        pairs.push(KeyValue { key: cut(key), value });
+        let value = if request.keys_only { Bytes::new() } else { copy_to_arena(value) };
+        pairs.push(KeyValue { key: copy_to_arena(key), value });
         Ok(())
     };
-    let (end, rows) = scan_page(snapshot.engine.as_ref(), range, spec(request), seen, push)?;
+    let (end, rows) = scan_page(snapshot.engine.as_ref(), range, spec(request), bypass, push)?;
     Ok(page_reply(end, rows, pairs))
 }
 

@@ -50,15 +50,17 @@ impl Service {
     /// `None` unless the replica is readable, and is its region's leader or keeps up with it.
     pub fn follower_progress(&self, target: &Target) -> Option<FollowerProgress> {
         let (view, applied) = self.inner.store.applied(target)?;
-        (matches!(view.role, Role::Follower | Role::Leader) && !self.inner.is_lagging(target.region)).then(|| {
-            FollowerProgress {
-                region_id: target.region.0,
-                epoch: Some(target.epoch.into()),
-                term: view.term.0,
-                applied_index: applied.0,
-                reads: 0,
-                max_commit_ts: self.inner.caches.max_commit_ts.load(Ordering::SeqCst),
-            }
+        if !matches!(view.role, Role::Follower | Role::Leader) || self.inner.is_lagging(target.region) {
+            return None;
+        }
+
+        Some(FollowerProgress {
+            region_id: target.region.0,
+            epoch: Some(target.epoch.into()),
+            term: view.term.0,
+            applied_index: applied.0,
+            reads: 0,
+            max_commit_ts: self.inner.caches.max_commit_ts.load(Ordering::SeqCst),
         })
     }
 }
@@ -72,10 +74,14 @@ impl Inner {
     fn read_index(&self, ts: Timestamp, caller: StoreId, follower: &FollowerProgress) -> Option<RegionReadIndex> {
         let target = Target { region: RegionId(follower.region_id), epoch: follower.epoch?.into(), term: None };
         let (view, _) = self.store.applied(&target).filter(|_| target.region != PD_REGION)?;
+
         let mut keys_in_flight = self.concurrency.keys_in_flight(&view.region.range, ts, MAX_IN_FLIGHT_BYTES)?;
         if self.planted_bug.has(Planted::BarrierOmitsKeysInFlight) {
             keys_in_flight.clear();
         }
+
+        // The applied index is taken last. A write that had left the flight before the keys were listed is then at or
+        // below it.
         let is_leader = self.store.leased(&target).is_some() || self.is_confirmed_by(caller, follower, &target);
         let (_, applied) = self.store.applied(&target).filter(|_| is_leader)?;
         Some(RegionReadIndex { region_id: follower.region_id, read_index: applied.0, keys_in_flight })
@@ -107,16 +113,20 @@ impl RequestContext<'_> {
     ) -> Result<Reply, RegionError> {
         let ts = Timestamp(request.read_ts);
         let mut regions = Vec::new();
-        let mut behind = Vec::new();
+        let mut lagging_regions = Vec::new();
+        // This only raises `max_ts`. Writes in flight are listed, and not waited for.
         if self.prepare_read(ts, |_, _| None).await?.is_ok() {
             for follower in request.followers.iter().take(MAX_BARRIER_REGIONS) {
                 let Some(region) = self.inner.read_index(ts, caller, follower) else { continue };
-                behind.extend((follower.applied_index < region.read_index).then_some(RegionId(region.region_id)));
+                if follower.applied_index < region.read_index {
+                    lagging_regions.push(RegionId(region.region_id));
+                }
                 regions.push(region);
             }
         }
-        if !behind.is_empty() {
-            self.inner.store.send_commit_index(caller, behind);
+
+        if !lagging_regions.is_empty() {
+            self.inner.store.send_commit_index(caller, lagging_regions);
         }
         Ok(reply(Body::ReadBarrier(ReadBarrierResponse { regions })))
     }
@@ -126,16 +136,19 @@ impl RequestContext<'_> {
         let inner = self.inner;
         let region = self.target.region;
         let index = if inner.planted_bug.has(Planted::ReadBelowReadIndex) { LogIndex(0) } else { index };
+
         if inner.store.applied(&self.target)?.1 < index
             && !inner.is_lagging(region)
             && let Either::Right(_) =
                 select(inner.store.wait_applied(region, index), inner.clock.sleep(APPLY_TIMEOUT)).await
         {
+            // The wait has timed out. For a while, reads will not wait for this replica.
             let now = inner.clock.now();
             let mut lagging = inner.follower_reads.lagging_until.lock();
             lagging.retain(|_, until| now < *until);
             lagging.insert(region, now + LAG_PAUSE);
         }
+
         inner.store.applied_snapshot(&self.target, index)
     }
 }

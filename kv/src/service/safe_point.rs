@@ -97,7 +97,10 @@ impl SafePointLease {
             self.renew().await?;
         }
         let safe_point = self.min_accepted_ts();
-        Ok(if ts >= safe_point { Ok(()) } else { Err(wire::SnapshotTooOld { ts: ts.0, safe_point: safe_point.0 }) })
+        if ts < safe_point {
+            return Ok(Err(wire::SnapshotTooOld { ts: ts.0, safe_point: safe_point.0 }));
+        }
+        Ok(Ok(()))
     }
 
     /// Returns whether [`SafePointLease::check`] would accept `ts` without asking PD.
@@ -110,18 +113,19 @@ impl SafePointLease {
     }
 
     async fn renew(&self) -> Result<(), PdError> {
-        let _asking = self.renewal_mutex.lock().await;
+        let _renewal_guard = self.renewal_mutex.lock().await;
+        // Another caller may have renewed the lease while this one waited.
         if self.is_valid() {
             return Ok(());
         }
+
         let requested_at = self.clock.now();
         let grant = self.pd.safe_point().await?;
         self.record_grant(requested_at, &grant);
-        if self.is_valid() {
-            Ok(())
-        } else {
-            Err(PdError::Unavailable("its answer about the safe point came too late".into()))
+        if !self.is_valid() {
+            return Err(PdError::Unavailable("its answer about the safe point came too late".into()));
         }
+        Ok(())
     }
 
     /// Registers a running prewrite, so that a search for old locks waits for it. Call it before checking its timestamp
@@ -135,15 +139,15 @@ impl SafePointLease {
     /// one can start.
     pub(super) async fn wait_for_prewrites(&self, safe_point: Timestamp) {
         loop {
-            let ended = self.prewrites.prewrite_ended.notified();
-            let mut ended = std::pin::pin!(ended);
+            let mut prewrite_ended = std::pin::pin!(self.prewrites.prewrite_ended.notified());
             // Register for the notification before the check, so that a write that ends in between is not missed.
-            ended.as_mut().enable();
-            if self.prewrites.count_by_start_ts.lock().first_key_value().is_none_or(|(oldest, _)| *oldest >= safe_point)
-            {
+            prewrite_ended.as_mut().enable();
+
+            let oldest_start_ts = self.prewrites.count_by_start_ts.lock().keys().next().copied();
+            if oldest_start_ts.is_none_or(|start_ts| start_ts >= safe_point) {
                 return;
             }
-            ended.await;
+            prewrite_ended.await;
         }
     }
 }
@@ -157,11 +161,11 @@ pub(super) struct PrewriteGuard {
 impl Drop for PrewriteGuard {
     fn drop(&mut self) {
         {
-            let mut begun = self.prewrites.count_by_start_ts.lock();
-            if let Some(count) = begun.get_mut(&self.start_ts) {
+            let mut counts = self.prewrites.count_by_start_ts.lock();
+            if let Some(count) = counts.get_mut(&self.start_ts) {
                 *count -= 1;
                 if *count == 0 {
-                    begun.remove(&self.start_ts);
+                    counts.remove(&self.start_ts);
                 }
             }
         }

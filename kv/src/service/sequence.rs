@@ -77,8 +77,8 @@ pub struct SequenceFlushGuard {
 impl Drop for SequenceFlushGuard {
     fn drop(&mut self) {
         let ranges = &mut self.inner.caches.sequences.lock().flushed_ranges;
-        if let Some(at) = ranges.iter().position(|range| *range == self.range) {
-            ranges.swap_remove(at);
+        if let Some(position) = ranges.iter().position(|range| *range == self.range) {
+            ranges.swap_remove(position);
         }
     }
 }
@@ -115,7 +115,6 @@ impl Service {
 impl Inner {
     /// Returns the context for work that no request owns.
     fn task_context(&self, target: Target, deadline: Instant) -> RequestContext<'_> {
-        let caller = Caller::default();
         RequestContext {
             inner: self,
             target,
@@ -123,7 +122,7 @@ impl Inner {
             any_replica: false,
             read_index: None,
             committed_txns: &[],
-            caller,
+            caller: Caller::default(),
         }
     }
 
@@ -141,9 +140,11 @@ impl Inner {
             entry.expires_at = entry.expires_at.max(expires_at);
             return entry.sequence.clone();
         }
+
         let sequence = Arc::new(Sequence { key: Bytes::copy_from_slice(key), ..Sequence::default() });
         table.entries.insert(sequence.key.clone(), Entry { sequence: sequence.clone(), target, expires_at });
-        if !std::mem::replace(&mut table.is_ticking, true) {
+        if !table.is_ticking {
+            table.is_ticking = true;
             self.spawn.spawn(self.clone().tick_sequences().boxed());
         }
         sequence
@@ -153,18 +154,23 @@ impl Inner {
     async fn tick_sequences(self: Arc<Self>) {
         loop {
             self.clock.sleep(TICK).await;
+
             let now = self.clock.now();
             let mut targets = BTreeMap::new();
             let mut victims = Vec::new();
             for (position, entry) in self.caches.sequences.lock().entries.values().enumerate() {
                 entry.sequence.allocator.lock().decay_demand();
                 if entry.expires_at > now && position < MAX_SEQUENCES {
-                    _ = targets.insert(entry.target.region, entry.target)
+                    targets.insert(entry.target.region, entry.target);
                 } else {
-                    victims.push(entry.clone())
+                    victims.push(entry.clone());
                 }
             }
-            targets.into_values().for_each(|target| self.store.keep_awake(&self.with_current_epoch(target)));
+
+            for target in targets.into_values() {
+                self.store.keep_awake(&self.with_current_epoch(target));
+            }
+
             self.flush_entries(victims.clone()).await;
             let mut table = self.caches.sequences.lock();
             for Entry { sequence, expires_at, .. } in victims {
@@ -173,6 +179,7 @@ impl Inner {
                     table.entries.remove(&sequence.key);
                 }
             }
+
             if table.entries.is_empty() {
                 table.is_ticking = false;
                 return;
@@ -207,9 +214,10 @@ impl Inner {
             return;
         }
         let Ok(write_guard) = sequence.write_lock.clone().try_lock_owned() else { return };
-        let inner = self.clone();
         let keeps_reserve = self.may_keep_reserve(&sequence);
         let Some(write) = sequence.allocator.lock().refill(0, keeps_reserve) else { return };
+
+        let inner = self.clone();
         self.spawn.spawn(Box::pin(async move {
             let context = inner.task_context(target, inner.clock.now() + DEFAULT_DEADLINE);
             if let Err(error) = context.write_sequence(&sequence, write).await {
@@ -245,6 +253,8 @@ impl RequestContext<'_> {
         let (version, _) = self.read_sequence(&request.key).await?;
         let is_draw = request.count > 0 && request.give_back.is_none();
         let sequence = inner.sequence_at(&request.key, self.target, is_draw);
+
+        // The reserve counts only while the allocator's own commit is the key's newest version.
         let state = {
             let mut allocator = sequence.allocator.lock();
             allocator.add_demand(if is_draw { request.count } else { 0 });
@@ -257,6 +267,9 @@ impl RequestContext<'_> {
             }
             return Ok(Some(state));
         }
+
+        // The write runs in a task of its own, so that the allocator learns its outcome even if this request is
+        // cancelled.
         let inner = inner.clone();
         let target = self.target;
         let deadline = self.deadline;
@@ -264,6 +277,7 @@ impl RequestContext<'_> {
         let (sender, receiver) = oneshot::channel();
         let task = async move { inner.task_context(target, deadline).load_and_serve(&sequence, &request).await };
         self.inner.spawn.spawn(critical_path::measure(0, task.boxed()).map(|outcome| _ = sender.send(outcome)).boxed());
+
         let (result, round_trips) =
             receiver.await.map_err(|_| RegionError::server_busy("a store that stops", BUSY_BACKOFF_MS))?;
         mark.record(round_trips);
@@ -279,12 +293,14 @@ impl RequestContext<'_> {
     ) -> Result<Option<SequenceState>, SequenceError> {
         let _write_guard = self.before_deadline("waiting for a sequence", sequence.write_lock.lock()).await?;
         let definition = request.definition.unwrap_or_default();
-        let (version, stored) = self.read_sequence(&sequence.key).await?;
-        let beginning = (version == Timestamp::ZERO).then_some(Value { last: definition.first, called: false });
-        let Some(stored) = stored.or(beginning) else { return Ok(None) };
+        let (version, stored_value) = self.read_sequence(&sequence.key).await?;
+        // A key without any version is a new sequence. One whose newest version has no value was deleted.
+        let initial_value = (version == Timestamp::ZERO).then_some(Value { last: definition.first, called: false });
+        let Some(stored_value) = stored_value.or(initial_value) else { return Ok(None) };
         if !sequence.allocator.lock().has_version(version) {
-            sequence.allocator.lock().load(version, stored);
+            sequence.allocator.lock().load(version, stored_value);
         }
+
         // Other draws may use up the values that a write has added.
         loop {
             let keeps_reserve = self.inner.may_keep_reserve(sequence);
@@ -315,6 +331,7 @@ impl RequestContext<'_> {
         if let Some(lock) = reader.lock(key)? {
             return Err(SequenceError::Key(KeyError { kind: Some(key_error::Kind::Locked(lock.to_wire(key))) }));
         }
+
         let (version, bytes) = reader.newest_value(key)?;
         let decode = |bytes: Bytes| Value::decode(&bytes).ok_or_else(|| MvccError::corrupt(key, "not a sequence"));
         Ok((version, bytes.map(decode).transpose()?))
@@ -322,8 +339,11 @@ impl RequestContext<'_> {
 
     /// Commits `write` in one phase, and tells the allocator. The caller holds the sequence's write lock.
     async fn write_sequence(&self, sequence: &Sequence, write: SequenceWrite) -> Result<(), SequenceError> {
+        // The counter is taken before the timestamp, so that every read that it counts is older than the timestamp.
         let newest_reads = self.inner.concurrency.newest_reads().read_counter();
         let start_ts = self.fresh_timestamp().await?.0;
+
+        // The write fails unless the key's newest version is still the one that the allocator knows.
         let mutation = Mutation {
             kind: MutationKind::Put.into(),
             key: sequence.key.clone(),
@@ -342,6 +362,7 @@ impl RequestContext<'_> {
             newest_reads,
             ..PrewriteRequest::default()
         };
+
         match Box::pin(self.prewrite(request)).await?.response.body {
             Some(Body::Prewrite(response)) if response.one_pc_commit_ts != 0 => {
                 sequence.allocator.lock().on_commit(write, Timestamp(response.one_pc_commit_ts));

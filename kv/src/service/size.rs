@@ -20,10 +20,12 @@ impl RequestContext<'_> {
         if range.is_empty() || !snapshot.region.range.covers(&range) {
             return Err(RegionError::key_not_in_region(&range.start, &snapshot.region));
         }
-        Ok(reply(Body::Size(match self.bytes_of(&*snapshot.engine, &range) {
+
+        let response = match self.bytes_of(&*snapshot.engine, &range) {
             Ok(bytes) => SizeResponse { bytes, error: None },
             Err(fault) => SizeResponse { bytes: 0, error: Some(fault.into()) },
-        })))
+        };
+        Ok(reply(Body::Size(response)))
     }
 
     fn bytes_of(&self, snapshot: &dyn Snapshot, range: &KeyRange) -> Result<u64, MvccError> {
@@ -31,6 +33,7 @@ impl RequestContext<'_> {
         if estimate >= READ_BYTES {
             return Ok(estimate);
         }
+
         let mut bytes = 0;
         for cf in [Cf::Data, Cf::Lock] {
             let mut cursor = snapshot.cursor(cf, &range.start, &range.end);

@@ -50,14 +50,13 @@ struct SpanPages {
 }
 
 impl SpanPages {
-    fn new(spec: ScanSpec, seen: BypassedLocks, keys_only: bool) -> Self {
-        let buffer = Vec::with_capacity(FIRST_BYTES);
+    fn new(spec: ScanSpec, bypassed_locks: BypassedLocks, keys_only: bool) -> Self {
         SpanPages {
             spec,
-            bypassed_locks: seen,
+            bypassed_locks,
             keys_only,
             uses_cache: true,
-            buffer,
+            buffer: Vec::with_capacity(FIRST_BYTES),
             bytes: 0,
             rows: 0,
             has_large_value: false,
@@ -88,16 +87,17 @@ impl RequestContext<'_> {
         let ScanSpansRequest { spans, read_ts, limit, max_bytes, reverse, own, passed } = request;
         let spans = Vec::from_iter(spans.into_iter().take(MAX_SPANS).map(KeyRange::from));
         let spec = spec(&ScanRequest { read_ts, limit, max_bytes, reverse, ..ScanRequest::default() });
-        let seen = bypassed_locks(own, passed);
-        if self.any_replica
-            && let Some(reply) = Box::pin(
-                self.scan_spans_as_follower(&spans, SpanPages::new(spec, self.with_known_commits(seen.clone()), false)),
-            )
-            .await?
-        {
-            return Ok(reply);
+        let bypass = bypassed_locks(own, passed);
+
+        if self.any_replica {
+            let pages = SpanPages::new(spec, self.with_known_commits(bypass.clone()), false);
+            if let Some(reply) = Box::pin(self.scan_spans_as_follower(&spans, pages)).await? {
+                return Ok(reply);
+            }
         }
-        Ok(reply(Body::ScanSpans(self.spans_as_leader(spans, SpanPages::new(spec, seen, false)).await?)))
+
+        let response = self.spans_as_leader(spans, SpanPages::new(spec, bypass, false)).await?;
+        Ok(reply(Body::ScanSpans(response)))
     }
 
     /// Serves a plain scan: one with neither `pushdown` nor `changed_after`. Only such scans use the row cache.
@@ -107,10 +107,14 @@ impl RequestContext<'_> {
         if let Some(error) = error {
             return Ok(scan_error_reply(error));
         }
+
         let rows = PackedRows::parse(rows).expect("they were packed here");
         let mut pairs = Vec::with_capacity(rows.len());
         pairs.extend(rows.into_pairs().map(|(key, value)| KeyValue { key, value }));
-        let end = pages.pop().filter(|page| page.more).map_or(PageEnd::Done, |page| PageEnd::More(page.resume_key));
+        let end = match pages.pop() {
+            Some(page) if page.more => PageEnd::More(page.resume_key),
+            _ => PageEnd::Done,
+        };
         Ok(page_reply(end, pairs.len() as u64, pairs))
     }
 
@@ -120,9 +124,9 @@ impl RequestContext<'_> {
             return self.fall_back_to_leader();
         };
         check_spans(&snapshot.region, spans)?;
-        let response = self
-            .read_spans(spans.to_vec(), SpanPages { uses_cache: self.read_index.is_some(), ..pages }, Some(snapshot))
-            .await?;
+
+        let pages = SpanPages { uses_cache: self.read_index.is_some(), ..pages };
+        let response = self.read_spans(spans.to_vec(), pages, Some(snapshot)).await?;
         match response.error {
             Some(KeyError { kind: Some(Kind::Locked(_)) }) => self.fall_back_on_lock(),
             // The row cache is no snapshot, so the replica must still be readable.
@@ -136,21 +140,29 @@ impl RequestContext<'_> {
         spans: Vec<KeyRange>,
         mut pages: SpanPages,
     ) -> Result<ScanSpansResponse, RegionError> {
-        let announce = self.prepare_read(pages.spec.read_ts, |concurrency, ts| {
+        let preparation = self.prepare_read(pages.spec.read_ts, |concurrency, ts| {
             spans.iter().find_map(|span| concurrency.in_flight_in(span, ts))
         });
-        if let Err(error) = announce.await? {
+        if let Err(error) = preparation.await? {
             return Ok(error_response(error));
         }
+
+        // Under the leader lease, a snapshot is taken only once the row cache cannot answer.
         let (region, snapshot) = match self.inner.store.leased(&self.target) {
             Some(region) => (region, None),
-            None => Box::pin(self.snapshot()).await.map(|snapshot| (snapshot.region.clone(), Some(snapshot)))?,
+            None => {
+                let snapshot = Box::pin(self.snapshot()).await?;
+                (snapshot.region.clone(), Some(snapshot))
+            }
         };
         check_spans(&region, &spans)?;
+
         pages.bypassed_locks.commits = self.inner.caches.decided_commits.timestamps();
         self.read_spans(spans, pages, snapshot).await
     }
 
+    /// Reads a page of each span, until the response is full or a lock blocks. Takes a snapshot when it first needs
+    /// one.
     async fn read_spans(
         &self,
         spans: Vec<KeyRange>,
@@ -169,21 +181,26 @@ impl RequestContext<'_> {
                     Err(fault) => return Ok(error_response(fault.into())),
                 }
             };
-            let resume = match end {
+
+            let resume_key = match end {
                 PageEnd::Done => None,
                 PageEnd::More(key) => Some(key),
+                // Return the rows before the lock first. The next request begins at the lock, and reports it.
                 PageEnd::Locked(_) if pages.rows > 0 => Some(pages.resume_key(&mut rest).clone()),
                 PageEnd::Locked(lock) => {
                     error = Some(KeyError { kind: Some(Kind::Locked(lock)) });
                     break;
                 }
             };
+
             let bytes = (pages.buffer.len() - start) as u64;
-            extents.push(SpanExtent { bytes, more: resume.is_some(), resume_key: resume.unwrap_or_default() });
+            extents.push(SpanExtent { bytes, more: resume_key.is_some(), resume_key: resume_key.unwrap_or_default() });
             if pages.bytes >= pages.spec.max_bytes {
                 break;
             }
         }
+
+        // The safe point is checked last, because a snapshot may have been taken during the scan.
         Ok(match self.check_safe_point(pages.spec.read_ts).await? {
             Ok(()) => ScanSpansResponse { rows: pages.buffer.into(), pages: extents, error },
             Err(error) => error_response(error),
@@ -203,6 +220,7 @@ impl RequestContext<'_> {
             if pages.is_full() {
                 return Ok(Some(PageEnd::More(pages.resume_key(rest).clone())));
             }
+
             let stop = if pages.uses_cache {
                 self.inner.caches.rows.read().scan(rest, read_ts, reverse, |key, value| {
                     let has_room = !pages.is_full();
@@ -214,6 +232,8 @@ impl RequestContext<'_> {
             } else {
                 ScanStop::Gap
             };
+
+            // Go on in the cache where possible. Only a key whose state it does not know falls through to a point read.
             let (key, snapshot) = match (stop, snapshot) {
                 (ScanStop::End, _) => break,
                 (ScanStop::Border, _) => continue,
@@ -229,8 +249,10 @@ impl RequestContext<'_> {
                 },
                 (ScanStop::Unknown(key), Some(snapshot)) => (key, snapshot),
             };
+
             match self.reader(snapshot).read(&key, read_ts, &pages.bypassed_locks)? {
-                Ok(value) => value.iter().for_each(|value| pages.push(&key, value)),
+                Ok(Some(value)) => pages.push(&key, &value),
+                Ok(None) => {}
                 Err(lock) => return Ok(Some(PageEnd::Locked(lock))),
             }
             *pages.resume_key(rest) = if reverse { key } else { codec::behind_versions(&key).into() };
@@ -247,8 +269,10 @@ impl RequestContext<'_> {
         snapshot: &RegionSnapshot,
     ) -> Result<Option<PageEnd>, MvccError> {
         let ScanSpec { read_ts, reverse, .. } = pages.spec;
-        let border = pages.uses_cache.then(|| self.inner.caches.rows.read().end_of_gap(rest, read_ts, reverse));
-        let Some(border) = border.flatten() else { return self.scan_engine(rest, pages, snapshot).map(Some) };
+        let border =
+            if pages.uses_cache { self.inner.caches.rows.read().end_of_gap(rest, read_ts, reverse) } else { None };
+        let Some(border) = border else { return self.scan_engine(rest, pages, snapshot).map(Some) };
+
         let gap = if reverse {
             KeyRange::new(border.clone(), rest.end.clone())
         } else {
@@ -258,6 +282,7 @@ impl RequestContext<'_> {
         if !matches!(end, PageEnd::Done) {
             return Ok(Some(end));
         }
+
         *pages.resume_key(rest) = border;
         Ok(None)
     }
@@ -273,11 +298,12 @@ impl RequestContext<'_> {
         let limit = pages.spec.limit - pages.rows;
         let max_bytes = pages.spec.max_bytes - pages.bytes;
         let spec = ScanSpec { limit, max_bytes, ..pages.spec };
-        let seen = pages.bypassed_locks.clone();
-        let (end, _) = scan_page(&*snapshot.engine, rest, spec, &seen, |key, value| {
+        let bypass = pages.bypassed_locks.clone();
+        let (end, _) = scan_page(&*snapshot.engine, rest, spec, &bypass, |key, value| {
             pages.push(key, value);
             Ok(())
         })?;
+
         pages.missed_spans += 1;
         let is_short = pages.rows <= SHORT_SCAN_ROWS && pages.bytes < pages.spec.max_bytes && !pages.has_large_value;
         if pages.uses_cache && is_short && pages.missed_spans <= MISSES_OF_A_REQUEST {
@@ -292,7 +318,7 @@ impl RequestContext<'_> {
     }
 }
 
-fn check_spans(region: &proto::Region, spans: &[KeyRange]) -> Result<(), RegionError> {
+pub(super) fn check_spans(region: &proto::Region, spans: &[KeyRange]) -> Result<(), RegionError> {
     match spans.iter().find(|span| !region.range.covers(span)) {
         Some(outside) => Err(RegionError::key_not_in_region(&outside.start, region)),
         None => Ok(()),

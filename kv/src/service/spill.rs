@@ -27,36 +27,43 @@ const MAX_LOCKS: usize = 1024;
 /// Maximum number of records examined for one request. Bounds the search in a range where other transactions have many
 /// locks.
 const MAX_VISITED: usize = 16_384;
-/// A resolve takes no further run once its runs have this many keys, or this many bytes.
-const UNPACK_SIZE: (usize, usize) = (8192, 512 << 10);
-/// The same number of keys for a resolve that gives way to other transactions, whose writes wait for its engine batch.
+/// A resolve takes no further run once its runs have this many keys.
+const UNPACK_KEYS: usize = 8192;
+/// A resolve takes no further run once its runs have this many bytes.
+const UNPACK_BYTES: usize = 512 << 10;
+/// `UNPACK_KEYS` for a resolve that gives way to other transactions, whose writes wait for its engine batch.
 const PACED_UNPACK_KEYS: usize = 512;
 
 impl RequestContext<'_> {
-    /// Stores a batch of a large transaction's uncommitted writes as locks. The caller has latched `keys` in `stage`.
+    /// Stores a batch of a large transaction's uncommitted writes as locks. The caller has latched `keys` in `latched`.
     pub(super) async fn spill(
         &self,
         request: PrewriteRequest,
         sorted_rows: SortedRun,
         keys: &[Bytes],
-        mut stage: LatchedSnapshot,
+        mut latched: LatchedSnapshot,
     ) -> Result<PrewriteResponse, RegionError> {
         if request.sorted.is_some() {
-            self.inner.planted_bug.hide_locks(Planted::LateRunReplacesWrite, &mut stage.snapshot.engine);
+            self.inner.planted_bug.hide_locks(Planted::LateRunReplacesWrite, &mut latched.snapshot.engine);
         }
+        // With these bounds, the change feed's index can spare `prewrite_reader` its look-ups.
         if self.inner.caches.feed.lock().unknown_bounds_token().is_some() {
             self.bound_unknown_versions().await?;
         }
-        let began = self.inner.clock.now();
+
+        let started_at = self.inner.clock.now();
         let is_paced = self.inner.is_paced(request.start_ts);
+
         let owner = Timestamp(request.start_ts);
-        let place = lock_scope_of(&stage.snapshot);
+        let scope = lock_scope_of(&latched.snapshot);
+        // Mark the region before the lock is written, so that no request can skip the search for it.
         if request.mutations.iter().any(durable_row_lock::is_mutation) {
-            self.inner.row_locks.durable.insert(place.region);
+            self.inner.row_locks.durable.insert(scope.region);
         }
-        let blocker = |key: &[u8], kind| self.row_blocker(key, kind, owner, place);
-        let evaluated = {
-            let reader = self.prewrite_reader(&stage.snapshot, keys, &request);
+
+        let blocker = |key: &[u8], kind| self.row_blocker(key, kind, owner, scope);
+        let evaluation = {
+            let reader = self.prewrite_reader(&latched.snapshot, keys, &request);
             match &request.sorted {
                 Some(writes) => txn::write_sorted(&reader, &request, (writes, &sorted_rows), &|key, kind| {
                     blocker(key, kind).is_some()
@@ -65,10 +72,11 @@ impl RequestContext<'_> {
             }
         };
         let (batch, response) =
-            evaluated.unwrap_or_else(|fault| (Batch::default(), txn::prewrite_failed(fault.into())));
-        self.propose_and_release(stage, batch, None, None).await?;
+            evaluation.unwrap_or_else(|fault| (Batch::default(), txn::prewrite_failed(fault.into())));
+
+        self.propose_and_release(latched, batch, None, None).await?;
         if is_paced {
-            self.rest_after(BulkWork::Spill, began, keys.len()).await;
+            self.rest_after(BulkWork::Spill, started_at, keys.len()).await;
         }
         Ok(PrewriteResponse { is_paced, ..response })
     }
@@ -81,12 +89,15 @@ impl RequestContext<'_> {
         keys: &[Bytes],
         request: &PrewriteRequest,
     ) -> Reader<'s> {
-        let (true, [first, .., last]) = (request.allows_runs, keys) else { return self.latched_reader(snapshot, keys) };
-        let seen_ts = request
-            .sorted
-            .as_ref()
-            .map_or_else(|| request.mutations[0].seen_ts.max(request.start_ts), |writes| writes.seen_ts);
-        let since = Timestamp(seen_ts);
+        if !request.allows_runs {
+            return self.latched_reader(snapshot, keys);
+        }
+        let [first, .., last] = keys else { return self.latched_reader(snapshot, keys) };
+
+        let since = match &request.sorted {
+            Some(writes) => Timestamp(writes.seen_ts),
+            None => Timestamp(request.mutations[0].seen_ts.max(request.start_ts)),
+        };
         let range = KeyRange::new(first.clone(), codec::behind_versions(last));
         let query = FeedQuery {
             ranges: Default::default(),
@@ -95,8 +106,10 @@ impl RequestContext<'_> {
             old_values: false,
             bypassed_txns: Vec::new(),
         };
+
         let hints = self.inner.caches.feed.lock().complete_version_hints(&query);
-        let max_commit_ts = hints.filter(|hints| !hints.may_have_version(&range, &query)).map(|_| since);
+        let has_no_newer_version = hints.is_some_and(|hints| !hints.may_have_version(&range, &query));
+        let max_commit_ts = has_no_newer_version.then_some(since);
         Reader::for_keys(&*snapshot.engine, keys).with_max_commit_ts(max_commit_ts)
     }
 
@@ -112,6 +125,8 @@ impl RequestContext<'_> {
         let start_ts = Timestamp(request.start_ts);
         let reader = self.reader(&snapshot);
         let region = &snapshot.region;
+
+        // `limit` counts the single locks to add if the range has no run.
         let (range, limit) = match (request.range.take(), request.keys.last(), request.neighbours as usize) {
             (Some(range), ..) => (range.into(), MAX_LOCKS),
             (None, Some(last), 0) => (KeyRange::new(last.clone(), [last, &[0][..]].concat()), 0),
@@ -121,43 +136,35 @@ impl RequestContext<'_> {
         if !region.range.covers(&range) {
             return Err(RegionError::key_not_in_region(&range.start, region));
         }
-        let search = || {
-            let mut keys = Vec::new();
-            let mut bytes = 0;
-            // The run of the first key goes first, or it might be dissolved for that key alone.
-            let first_run = reader.run_key_of(&range.start)?.filter(|run_key| txn::runs::owner(run_key) == start_ts);
-            let later_runs = txn::runs::runs_of(&reader, start_ts, &range)
-                .filter(|run| !run.as_ref().is_ok_and(|run| Some(&run.key) == first_run.as_ref()));
-            let mut runs = first_run.iter().filter_map(|run_key| reader.run(run_key).transpose()).chain(later_runs);
-            while keys.len() < if is_paced { PACED_UNPACK_KEYS } else { UNPACK_SIZE.0 }
-                && bytes < UNPACK_SIZE.1
-                && let Some(run) = runs.next().transpose()?
-            {
-                keys.extend(run.keys().filter(|key| region.range.contains(key)));
-                bytes += run.record.len();
-            }
-            if keys.is_empty() && limit > 0 {
-                reader.own_locks(start_ts, &range, limit, MAX_VISITED)
-            } else {
-                Ok((keys, Some(range.start.clone())))
-            }
+
+        let max_keys = if is_paced { PACED_UNPACK_KEYS } else { UNPACK_KEYS };
+        let search = match keys_of_runs(&reader, start_ts, &range, &region.range, max_keys) {
+            Ok(keys) if keys.is_empty() && limit > 0 => reader.own_locks(start_ts, &range, limit, MAX_VISITED),
+            // The range may have more locks anywhere, so it resumes at its start.
+            Ok(keys) => Ok((keys, Some(range.start.clone()))),
+            Err(fault) => Err(fault),
         };
-        Ok(search().map(|(keys, resume_key)| {
-            request.keys.extend(keys);
-            request.keys.sort();
-            request.keys.dedup();
-            resume_key.unwrap_or_default()
-        }))
+        let (keys, resume_key) = match search {
+            Ok(page) => page,
+            Err(fault) => return Ok(Err(fault)),
+        };
+
+        request.keys.extend(keys);
+        request.keys.sort();
+        request.keys.dedup();
+        Ok(Ok(resume_key.unwrap_or_default()))
     }
 
     pub(super) async fn drop_generations(&self, request: DropGenerationsRequest) -> Result<Reply, RegionError> {
         let answer = |response| Ok(reply(Body::DropGenerations(response)));
         let refuse = |error| DropGenerationsResponse { error: Some(error), ..Default::default() };
+
         let range = request.range.clone().unwrap_or_default().into();
         let (keys, resume_key) = match self.scan_txn_locks(Timestamp(request.start_ts), range).await? {
-            Ok(found) => found,
+            Ok(page) => page,
             Err(fault) => return answer(refuse(fault.into())),
         };
+
         let evaluate = |reader: &Reader<'_>| {
             let (batch, rest) = txn::drop_generations(reader, &request, &keys)?;
             Ok((batch, DropGenerationsResponse { error: None, resume_key: rest.unwrap_or_else(|| resume_key.clone()) }))
@@ -176,7 +183,34 @@ impl RequestContext<'_> {
         if !snapshot.region.range.covers(&range) {
             return Err(RegionError::key_not_in_region(&range.start, &snapshot.region));
         }
-        let found = self.reader(&snapshot).own_locks(start_ts, &range, MAX_LOCKS, MAX_VISITED);
-        Ok(found.map(|(keys, resume)| (keys, resume.unwrap_or_default())))
+        let page = self.reader(&snapshot).own_locks(start_ts, &range, MAX_LOCKS, MAX_VISITED);
+        Ok(page.map(|(keys, resume)| (keys, resume.unwrap_or_default())))
     }
+}
+
+/// Returns the keys in `region_range` of a transaction's runs that overlap `range`. Takes whole runs, until they have
+/// `max_keys` keys or [`UNPACK_BYTES`].
+fn keys_of_runs(
+    reader: &Reader<'_>,
+    start_ts: Timestamp,
+    range: &KeyRange,
+    region_range: &KeyRange,
+    max_keys: usize,
+) -> Result<Vec<Bytes>, MvccError> {
+    // The run of the first key goes first, or it might be dissolved for that key alone.
+    let first_run = reader.run_key_of(&range.start)?.filter(|run_key| txn::runs::owner(run_key) == start_ts);
+    let later_runs = txn::runs::runs_of(reader, start_ts, range)
+        .filter(|run| !run.as_ref().is_ok_and(|run| Some(&run.key) == first_run.as_ref()));
+    let mut runs = first_run.iter().filter_map(|run_key| reader.run(run_key).transpose()).chain(later_runs);
+
+    let mut keys = Vec::new();
+    let mut bytes = 0;
+    while keys.len() < max_keys
+        && bytes < UNPACK_BYTES
+        && let Some(run) = runs.next().transpose()?
+    {
+        keys.extend(run.keys().filter(|key| region_range.contains(key)));
+        bytes += run.record.len();
+    }
+    Ok(keys)
 }

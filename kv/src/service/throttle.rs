@@ -37,9 +37,10 @@ impl Drop for RequestPermit<'_> {
 impl WriteThrottle {
     /// Returns a permit, or `None` if too many requests are running.
     pub(super) fn admit(&self) -> Option<RequestPermit<'_>> {
-        let before = self.in_flight.fetch_add(1, Ordering::Relaxed);
+        let running_count = self.in_flight.fetch_add(1, Ordering::Relaxed);
+        // The permit exists even for a refused request, so that dropping it takes the count back.
         let permit = RequestPermit(&self.in_flight);
-        (before < MAX_IN_FLIGHT).then_some(permit)
+        (running_count < MAX_IN_FLIGHT).then_some(permit)
     }
 }
 
@@ -67,10 +68,10 @@ impl Inner {
 }
 
 impl RequestContext<'_> {
-    /// Leaves the store to other transactions, after paced `work` on `keys` keys that `began` then.
-    pub(super) async fn rest_after(&self, work: BulkWork, began: crate::Instant, keys: usize) {
+    /// Leaves the store to other transactions, after paced `work` on `keys` keys since `started_at`.
+    pub(super) async fn rest_after(&self, work: BulkWork, started_at: crate::Instant, keys: usize) {
         let now = self.inner.clock.now();
-        let rest = self.inner.throttle.control.lock().rest_after(now, work, now.since(began), keys);
+        let rest = self.inner.throttle.control.lock().rest_after(now, work, now.since(started_at), keys);
         if rest >= LEAST_DELAY {
             self.inner.clock.sleep(rest).await;
         }
@@ -82,11 +83,13 @@ impl RequestContext<'_> {
         let region = self.target.region;
         let control = &inner.throttle.control;
         let debt = inner.store.compaction_debt();
-        let delay = match (bytes >= LARGE_WRITE_BYTES).then(|| inner.store.replication(region)).flatten() {
+        let replication = if bytes >= LARGE_WRITE_BYTES { inner.store.replication(region) } else { None };
+        let delay = match replication {
             Some(log) => control.lock().delay_large(inner.clock.now(), bytes, debt, (region, log)),
             None if debt > 0 => control.lock().delay_small(inner.clock.now(), bytes, debt),
             None => return,
         };
+
         if delay >= LEAST_DELAY {
             inner.throttle.delayed_ms.fetch_add(delay.as_millis() as u64, Ordering::Relaxed);
             inner.clock.sleep(delay).await;

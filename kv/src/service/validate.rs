@@ -17,7 +17,7 @@ use crate::{
     txn::{self, PrewriteMode, Validity},
 };
 
-use super::{RequestContext, locking::lock_scope_of, read::reply, write::LatchedSnapshot};
+use super::{RequestContext, locking::lock_scope_of, read::reply, spans::check_spans, write::LatchedSnapshot};
 
 /// Maximum number of spans in one request.
 const MAX_SPANS: usize = 4096;
@@ -32,25 +32,26 @@ impl RequestContext<'_> {
             Ok(spans) => spans,
             Err(fault) => return Ok(refuse(fault.into())),
         };
+
         if !self.inner.planted_bug.has(Planted::ValidateWithoutMaxTs) {
             let own_start_ts = Timestamp(request.start_ts);
-            let in_flight = |c: &ConcurrencyManager, at| first_in_flight(c, own_start_ts, &spans, at);
-            if let Err(refused) = self.prepare_read(Timestamp(request.at_ts), in_flight).await? {
-                return Ok(refuse(refused));
+            let in_flight =
+                |concurrency: &ConcurrencyManager, ts| first_in_flight(concurrency, own_start_ts, &spans, ts);
+            if let Err(refusal) = self.prepare_read(Timestamp(request.at_ts), in_flight).await? {
+                return Ok(refuse(refusal));
             }
         }
+
         let mut snapshot = self.snapshot().await?;
         self.inner.planted_bug.hide_locks(Planted::ValidationSkipsRuns, &mut snapshot.engine);
-        for span in &spans {
-            if !snapshot.region.range.covers(span) {
-                return Err(RegionError::key_not_in_region(&span.start, &snapshot.region));
-            }
-        }
+        check_spans(&snapshot.region, &spans)?;
+
         // Refuse a transaction that started below the GC safe point. A delete that conflicts with its reads may already
         // be garbage-collected, and would go unnoticed.
-        if let Err(refused) = self.check_safe_point(Timestamp(request.start_ts)).await? {
-            return Ok(refuse(refused));
+        if let Err(refusal) = self.check_safe_point(Timestamp(request.start_ts)).await? {
+            return Ok(refuse(refusal));
         }
+
         Ok(match txn::validate(&self.reader(&snapshot), &request) {
             Ok(response) => answer(response),
             Err(fault) => refuse(fault.into()),
@@ -71,73 +72,78 @@ impl RequestContext<'_> {
         &self,
         request: PrewriteRequest,
         keys: Vec<Bytes>,
-        stage: LatchedSnapshot,
+        latched: LatchedSnapshot,
     ) -> Result<PrewriteResponse, RegionError> {
         let refuse = |fault: MvccError| Ok(PrewriteResponse { errors: vec![fault.into()], ..Default::default() });
         let spans = match spans_of(&request.reads) {
             Ok(spans) => spans,
             Err(fault) => return refuse(fault),
         };
-        self.sync_max_ts(&stage.snapshot).await?;
+
+        // As in any 1PC, the locks are published before the timestamp is chosen, so that no read misses the write.
+        self.sync_max_ts(&latched.snapshot).await?;
         let owner = Timestamp(request.start_ts);
         let floor = owner.max(Timestamp(request.min_commit_ts));
         let concurrency = &self.inner.concurrency;
-        let published = concurrency.publish(keys.clone(), owner);
-        let floor = self.min_commit_ts_above_reads(&published, floor, request.newest_reads).await?;
-        let chosen = published.choose_as_reader(floor);
-        let commit_ts = chosen.commit_ts;
+        let memory_locks = concurrency.publish(keys.clone(), owner);
+        let floor = self.min_commit_ts_above_reads(&memory_locks, floor, request.newest_reads).await?;
+        let choice = memory_locks.choose_as_reader(floor);
+        let commit_ts = choice.commit_ts;
         if self.inner.planted_bug.has(Planted::MaxTsAboveTso) {
             concurrency.raise(commit_ts);
         }
-        while let Some(write) = spans.iter().find_map(|span| concurrency.in_flight_before(chosen, span)) {
+
+        // Writes that chose their timestamps earlier may change what was read. Later ones commit after this one.
+        while let Some(write) = spans.iter().find_map(|span| concurrency.in_flight_before(choice, span)) {
             self.before_deadline("waiting for a write in flight", write.done()).await?;
         }
+
         // Take a new snapshot, which includes the writes just waited for. Its term needs no check: if the leader has
         // changed since the first snapshot, the proposal is refused.
         let snapshot = self.snapshot().await?;
-        if let Err(refused) = self.check_safe_point(owner).await? {
-            return Ok(match txn::prewrite_too_old(&self.reader(&snapshot), &request, refused) {
+        if let Err(refusal) = self.check_safe_point(owner).await? {
+            return Ok(match txn::prewrite_too_old(&self.reader(&snapshot), &request, refusal) {
                 Ok(response) => response,
                 Err(fault) => txn::prewrite_failed(fault.into()),
             });
         }
-        for span in &spans {
-            if !snapshot.region.range.covers(span) {
-                return Err(RegionError::key_not_in_region(&span.start, &snapshot.region));
-            }
-        }
-        let place = lock_scope_of(&stage.snapshot);
-        let blocker = |m: &Mutation| self.write_blocker(m, owner, place);
+        check_spans(&snapshot.region, &spans)?;
+
+        let scope = lock_scope_of(&latched.snapshot);
+        let blocker = |mutation: &Mutation| self.write_blocker(mutation, owner, scope);
         let evaluate = || {
             let reader = self.reader(&snapshot);
             let (batch, response) = txn::prewrite(&reader, &request, PrewriteMode::OnePc(commit_ts), &blocker)?;
+            // The prewrite has failed, or an earlier attempt has done it, so there is nothing to validate for.
             if batch.is_empty() {
                 return Ok((batch, response));
             }
             match txn::reads_hold(&reader, &spans, (owner, Timestamp(request.snapshot_ts)), commit_ts, &[])? {
                 Validity::Holds => Ok((batch, response)),
+                // The reads are too many for one request, so fall back to two-phase commit.
                 Validity::HoldsUpTo(_) => txn::prewrite(&reader, &request, PrewriteMode::Locks, &blocker),
                 Validity::Refused(error) => {
                     Ok((Default::default(), PrewriteResponse { errors: vec![error], ..Default::default() }))
                 }
             }
         };
-        match evaluate() {
-            Ok((batch, response)) => {
-                let committed = response.one_pc_commit_ts != 0;
-                let freed = committed.then(|| self.inner.row_locks.release_on_apply(owner, &keys)).flatten();
-                self.propose_and_release(stage, batch, Some(published), freed).await.map(|()| response)
-            }
-            Err(fault) => refuse(fault),
-        }
+        let (batch, response) = match evaluate() {
+            Ok(evaluation) => evaluation,
+            Err(fault) => return refuse(fault),
+        };
+
+        let is_committed = response.one_pc_commit_ts != 0;
+        let row_lock_release = if is_committed { self.inner.row_locks.release_on_apply(owner, &keys) } else { None };
+        self.propose_and_release(latched, batch, Some(memory_locks), row_lock_release).await?;
+        Ok(response)
     }
 }
 
 /// Converts a request's spans, and checks that they are sorted, disjoint, non-empty and not too many.
 fn spans_of(spans: &[proto::wire::KeyRange]) -> Result<Vec<KeyRange>, MvccError> {
     let spans: Vec<KeyRange> = spans.iter().cloned().map(KeyRange::from).collect();
-    let apart = |pair: &[KeyRange]| !pair[0].end.is_empty() && pair[0].end <= pair[1].start;
-    if spans.len() > MAX_SPANS || spans.iter().any(KeyRange::is_empty) || !spans.windows(2).all(apart) {
+    let are_disjoint = |pair: &[KeyRange]| !pair[0].end.is_empty() && pair[0].end <= pair[1].start;
+    if spans.len() > MAX_SPANS || spans.iter().any(KeyRange::is_empty) || !spans.windows(2).all(are_disjoint) {
         return Err(MvccError::corrupt(b"", "the spans of a validation are too many, empty, not sorted, or not apart"));
     }
     Ok(spans)
@@ -147,7 +153,7 @@ fn first_in_flight(
     concurrency: &ConcurrencyManager,
     own_start_ts: Timestamp,
     spans: &[KeyRange],
-    at: Timestamp,
+    ts: Timestamp,
 ) -> Option<InFlight> {
-    spans.iter().find_map(|span| concurrency.in_flight_beside(own_start_ts, span, at))
+    spans.iter().find_map(|span| concurrency.in_flight_beside(own_start_ts, span, ts))
 }

@@ -43,20 +43,16 @@ pub(super) struct LatchedSnapshot {
 impl RequestContext<'_> {
     pub(super) async fn prewrite(&self, mut request: PrewriteRequest) -> Result<Reply, RegionError> {
         let answer = |response| reply(Body::Prewrite(response));
-        let bytes = request
-            .mutations
-            .iter()
-            .map(|write| write.key.len() + write.value.len() + write.history.len())
-            .chain(request.sorted.iter().map(|writes| writes.rows.len()))
-            .sum();
-        self.throttle(bytes).await;
+        self.throttle(prewrite_bytes(&request)).await;
+
         if request.leader_takes_floor {
             self.fetch_min_commit_ts(&mut request).await?;
         }
-        let newest = Timestamp(request.start_ts.max(request.min_commit_ts).max(request.validated_ts));
-        if let Err(refused) = self.check_timestamp(newest).await? {
-            return Ok(answer(txn::prewrite_failed(refused)));
+        let highest_ts = Timestamp(request.start_ts.max(request.min_commit_ts).max(request.validated_ts));
+        if let Err(refusal) = self.check_timestamp(highest_ts).await? {
+            return Ok(answer(txn::prewrite_failed(refusal)));
         }
+
         // The client read these rows from a follower, without locking them here, so the leader's row cache may lack
         // them. Queue them for loading.
         for write in request.mutations.iter_mut().filter(|write| write.is_speculative) {
@@ -66,57 +62,81 @@ impl RequestContext<'_> {
                 write.seen_ts = u64::MAX;
             }
         }
+
         let (keys, sorted_rows) = match prewrite_keys(&request) {
             Ok(keys) => keys,
             Err(fault) => return Ok(answer(txn::prewrite_failed(fault.into()))),
         };
-        let begun = self.inner.safe_point.begin_write(Timestamp(request.start_ts));
-        let stage = LatchedSnapshot {
-            prewrite_guard: Some(begun),
+
+        // Register the write before the safe point is checked below. Then garbage collection either waits for this
+        // write, or has already raised the safe point that refuses it.
+        let prewrite_guard = self.inner.safe_point.begin_write(Timestamp(request.start_ts));
+        let latched = LatchedSnapshot {
+            prewrite_guard: Some(prewrite_guard),
             prewritten_keys: Some(keys.clone()),
             ..self.latch_and_snapshot(&keys).await?
         };
+
+        // Leases are awaited under the latches, because a write in flight holds new read leases off.
         self.wait_for_read_leases(&keys).await?;
-        self.wait_for_grace_period(&stage.snapshot, &keys).await?;
-        self.look_for_durable_locks(&stage.snapshot);
-        if let Err(refused) = self.check_safe_point(Timestamp(request.start_ts)).await? {
-            let refused = txn::prewrite_too_old(&self.reader(&stage.snapshot), &request, refused);
-            let response = refused.unwrap_or_else(|fault| txn::prewrite_failed(fault.into()));
+        self.wait_for_grace_period(&latched.snapshot, &keys).await?;
+        self.look_for_durable_locks(&latched.snapshot);
+
+        if let Err(refusal) = self.check_safe_point(Timestamp(request.start_ts)).await? {
+            let response = txn::prewrite_too_old(&self.reader(&latched.snapshot), &request, refusal)
+                .unwrap_or_else(|fault| txn::prewrite_failed(fault.into()));
             return Ok(answer(response));
         }
+
         if request.spill > 0 {
-            return self.spill(request, sorted_rows, &keys, stage).await.map(answer);
+            return self.spill(request, sorted_rows, &keys, latched).await.map(answer);
         }
         if !request.reads.is_empty() && request.try_one_pc {
-            return self.validate_and_commit_1pc(request, keys, stage).await.map(answer);
+            return self.validate_and_commit_1pc(request, keys, latched).await.map(answer);
         }
-        let decides = request.try_one_pc || request.async_commit;
-        let (mode, published) = if decides {
-            match self.lock_keys_in_memory(&stage.snapshot, keys.clone(), &request).await? {
-                (Some(commit_ts), published) if request.try_one_pc => (PrewriteMode::OnePc(commit_ts), Some(published)),
-                (Some(min_commit_ts), published) => (PrewriteMode::Async(min_commit_ts), Some(published)),
-                (None, _) => (PrewriteMode::Locks, None),
-            }
-        } else {
-            (PrewriteMode::Locks, None)
-        };
+
+        let (mode, memory_locks) = self.choose_prewrite_mode(&latched.snapshot, &keys, &request).await?;
         let owner = Timestamp(request.start_ts);
-        let place = lock_scope_of(&stage.snapshot);
-        let blocker = |m: &Mutation| self.write_blocker(m, owner, place);
-        let evaluated =
-            txn::prewrite(&self.prewrite_reader(&stage.snapshot, &keys, &request), &request, mode, &blocker);
-        match evaluated {
-            Ok((batch, response)) => {
-                let committed = response.one_pc_commit_ts != 0;
-                let freed = committed.then(|| self.inner.row_locks.release_on_apply(owner, &keys)).flatten();
-                self.propose_and_release(stage, batch, published, freed).await.map(|()| answer(response))
-            }
-            Err(fault) => Ok(answer(txn::prewrite_failed(fault.into()))),
+        let scope = lock_scope_of(&latched.snapshot);
+        let blocker = |mutation: &Mutation| self.write_blocker(mutation, owner, scope);
+        let evaluation =
+            txn::prewrite(&self.prewrite_reader(&latched.snapshot, &keys, &request), &request, mode, &blocker);
+        let (batch, response) = match evaluation {
+            Ok(evaluation) => evaluation,
+            Err(fault) => return Ok(answer(txn::prewrite_failed(fault.into()))),
+        };
+
+        // A 1PC ends the transaction, so its row locks on these keys end with the write.
+        let is_committed = response.one_pc_commit_ts != 0;
+        let row_lock_release = if is_committed { self.inner.row_locks.release_on_apply(owner, &keys) } else { None };
+        self.propose_and_release(latched, batch, memory_locks, row_lock_release).await?;
+        Ok(answer(response))
+    }
+
+    /// Decides whether a prewrite is a 1PC, an async commit or the first of two phases. The first two come with their
+    /// in-memory locks, which must be held until the write is applied.
+    async fn choose_prewrite_mode(
+        &self,
+        snapshot: &RegionSnapshot,
+        keys: &[Bytes],
+        request: &PrewriteRequest,
+    ) -> Result<(PrewriteMode, Option<MemoryLockGuard>), RegionError> {
+        if !request.try_one_pc && !request.async_commit {
+            return Ok((PrewriteMode::Locks, None));
         }
+
+        let (commit_ts, memory_locks) = self.lock_keys_in_memory(snapshot, keys.to_vec(), request).await?;
+        Ok(match commit_ts {
+            Some(commit_ts) if request.try_one_pc => (PrewriteMode::OnePc(commit_ts), Some(memory_locks)),
+            Some(min_commit_ts) => (PrewriteMode::Async(min_commit_ts), Some(memory_locks)),
+            // No timestamp is safe, so fall back to two-phase commit.
+            None => (PrewriteMode::Locks, None),
+        })
     }
 
     /// Fetches a timestamp from PD on the client's behalf, and makes it the request's `min_commit_ts`.
     async fn fetch_min_commit_ts(&self, request: &mut PrewriteRequest) -> Result<(), RegionError> {
+        // The counter is taken before the timestamp, so that every read that it counts is older than the timestamp.
         request.newest_reads = self.inner.concurrency.newest_reads().read_counter();
         if !self.inner.planted_bug.has(Planted::SkipLeaderFloor) {
             request.min_commit_ts = self.fresh_timestamp().await?.0.max(request.min_commit_ts);
@@ -136,19 +156,26 @@ impl RequestContext<'_> {
     ) -> Result<(Option<Timestamp>, MemoryLockGuard), RegionError> {
         self.sync_max_ts(snapshot).await?;
         let floor = Timestamp(request.start_ts.max(request.min_commit_ts));
-        let published = self.inner.concurrency.publish(keys, Timestamp(request.start_ts));
+
+        // Publish the locks before looking at `max_ts`: a concurrent read then either finds them and waits, or has raised
+        // `max_ts` already.
+        let memory_locks = self.inner.concurrency.publish(keys, Timestamp(request.start_ts));
+
+        // Reads that were validated beforehand are known to be unchanged only at that very timestamp.
         if request.validated_ts != 0 {
-            let exact = Timestamp(request.validated_ts);
-            let overtaken = self.was_read_since(&published, request.newest_reads);
-            let is_taken = exact > floor && !overtaken && published.take_commit_ts(exact);
-            return Ok((is_taken.then_some(exact), published));
+            let validated_ts = Timestamp(request.validated_ts);
+            let was_read = self.was_read_since(&memory_locks, request.newest_reads);
+            let can_commit = validated_ts > floor && !was_read && memory_locks.take_commit_ts(validated_ts);
+            return Ok((can_commit.then_some(validated_ts), memory_locks));
         }
 
-        let floor = self.min_commit_ts_above_reads(&published, floor, request.newest_reads).await?;
-        let commit_ts = published.choose_commit_ts(floor);
+        let floor = self.min_commit_ts_above_reads(&memory_locks, floor, request.newest_reads).await?;
+        let commit_ts = memory_locks.choose_commit_ts(floor);
         let commit_ts = if self.inner.planted_bug.has(Planted::SkipMaxTs) { floor.next() } else { commit_ts };
+
+        // The leases are checked after the timestamp is chosen, which proves that the rows were still locked then.
         let is_in_time = !request.needs_lock_lease || self.is_before_lease_end(request.lock_lease_end);
-        Ok((is_in_time.then_some(commit_ts), published))
+        Ok((is_in_time.then_some(commit_ts), memory_locks))
     }
 
     /// Returns the transaction whose row lock conflicts with `write`, if any. Returns timestamp zero (an unknown
@@ -157,13 +184,13 @@ impl RequestContext<'_> {
         &self,
         write: &Mutation,
         owner: Timestamp,
-        place: crate::row_locks::LockScope,
+        scope: crate::row_locks::LockScope,
     ) -> Option<Timestamp> {
-        let rows = &self.inner.row_locks;
+        let row_locks = &self.inner.row_locks;
         let is_lost = write.guard.is_some_and(|guard| {
-            !rows.has_held_continuously(std::slice::from_ref(&write.key), owner, guard.into(), place)
+            !row_locks.has_held_continuously(std::slice::from_ref(&write.key), owner, guard.into(), scope)
         });
-        if is_lost { Some(Timestamp::ZERO) } else { self.row_blocker(&write.key, write.kind(), owner, place) }
+        if is_lost { Some(Timestamp::ZERO) } else { self.row_blocker(&write.key, write.kind(), owner, scope) }
     }
 
     /// Returns the transaction whose row lock, in memory or durable, conflicts with a write of `key` by `owner`.
@@ -172,14 +199,14 @@ impl RequestContext<'_> {
         key: &[u8],
         kind: MutationKind,
         owner: Timestamp,
-        place: crate::row_locks::LockScope,
+        scope: crate::row_locks::LockScope,
     ) -> Option<Timestamp> {
         let mode = row_lock_of(kind);
-        self.inner.row_locks.blocker(key, owner, mode, place).or_else(|| self.durable_blocker(key, mode))
+        self.inner.row_locks.blocker(key, owner, mode, scope).or_else(|| self.durable_blocker(key, mode))
     }
 
-    fn was_read_since(&self, published: &MemoryLockGuard, newest_reads: Option<NewestReads>) -> bool {
-        !self.inner.planted_bug.has(Planted::ForgetNewestReads) && published.was_read_since(newest_reads)
+    fn was_read_since(&self, memory_locks: &MemoryLockGuard, newest_reads: Option<NewestReads>) -> bool {
+        !self.inner.planted_bug.has(Planted::ForgetNewestReads) && memory_locks.was_read_since(newest_reads)
     }
 
     /// Returns the lower bound for a write's commit timestamp, normally `floor`. If a latest-version read may have read
@@ -189,11 +216,11 @@ impl RequestContext<'_> {
     /// `newest_reads` is the count of such reads that the store had reported before `floor` was fetched (`newest.rs`).
     pub(super) async fn min_commit_ts_above_reads(
         &self,
-        published: &MemoryLockGuard,
+        memory_locks: &MemoryLockGuard,
         floor: Timestamp,
         newest_reads: Option<NewestReads>,
     ) -> Result<Timestamp, RegionError> {
-        if self.was_read_since(published, newest_reads) {
+        if self.was_read_since(memory_locks, newest_reads) {
             self.fresh_timestamp().await.map(|fresh| fresh.max(floor))
         } else {
             Ok(floor)
@@ -225,26 +252,32 @@ impl RequestContext<'_> {
 
     pub(super) async fn commit(&self, request: CommitRequest) -> Result<Reply, RegionError> {
         let refuse = |error| CommitResponse { error: Some(error), commit_ts: 0 };
-        if let Err(refused) = self.check_timestamp(Timestamp(request.commit_ts)).await? {
-            return Ok(reply(Body::Commit(refuse(refused))));
+        if let Err(refusal) = self.check_timestamp(Timestamp(request.commit_ts)).await? {
+            return Ok(reply(Body::Commit(refuse(refusal))));
         }
         if let Err(fault) = check_order(&request.keys) {
             return Ok(reply(Body::Commit(refuse(fault.into()))));
         }
+
         let owner = Timestamp(request.start_ts);
         let request = std::sync::Arc::new(request);
-        let mut stage = self.latch_and_snapshot(&request.keys).await?;
-        let (batch, response) = txn::commit(&self.reader(&stage.snapshot), &request)
+        let mut latched = self.latch_and_snapshot(&request.keys).await?;
+        let (batch, response) = txn::commit(&self.reader(&latched.snapshot), &request)
             .unwrap_or_else(|fault| (Batch::default(), refuse(fault.into())));
+
+        // If the transaction is durably committed already, readers and waiters need not wait for this Raft round.
+        // Otherwise this commit is the decision, and the rows stay locked until it is applied.
         let is_decided = request.is_decided || self.inner.planted_bug.has(Planted::ShowUndecidedCommit);
-        let release = if is_decided && !batch.is_empty() {
-            stage.decided_commit = Some(self.inner.caches.decided_commits.register(request.clone()));
+        let row_lock_release = if is_decided && !batch.is_empty() {
+            latched.decided_commit = Some(self.inner.caches.decided_commits.register(request.clone()));
             self.inner.row_locks.release(owner, &request.keys);
             None
         } else {
             self.inner.row_locks.release_on_apply(owner, &request.keys)
         };
-        self.propose_and_release(stage, batch, None, release).await?;
+        self.propose_and_release(latched, batch, None, row_lock_release).await?;
+
+        // A reader has pushed the transaction. Later readers wait for it instead, so that its next attempt succeeds.
         if let Some(KeyError { kind: Some(key_error::Kind::CommitTsTooLow(_)) }) = &response.error {
             self.inner.caches.pushed_commits.lock().insert(request.start_ts);
         }
@@ -253,22 +286,24 @@ impl RequestContext<'_> {
 
     pub(super) async fn rollback(&self, request: RollbackRequest) -> Result<Reply, RegionError> {
         let refuse = |error| RollbackResponse { error: Some(error), committed_ts: 0 };
-        let ends = Some(Timestamp(request.start_ts));
+        let ending_txn = Some(Timestamp(request.start_ts));
         let response =
-            self.run_write_command(&request.keys, ends, |reader| txn::rollback(reader, &request), refuse).await?;
+            self.run_write_command(&request.keys, ending_txn, |reader| txn::rollback(reader, &request), refuse).await?;
         Ok(reply(Body::Rollback(response)))
     }
 
     pub(super) async fn check_txn(&self, mut request: CheckTxnRequest) -> Result<Reply, RegionError> {
+        // A push has made this transaction's commit fail once, and further ones could starve it.
         if self.inner.caches.pushed_commits.lock().contains(request.start_ts) {
             request.pass_ts = 0;
         }
+
         let refuse = |error| CheckTxnResponse { outcome: None, passed: false, error: Some(error) };
         let keys = std::slice::from_ref(&request.primary);
         let evaluate = |reader: &Reader<'_>| {
             let (batch, response) = txn::check_txn(reader, &request)?;
-            let unsaid = response.passed && self.inner.planted_bug.has(Planted::SkipMinCommitTsPush);
-            Ok((if unsaid { Batch::default() } else { batch }, response))
+            let skips_push = response.passed && self.inner.planted_bug.has(Planted::SkipMinCommitTsPush);
+            Ok((if skips_push { Batch::default() } else { batch }, response))
         };
         let response = self.run_write_command(keys, None, evaluate, refuse).await?;
         Ok(reply(Body::CheckTxn(response)))
@@ -287,18 +322,20 @@ impl RequestContext<'_> {
 
     pub(super) async fn resolve(&self, mut request: ResolveRequest) -> Result<Reply, RegionError> {
         let refuse = |error| ResolveResponse { error: Some(error), ..Default::default() };
-        let began = self.inner.clock.now();
+        let started_at = self.inner.clock.now();
         let is_paced = request.range.is_some() && request.commit_ts > 0 && self.inner.is_paced(request.commit_ts);
         let resume_key = match self.add_keys_to_resolve(&mut request, is_paced).await? {
             Ok(resume_key) => resume_key,
             Err(fault) => return Ok(reply(Body::Resolve(refuse(fault.into())))),
         };
+
         self.add_durably_locked_rows(&mut request);
-        let ends = Some(Timestamp(request.start_ts));
+        let ending_txn = Some(Timestamp(request.start_ts));
         let response =
             self.run_write_command(&request.keys, ends, |reader| txn::resolve(reader, &request), refuse).await?;
+
         if is_paced {
-            self.rest_after(BulkWork::Resolve, began, request.keys.len()).await;
+            self.rest_after(BulkWork::Resolve, started_at, request.keys.len()).await;
         }
         Ok(reply(Body::Resolve(ResolveResponse { resume_key, ..response })))
     }
@@ -315,60 +352,66 @@ impl RequestContext<'_> {
         if range.is_empty() {
             return Ok(reply(Body::UnsafeDeleteRange(UnsafeDeleteRangeResponse {})));
         }
+
         // Exclude all other writes. A commit copies its values out of its locks when it is applied, so this delete must
         // not remove those locks in between.
-        let turn = self.before_deadline("waiting for latches", self.inner.latches.take_all()).await?;
+        let latch_guard = self.before_deadline("waiting for latches", self.inner.latches.take_all()).await?;
         let snapshot = self.snapshot().await?;
         if !snapshot.region.range.covers(&range) {
             return Err(RegionError::key_not_in_region(&range.start, &snapshot.region));
         }
         self.check_read_leases(&snapshot, &range)?;
+
         let mut batch = Batch::default();
         batch.delete_range(Cf::Data, range.start.clone(), range.end.clone());
         batch.delete_range(Cf::Lock, range.start, range.end);
         let recent_write = self.recent_write(&snapshot, None);
-        self.propose(&snapshot, batch, move |_| drop((recent_write, turn))).await?;
+        self.propose(&snapshot, batch, move |_| drop((recent_write, latch_guard))).await?;
         Ok(reply(Body::UnsafeDeleteRange(UnsafeDeleteRangeResponse {})))
     }
 
-    /// Runs a write command: takes the latches of `keys`, calls `evaluate`, and proposes the resulting batch. If `ends`
+    /// Runs a write command: takes the latches of `keys`, calls `evaluate`, and proposes the resulting batch. If `ending_txn`
     /// names a transaction, its row locks on `keys` are released once the batch is applied. `refuse` turns a key error
     /// into the command's response.
     pub(super) async fn run_write_command<R>(
         &self,
         keys: &[Bytes],
-        ends: Option<Timestamp>,
+        ending_txn: Option<Timestamp>,
         evaluate: impl FnOnce(&Reader<'_>) -> Result<(Batch, R), MvccError>,
         refuse: impl FnOnce(KeyError) -> R,
     ) -> Result<R, RegionError> {
         if let Err(fault) = check_order(keys) {
             return Ok(refuse(fault.into()));
         }
-        let stage = self.latch_and_snapshot(keys).await?;
-        let evaluated = evaluate(&self.reader(&stage.snapshot));
-        match evaluated {
-            Ok((batch, response)) => {
-                let freed = ends.and_then(|owner| self.inner.row_locks.release_on_apply(owner, keys));
-                self.propose_and_release(stage, batch, None, freed).await.map(|()| response)
-            }
+
+        let latched = self.latch_and_snapshot(keys).await?;
+        let evaluation = evaluate(&self.reader(&latched.snapshot));
+        let (batch, response) = match evaluation {
+            Ok(evaluation) => evaluation,
             Err(fault) => {
                 tracing::error!(region = %self.target.region, %fault, "stored transactions can't be read");
-                Ok(refuse(fault.into()))
+                return Ok(refuse(fault.into()));
             }
-        }
+        };
+
+        let row_lock_release = ending_txn.and_then(|owner| self.inner.row_locks.release_on_apply(owner, keys));
+        self.propose_and_release(latched, batch, None, row_lock_release).await?;
+        Ok(response)
     }
 
-    /// Takes the latches of the sorted `keys`, and then a snapshot.
+    /// Takes the latches of the sorted `keys`, and then a snapshot, which therefore has every earlier write of them.
     async fn latch_and_snapshot(&self, keys: &[Bytes]) -> Result<LatchedSnapshot, RegionError> {
-        let turn = self.before_deadline("waiting for latches", self.inner.latches.take(keys)).await?;
-        let writes = self.begin_write()?;
+        let latch_guard = self.before_deadline("waiting for latches", self.inner.latches.take(keys)).await?;
+        let write_guard = self.begin_write()?;
         let snapshot = self.snapshot().await?;
+
+        // The keys are sorted, so all lie in the region if the first and the last do.
         check_keys(&snapshot.region, keys.first().into_iter().chain(keys.last()).map(|key| &key[..]))?;
         Ok(LatchedSnapshot {
-            latch_guard: turn,
+            latch_guard,
             snapshot,
             prewrite_guard: None,
-            write_guard: writes,
+            write_guard,
             decided_commit: None,
             prewritten_keys: None,
         })
@@ -378,74 +421,85 @@ impl RequestContext<'_> {
         Reader::new(snapshot.engine.as_ref())
     }
 
+    /// Proposes a command's batch, unless it is empty. Holds the latches and in-memory locks until the outcome is
+    /// known, and releases the row locks only if the batch was applied.
     pub(super) async fn propose_and_release(
         &self,
-        stage: LatchedSnapshot,
+        latched: LatchedSnapshot,
         mut batch: Batch,
-        published: Option<MemoryLockGuard>,
-        freed: Option<ReleaseOnApply>,
+        memory_locks: Option<MemoryLockGuard>,
+        row_lock_release: Option<ReleaseOnApply>,
     ) -> Result<(), RegionError> {
         if batch.is_empty() {
             return Ok(());
         }
-        txn::dissolve_runs(&self.reader(&stage.snapshot), &mut batch).map_err(|fault| {
+
+        // A key has at most one lock, so a run must give up each key whose lock the batch changes.
+        if let Err(fault) = txn::dissolve_runs(&self.reader(&latched.snapshot), &mut batch) {
             self.inner.store.read_failed(self.target.region);
-            RegionError::server_busy(&fault.to_string(), super::BUSY_BACKOFF_MS)
-        })?;
-        let LatchedSnapshot {
-            latch_guard: turn,
-            snapshot,
-            prewrite_guard: begun,
-            write_guard: writes,
-            decided_commit,
-            prewritten_keys,
-        } = stage;
+            return Err(RegionError::server_busy(&fault.to_string(), super::BUSY_BACKOFF_MS));
+        }
+
+        let LatchedSnapshot { latch_guard, snapshot, prewrite_guard, write_guard, decided_commit, prewritten_keys } =
+            latched;
         let recent_write = prewritten_keys.map(|keys| self.recent_write(&snapshot, Some(&keys)));
-        let planted = self.inner.planted_bug.has(Planted::UnlockRefusedCommit);
-        let then = move |applied| {
+        let unlocks_if_refused = self.inner.planted_bug.has(Planted::UnlockRefusedCommit);
+        let on_outcome = move |is_applied| {
             // Release the in-memory locks, then the latches, then the row locks: the next latch holder must not find
             // this write in flight, and the next row lock owner must find the latches free.
-            drop((recent_write, published, decided_commit));
-            drop(turn);
+            drop((recent_write, memory_locks, decided_commit));
+            drop(latch_guard);
             // A refused write, for example after a split, is retried, so it must keep its row locks.
-            if let Some(freed) = freed.filter(|_| applied || planted) {
-                freed.release();
+            if let Some(row_lock_release) = row_lock_release.filter(|_| is_applied || unlocks_if_refused) {
+                row_lock_release.release();
             }
-            drop((begun, writes));
+            drop((prewrite_guard, write_guard));
         };
-        self.propose(&snapshot, batch, then).await
+        self.propose(&snapshot, batch, on_outcome).await
     }
 
-    /// Replicates a batch through Raft and applies it. Once the outcome is known, calls `then` with whether the batch
+    /// Replicates a batch through Raft and applies it. Once the outcome is known, calls `on_outcome` with whether the batch
     /// was applied. The closure should own the latches and other guards that must be held until then.
     pub(super) async fn propose(
         &self,
         snapshot: &RegionSnapshot,
         batch: Batch,
-        then: impl FnOnce(bool) + Send + 'static,
+        on_outcome: impl FnOnce(bool) + Send + 'static,
     ) -> Result<(), RegionError> {
         let inner = self.inner;
+        // The batch was computed in the snapshot's term. In a later one, another leader may have written in between.
         let target = Target { term: Some(snapshot.term), ..self.target };
-        let proposal = Proposal::start(inner.store.clone(), inner.spawn.clone(), target, batch, then);
+        let proposal = Proposal::start(inner.store.clone(), inner.spawn.clone(), target, batch, on_outcome);
+
         let mark = PathMark::now();
         let outcome = self.before_deadline("replicating", proposal).await;
         mark.record(u64::from(snapshot.region.peers.len() > 1));
+
         match outcome {
             Ok(Ok(())) => Ok(()),
             Ok(Err(ProposeError::Region(error))) => Err(error),
             Ok(Err(ProposeError::Unknown(reason))) => Err(RegionError::outcome_unknown(reason)),
-            Err(late) => Err(RegionError::outcome_unknown(late.message)),
+            // The proposal goes on after the deadline, and may still be applied.
+            Err(timeout) => Err(RegionError::outcome_unknown(timeout.message)),
         }
     }
 }
 
+/// Returns the bytes of the keys and values that a prewrite writes.
+fn prewrite_bytes(request: &PrewriteRequest) -> usize {
+    let mutations = request.mutations.iter().map(|write| write.key.len() + write.value.len() + write.history.len());
+    mutations.sum::<usize>() + request.sorted.as_ref().map_or(0, |writes| writes.rows.len())
+}
+
 /// Returns the ascending keys of a prewrite, and the rows of its sorted writes.
 fn prewrite_keys(request: &PrewriteRequest) -> Result<(Vec<Bytes>, SortedRun), MvccError> {
-    let refuse = |reason| MvccError::corrupt(&request.primary, reason);
     let Some(writes) = &request.sorted else {
         let keys = Vec::from_iter(request.mutations.iter().map(|mutation| mutation.key.clone()));
-        return check_order(&keys).map(|()| (keys, SortedRun::default()));
+        check_order(&keys)?;
+        return Ok((keys, SortedRun::default()));
     };
+
+    let refuse = |reason| MvccError::corrupt(&request.primary, reason);
     if request.spill == 0 || !request.mutations.is_empty() {
         return Err(refuse("sorted writes are not a spill of their own"));
     }

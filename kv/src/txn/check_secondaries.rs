@@ -21,6 +21,7 @@ pub fn check_secondaries(
 ) -> Result<(Batch, CheckSecondariesResponse), MvccError> {
     let start_ts = Timestamp(request.start_ts);
     let answer = |outcome| CheckSecondariesResponse { outcome: Some(outcome), error: None };
+
     let mut batch = Batch::default();
     let mut min_commit_ts = 0;
     let mut rolled_back = false;
@@ -29,6 +30,7 @@ pub fn check_secondaries(
             min_commit_ts = min_commit_ts.max(lock.min_commit_ts.0);
             rolled_back |= lock.secondaries.is_none();
         } else if let Some(commit_ts) = reader.commit_of(key, start_ts)? {
+            // One committed key proves that the whole transaction has committed.
             return Ok((Batch::default(), answer(Outcome::CommitTs(commit_ts.0))));
         } else {
             rolled_back = true;
@@ -37,6 +39,7 @@ pub fn check_secondaries(
             }
         }
     }
+
     let outcome = if rolled_back { Outcome::RolledBack(true) } else { Outcome::MinCommitTs(min_commit_ts) };
     Ok((batch, answer(outcome)))
 }

@@ -18,37 +18,43 @@ pub fn check_txn(reader: &Reader<'_>, request: &CheckTxnRequest) -> Result<(Batc
     let start_ts = Timestamp(request.start_ts);
     let now = Timestamp(request.current_ts);
     let primary = &request.primary;
+
     let mut batch = Batch::default();
     let mut passed = false;
     let outcome = if let Some(lock) = reader.lock(primary)?.filter(|lock| lock.start_ts == start_ts) {
-        if let Some(secondaries) = lock.secondaries.as_ref().filter(|_| lock.is_expired(now)) {
+        let is_expired = lock.is_expired(now);
+        if is_expired && let Some(secondaries) = &lock.secondaries {
             Outcome::AsyncLock(AsyncLock { min_commit_ts: lock.min_commit_ts.0, secondaries: secondaries.clone() })
-        } else if lock.is_expired(now) {
+        } else if is_expired {
             // Always write a rollback record, so that a late prewrite cannot revive the transaction after this answer.
             // `roll_back_lock` would skip the record if the lock named another key as its primary.
             batch.delete(Cf::Lock, primary.clone());
             put_rollback_record(&mut batch, primary, start_ts);
             Outcome::RolledBack(true)
         } else {
-            let ends_ms = start_ts.physical_ms().saturating_add(lock.ttl_ms);
+            let expires_at_ms = start_ts.physical_ms().saturating_add(lock.ttl_ms);
+
+            // The reader may pass a large transaction's locks, because that now has to commit above its snapshot.
             passed = lock.spilled.is_some() && request.pass_ts != 0;
-            let above = Timestamp(request.pass_ts).next();
-            if passed && lock.min_commit_ts < above {
-                batch.put(Cf::Lock, primary.clone(), Lock { min_commit_ts: above, ..lock }.encode());
+            let min_commit_ts = Timestamp(request.pass_ts).next();
+            if passed && lock.min_commit_ts < min_commit_ts {
+                batch.put(Cf::Lock, primary.clone(), Lock { min_commit_ts, ..lock }.encode());
             }
-            Outcome::TtlMs(ends_ms - now.physical_ms())
+            Outcome::TtlMs(expires_at_ms - now.physical_ms())
         }
     } else if let Some(commit_ts) = reader.commit_of(primary, start_ts)? {
         Outcome::CommitTs(commit_ts.0)
     } else if reader.is_rolled_back(primary, start_ts)? {
         Outcome::RolledBack(true)
     } else if request.rollback_if_absent {
+        // The primary's prewrite may still arrive, and the record makes it fail.
         put_rollback_record(&mut batch, primary, start_ts);
         Outcome::RolledBack(true)
     } else {
-        let absent = TxnNotFound { primary: primary.clone(), start_ts: start_ts.0 };
-        let response = CheckTxnResponse { outcome: None, passed, error: Some(key_error(Kind::TxnNotFound(absent))) };
+        let not_found = TxnNotFound { primary: primary.clone(), start_ts: start_ts.0 };
+        let response = CheckTxnResponse { outcome: None, passed, error: Some(key_error(Kind::TxnNotFound(not_found))) };
         return Ok((batch, response));
     };
+
     Ok((batch, CheckTxnResponse { outcome: Some(outcome), passed, error: None }))
 }

@@ -15,32 +15,36 @@ use super::{commit_lock, key_error, runs::end_whole_runs};
 pub fn commit(reader: &Reader<'_>, request: &CommitRequest) -> Result<(Batch, CommitResponse), MvccError> {
     let start_ts = Timestamp(request.start_ts);
     let commit_ts = Timestamp(request.commit_ts);
-    let mut batch = Batch::default();
-    let mut committed_at = commit_ts;
     let refuse = |kind| Ok((Batch::default(), CommitResponse { error: Some(key_error(kind)), commit_ts: 0 }));
+
+    let mut batch = Batch::default();
+    let mut final_commit_ts = commit_ts;
     for key in end_whole_runs(reader, &mut batch, &request.keys, (start_ts, commit_ts))? {
         let Some(lock) = reader.lock(key)?.filter(|lock| lock.start_ts == start_ts) else {
-            if let Some(before) = reader.commit_of(key, start_ts)? {
-                committed_at = before;
+            // Without its lock, the key is committed already or can no longer be.
+            if let Some(earlier_commit_ts) = reader.commit_of(key, start_ts)? {
+                final_commit_ts = earlier_commit_ts;
                 continue;
             }
-            return refuse(if reader.is_rolled_back(key, start_ts)? {
-                Kind::Aborted(Aborted { start_ts: start_ts.0 })
-            } else {
-                Kind::TxnNotFound(TxnNotFound { primary: request.primary.clone(), start_ts: start_ts.0 })
-            });
+            if reader.is_rolled_back(key, start_ts)? {
+                return refuse(Kind::Aborted(Aborted { start_ts: start_ts.0 }));
+            }
+            return refuse(Kind::TxnNotFound(TxnNotFound { primary: request.primary.clone(), start_ts: start_ts.0 }));
         };
+
         if lock.ttl_ms == PREPARED_TTL_MS {
-            committed_at = commit_ts.max(lock.min_commit_ts);
-            commit_lock(&mut batch, key, &lock, committed_at, request.keys.len());
+            final_commit_ts = commit_ts.max(lock.min_commit_ts);
+            commit_lock(&mut batch, key, &lock, final_commit_ts, request.keys.len());
             continue;
         }
+
+        // Readers below `min_commit_ts` may have ignored the lock, so the write must not appear in their snapshots.
         if commit_ts < lock.min_commit_ts {
-            let key = key.clone();
-            let min_commit_ts = lock.min_commit_ts.0;
-            return refuse(Kind::CommitTsTooLow(CommitTsTooLow { key, min_commit_ts }));
+            let too_low = CommitTsTooLow { key: key.clone(), min_commit_ts: lock.min_commit_ts.0 };
+            return refuse(Kind::CommitTsTooLow(too_low));
         }
         commit_lock(&mut batch, key, &lock, commit_ts, request.keys.len());
     }
-    Ok((batch, CommitResponse { error: None, commit_ts: committed_at.0 }))
+
+    Ok((batch, CommitResponse { error: None, commit_ts: final_commit_ts.0 }))
 }

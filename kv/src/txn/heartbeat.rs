@@ -16,12 +16,13 @@ pub fn heartbeat(
 ) -> Result<(Batch, HeartbeatTxnResponse), MvccError> {
     let primary = &request.primary;
     let start_ts = Timestamp(request.start_ts);
-    let mut batch = Batch::default();
     let Some(lock) = reader.lock(primary)?.filter(|lock| lock.start_ts == start_ts) else {
-        let absent = TxnNotFound { primary: primary.clone(), start_ts: start_ts.0 };
-        let response = HeartbeatTxnResponse { error: Some(key_error(Kind::TxnNotFound(absent))), ttl_ms: 0 };
-        return Ok((batch, response));
+        let not_found = TxnNotFound { primary: primary.clone(), start_ts: start_ts.0 };
+        let response = HeartbeatTxnResponse { error: Some(key_error(Kind::TxnNotFound(not_found))), ttl_ms: 0 };
+        return Ok((Batch::default(), response));
     };
+
+    let mut batch = Batch::default();
     let ttl_ms = lock.ttl_ms.max(request.ttl_ms);
     if ttl_ms > lock.ttl_ms {
         batch.put(Cf::Lock, primary.clone(), Lock { ttl_ms, ..lock }.encode());

@@ -23,6 +23,7 @@ pub fn check_distinct(reader: &Reader<'_>, run: &SortedRun, ts: Timestamp) -> Re
     if let Some(lock) = reader.blocking_lock(&range, ts, ts, &[])? {
         return Ok(Some(key_error(Kind::Locked(lock))));
     }
+
     let taken_key = reader.first_taken(&range, run.rows().map(|(key, _)| key), ts)?;
     Ok(taken_key.map(|key| key_error(Kind::AlreadyExists(AlreadyExists { key }))))
 }

@@ -69,15 +69,20 @@ const INLINE_VALUES_FROM_KEYS: usize = 4;
 /// longer values from their locks.
 const SHORT_VALUE_BYTES: usize = 512;
 
-/// Adds the operations that turn a lock into a version. `keys` is the number of keys in the batch.
-fn commit_lock(batch: &mut Batch, key: &Bytes, lock: &Lock, commit_ts: Timestamp, keys: usize) {
+/// Adds the operations that turn a lock into a version. `key_count` is the number of keys in the batch.
+fn commit_lock(batch: &mut Batch, key: &Bytes, lock: &Lock, commit_ts: Timestamp, key_count: usize) {
+    // A durable row lock stands for no write, so it leaves no version.
     if lock.row_lock_mode().is_some() {
         batch.delete(Cf::Lock, key.clone());
         return;
     }
+
     let version_key = codec::versioned(key, commit_ts);
     let is_long = lock.history.len() + lock.value.len() > SHORT_VALUE_BYTES;
-    if (is_long || (lock.kind == WriteKind::Put && keys < INLINE_VALUES_FROM_KEYS)) && !lock.is_run_entry {
+    let is_small_commit = key_count < INLINE_VALUES_FROM_KEYS;
+    // An entry of a run has no record of its own that a replica could copy the value from.
+    let copies_from_lock = !lock.is_run_entry && (is_long || (lock.kind == WriteKind::Put && is_small_commit));
+    if copies_from_lock {
         let header = version::header_of(lock);
         batch.move_value((Cf::Lock, key.clone()), lock.payload_offset(), (Cf::Data, version_key), header);
     } else {

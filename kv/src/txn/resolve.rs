@@ -15,6 +15,7 @@ use super::{commit_lock, roll_back_lock, runs::end_whole_runs};
 pub fn resolve(reader: &Reader<'_>, request: &ResolveRequest) -> Result<(Batch, ResolveResponse), MvccError> {
     let start_ts = Timestamp(request.start_ts);
     let commit_ts = Timestamp(request.commit_ts);
+
     let mut batch = Batch::default();
     for key in end_whole_runs(reader, &mut batch, &request.keys, (start_ts, commit_ts))? {
         let Some(lock) = reader.lock(key)?.filter(|lock| lock.start_ts == start_ts) else { continue };

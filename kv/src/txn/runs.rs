@@ -76,30 +76,33 @@ impl<'a> RunPacker<'a> {
         if self.entries.is_empty() {
             return Ok(());
         }
+
         let request = self.request;
         let header = lock::run_header(self.request);
         let id = (u128::from(request.start_ts) << 64 | u128::from(request.spill)).to_be_bytes();
-        let (entries, mut singles): (Vec<_>, Vec<_>) = (self.entries.into_iter())
-            .map(|(key, tail)| [key, &self.tails[tail]])
-            .partition(|[key, tail]| tail.len() <= MAX_PAYLOAD_BYTES && *key != request.primary);
+
+        // The primary lock is always single, and so is a long one.
+        let locks = self.entries.into_iter().map(|(key, tail)| [key, &self.tails[tail]]);
+        let (entries, mut singles): (Vec<_>, Vec<_>) =
+            locks.partition(|[key, tail]| tail.len() <= MAX_PAYLOAD_BYTES && *key != request.primary);
+
         // A run stays within one index, so that it does not span the keys of others.
         for mut rest in entries.chunk_by(|a, b| a[0].get(..keyspace::PREFIX_LEN) == b[0].get(..keyspace::PREFIX_LEN)) {
             while let Some(run) = run::pack(id, &header, rest) {
                 let members = rest.split_off(..run.entry_count()).unwrap_or_default();
-                if members.len() >= MIN_ENTRIES && reader.runs().depth(members[0][0], &run.key) < MAX_DEPTH {
-                    batch.put(Cf::Lock, run.key, run.record)
+                let [first_key, _] = members[0];
+                if members.len() >= MIN_ENTRIES && reader.runs().depth(first_key, &run.key) < MAX_DEPTH {
+                    batch.put(Cf::Lock, run.key, run.record);
                 } else {
-                    singles.extend(members)
+                    singles.extend(members);
                 }
             }
             singles.extend(rest);
         }
+
         for [key, tail] in singles {
-            batch.put(
-                Cf::Lock,
-                Bytes::copy_from_slice(key),
-                lock::expect_lock(key, &[&header, tail].concat())?.encode(),
-            );
+            let lock = lock::expect_lock(key, &[&header, tail].concat())?;
+            batch.put(Cf::Lock, Bytes::copy_from_slice(key), lock.encode());
         }
         Ok(())
     }
@@ -129,32 +132,50 @@ pub(super) fn end_whole_runs<'k>(
     (start_ts, commit_ts): (Timestamp, Timestamp),
 ) -> Result<impl Iterator<Item = &'k Bytes> + use<'k>, MvccError> {
     let mut is_ended = Vec::new();
-    let mut scratch = Vec::new();
-    if let (false, Some(first), Some(last)) = (reader.runs().is_empty(), keys.first(), keys.last()) {
+    if !reader.runs().is_empty()
+        && let (Some(first), Some(last)) = (keys.first(), keys.last())
+    {
         is_ended.resize(keys.len(), false);
+        let mut scratch = Vec::new();
         for run in runs_of(reader, start_ts, &KeyRange::new(first.clone(), codec::behind_versions(last))) {
             let run = run?;
-            let mut next = 0;
-            let position = |entry| {
-                run.key_into(entry, &mut scratch);
-                if *keys.get(next)? != scratch {
-                    next += keys[next..].binary_search_by(|key| key[..].cmp(&scratch)).ok()?;
-                }
-                next += 1;
-                Some(next - 1)
-            };
-            let Some(positions) = (0..run.entry_count()).map(position).collect::<Option<Vec<_>>>() else { continue };
+            let Some(positions) = positions_of_entries(&run, keys, &mut scratch) else { continue };
+
+            // The locks of a run share their header, so the first stands for all.
             run.value_into(0, &mut scratch);
             let lock = lock::expect_lock(&run.key, &scratch)?;
-            match commit_ts {
-                Timestamp::ZERO => batch.delete(Cf::Lock, run.key),
-                _ if commit_ts < lock.min_commit_ts => continue,
-                _ => batch.unpack(run.key, lock.version_offset_in_run(), codec::versioned(&[], commit_ts)),
+            if commit_ts == Timestamp::ZERO {
+                batch.delete(Cf::Lock, run.key);
+            } else if commit_ts >= lock.min_commit_ts {
+                batch.unpack(run.key, lock.version_offset_in_run(), codec::versioned(&[], commit_ts));
+            } else {
+                // The caller decides key by key what a commit timestamp that is too low means.
+                continue;
             }
-            positions.into_iter().for_each(|at| is_ended[at] = true);
+
+            for position in positions {
+                is_ended[position] = true;
+            }
         }
     }
-    Ok(keys.iter().enumerate().filter(move |(at, _)| is_ended.get(*at) != Some(&true)).map(|(_, key)| key))
+
+    Ok(keys.iter().enumerate().filter(move |(position, _)| is_ended.get(*position) != Some(&true)).map(|(_, key)| key))
+}
+
+/// Returns the position in the sorted `keys` of each key of `run`, or `None` if one is missing.
+fn positions_of_entries(run: &Run, keys: &[Bytes], scratch: &mut Vec<u8>) -> Option<Vec<usize>> {
+    let mut positions = Vec::new();
+    let mut next = 0;
+    for entry in 0..run.entry_count() {
+        run.key_into(entry, scratch);
+        // A run's keys mostly follow each other in `keys`, which saves the search.
+        if keys.get(next)?[..] != scratch[..] {
+            next += keys[next..].binary_search_by(|key| key[..].cmp(&scratch[..])).ok()?;
+        }
+        positions.push(next);
+        next += 1;
+    }
+    Some(positions)
 }
 
 /// Completes a command's batch: dissolves the run of each lock that it replaces or deletes. The keys of those locks must
@@ -163,6 +184,7 @@ pub fn dissolve_runs(reader: &Reader<'_>, batch: &mut Batch) -> Result<(), MvccE
     if reader.runs().is_empty() {
         return Ok(());
     }
+
     let mut keys_by_run = BTreeMap::<Bytes, Vec<Bytes>>::new();
     for op in &batch.ops {
         let key = match &op.kind {
@@ -174,7 +196,10 @@ pub fn dissolve_runs(reader: &Reader<'_>, batch: &mut Batch) -> Result<(), MvccE
             keys_by_run.entry(run_key).or_default().push(key.clone());
         }
     }
-    keys_by_run.into_iter().for_each(|(run_key, keys)| batch.dissolve_run(run_key, keys));
+
+    for (run_key, keys) in keys_by_run {
+        batch.dissolve_run(run_key, keys);
+    }
     Ok(())
 }
 
@@ -189,17 +214,18 @@ mod tests {
     fn the_format_of_a_run_is_fixed() {
         let request = PrewriteRequest { start_ts: 10, ttl_ms: 50, spill: 2, primary: "p".into(), ..Default::default() };
         let mut packer = RunPacker::new(&request);
-        let mut actual = Batch::default();
-        let mut expected = Batch::default();
         for (key, value) in [(b"ka", b"v1"), (b"kb", b"v2")] {
             packer.push(key, NewLock { kind: WriteKind::Put, generation: 3, row_end: None, history: &[], value });
         }
+        let mut actual = Batch::default();
         packer.finish(&Reader::new(&*MemoryEngine::new().snapshot()), &mut actual).unwrap();
+
         let [start_ts, ttl_ms, min_commit_ts, spill, generation] = [10, 50, 11, 2, 3].map(u64::to_be_bytes);
         let lock = [&b"\x01\x48"[..], &start_ts, &ttl_ms, &min_commit_ts, b"\0\0\0\x01p", &spill, &generation].concat();
         let version = [&b"\x01\x00"[..], &start_ts, b"v"].concat();
         let record =
             [&[0xF2, 1, 0, 58, 0, 2, 0][..], b"k", &lock, &version, &[1, 0, 2, 0, 3, 0, 4, 0], b"a1b2"].concat();
+        let mut expected = Batch::default();
         expected.put(Cf::Lock, Bytes::from([&b"kb"[..], &start_ts, &spill].concat()), Bytes::from(record));
         assert_eq!(actual.ops, expected.ops);
     }

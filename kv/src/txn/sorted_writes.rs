@@ -62,36 +62,42 @@ pub fn write_sorted(
     let mut packer = RunPacker::new(request);
     let mut skipped = Vec::new();
     let mut unwritten = 0;
-    for (at, (key, write)) in (0..).zip(rows.rows()) {
+    for (index, (key, write)) in (0..).zip(rows.rows()) {
         let SortedWrite { kind, value, .. } =
             SortedWrite::decode(write).ok_or_else(|| MvccError::corrupt(key, "a sorted write does not decode"))?;
+
         let lock = reader.lock(key)?;
-        let is_foreign = match &lock {
+        let is_locked_by_other = match &lock {
             None => is_row_locked(key, kind),
-            Some(lock) => match (&lock.spilled, lock.start_ts.0 == request.start_ts) {
+            Some(lock) if lock.start_ts.0 == request.start_ts => {
                 // An earlier attempt of this request has written the lock.
-                (Some(spilled), true) if spilled.spill == request.spill => continue,
-                (Some(_), false) if !writes.running_txns.contains(&lock.start_ts.0) => {
-                    return Ok((Batch::default(), prewrite_failed(key_error(Kind::Locked(lock.to_wire(key))))));
+                if lock.spilled.as_ref().is_some_and(|spilled| spilled.spill == request.spill) {
+                    continue;
                 }
-                (_, is_own) => !is_own,
-            },
+                false
+            }
+            Some(lock) if lock.spilled.is_some() && !writes.running_txns.contains(&lock.start_ts.0) => {
+                return Ok((Batch::default(), prewrite_failed(key_error(Kind::Locked(lock.to_wire(key))))));
+            }
+            Some(_) => true,
         };
-        if is_foreign && writes.stops_at_lock {
-            unwritten = rows.rows().count() as u32 - at;
+        if is_locked_by_other && writes.stops_at_lock {
+            unwritten = rows.rows().count() as u32 - index;
             break;
         }
-        let is_free = lock.is_none() && !is_foreign && is_unchanged(reader, key, kind, Timestamp(writes.seen_ts))?;
+
+        let is_free =
+            lock.is_none() && !is_locked_by_other && is_unchanged(reader, key, kind, Timestamp(writes.seen_ts))?;
         // Only a late request finds the primary free, and must not lock it again.
         if is_free && key != request.primary {
-            packer.push(
-                key,
-                NewLock { kind: kind.into(), generation: writes.generation, row_end: None, history: &[], value },
-            );
+            let new_lock =
+                NewLock { kind: kind.into(), generation: writes.generation, row_end: None, history: &[], value };
+            packer.push(key, new_lock);
         } else {
-            skipped.push(at);
+            skipped.push(index);
         }
     }
+
     let mut batch = Batch::default();
     packer.finish(reader, &mut batch)?;
     Ok((batch, PrewriteResponse { skipped, unwritten, ..PrewriteResponse::default() }))
@@ -103,6 +109,10 @@ fn is_unchanged(reader: &Reader<'_>, key: &[u8], kind: MutationKind, seen_ts: Ti
     if !is_insert && reader.has_no_commit_after(seen_ts) {
         return Ok(true);
     }
+
     let Some(newest) = reader.newest(key)? else { return Ok(true) };
-    Ok(newest.commit_ts <= seen_ts && (!is_insert || newest.kind == WriteKind::Delete || !reader.exists(key)?))
+    if newest.commit_ts > seen_ts {
+        return Ok(false);
+    }
+    Ok(!is_insert || newest.kind == WriteKind::Delete || !reader.exists(key)?)
 }

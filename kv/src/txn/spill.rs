@@ -48,12 +48,13 @@ pub fn spill(
 ) -> Result<(Batch, PrewriteResponse), MvccError> {
     let start_ts = Timestamp(request.start_ts);
     let refuse = |kind| Ok((Batch::default(), prewrite_failed(key_error(kind))));
+
     let mut batch = Batch::default();
-    let mut bytes = 0;
+    let mut batch_bytes = 0;
     let mut packer = RunPacker::new(request);
     let mut unwritten = 0;
     let mut dissolved_runs = BTreeSet::new();
-    for (at, mutation) in request.mutations.iter().enumerate() {
+    for (index, mutation) in request.mutations.iter().enumerate() {
         let key = &mutation.key;
         if durable_row_lock::is_mutation(mutation) {
             // It needs no check for conflicts: the sender verifies afterwards that it has held the row all the time.
@@ -61,19 +62,17 @@ pub fn spill(
             batch.put(Cf::Lock, lock.stored_key(key), lock.encode());
             continue;
         }
+
         let mut lock = match reader.lock(key)? {
             Some(own_lock) if own_lock.start_ts == start_ts => {
                 match action_on_own_lock(reader, own_lock, request, mutation)? {
-                    OwnLockAction::Stands => continue,
-                    OwnLockAction::Replaced(lock) => lock,
-                    OwnLockAction::Refused(kind) => return refuse(kind),
+                    OwnLockAction::Keep => continue,
+                    OwnLockAction::Replace(lock) => lock,
+                    OwnLockAction::Refuse(kind) => return refuse(kind),
                 }
             }
-            other => match prewrite_conflict(reader, request, &oldest_write(mutation), other, row_blocker)? {
-                None if request.allows_runs
-                    && mutation.earlier.is_empty()
-                    && mutation.history.len() + mutation.value.len() <= MAX_PAYLOAD_BYTES =>
-                {
+            other_lock => match prewrite_conflict(reader, request, &oldest_write(mutation), other_lock, row_blocker)? {
+                None if request.allows_runs && fits_into_run(mutation) => {
                     packer.push(key, mutation.into());
                     continue;
                 }
@@ -88,25 +87,34 @@ pub fn spill(
                 }
             },
         };
-        if lock.spilled.as_mut().map_or(0, |spilled| spilled.prune(&request.marks)) > MAX_EARLIER_BYTES {
+
+        // Keep only the earlier writes that a savepoint can bring back, and bound the size of the lock.
+        let earlier_bytes = lock.spilled.as_mut().map_or(0, |spilled| spilled.prune(&request.marks));
+        if earlier_bytes > MAX_EARLIER_BYTES {
             return refuse(Kind::TooMuchKept(TooMuchKept { key: key.clone(), limit: MAX_EARLIER_BYTES as u64 }));
         }
         if !lock.history.is_empty() && lock.encoded_len() > MAX_LOCK_BYTES {
             let limit = MAX_LOCK_BYTES.saturating_sub(lock.history.len() + lock.value.len()) as u64;
             return refuse(Kind::TooMuchKept(TooMuchKept { key: key.clone(), limit }));
         }
+
         let record = lock.encode();
         dissolved_runs.extend(reader.run_key_of(key)?);
-        if (charge_and_check_overflow(&mut bytes, &record) || dissolved_runs.len() > MAX_DISSOLVED_RUNS)
-            && request.accepts_partial
-        {
-            unwritten = (request.mutations.len() - at) as u32;
+        let is_full = charge_and_check_overflow(&mut batch_bytes, &record) || dissolved_runs.len() > MAX_DISSOLVED_RUNS;
+        if is_full && request.accepts_partial {
+            unwritten = (request.mutations.len() - index) as u32;
             break;
         }
         batch.put(Cf::Lock, key.clone(), record);
     }
+
     packer.finish(reader, &mut batch)?;
     Ok((batch, PrewriteResponse { unwritten, ..PrewriteResponse::default() }))
+}
+
+/// Returns whether a key's first lock can be an entry of a run, which is short and has no earlier writes.
+fn fits_into_run(mutation: &Mutation) -> bool {
+    mutation.earlier.is_empty() && mutation.history.len() + mutation.value.len() <= MAX_PAYLOAD_BYTES
 }
 
 /// Returns the batch that rolls a large transaction's stored writes of `keys` back to a savepoint. It undoes the writes
@@ -117,19 +125,20 @@ pub fn drop_generations(
     keys: &[Bytes],
 ) -> Result<(Batch, Option<Bytes>), MvccError> {
     let mut batch = Batch::default();
-    let mut bytes = 0;
+    let mut batch_bytes = 0;
     for key in keys {
         let Some(lock) = reader.lock(key)?.filter(|lock| lock.start_ts.0 == request.start_ts) else { continue };
-        if let Some(mut back) = lock.back_to(request.keep, request.spill) {
-            let mut entries = lock.history_entries(key)?;
-            entries.retain(|entry| entry.generation <= request.keep);
-            back.history = history::encode(entries, back.put_value());
-            let record = back.encode();
-            if charge_and_check_overflow(&mut bytes, &record) {
-                return Ok((batch, Some(key.clone())));
-            }
-            batch.put(Cf::Lock, key.clone(), record);
+        let Some(mut restored_lock) = lock.back_to(request.keep, request.spill) else { continue };
+
+        let mut entries = lock.history_entries(key)?;
+        entries.retain(|entry| entry.generation <= request.keep);
+        restored_lock.history = history::encode(entries, restored_lock.put_value());
+
+        let record = restored_lock.encode();
+        if charge_and_check_overflow(&mut batch_bytes, &record) {
+            return Ok((batch, Some(key.clone())));
         }
+        batch.put(Cf::Lock, key.clone(), record);
     }
     Ok((batch, None))
 }
@@ -144,9 +153,9 @@ fn charge_and_check_overflow(batch_bytes: &mut usize, record: &Bytes) -> bool {
 /// What a newly spilled write does to the lock that its transaction already has on the key: keep it, replace it, or
 /// fail.
 enum OwnLockAction {
-    Stands,
-    Replaced(Lock),
-    Refused(Kind),
+    Keep,
+    Replace(Lock),
+    Refuse(Kind),
 }
 
 fn new_spilled_lock(request: &PrewriteRequest, mutation: &Mutation) -> Lock {
@@ -168,6 +177,7 @@ fn new_spilled_lock(request: &PrewriteRequest, mutation: &Mutation) -> Lock {
     }
 }
 
+/// Decides what `mutation` does to `own_lock`, which an earlier spill of its transaction has written.
 fn action_on_own_lock(
     reader: &Reader<'_>,
     own_lock: Lock,
@@ -178,11 +188,14 @@ fn action_on_own_lock(
     let Some(mut spilled) = own_lock.spilled.clone() else {
         return Err(MvccError::corrupt(key, "one transaction has locks of two kinds"));
     };
+
     // Ignore duplicate and late requests, and lock-only mutations, which add nothing to the existing lock.
     let is_lock_only = mutation.kind() == MutationKind::Lock;
     if spilled.spill >= request.spill || (is_lock_only && mutation.history.is_empty()) {
-        return Ok(OwnLockAction::Stands);
+        return Ok(OwnLockAction::Keep);
     }
+
+    // The write history is kept relative to the lock's value, so it is decoded and encoded anew.
     let (kind, value) = kind_and_value(mutation);
     let new_value = (kind == WriteKind::Put).then_some(&value);
     let mut entries = own_lock.history_entries(key)?;
@@ -190,9 +203,11 @@ fn action_on_own_lock(
     if is_lock_only {
         let history = history::encode(entries, own_lock.put_value());
         let spilled = SpillHistory { spill: request.spill, ..spilled };
-        return Ok(OwnLockAction::Replaced(Lock { history, spilled: Some(spilled), ..own_lock }));
+        return Ok(OwnLockAction::Replace(Lock { history, spilled: Some(spilled), ..own_lock }));
     }
     let history = history::encode(entries, new_value);
+
+    // An insert needs a key without a value, as the transaction itself sees it.
     if oldest_write(mutation).kind() == MutationKind::Insert {
         let exists = match own_lock.kind {
             WriteKind::Put => true,
@@ -200,22 +215,26 @@ fn action_on_own_lock(
             WriteKind::Lock => reader.exists(key)?,
         };
         if exists {
-            return Ok(OwnLockAction::Refused(Kind::AlreadyExists(AlreadyExists { key: key.clone() })));
+            return Ok(OwnLockAction::Refuse(Kind::AlreadyExists(AlreadyExists { key: key.clone() })));
         }
     }
+
     // If the key was deleted or moved more than once, keep the first record. Only that one concerns the committed row,
     // which other transactions may be waiting for.
-    let deleted = (own_lock.kind == WriteKind::Delete)
+    let own_deletion = (own_lock.kind == WriteKind::Delete)
         .then(|| Box::new(RowEnd { generation: spilled.generation, ..RowEnd::default() }));
-    let row_end = own_lock.row_end.clone().or(deleted).or_else(|| mutation.row_end.clone());
+    let row_end = own_lock.row_end.clone().or(own_deletion).or_else(|| mutation.row_end.clone());
+
+    // A rollback to a savepoint may bring the replaced write back.
     spilled.earlier.push(SupersededWrite {
         generation: spilled.generation,
         kind: own_lock.kind,
         value: own_lock.value.clone(),
     });
     spilled.earlier.extend(mutation.earlier.iter().map(to_superseded_write));
+
     let spilled = SpillHistory { spill: request.spill, generation: mutation.generation, earlier: spilled.earlier };
-    Ok(OwnLockAction::Replaced(Lock { kind, value, spilled: Some(spilled), row_end, history, ..own_lock }))
+    Ok(OwnLockAction::Replace(Lock { kind, value, spilled: Some(spilled), row_end, history, ..own_lock }))
 }
 
 /// Returns the transaction's oldest write of the key: the first of `mutation.earlier`, or else `mutation` itself. Only

@@ -41,8 +41,9 @@ pub fn validate(reader: &Reader<'_>, request: &ValidateRequest) -> Result<Valida
     if request.find_first {
         return first_change(reader, spans, request);
     }
-    let reads = (Timestamp(request.start_ts), Timestamp(request.snapshot_ts));
-    Ok(match reads_hold(reader, &spans, reads, Timestamp(request.at_ts), &request.passed)? {
+
+    let start_and_snapshot_ts = (Timestamp(request.start_ts), Timestamp(request.snapshot_ts));
+    Ok(match reads_hold(reader, &spans, start_and_snapshot_ts, Timestamp(request.at_ts), &request.passed)? {
         Validity::Holds => ValidateResponse::default(),
         Validity::HoldsUpTo(resume_key) => ValidateResponse { resume_key, ..Default::default() },
         Validity::Refused(error) => ValidateResponse { error: Some(error), ..Default::default() },
@@ -57,18 +58,21 @@ fn first_change(
 ) -> Result<ValidateResponse, MvccError> {
     let start_ts = Timestamp(request.start_ts);
     let since = Timestamp(request.snapshot_ts.max(request.start_ts));
+
     let mut until = Timestamp(request.at_ts);
-    let mut left = MAX_VISITED;
+    let mut visits_left = MAX_VISITED;
     let mut response = ValidateResponse::default();
     for mut span in spans {
         if let Some(lock) = reader.blocking_lock(&span, until, start_ts, &request.passed)? {
             return Ok(ValidateResponse { error: Some(key_error(Kind::Locked(lock))), ..response });
         }
+
         loop {
-            match reader.changes(&span, start_ts, since, until, &mut left)? {
+            match reader.changes(&span, start_ts, since, until, &mut visits_left)? {
                 Changes::None => break,
                 Changes::NoneUpTo(resume_key) => return Ok(ValidateResponse { resume_key, ..response }),
                 Changes::One(key, newest) => {
+                    // The same key may have an older change, so the search goes on at it.
                     span.start = key.clone();
                     until = newest.commit_ts.prev();
                     response.first_change = Some(conflict(key, start_ts, newest));
@@ -79,21 +83,22 @@ fn first_change(
     Ok(response)
 }
 
-/// Checks whether the reads of `spans` (sorted, disjoint) by transaction `start_ts` are unchanged at `at`. They were
+/// Checks whether the reads of `spans` (sorted, disjoint) by transaction `start_ts` are unchanged at `commit_ts`. They were
 /// made at the later of `snapshot_ts` and `start_ts`. The locks of the transactions `passed` are ignored.
 pub fn reads_hold(
     reader: &Reader<'_>,
     spans: &[KeyRange],
     (start_ts, snapshot_ts): (Timestamp, Timestamp),
-    at: Timestamp,
+    commit_ts: Timestamp,
     passed: &[u64],
 ) -> Result<Validity, MvccError> {
-    let mut left = MAX_VISITED;
+    let mut visits_left = MAX_VISITED;
     for span in spans {
-        if let Some(lock) = reader.blocking_lock(span, at, start_ts, passed)? {
+        if let Some(lock) = reader.blocking_lock(span, commit_ts, start_ts, passed)? {
             return Ok(Validity::Refused(key_error(Kind::Locked(lock))));
         }
-        match reader.changes(span, start_ts, snapshot_ts.max(start_ts), at, &mut left)? {
+
+        match reader.changes(span, start_ts, snapshot_ts.max(start_ts), commit_ts, &mut visits_left)? {
             Changes::None => {}
             Changes::NoneUpTo(key) => return Ok(Validity::HoldsUpTo(key)),
             Changes::One(key, newest) => {

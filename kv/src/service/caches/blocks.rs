@@ -37,9 +37,11 @@ impl RequestContext<'_> {
     /// Starts to record the keys that are written in `range`, so that a column block built by this scan misses none.
     /// Returns `None` if the scan cannot use column blocks. Call it before taking the snapshot.
     pub(in crate::service) fn watch_writes(&self, range: &KeyRange, request: &ScanRequest) -> Option<WriteWatch<'_>> {
+        if request.pushdown.is_empty() || request.limit != 0 || request.reverse {
+            return None;
+        }
         let cache = &self.inner.caches.blocks;
-        (!request.pushdown.is_empty() && request.limit == 0 && !request.reverse)
-            .then(|| WriteWatch { cache, id: cache.lock().watch(range) })
+        Some(WriteWatch { cache, id: cache.lock().watch(range) })
     }
 
     /// Serves a request that only warms the cache: builds the column block at the start of `range`, if there is spare
@@ -53,21 +55,23 @@ impl RequestContext<'_> {
         if !self.inner.caches.blocks.lock().has_spare_room() {
             return Ok(page_reply(PageEnd::Done, 0, Vec::new()));
         }
-        if let Err(refused) = self.check_timestamp(read_ts).await? {
-            return Ok(scan_error_reply(refused));
+        if let Err(refusal) = self.check_timestamp(read_ts).await? {
+            return Ok(scan_error_reply(refusal));
         }
+
         let watch = self.watch_writes(range, request);
         let snapshot = self.warm_up_snapshot(range).await?;
-        if let Err(refused) = self.check_safe_point(read_ts).await? {
-            return Ok(scan_error_reply(refused));
+        if let Err(refusal) = self.check_safe_point(read_ts).await? {
+            return Ok(scan_error_reply(refusal));
         }
         Ok(Reply { chunk: None, ..self.scan_page_via_blocks(watch, &snapshot, range, request) })
     }
 
     /// Returns a snapshot from which to fill a cache for `range`. If the request allows any replica, it may be stale.
     pub(in crate::service) async fn warm_up_snapshot(&self, range: &KeyRange) -> Result<RegionSnapshot, RegionError> {
-        let of_any = self.any_replica.then(|| self.inner.store.past_snapshot(&self.target, Timestamp::ZERO));
-        let snapshot = match of_any.flatten() {
+        let stale_snapshot =
+            if self.any_replica { self.inner.store.past_snapshot(&self.target, Timestamp::ZERO) } else { None };
+        let snapshot = match stale_snapshot {
             Some(snapshot) => snapshot,
             None => self.snapshot().await?,
         };
@@ -78,7 +82,7 @@ impl RequestContext<'_> {
     }
 
     /// Returns the first page of scan results for `range`. Uses the cache of column blocks if `watch` is set (see
-    /// `watch`), and otherwise scans the engine. A nearest-neighbour search uses the cache of graphs instead.
+    /// `watch_writes`), and otherwise scans the engine. A nearest-neighbour search uses the cache of graphs instead.
     pub(in crate::service) fn scan_page_via_blocks(
         &self,
         watch: Option<WriteWatch<'_>>,
@@ -89,7 +93,11 @@ impl RequestContext<'_> {
         if let Some(search) = &request.nearest {
             return self.nearest_page(snapshot, range, request, search);
         }
-        match watch.map_or(Ok(None), |watch| self.block_page(&watch, snapshot, range, request)) {
+
+        let Some(watch) = watch else { return self.page(snapshot, range, request) };
+        let page = self.block_page(&watch, snapshot, range, request);
+        drop(watch);
+        match page {
             Ok(Some(page)) => page,
             // Fall back to the engine, even after a decoding error. That may be in a column that this request does not
             // need.
@@ -109,18 +117,20 @@ impl RequestContext<'_> {
     ) -> Result<Option<Reply>, MvccError> {
         let Some(scan) = &self.inner.pushdown_scan else { return Ok(None) };
         let read = BlockRead { snapshot: &*snapshot.engine, scan: &**scan, ts: Timestamp(request.read_ts) };
-        let usable = self.find_or_build_block(watch, &read, &snapshot.region.range, range, request)?;
-        let Some(BlockView { block, delta: cached_delta, mut outdated_keys }) = usable else { return Ok(None) };
+        let view = self.find_or_build_block(watch, &read, &snapshot.region.range, range, request)?;
+        let Some(BlockView { block, delta: cached_delta, mut outdated_keys }) = view else { return Ok(None) };
         // A rebuilt block can be shorter than the old one, and so may not reach the requested range.
         let Some(part) = block.range.intersect(range) else { return Ok(None) };
+
+        // The delta layer has the rows that are newer than the block. Bring it up to the read's timestamp.
         outdated_keys.retain(|key| part.contains(key));
         let bypassed_locks = bypassed_locks(request.own, request.passed.clone());
-        let refreshed = if self.inner.planted_bug.has(Planted::DeltaFromTheFuture) && outdated_keys.is_empty() {
+        let delta_read = if self.inner.planted_bug.has(Planted::DeltaFromTheFuture) && outdated_keys.is_empty() {
             DeltaRead::Layer(Arc::clone(&cached_delta))
         } else {
             cached_delta.refresh(&read, (&part, &block.spec), outdated_keys, &bypassed_locks)?
         };
-        let delta = match refreshed {
+        let delta = match delta_read {
             DeltaRead::Layer(delta) => delta,
             DeltaRead::Locked(lock) => return Ok(Some(page_reply(PageEnd::Locked(lock), 0, Vec::new()))),
             DeltaRead::TooLarge => {
@@ -128,9 +138,15 @@ impl RequestContext<'_> {
                 return Ok(None);
             }
         };
+
         // A request that only warms the cache gets no rows, so none are assembled.
-        let page = (!request.keys_only).then(|| block.page(&read, &part, (&request.pushdown, &request.wanted), &delta));
-        let (chunk, rows) = page.transpose()?.unzip();
+        let (chunk, rows) = if request.keys_only {
+            (None, 0)
+        } else {
+            let (chunk, rows) = block.page(&read, &part, (&request.pushdown, &request.wanted), &delta)?;
+            (Some(chunk), rows)
+        };
+
         let now = self.inner.clock.now();
         let limits = watch.cache.lock().limits();
         // A scan of part of the block, or at an old timestamp, knows less than the cache.
@@ -142,11 +158,12 @@ impl RequestContext<'_> {
                 self.inner.caches.rebalance();
             }
         }
+
         if !request.keys_only {
             watch.cache.lock().note_scan(&part.start, now);
         }
         let end = if part.end == range.end { PageEnd::Done } else { PageEnd::More(part.end) };
-        Ok(Some(Reply { chunk, ..page_reply(end, rows.unwrap_or(0), Vec::new()) }))
+        Ok(Some(Reply { chunk, ..page_reply(end, rows, Vec::new()) }))
     }
 
     /// Returns the block at the start of `range` with the columns that `request` needs. Returns `None` if the cached
@@ -162,12 +179,14 @@ impl RequestContext<'_> {
         let planted_bug = &self.inner.planted_bug;
         let limits = watch.cache.lock().limits();
         let build = |range, spec| Ok(Block::build(read, &range, spec, limits)?.map(|new| self.offer_block(watch, new)));
-        let found = watch.cache.lock().find(range, self.inner.clock.now());
-        let view = match found {
+
+        let lookup = watch.cache.lock().find(range, self.inner.clock.now());
+        let view = match lookup {
             BlockLookup::Gap(gap) => return build(gap, request.pushdown.clone()),
             BlockLookup::Block(view) if view.block.ts > read.ts => return Ok(None),
             BlockLookup::Block(view) => view,
         };
+
         match read.scan.widen(&view.block.spec, &request.pushdown).map_err(MvccError::Pushdown)? {
             // The region may have been split since the block was built, so the wider block is clipped to the region.
             Some(wider) => build(view.block.range.intersect(region_range).unwrap_or_else(|| range.clone()), wider),

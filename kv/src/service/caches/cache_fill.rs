@@ -65,8 +65,10 @@ impl RequestContext<'_> {
     /// Queues the rows of a point read for loading into the row cache, unless they are cached or too large. `rows` has
     /// each key with the length of its value.
     pub(in crate::service) fn cache_rows<'r>(&self, rows: impl Iterator<Item = (&'r Bytes, usize)>) {
-        let small = rows.filter(|(_, bytes)| *bytes <= LARGEST_VALUE_BYTES);
-        small.take(MISSES_OF_A_REQUEST).for_each(|(key, _)| self.cache_span(key, key, Timestamp::ZERO));
+        let small_rows = rows.filter(|(_, bytes)| *bytes <= LARGEST_VALUE_BYTES);
+        for (key, _) in small_rows.take(MISSES_OF_A_REQUEST) {
+            self.cache_span(key, key, Timestamp::ZERO);
+        }
     }
 
     /// Queues the keys from `first` to `last` to be loaded into the row cache, after a short scan has read them from
@@ -81,12 +83,15 @@ impl Inner {
         let cache = self.caches.rows.read();
         let Some(first) = cache.first_missing(first, last).filter(|_| cache.admits_miss()) else { return };
         drop(cache);
+
         let mut queue = self.caches.fills.lock();
         if queue.misses.len() < MAX_QUEUED {
             let last = Bytes::copy_from_slice(last);
             queue.misses.push_back(CacheMiss { target, first, last, read_ts, is_follower });
         }
-        if !std::mem::replace(&mut queue.has_task, true) {
+
+        if !queue.has_task {
+            queue.has_task = true;
             drop(queue);
             let caches = Arc::clone(&self.caches);
             let store = Arc::clone(&self.store);
@@ -96,12 +101,14 @@ impl Inner {
 }
 
 fn drain_fill_queue(caches: &Caches, store: &dyn RegionStore) {
-    let next = || {
+    // The task ends under the queue's lock, so a miss that is queued later starts a new one.
+    let next_miss = || {
         let mut queue = caches.fills.lock();
         queue.has_task = !queue.misses.is_empty();
         queue.misses.pop_front()
     };
-    while let Some(miss) = next() {
+
+    while let Some(miss) = next_miss() {
         caches.rebalance();
         let region = if miss.is_follower {
             store.applied(&miss.target).map(|(view, _)| Arc::clone(&view.region))
@@ -134,9 +141,12 @@ impl CacheFill<'_> {
         let (space, table, index, _) = keyspace::split_prefix(first)?;
         let bounds = keyspace::index_range(space, table, index).intersect(self.region)?;
         let mut start = cache.read().gap_before(first)?.intersect(&bounds)?.start;
+
         for _ in 0..READ_AHEAD_SEGMENTS {
             let cache = cache.read();
-            cache.first_missing(&start, &start).filter(|_| cache.has_spare_room() && bounds.contains(&start))?;
+            if cache.first_missing(&start, &start).is_none() || !cache.has_spare_room() || !bounds.contains(&start) {
+                return None;
+            }
             drop(cache);
             start = self.load_segment(start).filter(|end| !end.is_empty())?;
         }
@@ -146,8 +156,8 @@ impl CacheFill<'_> {
     fn load_missed_keys(&self) -> Option<()> {
         let cache = &self.caches.rows;
         let CacheMiss { first, last, .. } = self.miss;
-        let missed = cache.read().first_missing(first, last)?;
-        let mut start = self.segment_start_around(&missed).unwrap_or(missed);
+        let first_missing = cache.read().first_missing(first, last)?;
+        let mut start = self.segment_start_around(&first_missing).unwrap_or(first_missing);
         for _ in 0..MAX_SEGMENTS {
             let end = self.load_segment(start).filter(|end| !end.is_empty() && end <= last)?;
             start = cache.read().first_missing(&end, last)?;
@@ -159,20 +169,23 @@ impl CacheFill<'_> {
     fn segment_start_around(&self, key: &Bytes) -> Option<Bytes> {
         let cache = self.caches.rows.read();
         let gap = cache.gap_before(key)?.intersect(self.region)?;
-        let most_rows = cache.limits().rows;
+        let max_rows = cache.limits().rows;
         drop(cache);
+
         let snapshot = self.miss.snapshot(self.store)?;
-        Segment::start_in(&*snapshot.engine, &gap, most_rows).ok()
+        Segment::start_in(&*snapshot.engine, &gap, max_rows).ok()
     }
 
     /// Loads one segment from `start` on into the row cache, and returns its end key.
     fn load_segment(&self, start: Bytes) -> Option<Bytes> {
+        // The watch begins before the snapshot, so that the cache learns of every write that the segment lacks.
         let mut cache = self.caches.rows.write();
         let (watch, gap) = cache.watch(start);
-        let most_rows = cache.limits().rows;
+        let max_rows = cache.limits().rows;
         drop(cache);
+
         let segment = self.miss.snapshot(self.store).and_then(|snapshot| {
-            Segment::read(&*snapshot.engine, &gap.intersect(&snapshot.region.range)?, most_rows).ok()?
+            Segment::read(&*snapshot.engine, &gap.intersect(&snapshot.region.range)?, max_rows).ok()?
         });
         self.caches.rows.write().offer(watch, segment, self.miss.read_ts)
     }

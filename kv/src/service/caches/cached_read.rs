@@ -47,13 +47,16 @@ impl Service {
         if !keys.iter().all(|key| region.range.contains(key)) {
             return None;
         }
+
         let cache = self.inner.caches.rows.read();
         let values = match keys {
             [key] => cache.value_at(key, read.ts).map(|value| vec![value]),
             _ => cache.values_at(keys, read.ts).collect(),
         };
         drop(cache);
-        values.filter(|_| self.validate_cached_read(read, &self.cached_reads().follower_gets))
+
+        let values = values?;
+        self.validate_cached_read(read, &self.cached_reads().follower_gets).then_some(values)
     }
 
     /// Returns up to `limit` rows from the start of `span`, or from its end if `reverse`. Returns `None` unless the row
@@ -66,6 +69,7 @@ impl Service {
         if !region.range.covers(span) {
             return None;
         }
+
         let cache = &self.inner.caches.rows;
         let mut rest = Some(span.clone());
         let mut buffer = Vec::with_capacity(FIRST_BYTES);
@@ -73,12 +77,12 @@ impl Service {
         let has_room = |rows: usize, buffer: &[u8]| rows < limit && buffer.len() < PAGE_BYTES;
         while let Some(range) = rest.as_mut().filter(|_| has_room(rows, &buffer)) {
             let stop = cache.read().scan(range, read.ts, reverse, |key, value| {
-                let is_taken = has_room(rows, &buffer);
-                if is_taken {
+                let fits = has_room(rows, &buffer);
+                if fits {
                     packed::push(&mut buffer, key, value);
                     rows += 1;
                 }
-                is_taken
+                fits
             });
             match stop {
                 ScanStop::Border if !range.is_empty() => {}
@@ -88,8 +92,11 @@ impl Service {
                 ScanStop::Unknown(_) | ScanStop::Gap => return None,
             }
         }
-        self.validate_cached_read(read, &self.cached_reads().follower_scans)
-            .then(|| (PackedRows::new(buffer, rows), rest))
+
+        if !self.validate_cached_read(read, &self.cached_reads().follower_scans) {
+            return None;
+        }
+        Some((PackedRows::new(buffer, rows), rest))
     }
 
     /// Returns the counters of the reads that the row cache has answered without a request.
@@ -109,6 +116,9 @@ impl Service {
         if read.ts == Timestamp::ZERO {
             return None;
         }
+
+        // A leader raises `max_ts` before it looks for writes in flight. For a follower, the read barrier has done
+        // both.
         if read.read_index.is_none() && !inner.planted_bug.has(Planted::CachedWithoutMaxTs) {
             if !inner.pd_time.is_plausible(read.ts) {
                 return None;
@@ -135,6 +145,7 @@ impl Service {
         if self.readable_region(read).is_none() || !self.inner.safe_point.accepts(read.ts) {
             return false;
         }
+
         let count = if read.read_index.is_some() { follower_count } else { &self.cached_reads().leader_reads };
         count.fetch_add(1, Ordering::Relaxed);
         if read.read_index.is_some() {

@@ -53,17 +53,15 @@ impl RequestContext<'_> {
         run_in_steps(&self.inner.spawn, Box::new(move || update.step()));
     }
 
-    fn graph_task(&self, id: GraphId, graph: SharedGraph, rest: KeyRange) -> GraphTask {
-        let caches = Arc::clone(&self.inner.caches);
-        let store = Arc::clone(&self.inner.store);
+    fn graph_task(&self, id: GraphId, graph: SharedGraph, remaining_range: KeyRange) -> GraphTask {
         GraphTask {
-            caches,
-            store,
+            caches: Arc::clone(&self.inner.caches),
+            store: Arc::clone(&self.inner.store),
             clock: Arc::clone(&self.inner.clock),
             target: self.target,
             id,
             graph,
-            remaining_range: rest,
+            remaining_range,
         }
     }
 }
@@ -73,14 +71,15 @@ fn run_in_steps(spawn: &Arc<dyn Spawn>, mut step: Box<dyn FnMut() -> Result<bool
     let threads = Arc::clone(spawn);
     spawn.spawn_bulk(Box::pin(async move {
         loop {
-            let (go_on, next) = oneshot::channel();
+            // The closure moves to the thread, and comes back only if there is more to do.
+            let (sender, receiver) = oneshot::channel();
             threads.offload(Box::new(move || match step() {
-                Ok(true) => drop(go_on.send(step)),
+                Ok(true) => drop(sender.send(step)),
                 Ok(false) => {}
                 Err(error) => tracing::warn!(%error, "a graph of a vector index cannot take in its entries"),
             }));
-            let Ok(again) = next.await else { return };
-            step = again;
+            let Ok(next_step) = receiver.await else { return };
+            step = next_step;
         }
     }));
 }
@@ -94,11 +93,13 @@ impl GraphTask {
 }
 
 impl GraphBuild {
+    /// Adds the next entries to the graph. Returns whether more are left.
     fn step(&mut self) -> Result<bool, MvccError> {
         let (Some(snapshot), task) = (&self.snapshot, &mut self.task) else { return Ok(false) };
+
         let mut graph = task.graph.write();
         let mut entries = 0;
-        let walked = Reader::new(&*snapshot.engine).committed(
+        let walk = Reader::new(&*snapshot.engine).committed(
             &task.remaining_range,
             Timestamp::MAX,
             MAX_CHANGED,
@@ -108,18 +109,22 @@ impl GraphBuild {
                 Ok(entries < STEP_ENTRIES)
             },
         );
-        let Ok(Some(walked)) = walked else {
+        let Ok(Some(walk)) = walk else {
             // The graph may now have entries beyond the range that the cache knows of.
             task.caches.graphs.lock().abandon(task.id);
-            return walked.map(|_| false);
+            return walk.map(|_| false);
         };
-        graph.recent_versions.raise_floor(walked.newest_ts);
+
+        graph.recent_versions.raise_floor(walk.newest_ts);
         let bytes = graph.vectors.bytes();
         drop(graph);
-        let step = (walked.range.end, bytes);
-        let rest = task.caches.graphs.lock().built(task.id, step, &walked.changed, task.clock.now());
+
+        let progress = (walk.range.end, bytes);
+        let rest = task.caches.graphs.lock().built(task.id, progress, &walk.changed, task.clock.now());
         task.caches.rebalance();
-        Ok(rest.map(|rest| task.remaining_range = rest).is_some())
+        let Some(rest) = rest else { return Ok(false) };
+        task.remaining_range = rest;
+        Ok(true)
     }
 }
 
@@ -130,14 +135,17 @@ impl Drop for GraphBuild {
 }
 
 impl GraphUpdate {
+    /// Takes the next changed keys into the graph. Returns whether there were any.
     fn step(&mut self) -> Result<bool, MvccError> {
         let task = &mut self.0;
         let changes = task.caches.graphs.lock().next_changes(task.id, &task.remaining_range, STEP_ENTRIES);
         let (Some((last, _)), Some(snapshot)) = (changes.last(), task.snapshot()) else { return Ok(false) };
         task.remaining_range.start = [&last[..], &[0u8][..]].concat().into();
+
         let reader = Reader::new(&*snapshot.engine);
-        let mut taken = Vec::new();
+        let mut applied_changes = Vec::new();
         for (key, write) in changes {
+            // A locked key stays among the changed ones, because its value is not decided yet.
             if reader.lock(&key)?.is_some() {
                 continue;
             }
@@ -149,12 +157,13 @@ impl GraphUpdate {
                 return Err(MvccError::Pushdown(reason));
             }
             graph.recent_versions.add(key.clone(), commit_ts);
-            taken.push((key, write));
+            applied_changes.push((key, write));
         }
+
         let graph = task.graph.read();
         let size = (graph.vectors.bytes(), graph.vectors.needs_rebuild());
         drop(graph);
-        task.caches.graphs.lock().updated(task.id, &taken, size, task.clock.now());
+        task.caches.graphs.lock().updated(task.id, &applied_changes, size, task.clock.now());
         task.caches.rebalance();
         Ok(true)
     }

@@ -35,7 +35,7 @@ use crate::{
 
 /// The number of write operations that are checked against the caches together. Large batches are mostly sorted, so a
 /// cache can skip a whole group whose key range it does not hold.
-const RUN_OPS: usize = 64;
+const CHUNK_OPS: usize = 64;
 
 /// The graph of one range of a vector index, with the versions that it has taken in last.
 pub(super) struct CachedGraph {
@@ -88,6 +88,7 @@ impl Caches {
 impl Observer for Caches {
     fn writing(&self, ops: &[WriteOp]) {
         self.feed.lock().before_write(ops);
+
         let commit_ts = |op: &WriteOp| match op {
             WriteOp::Put(Cf::Data, key, _) => {
                 proto::keyspace::user_table(key).and(crate::codec::split_versioned(key)).map(|(_, ts)| ts.0)
@@ -99,25 +100,31 @@ impl Observer for Caches {
 
     fn written(&self, ops: &[WriteOp]) {
         self.feed.lock().after_write(ops);
+
         if self.planted_bug.get().is_some_and(|slot| slot.has(Planted::CachesSkipRuns))
             && ops.iter().any(|op| Run::written_by(op).is_some())
         {
             return;
         }
-        let runs = ops.chunks(RUN_OPS).map(|run| (run, (ops.len() > RUN_OPS).then(|| key_bounds(run)).flatten()));
-        let runs = SmallVec::<[_; 1]>::from_iter(runs);
+
+        // A chunk without bounds is shown to each cache.
+        let bounds_of = |chunk| if ops.len() > CHUNK_OPS { key_bounds(chunk) } else { None };
+        let chunks = SmallVec::<[_; 1]>::from_iter(ops.chunks(CHUNK_OPS).map(|chunk| (chunk, bounds_of(chunk))));
+
         let mut blocks = self.blocks.lock();
-        for (run, extent) in &runs {
-            if extent.is_none_or(|(first, last)| blocks.follows(first, last)) {
-                blocks.written(run);
+        for (chunk, bounds) in &chunks {
+            if bounds.is_none_or(|(first, last)| blocks.follows(first, last)) {
+                blocks.written(chunk);
             }
         }
         drop(blocks);
+
         self.graphs.lock().written(ops);
+
         let mut rows = self.rows.write();
-        for (run, extent) in &runs {
-            if extent.is_none_or(|(first, last)| rows.follows(first, last)) {
-                rows.written(run);
+        for (chunk, bounds) in &chunks {
+            if bounds.is_none_or(|(first, last)| rows.follows(first, last)) {
+                rows.written(chunk);
             }
         }
     }
@@ -141,6 +148,7 @@ fn key_bounds(ops: &[WriteOp]) -> Option<(&[u8], &[u8])> {
         WriteOp::Put(_, key, _) | WriteOp::Delete(_, key) => Some(&key[..]),
         WriteOp::DeleteRange(..) => None,
     });
+
     let start = keys.next()??;
     keys.try_fold((start, start), |(first, last), key| {
         key.map(|key| if key >= last { (first, key) } else { (first.min(key), last) })
@@ -166,6 +174,7 @@ impl RequestContext<'_> {
         let mut latest_states =
             Vec::from_iter(states.filter_map(|(key, latest)| latest.map(|latest| (key.clone(), latest))));
         drop(cache);
+
         // Use the cached state only while this store has the leader lease in the snapshot's term. A later leader could
         // write these keys without taking this store's latches.
         if !latest_states.is_empty()
@@ -173,7 +182,8 @@ impl RequestContext<'_> {
         {
             latest_states.clear();
         }
-        Reader::for_keys(&*snapshot.engine, if latest_states.len() == keys.len() { &[] } else { keys })
-            .knowing(latest_states)
+
+        let engine_keys: &[Bytes] = if latest_states.len() == keys.len() { &[] } else { keys };
+        Reader::for_keys(&*snapshot.engine, engine_keys).knowing(latest_states)
     }
 }

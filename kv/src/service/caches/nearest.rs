@@ -48,6 +48,7 @@ impl NearestEntries {
         let Some(distance) = (self.distance)(value) else { return };
         // These integers have the order of the floating-point numbers.
         let rank = if distance.is_sign_negative() { !distance.to_bits() } else { distance.to_bits() | (1 << 31) };
+
         if self.heap.len() >= self.count {
             if self.heap.peek().is_none_or(|(farthest, ..)| *farthest <= rank) {
                 return;
@@ -89,8 +90,11 @@ impl RequestContext<'_> {
     /// do this, even a lagging one.
     pub(in crate::service) async fn prepare_graph(&self, range: &KeyRange, index: &[u8]) -> Result<Reply, RegionError> {
         let snapshot = self.warm_up_snapshot(range).await?;
-        let vectors = self.inner.node.vector_search.get();
-        Ok(match vectors.map_or(Ok(false), |vectors| self.start_build_if_needed(&**vectors, &snapshot, range, index)) {
+        let is_building = match self.inner.node.vector_search.get() {
+            Some(vectors) => self.start_build_if_needed(&**vectors, &snapshot, range, index),
+            None => Ok(false),
+        };
+        Ok(match is_building {
             Ok(is_building) => page_reply(PageEnd::Done, u64::from(is_building), Vec::new()),
             Err(fault) => scan_error_reply(fault.into()),
         })
@@ -105,28 +109,31 @@ impl RequestContext<'_> {
         search: &NearestSearch,
     ) -> Result<Reply, MvccError> {
         self.start_build_if_needed(vectors, snapshot, range, &search.index)?;
+
         let read_ts = Timestamp(request.read_ts);
-        let seen = bypassed_locks(request.own, request.passed.clone());
+        let bypass = bypassed_locks(request.own, request.passed.clone());
         let mut nearest = NearestEntries::new(vectors, search)?;
+
         if let Some((part, keys)) = self.search_graph(range, read_ts, search, &mut nearest) {
+            // The graph cannot answer for these keys, so they are read at the snapshot.
             let reader = Reader::for_keys(&*snapshot.engine, &keys);
             for key in &keys {
-                match reader.read(key, read_ts, &seen)? {
+                match reader.read(key, read_ts, &bypass)? {
                     Ok(Some(value)) => nearest.offer(key, &value),
                     Ok(None) => {}
                     Err(lock) => return Ok(page_reply(PageEnd::Locked(lock), 0, Vec::new())),
                 }
             }
+
             if nearest.bytes() <= MAX_PAGE_BYTES {
-                return Ok(nearest.into_page(if part.end == range.end {
-                    PageEnd::Done
-                } else {
-                    PageEnd::More(part.end)
-                }));
+                let end = if part.end == range.end { PageEnd::Done } else { PageEnd::More(part.end) };
+                return Ok(nearest.into_page(end));
             }
             nearest.heap.clear();
         }
-        let (end, _) = scan_page(&*snapshot.engine, range, spec(request), &seen, |key, value| {
+
+        // No graph can answer, or its answer is too large for one page: compare every entry.
+        let (end, _) = scan_page(&*snapshot.engine, range, spec(request), &bypass, |key, value| {
             nearest.offer(key, value);
             Ok(())
         })?;
@@ -144,12 +151,13 @@ impl RequestContext<'_> {
     ) -> Option<(KeyRange, Vec<Bytes>)> {
         let cache = &self.inner.caches.graphs;
         let now = self.inner.clock.now();
-        let (id, graph, covered) = {
+        let (id, graph, graph_range) = {
             let mut cache = cache.lock();
-            let (id, graph, covered) = cache.find(&search.index, &range.start, now)?;
-            (id, Arc::clone(graph), covered.clone())
+            let (id, graph, graph_range) = cache.find(&search.index, &range.start, now)?;
+            (id, Arc::clone(graph), graph_range.clone())
         };
-        let part = covered.intersect(range)?;
+        let part = graph_range.intersect(range)?;
+
         let is_due = cache.lock().begin_update(id, &part, now);
         if is_due {
             self.start_update(id, Arc::clone(&graph), part.clone());
@@ -157,6 +165,7 @@ impl RequestContext<'_> {
         if search.count > MAX_COUNT {
             return None;
         }
+
         // Hold the graph while the changed keys are listed. A key that is written later then keeps its present version
         // in the graph until the search has ended.
         let graph = graph.read();
@@ -164,8 +173,9 @@ impl RequestContext<'_> {
         keys.extend(graph.recent_versions.newer_than(read_ts, &part)?);
         keys.sort_unstable();
         keys.dedup();
+
         let is_current = |key: &[u8]| part.contains(key) && keys.binary_search_by(|other| other[..].cmp(key)).is_err();
-        let accepts = (part != covered || !keys.is_empty()).then_some::<KeyTest<'_>>(&is_current);
+        let accepts = (part != graph_range || !keys.is_empty()).then_some::<KeyTest<'_>>(&is_current);
         graph.vectors.search(search, accepts, &mut |key, value| nearest.offer(key, value)).ok()?;
         Some((part, keys))
     }
@@ -183,6 +193,7 @@ impl RequestContext<'_> {
             keyspace::index_range(space, table, id).intersect(&snapshot.region.range)
         });
         let Some(index_range) = index_range.filter(|index_range| !index_range.end.is_empty()) else { return Ok(false) };
+
         let cache = &self.inner.caches.graphs;
         let now = self.inner.clock.now();
         let need = cache.lock().need(index, &index_range, now);
@@ -192,6 +203,7 @@ impl RequestContext<'_> {
         if !is_worth_a_graph(snapshot, &index_range)? {
             return Ok(false);
         }
+
         let vectors = vectors.graph(index).map_err(MvccError::Pushdown)?;
         let graph = Arc::new(RwLock::new(CachedGraph { vectors, recent_versions: RecentVersions::default() }));
         let mut cache = cache.lock();
@@ -208,9 +220,9 @@ impl RequestContext<'_> {
 /// Returns whether `range` has enough entries for a graph, or so many deleted ones that a scan is slow.
 fn is_worth_a_graph(snapshot: &RegionSnapshot, range: &KeyRange) -> Result<bool, MvccError> {
     let mut entries = 0;
-    let walked = Reader::new(&*snapshot.engine).committed(range, Timestamp::MAX, 0, |_, _| {
+    let walk = Reader::new(&*snapshot.engine).committed(range, Timestamp::MAX, 0, |_, _| {
         entries += 1;
         Ok(entries < MIN_ENTRIES)
     })?;
-    Ok(entries >= MIN_ENTRIES || walked.is_some_and(|walked| walked.range != *range))
+    Ok(entries >= MIN_ENTRIES || walk.is_some_and(|walk| walk.range != *range))
 }

@@ -108,10 +108,17 @@ impl ReadLeaseTable {
         if !self.has_watches.load(Ordering::SeqCst) {
             return Vec::new();
         }
+
         let watches = self.watches.lock();
-        let mut previous = None;
-        let tables = keys.iter().filter_map(|key| user_table(key));
-        tables.filter(|table| previous.replace(*table) != Some(*table) && watches.contains_key(table)).collect()
+        let mut tables = Vec::new();
+        let mut previous_table = None;
+        for table in keys.iter().filter_map(|key| user_table(key)) {
+            if previous_table != Some(table) && watches.contains_key(&table) {
+                tables.push(table);
+            }
+            previous_table = Some(table);
+        }
+        tables
     }
 
     /// Returns the watched tables that overlap `range`.
@@ -140,16 +147,22 @@ impl Service {
         if !is_readable() {
             return None;
         }
-        let cached = inner.caches.rows.read().value_at(key, Timestamp::MAX);
-        let value = cached.filter(|_| is_readable()).or_else(|| {
-            let snapshot = inner.store.applied_snapshot(target, read_index)?;
-            let reader = Reader::new(snapshot.engine.as_ref());
-            let (Ok(None), Ok(value)) = (reader.lock(key), reader.get(key, Timestamp::MAX)) else { return None };
-            if value.as_ref().map_or(0, Bytes::len) <= LARGEST_VALUE_BYTES {
-                inner.queue_fill(*target, key, key, Timestamp::ZERO, true);
+
+        // The row cache is no snapshot, so its value counts only if the replica is still readable afterwards.
+        let cached_value = inner.caches.rows.read().value_at(key, Timestamp::MAX);
+        let value = match cached_value {
+            Some(value) if is_readable() => value,
+            _ => {
+                let snapshot = inner.store.applied_snapshot(target, read_index)?;
+                let reader = Reader::new(snapshot.engine.as_ref());
+                let (Ok(None), Ok(value)) = (reader.lock(key), reader.get(key, Timestamp::MAX)) else { return None };
+                if value.as_ref().map_or(0, Bytes::len) <= LARGEST_VALUE_BYTES {
+                    inner.queue_fill(*target, key, key, Timestamp::ZERO, true);
+                }
+                value
             }
-            Some(value)
-        })?;
+        };
+
         inner.follower_reads.under_lease.fetch_add(1, Ordering::Relaxed);
         Some(value)
     }
@@ -159,30 +172,32 @@ impl Inner {
     /// Ends the quiet periods of `tables`, and drops the watches whose leases are over. Returns the remaining time of
     /// the other leases. A write must repeat the call until that is zero.
     fn stop_read_leases(&self, tables: &[u32]) -> Duration {
-        let leases = &self.caches.read_leases;
-        let mut rest = Duration::ZERO;
-        let mut was_read = false;
         if tables.is_empty() {
-            return rest;
+            return Duration::ZERO;
         }
+
+        let leases = &self.caches.read_leases;
         let mut watches = leases.watches.lock();
         let now = self.clock.now();
+        let mut remaining = Duration::ZERO;
+        let mut was_read = false;
         for table in tables {
             let Some(watch) = watches.get_mut(table) else { continue };
             watch.quiet_period = None;
             if let Some(end) = watch.leases_end.filter(|end| now < *end) {
-                rest = rest.max(end.since(now));
+                remaining = remaining.max(end.since(now));
             } else {
                 was_read |= watch.leases_end.is_some();
                 watches.remove(table);
             }
         }
+
         // This comes before any other write can see that the watch is gone.
         if was_read {
             self.concurrency.newest_reads().record_read_of_all();
         }
         leases.has_watches.store(!watches.is_empty(), Ordering::SeqCst);
-        if self.planted_bug.has(Planted::WriteUnderReadLease) { Duration::ZERO } else { rest }
+        if self.planted_bug.has(Planted::WriteUnderReadLease) { Duration::ZERO } else { remaining }
     }
 
     /// Drops idle watches, and keeps the regions with leases awake. Call it more often than every [`KEEP_AWAKE`].
@@ -200,8 +215,11 @@ impl Inner {
                 }
             }
         }
+
         self.stop_read_leases(&idle_tables);
-        busy_regions.values().for_each(|target| self.store.keep_awake(target));
+        for target in busy_regions.values() {
+            self.store.keep_awake(target);
+        }
     }
 }
 
@@ -213,6 +231,7 @@ impl RequestContext<'_> {
         let leases = &self.inner.caches.read_leases;
         let table = user_table(key)?;
         let limits = *leases.limits.lock();
+
         // In this order, the snapshot has the writes of all commands before `oldest_command`.
         let oldest_command = inner.latches.unfinished_commands().start;
         let snapshot = inner.store.try_snapshot(&self.target)?.ok()?;
@@ -223,6 +242,7 @@ impl RequestContext<'_> {
         if watches.len() >= MAX_WATCHES && !watches.contains_key(&table) {
             return None;
         }
+
         leases.has_watches.store(true, Ordering::SeqCst);
         let watch = watches.entry(table).or_default();
         watch.last_request_at = now;
@@ -231,9 +251,11 @@ impl RequestContext<'_> {
             first_command: inner.latches.unfinished_commands().end,
             grants: BTreeMap::new(),
         });
+        // The table must have been quiet for long enough, and every command from before that time must have ended.
         if now.since(period.start) < limits.quiet_period || oldest_command < period.first_command {
             return None;
         }
+
         // Check again under the mutex, so that the handover after a leader transfer cannot miss this lease.
         inner.store.leased(&leadership)?;
         let previous = period.grants.get(&leadership.region).filter(|grant| grant.leadership == leadership);
@@ -256,12 +278,12 @@ impl RequestContext<'_> {
 
     async fn wait_for_tables(&self, tables: Vec<u32>) -> Result<(), RegionError> {
         loop {
-            let rest = self.inner.stop_read_leases(&tables);
-            if rest.is_zero() {
+            let remaining = self.inner.stop_read_leases(&tables);
+            if remaining.is_zero() {
                 return Ok(());
             }
             // A timer may round a very short pause down to none.
-            let timer = self.inner.clock.sleep(rest.max(Duration::from_millis(1)));
+            let timer = self.inner.clock.sleep(remaining.max(Duration::from_millis(1)));
             self.before_deadline("waiting for read leases", timer).await?;
         }
     }
@@ -273,8 +295,8 @@ impl RequestContext<'_> {
         snapshot: &RegionSnapshot,
         range: &KeyRange,
     ) -> Result<(), RegionError> {
-        let rest = self.inner.stop_read_leases(&self.inner.caches.read_leases.tables_in(range));
-        if rest.is_zero() && !self.is_in_grace_period(snapshot) {
+        let remaining = self.inner.stop_read_leases(&self.inner.caches.read_leases.tables_in(range));
+        if remaining.is_zero() && !self.is_in_grace_period(snapshot) {
             return Ok(());
         }
         let busy = RegionError::server_busy("", LEASE_WITH_DRIFT.as_millis() as u64 + 1);

@@ -52,18 +52,20 @@ impl DurableLockRegions {
 impl RequestContext<'_> {
     /// Finds out whether earlier leaders have left durable row locks in the region, unless that is known.
     pub(in crate::service) fn look_for_durable_locks(&self, snapshot: &RegionSnapshot) {
-        let known = &self.inner.row_locks.durable;
+        let durable = &self.inner.row_locks.durable;
         let region = &snapshot.region;
         let period = LeadershipPeriod { term: snapshot.term, version: region.epoch.version };
-        if known.scans.read().get(&region.id) == Some(&period)
+        if durable.scans.read().get(&region.id) == Some(&period)
             || self.inner.planted_bug.has(Planted::ForgetDurableLocks)
         {
             return;
         }
+
+        // If the scan fails, assume that there are locks. That only costs seeks.
         if self.reader(snapshot).has_durable_locks(&region.range).unwrap_or(true) {
-            known.insert(region.id);
+            durable.insert(region.id);
         }
-        known.scans.write().insert(region.id, period);
+        durable.scans.write().insert(region.id, period);
     }
 
     /// Returns the first of `rows` that has a durable row lock in conflict with `mode`, and that lock.
@@ -75,6 +77,7 @@ impl RequestContext<'_> {
         if !self.inner.row_locks.durable.contains(self.target.region) {
             return Ok(None);
         }
+
         let snapshot = self.inner.store.engine_snapshot();
         let reader = Reader::new(&*snapshot);
         for row in rows {
@@ -92,8 +95,10 @@ impl RequestContext<'_> {
             return None;
         }
         let snapshot = self.inner.store.engine_snapshot();
-        let found = Reader::new(&*snapshot).conflicting_durable_lock(row, mode);
-        found.map_or(Some(Timestamp::ZERO), |lock| lock.map(|lock| lock.start_ts))
+        match Reader::new(&*snapshot).conflicting_durable_lock(row, mode) {
+            Ok(lock) => lock.map(|lock| lock.start_ts),
+            Err(_) => Some(Timestamp::ZERO),
+        }
     }
 
     /// Adds the rows of the durable row locks among a request's keys to those keys, so that their waiters are woken.
@@ -103,8 +108,11 @@ impl RequestContext<'_> {
         if rows.is_empty() {
             return;
         }
+
         // As after the release of a lock in memory, the next writer of a row must commit after its holder.
-        rows.iter().for_each(|row| self.inner.concurrency.newest_reads().record_read(row));
+        for row in &rows {
+            self.inner.concurrency.newest_reads().record_read(row);
+        }
         request.keys.extend(rows);
         request.keys.sort();
         request.keys.dedup();

@@ -74,15 +74,17 @@ impl<'a> RequestContext<'a> {
 
     /// Lets the replica on `caller` apply a slow prewrite before the session's next statement. Returns the index that
     /// it will reach, or 0 if nothing was sent.
-    pub(super) fn push_commit_index(&self, caller: StoreId, began: Instant) -> u64 {
-        let is_slow = self.inner.clock.now().since(began) >= SLOW_PREWRITE;
-        match is_slow.then(|| self.inner.store.applied(&self.target)).flatten() {
-            Some((view, index)) if view.peer.store != caller && view.region.peer_on(caller).is_some() => {
-                self.inner.store.send_commit_index(caller, vec![self.target.region]);
-                index.0
-            }
-            _ => 0,
+    pub(super) fn push_commit_index(&self, caller: StoreId, started_at: Instant) -> u64 {
+        if self.inner.clock.now().since(started_at) < SLOW_PREWRITE {
+            return 0;
         }
+        let Some((view, index)) = self.inner.store.applied(&self.target) else { return 0 };
+        if view.peer.store == caller || view.region.peer_on(caller).is_none() {
+            return 0;
+        }
+
+        self.inner.store.send_commit_index(caller, vec![self.target.region]);
+        index.0
     }
 
     pub(super) async fn validate_speculation(
@@ -101,6 +103,8 @@ impl<'a> RequestContext<'a> {
         if max_commit_ts > 1 {
             self.prepare_read(Timestamp(max_commit_ts - 1), |_, _| None).await.ok()?.ok()?;
         }
+
+        // Refuse early what would fail anyway, so that the caller has no locks to release.
         let reads: Vec<ReadSet<'_>> = reads.into_iter().map(|reads| self.read_set(reads)).collect::<Option<_>>()?;
         if reads.len().max(locks.len()) > MAX_BARRIER_REGIONS
             || !reads.iter().all(ReadSet::is_current)
@@ -108,14 +112,17 @@ impl<'a> RequestContext<'a> {
         {
             return None;
         }
+
         // The caller's term is from before the locks, so it cannot confirm a hibernating leader after them.
         let witness = (!reads_follow_locks).then_some(caller);
         let validate = || join_all(Vec::from_iter(reads.iter().map(|reads| reads.validate(witness))));
         let grants = join_all(Vec::from_iter(locks.into_iter().map(|locks| self.lock_region_rows(locks))));
         // The first validation only wakes regions while the locks are taken.
         let (grants, _) = join(grants, validate()).await;
+
         let locks = grants.into_iter().map(Option::unwrap_or_default).collect();
-        Some(SpeculationResponse { locks, are_reads_current: !validate().await.contains(&false) })
+        let are_reads_current = !validate().await.contains(&false);
+        Some(SpeculationResponse { locks, are_reads_current })
     }
 
     fn in_region(&self, region: u64, epoch: Option<RegionEpoch>) -> Option<RequestContext<'a>> {
@@ -141,7 +148,9 @@ impl<'a> RequestContext<'a> {
     async fn lock_region_rows(&self, locks: RegionLocks) -> Option<LockRowsResponse> {
         let reply = self.in_region(locks.region_id, locks.epoch)?.lock_rows(locks.request?).await.ok()?;
         let Body::LockRows(mut response) = reply.response.body? else { return None };
-        response.rows.iter_mut().for_each(|row| row.value = Bytes::new());
+        for row in &mut response.rows {
+            row.value = Bytes::new();
+        }
         Some(response)
     }
 }
@@ -156,10 +165,13 @@ impl ReadSet<'_> {
         is_leader && self.is_current()
     }
 
+    /// Returns whether no write of the spans is in flight, or was applied after the index of the caller's replica.
     fn is_current(&self) -> bool {
         let RequestContext { inner, target, .. } = &self.context;
         let index = LogIndex(self.replica.applied_index);
+        // Look at the writes in flight first. One that leaves the flight meanwhile is then among the recent writes.
         let is_idle = self.spans.iter().all(|span| inner.concurrency.in_flight_in(span, Timestamp::MAX).is_none());
+
         let Some((view, applied)) = inner.store.applied(target) else { return false };
         let is_unchanged = applied <= index
             || inner.caches.recent_writes.lock().is_unchanged(target.region, view.term, index, &self.spans)

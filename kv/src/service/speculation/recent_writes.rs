@@ -23,7 +23,10 @@ fn memory_bytes(keys: &[Bytes]) -> usize {
 impl WriteKeys {
     /// Copies sorted keys. Returns `None` if they are too many.
     pub(in crate::service) fn new(keys: &[Bytes]) -> Option<Self> {
-        let mut copy = (memory_bytes(keys) <= MAX_WRITE_BYTES).then(|| Bytes::from(keys.concat()))?;
+        if memory_bytes(keys) > MAX_WRITE_BYTES {
+            return None;
+        }
+        let mut copy = Bytes::from(keys.concat());
         Some(WriteKeys(keys.iter().map(|key| copy.split_to(key.len())).collect()))
     }
 
@@ -57,10 +60,13 @@ pub(in crate::service) struct RecentWrites {
 impl RecentWrites {
     /// Lists a write that was proposed in `term`. `index` is the region's applied index after the write's end.
     pub(super) fn record(&mut self, region: RegionId, term: Term, index: LogIndex, keys: WriteKeys) {
-        let start = self.regions.get(&region).filter(|known| known.term == term).map_or(index, |known| known.start);
+        let start =
+            self.regions.get(&region).filter(|coverage| coverage.term == term).map_or(index, |coverage| coverage.start);
         self.regions.insert(region, Coverage { term, start, end: index });
         self.bytes += memory_bytes(&keys.0);
         self.writes.push_back(Write { region, index, keys });
+
+        // Evict the oldest writes. A region's coverage then starts after them.
         while self.bytes > MAX_BYTES
             && let Some(Write { region, index, keys }) = self.writes.pop_front()
         {
@@ -79,10 +85,12 @@ impl RecentWrites {
 
     /// Returns whether it is certain that no write after `index` has a key in `spans`. This store leads in `term`.
     pub(super) fn is_unchanged(&self, region: RegionId, term: Term, index: LogIndex, spans: &[KeyRange]) -> bool {
-        let Some(coverage) = self.regions.get(&region).filter(|known| known.term == term && known.start <= index)
+        let Some(coverage) =
+            self.regions.get(&region).filter(|coverage| coverage.term == term && coverage.start <= index)
         else {
             return false;
         };
+
         let writes = self.writes.iter().rev().filter(|write| write.region == region);
         let mut later_writes = writes.take_while(|write| write.index > index);
         coverage.end <= index || !later_writes.any(|write| spans.iter().any(|span| write.keys.overlaps(span)))
@@ -115,14 +123,21 @@ mod tests {
         let mut writes = RecentWrites::default();
         record(&mut writes, 2, 1, 10, "a");
         assert!(is_unchanged(&writes, 1, 10) && !is_unchanged(&writes, 1, 9) && !is_unchanged(&writes, 3, 10));
+
         record(&mut writes, 2, 3, 20, "a");
         assert!(!is_unchanged(&writes, 3, 10), "another store has led in between");
+
         writes.record_unlisted(RegionId(2));
         record(&mut writes, 2, 3, 30, "a");
         assert!(!is_unchanged(&writes, 3, 20));
-        (31..100_000).for_each(|index| record(&mut writes, 2, 3, index, "a"));
+
+        for index in 31..100_000 {
+            record(&mut writes, 2, 3, index, "a");
+        }
         assert!(!is_unchanged(&writes, 3, 30) && is_unchanged(&writes, 3, 99_000));
-        (0..100_000).for_each(|index| record(&mut writes, 3, 1, index, "a"));
+        for index in 0..100_000 {
+            record(&mut writes, 3, 1, index, "a");
+        }
         assert!(writes.bytes <= MAX_BYTES && writes.regions.len() == 1);
     }
 }
