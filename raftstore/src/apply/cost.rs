@@ -26,6 +26,7 @@ pub fn is_heavy(entry: &Entry) -> bool {
         COMMAND_PROPOSALS => {
             field.len() <= LIGHT_BYTES && has_only_ops(field, &[OP_PUT, OP_DELETE, OP_DELETE_RANGE, OP_MOVE, OP_MARK])
         }
+        // The command's only other length-delimited field is its region change.
         _ => all_fields(field, |number, _| number != CHANGE_SPLIT),
     };
     entry.get_entry_type() == EntryType::EntryNormal && !all_fields(&entry.data, is_light)
@@ -58,9 +59,13 @@ fn has_only_ops(proposal: &[u8], kinds: &[u32]) -> bool {
 /// Returns whether `message` is well-formed, and `accepts` the number and contents of each length-delimited field.
 fn all_fields(mut message: &[u8], accepts: impl Fn(u32, &[u8]) -> bool) -> bool {
     while !message.is_empty() {
-        match (decode_key(&mut message), decode_varint(&mut message)) {
-            (Ok((_, WireType::Varint)), Ok(_)) => {}
-            (Ok((number, WireType::LengthDelimited)), Ok(length)) => match message.split_at_checked(length as usize) {
+        // The varint after the key is either the field's value or its length.
+        let (Ok((number, wire_type)), Ok(varint)) = (decode_key(&mut message), decode_varint(&mut message)) else {
+            return false;
+        };
+        match wire_type {
+            WireType::Varint => {}
+            WireType::LengthDelimited => match message.split_at_checked(varint as usize) {
                 Some((field, rest)) if accepts(number, field) => message = rest,
                 _ => return false,
             },
@@ -101,6 +106,7 @@ mod tests {
             assert_eq!(is_heavy_proposal(&proposal, proposal.encoded_len()), expected.0);
             assert_eq!(cost(entry(6, 1, vec![(region().epoch, batch)])), expected);
         }
+
         assert_eq!(cost(Entry::default()), (false, true));
         assert_eq!(cost(Entry { data: vec![0x12, 0x7f].into(), ..Entry::default() }), (true, false));
     }

@@ -22,13 +22,16 @@ impl ApplyBatch<'_> {
         if self.ingest_files.is_empty() {
             return Ok(());
         }
-        let new_ops = self.ops.split_off(first_op);
+
+        // This entry's own writes must not become durable before its files, or a replay would apply them twice.
+        let entry_ops = self.ops.split_off(first_op);
         if let Some(position) = previous {
             self.write_apply_state(region, position);
         }
         self.flush()?;
         self.engine.sync()?;
-        self.ops = new_ops;
+
+        self.ops = entry_ops;
         for (cf, ingest) in self.ingest_files.drain(..) {
             self.engine.ingest_file(cf, ingest.file.clone())?;
             self.engine.observer().ingested(&ingest);

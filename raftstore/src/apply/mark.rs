@@ -27,10 +27,13 @@ impl ApplyBatch<'_> {
         if self.check_ids.is_empty() {
             return Ok(());
         }
+
+        // Every replica must hash the state after exactly this entry, so the pending writes go to the engine first.
         if !self.marks_early {
             self.write_apply_state(region, position);
             self.flush()?;
         }
+
         let snapshot = self.engine.snapshot();
         for id in std::mem::take(&mut self.check_ids) {
             // Limit the number of engine snapshots that wait to be hashed. Nothing collects them while the log is

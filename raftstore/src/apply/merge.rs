@@ -29,13 +29,16 @@ impl ApplyBatch<'_> {
         if let Err(message) = merge::check_mergeable(region, &into) {
             return Ok(Err(RegionError { kind: None, message }));
         }
+
         let record = self.read_merge_state(region)?;
         let prepared = Some(Box::new(PreparedMerge { into: into.clone(), at: position }));
         self.write_merge_state(region, MergeState { prepared, ..record });
-        let now = Arc::new(merge::with_next_version(region));
-        self.set_region(region, now.clone());
-        info!(region = now.id.0, index = position.index.0, epoch = %now.epoch, into = into.id.0, "prepared to be merged");
-        Ok(Ok(RegionChange::Merge { region: now, step: MergeStep::Prepared { into } }))
+
+        // The new epoch makes apply refuse every proposal that follows in the log.
+        let new_region = Arc::new(merge::with_next_version(region));
+        self.set_region(region, new_region.clone());
+        info!(region = new_region.id.0, index = position.index.0, epoch = %new_region.epoch, into = into.id.0, "prepared to be merged");
+        Ok(Ok(RegionChange::Merge { region: new_region, step: MergeStep::Prepared { into } }))
     }
 
     /// Applies RollbackMerge: the merge can never commit, so the source region serves requests again.
@@ -48,19 +51,21 @@ impl ApplyBatch<'_> {
         if record.prepared.is_none() {
             return Err(corrupt(region, position, "a merge is rolled back that was not prepared"));
         }
+
         self.write_merge_state(region, MergeState { prepared: None, ..record });
-        let now = Arc::new(merge::with_next_version(region));
-        self.set_region(region, now.clone());
-        info!(region = now.id.0, index = position.index.0, epoch = %now.epoch, "a merge is rolled back");
-        Ok(Ok(RegionChange::Merge { region: now, step: MergeStep::RolledBack }))
+
+        let new_region = Arc::new(merge::with_next_version(region));
+        self.set_region(region, new_region.clone());
+        info!(region = new_region.id.0, index = position.index.0, epoch = %new_region.epoch, "a merge is rolled back");
+        Ok(Ok(RegionChange::Merge { region: new_region, step: MergeStep::RolledBack }))
     }
 
     /// Applies AbandonMerge: advances the target's epoch, so that no merge prepared for the old epoch can commit.
     pub(super) fn abandon_merge(&mut self, region: &mut Arc<Region>, position: Position) -> RegionChangeResult {
-        let now = Arc::new(merge::with_next_version(region));
-        self.set_region(region, now.clone());
-        info!(region = now.id.0, index = position.index.0, epoch = %now.epoch, "a merge into it is abandoned");
-        Ok(RegionChange::Merge { region: now, step: MergeStep::Abandoned })
+        let new_region = Arc::new(merge::with_next_version(region));
+        self.set_region(region, new_region.clone());
+        info!(region = new_region.id.0, index = position.index.0, epoch = %new_region.epoch, "a merge into it is abandoned");
+        Ok(RegionChange::Merge { region: new_region, step: MergeStep::Abandoned })
     }
 
     /// Applies CommitMerge: the target takes over the source's range, and the source's local replica is destroyed.
@@ -72,22 +77,26 @@ impl ApplyBatch<'_> {
     ) -> Result<RegionChangeResult, EngineError> {
         let source = commit.source.ok_or_else(|| corrupt(region, position, "a merge without a source"))?;
         let source = Region::try_from(source).map_err(|e| corrupt(region, position, e))?;
-        let prepared = Position { index: LogIndex(commit.index), term: Term(commit.term) };
-        self.check_source(region, position, &source, prepared)?;
-        let now = merge::merged_region(region, &source)
+        let prepare_position = Position { index: LogIndex(commit.index), term: Term(commit.term) };
+        self.check_source(region, position, &source, prepare_position)?;
+
+        let new_region = merge::merged_region(region, &source)
             .ok_or_else(|| corrupt(region, position, "a merge with no neighbour"))?;
-        let now = Arc::new(now);
+        let new_region = Arc::new(new_region);
+
+        // The source's data stays where it is, and now belongs to the target. Only its metadata goes.
         let peer = source.peer_on(self.store).ok_or_else(|| corrupt(region, position, "the source was never here"))?;
-        let merged = Some((now.id, now.epoch.version));
+        let merged = Some((new_region.id, new_region.epoch.version));
         let tombstone = Tombstone { peer: peer.id, epoch: source.epoch, merged };
         self.ops.extend(tombstone_writes(source.id, tombstone));
         self.pending_regions.lock().remove(&source.id);
         self.merged_sources.lock().insert(source.id);
+
         let record = self.read_merge_state(region)?;
         self.write_merge_state(region, MergeState { absorbed: position, ..record });
-        self.set_region(region, now.clone());
-        info!(region = now.id.0, index = position.index.0, epoch = %now.epoch, source = source.id.0, "merged");
-        Ok(Ok(RegionChange::Merge { region: now, step: MergeStep::Absorbed { source: source.id } }))
+        self.set_region(region, new_region.clone());
+        info!(region = new_region.id.0, index = position.index.0, epoch = %new_region.epoch, source = source.id.0, "merged");
+        Ok(Ok(RegionChange::Merge { region: new_region, step: MergeStep::Absorbed { source: source.id } }))
     }
 
     /// Checks that the source's local replica has applied its PrepareMerge entry and is unchanged since.
@@ -96,20 +105,27 @@ impl ApplyBatch<'_> {
         region: &Region,
         position: Position,
         source: &Region,
-        prepared: Position,
+        prepare_position: Position,
     ) -> Result<(), EngineError> {
-        let wrong =
+        let mismatch =
             |description: &str| corrupt(region, position, format!("it takes over {}, {description}", source.id));
-        let here = self.read_meta(keys::region_key(source.id))?.ok_or_else(|| wrong("which is not here"))?;
-        let here = keys::decode_region(&here).map_err(|e| wrong(&e.to_string()))?;
-        if here != *source {
-            return Err(wrong(&format!("which is of epoch {} here, not of {}", here.epoch, source.epoch)));
+
+        let local_source = self.read_meta(keys::region_key(source.id))?.ok_or_else(|| wrong("which is not here"))?;
+        let local_source = keys::decode_region(&local_source).map_err(|e| wrong(&e.to_string()))?;
+        if local_source != *source {
+            return Err(wrong(&format!("which is of epoch {} here, not of {}", local_source.epoch, source.epoch)));
         }
+
         let apply = self.read_meta(keys::apply_key(source.id))?.ok_or_else(|| wrong("which has no apply state"))?;
         let apply = keys::decode_apply(&apply).map_err(|e| wrong(&e.to_string()))?;
-        let record = self.read_merge_state(source)?.prepared;
-        let fits = record.is_some_and(|p| p.at == prepared && (p.into.id, p.into.epoch) == (region.id, region.epoch));
-        if apply.applied.index >= prepared.index && fits { Ok(()) } else { Err(wrong("which was not prepared for it")) }
+        let prepared_merge = self.read_merge_state(source)?.prepared;
+        let is_prepared_for_target = prepared_merge.is_some_and(|merge| {
+            merge.at == prepare_position && (merge.into.id, merge.into.epoch) == (region.id, region.epoch)
+        });
+        if apply.applied.index < prepare_position.index || !is_prepared_for_target {
+            return Err(mismatch("which was not prepared for it"));
+        }
+        Ok(())
     }
 
     fn read_merge_state(&mut self, region: &Region) -> Result<MergeState, EngineError> {
@@ -120,11 +136,11 @@ impl ApplyBatch<'_> {
 
     fn write_merge_state(&mut self, region: &Region, record: MergeState) {
         let key = keys::merges_key(region.id);
-        self.ops.push(if record.is_empty() {
-            WriteOp::Delete(Cf::Meta, key)
+        if record.is_empty() {
+            self.ops.push(WriteOp::Delete(Cf::Meta, key));
         } else {
-            WriteOp::Put(Cf::Meta, key, keys::encode_merges(&record))
-        });
+            self.ops.push(WriteOp::Put(Cf::Meta, key, keys::encode_merges(&record)));
+        }
     }
 
     /// Reads a record of the `meta` column family, including the changes of this apply batch that are not written yet.

@@ -94,9 +94,10 @@ impl Applier {
     /// Applies tasks in one batch. An error means that the store must stop.
     pub fn run(&self, tasks: Vec<ApplyTask>) -> Result<Vec<ApplyResult>, EngineError> {
         let mut round = ApplyBatch::new(self);
-        let applied = tasks.into_iter().map(|task| round.apply_task(task)).collect::<Result<Vec<_>, _>>()?;
+        let results = tasks.into_iter().map(|task| round.apply_task(task)).collect::<Result<Vec<_>, _>>()?;
         let ops = round.ops;
-        let marked = round.hash_tasks;
+        let hash_tasks = round.hash_tasks;
+
         let mut batch = WriteBatch { ops };
         if self.planted_torn_apply {
             let is_state = |op: &WriteOp| matches!(op, WriteOp::Put(Cf::Meta, ..));
@@ -105,22 +106,24 @@ impl Applier {
             batch = WriteBatch { ops: data };
         }
         self.engine.write(batch)?;
-        if !marked.is_empty() {
-            self.hash_tasks.lock().extend(marked);
+
+        if !hash_tasks.is_empty() {
+            self.hash_tasks.lock().extend(hash_tasks);
         }
+
         // Destroying a replica and splitting a region both need an engine sync.
         //
         // The tombstone must be durable before the log is deleted, or the replica could return as a voter that forgot
         // its votes. A split must be durable before the new replica sends messages, or a crash could lose that replica
         // along with the votes and acknowledgements that it has given.
-        let to_be_durable = |done: &ApplyResult| match done {
+        let needs_sync = |result: &ApplyResult| match result {
             ApplyResult::Destroyed(_) => true,
             ApplyResult::Entries { outcomes, .. } => self.syncs_births && outcomes.iter().any(creates_replica),
         };
-        if applied.iter().any(to_be_durable) {
+        if results.iter().any(needs_sync) {
             self.engine.sync()?;
         }
-        Ok(applied)
+        Ok(results)
     }
 }
 
@@ -190,11 +193,14 @@ impl<'a> ApplyBatch<'a> {
                 return Ok(ApplyResult::Destroyed(region.id));
             }
         };
+
+        // The region was merged away, and an apply state written now would outlive its tombstone.
         if self.merged_sources.lock().contains(&region.id) {
             let last = entries.last().expect("a task has entries");
             let position = Position { index: LogIndex(last.index), term: Term(last.term) };
             return Ok(ApplyResult::Entries { region: region.id, position, outcomes: Vec::new() });
         }
+
         let mut outcomes = Vec::<EntryOutcome>::with_capacity(entries.len());
         for entry in &entries {
             let first_op = self.ops.len();
@@ -203,6 +209,8 @@ impl<'a> ApplyBatch<'a> {
             self.take_hash_snapshots(&region, outcome.position)?;
             outcomes.push(outcome);
         }
+
+        // The applied index is in the same batch as the data, so a crash keeps both or neither.
         let position = outcomes.last().expect("a task has entries").position;
         self.write_apply_state(&region, position);
         Ok(ApplyResult::Entries { region: region.id, position, outcomes })
@@ -231,8 +239,9 @@ impl<'a> ApplyBatch<'a> {
     fn latest_region(&mut self, region: Arc<Region>) -> Arc<Region> {
         let mut pending_regions = self.pending_regions.lock();
         match pending_regions.get(&region.id) {
-            Some(ahead) if ahead.epoch > region.epoch => ahead.clone(),
+            Some(pending) if pending.epoch > region.epoch => pending.clone(),
             Some(_) => {
+                // `StoreCore` has caught up, so the applier's copy is no longer needed.
                 pending_regions.remove(&region.id);
                 region
             }
@@ -245,6 +254,7 @@ impl<'a> ApplyBatch<'a> {
         let mut outcome = EntryOutcome { position, proposals: Vec::new(), change: None };
         match entry.get_entry_type() {
             EntryType::EntryConfChangeV2 => outcome.change = Some(self.apply_conf_change(region, position, entry)?),
+            // A new leader's first entry is empty.
             EntryType::EntryNormal if entry.data.is_empty() => {}
             EntryType::EntryNormal => self.apply_command(region, entry, &mut outcome)?,
             EntryType::EntryConfChange => {
@@ -266,29 +276,41 @@ impl<'a> ApplyBatch<'a> {
             let reason = format!("format {}, this version knows {COMMAND_FORMAT}", command.format);
             return Err(corrupt(region, position, reason));
         }
+
         for proposal in command.proposals {
-            let checked = self.check_term_and_epoch(region, position, proposal.epoch, proposal.term);
-            let keys = || if self.trusts_any_epoch { Ok(()) } else { check_keys(region, &proposal.ops) };
-            outcome.proposals.push(match checked.and_then(|()| keys()) {
-                Err(refusal) => Err(refusal),
-                Ok(()) => {
-                    for op in proposal.ops {
-                        self.apply_op(op).map_err(|e| match e {
-                            EngineError::Corrupt(reason) => corrupt(region, position, reason),
-                            other => other,
-                        })?;
-                    }
-                    Ok(())
+            let verdict = self.check_proposal(region, position, &proposal);
+            if verdict.is_ok() {
+                for op in proposal.ops {
+                    self.apply_op(op).map_err(|e| match e {
+                        EngineError::Corrupt(reason) => corrupt(region, position, reason),
+                        other => other,
+                    })?;
                 }
-            });
+            }
+            outcome.proposals.push(verdict);
         }
+
         if let Some(change) = command.change {
             outcome.change = Some(self.apply_region_change(region, position, change)?);
         }
         Ok(())
     }
 
-    /// Checks a proposal's term and epoch again at apply time.
+    /// Checks a proposal again at apply time, because the region may have changed since it was proposed.
+    fn check_proposal(
+        &self,
+        region: &Region,
+        position: Position,
+        proposal: &wire::Proposal,
+    ) -> Result<(), RegionError> {
+        self.check_term_and_epoch(region, position, proposal.epoch, proposal.term)?;
+        if self.trusts_any_epoch {
+            return Ok(());
+        }
+        check_keys(region, &proposal.ops)
+    }
+
+    /// Checks that an entry is applied in the term and the epoch in which it was proposed.
     fn check_term_and_epoch(
         &self,
         region: &Region,
@@ -306,33 +328,18 @@ impl<'a> ApplyBatch<'a> {
     }
 
     fn apply_op(&mut self, op: wire::Op) -> Result<(), EngineError> {
-        let column_family =
-            |cf: i32| Cf::try_from(cf).map_err(|_| EngineError::Corrupt(format!("column family {cf} is not known")));
         match op.kind {
             Some(Kind::Put(put)) => self.ops.push(WriteOp::Put(column_family(put.cf)?, put.key, put.value)),
             Some(Kind::Delete(delete)) => self.ops.push(WriteOp::Delete(column_family(delete.cf)?, delete.key)),
             Some(Kind::DeleteRange(range)) => {
+                // A run that crosses an end of the range must lose only its locks inside the range.
                 if range.cf() == Cf::Lock {
                     let borders = [&range.start_key, &range.end_key].into_iter().filter(|key| !key.is_empty());
                     self.cut_runs(&Vec::from_iter(borders.cloned()))?;
                 }
                 self.ops.push(WriteOp::DeleteRange(column_family(range.cf)?, range.start_key, range.end_key));
             }
-            Some(Kind::Move(m)) => {
-                let from = (column_family(m.from_cf)?, m.from_key);
-                let to = (column_family(m.to_cf)?, m.to_key);
-                let value = self.read_value(&from)?;
-                let value = value.ok_or_else(|| EngineError::Corrupt("a move of a value that is not there".into()))?;
-                let offset = usize::try_from(m.offset).unwrap_or(usize::MAX);
-                let rest = value
-                    .get(offset..)
-                    .ok_or_else(|| EngineError::Corrupt("a move of a value that is too short".into()))?;
-                let mut moved = BytesMut::with_capacity(m.prefix.len() + rest.len());
-                moved.put_slice(&m.prefix);
-                moved.put_slice(rest);
-                self.ops.push(WriteOp::Delete(from.0, from.1));
-                self.ops.push(WriteOp::Put(to.0, to.1, moved.freeze()));
-            }
+            Some(Kind::Move(op)) => self.apply_move(op)?,
             Some(Kind::Ingest(ingest)) => self.ingest_files.push((column_family(ingest.cf)?, ingest)),
             Some(Kind::Unpack(unpack)) => {
                 if let Some(run) = self.read_run(&unpack.key)? {
@@ -340,7 +347,9 @@ impl<'a> ApplyBatch<'a> {
                 }
             }
             Some(Kind::DissolveRun(op)) => {
-                self.ops.extend(self.read_run(&op.key)?.iter().flat_map(|run| run.dissolve(&op.omitted_keys)))
+                if let Some(run) = self.read_run(&op.key)? {
+                    self.ops.extend(run.dissolve(&op.omitted_keys));
+                }
             }
             Some(Kind::Mark(mark)) => self.check_ids.push(mark.id),
             None => return Err(EngineError::Corrupt("an operation that this version does not know".into())),
@@ -348,28 +357,29 @@ impl<'a> ApplyBatch<'a> {
         Ok(())
     }
 
+    /// Moves a value to another key, and replaces its first bytes by a prefix.
+    fn apply_move(&mut self, op: wire::Move) -> Result<(), EngineError> {
+        let from = (column_family(op.from_cf)?, op.from_key);
+        let to_cf = column_family(op.to_cf)?;
+        let value = self.read_value(&from)?;
+        let value = value.ok_or_else(|| EngineError::Corrupt("a move of a value that is not there".into()))?;
+
+        let offset = usize::try_from(op.offset).unwrap_or(usize::MAX);
+        let rest =
+            value.get(offset..).ok_or_else(|| EngineError::Corrupt("a move of a value that is too short".into()))?;
+        let mut new_value = BytesMut::with_capacity(op.prefix.len() + rest.len());
+        new_value.put_slice(&op.prefix);
+        new_value.put_slice(rest);
+
+        let (from_cf, from_key) = from;
+        self.ops.push(WriteOp::Delete(from_cf, from_key));
+        self.ops.push(WriteOp::Put(to_cf, op.to_key, new_value.freeze()));
+        Ok(())
+    }
+
     /// Returns a key's value, including the writes of this apply batch that have not reached the engine yet.
     fn read_value(&mut self, key: &(Cf, Bytes)) -> Result<Option<Bytes>, EngineError> {
-        for op in &self.ops[self.indexed_ops..] {
-            match op {
-                WriteOp::Put(cf, k, v) => {
-                    self.pending.insert((*cf, k.clone()), Some(v.clone()));
-                }
-                WriteOp::Delete(cf, k) => {
-                    self.pending.insert((*cf, k.clone()), None);
-                }
-                WriteOp::DeleteRange(cf, start, end) => {
-                    // Mark this batch's earlier writes inside the range as deleted. Also remember the range, so that
-                    // later reads in this batch do not find the deleted keys in the engine.
-                    self.pending
-                        .iter_mut()
-                        .filter(|((c, k), _)| c == cf && k >= start && (end.is_empty() || k < end))
-                        .for_each(|(_, v)| *v = None);
-                    self.deleted.push((*cf, start.clone(), end.clone()));
-                }
-            }
-        }
-        self.indexed_ops = self.ops.len();
+        self.index_new_ops();
         if let Some(value) = self.pending.get(key) {
             return Ok(value.clone());
         }
@@ -379,40 +389,78 @@ impl<'a> ApplyBatch<'a> {
         self.base_snapshot.get_or_init(|| self.engine.snapshot()).get(key.0, &key.1)
     }
 
+    /// Brings `pending` and `deleted` up to date with `ops`. Only reads call it, so a batch without reads pays nothing.
+    fn index_new_ops(&mut self) {
+        for op in &self.ops[self.indexed_ops..] {
+            match op {
+                WriteOp::Put(cf, key, value) => {
+                    self.pending.insert((*cf, key.clone()), Some(value.clone()));
+                }
+                WriteOp::Delete(cf, key) => {
+                    self.pending.insert((*cf, key.clone()), None);
+                }
+                WriteOp::DeleteRange(cf, start, end) => {
+                    // Mark this batch's earlier writes inside the range as deleted. Also remember the range, so that
+                    // later reads in this batch do not find the deleted keys in the engine.
+                    for ((pending_cf, key), value) in &mut self.pending {
+                        if pending_cf == cf && key >= start && (end.is_empty() || key < end) {
+                            *value = None;
+                        }
+                    }
+                    self.deleted.push((*cf, start.clone(), end.clone()));
+                }
+            }
+        }
+
+        self.indexed_ops = self.ops.len();
+    }
+
     /// Returns whether a range deletion in the current apply batch covers the key.
     fn is_range_deleted(&self, (cf, key): &(Cf, Bytes)) -> bool {
-        self.deleted.iter().any(|(c, start, end)| c == cf && start <= key && (end.is_empty() || key < end))
+        self.deleted
+            .iter()
+            .any(|(range_cf, start, end)| range_cf == cf && start <= key && (end.is_empty() || key < end))
     }
+}
+
+/// Decodes the column family of an operation.
+fn column_family(number: i32) -> Result<Cf, EngineError> {
+    Cf::try_from(number).map_err(|_| EngineError::Corrupt(format!("column family {number} is not known")))
 }
 
 /// Checks that all operations stay inside the region's range and do not touch the store's metadata.
 pub(crate) fn check_keys(region: &Region, ops: &[wire::Op]) -> Result<(), RegionError> {
-    let key_in = |cf: i32, key: &[u8]| {
-        let users = cf == Cf::Data as i32 || cf == Cf::Lock as i32;
-        if users && region.range.contains(key) { Ok(()) } else { Err(RegionError::key_not_in_region(key, region)) }
+    let check_key = |cf: i32, key: &[u8]| {
+        let is_user_cf = cf == Cf::Data as i32 || cf == Cf::Lock as i32;
+        if !is_user_cf || !region.range.contains(key) {
+            return Err(RegionError::key_not_in_region(key, region));
+        }
+        Ok(())
     };
+
     for op in ops {
         match &op.kind {
-            Some(Kind::Put(put)) => key_in(put.cf, &put.key)?,
-            Some(Kind::Delete(delete)) => key_in(delete.cf, &delete.key)?,
+            Some(Kind::Put(put)) => check_key(put.cf, &put.key)?,
+            Some(Kind::Delete(delete)) => check_key(delete.cf, &delete.key)?,
             Some(Kind::DeleteRange(range)) => {
-                key_in(range.cf, &range.start_key)?;
-                let ends = !range.end_key.is_empty() || region.range.end.is_empty();
-                let inside = region.range.end.is_empty() || range.end_key <= region.range.end;
-                if !ends || !inside {
+                check_key(range.cf, &range.start_key)?;
+                // An empty end key stands for the end of all keys.
+                let ends_inside =
+                    region.range.end.is_empty() || (!range.end_key.is_empty() && range.end_key <= region.range.end);
+                if !ends_inside {
                     return Err(RegionError::key_not_in_region(&range.end_key, region));
                 }
             }
-            Some(Kind::Move(m)) => {
-                key_in(m.from_cf, &m.from_key)?;
-                key_in(m.to_cf, &m.to_key)?;
+            Some(Kind::Move(move_op)) => {
+                check_key(move_op.from_cf, &move_op.from_key)?;
+                check_key(move_op.to_cf, &move_op.to_key)?;
             }
             Some(Kind::Ingest(ingest)) => {
-                key_in(ingest.cf, &ingest.first_key)?;
-                key_in(ingest.cf, &ingest.last_key)?;
+                check_key(ingest.cf, &ingest.first_key)?;
+                check_key(ingest.cf, &ingest.last_key)?;
             }
             Some(Kind::Unpack(wire::Unpack { key, .. }) | Kind::DissolveRun(wire::DissolveRun { key, .. })) => {
-                key_in(Cf::Lock as i32, key)?
+                check_key(Cf::Lock as i32, key)?
             }
             Some(Kind::Mark(_)) => {}
             None => {
@@ -499,6 +547,7 @@ mod tests {
         let no_op = Entry { index: 6, term: 6, ..Entry::default() };
         let entries = vec![no_op, entry(7, 6, vec![(epoch, put("c", "1")), (epoch, put("d", "2"))])];
         let outcomes = fixture.outcomes(entries);
+
         assert_eq!(outcomes[1].position, Position { index: LogIndex(7), term: Term(6) });
         assert_eq!(outcomes.iter().map(|o| o.proposals.len()).collect::<Vec<_>>(), [0, 2]);
         assert_eq!((fixture.get(Cf::Data, "c"), fixture.get(Cf::Data, "d")), (Some("1".into()), Some("2".into())));
@@ -514,11 +563,13 @@ mod tests {
         let wide = batch(|b| b.delete_range(Cf::Data, "c".into(), Bytes::new()));
         let proposals =
             vec![(old, put("c", "1")), (now, put("z", "1")), (now, meta), (now, wide), (now, put("d", "2"))];
+
         let outcomes = fixture.outcomes(vec![entry(6, 6, proposals)]);
         let ok: Vec<_> = outcomes[0].proposals.iter().map(Result::is_ok).collect();
         assert_eq!(ok, [false, false, false, false, true]);
         assert_eq!((fixture.get(Cf::Data, "c"), fixture.get(Cf::Meta, "c")), (None, None));
         assert_eq!(fixture.get(Cf::Data, "d"), Some("2".into()));
+
         let mut stale = entry(7, 6, vec![(now, put("e", "1"))]);
         stale.term = 7;
         assert!(fixture.outcomes(vec![stale])[0].proposals[0].is_err(), "proposed in another term");
@@ -534,6 +585,7 @@ mod tests {
         fixture.apply(vec![entry(6, 6, vec![(epoch, lock.clone())])]).unwrap();
         fixture.apply(vec![entry(7, 6, vec![(epoch, commit("d"))])]).unwrap();
         assert_eq!((fixture.get(Cf::Data, "d"), fixture.get(Cf::Lock, "c")), (Some(">value".into()), None));
+
         // Lock a key, commit, lock it again and commit again, all in one batch of applied entries.
         let twice = vec![(epoch, lock.clone()), (epoch, commit("e")), (epoch, lock), (epoch, commit("f"))];
         fixture.apply(vec![entry(8, 6, twice)]).unwrap();
@@ -563,6 +615,7 @@ mod tests {
             b.move_value((Cf::Lock, "c".into()), 4, (Cf::Data, "d".into()), "".into());
         });
         let garbage = Entry { index: 6, term: 6, data: vec![0xff; 9].into(), ..Entry::default() };
+
         let hopeless = [
             entry(6, 6, vec![(epoch, missing)]),
             unknown_format,

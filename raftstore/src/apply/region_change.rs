@@ -34,6 +34,7 @@ impl ApplyBatch<'_> {
         if let Err(refusal) = self.check_term_and_epoch(region, position, change.epoch, change.term) {
             return Ok(Err(refusal));
         }
+
         match kind {
             Kind::Split(split) => self.apply_split(region, position, split),
             Kind::PrepareMerge(prepare) => self.prepare_merge(region, position, prepare),
@@ -54,6 +55,8 @@ impl ApplyBatch<'_> {
             Err(message) => return Ok(Err(RegionError { kind: None, message })),
         };
         let regions: Vec<_> = planned.into_iter().map(Arc::new).collect();
+
+        // No run may cross a region's border, so cut them in the batch that creates the borders.
         self.cut_runs(&Vec::from_iter(regions[1..].iter().map(|new| new.range.start.clone())))?;
         let mut born = Vec::new();
         for new in &regions[1..] {
@@ -61,6 +64,7 @@ impl ApplyBatch<'_> {
                 born.push(new.id);
             }
         }
+
         self.set_region(region, regions[0].clone());
         info!(region = region.id.0, index = position.index.0, new = ?regions[1..].iter().map(|r| r.id.0).collect::<Vec<_>>(), "split");
         Ok(Ok(RegionChange::Split { regions, born }))
@@ -71,14 +75,16 @@ impl ApplyBatch<'_> {
     /// data instead.
     fn create_split_replica(&mut self, new: &Region, position: Position) -> Result<bool, EngineError> {
         let peer = new.peer_on(self.store);
-        let before = self.base_snapshot.get_or_init(|| self.engine.snapshot());
-        if before.get(Cf::Meta, &keys::region_key(new.id))?.is_some() {
+        let snapshot = self.base_snapshot.get_or_init(|| self.engine.snapshot());
+        if snapshot.get(Cf::Meta, &keys::region_key(new.id))?.is_some() {
             return Err(corrupt(new, position, "it is split off here and exists already"));
         }
-        if peer.is_none() || before.get(Cf::Meta, &keys::tombstone_key(new.id))?.is_some() {
+
+        if peer.is_none() || snapshot.get(Cf::Meta, &keys::tombstone_key(new.id))?.is_some() {
             self.ops.extend(clear_range_ops(new));
             return Ok(false);
         }
+
         let apply = ApplyState { applied: INITIAL, commit: INITIAL.index };
         self.ops.push(WriteOp::Put(Cf::Meta, keys::region_key(new.id), keys::encode_region(new)));
         self.ops.push(WriteOp::Put(Cf::Meta, keys::apply_key(new.id), keys::encode_apply(apply)));
@@ -93,22 +99,25 @@ impl ApplyBatch<'_> {
     ) -> Result<RegionChangeResult, EngineError> {
         let change = message::decode_conf_change(&entry.data).map_err(|e| corrupt(region, position, e))?;
         let context = wire::Membership::decode(entry.context.clone()).map_err(|e| corrupt(region, position, e))?;
+
         if let Err(refusal) = self.check_term_and_epoch(region, position, context.epoch, context.term) {
             return Ok(Err(refusal));
         }
+
         let peers = context.peers.into_iter().map(Peer::try_from).collect::<Result<Vec<_>, _>>();
         let peers = peers.map_err(|e| corrupt(region, position, e))?;
-        let now = Arc::new(membership::with_peers(region, peers));
-        self.set_region(region, now.clone());
-        info!(region = now.id.0, index = position.index.0, epoch = %now.epoch, peers = ?now.peers, "the membership changes");
-        Ok(Ok(RegionChange::Peers { region: now, change }))
+
+        let new_region = Arc::new(membership::with_peers(region, peers));
+        self.set_region(region, new_region.clone());
+        info!(region = new_region.id.0, index = position.index.0, epoch = %new_region.epoch, peers = ?new_region.peers, "the membership changes");
+        Ok(Ok(RegionChange::Peers { region: new_region, change }))
     }
 
-    /// Replaces the region's metadata by `now`, both on disk and for later entries.
-    pub(super) fn set_region(&mut self, region: &mut Arc<Region>, now: Arc<Region>) {
-        self.ops.push(WriteOp::Put(Cf::Meta, keys::region_key(now.id), keys::encode_region(&now)));
-        self.pending_regions.lock().insert(now.id, now.clone());
-        *region = now;
+    /// Replaces the region's metadata by `new_region`, both on disk and for later entries.
+    pub(super) fn set_region(&mut self, region: &mut Arc<Region>, new_region: Arc<Region>) {
+        self.ops.push(WriteOp::Put(Cf::Meta, keys::region_key(new_region.id), keys::encode_region(&new_region)));
+        self.pending_regions.lock().insert(new_region.id, new_region.clone());
+        *region = new_region;
     }
 }
 
@@ -192,6 +201,7 @@ mod tests {
         let fixture = Fixture::new();
         let before = region().epoch;
         let after = Epoch { version: before.version + 1, ..before };
+
         let outcomes = fixture.apply(vec![split(6, before, "g", 7), put(7, before, "c"), put(8, after, "c")]);
         assert!(matches!(&outcomes[0].change, Some(Ok(RegionChange::Split { born, .. })) if *born == [RegionId(7)]));
         assert_eq!((outcomes[1].proposals[0].is_ok(), outcomes[2].proposals[0].is_ok()), (false, true));
@@ -199,6 +209,7 @@ mod tests {
         assert_eq!(fixture.stored(7).unwrap().range, KeyRange::new("g", "m"));
         let apply = fixture.engine.snapshot().get(Cf::Meta, &keys::apply_key(RegionId(7))).unwrap().unwrap();
         assert_eq!(keys::decode_apply(&apply).unwrap().applied, INITIAL);
+
         // The store's Raft state machine may not know of the split yet, so its next task still carries the old
         // metadata.
         let outcomes = fixture.apply(vec![put(9, after, "h"), split(10, before, "d", 8)]);
@@ -213,6 +224,7 @@ mod tests {
         fixture.put(Cf::Meta, &keys::tombstone_key(RegionId(7)), &keys::encode_tombstone(tombstone));
         fixture.put(Cf::Data, b"c", b"1");
         fixture.put(Cf::Data, b"h", b"1");
+
         let outcomes = fixture.apply(vec![split(6, region().epoch, "g", 7)]);
         assert!(matches!(&outcomes[0].change, Some(Ok(RegionChange::Split { born, .. })) if born.is_empty()));
         assert_eq!((fixture.stored(7), fixture.has(Cf::Data, b"h"), fixture.has(Cf::Data, b"c")), (None, false, true));
@@ -229,11 +241,13 @@ mod tests {
         };
         let mut entry = Entry { index: 6, term: 6, context: context.encode_to_vec().into(), ..Entry::default() };
         entry.set_entry_type(EntryType::EntryConfChangeV2);
+
         let outcomes = fixture.apply(vec![entry.clone()]);
         assert!(matches!(&outcomes[0].change, Some(Ok(RegionChange::Peers { .. }))));
         assert_eq!(fixture.stored(2).unwrap().epoch, Epoch { conf_ver: 2, version: 3 });
         entry.index = 7;
         assert!(matches!(fixture.apply(vec![entry])[0].change, Some(Err(_))), "its epoch is over");
+
         fixture.put(Cf::Lock, b"c", b"1");
         let tombstone = Tombstone { peer: PeerId(1), epoch: Epoch { conf_ver: 2, version: 3 }, merged: None };
         let task = ApplyTask { region: Arc::new(region()), work: ApplyWork::Destroy(tombstone) };

@@ -67,15 +67,19 @@ impl ApplyRouter {
     pub fn route(&mut self, tasks: Vec<ApplyTask>, is_heavy: impl Fn(&Entry) -> bool) -> RoutedTasks {
         let is_light =
             |task: &ApplyTask| matches!(&task.work, ApplyWork::Entries(entries) if !entries.iter().any(&is_heavy));
+        // The common case: all tasks are light, and none has to wait.
         if tasks.iter().all(|task| !self.regions.contains_key(&task.region.id) && is_light(task)) {
             return RoutedTasks { inline: tasks, background: Vec::new() };
         }
+
         let mut routed = RoutedTasks::default();
         for task in tasks {
+            // A task without entries destroys a replica, which needs an engine sync.
             let ApplyWork::Entries(entries) = &task.work else {
                 self.route_heavy(task, &mut routed);
                 continue;
             };
+            // Each heavy entry forms a chunk of its own.
             for entries in entries.chunk_by(|first, second| !is_heavy(first) && !is_heavy(second)) {
                 let part = ApplyTask { region: task.region.clone(), work: ApplyWork::Entries(entries.to_vec()) };
                 if is_heavy(&entries[0]) {
@@ -94,6 +98,7 @@ impl ApplyRouter {
     fn route_heavy(&mut self, task: ApplyTask, routed: &mut RoutedTasks) {
         self.backlog_bytes += task_bytes(&task);
         let backlog = self.regions.entry(task.region.id).or_default();
+        // The region's waiting light entries come earlier in its log, so they go first.
         for task in backlog.waiting_tasks.drain(..).chain([task]) {
             backlog.background_tasks += 1;
             self.background.push_back((task.region.id, task_bytes(&task)));
@@ -106,6 +111,7 @@ impl ApplyRouter {
     pub fn finish_oldest(&mut self, unrouted_tasks: &mut Vec<ApplyTask>) {
         let (region, bytes) = self.background.pop_front().expect("a result has a task");
         self.backlog_bytes -= bytes;
+
         let backlog = self.regions.get_mut(&region).expect("a region with a task has a backlog");
         backlog.background_tasks -= 1;
         if backlog.background_tasks == 0 {
@@ -179,7 +185,9 @@ mod tests {
         let work = ApplyWork::Destroy(Tombstone { peer: PeerId(1), epoch: Epoch::default(), merged: None });
         assert_eq!(route(&mut router, vec![task(1, "A b c D e")]), ["", "A bc D"]);
         assert_eq!(route(&mut router, vec![ApplyTask { region: region().into(), work }]), ["", "e destroy"]);
-        (0..5).for_each(|_| router.finish_oldest(&mut Vec::new()));
+        for _ in 0..5 {
+            router.finish_oldest(&mut Vec::new());
+        }
         assert!(router.is_idle() && router.regions.is_empty() && router.backlog_bytes == 0);
     }
 

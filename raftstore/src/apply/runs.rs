@@ -23,9 +23,11 @@ impl ApplyBatch<'_> {
 
     /// Cuts the runs that cross one of the sorted `borders`.
     pub(super) fn cut_runs(&mut self, borders: &[Bytes]) -> Result<(), EngineError> {
+        // The candidates are the runs in the engine that may cross a border, and those that this batch has written.
         let index = self.base_snapshot.get_or_init(|| self.engine.snapshot()).runs();
         let old_keys = borders.iter().flat_map(|border| index.overlapping(border, border)).map(|run| run.key.clone());
         let new_keys = self.ops.iter().filter_map(Run::written_by).map(|run| run.key);
+
         for key in BTreeSet::from_iter(old_keys.chain(new_keys)) {
             // The index may differ between replicas, so only the run itself decides.
             let crosses = |run: &Run| borders.iter().any(|border| run.first_key() < border && *border <= run.key);

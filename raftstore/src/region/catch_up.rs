@@ -22,16 +22,16 @@ use crate::{
     snapshot::{InstallTask, MergedSource, Outcome, SnapshotMeta},
 };
 
-/// Checks that a received snapshot is newer than the local replica, whose metadata is `here` and whose applied index is
+/// Checks that a received snapshot is newer than the local replica, whose metadata is `local_region` and whose applied index is
 /// `applied`. Fails with the reason if it is not.
-pub(crate) fn check_newer(content: &SnapshotMeta, here: &proto::Region, applied: LogIndex) -> Result<(), String> {
-    let reported_epoch = content.region.epoch;
-    let known_epoch = here.epoch;
-    if reported_epoch.conf_ver < known_epoch.conf_ver || reported_epoch.version < known_epoch.version {
-        return Err(format!("its epoch is {reported_epoch}, this replica's is {known_epoch}"));
+pub(crate) fn check_newer(meta: &SnapshotMeta, local_region: &proto::Region, applied: LogIndex) -> Result<(), String> {
+    let snapshot_epoch = meta.region.epoch;
+    let local_epoch = local_region.epoch;
+    if snapshot_epoch.conf_ver < local_epoch.conf_ver || snapshot_epoch.version < local_epoch.version {
+        return Err(format!("its epoch is {snapshot_epoch}, this replica's is {local_epoch}"));
     }
-    if content.position.index <= applied {
-        return Err(format!("it ends at {}, this replica has applied {applied}", content.position.index));
+    if meta.position.index <= applied {
+        return Err(format!("it ends at {}, this replica has applied {applied}", meta.position.index));
     }
     Ok(())
 }
@@ -40,18 +40,24 @@ impl Replica {
     /// Starts building a snapshot if raft-rs asked for one that was not available.
     pub(super) fn request_snapshot_build(&mut self, out: &mut Outbox) {
         let peers = self.node.store().take_wants_snapshot();
-        let takes = |peer| self.region.peer(peer).is_none_or(|peer| !out.snapshots.full_stores.contains(&peer.store));
-        if peers.into_iter().any(takes) && self.snapshots.request_build(self.applied.index, &mut out.snapshots) {
+        let has_room =
+            |peer| self.region.peer(peer).is_none_or(|peer| !out.snapshots.full_stores.contains(&peer.store));
+        if !peers.into_iter().any(has_room) {
+            return;
+        }
+
+        let replaces_older = self.snapshots.request_build(self.applied.index, &mut out.snapshots);
+        if replaces_older {
             self.node.mut_store().offer(None);
         }
     }
 
     /// Offers a newly built snapshot to raft-rs, which sends it after the peer's next heartbeat response.
     pub(crate) fn on_snapshot_built(&mut self, id: SnapshotId, result: Result<SnapshotMeta, String>, out: &mut Outbox) {
-        let index = result.as_ref().ok().map(|content| content.position.index);
+        let index = result.as_ref().ok().map(|meta| meta.position.index);
         let may_send = self.snapshots.on_build_finished(id, index, &mut out.snapshots);
         match result {
-            Ok(content) if may_send => self.node.mut_store().offer(Some(content.to_raft())),
+            Ok(meta) if may_send => self.node.mut_store().offer(Some(meta.to_raft())),
             Ok(_) => {}
             Err(_) => self.node.mut_store().offer(None),
         }
@@ -60,13 +66,13 @@ impl Replica {
     /// Passes a MsgSnapshot to the snapshot transport, which also sends the files.
     pub(super) fn send_snapshot(&mut self, message: Message, now: Instant, out: &mut Outbox) {
         let peer = PeerId(message.to);
-        let sent = match self.wrap_message(message, now) {
+        let is_sending = match self.wrap_message(message, now) {
             Some((to, envelope)) if !out.snapshots.full_stores.contains(&to) => {
                 self.snapshots.send(peer, to, envelope, &mut out.snapshots)
             }
             _ => false,
         };
-        if !sent {
+        if !is_sending {
             self.node.report_snapshot(peer.0, SnapshotStatus::Failure);
         }
     }
@@ -74,6 +80,7 @@ impl Replica {
     /// Reports the outcome of a snapshot transfer to raft-rs.
     pub(crate) fn on_snapshot_sent(&mut self, id: SnapshotId, peer: PeerId, outcome: Outcome) {
         self.snapshots.on_transfer_finished(id, peer);
+
         let region = self.region.id.0;
         let to = peer.0;
         let status = match outcome {
@@ -93,43 +100,49 @@ impl Replica {
     /// accepted.
     pub(crate) fn on_snapshot_received(&mut self, now: Instant, arrived: ArrivedSnapshot, out: &mut Outbox) -> bool {
         self.wake();
-        let content = self.accept_snapshot(&arrived.message);
-        let is_accepted = content.is_ok();
-        match content {
-            Ok(content) => self.snapshots.on_accepted(content, arrived.folder),
+
+        let result = self.accept_snapshot(&arrived.message);
+        let is_accepted = result.is_ok();
+        match result {
+            Ok(meta) => self.snapshots.on_accepted(meta, arrived.folder),
             Err(reason) => {
                 info!(region = self.region.id.0, peer = self.peer.id.0, reason, "a snapshot is not taken");
                 out.snapshots.discard_received(arrived.folder);
             }
         }
+
         self.handle_role_change(now, out);
         is_accepted
     }
 
     fn accept_snapshot(&mut self, envelope: &wire::RaftMessage) -> Result<SnapshotMeta, String> {
-        let (message, content) = message::decode_snapshot(envelope).map_err(|refused| refused.to_string())?;
-        let own_peer = content.region.peer(self.peer.id).filter(|peer| peer.store == self.peer.store);
-        let sender = content.region.peer(PeerId(message.from)).or_else(|| self.region.peer(PeerId(message.from)));
+        let (message, meta) = message::decode_snapshot(envelope).map_err(|reason| reason.to_string())?;
+
+        let own_peer = meta.region.peer(self.peer.id).filter(|peer| peer.store == self.peer.store);
+        let sender = meta.region.peer(PeerId(message.from)).or_else(|| self.region.peer(PeerId(message.from)));
         if message.to != self.peer.id.0 || own_peer.is_none() || sender.is_none() {
             return Err("it is not between peers of its region".into());
         }
-        check_newer(&content, &self.region, self.applied.index)?;
+
+        check_newer(&meta, &self.region, self.applied.index)?;
         if self.snapshots.is_installing() {
             return Err("another one is being taken".into());
         }
-        if self.has_prepared_merge() && content.region.epoch.version == self.region.epoch.version {
+        if self.has_prepared_merge() && meta.region.epoch.version == self.region.epoch.version {
             return Err("this replica waits for its end by a merge".into());
         }
-        if self.commit_merge_wait().is_some() || self.needs_merge_before_snapshot(content.merges.absorbed) {
+        if self.commit_merge_wait().is_some() || self.needs_merge_before_snapshot(meta.merges.absorbed) {
             return Err("this replica has a merge to apply first".into());
         }
         if self.is_leader() && message.term <= self.node.raft.term {
             return Err("this replica leads".into());
         }
-        let index = content.position.index.0;
+
+        // raft-rs ignores a snapshot whose last entry is in the log already, so check that it has kept this one.
+        let index = meta.position.index.0;
         self.node.step(message).map_err(|e| e.to_string())?;
         match self.node.snap() {
-            Some(pending) if pending.get_metadata().index == index => Ok(content),
+            Some(pending) if pending.get_metadata().index == index => Ok(meta),
             _ => Err("the log can do without it".into()),
         }
     }
@@ -137,23 +150,27 @@ impl Replica {
     /// Returns whether raft-rs's next `Ready` must wait until a received snapshot is installed. Also starts that
     /// installation, once the replica's pending log writes and apply tasks have finished.
     pub(super) fn waits_for_snapshot(&mut self, out: &mut Outbox) -> bool {
-        let still = self.applied.index == self.write_progress.applying_index
+        // A write that is still in flight would land on top of the snapshot's state.
+        let has_no_pending_writes = self.applied.index == self.write_progress.applying_index
             && self.write_progress.held_ready <= self.write_progress.persisted_ready;
-        let raft = self.node.raft.hard_state();
+
+        let hard_state = self.node.raft.hard_state();
         let own_region = &self.region;
-        let task = |content: SnapshotMeta, folder, ending: &[ReplicaToDestroy]| {
-            let away = |e: &ReplicaToDestroy| MergedSource { region: e.region.id, tombstone: e.tombstone };
-            let ranges =
-                [&own_region.range, &content.region.range].into_iter().chain(ending.iter().map(|e| &e.region.range));
+        let install_task = |content: SnapshotMeta, folder, sources: &[ReplicaToDestroy]| {
+            let merged_source =
+                |source: &ReplicaToDestroy| MergedSource { region: source.region.id, tombstone: source.tombstone };
+            let source_ranges = sources.iter().map(|source| &source.region.range);
+            let ranges = [&own_region.range, &content.region.range].into_iter().chain(source_ranges);
             InstallTask {
-                hard_state: snapshot::hard_state(&raft, content.position),
+                hard_state: snapshot::hard_state(&hard_state, content.position),
                 cleared: ranges.cloned().collect(),
-                merged_away: ending.iter().map(away).collect(),
+                merged_away: sources.iter().map(merged_source).collect(),
                 content,
                 folder,
             }
         };
-        self.snapshots.blocks_ready(still, task, &mut out.snapshots)
+
+        self.snapshots.blocks_ready(has_no_pending_writes, install_task, &mut out.snapshots)
     }
 
     /// Records that the snapshot is installed. Returns the merged-away regions whose replicas it destroyed.
@@ -162,8 +179,8 @@ impl Replica {
     }
 
     /// Registers the merged-away local replicas to destroy when the accepted snapshot is installed.
-    pub(crate) fn destroy_on_install(&mut self, ending: Vec<ReplicaToDestroy>) {
-        self.snapshots.destroy_on_install(ending);
+    pub(crate) fn destroy_on_install(&mut self, replicas: Vec<ReplicaToDestroy>) {
+        self.snapshots.destroy_on_install(replicas);
     }
 
     /// Called when this replica is removed before it could install its pending snapshot. The installation would have
@@ -189,6 +206,7 @@ impl Replica {
             epoch = %region.epoch,
             "a snapshot was taken"
         );
+
         self.node.mut_store().reset_to_snapshot(position, membership::conf_state(&region));
         self.truncation = Truncation::new(self.config.log, position, position.index, position.index);
         self.peer = region.peer(self.peer.id).unwrap_or(self.peer);
@@ -210,19 +228,22 @@ impl Replica {
     /// that all peers have. It is higher if the log has grown too large to keep for a lagging peer.
     pub(super) fn truncatable_index(&self) -> LogIndex {
         let progress = self.node.raft.prs();
-        let least = |active_only: bool| {
-            let counts = |id: u64, active: bool| !active_only || active || id == self.peer.id.0;
-            let matched = progress.iter().filter(|(id, p)| counts(**id, p.recent_active)).map(|(_, p)| p.matched);
-            LogIndex(matched.min().unwrap_or(0))
-        };
+        let matched_by_all = LogIndex(progress.iter().map(|(_, peer)| peer.matched).min().unwrap_or(0));
         if self.keeps_log_for_merge() {
-            return least(false);
+            return matched_by_all;
         }
+
         let last = self.node.store().last().index;
-        let needed = least(true).min(self.snapshots.log_needed_from().unwrap_or(last));
-        let away = self.truncation.midpoint_if_oversized(last, 1).map(|middle| middle.min(needed));
-        let anyone = self.truncation.midpoint_if_oversized(last, CATCHING_UP_TIMES);
-        [Some(least(false)), away, anyone].into_iter().flatten().max().unwrap_or_default()
+        let active_peers = progress.iter().filter(|(id, peer)| peer.recent_active || **id == self.peer.id.0);
+        let matched_by_active = LogIndex(active_peers.map(|(_, peer)| peer.matched).min().unwrap_or(0));
+        let needed_by_active = matched_by_active.min(self.snapshots.log_needed_from().unwrap_or(last));
+
+        // An oversized log loses the entries that only absent peers need. A far larger one loses its older half, even if
+        // an active peer then needs a snapshot.
+        let past_absent_peers =
+            self.truncation.midpoint_if_oversized(last, 1).map(|middle| middle.min(needed_by_active));
+        let past_all_peers = self.truncation.midpoint_if_oversized(last, CATCHING_UP_TIMES);
+        [past_absent_peers, past_all_peers].into_iter().flatten().fold(matched_by_all, Ord::max)
     }
 
     /// Rejects a MsgSnapshot that arrives among ordinary Raft messages, and so without its files. A stale snapshot is
@@ -231,14 +252,15 @@ impl Replica {
         if message.get_msg_type() != MessageType::MsgSnapshot {
             return Ok(());
         }
-        let at = message.get_snapshot().get_metadata();
+
+        let snapshot = message.get_snapshot().get_metadata();
         let log = &self.node.raft.raft_log;
-        let is_known = at.index < log.committed || log.match_term(at.index, at.term);
-        if at.index <= self.applied.index.0 && is_known {
-            Ok(())
-        } else {
-            Err(DropReason("a snapshot without its files"))
+        let is_in_log = snapshot.index < log.committed || log.match_term(snapshot.index, snapshot.term);
+        let is_stale = snapshot.index <= self.applied.index.0 && is_in_log;
+        if !is_stale {
+            return Err(DropReason("a snapshot without its files"));
         }
+        Ok(())
     }
 
     /// Returns the region's metadata in the snapshot that is being installed, if there is one.
@@ -255,7 +277,7 @@ impl Replica {
     /// itself at once, must also wait until its entries are persisted, or raft-rs panics.
     pub(super) fn can_campaign(&self) -> bool {
         let log = &self.node.raft.raft_log;
-        let durable = !self.is_sole_voter() || log.last_index() == log.persisted;
-        (!self.snapshots.is_installing() && durable) || self.node.raft.state == StateRole::Leader
+        let is_log_ready = !self.is_sole_voter() || log.last_index() == log.persisted;
+        (!self.snapshots.is_installing() && is_log_ready) || self.node.raft.state == StateRole::Leader
     }
 }

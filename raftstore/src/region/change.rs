@@ -107,6 +107,7 @@ impl Changes {
     }
 
     pub(super) fn set_pending_merge(&mut self, ticket: RequestId, into: Box<Region>) {
+        debug_assert!(self.under_way.is_none(), "a region has one change at a time");
         self.under_way = Some(PendingChange::Merge { ticket, into, position: None });
     }
 
@@ -118,9 +119,9 @@ impl Changes {
         }
     }
 
-    pub(super) fn mark_merge_proposed(&mut self, at: Position) {
+    pub(super) fn mark_merge_proposed(&mut self, entry_position: Position) {
         if let Some(PendingChange::Merge { position, .. }) = &mut self.under_way {
-            *position = Some(at);
+            *position = Some(entry_position);
         }
     }
 
@@ -133,6 +134,7 @@ impl Changes {
     }
 
     pub(super) fn set_pending_commit_merge(&mut self, position: Position) {
+        debug_assert!(self.under_way.is_none(), "a region has one change at a time");
         self.under_way = Some(PendingChange::Absorb { position });
     }
 
@@ -146,6 +148,7 @@ impl Changes {
         if let Some(ticket) = self.under_way.take().and_then(|change| change.ticket()) {
             answer(replies, ticket, Err(AdminError::Unknown("leadership was lost on the way".into())));
         }
+
         if let Some(leader_transfer) = &mut self.leader_transfer {
             leader_transfer.stage = Stage::Resigned;
             leader_transfer.ticks_left = doubt_ticks;
@@ -153,9 +156,9 @@ impl Changes {
     }
 
     /// Fails all pending changes, because the replica is being removed.
-    pub(super) fn fail_all(&mut self, error: &RegionError, doubt: &str, replies: &mut Replies) {
+    pub(super) fn fail_all(&mut self, error: &RegionError, unknown_reason: &str, replies: &mut Replies) {
         if let Some(ticket) = self.under_way.take().and_then(|change| change.ticket()) {
-            answer(replies, ticket, Err(AdminError::Unknown(doubt.into())));
+            answer(replies, ticket, Err(AdminError::Unknown(unknown_reason.into())));
         }
         if let Some(leader_transfer) = self.leader_transfer.take() {
             answer(replies, leader_transfer.ticket, Err(error.clone().into()));
@@ -182,17 +185,19 @@ impl Replica {
         out: &mut Outbox,
     ) {
         self.wake();
+
         let AdminRequest { ticket, target, change } = request;
-        let begun = self.check_target(&target).map_err(AdminError::from).and_then(|()| match change {
-            AdminChange::Split(at) => self.begin_split(ticket, &at, out),
+        let result = self.check_target(&target).map_err(AdminError::from).and_then(|()| match change {
+            AdminChange::Split(new_regions) => self.begin_split(ticket, &new_regions, out),
             AdminChange::Peers(changes) => self.begin_membership_change(now, ticket, &changes),
             AdminChange::Transfer(to) => self.begin_leader_transfer(ticket, to),
             AdminChange::Merge(into) => self.begin_merge(now, ticket, into, neighbour, out),
         });
-        if let Err(error) = begun {
+        if let Err(error) = result {
             debug!(region = self.region.id.0, peer = self.peer.id.0, %error, "a change of the region is refused");
             answer(&mut out.replies, ticket, Err(error));
         }
+
         self.handle_role_change(now, out);
     }
 
@@ -216,15 +221,27 @@ impl Replica {
         Ok(())
     }
 
-    fn begin_split(&mut self, ticket: RequestId, at: &[NewRegion], out: &mut Outbox) -> Result<(), AdminError> {
+    fn begin_split(
+        &mut self,
+        ticket: RequestId,
+        new_regions: &[NewRegion],
+        out: &mut Outbox,
+    ) -> Result<(), AdminError> {
         self.check_no_pending_change()?;
-        split::plan(&self.region, at).map_err(AdminError::Refused)?;
+        split::plan(&self.region, new_regions).map_err(AdminError::Refused)?;
+
         // Queued proposals were accepted for the old range, so propose them before the split.
         self.propose_waiting(out);
-        let kind = wire::region_change::Kind::Split(split::to_wire(at));
+        let kind = wire::region_change::Kind::Split(split::to_wire(new_regions));
         let position = self.propose_change(kind, Vec::new()).map_err(|_| self.not_leader())?;
-        info!(region = self.region.id.0, index = position.index.0, parts = at.len() + 1, "a split is proposed");
+        info!(
+            region = self.region.id.0,
+            index = position.index.0,
+            parts = new_regions.len() + 1,
+            "a split is proposed"
+        );
         self.changes.under_way = Some(PendingChange::Split { ticket, position });
+
         // Broadcast the commit at once, because the new regions have no quorum until followers apply the split.
         self.node.skip_bcast_commit(false);
         Ok(())
@@ -238,13 +255,15 @@ impl Replica {
     ) -> Result<(), AdminError> {
         self.check_no_pending_change()?;
         let steps = membership::plan_steps(&self.region, self.peer.id, changes).map_err(AdminError::Refused)?;
-        let voters_change = steps.iter().find(|step| step.is_joint());
-        if let Some(step) = voters_change {
+
+        if let Some(step) = steps.iter().find(|step| step.is_joint()) {
             self.check_learners_caught_up(now, step)?;
+            // A leader that has just left hibernation does not know who is alive. `drive_membership` checks that later.
             if !self.has_just_woken() {
                 self.check_quorum_alive(now, step)?;
             }
         }
+
         info!(region = self.region.id.0, epoch = %self.region.epoch, ?changes, "a change of the membership begins");
         self.changes.under_way = Some(PendingChange::Peers { ticket, steps });
         Ok(())
@@ -256,16 +275,18 @@ impl Replica {
         let progress = self.progress(now);
         let progress_of = |peer: PeerId| progress.iter().find(|p| p.peer == peer);
         let last = self.node.raft.raft_log.last_index();
+
         for promoted in step.promoted() {
             // Check first that the learner has received a snapshot. While the log is short, even a peer without any
             // data lags by only a few entries.
             if progress_of(promoted).is_none_or(|p| p.needs_snapshot) {
                 return Err(refused(format!("{promoted} of {id} has no data yet: a learner becomes a voter with it")));
             }
-            let lacks = progress_of(promoted).map_or(last, |p| last - p.matched.0);
-            if lacks > CAUGHT_UP_ENTRIES {
+
+            let lag = progress_of(promoted).map_or(last, |p| last - p.matched.0);
+            if lag > CAUGHT_UP_ENTRIES {
                 return Err(refused(format!(
-                    "{promoted} lacks {lacks} entries of {id}: a learner becomes a voter when it lacks at most \
+                    "{promoted} lag {lag} entries of {id}: a learner becomes a voter when it lag at most \
                      {CAUGHT_UP_ENTRIES}"
                 )));
             }
@@ -278,13 +299,16 @@ impl Replica {
         let id = self.region.id;
         let progress = self.progress(now);
         let progress_of = |peer: PeerId| progress.iter().find(|p| p.peer == peer);
+
         let peers = step.peers_after(&self.region);
         let voters: Vec<_> = membership::incoming_voters(&peers).collect();
         // Do not count a peer that waits for a snapshot as alive, because it cannot acknowledge entries yet.
-        let counts = |p: &PeerProgress| p.active && !p.needs_snapshot;
-        let alive = voters.iter().filter(|&&voter| progress_of(voter).is_some_and(counts)).count();
+        let is_alive = |p: &PeerProgress| p.active && !p.needs_snapshot;
+        let alive = voters.iter().filter(|&&voter| progress_of(voter).is_some_and(is_alive)).count();
+
         if alive <= voters.len() / 2 && !self.config.has_planted_bug(Planted::RemoveBelowQuorum) {
-            let (voters, needed) = (voters.len(), voters.len() / 2 + 1);
+            let voters = voters.len();
+            let needed = voters / 2 + 1;
             return Err(refused(format!(
                 "{id} would have {voters} voters of which {alive} answer and have its data: {needed} are needed"
             )));
@@ -301,26 +325,30 @@ impl Replica {
         if self.has_prepared_merge() {
             return;
         }
+
         if membership::is_joint(&self.region) {
             let peers = membership::peers_after_leaving(&self.region);
             self.propose_membership(peers, ConfChangeV2::default());
             return;
         }
+
         let Some(PendingChange::Peers { steps, .. }) = &self.changes.under_way else { return };
         let Some(step) = steps.front().cloned() else {
             return self.end_membership(Ok(vec![Region::clone(&self.region)]), out);
         };
+
         if step.is_joint() {
-            let living = self.check_quorum_alive(now, &step);
-            if living.is_err() && self.has_just_woken() {
+            let quorum_check = self.check_quorum_alive(now, &step);
+            if quorum_check.is_err() && self.has_just_woken() {
                 // A leader that has just left hibernation does not know yet which peers are alive. Wait for their
                 // responses to the next heartbeat.
                 return;
             }
-            if let Err(error) = self.check_learners_caught_up(now, &step).and(living) {
+            if let Err(error) = self.check_learners_caught_up(now, &step).and(quorum_check) {
                 return self.end_membership(Err(error), out);
             }
         }
+
         if self.propose_membership(step.peers_after(&self.region), step.conf_change())
             && let Some(PendingChange::Peers { steps, .. }) = &mut self.changes.under_way
         {
@@ -335,13 +363,14 @@ impl Replica {
             term: self.term().0,
             peers: peers.into_iter().map(Into::into).collect(),
         };
+
         // Proposing also sends the entry, so that followers need not wait for a heartbeat. If Raft refuses it (during a
         // leader transfer, or with too many uncommitted entries), the next loop iteration retries.
-        let proposed = self.node.propose_conf_change(context.encode_to_vec(), change);
-        if let Err(error) = &proposed {
+        let result = self.node.propose_conf_change(context.encode_to_vec(), change);
+        if let Err(error) = &result {
             debug!(region = self.region.id.0, term = self.term().0, %error, "Raft dropped a change of the membership");
         }
-        proposed.is_ok()
+        result.is_ok()
     }
 
     fn end_membership(&mut self, result: Result<Vec<Region>, AdminError>, out: &mut Outbox) {
@@ -362,29 +391,11 @@ impl Replica {
             Ok(RegionChange::Split { regions, .. }) => {
                 self.set_region(regions[0].clone());
                 self.changes.split_off = regions[1..].into();
-                let all = regions.iter().map(|r| Region::clone(r)).collect();
-                self.answer_change(position, Ok(all), out);
+                let all_parts = regions.iter().map(|part| Region::clone(part)).collect();
+                self.answer_change(position, Ok(all_parts), out);
             }
             Ok(RegionChange::Merge { region, step }) => self.on_merge_step_applied(position, region, step, out),
-            Ok(RegionChange::Peers { region, change }) => {
-                let applied = self.node.apply_conf_change(&change).expect("what is committed is a step from here");
-                let expected = membership::conf_state(&region);
-                assert!(
-                    membership::is_same_conf_state(&applied, &expected),
-                    "{}: Raft goes by {applied:?}, the region says {expected:?}",
-                    region.id
-                );
-                if region.peer(self.peer.id).is_none() {
-                    let reason = "an entry ended its membership";
-                    out.pending_removals.push(Removal {
-                        region: region.id,
-                        epoch: region.epoch,
-                        reason,
-                        merged_into: None,
-                    });
-                }
-                self.set_region(region);
-            }
+            Ok(RegionChange::Peers { region, change }) => self.on_membership_applied(region, &change, out),
             Err(error) => {
                 self.answer_change(position, Err(error.clone().into()), out);
                 if let Some(PendingChange::Peers { steps, .. }) = &self.changes.under_way
@@ -397,15 +408,34 @@ impl Replica {
         }
     }
 
-    /// Called when the entry at `at` is applied. If the pending split or merge was proposed at that index, answers its
-    /// caller.
-    fn answer_change(&mut self, at: Position, result: Result<Vec<Region>, AdminError>, out: &mut Outbox) {
+    /// Tells raft-rs of an applied membership change, and has this replica removed if it is no member any more.
+    fn on_membership_applied(&mut self, region: Arc<Region>, change: &ConfChangeV2, out: &mut Outbox) {
+        let applied = self.node.apply_conf_change(change).expect("what is committed is a step from here");
+        let expected = membership::conf_state(&region);
+        assert!(
+            membership::is_same_conf_state(&applied, &expected),
+            "{}: Raft goes by {applied:?}, the region says {expected:?}",
+            region.id
+        );
+
+        if region.peer(self.peer.id).is_none() {
+            let reason = "an entry ended its membership";
+            out.pending_removals.push(Removal { region: region.id, epoch: region.epoch, reason, merged_into: None });
+        }
+        self.set_region(region);
+    }
+
+    /// Called when the entry at `applied` is applied. If the pending split or merge was proposed at that index, answers
+    /// its caller.
+    fn answer_change(&mut self, applied: Position, result: Result<Vec<Region>, AdminError>, out: &mut Outbox) {
         let Some(position) = self.changes.under_way.as_ref().and_then(PendingChange::position) else { return };
-        if position.index != at.index {
+        if position.index != applied.index {
             return;
         }
+
         self.node.skip_bcast_commit(true);
-        let result = if position.term == at.term { result } else { Err(RegionError::stale_command().into()) };
+        // Another term at the same index means that another leader's entry has replaced the proposed one.
+        let result = if position.term == applied.term { result } else { Err(RegionError::stale_command().into()) };
         if let Some(ticket) = self.changes.under_way.take().and_then(|change| change.ticket()) {
             answer(&mut out.replies, ticket, result);
         }
@@ -464,6 +494,7 @@ impl Replica {
     fn begin_leader_transfer(&mut self, ticket: RequestId, store: StoreId) -> Result<(), AdminError> {
         let id = self.region.id;
         self.check_no_pending_change()?;
+
         let peer = self.region.peer_on(store).ok_or_else(|| refused(format!("{id} has no peer on {store}")))?;
         if peer.id == self.peer.id {
             return Err(refused(format!("{store} leads {id} already")));
@@ -471,6 +502,7 @@ impl Replica {
         if peer.role != PeerRole::Voter {
             return Err(refused(format!("{} on {store} is no voter of {id}", peer.id)));
         }
+
         info!(
             region = id.0,
             peer = self.peer.id.0,
@@ -494,10 +526,13 @@ impl Replica {
                 let last = self.node.raft.raft_log.last_index();
                 // Start the transfer only if the new leader is responsive and nearly caught up, because proposals are
                 // blocked until it ends.
-                let near = |p: &PeerProgress| p.peer == to && p.active && last - p.matched.0 <= LAG_ENTRIES;
-                if self.progress(now).iter().any(near) {
+                let is_ready =
+                    |peer: &PeerProgress| peer.peer == to && peer.active && last - peer.matched.0 <= LAG_ENTRIES;
+                if self.progress(now).iter().any(is_ready) {
                     self.node.transfer_leader(to.0);
-                    self.changes.leader_transfer.iter_mut().for_each(|h| h.stage = Stage::HandedToRaft);
+                    if let Some(leader_transfer) = &mut self.changes.leader_transfer {
+                        leader_transfer.stage = Stage::HandedToRaft;
+                    }
                 }
             }
             Stage::HandedToRaft => {
@@ -520,13 +555,14 @@ impl Replica {
         if leader_transfer.ticks_left > 0 {
             return;
         }
+
         let to = leader_transfer.to;
         let store = leader_transfer.store;
         match leader_transfer.stage {
-            Stage::CatchingUp => self.end_leader_transfer(
-                Err(refused(format!("{to} on {store} does not answer or does not catch up"))),
-                out,
-            ),
+            Stage::CatchingUp => {
+                let reason = format!("{to} on {store} does not answer or does not catch up");
+                self.end_leader_transfer(Err(refused(reason)), out);
+            }
             // raft-rs aborts the transfer by itself, within an election timeout.
             Stage::HandedToRaft => {}
             Stage::Resigned => {
@@ -544,18 +580,20 @@ impl Replica {
 
     /// Returns every peer's progress as this leader knows it, sorted by peer id.
     pub(super) fn progress(&self, now: Instant) -> Vec<PeerProgress> {
-        let cut = self.node.store().truncated().index.0;
+        let truncated_index = self.node.store().truncated().index.0;
         let peers = self.node.raft.prs().iter().map(|(&id, progress)| {
             let peer = PeerId(id);
             PeerProgress {
                 peer,
                 matched: LogIndex(progress.matched),
+                // raft-rs clears `recent_active` at each quorum check, so a recent heartbeat response counts too.
                 active: peer == self.peer.id
                     || progress.recent_active
                     || self.lease.has_acked_within(peer, now, self.config.election_timeout()),
-                needs_snapshot: progress.state == ProgressState::Snapshot || progress.matched < cut,
+                needs_snapshot: progress.state == ProgressState::Snapshot || progress.matched < truncated_index,
             }
         });
+
         let mut peers: Vec<_> = peers.collect();
         peers.sort_unstable_by_key(|p| p.peer);
         peers

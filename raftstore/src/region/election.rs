@@ -104,13 +104,13 @@ impl Election {
 
     /// Returns the ticks until the replica campaigns: one election timeout plus an offset that differs between voters.
     /// This replaces raft-rs's own random timeout, which would cause split votes and make runs unrepeatable.
-    pub(super) fn timeout(&mut self, region: &Region, own_peer_id: PeerId, standing: ElectionState) -> usize {
-        if self.drawn_for != Some((standing, region.epoch)) {
-            self.drawn_for = Some((standing, region.epoch));
-            self.rng_state = mix(self.rng_state.wrapping_add(standing.term.0));
-            let turn = campaign_delay(region, own_peer_id, standing, self.election_ticks, self.rng_state);
+    pub(super) fn timeout(&mut self, region: &Region, own_peer_id: PeerId, state: ElectionState) -> usize {
+        if self.drawn_for != Some((state, region.epoch)) {
+            self.drawn_for = Some((state, region.epoch));
+            self.rng_state = mix(self.rng_state.wrapping_add(state.term.0));
+            let delay = campaign_delay(region, own_peer_id, state, self.election_ticks, self.rng_state);
             // raft-rs requires the randomized election timeout to be less than twice the configured one.
-            self.timeout = (self.election_ticks + 1 + turn).min(2 * self.election_ticks - 1) as usize;
+            self.timeout = (self.election_ticks + 1 + delay).min(2 * self.election_ticks - 1) as usize;
         }
         self.timeout
     }
@@ -119,17 +119,19 @@ impl Election {
 /// Returns how many ticks this voter waits after the election timeout before it campaigns. Each voter gets a different
 /// delay, so that they do not split the vote. The delays are at least two ticks apart where possible, because stores do
 /// not tick in step.
-fn campaign_delay(region: &Region, own_peer_id: PeerId, standing: ElectionState, ticks: u32, random: u64) -> u32 {
-    let place = |peer: PeerId| mix(mix(region.id.0 ^ standing.term.0.rotate_left(32)) ^ peer.0);
-    let may_stand = |peer: &&Peer| peer.role != PeerRole::Learner && Some(peer.id) != standing.leader;
-    let voters = || region.peers.iter().filter(may_stand).map(|peer| peer.id);
+fn campaign_delay(region: &Region, own_peer_id: PeerId, state: ElectionState, ticks: u32, random: u64) -> u32 {
+    let sort_key = |peer: PeerId| mix(mix(region.id.0 ^ state.term.0.rotate_left(32)) ^ peer.0);
+    let may_campaign = |peer: &&Peer| peer.role != PeerRole::Learner && Some(peer.id) != state.leader;
+    let voters = || region.peers.iter().filter(may_campaign).map(|peer| peer.id);
     let rank = voters().filter(|peer| (place(*peer), peer.0) < (place(own_peer_id), own_peer_id.0)).count() as u32;
-    let voters = voters().count().max(1) as u32;
-    let gap = (ticks * SPREAD_TENTHS / 10).div_ceil(voters);
+
+    let voter_count = voters().count().max(1) as u32;
+    let slot_ticks = (ticks * SPREAD_TENTHS / 10).div_ceil(voter_count);
+
     // Add jitter within the slot, so that a store with thousands of regions does not start all their campaigns in one
     // tick.
-    let within = random % u64::from(gap.saturating_sub(1).max(1));
-    rank * gap + within as u32
+    let jitter = random % u64::from(slot_ticks.saturating_sub(1).max(1));
+    rank * slot_ticks + jitter as u32
 }
 
 /// splitmix64's finisher: every bit of the result depends on every bit of the input.
@@ -158,10 +160,9 @@ mod tests {
 
     /// Returns the election timeouts, in ticks, of all peers except `leader`.
     fn timeouts(region: &Region, term: u64, leader: Option<PeerId>, ticks: u32) -> Vec<usize> {
-        let standing = ElectionState { term: Term(term), role: StateRole::Follower, leader };
+        let state = ElectionState { term: Term(term), role: StateRole::Follower, leader };
         let others = region.peers.iter().filter(|peer| Some(peer.id) != leader);
-        let timeout =
-            |peer: &Peer| Election::new(ticks, peer.id.0 ^ term, true, false).timeout(region, peer.id, standing);
+        let timeout = |peer: &Peer| Election::new(ticks, peer.id.0 ^ term, true, false).timeout(region, peer.id, state);
         others.map(timeout).collect()
     }
 
@@ -171,10 +172,17 @@ mod tests {
             let region = region(id, voters);
             for term in 6..200 {
                 for leader in [None, Some(region.peers[(term % voters) as usize].id)] {
-                    let mut turns = timeouts(&region, term, leader, TICKS);
-                    turns.sort_unstable();
-                    assert!(turns.windows(2).all(|two| two[1] - two[0] >= 2), "{voters} voters: {turns:?}");
-                    assert!(turns[0] > TICKS as usize && turns[turns.len() - 1] < 2 * TICKS as usize, "{turns:?}");
+                    let mut ticks_by_voter = timeouts(&region, term, leader, TICKS);
+                    ticks_by_voter.sort_unstable();
+                    assert!(
+                        ticks_by_voter.windows(2).all(|two| two[1] - two[0] >= 2),
+                        "{voters} voters: {ticks_by_voter:?}"
+                    );
+                    assert!(
+                        ticks_by_voter[0] > TICKS as usize
+                            && ticks_by_voter[ticks_by_voter.len() - 1] < 2 * TICKS as usize,
+                        "{ticks_by_voter:?}"
+                    );
                 }
             }
         }
@@ -184,8 +192,11 @@ mod tests {
     fn every_timeout_is_one_that_raft_accepts() {
         for (ticks, voters) in [(2, 3), (3, 3), (10, 7), (10, 32)] {
             for term in 1..50 {
-                let turns = timeouts(&region(9, voters), term, None, ticks);
-                assert!(turns.iter().all(|turn| (ticks as usize..2 * ticks as usize).contains(turn)), "{turns:?}");
+                let ticks_by_voter = timeouts(&region(9, voters), term, None, ticks);
+                assert!(
+                    ticks_by_voter.iter().all(|timeout| (ticks as usize..2 * ticks as usize).contains(timeout)),
+                    "{ticks_by_voter:?}"
+                );
             }
         }
     }
@@ -196,8 +207,8 @@ mod tests {
         for id in 1..=1000 {
             let region = region(id, 3);
             let leader = region.peers[2].id;
-            let turns = timeouts(&region, 8, Some(leader), TICKS);
-            *first.entry(turns[0] < turns[1]).or_insert(0) += 1;
+            let ticks_by_voter = timeouts(&region, 8, Some(leader), TICKS);
+            *first.entry(ticks_by_voter[0] < ticks_by_voter[1]).or_insert(0) += 1;
         }
         assert!(first.values().all(|part| (400..=600).contains(part)), "{first:?}");
     }

@@ -72,7 +72,7 @@ impl Replica {
             // Give peers a full timeout to respond, and forget which of them were active before hibernation.
             self.node.raft.election_elapsed = 0;
             self.hibernation.grace_ticks = self.config.election_ticks;
-            for peer in self.region.peers.iter().filter(|p| p.id != self.peer.id) {
+            for peer in self.region.peers.iter().filter(|peer| peer.id != self.peer.id) {
                 if let Some(progress) = self.node.raft.mut_prs().get_mut(peer.id.0) {
                     progress.recent_active = false;
                 }
@@ -86,6 +86,7 @@ impl Replica {
         if self.is_hibernating() && self.is_leader() {
             let state = &mut self.hibernation;
             let ticks = self.config.election_ticks;
+            // A second wake-up within the window shows that the region is being read, so it stays awake for a while.
             state.in_use_ticks = if state.read_window_end > Some(now) { IN_USE_ELECTIONS * ticks } else { 0 };
             state.read_window_end = Some(now + self.config.tick * (state.in_use_ticks + READ_WINDOW_ELECTIONS * ticks));
         }
@@ -102,14 +103,15 @@ impl Replica {
         let log = &self.node.raft.raft_log;
         let last = log.last_index();
         let applied = self.applied.index.0;
-        let settled = log.committed == last
+        let is_log_settled = log.committed == last
             && applied == last
             && self.write_progress.held_ready <= self.write_progress.persisted_ready;
         let has_requests = self.proposals.has_pending() || self.reads.len() > 0 || self.changes.has_pending();
-        let changing = membership::is_joint(&self.region) || self.node.raft.lead_transferee.is_some();
-        settled
+        let is_changing = membership::is_joint(&self.region) || self.node.raft.lead_transferee.is_some();
+
+        is_log_settled
             && !has_requests
-            && !changing
+            && !is_changing
             && self.snapshots.is_idle()
             && self.is_initialised()
             // PD's region must keep its lease, under which timestamps are served.
@@ -127,13 +129,15 @@ impl Replica {
     pub(super) fn tick_idle(&mut self) {
         self.hibernation.grace_ticks = self.hibernation.grace_ticks.saturating_sub(1);
         self.hibernation.in_use_ticks = self.hibernation.in_use_ticks.saturating_sub(1);
+
         if !self.config.hibernates || !self.is_leader() || !self.is_idle() || !self.are_all_peers_caught_up() {
             self.hibernation.end();
             return;
         }
+
         self.hibernation.idle_ticks += 1;
-        let others = self.region.peers.iter().filter(|p| p.id != self.peer.id);
-        if self.wants_to_hibernate() && others.clone().all(|p| self.hibernation.agreed.contains(&p.id)) {
+        let mut others = self.region.peers.iter().filter(|peer| peer.id != self.peer.id);
+        if self.wants_to_hibernate() && others.all(|peer| self.hibernation.agreed.contains(&peer.id)) {
             debug!(region = self.region.id.0, peer = self.peer.id.0, "the leader falls asleep");
             self.hibernation.hibernating = true;
             self.node.mut_store().release_cache(self.applied.index);
@@ -158,12 +162,14 @@ impl Replica {
     pub(super) fn wake_on_message(&mut self, envelope: &wire::RaftMessage, kind: MessageType, from: PeerId) {
         match kind {
             MessageType::MsgHeartbeatResponse if self.is_leader() => {
-                match envelope.sleeps {
-                    true => drop(self.hibernation.agreed.insert(from)),
+                if envelope.sleeps {
+                    self.hibernation.agreed.insert(from);
+                } else if self.is_hibernating() {
                     // This follower is awake: it missed the request to hibernate, or was woken. So the leader must wake
                     // too.
-                    false if self.is_hibernating() => self.wake(),
-                    false => drop(self.hibernation.agreed.remove(&from)),
+                    self.wake();
+                } else {
+                    self.hibernation.agreed.remove(&from);
                 }
             }
             MessageType::MsgHeartbeat if envelope.sleeps => {}
@@ -174,11 +180,13 @@ impl Replica {
     /// Handles the leader's request to hibernate. This follower hibernates if it is caught up and idle, and otherwise
     /// stays awake.
     pub(super) fn hibernate_if_caught_up(&mut self, now: Instant, commit: u64) {
-        let follows = !self.is_leader()
+        // The vote delay after a restart is counted in ticks, so it would not end during hibernation.
+        let is_follower = !self.is_leader()
             && self.node.raft.leader_id != raft::INVALID_ID
             && !self.election.is_in_restart_vote_delay();
-        let level = self.node.raft.raft_log.last_index() == commit && self.is_idle();
-        if self.config.hibernates && follows && level {
+        let is_caught_up = self.node.raft.raft_log.last_index() == commit && self.is_idle();
+
+        if self.config.hibernates && is_follower && is_caught_up {
             self.hibernation.hibernating = true;
             self.node.mut_store().release_cache(self.applied.index);
             self.hibernation.quiet_since = Some(now);
@@ -190,27 +198,35 @@ impl Replica {
     /// Wakes this replica if necessary, after another `store` has fallen silent or restarted. Returns whether it woke.
     ///
     /// A follower wakes if its leader was on that store. A leader wakes if most of its voters' stores are dead
-    /// according to `lives`, so that it can find out whether it still leads.
-    pub(crate) fn on_store_lost(&mut self, now: Instant, store: StoreId, lives: impl Fn(StoreId) -> bool) -> bool {
+    /// according to `is_alive`, so that it can find out whether it still leads.
+    pub(crate) fn on_store_lost(&mut self, now: Instant, store: StoreId, is_alive: impl Fn(StoreId) -> bool) -> bool {
         let Some(leader) = self.leader() else { return false };
         if self.is_leader() {
-            let voters: Vec<_> =
-                membership::incoming_voters(&self.region.peers).filter_map(|p| self.region.peer(p)).collect();
-            let living = voters.iter().filter(|p| p.id == self.peer.id || lives(p.store)).count();
-            if !self.is_hibernating() || living > voters.len() / 2 {
-                return false;
-            }
-            info!(region = self.region.id.0, peer = self.peer.id.0, living, "woken: most voters' stores are lost");
-            self.wake();
-            return true;
+            return self.wake_if_quorum_lost(is_alive);
         }
+
         let Some(since) = self.hibernation.quiet_since.filter(|_| leader.store == store) else { return false };
         info!(region = self.region.id.0, peer = self.peer.id.0, store = store.0, "woken: the leader's store is lost");
-        let quiet = now.since(since).as_nanos() / self.config.tick.as_nanos().max(1);
+
+        let quiet_ticks = now.since(since).as_nanos() / self.config.tick.as_nanos().max(1);
         // Count the hibernation towards the election timer, but for at most one election timeout. Otherwise all voters
         // would be overdue, and would campaign at the same moment.
-        let quiet = usize::try_from(quiet).unwrap_or(usize::MAX).min(self.config.election_ticks as usize);
-        self.node.raft.election_elapsed = self.node.raft.election_elapsed.max(quiet);
+        let quiet_ticks = usize::try_from(quiet_ticks).unwrap_or(usize::MAX).min(self.config.election_ticks as usize);
+        self.node.raft.election_elapsed = self.node.raft.election_elapsed.max(quiet_ticks);
+        self.wake();
+        true
+    }
+
+    /// Wakes a hibernating leader if no majority of its voters' stores is alive. Returns whether it woke.
+    fn wake_if_quorum_lost(&mut self, is_alive: impl Fn(StoreId) -> bool) -> bool {
+        let voters: Vec<_> =
+            membership::incoming_voters(&self.region.peers).filter_map(|id| self.region.peer(id)).collect();
+        let living = voters.iter().filter(|voter| voter.id == self.peer.id || is_alive(voter.store)).count();
+        if !self.is_hibernating() || living > voters.len() / 2 {
+            return false;
+        }
+
+        info!(region = self.region.id.0, peer = self.peer.id.0, living, "woken: most voters' stores are lost");
         self.wake();
         true
     }

@@ -43,14 +43,14 @@ pub(super) enum Stage {
 }
 
 impl Replica {
-    /// Picks the next leader: a responsive, caught-up voter on a store that `able` accepts. The choice varies with the
+    /// Picks the next leader: a responsive, caught-up voter on a store that `may_lead` accepts. The choice varies with the
     /// region id, so that this store's leaders do not all move to the same store.
-    fn pick_transferee(&self, now: Instant, able: impl Fn(StoreId) -> bool) -> Option<PeerId> {
+    fn pick_transferee(&self, now: Instant, may_lead: impl Fn(StoreId) -> bool) -> Option<PeerId> {
         let last = self.node.raft.raft_log.last_index();
-        let near = |p: &PeerProgress| p.active && last - p.matched.0 <= LAG_ENTRIES;
-        let votes = |p: &PeerProgress| self.other_voters().any(|peer| peer.id == p.peer && able(peer.store));
-        let heirs: Vec<_> = self.progress(now).into_iter().filter(|p| near(p) && votes(p)).collect();
-        heirs.get(self.region.id.0 as usize % heirs.len().max(1)).map(|p| p.peer)
+        let is_caught_up = |p: &PeerProgress| p.active && last - p.matched.0 <= LAG_ENTRIES;
+        let is_eligible = |p: &PeerProgress| self.other_voters().any(|peer| peer.id == p.peer && able(peer.store));
+        let candidates: Vec<_> = self.progress(now).into_iter().filter(|p| near(p) && votes(p)).collect();
+        candidates.get(self.region.id.0 as usize % candidates.len().max(1)).map(|p| p.peer)
     }
 
     fn other_voters(&self) -> impl Iterator<Item = &proto::Peer> {
@@ -64,18 +64,20 @@ impl Replica {
         if !is_learner || self.node.raft.lead_transferee.is_some() || self.changes.has_region_change() {
             return;
         }
-        if let Some(heir) = self.pick_transferee(now, |_| true) {
-            info!(region = self.region.id.0, peer = self.peer.id.0, to = heir.0, "a learner that leads resigns");
-            self.node.transfer_leader(heir.0);
+
+        if let Some(transferee) = self.pick_transferee(now, |_| true) {
+            info!(region = self.region.id.0, peer = self.peer.id.0, to = transferee.0, "a learner that leads resigns");
+            self.node.transfer_leader(transferee.0);
         }
     }
 
-    /// Starts to transfer the leadership away, because this store is not fit to lead. `able` tells which stores
+    /// Starts to transfer the leadership away, because this store is not fit to lead. `may_lead` tells which stores
     /// are fit to lead. Returns whether it took any action.
-    pub(crate) fn resign_leadership(&mut self, now: Instant, able: impl Fn(StoreId) -> bool) -> bool {
+    pub(crate) fn resign_leadership(&mut self, now: Instant, may_lead: impl Fn(StoreId) -> bool) -> bool {
         if self.node.raft.lead_transferee.is_some() || self.config.has_planted_bug(Planted::LeadOnFullDisk) {
             return false;
         }
+
         if self.is_hibernating() {
             // Leave hibernation first: only the peers' responses show which of them are caught up.
             let wakes = self.other_voters().any(|peer| able(peer.store));
@@ -84,25 +86,26 @@ impl Replica {
             }
             return wakes;
         }
-        let Some(heir) = self.pick_transferee(now, able) else { return false };
+
+        let Some(transferee) = self.pick_transferee(now, may_lead) else { return false };
         debug!(
             region = self.region.id.0,
             peer = self.peer.id.0,
-            to = heir.0,
+            to = transferee.0,
             "a leader whose store can't write resigns"
         );
-        self.node.transfer_leader(heir.0);
+        self.node.transfer_leader(transferee.0);
         true
     }
 
     /// Postpones this replica's campaign, because its store is not fit to lead. If no other voter has won after
     /// one more election timeout, it campaigns anyway, so that the region can at least be read.
     pub(super) fn postpone_campaign(&mut self) {
-        let leads = self.is_leader();
-        let alone = self.is_sole_voter();
+        let may_postpone = !self.is_leader() && !self.is_sole_voter();
         let raft = &mut self.node.raft;
-        let due = !leads && !alone && raft.election_elapsed + 1 >= raft.randomized_election_timeout();
+        let due = may_postpone && raft.election_elapsed + 1 >= raft.randomized_election_timeout();
         if self.election.postpones_campaign(due) {
+            // Take back the tick that would make the timer expire.
             raft.election_elapsed = raft.election_elapsed.saturating_sub(1);
         }
     }

@@ -94,15 +94,13 @@ impl Lease {
         if self.timeout_now_sent || self.term != term {
             return None;
         }
-        let incoming = |role| matches!(role, PeerRole::Voter | PeerRole::IncomingVoter);
-        let outgoing = |role| matches!(role, PeerRole::Voter | PeerRole::DemotingVoter);
-        let start = self.quorum_start(region, own_peer_id, now, incoming)?.min(self.quorum_start(
-            region,
-            own_peer_id,
-            now,
-            outgoing,
-        )?);
-        Some(start + self.duration)
+
+        // In a joint configuration, the lease needs a majority of the new voters and one of the old voters.
+        let is_incoming = |role| matches!(role, PeerRole::Voter | PeerRole::IncomingVoter);
+        let is_outgoing = |role| matches!(role, PeerRole::Voter | PeerRole::DemotingVoter);
+        let incoming_start = self.quorum_start(region, own_peer_id, now, is_incoming)?;
+        let outgoing_start = self.quorum_start(region, own_peer_id, now, is_outgoing)?;
+        Some(incoming_start.min(outgoing_start) + self.duration)
     }
 
     /// Returns the start of the lease: the newest send time such that a majority has acknowledged that heartbeat or a
@@ -114,14 +112,16 @@ impl Lease {
         now: Instant,
         counts: impl Fn(PeerRole) -> bool,
     ) -> Option<Instant> {
-        let mut sent: Vec<Option<Instant>> = region
+        let mut send_times: Vec<Option<Instant>> = region
             .peers
             .iter()
             .filter(|peer| counts(peer.role))
             .map(|peer| if peer.id == own_peer_id { Some(now) } else { self.acked_send_times.get(&peer.id).copied() })
             .collect();
-        sent.sort_unstable_by(|a, b| b.cmp(a));
-        sent.get(sent.len() / 2).copied().flatten()
+
+        // Newest first, and peers without an acknowledgement last. The middle element then completes a majority.
+        send_times.sort_unstable_by(|a, b| b.cmp(a));
+        send_times.get(send_times.len() / 2).copied().flatten()
     }
 }
 
@@ -151,15 +151,19 @@ mod tests {
         lease.start(Term(7), at(100));
         let until = |lease: &Lease, now| lease.expiry(&region, PeerId(1), Term(7), at(now));
         assert_eq!(until(&lease, 200), None);
+
         lease.acknowledge(PeerId(2), at(50), at(210));
         assert_eq!(until(&lease, 210), None, "a stamp from before this leadership");
         lease.acknowledge(PeerId(2), at(150), at(240));
         assert_eq!(until(&lease, 250), Some(at(1050)));
+
         lease.acknowledge(PeerId(3), at(200), at(260));
         lease.acknowledge(PeerId(3), at(120), at(270));
         assert_eq!(until(&lease, 280), Some(at(1100)), "an older acknowledgement changes nothing");
+
         lease.acknowledge(PeerId(2), at(5000), at(300));
         assert_eq!(until(&lease, 300), Some(at(1100)), "a stamp from the future is not ours");
+
         assert_eq!(lease.expiry(&region, PeerId(1), Term(8), at(300)), None);
         lease.end_for_this_term();
         assert_eq!(until(&lease, 300), None);

@@ -96,10 +96,10 @@ impl LogStorage {
         self.offered = snapshot;
     }
 
-    /// Restarts the log, empty, after a snapshot at `at`. The log engine has already been reset.
-    pub(crate) fn reset_to_snapshot(&mut self, at: Position, conf_state: ConfState) {
-        self.truncated = at;
-        self.last = at;
+    /// Restarts the log, empty, after a snapshot at `position`. The log engine has already been reset.
+    pub(crate) fn reset_to_snapshot(&mut self, position: Position, conf_state: ConfState) {
+        self.truncated = position;
+        self.last = position;
         self.conf_state = conf_state;
         self.cache.clear();
         self.cache_bytes = 0;
@@ -126,10 +126,11 @@ impl LogStorage {
             self.truncated,
             self.last,
         );
-        while self.cache.back().is_some_and(|e| e.index >= first.index) {
-            let dropped = self.cache.pop_back().expect("it has a back");
+
+        while let Some(dropped) = self.cache.pop_back_if(|entry| entry.index >= first.index) {
             self.cache_bytes -= entry_size(&dropped);
         }
+
         self.last = Position { index: LogIndex(last.index), term: Term(last.term) };
         for entry in entries {
             self.cache_bytes += entry_size(entry);
@@ -153,12 +154,14 @@ impl LogStorage {
         self.cache.shrink_to_fit();
     }
 
-    /// Drops the entries up to `at`. The caller also truncates the log engine.
-    pub(crate) fn truncate(&mut self, at: Position) {
-        debug_assert!(self.truncated.index < at.index && at.index <= self.last.index);
-        self.truncated = at;
-        while self.cache.front().is_some_and(|e| e.index <= at.index.0) {
-            let dropped = self.cache.pop_front().expect("it has a front");
+    /// Drops the entries up to `position`. The caller also truncates the log engine.
+    pub(crate) fn truncate(&mut self, position: Position) {
+        debug_assert!(
+            self.truncated.index < position.index && position.index <= self.last.index,
+            "a truncation ends inside the log"
+        );
+        self.truncated = position;
+        while let Some(dropped) = self.cache.pop_front_if(|entry| entry.index <= position.index.0) {
             self.cache_bytes -= entry_size(&dropped);
         }
     }
@@ -200,14 +203,17 @@ impl Storage for LogStorage {
         if high > self.last.index.0 + 1 {
             return Err(Error::Store(StorageError::Unavailable));
         }
+
         let max_bytes = max_size.into().unwrap_or(u64::MAX);
-        let Some(first) = self.cache.front().map(|e| e.index).filter(|&first| first <= low) else {
+        let Some(first) = self.cache.front().map(|entry| entry.index).filter(|&first| first <= low) else {
             // Returning fewer entries than requested is fine: raft-rs asks again for the rest.
-            let cached_from = self.cache.front().map_or(high, |e| e.index.min(high));
+            let cached_from = self.cache.front().map_or(high, |entry| entry.index.min(high));
             return self.read(low, cached_from, max_bytes);
         };
+
         let mut bytes = 0;
         let range = (low - first) as usize..(high - first) as usize;
+        // raft-rs expects at least one entry, however large it is.
         let fits = |(i, entry): &(usize, &Entry)| {
             bytes += u64::from(entry.compute_size());
             *i == 0 || bytes <= max_bytes
@@ -222,12 +228,14 @@ impl Storage for LogStorage {
         if index == self.last.index.0 {
             return Ok(self.last.term.0);
         }
+
         if index < self.truncated.index.0 {
             return Err(Error::Store(StorageError::Compacted));
         }
         if index > self.last.index.0 {
             return Err(Error::Store(StorageError::Unavailable));
         }
+
         match self.cached(index) {
             Some(entry) => Ok(entry.term),
             None => Ok(self.read(index, index + 1, u64::MAX)?[0].term),

@@ -51,29 +51,32 @@ pub(crate) fn plan_steps(
     let mut adds = VecDeque::new();
     let mut joint = Vec::new();
     let mut removals = Vec::new();
-    let mut named = BTreeSet::new();
+    let mut named_peers = BTreeSet::new();
+
     for &change in changes {
         let id = match change {
             PeerChange::AddLearner(peer) => peer.id,
             PeerChange::Promote(id) | PeerChange::Demote(id) | PeerChange::Remove(id) => id,
         };
-        if !named.insert(id) {
+        if !named_peers.insert(id) {
             return Err(format!("{id} is named twice"));
         }
-        let known_peer = region.peer(id);
-        let is_voter = known_peer.is_some_and(|p| p.role == PeerRole::Voter);
+
+        let existing_peer = region.peer(id);
+        let is_voter = existing_peer.is_some_and(|p| p.role == PeerRole::Voter);
         match change {
             PeerChange::AddLearner(peer) => {
                 check_addition(region, peer)?;
                 adds.push_back(ConfChangeStep(vec![change]));
             }
-            _ if known_peer.is_none() => return Err(format!("{id} is no peer of {}", region.id)),
+            _ if existing_peer.is_none() => return Err(format!("{id} is no peer of {}", region.id)),
             PeerChange::Demote(_) | PeerChange::Remove(_) if id == leader => {
                 return Err(format!("{id} leads {}: hand its leadership over first", region.id));
             }
             PeerChange::Promote(_) if is_voter => return Err(format!("{id} is a voter already")),
             PeerChange::Demote(_) if !is_voter => return Err(format!("{id} is a learner already")),
             PeerChange::Remove(_) => {
+                // A voter is demoted first, and removed as a learner.
                 if is_voter {
                     joint.push(PeerChange::Demote(id));
                 }
@@ -82,13 +85,15 @@ pub(crate) fn plan_steps(
             PeerChange::Promote(_) | PeerChange::Demote(_) => joint.push(change),
         }
     }
+
     let stores: BTreeSet<StoreId> = changes.iter().filter_map(added_store).collect();
     if stores.len() < adds.len() {
         return Err("two peers are to be added on one store".into());
     }
-    if named.is_empty() || region.peers.len() + adds.len() > PEERS_AT_MOST {
+    if named_peers.is_empty() || region.peers.len() + adds.len() > PEERS_AT_MOST {
         return Err(format!("a change names 1 peer or more, and leaves {PEERS_AT_MOST} at most"));
     }
+
     let mut steps = adds;
     if !joint.is_empty() {
         steps.push_back(ConfChangeStep(joint));
@@ -146,10 +151,11 @@ impl ConfChangeStep {
 
     /// Converts this membership change step to raft-rs's `ConfChangeV2`.
     pub(crate) fn conf_change(&self) -> ConfChangeV2 {
-        let mut all = ConfChangeV2::default();
+        let mut conf_change = ConfChangeV2::default();
         if self.is_joint() {
-            all.set_transition(ConfChangeTransition::Explicit);
+            conf_change.set_transition(ConfChangeTransition::Explicit);
         }
+
         for change in &self.0 {
             let (kind, id) = match *change {
                 PeerChange::AddLearner(peer) => (ConfChangeType::AddLearnerNode, peer.id),
@@ -157,21 +163,24 @@ impl ConfChangeStep {
                 PeerChange::Promote(id) => (ConfChangeType::AddNode, id),
                 PeerChange::Remove(id) => (ConfChangeType::RemoveNode, id),
             };
+
             let mut single = ConfChangeSingle { node_id: id.0, ..ConfChangeSingle::default() };
             single.set_change_type(kind);
-            all.mut_changes().push(single);
+            conf_change.mut_changes().push(single);
         }
-        all
+        conf_change
     }
 }
 
 fn set_role(peers: &mut [Peer], id: PeerId, role: PeerRole) {
-    peers.iter_mut().filter(|p| p.id == id).for_each(|p| p.role = role);
+    for peer in peers.iter_mut().filter(|peer| peer.id == id) {
+        peer.role = role;
+    }
 }
 
 /// Returns the region's peers after it leaves the joint state.
 pub(crate) fn peers_after_leaving(region: &Region) -> Vec<Peer> {
-    let settled = |role| match role {
+    let final_role = |role| match role {
         PeerRole::IncomingVoter => PeerRole::Voter,
         PeerRole::DemotingVoter => PeerRole::Learner,
         role => role,
@@ -181,9 +190,9 @@ pub(crate) fn peers_after_leaving(region: &Region) -> Vec<Peer> {
 
 /// Returns the region with new peers. Its conf_ver grows by the number of peers added, removed or changed.
 pub(crate) fn with_peers(region: &Region, peers: Vec<Peer>) -> Region {
-    let came_or_changed = peers.iter().filter(|p| region.peer(p.id) != Some(**p)).count();
-    let went = region.peers.iter().filter(|p| !peers.iter().any(|q| q.id == p.id)).count();
-    let steps = (came_or_changed + went).max(1) as u64;
+    let added_or_changed = peers.iter().filter(|p| region.peer(p.id) != Some(**p)).count();
+    let removed = region.peers.iter().filter(|p| !peers.iter().any(|q| q.id == p.id)).count();
+    let steps = (added_or_changed + removed).max(1) as u64;
     let epoch = Epoch { conf_ver: region.epoch.conf_ver + steps, ..region.epoch };
     Region { peers, epoch, ..region.clone() }
 }
@@ -208,7 +217,7 @@ pub(crate) fn conf_state(region: &Region) -> ConfState {
 /// Returns whether two memberships are equal, ignoring the order of peers.
 pub(crate) fn is_same_conf_state(a: &ConfState, b: &ConfState) -> bool {
     let sorted = |ids: &[u64]| ids.iter().copied().collect::<BTreeSet<u64>>();
-    let all = |state: &ConfState| {
+    let peer_sets = |state: &ConfState| {
         [&state.voters, &state.learners, &state.voters_outgoing, &state.learners_next].map(|ids| sorted(ids))
     };
     all(a) == all(b) && a.auto_leave == b.auto_leave
@@ -247,8 +256,10 @@ mod tests {
         assert_eq!(incoming_voters(&during.peers).collect::<Vec<_>>(), [PeerId(1), PeerId(2), PeerId(4)]);
         let state = conf_state(&during);
         assert_eq!((state.voters, state.voters_outgoing, state.learners_next), (vec![1, 2, 4], vec![1, 2, 3], vec![3]));
+
         let left = with_peers(&during, peers_after_leaving(&during));
         assert_eq!((left.epoch.conf_ver, left.peers[2].role), (5, PeerRole::Learner));
+
         let removal = steps.pop_front().unwrap();
         assert!(!removal.is_joint() && steps.is_empty());
         let after = with_peers(&left, removal.peers_after(&left));

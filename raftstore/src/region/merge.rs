@@ -74,11 +74,11 @@ impl MergeState {
     }
 
     pub(crate) fn to_wire(&self) -> wire::MergeRecord {
-        let at = self.prepared.as_ref().map(|p| p.at).unwrap_or_default();
+        let position = self.prepared.as_ref().map(|p| p.at).unwrap_or_default();
         wire::MergeRecord {
             into: self.prepared.as_ref().map(|p| (&p.into).into()),
-            index: at.index.0,
-            term: at.term.0,
+            index: position.index.0,
+            term: position.term.0,
             absorbed_index: self.absorbed.index.0,
             absorbed_term: self.absorbed.term.0,
         }
@@ -133,9 +133,9 @@ pub(crate) enum CommitMergeWait {
 impl MergeProgress {
     /// Replaces the region's merge state with `record`, and resets the timeouts and flags of any earlier merge attempt.
     pub(super) fn set_merge_record(&mut self, record: MergeState) {
-        let held_merge = self.deferred_entries.take();
+        let deferred_entries = self.deferred_entries.take();
         let merged_away = self.merged_away;
-        *self = MergeProgress { record, deferred_entries: held_merge, merged_away, ..MergeProgress::default() };
+        *self = MergeProgress { record, deferred_entries, merged_away, ..MergeProgress::default() };
     }
 
     /// Resets the merge's timers after a leader change, and forgets any rollback that was already proposed.
@@ -154,9 +154,9 @@ impl MergeProgress {
     }
 }
 
-/// Returns whether the epoch `now` is newer than `from` in `conf_ver` or in `version`.
-pub(crate) fn is_newer_epoch(now: Epoch, from: Epoch) -> bool {
-    now.conf_ver > from.conf_ver || now.version > from.version
+/// Returns whether the epoch `epoch` is newer than `other` in `conf_ver` or in `version`.
+pub(crate) fn is_newer_epoch(epoch: Epoch, other: Epoch) -> bool {
+    epoch.conf_ver > other.conf_ver || epoch.version > other.version
 }
 
 /// Checks that two regions can be merged. They must be adjacent, have their peers on the same stores, and have only
@@ -171,11 +171,12 @@ pub(crate) fn check_mergeable(source: &Region, into: &Region) -> Result<(), Stri
     if adjacent_union(&source.range, &into.range).is_none() {
         return Err(format!("{} and {} are no neighbours", source.id, into.id));
     }
+
     let only_voters = |region: &Region| region.peers.iter().all(|p| p.role == PeerRole::Voter);
-    let same_store = |p: &Peer| into.peer_on(p.store).is_some();
     if !only_voters(source) || !only_voters(into) {
         return Err(format!("{} or {} has a peer that is no voter", source.id, into.id));
     }
+    let same_store = |peer: &Peer| into.peer_on(peer.store).is_some();
     if source.peers.len() != into.peers.len() || !source.peers.iter().all(same_store) {
         return Err(format!("{} and {} are not on the same stores", source.id, into.id));
     }
@@ -219,8 +220,8 @@ fn decode_commit_merge(entry: &Entry) -> Option<(wire::RegionChange, wire::Commi
     }
 }
 
-fn has_entry(log: &RaftLog<LogStorage>, at: Position) -> bool {
-    log.last_index() >= at.index.0 && log.term(at.index.0).is_ok_and(|term| term == at.term.0)
+fn has_entry(log: &RaftLog<LogStorage>, position: Position) -> bool {
+    log.last_index() >= position.index.0 && log.term(position.index.0).is_ok_and(|term| term == position.term.0)
 }
 
 impl Replica {
@@ -250,34 +251,38 @@ impl Replica {
         now: Instant,
         ticket: RequestId,
         into: Box<Region>,
-        here: Option<&Region>,
+        local_target: Option<&Region>,
         out: &mut Outbox,
     ) -> Result<(), AdminError> {
         self.check_no_pending_change()?;
         check_mergeable(&self.region, &into).map_err(refused)?;
-        self.check_local_target(&into, here)?;
+        self.check_local_target(&into, local_target)?;
         if !self.has_just_woken() {
             self.check_peers_caught_up(now)?;
         }
+
         self.changes.set_pending_merge(ticket, into);
-        self.drive_merge(now, here, out);
+        self.drive_merge(now, local_target, out);
         Ok(())
     }
 
-    fn check_local_target(&self, into: &Region, here: Option<&Region>) -> Result<(), AdminError> {
-        match here {
-            Some(here) if here.epoch == into.epoch && here.range == into.range => Ok(()),
-            Some(here) => Err(refused(format!("{} is of epoch {} here, not of {}", here.id, here.epoch, into.epoch))),
+    fn check_local_target(&self, into: &Region, local_target: Option<&Region>) -> Result<(), AdminError> {
+        match local_target {
+            Some(local_target) if local_target.epoch == into.epoch && local_target.range == into.range => Ok(()),
+            Some(local_target) => Err(refused(format!(
+                "{} is of epoch {} here, not of {}",
+                local_target.id, local_target.epoch, into.epoch
+            ))),
             None => Err(refused(format!("{} has no replica on the store that leads {}", into.id, self.id()))),
         }
     }
 
     fn check_peers_caught_up(&self, now: Instant) -> Result<(), AdminError> {
         let last = self.node.raft.raft_log.last_index();
-        let near = |p: &PeerProgress| p.active && !p.needs_snapshot && p.matched.0 + LAG_ENTRIES >= last;
+        let is_caught_up = |p: &PeerProgress| p.active && !p.needs_snapshot && p.matched.0 + LAG_ENTRIES >= last;
         match self.progress(now).iter().find(|p| !near(p)) {
-            Some(away) => {
-                Err(refused(format!("{} of {} is away or lags: a merge needs all peers", away.peer, self.id())))
+            Some(laggard) => {
+                Err(refused(format!("{} of {} is away or lags: a merge needs all peers", laggard.peer, self.id())))
             }
             None => Ok(()),
         }
@@ -285,14 +290,16 @@ impl Replica {
 
     /// Proposes PrepareMerge if all peers are responsive and caught up, and otherwise fails the merge. If this leader
     /// has only just left hibernation, it waits for its peers to respond instead of failing.
-    fn propose_prepare_merge(&mut self, now: Instant, into: &Region, here: Option<&Region>, out: &mut Outbox) {
-        let there = self.check_peers_caught_up(now);
-        if there.is_err() && self.has_just_woken() {
+    fn propose_prepare_merge(&mut self, now: Instant, into: &Region, local_target: Option<&Region>, out: &mut Outbox) {
+        let peers_check = self.check_peers_caught_up(now);
+        if peers_check.is_err() && self.has_just_woken() {
             return;
         }
-        if let Err(error) = there.and_then(|()| self.check_local_target(into, here)) {
+        if let Err(error) = peers_check.and_then(|()| self.check_local_target(into, local_target)) {
             return self.changes.finish_merge(Err(error), out);
         }
+
+        // Queued proposals were accepted in the old epoch, so propose them before PrepareMerge ends it.
         self.propose_waiting(out);
         let kind = wire::region_change::Kind::PrepareMerge(wire::PrepareMerge { into: Some(into.into()) });
         // If Raft drops the PrepareMerge proposal, the next call of `drive_merge` proposes it again.
@@ -322,9 +329,9 @@ impl Replica {
 
     /// Advances the merge timers by one tick.
     pub(super) fn tick_merge(&mut self) {
-        let merging = &mut self.changes.merge_progress;
-        merging.ticks += 1;
-        merging.retry_ticks = merging.retry_ticks.saturating_sub(1);
+        let progress = &mut self.changes.merge_progress;
+        progress.ticks += 1;
+        progress.retry_ticks = progress.retry_ticks.saturating_sub(1);
     }
 
     /// Runs the next step of merging this region into a neighbour, on this region's leader. The step is to propose
@@ -333,6 +340,7 @@ impl Replica {
         if let Some(into) = self.changes.unproposed_merge_target().cloned() {
             return self.propose_prepare_merge(now, &into, target, out);
         }
+
         let Some(prepared) = self.prepared_merge().cloned() else { return };
         let term = self.term();
         if !self.is_leader()
@@ -341,10 +349,11 @@ impl Replica {
         {
             return;
         }
+
         // If the target's epoch has advanced while this source replica still exists, the merge was not committed.
         // CommitMerge would have destroyed this replica in the same write batch.
-        let gone_on = target.is_some_and(|target| is_newer_epoch(target.epoch, prepared.into.epoch));
-        if gone_on || self.changes.merge_progress.rejected_by_target {
+        let target_has_changed = target.is_some_and(|target| is_newer_epoch(target.epoch, prepared.into.epoch));
+        if target_has_changed || self.changes.merge_progress.rejected_by_target {
             let kind = wire::region_change::Kind::RollbackMerge(wire::RollbackMerge {});
             if self.propose_change(kind, Vec::new()).is_ok() {
                 info!(region = self.region.id.0, into = prepared.into.id.0, "the merge can't happen any more");
@@ -352,11 +361,13 @@ impl Replica {
             }
             return;
         }
-        let all_have_it = self.node.raft.prs().iter().all(|(_, p)| p.matched >= prepared.at.index.0);
-        let merging = &mut self.changes.merge_progress;
-        let abandon = merging.ticks >= PATIENCE_ELECTIONS * self.config.election_ticks;
-        if (all_have_it || abandon) && merging.retry_ticks == 0 {
-            merging.retry_ticks = 1;
+
+        // The target never fetches the source's log, so every peer must have PrepareMerge before the merge commits.
+        let is_replicated_to_all = self.node.raft.prs().iter().all(|(_, p)| p.matched >= prepared.at.index.0);
+        let progress = &mut self.changes.merge_progress;
+        let abandon = progress.ticks >= PATIENCE_ELECTIONS * self.config.election_ticks;
+        if (is_replicated_to_all || abandon) && progress.retry_ticks == 0 {
+            progress.retry_ticks = 1;
             self.send_merge_request(&prepared, abandon, out);
         }
     }
@@ -387,6 +398,7 @@ impl Replica {
         if self.check_no_pending_change().is_err() {
             return;
         }
+
         let kind = match source {
             _ if request.abandon => wire::region_change::Kind::AbandonMerge(wire::AbandonMerge {}),
             Some((region, prepared)) if self.can_commit_merge(region, prepared, &request) => {
@@ -396,6 +408,8 @@ impl Replica {
             }
             _ => return,
         };
+
+        // The context lets `defer_commit_merge` find the entry without decoding all others.
         let context = if request.abandon { Vec::new() } else { COMMIT_CONTEXT.to_vec() };
         if let Ok(position) = self.propose_change(kind, context) {
             let region = self.region.id.0;
@@ -411,23 +425,25 @@ impl Replica {
     /// current term, so that none will need a snapshot.
     fn can_commit_merge(&self, source: &Region, prepared: &PreparedMerge, request: &wire::MergeAsk) -> bool {
         let source_epoch = request.source_epoch.map(Epoch::from);
-        let fits = Some(source.epoch) == source_epoch
+        let source_matches = Some(source.epoch) == source_epoch
             && (prepared.into.id, prepared.into.epoch) == (self.region.id, self.region.epoch)
             && check_mergeable(source, &self.region).is_ok();
+
         let raft = &self.node.raft;
-        let kept_from = self.truncation.truncatable_index();
-        let level = |matched: u64| {
+        let truncatable = self.truncation.truncatable_index();
+        let is_caught_up = |matched: u64| {
             matched + LAG_ENTRIES >= raft.raft_log.last_index()
-                && matched >= kept_from.0
+                && matched >= truncatable.0
                 && raft.raft_log.term(matched).is_ok_and(|term| term == raft.term)
         };
-        fits && raft.prs().iter().all(|(_, progress)| level(progress.matched))
+        source_matches && raft.prs().iter().all(|(_, progress)| level(progress.matched))
     }
 
     /// Records the target region's answer that the merge prepared in `source_epoch` will never commit.
     pub(crate) fn on_merge_rejected(&mut self, source_epoch: Epoch) {
-        self.changes.merge_progress.rejected_by_target |=
-            self.has_prepared_merge() && self.region.epoch == source_epoch;
+        if self.has_prepared_merge() && self.region.epoch == source_epoch {
+            self.changes.merge_progress.rejected_by_target = true;
+        }
     }
 
     /// Records that the region was merged into `into`, whose local replica has not applied the merge yet.
@@ -444,20 +460,21 @@ impl Replica {
     /// Returns whether this region was merged into `target` at or before `target`'s epoch. A snapshot of `target` then
     /// includes this region's data, and replaces this replica.
     pub(crate) fn is_merged_into(&self, target: &Region) -> bool {
-        let into_it = |(into, version)| into == target.id && version <= target.epoch.version;
-        self.merged_into().is_some_and(into_it)
+        self.merged_into().is_some_and(|(into, version)| into == target.id && version <= target.epoch.version)
     }
 
     /// Holds back the first CommitMerge among the committed entries, and all after it, until the source region's local
     /// replica has caught up. Returns the entries to apply now.
     pub(super) fn defer_commit_merge(&mut self, mut committed: Vec<Entry>, out: &mut Outbox) -> Vec<Entry> {
-        if let Some(held_merge) = &mut self.changes.merge_progress.deferred_entries {
-            held_merge.entries.extend(committed);
+        // Entries are applied in order, so all new ones queue behind a CommitMerge that already waits.
+        if let Some(deferred) = &mut self.changes.merge_progress.deferred_entries {
+            deferred.entries.extend(committed);
             return Vec::new();
         }
-        let found = committed.iter().enumerate().find_map(|(i, entry)| Some((i, decode_commit_merge(entry)?)));
-        let Some((at, (change, commit))) = found else { return committed };
-        let entries = committed.split_off(at);
+
+        let first_merge = committed.iter().enumerate().find_map(|(i, entry)| Some((i, decode_commit_merge(entry)?)));
+        let Some((offset, (change, commit))) = first_merge else { return committed };
+        let entries = committed.split_off(offset);
         self.changes.merge_progress.deferred_entries = Some(DeferredEntries { entries, change, commit });
         out.deferred_merges.push(self.region.id);
         committed
@@ -465,19 +482,22 @@ impl Replica {
 
     /// Returns what a committed but deferred CommitMerge entry waits for; `None` if there is no such entry.
     pub(crate) fn commit_merge_wait(&self) -> Option<CommitMergeWait> {
-        let held_merge = self.changes.merge_progress.deferred_entries.as_ref()?;
-        let first = &held_merge.entries[0];
+        let deferred = self.changes.merge_progress.deferred_entries.as_ref()?;
+        let first = &deferred.entries[0];
+
         if self.applied.index.0 + 1 < first.index {
             return Some(CommitMergeWait::Closed);
         }
-        let applies =
-            held_merge.change.epoch.map(Epoch::from) == Some(self.region.epoch) && held_merge.change.term == first.term;
-        let source = held_merge.commit.source.clone().and_then(|source| Region::try_from(source).ok());
-        let at = Position { index: LogIndex(held_merge.commit.index), term: Term(held_merge.commit.term) };
-        Some(match source {
-            Some(source) if applies => CommitMergeWait::Source(source.id, at, source.epoch),
-            _ => CommitMergeWait::Open,
-        })
+
+        // These are the checks of apply. An entry that fails them is refused there, and needs no source.
+        let will_apply =
+            deferred.change.epoch.map(Epoch::from) == Some(self.region.epoch) && deferred.change.term == first.term;
+        let source = deferred.commit.source.clone().and_then(|source| Region::try_from(source).ok());
+        let prepare_position = Position { index: LogIndex(deferred.commit.index), term: Term(deferred.commit.term) };
+        match source {
+            Some(source) if will_apply => Some(CommitMergeWait::Source(source.id, prepare_position, source.epoch)),
+            _ => Some(CommitMergeWait::Open),
+        }
     }
 
     /// Releases a CommitMerge entry for apply, after it was held back until the merge's source had caught up. Later
@@ -486,29 +506,31 @@ impl Replica {
         let Some(DeferredEntries { mut entries, .. }) = self.changes.merge_progress.deferred_entries.take() else {
             return;
         };
+
         let rest = entries.split_off(1);
         out.queue_apply(&self.region, entries);
+
         let rest = self.defer_commit_merge(rest, out);
         out.queue_apply(&self.region, rest);
     }
 
     /// Returns whether this replica of a merge's source is ready to be taken over. It must have applied the
-    /// PrepareMerge entry at `at`, have this `epoch`, and be quiescent: another thread could otherwise write its apply
+    /// PrepareMerge entry at `position`, have this `epoch`, and be quiescent: another thread could otherwise write its apply
     /// state after its tombstone.
-    pub(crate) fn is_ready_merge_source(&self, at: Position, epoch: Epoch) -> bool {
-        self.applied.index >= at.index && self.region.epoch == epoch && self.is_quiescent()
+    pub(crate) fn is_ready_merge_source(&self, position: Position, epoch: Epoch) -> bool {
+        self.applied.index >= position.index && self.region.epoch == epoch && self.is_quiescent()
     }
 
-    /// Marks the log as committed up to `at`, if the local log has that entry. The caller knows from a merge that the
+    /// Marks the log as committed up to `position`, if the local log has that entry. The caller knows from a merge that the
     /// entry is committed. Returns whether the commit index changed.
-    pub(crate) fn commit_through(&mut self, at: Position) -> bool {
+    pub(crate) fn commit_through(&mut self, position: Position) -> bool {
         let log = &mut self.node.raft.raft_log;
-        let news = log.committed < at.index.0 && has_entry(log, at);
-        if news {
-            debug!(region = self.region.id.0, index = at.index.0, "a merge says what is committed");
-            log.commit_to(at.index.0);
+        let advances = log.committed < position.index.0 && has_entry(log, position);
+        if advances {
+            debug!(region = self.region.id.0, index = position.index.0, "a merge says what is committed");
+            log.commit_to(position.index.0);
         }
-        news
+        advances
     }
 
     /// Returns the position of the region's last CommitMerge entry.
@@ -528,9 +550,9 @@ impl Replica {
     /// Returns whether this replica must apply the CommitMerge entry at `absorbed` from its own log before it accepts a
     /// snapshot. Applying that entry destroys the local replica of the merged region.
     pub(super) fn needs_merge_before_snapshot(&mut self, absorbed: Position) -> bool {
-        let ahead = self.is_initialised() && absorbed.index > self.applied.index;
+        let is_unapplied = self.is_initialised() && absorbed.index > self.applied.index;
         self.on_merge_committed(absorbed);
-        ahead && has_entry(&self.node.raft.raft_log, absorbed)
+        is_unapplied && has_entry(&self.node.raft.raft_log, absorbed)
     }
 
     /// Returns whether a merge of this region may be in progress. If so, the log must keep every entry that some peer

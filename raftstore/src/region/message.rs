@@ -24,6 +24,12 @@ const CHANGES_FIELD: u64 = 2;
 /// The protobuf field numbers of `eraftpb.Snapshot.metadata` and, nested in it, `SnapshotMetadata.conf_state`.
 const SNAPSHOT_PATH: [u64; 2] = [2, 1];
 
+// Protobuf's wire types, without the two for groups.
+const WIRE_VARINT: u64 = 0;
+const WIRE_FIXED_64: u64 = 1;
+const WIRE_LENGTH_DELIMITED: u64 = 2;
+const WIRE_FIXED_32: u64 = 5;
+
 /// The reason why a message is dropped.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
@@ -36,6 +42,7 @@ pub(crate) fn decode(envelope: &wire::RaftMessage) -> Result<Message, DropReason
         SNAPSHOT_FIELD => Some(&SNAPSHOT_PATH),
         _ => None,
     })?;
+
     let mut message = Message::default();
     let mut input = CodedInputStream::from_carllerche_bytes(&envelope.message);
     message.merge_from(&mut input).map_err(|_| DropReason("it does not decode"))?;
@@ -69,14 +76,16 @@ pub(crate) fn decode_snapshot(envelope: &wire::RaftMessage) -> Result<(Message, 
     if message.get_msg_type() != MessageType::MsgSnapshot {
         return Err(DropReason("it carries no snapshot"));
     }
-    let content = SnapshotMeta::from_raft(message.get_snapshot()).map_err(|reason| {
+
+    let meta = SnapshotMeta::from_raft(message.get_snapshot()).map_err(|reason| {
         debug!(region = envelope.region_id, reason, "a snapshot that is none");
         DropReason("its snapshot contradicts itself")
     })?;
-    if content.region.id.0 != envelope.region_id {
+
+    if meta.region.id.0 != envelope.region_id {
         return Err(DropReason("its snapshot is another region's"));
     }
-    Ok((message, content))
+    Ok((message, meta))
 }
 
 /// Scans encoded protobuf and rejects the deprecated group wire type, whose nesting could overflow the parser's stack.
@@ -84,21 +93,26 @@ pub(crate) fn decode_snapshot(envelope: &wire::RaftMessage) -> Result<(Message, 
 fn reject_protobuf_groups(mut bytes: &[u8], nested: &dyn Fn(u64) -> Option<&'static [u64]>) -> Result<(), DropReason> {
     while bytes.has_remaining() {
         let tag = varint(&mut bytes)?;
-        let length = match tag & 7 {
-            0 => {
+        let field_number = tag >> 3;
+        let wire_type = tag & 7;
+        let length = match wire_type {
+            WIRE_VARINT => {
                 varint(&mut bytes)?;
                 continue;
             }
-            1 => 8,
-            2 => varint(&mut bytes)?,
-            5 => 4,
+            WIRE_FIXED_64 => 8,
+            WIRE_LENGTH_DELIMITED => varint(&mut bytes)?,
+            WIRE_FIXED_32 => 4,
             _ => return Err(DropReason("it holds a protobuf group")),
         };
+
         let length = usize::try_from(length).map_err(|_| DropReason("a field is longer than the message"))?;
         let (field, rest) = bytes.split_at_checked(length).ok_or(DropReason("a field is longer than the message"))?;
-        if let (2, Some(path)) = (tag & 7, nested(tag >> 3)) {
+        if wire_type == WIRE_LENGTH_DELIMITED
+            && let Some(path) = nested(field_number)
+        {
             reject_protobuf_groups(field, &|inner| {
-                path.split_first().filter(|(first, _)| **first == inner).map(|(_, p)| p)
+                path.split_first().filter(|(first, _)| **first == inner).map(|(_, rest)| rest)
             })?;
         }
         bytes = rest;
@@ -127,6 +141,7 @@ fn check_invariants(message: &Message) -> Result<(), DropReason> {
     if counters.iter().chain([&message.reject_hint]).any(|&c| c >= COUNTER_LIMIT) {
         return Err(DropReason("a term or index is out of range"));
     }
+
     match message.get_msg_type() {
         MessageType::MsgAppend
         | MessageType::MsgAppendResponse
@@ -148,6 +163,7 @@ fn check_invariants(message: &Message) -> Result<(), DropReason> {
         }
         _ => return Err(DropReason("its type is not for the wire")),
     }
+
     if message.term == 0 {
         return Err(DropReason("it has no term"));
     }
@@ -157,12 +173,15 @@ fn check_invariants(message: &Message) -> Result<(), DropReason> {
     if message.request_snapshot != 0 {
         return Err(DropReason("nobody asks for a snapshot: whoever leads finds out"));
     }
-    let mut last = (message.index, message.log_term);
+
+    let mut previous_index = message.index;
+    let mut previous_term = message.log_term;
     for entry in &message.entries {
-        if entry.index != last.0 + 1 || entry.term < last.1 || entry.term > message.term {
+        if entry.index != previous_index + 1 || entry.term < previous_term || entry.term > message.term {
             return Err(DropReason("its entries do not follow each other"));
         }
-        last = (entry.index, entry.term);
+        previous_index = entry.index;
+        previous_term = entry.term;
     }
     Ok(())
 }

@@ -142,22 +142,27 @@ impl Replica {
             max_committed_size_per_ready: APPLY_BYTES_AT_ONCE,
             ..Config::default()
         };
+
         let truncation = Truncation::new(config.log, storage.truncated(), applied.index, storage.last().index);
         let node = RawNode::new(&raft_config, storage, &crate::raft_logger::logger(region.id, peer))?;
-        let seed = config.seed ^ region.id.0.rotate_left(32) ^ peer.id.0;
+
         // The replica has never heard from a leader if it is still in a new region's initial term. A new uninitialised
         // replica, with term 0, counts too.
-        let unled = node.raft.term <= INITIAL.term.0;
-        let fresh = unled || config.has_planted_bug(Planted::VoteAfterRestart);
+        let never_led = node.raft.term <= INITIAL.term.0;
+        let skips_vote_delay = never_led || config.has_planted_bug(Planted::VoteAfterRestart);
         // A region's only peer may vote right after a restart, because no other peer can hold a lease. Being the only
         // voter is not enough: a learner may be a just-demoted leader whose lease is still valid.
-        let alone = region.peers.len() == 1;
+        let is_only_peer = region.peers.len() == 1;
         // In a new cluster, each region's first peer campaigns without waiting for a timeout. A region created by a
         // split must not do that, because the parent's leader may still hold a lease on its keys.
-        let founded = region.epoch == Epoch { conf_ver: 1, version: 1 };
-        let preferred = founded && region.peers.first().is_some_and(|first| first.id == peer.id);
+        let is_founding_region = region.epoch == Epoch { conf_ver: 1, version: 1 };
+        let is_first_leader = is_founding_region && region.peers.first().is_some_and(|first| first.id == peer.id);
+        let seed = config.seed ^ region.id.0.rotate_left(32) ^ peer.id.0;
+        let election =
+            Election::new(config.election_ticks, seed, skips_vote_delay || is_only_peer, never_led && is_first_leader);
+
         let mut replica = Replica {
-            election: Election::new(config.election_ticks, seed, fresh || alone, unled && preferred),
+            election,
             lease: Lease::new(config.lease()),
             proposals: Proposals::default(),
             reads: ReadIndexQueue::default(),
@@ -173,8 +178,9 @@ impl Replica {
             peer,
             node,
         };
+
         replica.set_election_timeout();
-        if alone {
+        if is_only_peer {
             // A region's only peer need not wait for an election timeout. Ignore the error: campaigning fails only
             // while a membership change is not yet applied.
             let _ = replica.node.campaign();
@@ -191,9 +197,10 @@ impl Replica {
         from: Peer,
         storage: LogStorage,
     ) -> raft::Result<Self> {
-        let nothing = KeyRange::new(vec![0], vec![0]);
+        // The placeholder has no keys and is a learner, so it serves no request and never campaigns.
+        let empty_range = KeyRange::new(vec![0], vec![0]);
         let peer = Peer { role: PeerRole::Learner, ..peer };
-        let region = Region { id, range: nothing, epoch: Epoch::default(), peers: vec![peer, from] };
+        let region = Region { id, range: empty_range, epoch: Epoch::default(), peers: vec![peer, from] };
         Replica::new(config, Arc::new(region), peer, storage, Position::default())
     }
 
@@ -251,21 +258,25 @@ impl Replica {
     pub(crate) fn tick(&mut self, now: Instant, may_lead: bool, out: &mut Outbox) -> bool {
         self.election.tick();
         if self.snapshots.tick(&mut out.snapshots) {
+            // The outgoing snapshot was discarded, so raft-rs must not send it.
             self.node.mut_store().offer(None);
         }
+
         if !self.can_campaign() {
             return false;
         }
         if !may_lead {
             self.postpone_campaign();
         }
-        let active = self.node.tick()
+
+        let has_work = self.node.tick()
             || self.is_sole_voter()
             || self.proposals.has_pending()
             || self.reads.len() > 0
             || self.changes.has_pending()
             || membership::is_joint(&self.region);
         self.tick_merge();
+
         let role = self.node.raft.state;
         let leader_known = self.leader().is_some();
         if may_lead && self.election.campaigns_immediately(self.term(), role, leader_known) {
@@ -273,14 +284,17 @@ impl Replica {
             let _ = self.node.campaign();
         }
         self.handle_role_change(now, out);
+
         self.proposals.tick(&mut out.replies);
-        let timed_out = RegionError::not_leader(self.region.id, None, self.term());
-        self.reads.tick(&timed_out, &mut out.replies);
+        let timeout_error = RegionError::not_leader(self.region.id, None, self.term());
+        self.reads.tick(&timeout_error, &mut out.replies);
+
         self.tick_leader_transfer(out);
         self.resign_as_learner(now);
         self.check_stale_state(out);
         self.tick_idle();
-        active || self.is_hibernating() || self.node.has_ready()
+
+        has_work || self.is_hibernating() || self.node.has_ready()
     }
 
     /// Returns whether this replica is the region's only voter.
@@ -299,6 +313,7 @@ impl Replica {
                 from = envelope.from.map(|p| p.id), reason = %reason, "a Raft message was dropped"
             );
         }
+
         self.handle_role_change(now, out);
     }
 
@@ -312,10 +327,12 @@ impl Replica {
         if message.to != self.peer.id.0 {
             return Err(message::DropReason("it is for another peer"));
         }
+
         let from = self.sender(&message, envelope)?;
         message::check_against_log(&message, self.node.store().truncated(), self.node.raft.raft_log.last_index())?;
         let kind = message.get_msg_type();
         self.reject_inline_snapshot(&message)?;
+
         // A just-restarted replica may still back a leader's lease.
         let may_vote =
             !self.election.is_in_restart_vote_delay() && (self.is_initialised() || self.config.votes_without_data);
@@ -323,24 +340,48 @@ impl Replica {
             debug!(region = self.region.id.0, from = from.id.0, "this replica may not vote yet");
             return Ok(());
         }
-        let current = message.term == self.node.raft.term;
+
+        let is_current_term = message.term == self.node.raft.term;
         if matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot) {
             self.hibernation.on_leader_message();
         }
-        if current {
+        if is_current_term {
             self.wake_on_message(envelope, kind, from.id);
         } else {
             self.wake();
         }
+
+        self.intercept_message(now, envelope, from, &mut message, out)?;
+        let commit = message.commit;
+        // Ignore the error: raft-rs refuses only messages from non-members here.
+        self.node.step(message).unwrap_or_default();
+
+        if kind == MessageType::MsgHeartbeat && is_current_term && envelope.sleeps {
+            self.hibernate_if_caught_up(now, commit);
+        }
+        Ok(())
+    }
+
+    /// Handles the parts of a message that raft-rs does not know, such as a heartbeat's send time, before raft-rs gets
+    /// the message. Fails if raft-rs must not get it.
+    fn intercept_message(
+        &mut self,
+        now: Instant,
+        envelope: &wire::RaftMessage,
+        from: Peer,
+        message: &mut raft::eraftpb::Message,
+        out: &mut Outbox,
+    ) -> Result<(), message::DropReason> {
+        let is_current_term = message.term == self.node.raft.term;
         let role = self.node.raft.state;
-        match kind {
+        match message.get_msg_type() {
             MessageType::MsgHeartbeat if message.term >= self.node.raft.term => {
                 self.truncation.set_truncatable_index(LogIndex(envelope.replicated));
                 let index = LogIndex(envelope.absorbed_index);
                 let term = Term(envelope.absorbed_term);
                 self.on_merge_committed(Position { index, term });
             }
-            MessageType::MsgTimeoutNow if !current || message.from != self.node.raft.leader_id => {
+            MessageType::MsgTimeoutNow if !is_current_term || message.from != self.node.raft.leader_id => {
                 // Accept TimeoutNow only from the current leader. The election that it starts bypasses the leader's
                 // lease, which is safe only if that leader has given the lease up.
                 return Err(message::DropReason("only the leader hands over"));
@@ -349,33 +390,33 @@ impl Replica {
                 return Err(message::DropReason("it hands over to a replica that is taking a snapshot"));
             }
             MessageType::MsgHeartbeatResponse => {
-                if let Some((sent, context)) = lease::split_send_time(message.take_context()) {
+                if let Some((send_time, context)) = lease::split_send_time(message.take_context()) {
+                    // Do not renew the lease while a split or merge is committed but not applied here. Another store may
+                    // soon lead some of the region's keys.
                     let committed = LogIndex(self.node.raft.raft_log.committed);
-                    let frozen = self.changes.has_unapplied_range_change(self.applied.index, committed);
-                    if current && self.is_leader() && !frozen {
-                        self.lease.acknowledge(from.id, sent, now);
+                    let is_range_changing = self.changes.has_unapplied_range_change(self.applied.index, committed);
+                    if is_current_term && self.is_leader() && !is_range_changing {
+                        self.lease.acknowledge(from.id, send_time, now);
                     }
+
+                    // raft-rs matches ReadIndex requests by the context, so it must see it without the send time.
                     message.context = context;
                 }
             }
             MessageType::MsgAppendResponse
-                if current && !message.reject && self.needs_acknowledgement(from, message.index) =>
+                if is_current_term && !message.reject && self.needs_acknowledgement(from, message.index) =>
             {
                 out.quorum_stores.push(from.store);
             }
-            MessageType::MsgRequestVoteResponse if current && message.reject && role == StateRole::Candidate => {
+            MessageType::MsgRequestVoteResponse
+                if is_current_term && message.reject && role == StateRole::Candidate =>
+            {
                 // The voter has chosen another candidate, so this may be a split vote. Treat the election timeout as
                 // elapsed, so that this replica retries after only its short per-voter delay.
                 let raft = &mut self.node.raft;
                 raft.election_elapsed = raft.election_elapsed.max(self.config.election_ticks as usize);
             }
             _ => {}
-        }
-        let commit = message.commit;
-        // Ignore the error: raft-rs refuses only messages from non-members here.
-        self.node.step(message).unwrap_or_default();
-        if kind == MessageType::MsgHeartbeat && current && envelope.sleeps {
-            self.hibernate_if_caught_up(now, commit);
         }
         Ok(())
     }
@@ -387,6 +428,8 @@ impl Replica {
             propose::answer(&mut out.replies, request.ticket, Err(refusal.into()));
             return;
         }
+
+        // The entry carries the epoch and the term, so that every replica can check them again when it applies it.
         let proposal = wire::Proposal { epoch: Some(self.region.epoch.into()), term: self.term().0, ops: request.ops };
         self.proposals.push(request.ticket, proposal, request.bytes);
     }
@@ -399,17 +442,21 @@ impl Replica {
         if self.has_prepared_merge() {
             return Err(RegionError::merging(self.region.id));
         }
+
         if request.bytes > PROPOSAL_BYTES_AT_MOST {
             let message =
                 format!("a batch of {} bytes is above the {PROPOSAL_BYTES_AT_MOST} a proposal may have", request.bytes);
             return Err(RegionError { kind: None, message });
         }
+
         if !self.config.has_planted_bug(Planted::StaleEpoch) {
             crate::apply::check_keys(&self.region, &request.ops)?;
         }
+
         if !self.proposals.has_room(request.bytes, &self.config.limits) {
             return Err(RegionError::server_busy("the region's queue of proposals", BUSY_BACKOFF_MS));
         }
+
         Ok(())
     }
 
@@ -429,14 +476,18 @@ impl Replica {
     /// Queues a ReadIndex request, or answers it with a refusal.
     pub(crate) fn request_read_index(&mut self, now: Instant, ticket: RequestId, target: &Target, out: &mut Outbox) {
         self.wake_for_read(now);
-        let refusal = match self.check_target(target) {
-            Err(refusal) => refusal,
-            Ok(()) if self.reads.len() >= self.config.limits.inbox_requests => {
-                RegionError::server_busy("the region's queue of reads", BUSY_BACKOFF_MS)
-            }
-            Ok(()) => return self.reads.push(ticket, self.config.election_ticks),
-        };
-        out.replies.push((ticket, RequestOutcome::Readable(Err(refusal))));
+        match self.check_read(target) {
+            Ok(()) => self.reads.push(ticket, self.config.election_ticks),
+            Err(refusal) => out.replies.push((ticket, RequestOutcome::Readable(Err(refusal)))),
+        }
+    }
+
+    fn check_read(&self, target: &Target) -> Result<(), RegionError> {
+        self.check_target(target)?;
+        if self.reads.len() >= self.config.limits.inbox_requests {
+            return Err(RegionError::server_busy("the region's queue of reads", BUSY_BACKOFF_MS));
+        }
+        Ok(())
     }
 
     /// Starts an election now, unless the replica has just restarted or is installing a snapshot.
@@ -487,12 +538,14 @@ impl Replica {
             self.region.id.0,
             self.applied,
         );
+
         self.applied = position;
+
         for mut outcome in outcomes {
             if let Some(change) = outcome.change.take() {
                 self.on_region_changed(outcome.position, change, out);
             }
-            for refusal in outcome.proposals.iter_mut().filter_map(|p| p.as_mut().err()) {
+            for refusal in outcome.proposals.iter_mut().filter_map(|result| result.as_mut().err()) {
                 if matches!(refusal.kind, Some(wire::region_error::Kind::EpochMismatch(_))) {
                     // Replace the applier's EpochMismatch error by one that also lists the regions split off this one,
                     // so that the caller can find its keys.
@@ -501,6 +554,7 @@ impl Replica {
             }
             self.proposals.on_applied(outcome, &mut out.replies);
         }
+
         self.node.advance_apply_to(position.index.0);
         self.reads.on_applied(self.applied.index, &mut out.replies);
         self.node.mut_store().shrink_cache(position.index);
@@ -509,10 +563,10 @@ impl Replica {
     /// Fails all pending requests, because the replica is being removed or replaced by a newer peer.
     pub(crate) fn fail_pending_requests(&mut self, out: &mut Outbox) {
         let error = RegionError::region_not_found(self.region.id);
-        let doubt = "the replica was removed from its store on the way";
-        self.proposals.fail_on_removal(&error, doubt, &mut out.replies);
+        let unknown_reason = "the replica was removed from its store on the way";
+        self.proposals.fail_on_removal(&error, unknown_reason, &mut out.replies);
         self.reads.fail_all(&error, &mut out.replies);
-        self.changes.fail_all(&error, doubt, &mut out.replies);
+        self.changes.fail_all(&error, unknown_reason, &mut out.replies);
         self.snapshots.close(&mut out.snapshots);
     }
 
@@ -533,32 +587,40 @@ impl Replica {
     /// Reacts to a change of role or term. Call it after anything that may cause one.
     fn handle_role_change(&mut self, now: Instant, out: &mut Outbox) {
         self.set_election_timeout();
-        let leadership = (self.is_leader(), self.term());
-        let stepped_down = !leadership.0 && self.election.last_leadership == (true, leadership.1);
+
+        let is_leader = self.is_leader();
+        let term = self.term();
+        let (was_leader, last_term) = self.election.last_leadership;
+        // A leader that steps down without seeing a higher term has lost its quorum.
+        let stepped_down = was_leader && !is_leader && term == last_term;
         self.election.lost_quorum = (self.election.lost_quorum || stepped_down) && self.leader().is_none();
-        if leadership == self.election.last_leadership {
+        if is_leader == was_leader && term == last_term {
             return;
         }
-        if self.election.last_leadership.0 {
+
+        if was_leader {
             info!(
                 region = self.region.id.0,
                 peer = self.peer.id.0,
-                term = leadership.1.0,
-                led_in = self.election.last_leadership.1.0,
-                leader = self.leader().map(|l| l.id.0),
+                term = term.0,
+                led_in = last_term.0,
+                leader = self.leader().map(|leader| leader.id.0),
                 "leadership lost: a higher term was seen or no quorum answers"
             );
             let error = self.not_leader();
             self.proposals.on_leadership_lost(&error, self.config.election_ticks, &mut out.replies);
             self.reads.fail_all(&error, &mut out.replies);
             self.changes.on_leadership_lost(self.config.election_ticks, &mut out.replies);
+            // A split or merge that was in progress may have turned the broadcast of commits on.
             self.node.skip_bcast_commit(true);
         }
-        if leadership.0 {
-            info!(region = self.region.id.0, peer = self.peer.id.0, term = leadership.1.0, "elected leader");
-            self.lease.start(leadership.1, now);
+
+        if is_leader {
+            info!(region = self.region.id.0, peer = self.peer.id.0, term = term.0, "elected leader");
+            self.lease.start(term, now);
         }
-        self.election.last_leadership = leadership;
+
+        self.election.last_leadership = (is_leader, term);
         self.changes.merge_progress.on_leader_change();
     }
 
@@ -574,19 +636,25 @@ impl Replica {
     /// each batch of events.
     pub(crate) fn collect_output(&mut self, now: Instant, out: &mut Outbox) {
         self.handle_role_change(now, out);
+
         self.propose_waiting(out);
         self.drive_membership(now, out);
         self.drive_leader_transfer(now, out);
+
+        // raft-rs drops a ReadIndex request until the leader has committed an entry of its own term.
         if self.reads.has_waiting() && self.is_leader() && self.node.raft.commit_to_current_term() {
             let context = self.reads.start_round(self.config.election_ticks);
             self.node.read_index(context);
         }
+
         if self.waits_for_snapshot(out) {
             return;
         }
+
         while self.node.has_ready() {
             self.handle_ready(now, out);
         }
+
         self.reads.on_applied(self.applied.index, &mut out.replies);
         self.truncate_log(out);
         self.request_snapshot_build(out);
@@ -594,86 +662,107 @@ impl Replica {
 
     fn propose_waiting(&mut self, out: &mut Outbox) {
         while self.proposals.has_waiting() {
-            let Some(mut entry) = self.proposals.take_batch(self.term()) else { return };
-            match self.node.propose(Vec::new(), std::mem::take(&mut entry.data)) {
+            let Some(mut batch) = self.proposals.take_batch(self.term()) else { return };
+            match self.node.propose(Vec::new(), std::mem::take(&mut batch.data)) {
                 Ok(()) => {
                     let index = LogIndex(self.node.raft.raft_log.last_index());
-                    self.proposals.on_proposed(entry, Position { index, term: self.term() });
+                    self.proposals.on_proposed(batch, Position { index, term: self.term() });
                 }
                 Err(e) => {
                     debug!(region = self.region.id.0, term = self.term().0, error = %e, "Raft dropped a proposal");
-                    self.proposals.on_dropped(entry, &self.not_leader(), &mut out.replies);
+                    self.proposals.on_dropped(batch, &self.not_leader(), &mut out.replies);
                 }
             }
         }
     }
 
+    /// Handles one raft-rs `Ready`: queues its log write and its committed entries, and sends or holds its messages.
     fn handle_ready(&mut self, now: Instant, out: &mut Outbox) {
         let mut ready = self.node.ready();
         let number = ready.number();
         for state in ready.take_read_states() {
             self.reads.on_confirmed(&state.request_ctx, LogIndex(state.index));
         }
-        let entries = ready.take_entries();
-        if !ready.snapshot().is_empty() {
-            self.restart_log(number);
-        }
-        self.truncation.on_appended(&entries);
-        let storage = self.node.mut_store();
-        // raft-rs must be able to read the entries before `advance_append_async`, although they are not written yet.
-        storage.append(&entries);
-        if let Some(hard_state) = ready.hs() {
-            let known_state = storage.hard_state();
-            if (hard_state.term, hard_state.vote) != (known_state.term, known_state.vote) {
-                self.write_progress.vote_ready = number;
-            }
-            storage.set_hard_state(hard_state.clone());
-        }
-        if ready.must_sync() {
-            // A `Ready` that only advances the commit index is not written, since the apply state records that index
-            // too.
-            let mut hard_state = storage.hard_state().clone();
-            if self.config.has_planted_bug(Planted::ForgetVote) {
-                hard_state.vote = 0;
-            }
-            out.append_log(self.region.id, entries, hard_state);
-        }
-        let (snapshots, messages) =
-            ready.take_messages().into_iter().partition(|m| m.get_msg_type() == MessageType::MsgSnapshot);
+        self.queue_log_write(&mut ready, out);
+
+        // A MsgSnapshot travels with its files, and not among the other messages.
+        let (snapshot_messages, messages): (Vec<_>, Vec<_>) =
+            ready.take_messages().into_iter().partition(|message| message.get_msg_type() == MessageType::MsgSnapshot);
+        // Votes and acknowledgements promise something, so they may leave only when that is on disk.
         let mut promises = ready.take_persisted_messages();
+
         // A leader may send appends while it is still writing its own log, but not before its new term is on disk.
         // Otherwise a sole voter could crash, be elected in the same term again, and send different entries for the
         // same indexes.
         if self.write_progress.vote_ready > self.write_progress.persisted_ready {
-            promises.splice(..0, messages).for_each(drop)
+            promises.splice(..0, messages);
         } else {
-            out.messages.extend(self.wrap_messages(messages, now))
+            out.messages.extend(self.wrap_messages(messages, now));
         }
+
         if self.config.has_planted_bug(Planted::AckBeforeSync) {
-            let early = |m: &raft::eraftpb::Message| {
-                matches!(m.get_msg_type(), MessageType::MsgAppendResponse | MessageType::MsgRequestVoteResponse)
+            let is_response = |message: &raft::eraftpb::Message| {
+                matches!(message.get_msg_type(), MessageType::MsgAppendResponse | MessageType::MsgRequestVoteResponse)
             };
-            let (now_already, later) = promises.into_iter().partition(early);
-            out.messages.extend(self.wrap_messages(now_already, now));
-            promises = later;
+            let (responses, others) = promises.into_iter().partition(is_response);
+            out.messages.extend(self.wrap_messages(responses, now));
+            promises = others;
         }
         let promises = self.wrap_messages(promises, now);
+
         let committed = ready.take_committed_entries();
-        self.write_progress.applying_index =
-            committed.last().map_or(self.write_progress.applying_index, |last| LogIndex(last.index));
+        if let Some(last) = committed.last() {
+            self.write_progress.applying_index = LogIndex(last.index);
+        }
         let committed = self.defer_commit_merge(committed, out);
         out.queue_apply(&self.region, committed);
-        let wait = ready.must_sync() || self.write_progress.held_ready > self.write_progress.persisted_ready;
+
+        // A `Ready` that writes nothing still waits behind an earlier write, because its messages may acknowledge the
+        // entries of that write.
+        let waits_for_log = ready.must_sync() || self.write_progress.held_ready > self.write_progress.persisted_ready;
         self.node.advance_append_async(ready);
-        if wait {
+        if waits_for_log {
             self.write_progress.held_ready = number;
             out.hold_until_persisted(self.region.id, number, promises);
         } else {
             out.messages.extend(promises);
             self.on_persisted(number);
         }
-        let send = |message| self.send_snapshot(message, now, out);
-        Vec::into_iter(snapshots).for_each(send);
+
+        for message in snapshot_messages {
+            self.send_snapshot(message, now, out);
+        }
+    }
+
+    /// Adds the entries and the hard state of `ready` to the replica's log storage, and to the store's next log write.
+    fn queue_log_write(&mut self, ready: &mut raft::Ready, out: &mut Outbox) {
+        // The entries follow the snapshot, so the log must restart first.
+        if !ready.snapshot().is_empty() {
+            self.restart_log(ready.number());
+        }
+
+        let entries = ready.take_entries();
+        self.truncation.on_appended(&entries);
+        let storage = self.node.mut_store();
+        // raft-rs must be able to read the entries before `advance_append_async`, although they are not written yet.
+        storage.append(&entries);
+
+        if let Some(hard_state) = ready.hs() {
+            let previous = storage.hard_state();
+            if (hard_state.term, hard_state.vote) != (previous.term, previous.vote) {
+                self.write_progress.vote_ready = ready.number();
+            }
+            storage.set_hard_state(hard_state.clone());
+        }
+
+        // A `Ready` that only advances the commit index is not written, since the apply state records that index too.
+        if ready.must_sync() {
+            let mut hard_state = storage.hard_state().clone();
+            if self.config.has_planted_bug(Planted::ForgetVote) {
+                hard_state.vote = 0;
+            }
+            out.append_log(self.region.id, entries, hard_state);
+        }
     }
 
     fn wrap_messages(
@@ -684,25 +773,36 @@ impl Replica {
         messages.into_iter().filter_map(|message| self.wrap_message(message, now)).collect()
     }
 
+    /// Encodes a message in its envelope, with the store that it is for. Returns `None` if its receiver is unknown.
     fn wrap_message(
         &mut self,
         mut message: raft::eraftpb::Message,
         now: Instant,
     ) -> Option<(StoreId, wire::RaftMessage)> {
         let to = self.region.peer(message.to.into()).or_else(|| self.unknown_peers.peer(message.to.into()))?;
-        let mut replicated = 0;
+
         let kind = message.get_msg_type();
+        let mut truncatable_index = 0;
+        let mut last_merge = Position::default();
         match kind {
             MessageType::MsgHeartbeat => {
+                // The response echoes the send time, from which the lease then counts.
                 message.context = lease::prepend_send_time(now, &message.context);
-                replicated = self.truncatable_index().0;
+                truncatable_index = self.truncatable_index().0;
+                last_merge = self.last_commit_merge_position();
             }
+            // The lease must end before TimeoutNow leaves, because its receiver may be elected at once.
             MessageType::MsgTimeoutNow if !self.config.has_planted_bug(Planted::TransferKeepsLease) => {
                 self.lease.end_for_this_term();
             }
             _ => {}
         }
-        let unheard = self.is_leader() && self.node.raft.prs().get(message.to).is_some_and(|p| p.matched == 0);
+
+        // A store that has no replica of the region yet needs its range to decide whether to create one.
+        let is_first_contact =
+            self.is_leader() && self.node.raft.prs().get(message.to).is_some_and(|progress| progress.matched == 0);
+        let needs_range = is_first_contact || message::asks_for_vote(kind);
+
         let bytes = protobuf::Message::write_to_bytes(&message).expect("raft-rs's messages are complete");
         let envelope = wire::RaftMessage {
             region_id: self.region.id.0,
@@ -710,15 +810,11 @@ impl Replica {
             to: Some(to.into()),
             epoch: Some(self.region.epoch.into()),
             message: Bytes::from(bytes),
-            replicated,
+            replicated: truncatable_index,
             sleeps: self.needs_hibernate_flag(kind),
-            range: (unheard || message::asks_for_vote(kind)).then(|| (&self.region.range).into()),
-            absorbed_index: if kind == MessageType::MsgHeartbeat {
-                self.last_commit_merge_position().index.0
-            } else {
-                0
-            },
-            absorbed_term: if kind == MessageType::MsgHeartbeat { self.last_commit_merge_position().term.0 } else { 0 },
+            range: needs_range.then(|| (&self.region.range).into()),
+            absorbed_index: last_merge.index.0,
+            absorbed_term: last_merge.term.0,
             ..wire::RaftMessage::default()
         };
         Some((to.store, envelope))
@@ -728,29 +824,32 @@ impl Replica {
         if self.is_leader() {
             self.truncation.set_truncatable_index(self.truncatable_index());
         }
-        let unsafe_end = self.config.has_planted_bug(Planted::TruncateUnsynced).then_some(self.applied.index);
+
+        let planted_end = self.config.has_planted_bug(Planted::TruncateUnsynced).then_some(self.applied.index);
         let last = self.node.store().last().index;
-        let Some(index) = self.truncation.due_index(last, unsafe_end) else { return };
-        let at = match raft::Storage::term(self.node.store(), index.0) {
+        let Some(index) = self.truncation.due_index(last, planted_end) else { return };
+
+        let position = match raft::Storage::term(self.node.store(), index.0) {
             Ok(term) => Position { index, term: Term(term) },
             Err(e) => {
                 warn!(region = self.region.id.0, index = index.0, error = %e, "the log is not cut: no term");
                 return;
             }
         };
-        debug!(region = self.region.id.0, peer = self.peer.id.0, index = at.index.0, "the log is cut");
-        self.node.mut_store().truncate(at);
-        self.truncation.on_truncated(at.index);
-        out.truncate(self.region.id, at);
+
+        debug!(region = self.region.id.0, peer = self.peer.id.0, index = position.index.0, "the log is cut");
+        self.node.mut_store().truncate(position);
+        self.truncation.on_truncated(position.index);
+        out.truncate(self.region.id, position);
     }
 
     /// Returns the applied index to announce with a resolved timestamp, for follower reads. Returns `None` unless this
     /// replica leads the region in `epoch` under a valid lease.
     pub(crate) fn resolved_ts_index(&self, now: Instant, epoch: Epoch) -> Option<LogIndex> {
         let merging = self.refuses_reads() && !self.config.has_planted_bug(Planted::ResolveMerging);
-        let until = self.lease.expiry(&self.region, self.peer.id, self.term(), now);
-        let alone = self.has_applied_current_term() && !merging && until.is_some_and(|until| now < until);
-        (alone && self.region.epoch == epoch).then_some(self.applied.index)
+        let lease_end = self.lease.expiry(&self.region, self.peer.id, self.term(), now);
+        let is_sole_server = self.has_applied_current_term() && !merging && lease_end.is_some_and(|end| now < end);
+        (is_sole_server && self.region.epoch == epoch).then_some(self.applied.index)
     }
 
     /// Returns whether this replica leads and has applied an entry of its own term. It has then also applied everything
@@ -763,7 +862,8 @@ impl Replica {
     pub(crate) fn observation(&self, now: Instant) -> ReplicaObservation {
         let raft = &self.node.raft;
         let serves = self.has_applied_current_term() && !self.refuses_reads();
-        let until = if serves { self.lease.expiry(&self.region, self.peer.id, self.term(), now) } else { None };
+        let lease_until = if serves { self.lease.expiry(&self.region, self.peer.id, self.term(), now) } else { None };
+
         let view = ReplicaView {
             region: self.region.clone(),
             split_off: self.changes.split_off().clone(),
@@ -774,11 +874,12 @@ impl Replica {
             serves,
             merging: self.refuses_reads(),
             merged_away: self.merged_into().is_some(),
-            lease_until: until,
+            lease_until,
             asleep: self.is_hibernating(),
             restorations: self.snapshots.install_sequence(),
             lost_quorum: self.election.lost_quorum,
         };
+
         let progress = if self.is_leader() { self.progress(now) } else { Vec::new() };
         ReplicaObservation { view, applied: self.applied.index, committed: LogIndex(raft.raft_log.committed), progress }
     }

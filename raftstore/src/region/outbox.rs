@@ -76,8 +76,8 @@ impl Outbox {
     /// another, so an existing entry can only be the last one.
     fn region_log_mut(&mut self, region: RegionId) -> &mut RegionLog {
         if self.batch.regions.last().is_none_or(|(last, _)| *last != region) {
-            let begun = self.log_resets.remove(&region).unwrap_or_default();
-            self.batch.regions.push((region, begun));
+            let reset = self.log_resets.remove(&region).unwrap_or_default();
+            self.batch.regions.push((region, reset));
         }
         &mut self.batch.regions.last_mut().expect("one was pushed").1
     }
@@ -85,18 +85,20 @@ impl Outbox {
     /// Adds entries and a hard state to the pending log batch, and marks that batch as needing a sync.
     pub(crate) fn append_log(&mut self, region: RegionId, entries: Vec<Entry>, hard_state: HardState) {
         self.sync = true;
+
         let change = self.region_log_mut(region);
+        // A new leader's entries replace the pending ones from the same index on.
         if let Some(first) = entries.first() {
-            change.entries.retain(|e| e.index < first.index);
+            change.entries.retain(|entry| entry.index < first.index);
         }
         change.entries.extend(entries);
         change.hard_state = Some(hard_state);
     }
 
-    /// Queues the log change `first`, which creates or deletes the region's Raft log. It is written before the region's
+    /// Queues the log change `reset`, which creates or deletes the region's Raft log. It is written before the region's
     /// other changes in the pending batch. Call it before `Replica::collect_output`.
-    pub(crate) fn reset_log(&mut self, region: RegionId, first: RegionLog) {
-        self.log_resets.insert(region, first);
+    pub(crate) fn reset_log(&mut self, region: RegionId, reset: RegionLog) {
+        self.log_resets.insert(region, reset);
     }
 
     /// Takes the complete log batch of all replicas.
@@ -106,8 +108,8 @@ impl Outbox {
     }
 
     /// Adds a log truncation, which needs no sync.
-    pub(crate) fn truncate(&mut self, region: RegionId, at: Position) {
-        self.region_log_mut(region).truncated = Some(at);
+    pub(crate) fn truncate(&mut self, region: RegionId, position: Position) {
+        self.region_log_mut(region).truncated = Some(position);
     }
 
     /// Holds back the messages of raft-rs's `Ready` with this `number`, until the log writes issued so far have
@@ -122,8 +124,8 @@ impl Outbox {
             return;
         }
         match self.apply_tasks.last_mut() {
-            Some(ApplyTask { region: last, work: ApplyWork::Entries(first) }) if last.id == region.id => {
-                first.extend(entries);
+            Some(ApplyTask { region: last, work: ApplyWork::Entries(queued_entries) }) if last.id == region.id => {
+                queued_entries.extend(entries);
             }
             _ => self.apply_tasks.push(ApplyTask { region: region.clone(), work: ApplyWork::Entries(entries) }),
         }

@@ -93,15 +93,20 @@ impl Proposals {
     /// Takes one entry's worth of queued proposals, which were all validated in `term`; `None` if the queue is empty.
     pub(super) fn take_batch(&mut self, term: Term) -> Option<ProposalBatch> {
         let mut command = wire::Command { format: COMMAND_FORMAT, proposals: Vec::new(), change: None };
-        let mut entry = ProposalBatch { data: Vec::new(), tickets: Vec::new(), bytes: 0 };
+        let mut batch = ProposalBatch { data: Vec::new(), tickets: Vec::new(), bytes: 0 };
+
         while let Some(next) = self.waiting.front() {
-            let full = entry.bytes + next.bytes > ENTRY_BYTES_ABOUT || entry.tickets.len() >= ENTRY_PROPOSALS_AT_MOST;
-            if full && !entry.tickets.is_empty() {
+            let is_full =
+                batch.bytes + next.bytes > ENTRY_BYTES_ABOUT || batch.tickets.len() >= ENTRY_PROPOSALS_AT_MOST;
+            // A proposal that is too large for any entry gets one of its own.
+            if is_full && !batch.tickets.is_empty() {
                 break;
             }
+
             let next = self.waiting.pop_front().expect("it has a front");
-            entry.bytes += next.bytes;
-            entry.tickets.push(next.ticket);
+            batch.bytes += next.bytes;
+            batch.tickets.push(next.ticket);
+
             // An entry is one engine batch, and the writes of all other regions wait while that is written.
             let ends_entry = is_heavy_proposal(&next.proposal, next.bytes);
             command.proposals.push(wire::Proposal { term: term.0, ..next.proposal });
@@ -109,24 +114,30 @@ impl Proposals {
                 break;
             }
         }
-        if entry.tickets.is_empty() {
+
+        if batch.tickets.is_empty() {
             return None;
         }
-        entry.data = command.encode_to_vec();
-        Some(entry)
+        batch.data = command.encode_to_vec();
+        Some(batch)
     }
 
     /// Records that the entry was appended to the leader's log at `position`.
-    pub(super) fn on_proposed(&mut self, entry: ProposalBatch, position: Position) {
-        debug_assert!(self.in_flight.back().is_none_or(|last| last.position.index < position.index));
-        self.in_flight.push_back(InFlight { position, tickets: entry.tickets, bytes: entry.bytes });
+    pub(super) fn on_proposed(&mut self, batch: ProposalBatch, position: Position) {
+        debug_assert!(
+            self.in_flight.back().is_none_or(|last| last.position.index < position.index),
+            "entries are proposed in index order"
+        );
+        self.in_flight.push_back(InFlight { position, tickets: batch.tickets, bytes: batch.bytes });
     }
 
     /// Fails the proposals of an entry that Raft refused, which were certainly not applied.
-    pub(super) fn on_dropped(&mut self, entry: ProposalBatch, error: &RegionError, replies: &mut Replies) {
-        self.bytes -= entry.bytes;
-        self.count -= entry.tickets.len();
-        entry.tickets.into_iter().for_each(|t| answer(replies, t, Err(error.clone().into())));
+    pub(super) fn on_dropped(&mut self, batch: ProposalBatch, error: &RegionError, replies: &mut Replies) {
+        self.bytes -= batch.bytes;
+        self.count -= batch.tickets.len();
+        for ticket in batch.tickets {
+            answer(replies, ticket, Err(error.clone().into()));
+        }
     }
 
     /// Handles the loss of leadership: queued proposals fail with `error`. Those already in the log may still commit,
@@ -137,15 +148,16 @@ impl Proposals {
             self.count -= 1;
             answer(replies, waiting.ticket, Err(error.clone().into()));
         }
+
         self.in_doubt.extend(self.in_flight.drain(..).map(|entry| (doubt_ticks, entry)));
     }
 
     /// Fails all pending proposals, because the replica is being removed. Those not yet in the log fail with `error`.
     /// Those in the log may still commit, so they fail with an unknown outcome.
-    pub(super) fn fail_on_removal(&mut self, error: &RegionError, doubt: &str, replies: &mut Replies) {
+    pub(super) fn fail_on_removal(&mut self, error: &RegionError, unknown_reason: &str, replies: &mut Replies) {
         self.on_leadership_lost(error, 0, replies);
         for (_, entry) in std::mem::take(&mut self.in_doubt) {
-            self.answer_proposal(entry, |_| Err(ProposeError::Unknown(doubt.into())), replies);
+            self.answer_proposal(entry, |_| Err(ProposeError::Unknown(unknown_reason.into())), replies);
         }
     }
 
@@ -160,7 +172,10 @@ impl Proposals {
     /// Advances the timeouts of the entries that this replica proposed before it lost the leadership. When one expires,
     /// its proposers are told that the outcome is unknown.
     pub(super) fn tick(&mut self, replies: &mut Replies) {
-        self.in_doubt.iter_mut().for_each(|(ticks, _)| *ticks = ticks.saturating_sub(1));
+        for (ticks, _) in &mut self.in_doubt {
+            *ticks = ticks.saturating_sub(1);
+        }
+
         for (_, entry) in self.in_doubt.extract_if(.., |(ticks, _)| *ticks == 0).collect::<Vec<_>>() {
             let Position { index, term } = entry.position;
             let reason = format!("leadership was lost in term {} before entry {} committed", term.0, index.0);
@@ -171,14 +186,18 @@ impl Proposals {
     /// Answers the proposals that were appended at the index of the entry that has just been applied. If another
     /// leader's entry took that index, they fail.
     pub(super) fn on_applied(&mut self, outcome: EntryOutcome, replies: &mut Replies) {
-        let at = outcome.position.index;
-        let mut settled: Vec<InFlight> =
-            self.in_doubt.extract_if(.., |(_, entry)| entry.position.index == at).map(|(_, entry)| entry).collect();
-        if self.in_flight.front().is_some_and(|entry| entry.position.index == at) {
-            settled.extend(self.in_flight.pop_front());
+        let index = outcome.position.index;
+        let mut decided_entries: Vec<InFlight> =
+            self.in_doubt.extract_if(.., |(_, entry)| entry.position.index == index).map(|(_, entry)| entry).collect();
+        if self.in_flight.front().is_some_and(|entry| entry.position.index == index) {
+            decided_entries.extend(self.in_flight.pop_front());
         }
-        debug_assert!(self.in_flight.front().is_none_or(|entry| entry.position.index > at));
-        for entry in settled {
+        debug_assert!(
+            self.in_flight.front().is_none_or(|entry| entry.position.index > index),
+            "entries are applied in order, and none is skipped"
+        );
+
+        for entry in decided_entries {
             if entry.position.term == outcome.position.term {
                 assert_eq!(entry.tickets.len(), outcome.proposals.len(), "an entry is applied as it was proposed");
                 self.answer_proposal(entry, |i| outcome.proposals[i].clone().map_err(ProposeError::from), replies);

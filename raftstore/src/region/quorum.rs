@@ -12,7 +12,8 @@ impl Replica {
     fn voters_progress(&self) -> (impl Iterator<Item = (&Peer, &Progress)>, usize) {
         let voters = || self.region.peers.iter().filter(|peer| peer.role == PeerRole::Voter);
         let others = voters().filter(|peer| peer.id != self.peer.id);
-        (others.filter_map(|peer| Some((peer, self.node.raft.prs().get(peer.id.0)?))), voters().count() / 2)
+        let with_progress = others.filter_map(|peer| Some((peer, self.node.raft.prs().get(peer.id.0)?)));
+        (with_progress, voters().count() / 2)
     }
 
     /// Returns whether the acknowledgement of log `index` by the peer `from` helps to commit it, that is, whether
@@ -44,12 +45,15 @@ impl Replica {
             && self.node.raft.lead_transferee.is_none()
             && !self.changes.has_pending()
             && !membership::is_joint(&self.region);
-        let replicates = |progress: &Progress| progress.state == ProgressState::Replicate;
+        let is_replicating = |progress: &Progress| progress.state == ProgressState::Replicate;
         let progress = self.region.peer_on(store).and_then(|peer| self.node.raft.prs().get(peer.id.0));
+        if !is_steady || !progress.is_some_and(is_replicating) {
+            return false;
+        }
+
         let (others, needed) = self.voters_progress();
-        is_steady
-            && progress.is_some_and(replicates)
-            && others.filter(|(peer, progress)| replicates(progress) && rank(peer.store) < rank(store)).count()
-                >= needed
+        let ranked_before =
+            others.filter(|(peer, progress)| is_replicating(progress) && rank(peer.store) < rank(store));
+        ranked_before.count() >= needed
     }
 }

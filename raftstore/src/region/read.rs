@@ -29,7 +29,7 @@ pub(super) struct ReadIndexQueue {
 }
 
 fn answer(replies: &mut Replies, tickets: Vec<RequestId>, result: &Result<(), RegionError>) {
-    replies.extend(tickets.into_iter().map(|t| (t, RequestOutcome::Readable(result.clone()))));
+    replies.extend(tickets.into_iter().map(|ticket| (ticket, RequestOutcome::Readable(result.clone()))));
 }
 
 impl ReadIndexQueue {
@@ -48,12 +48,13 @@ impl ReadIndexQueue {
 
     /// How many readers have no answer yet.
     pub(super) fn len(&self) -> usize {
-        self.waiting.len() + self.in_flight.iter().map(|r| r.tickets.len()).sum::<usize>()
+        self.waiting.len() + self.in_flight.iter().map(|round| round.tickets.len()).sum::<usize>()
     }
 
     /// Starts one ReadIndex request for all queued reads. Returns the request's id, encoded as the context for raft-rs.
     /// Ids start over after a restart, but raft-rs ignores responses from an older term, so they cannot be confused.
     pub(super) fn start_round(&mut self, limit_ticks: u32) -> Vec<u8> {
+        debug_assert!(self.has_waiting(), "a round starts only for waiting reads");
         self.last_id += 1;
         let tickets = std::mem::take(&mut self.waiting);
         self.in_flight.push_back(ReadIndexBatch { id: self.last_id, tickets, index: None, ticks_left: limit_ticks });
@@ -63,7 +64,7 @@ impl ReadIndexQueue {
     /// Records the read index that a quorum has confirmed for the ReadIndex request with this context.
     pub(super) fn on_confirmed(&mut self, context: &[u8], index: LogIndex) {
         let Ok(id) = context.try_into().map(u64::from_be_bytes) else { return };
-        if let Some(round) = self.in_flight.iter_mut().find(|r| r.id == id) {
+        if let Some(round) = self.in_flight.iter_mut().find(|round| round.id == id) {
             round.index = Some(index);
         }
     }
@@ -83,7 +84,9 @@ impl ReadIndexQueue {
     pub(super) fn fail_all(&mut self, error: &RegionError, replies: &mut Replies) {
         let error = Err(error.clone());
         answer(replies, std::mem::take(&mut self.waiting), &error);
-        self.in_flight.drain(..).for_each(|round| answer(replies, round.tickets, &error));
+        for round in self.in_flight.drain(..) {
+            answer(replies, round.tickets, &error);
+        }
     }
 
     /// Counts down the reads' timeouts, and fails the expired ones with `error`.
@@ -94,9 +97,11 @@ impl ReadIndexQueue {
                 answer(replies, std::mem::take(&mut self.waiting), &Err(error.clone()));
             }
         }
-        self.in_flight.iter_mut().for_each(|round| round.ticks_left = round.ticks_left.saturating_sub(1));
-        while self.in_flight.front().is_some_and(|round| round.ticks_left == 0) {
-            let round = self.in_flight.pop_front().expect("it has a front");
+
+        for round in &mut self.in_flight {
+            round.ticks_left = round.ticks_left.saturating_sub(1);
+        }
+        while let Some(round) = self.in_flight.pop_front_if(|round| round.ticks_left == 0) {
             answer(replies, round.tickets, &Err(error.clone()));
         }
     }

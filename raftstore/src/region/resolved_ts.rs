@@ -42,13 +42,15 @@ impl ResolvedTsState {
     /// Records a resolved timestamp from the leader. `applied` is this replica's applied index.
     pub fn told(&mut self, mark: ResolvedTsMark, applied: LogIndex) {
         self.advance(applied);
-        let is_news = |known_mark: &ResolvedTsMark| {
-            mark.epoch > known_mark.epoch || (mark.epoch == known_mark.epoch && mark.ts > known_mark.ts)
-        };
-        if !self.readable_mark.as_ref().is_none_or(is_news) {
+
+        let is_newer_than =
+            |other: &ResolvedTsMark| mark.epoch > other.epoch || (mark.epoch == other.epoch && mark.ts > other.ts);
+        if !self.readable_mark.as_ref().is_none_or(is_newer_than) {
             return;
         }
-        if self.pending_mark.as_ref().is_none_or(|coming| mark.epoch > coming.epoch) {
+
+        // Within an epoch the pending mark stays, or a replica that always lags would never reach any mark.
+        if self.pending_mark.as_ref().is_none_or(|pending| mark.epoch > pending.epoch) {
             self.pending_mark = Some(mark);
         }
         self.advance(applied);
@@ -93,10 +95,12 @@ mod tests {
         state.told(mark(1, 100, 7), LogIndex(7));
         state.told(mark(1, 200, 9), LogIndex(7));
         assert_eq!((readable(&mut state, 8), state.latest()), (Some(100), Some(Timestamp(200))));
+
         // A newer resolved timestamp (300) must not replace the pending one (200). Otherwise a replica that always lags
         // would never reach any of them.
         state.told(mark(1, 300, 11), LogIndex(8));
         assert_eq!(readable(&mut state, 9), Some(200));
+
         // A delayed, older resolved timestamp is ignored.
         state.told(mark(1, 150, 8), LogIndex(9));
         assert_eq!(readable(&mut state, 9), Some(200));
@@ -107,9 +111,11 @@ mod tests {
         let mut state = ResolvedTsState::default();
         state.told(mark(1, 100, 7), LogIndex(7));
         assert_eq!(state.readable(epoch(2), LogIndex(8)), None);
+
         state.told(mark(1, 200, 20), LogIndex(8));
         state.told(mark(2, 150, 9), LogIndex(8));
         assert_eq!(state.readable(epoch(2), LogIndex(9)), Some(Timestamp(150)));
+
         state.told(mark(1, 500, 9), LogIndex(9));
         assert_eq!(state.readable(epoch(2), LogIndex(9)), Some(Timestamp(150)));
     }

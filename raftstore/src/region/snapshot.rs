@@ -115,7 +115,7 @@ impl ReplicaSnapshots {
     /// least the entries up to `applied`. Returns `true` if it replaces an older snapshot, which raft-rs must then no
     /// longer send.
     pub(super) fn request_build(&mut self, applied: LogIndex, orders: &mut SnapshotTaskBatch) -> bool {
-        let stale = match &self.retained {
+        let replaces_older = match &self.retained {
             Some(retained) if !retained.offered || !retained.sending.is_empty() => return false,
             Some(retained) => {
                 orders.discard(retained.id);
@@ -123,6 +123,7 @@ impl ReplicaSnapshots {
             }
             None => false,
         };
+
         let new_retained = |id| RetainedSnapshot {
             id,
             keep_log_from: applied,
@@ -132,12 +133,14 @@ impl ReplicaSnapshots {
             ticks_left: self.linger_ticks,
         };
         self.retained = orders.request_build(self.region).map(new_retained);
-        stale
+        replaces_older
     }
 
     /// Marks the outgoing snapshot as outdated after a range change, so that it is no longer sent.
     pub(super) fn mark_outdated(&mut self) {
-        self.retained.iter_mut().for_each(|retained| retained.outdated = true);
+        if let Some(retained) = &mut self.retained {
+            retained.outdated = true;
+        }
     }
 
     /// Records the result of building an outgoing snapshot: `snapshot_index` is its log index, or `None` if building
@@ -195,13 +198,14 @@ impl ReplicaSnapshots {
         else {
             return false;
         };
+
         retained.ticks_left = retained.ticks_left.saturating_sub(1);
-        let over = retained.outdated || retained.ticks_left == 0;
-        if over {
+        let has_expired = retained.outdated || retained.ticks_left == 0;
+        if has_expired {
             orders.discard(retained.id);
             self.retained = None;
         }
-        over
+        has_expired
     }
 
     /// Returns the index from which the log must be kept for the outgoing snapshot's receivers.
@@ -229,51 +233,51 @@ impl ReplicaSnapshots {
     pub(super) fn installing_region(&self) -> Option<&Region> {
         match &self.incoming {
             Some(
-                IncomingSnapshotState::Accepted(content, ..)
-                | IncomingSnapshotState::Taking(content, _)
-                | IncomingSnapshotState::Taken(content),
-            ) => Some(&content.region),
+                IncomingSnapshotState::Accepted(meta, ..)
+                | IncomingSnapshotState::Taking(meta, _)
+                | IncomingSnapshotState::Taken(meta),
+            ) => Some(&meta.region),
             Some(IncomingSnapshotState::Persisting(..)) | None => None,
         }
     }
 
     /// Records that raft-rs has accepted a snapshot, whose files are in `folder`.
-    pub(super) fn on_accepted(&mut self, content: SnapshotMeta, folder: String) {
-        debug_assert!(self.incoming.is_none());
-        self.incoming = Some(IncomingSnapshotState::Accepted(content, folder, Vec::new()));
+    pub(super) fn on_accepted(&mut self, meta: SnapshotMeta, folder: String) {
+        debug_assert!(self.incoming.is_none(), "a replica installs one snapshot at a time");
+        self.incoming = Some(IncomingSnapshotState::Accepted(meta, folder, Vec::new()));
     }
 
     /// Registers the local replicas to destroy when the accepted snapshot is installed. Their regions were merged into
     /// this one.
     pub(super) fn destroy_on_install(&mut self, replicas: Vec<ReplicaToDestroy>) {
         match &mut self.incoming {
-            Some(IncomingSnapshotState::Accepted(.., ending)) => *ending = replicas,
+            Some(IncomingSnapshotState::Accepted(.., sources)) => *sources = replicas,
             _ => debug_assert!(replicas.is_empty(), "a snapshot that is begun takes no more along"),
         }
     }
 
-    /// Takes back the replicas that `destroy_on_install` registered for destruction, so that the caller can destroy them itself.
-    /// The list is empty if the snapshot's installation has already started.
+    /// Takes back the replicas that `destroy_on_install` registered for destruction, so that the caller can destroy
+    /// them itself. The list is empty if the snapshot's installation has already started.
     pub(super) fn take_replicas_to_destroy(&mut self) -> Vec<ReplicaToDestroy> {
         match &mut self.incoming {
-            Some(IncomingSnapshotState::Accepted(.., ending)) => std::mem::take(ending),
+            Some(IncomingSnapshotState::Accepted(.., sources)) => std::mem::take(sources),
             _ => Vec::new(),
         }
     }
 
-    /// Returns whether raft-rs's next `Ready` must wait until a received snapshot is installed. `still` tells that the
-    /// replica has no log write or apply task pending. If so, a waiting installation is started.
+    /// Returns whether raft-rs's next `Ready` must wait until a received snapshot is installed. Starts a waiting
+    /// installation if the replica has no log write or apply task pending.
     pub(super) fn blocks_ready(
         &mut self,
-        still: bool,
+        has_no_pending_writes: bool,
         task: impl FnOnce(SnapshotMeta, String, &[ReplicaToDestroy]) -> InstallTask,
         orders: &mut SnapshotTaskBatch,
     ) -> bool {
         match self.incoming.take() {
-            Some(IncomingSnapshotState::Accepted(content, folder, ending)) if still => {
-                orders.tasks.push(SnapshotTask::Take(Box::new(task(content.clone(), folder, &ending))));
+            Some(IncomingSnapshotState::Accepted(meta, folder, sources)) if has_no_pending_writes => {
+                orders.tasks.push(SnapshotTask::Take(Box::new(task(meta.clone(), folder, &sources))));
                 self.incoming =
-                    Some(IncomingSnapshotState::Taking(content, ending.iter().map(|e| e.region.id).collect()));
+                    Some(IncomingSnapshotState::Taking(meta, sources.iter().map(|source| source.region.id).collect()));
             }
             other => self.incoming = other,
         }
@@ -282,28 +286,32 @@ impl ReplicaSnapshots {
 
     /// Records that the snapshot has been installed. Returns the merged-away regions destroyed with it.
     pub(super) fn on_installed(&mut self) -> Vec<RegionId> {
-        let (incoming, ended) = match self.incoming.take() {
-            Some(IncomingSnapshotState::Taking(content, ended)) => (Some(IncomingSnapshotState::Taken(content)), ended),
-            other => (other, Vec::new()),
-        };
-        self.incoming = incoming;
-        ended
+        match self.incoming.take() {
+            Some(IncomingSnapshotState::Taking(meta, destroyed_regions)) => {
+                self.incoming = Some(IncomingSnapshotState::Taken(meta));
+                destroyed_regions
+            }
+            other => {
+                self.incoming = other;
+                Vec::new()
+            }
+        }
     }
 
     /// Records the number of raft-rs's `Ready` for the installed snapshot, and returns the snapshot's metadata.
     pub(super) fn record_ready_number(&mut self, number: u64) -> SnapshotMeta {
-        let Some(IncomingSnapshotState::Taken(content)) = self.incoming.take() else {
+        let Some(IncomingSnapshotState::Taken(meta)) = self.incoming.take() else {
             panic!("{}: a snapshot in a ready that was never taken", self.region);
         };
-        self.incoming = Some(IncomingSnapshotState::Persisting(number, content.position));
-        content
+        self.incoming = Some(IncomingSnapshotState::Persisting(number, meta.position));
+        meta
     }
 
     /// Records that the raft-rs `Ready`s up to `number` are durable. Returns the snapshot's position if that completes
     /// its installation.
     pub(super) fn on_persisted(&mut self, number: u64) -> Option<Position> {
         match self.incoming {
-            Some(IncomingSnapshotState::Persisting(mine, position)) if mine <= number => {
+            Some(IncomingSnapshotState::Persisting(ready_number, position)) if ready_number <= number => {
                 self.incoming = None;
                 self.installed_count += 1;
                 Some(position)
@@ -350,10 +358,14 @@ mod tests {
         assert_eq!((orders.free_slots, snapshots.log_needed_from()), (KEPT_AT_MOST - 1, Some(LogIndex(20))));
         let id = SnapshotId { region: REGION, number: 1 };
         assert_eq!(orders.tasks, [SnapshotTask::Make(id)]);
+
         assert!(snapshots.on_build_finished(id, Some(LogIndex(25)), &mut orders));
         assert!(snapshots.send(PeerId(2), StoreId(2), wire::RaftMessage::default(), &mut orders));
-        (0..9).for_each(|_| assert!(!snapshots.tick(&mut orders), "it is on its way"));
+        for _ in 0..9 {
+            assert!(!snapshots.tick(&mut orders), "it is on its way");
+        }
         assert!(!snapshots.request_build(LogIndex(30), &mut orders));
+
         snapshots.on_transfer_finished(id, PeerId(2));
         assert_eq!(snapshots.log_needed_from(), Some(LogIndex(25)), "it lingers");
         assert!(!snapshots.tick(&mut orders) && !snapshots.tick(&mut orders));
@@ -373,11 +385,13 @@ mod tests {
             snapshots.send(PeerId(peer), StoreId(peer), wire::RaftMessage::default(), &mut SnapshotTaskBatch::default())
         };
         assert!(send(&mut snapshots, 2));
+
         snapshots.mark_outdated();
         assert!(!send(&mut snapshots, 3));
         assert!(!snapshots.tick(&mut orders), "it is on its way to another");
         snapshots.on_transfer_finished(id, PeerId(2));
         assert!(snapshots.tick(&mut orders), "nobody waits for it to linger");
+
         snapshots.request_build(LogIndex(30), &mut orders);
         snapshots.mark_outdated();
         let second = SnapshotId { region: REGION, number: 2 };
@@ -395,11 +409,13 @@ mod tests {
         snapshots.request_build(LogIndex(20), &mut orders);
         let first = SnapshotId { region: REGION, number: 1 };
         snapshots.on_build_finished(first, Some(LogIndex(20)), &mut orders);
+
         assert!(snapshots.request_build(LogIndex(90), &mut orders), "the old offer is taken back");
         assert_eq!(snapshots.log_needed_from(), Some(LogIndex(90)));
         assert!(!snapshots.on_build_finished(first, Some(LogIndex(20)), &mut orders), "a late answer");
         assert!(!snapshots.on_build_finished(SnapshotId { number: 2, ..first }, None, &mut orders), "it failed");
         assert_eq!(orders.free_slots, KEPT_AT_MOST);
+
         orders.free_slots = 0;
         snapshots.request_build(LogIndex(90), &mut orders);
         assert_eq!(snapshots.log_needed_from(), None);

@@ -21,46 +21,58 @@ use crate::api::NewRegion;
 const NEW_REGIONS_AT_MOST: usize = 1024;
 
 /// Returns all regions after the split, in key order, or why the split is invalid.
-pub(crate) fn plan(region: &Region, at: &[NewRegion]) -> Result<Vec<Region>, String> {
-    if at.is_empty() || at.len() > NEW_REGIONS_AT_MOST {
-        return Err(format!("a split makes 1 to {NEW_REGIONS_AT_MOST} new regions, not {}", at.len()));
+pub(crate) fn plan(region: &Region, new_regions: &[NewRegion]) -> Result<Vec<Region>, String> {
+    check_new_regions(region, new_regions)?;
+
+    // All resulting regions get the same new epoch: the parent's version plus the number of new regions.
+    let epoch = Epoch { version: region.epoch.version + new_regions.len() as u64, ..region.epoch };
+    let end_of_part = |i: usize| new_regions.get(i).map_or(region.range.end.clone(), |next| next.start.clone());
+
+    let parent_range = KeyRange::new(region.range.start.clone(), end_of_part(0));
+    let mut parts = vec![Region { range: parent_range, epoch, ..region.clone() }];
+    parts.extend(new_regions.iter().enumerate().map(|(i, new)| Region {
+        id: new.id,
+        range: KeyRange::new(new.start.clone(), end_of_part(i + 1)),
+        epoch,
+        peers: region.peers.iter().zip(&new.peers).map(|(&peer, &id)| Peer { id, ..peer }).collect(),
+    }));
+    Ok(parts)
+}
+
+/// Checks that the new regions begin inside `region` in key order, and have unused ids for themselves and their peers.
+fn check_new_regions(region: &Region, new_regions: &[NewRegion]) -> Result<(), String> {
+    if new_regions.is_empty() || new_regions.len() > NEW_REGIONS_AT_MOST {
+        return Err(format!("a split makes 1 to {NEW_REGIONS_AT_MOST} new regions, not {}", new_regions.len()));
     }
-    let mut used: BTreeSet<PeerId> = region.peers.iter().map(|p| p.id).collect();
-    let mut regions = BTreeSet::from([region.id]);
-    let mut below = &region.range.start;
-    for new in at {
-        if new.start <= *below || !region.range.contains(&new.start) {
+
+    let mut peer_ids: BTreeSet<PeerId> = region.peers.iter().map(|peer| peer.id).collect();
+    let mut region_ids = BTreeSet::from([region.id]);
+    let mut previous_start = &region.range.start;
+    for new in new_regions {
+        if new.start <= *previous_start || !region.range.contains(&new.start) {
             return Err(format!("the new region {} would not begin inside {}, after its neighbour", new.id, region.id));
         }
         if new.peers.len() != region.peers.len() {
             return Err(format!("{} has {} peers, {} are named", region.id, region.peers.len(), new.peers.len()));
         }
-        let fresh = new.id.0 != 0 && regions.insert(new.id) && new.peers.iter().all(|p| p.0 != 0 && used.insert(*p));
-        if !fresh {
+
+        let has_unused_ids =
+            new.id.0 != 0 && region_ids.insert(new.id) && new.peers.iter().all(|id| id.0 != 0 && peer_ids.insert(*id));
+        if !has_unused_ids {
             return Err(format!("an id of the new region {} is in use, named twice or 0", new.id));
         }
-        below = &new.start;
+        previous_start = &new.start;
     }
-    // All resulting regions get the same new epoch: the parent's version plus the number of new regions.
-    let epoch = Epoch { version: region.epoch.version + at.len() as u64, ..region.epoch };
-    let end_of = |i: usize| at.get(i).map_or(region.range.end.clone(), |next| next.start.clone());
-    let mut all = vec![Region { range: KeyRange::new(region.range.start.clone(), end_of(0)), epoch, ..region.clone() }];
-    all.extend(at.iter().enumerate().map(|(i, new)| Region {
-        id: new.id,
-        range: KeyRange::new(new.start.clone(), end_of(i + 1)),
-        epoch,
-        peers: region.peers.iter().zip(&new.peers).map(|(&peer, &id)| Peer { id, ..peer }).collect(),
-    }));
-    Ok(all)
+    Ok(())
 }
 
-pub(crate) fn to_wire(at: &[NewRegion]) -> wire::Split {
+pub(crate) fn to_wire(new_regions: &[NewRegion]) -> wire::Split {
     let new = |new: &NewRegion| wire::NewRegion {
         start_key: new.start.clone(),
         region_id: new.id.0,
         peer_ids: new.peers.iter().map(|p| p.0).collect(),
     };
-    wire::Split { regions: at.iter().map(new).collect() }
+    wire::Split { regions: new_regions.iter().map(new).collect() }
 }
 
 pub(crate) fn from_wire(split: wire::Split) -> Vec<NewRegion> {

@@ -74,13 +74,16 @@ impl Replica {
         if let Some(peer) = self.region.peer(message.from.into()) {
             return Ok(peer);
         }
+
         let (from, epoch) = sender_of(envelope)?;
         if from.id.0 != message.from {
             return Err(message::DropReason("its sender is not the one who wrote it"));
         }
+        // Only a newer membership can have a peer that this replica does not know yet.
         if epoch.conf_ver <= self.region.epoch.conf_ver {
             return Err(message::DropReason("its sender is no peer"));
         }
+
         self.unknown_peers.remember(from);
         Ok(from)
     }
@@ -89,13 +92,15 @@ impl Replica {
     /// the message is fully handled.
     pub(crate) fn notify_stale_peer(&mut self, envelope: &wire::RaftMessage, out: &mut Outbox) -> bool {
         let Ok((from, epoch)) = sender_of(envelope) else { return envelope.asks };
-        let behind = match epoch.conf_ver {
+        let is_sender_behind = match epoch.conf_ver {
+            // An uninitialised sender may be a new peer. Only a leader that is up to date knows that it is not.
             0 => self.has_applied_current_term(),
             conf_ver => conf_ver < self.region.epoch.conf_ver,
         };
-        let stale = self.is_initialised() && self.region.peer(from.id).is_none() && behind;
+        let is_removed = self.is_initialised() && self.region.peer(from.id).is_none() && is_sender_behind;
+
         let is_campaigning = || message::decode(envelope).is_ok_and(|m| message::asks_for_vote(m.get_msg_type()));
-        if stale && (envelope.asks || is_campaigning()) {
+        if is_removed && (envelope.asks || is_campaigning()) {
             debug!(region = self.region.id.0, from = from.id.0, "a replica that is no peer any more is told so");
             let answer = wire::RaftMessage {
                 region_id: self.region.id.0,
@@ -108,6 +113,7 @@ impl Replica {
             out.messages.push((from.store, answer));
             return true;
         }
+
         if envelope.asks && self.region.peer(from.id).is_some() {
             // The asking peer is still a member, but has had no leader for a long time. If it is a learner, it cannot
             // start an election itself. So wake up, and campaign if the region really has no leader.
@@ -116,12 +122,17 @@ impl Replica {
         envelope.asks
     }
 
-    /// Handles a removal notice from another peer: removes this replica if `now` is a newer membership without it.
-    pub(crate) fn on_removal_notice(&self, now: Region, out: &mut Outbox) {
-        let newer = now.id == self.region.id && now.epoch.conf_ver > self.region.epoch.conf_ver;
-        if newer && now.peer(self.peer.id).is_none() {
+    /// Handles a removal notice from another peer: removes this replica if `current` is a newer membership without it.
+    pub(crate) fn on_removal_notice(&self, current: Region, out: &mut Outbox) {
+        let is_newer = current.id == self.region.id && current.epoch.conf_ver > self.region.epoch.conf_ver;
+        if is_newer && current.peer(self.peer.id).is_none() {
             let reason = "another replica says that it is no peer any more";
-            out.pending_removals.push(Removal { region: self.region.id, epoch: now.epoch, reason, merged_into: None });
+            out.pending_removals.push(Removal {
+                region: self.region.id,
+                epoch: current.epoch,
+                reason,
+                merged_into: None,
+            });
         }
     }
 
@@ -129,18 +140,20 @@ impl Replica {
     /// tick.
     pub(super) fn check_stale_state(&mut self, out: &mut Outbox) {
         let raft = &self.node.raft;
-        let recent = raft.election_elapsed < self.config.election_ticks as usize;
-        let hears = raft.state == StateRole::Follower && raft.leader_id != raft::INVALID_ID && recent;
-        if raft.state == StateRole::Leader || hears {
+        let is_timer_fresh = raft.election_elapsed < self.config.election_ticks as usize;
+        let hears_leader = raft.state == StateRole::Follower && raft.leader_id != raft::INVALID_ID && is_timer_fresh;
+        if raft.state == StateRole::Leader || hears_leader {
             self.unknown_peers.lonely_ticks = 0;
             return;
         }
+
         self.unknown_peers.lonely_ticks += 1;
         if self.unknown_peers.lonely_ticks < ASKS_AFTER_TIMEOUTS * self.config.election_ticks {
             return;
         }
+
         self.unknown_peers.lonely_ticks = 0;
-        for &peer in self.region.peers.iter().chain(&self.unknown_peers.peers).filter(|p| p.id != self.peer.id) {
+        for &peer in self.region.peers.iter().chain(&self.unknown_peers.peers).filter(|peer| peer.id != self.peer.id) {
             let question = wire::RaftMessage {
                 region_id: self.region.id.0,
                 from: Some(self.peer.into()),

@@ -83,8 +83,9 @@ impl Truncation {
     pub(super) fn on_appended(&mut self, entries: &[Entry]) {
         let Some(last) = entries.last() else { return };
         self.size.total += entries.iter().map(|e| (e.data.len() + e.context.len()) as u64).sum::<u64>();
-        let milestone = self.size.samples.back().map_or(self.size.truncated_bytes, |(_, total)| *total);
-        if self.size.total - milestone >= self.bounds.bytes / MILESTONES {
+
+        let last_sample = self.size.samples.back().map_or(self.size.truncated_bytes, |(_, total)| *total);
+        if self.size.total - last_sample >= self.bounds.bytes / MILESTONES {
             self.size.samples.push_back((LogIndex(last.index), self.size.total));
         }
     }
@@ -96,6 +97,7 @@ impl Truncation {
         if entries > self.bounds.entries * times {
             return Some(LogIndex(self.truncated.0 + entries / 2));
         }
+
         let bytes = self.size.total - self.size.truncated_bytes;
         if bytes <= self.bounds.bytes * times {
             return None;
@@ -105,20 +107,21 @@ impl Truncation {
     }
 
     /// Returns the index up to which the log should be truncated now, or `None` if that would free too little.
-    /// Only tests pass `unsafe_end`: it overrides the index, to inject a bug.
-    pub(super) fn due_index(&self, last: LogIndex, unsafe_end: Option<LogIndex>) -> Option<LogIndex> {
-        let end = match unsafe_end {
-            Some(end) => end,
-            None => self.truncatable.min(self.synced_index).min(last),
-        };
-        let worth = if unsafe_end.is_some() { 1 } else { self.bounds.cut_entries };
+    /// Only a planted bug passes `planted_end`, which overrides the index.
+    pub(super) fn due_index(&self, last: LogIndex, planted_end: Option<LogIndex>) -> Option<LogIndex> {
+        // A crash loses what the state engine has not synced, and only the log can then restore it.
+        let safe_end = self.truncatable.min(self.synced_index).min(last);
+        let end = planted_end.unwrap_or(safe_end);
+
+        let entries_at_least = if planted_end.is_some() { 1 } else { self.bounds.cut_entries };
+        let frees_entries = end.0 >= self.truncated.0 + entries_at_least;
         let frees_bytes = self.size.samples.front().is_some_and(|(index, _)| *index <= end);
-        (end.0 >= self.truncated.0 + worth || frees_bytes).then_some(end)
+        (frees_entries || frees_bytes).then_some(end)
     }
 
-    pub(super) fn on_truncated(&mut self, at: LogIndex) {
-        self.truncated = at;
-        while let Some((_, total)) = self.size.samples.pop_front_if(|(index, _)| *index <= at) {
+    pub(super) fn on_truncated(&mut self, end: LogIndex) {
+        self.truncated = end;
+        while let Some((_, total)) = self.size.samples.pop_front_if(|(index, _)| *index <= end) {
             self.size.truncated_bytes = total;
         }
     }
@@ -162,7 +165,9 @@ mod tests {
             assert_eq!(truncation.due_index(last, None), None, "the state is not synced");
             truncation.on_engine_synced(last);
             assert_eq!(truncation.due_index(last, None), is_due.then_some(last));
-            truncation.due_index(last, None).into_iter().for_each(|index| truncation.on_truncated(index));
+            if let Some(index) = truncation.due_index(last, None) {
+                truncation.on_truncated(index);
+            }
         }
     }
 
@@ -192,9 +197,14 @@ mod tests {
     fn so_does_one_with_too_many_bytes() {
         let mut truncation = truncation();
         let entry = |index| Entry { index, data: vec![7; 100].into(), ..Entry::default() };
-        (6..=645).for_each(|index| truncation.on_appended(&[entry(index)]));
+        for index in 6..=645 {
+            truncation.on_appended(&[entry(index)]);
+        }
         assert_eq!(truncation.midpoint_if_oversized(LogIndex(645), 1), None, "just full");
-        (646..=1005).for_each(|index| truncation.on_appended(&[entry(index)]));
+
+        for index in 646..=1005 {
+            truncation.on_appended(&[entry(index)]);
+        }
         let half = truncation.midpoint_if_oversized(LogIndex(1005), 1).unwrap();
         assert!((500..520).contains(&half.0), "{half}");
         truncation.on_truncated(half);
