@@ -72,7 +72,7 @@ struct MemoryLockTable {
 }
 
 /// The value of `MemoryLock::sequence` for a write that has not chosen its commit timestamp yet.
-const NO_TURN: u64 = u64::MAX;
+const NO_SEQUENCE: u64 = u64::MAX;
 
 /// A period in which a region has had the same leader term and the same key range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -87,7 +87,7 @@ struct MemoryLock {
     start_ts: Timestamp,
     /// The commit timestamp; zero until it is chosen.
     commit_ts: Timestamp,
-    /// A sequence number, assigned when the write chooses its commit timestamp. `NO_TURN` until then.
+    /// A sequence number, assigned when the write chooses its commit timestamp. `NO_SEQUENCE` until then.
     sequence: u64,
     /// Closes when the write is done, because its sender is dropped.
     done: watch::Receiver<()>,
@@ -130,8 +130,10 @@ impl ConcurrencyManager {
         if self.locked_key_count.load(Ordering::SeqCst) == 0 {
             return None;
         }
+
         let locks = self.locks.lock();
-        keys.into_iter().find_map(|key| locks.by_key.get(key).filter(|l| l.blocks(read_ts)).map(MemoryLock::in_flight))
+        keys.into_iter()
+            .find_map(|key| locks.by_key.get(key).filter(|lock| lock.blocks(read_ts)).map(MemoryLock::in_flight))
     }
 
     /// Returns an in-flight write in `range` that may commit at or below `read_ts`, and that the read must wait for.
@@ -156,22 +158,23 @@ impl ConcurrencyManager {
     pub fn keys_in_flight(&self, range: &KeyRange, read_ts: Timestamp, mut max_bytes: usize) -> Option<Vec<Bytes>> {
         let locks = self.locks.lock();
         let mut keys = Vec::new();
-        let inside = locks.by_key.range::<Bytes, _>(&range.start..).take_while(|(key, _)| range.contains(key));
-        for (key, _) in inside.filter(|(_, lock)| lock.blocks(read_ts)) {
+        let range_locks = locks.by_key.range::<Bytes, _>(&range.start..).take_while(|(key, _)| range.contains(key));
+        for (key, _) in range_locks.filter(|(_, lock)| lock.blocks(read_ts)) {
             max_bytes = max_bytes.checked_sub(key.len())?;
             keys.push(key.clone());
         }
         Some(keys)
     }
 
-    fn find_in_flight(&self, range: &KeyRange, sought: impl Fn(&MemoryLock) -> bool) -> Option<InFlight> {
+    fn find_in_flight(&self, range: &KeyRange, is_match: impl Fn(&MemoryLock) -> bool) -> Option<InFlight> {
         if range.is_empty() || self.locked_key_count.load(Ordering::SeqCst) == 0 {
             return None;
         }
+
         let upper = if range.end.is_empty() { Bound::Unbounded } else { Bound::Excluded(&range.end) };
         let locks = self.locks.lock();
-        let mut inside = locks.by_key.range::<Bytes, _>((Bound::Included(&range.start), upper));
-        inside.find(|(_, lock)| sought(lock)).map(|(_, lock)| lock.in_flight())
+        let mut range_locks = locks.by_key.range::<Bytes, _>((Bound::Included(&range.start), upper));
+        range_locks.find(|(_, lock)| is_match(lock)).map(|(_, lock)| lock.in_flight())
     }
 
     /// Records a read of the newest version of `key`, so that later writes commit after it. Returns any in-flight write
@@ -192,9 +195,9 @@ impl ConcurrencyManager {
         let mut locks = self.locks.lock();
         let (sender, done) = watch::channel(());
         for key in &keys {
-            let lock = MemoryLock { start_ts, commit_ts: Timestamp::ZERO, sequence: NO_TURN, done: done.clone() };
-            let before = locks.by_key.insert(key.clone(), lock);
-            assert!(before.is_none(), "two writes in flight on one key: latches do not hold");
+            let lock = MemoryLock { start_ts, commit_ts: Timestamp::ZERO, sequence: NO_SEQUENCE, done: done.clone() };
+            let previous_lock = locks.by_key.insert(key.clone(), lock);
+            assert!(previous_lock.is_none(), "two writes in flight on one key: latches do not hold");
         }
         self.locked_key_count.fetch_add(keys.len() as u64, Ordering::SeqCst);
         MemoryLockGuard { concurrency: self.clone(), keys, _done: sender }
@@ -263,11 +266,12 @@ impl MemoryLockGuard {
     /// a lower timestamp, which would invalidate those reads. `floor` must have been issued by PD.
     pub fn choose_as_reader(&self, floor: Timestamp) -> ChosenCommitTs {
         let mut locks = self.concurrency.locks.lock();
-        let before = self.concurrency.max_ts().max(floor);
+        let read_ts = self.concurrency.max_ts().max(floor);
         // Raise `max_ts` only to `commit_ts` - 1. If it were raised to `commit_ts`, each commit would increment it, and
         // it could run ahead of PD.
-        self.concurrency.raise(before);
-        let commit_ts = before.next();
+        self.concurrency.raise(read_ts);
+
+        let commit_ts = read_ts.next();
         locks.min_exact_commit_ts = locks.min_exact_commit_ts.max(commit_ts);
         ChosenCommitTs { commit_ts, sequence: self.publish_commit_ts(&mut locks, commit_ts) }
     }
@@ -285,13 +289,13 @@ impl MemoryLockGuard {
 
     fn publish_commit_ts(&self, locks: &mut MemoryLockTable, commit_ts: Timestamp) -> u64 {
         locks.last_sequence += 1;
-        let turn = locks.last_sequence;
+        let sequence = locks.last_sequence;
         for key in &self.keys {
             let lock = locks.by_key.get_mut(key).expect("published keys stay until dropped");
             lock.commit_ts = commit_ts;
-            lock.sequence = turn;
+            lock.sequence = sequence;
         }
-        turn
+        sequence
     }
 }
 
@@ -317,9 +321,9 @@ mod tests {
 
     #[test]
     fn a_barrier_lists_the_keys_of_its_range_that_may_commit_below_it() {
-        let shared = Arc::new(ConcurrencyManager::default());
-        let write = shared.publish(["a", "b", "c", "d"].map(key).to_vec(), Timestamp(10));
-        let list = |ts, max_bytes| shared.keys_in_flight(&KeyRange::new("b", "d"), Timestamp(ts), max_bytes);
+        let manager = Arc::new(ConcurrencyManager::default());
+        let write = manager.publish(["a", "b", "c", "d"].map(key).to_vec(), Timestamp(10));
+        let list = |ts, max_bytes| manager.keys_in_flight(&KeyRange::new("b", "d"), Timestamp(ts), max_bytes);
         assert_eq!((list(20, 2), list(20, 1)), (Some(vec![key("b"), key("c")]), None));
         write.choose_commit_ts(Timestamp(20));
         assert_eq!((list(20, 2), list(21, 2)), (Some(Vec::new()), Some(vec![key("b"), key("c")])));
@@ -327,40 +331,48 @@ mod tests {
 
     #[test]
     fn a_write_lands_above_every_read_announced_before_it_chose() {
-        let shared = Arc::new(ConcurrencyManager::default());
-        shared.raise(Timestamp(50));
-        let write = shared.publish(vec![key("a")], Timestamp(10));
+        let manager = Arc::new(ConcurrencyManager::default());
+        manager.raise(Timestamp(50));
+        let write = manager.publish(vec![key("a")], Timestamp(10));
+
         // The write has no commit timestamp yet, and might commit below 60. So a read at 60 must wait.
-        shared.raise(Timestamp(60));
-        assert!(shared.in_flight_on([&key("a")], Timestamp(60)).is_some());
-        assert!(shared.in_flight_on([&key("b")], Timestamp(60)).is_none());
+        manager.raise(Timestamp(60));
+        assert!(manager.in_flight_on([&key("a")], Timestamp(60)).is_some());
+        assert!(manager.in_flight_on([&key("b")], Timestamp(60)).is_none());
+
         assert_eq!(write.choose_commit_ts(Timestamp(10)), Timestamp(61));
-        assert!(shared.in_flight_on([&key("a")], Timestamp(60)).is_none());
-        assert!(shared.in_flight_in(&KeyRange::new("a", "b"), Timestamp(61)).is_some());
+        assert!(manager.in_flight_on([&key("a")], Timestamp(60)).is_none());
+        assert!(manager.in_flight_in(&KeyRange::new("a", "b"), Timestamp(61)).is_some());
     }
 
     #[test]
     fn of_two_that_write_what_the_other_reads_one_waits() {
-        let shared = Arc::new(ConcurrencyManager::default());
-        shared.raise(Timestamp(50));
-        let a = shared.publish(vec![key("a")], Timestamp(10));
-        let b = shared.publish(vec![key("b")], Timestamp(11));
+        let manager = Arc::new(ConcurrencyManager::default());
+        manager.raise(Timestamp(50));
+        let a = manager.publish(vec![key("a")], Timestamp(10));
+        let b = manager.publish(vec![key("b")], Timestamp(11));
+
         let first = b.choose_as_reader(Timestamp(20));
         let second = a.choose_as_reader(Timestamp(20));
+
         // Both commits get the timestamp 51 and leave `max_ts` at 50. Repeated commits thus cannot run ahead of PD.
-        assert_eq!((first.commit_ts, second.commit_ts, shared.max_ts()), (Timestamp(51), Timestamp(51), Timestamp(50)));
-        assert!(shared.in_flight_before(first, &KeyRange::default()).is_none());
-        assert!(shared.in_flight_before(second, &KeyRange::new("a", "b")).is_none(), "its own");
-        assert!(shared.in_flight_before(second, &KeyRange::new("b", "c")).is_some());
+        assert_eq!(
+            (first.commit_ts, second.commit_ts, manager.max_ts()),
+            (Timestamp(51), Timestamp(51), Timestamp(50))
+        );
+        assert!(manager.in_flight_before(first, &KeyRange::default()).is_none());
+        assert!(manager.in_flight_before(second, &KeyRange::new("a", "b")).is_none(), "its own");
+        assert!(manager.in_flight_before(second, &KeyRange::new("b", "c")).is_some());
     }
 
     #[test]
     fn nobody_commits_below_one_that_has_read() {
-        let shared = Arc::new(ConcurrencyManager::default());
-        shared.raise(Timestamp(50));
-        let reader = shared.publish(vec![key("a")], Timestamp(10)).choose_as_reader(Timestamp(20));
-        let plain = shared.publish(vec![key("b")], Timestamp(11));
-        let exact = shared.publish(vec![key("c")], Timestamp(12));
+        let manager = Arc::new(ConcurrencyManager::default());
+        manager.raise(Timestamp(50));
+        let reader = manager.publish(vec![key("a")], Timestamp(10)).choose_as_reader(Timestamp(20));
+        let plain = manager.publish(vec![key("b")], Timestamp(11));
+        let exact = manager.publish(vec![key("c")], Timestamp(12));
+
         assert!(!exact.take_commit_ts(Timestamp(50)));
         assert!(exact.take_commit_ts(reader.commit_ts));
         assert_eq!(plain.choose_commit_ts(Timestamp(11)), reader.commit_ts);
@@ -368,56 +380,56 @@ mod tests {
 
     #[test]
     fn a_read_of_the_newest_version_waits_or_leaves_a_note() {
-        let shared = Arc::new(ConcurrencyManager::default());
-        let early = shared.publish(vec![key("a")], Timestamp(10));
+        let manager = Arc::new(ConcurrencyManager::default());
+        let early = manager.publish(vec![key("a")], Timestamp(10));
         assert!(!early.was_read_since(None));
         early.choose_commit_ts(Timestamp(10));
-        assert!(shared.read_newest(&key("a")).is_some());
-        assert!(shared.read_newest(&key("b")).is_none());
-        assert!(shared.publish(vec![key("b")], Timestamp(10)).was_read_since(None));
+        assert!(manager.read_newest(&key("a")).is_some());
+        assert!(manager.read_newest(&key("b")).is_none());
+        assert!(manager.publish(vec![key("b")], Timestamp(10)).was_read_since(None));
     }
 
     #[test]
     fn a_given_timestamp_is_taken_unless_somebody_has_read_later() {
-        let shared = Arc::new(ConcurrencyManager::default());
-        shared.raise(Timestamp(50));
-        let write = shared.publish(vec![key("a")], Timestamp(10));
+        let manager = Arc::new(ConcurrencyManager::default());
+        manager.raise(Timestamp(50));
+        let write = manager.publish(vec![key("a")], Timestamp(10));
         assert!(!write.take_commit_ts(Timestamp(49)));
         // A commit at exactly `max_ts` (50) is allowed, because the transaction's own validation raises `max_ts` to it.
         assert!(write.take_commit_ts(Timestamp(50)));
-        assert!(shared.in_flight_on([&key("a")], Timestamp(49)).is_none());
-        assert!(shared.in_flight_on([&key("a")], Timestamp(50)).is_some());
+        assert!(manager.in_flight_on([&key("a")], Timestamp(49)).is_none());
+        assert!(manager.in_flight_on([&key("a")], Timestamp(50)).is_some());
     }
 
     #[test]
     fn nothing_commits_at_a_closed_timestamp() {
-        let shared = Arc::new(ConcurrencyManager::default());
-        shared.close(Timestamp(50));
-        let write = shared.publish(vec![key("a")], Timestamp(10));
+        let manager = Arc::new(ConcurrencyManager::default());
+        manager.close(Timestamp(50));
+        let write = manager.publish(vec![key("a")], Timestamp(10));
         assert!(!write.take_commit_ts(Timestamp(50)));
         assert_eq!(write.choose_commit_ts(Timestamp(10)), Timestamp(51));
     }
 
     #[test]
     fn a_reader_that_waits_is_woken_when_the_write_is_done() {
-        let shared = Arc::new(ConcurrencyManager::default());
-        let write = shared.publish(vec![key("a")], Timestamp(10));
-        let waiting = shared.in_flight_on([&key("a")], Timestamp(10)).unwrap();
+        let manager = Arc::new(ConcurrencyManager::default());
+        let write = manager.publish(vec![key("a")], Timestamp(10));
+        let waiting = manager.in_flight_on([&key("a")], Timestamp(10)).unwrap();
         let mut done = Box::pin(waiting.done());
         assert!(done.as_mut().now_or_never().is_none());
         drop(write);
         assert!(done.now_or_never().is_some());
-        assert!(shared.in_flight_in(&KeyRange::default(), Timestamp::MAX).is_none());
+        assert!(manager.in_flight_in(&KeyRange::default(), Timestamp::MAX).is_none());
     }
 
     #[test]
     fn a_reign_is_synced_once_and_older_ones_do_not_undo_it() {
-        let shared = ConcurrencyManager::default();
+        let manager = ConcurrencyManager::default();
         let leadership = |term, version| LeadershipPeriod { term: Term(term), version };
-        assert!(!shared.is_synced(RegionId(2), leadership(5, 1)));
-        shared.sync(RegionId(2), leadership(5, 1), Timestamp(100));
-        shared.sync(RegionId(2), leadership(4, 1), Timestamp(90));
-        assert!(shared.is_synced(RegionId(2), leadership(5, 1)) && shared.max_ts() == Timestamp(100));
-        assert!(!shared.is_synced(RegionId(2), leadership(5, 2)), "it has other keys");
+        assert!(!manager.is_synced(RegionId(2), leadership(5, 1)));
+        manager.sync(RegionId(2), leadership(5, 1), Timestamp(100));
+        manager.sync(RegionId(2), leadership(4, 1), Timestamp(90));
+        assert!(manager.is_synced(RegionId(2), leadership(5, 1)) && manager.max_ts() == Timestamp(100));
+        assert!(!manager.is_synced(RegionId(2), leadership(5, 2)), "it has other keys");
     }
 }

@@ -19,9 +19,9 @@ thread_local! {
 /// Runs `future` with a count of its own, which begins at `count`. Returns its output and the final count.
 pub fn measure<F: Future + Unpin>(mut count: u64, mut future: F) -> impl Future<Output = (F::Output, u64)> {
     poll_fn(move |context| {
-        let outer = ROUND_TRIPS.replace(count);
+        let outer_count = ROUND_TRIPS.replace(count);
         let polled = future.poll_unpin(context);
-        count = ROUND_TRIPS.replace(outer);
+        count = ROUND_TRIPS.replace(outer_count);
         polled.map(|output| (output, count))
     })
 }

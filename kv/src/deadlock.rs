@@ -34,7 +34,7 @@ use crate::row_locks::WaitEdge;
 /// intervals.
 pub const REPORT_EVERY: Duration = Duration::from_millis(40);
 /// A report expires after this time: the store is presumed down, and its waits are dropped.
-const FORGET: Duration = Duration::from_millis(1_000);
+const REPORT_TTL: Duration = Duration::from_millis(1_000);
 /// Maximum number of waits taken from one report. Further waits are considered once some of these have ended.
 pub const MAX_WAITS: usize = 10_000;
 
@@ -43,7 +43,7 @@ pub const MAX_WAITS: usize = 10_000;
 pub fn report_pause(waits: usize) -> Duration {
     /// Every 100 waits in a report add one [`REPORT_EVERY`] to the pause before the next report.
     const WAITS_PER_STEP: usize = 100;
-    (REPORT_EVERY * (1 + waits / WAITS_PER_STEP) as u32).min(FORGET / 2)
+    (REPORT_EVERY * (1 + waits / WAITS_PER_STEP) as u32).min(REPORT_TTL / 2)
 }
 
 /// A cycle of waits and its victim.
@@ -92,35 +92,42 @@ impl Detector {
     pub fn report(&mut self, store: u64, waits: Vec<WaitEdge>, now: Instant) -> Vec<Deadlock> {
         self.count += 1;
         let count = self.count;
-        let before = self.reports.remove(&store).map(|report| report.waits).unwrap_or_default();
-        self.reports.retain(|_, report| now.since(report.received_at) < FORGET);
+        let previous_waits = self.reports.remove(&store).map(|report| report.waits).unwrap_or_default();
+        self.reports.retain(|_, report| now.since(report.received_at) < REPORT_TTL);
         if waits.is_empty() {
             return Vec::new();
         }
-        let seen =
-            |wait: &WaitEdge| ReportSpan { first: before.get(wait).map_or(count, |seen| seen.first), last: count };
-        let waits = waits.into_iter().take(MAX_WAITS).map(|wait| (wait.clone(), seen(&wait))).collect();
+
+        // A wait that the store has reported before keeps the number of its first report.
+        let span_of = |wait: &WaitEdge| ReportSpan {
+            first: previous_waits.get(wait).map_or(count, |span| span.first),
+            last: count,
+        };
+        let waits = waits.into_iter().take(MAX_WAITS).map(|wait| (wait.clone(), span_of(&wait))).collect();
         self.reports.insert(store, WaitReport { received_at: now, waits });
         self.deadlocks(store)
     }
 
     fn deadlocks(&self, store: u64) -> Vec<Deadlock> {
         let mut graph: BTreeMap<Timestamp, Vec<Edge<'_>>> = BTreeMap::new();
-        for (wait, seen) in self.reports.values().flat_map(|report| &report.waits) {
-            graph.entry(wait.waiter).or_default().push((wait, *seen));
+        for (wait, span) in self.reports.values().flat_map(|report| &report.waits) {
+            graph.entry(wait.waiter).or_default().push((wait, *span));
         }
         remove_acyclic(&mut graph);
-        let here = &self.reports[&store].waits;
-        let waiters: BTreeSet<Timestamp> = here.keys().map(|wait| wait.waiter).collect();
+
+        let store_waits = &self.reports[&store].waits;
+        let waiters: BTreeSet<Timestamp> = store_waits.keys().map(|wait| wait.waiter).collect();
         // Normally only cycles whose youngest transaction waits at this store matter here. But a cycle with a soft wait
         // (one caused only by queue order) is resolved by the store of that wait. So if this store has a soft wait,
         // search all cycles.
-        let has_soft = here.keys().any(|wait| wait.soft);
+        let has_soft = store_waits.keys().any(|wait| wait.soft);
         let deadlock_here = |youngest: &Timestamp| {
             let deadlock = find_cycle(&graph, *youngest)?;
-            let is_here = deadlock.soft_wait().map_or(waiters.contains(youngest), |wait| here.contains_key(wait));
+            let is_here =
+                deadlock.soft_wait().map_or(waiters.contains(youngest), |wait| store_waits.contains_key(wait));
             is_here.then_some(deadlock)
         };
+
         // To find each cycle only once, start from its youngest transaction and follow edges to older ones only.
         graph
             .keys()
@@ -142,13 +149,16 @@ fn remove_acyclic(graph: &mut BTreeMap<Timestamp, Vec<Edge<'_>>>) {
             nodes.entry(from).or_default().1.push(to);
             nodes.entry(to).or_default().0 += 1;
         }
-        let mut free = Vec::from_iter(nodes.iter().filter(|(_, (edges, _))| *edges == 0).map(|(node, _)| *node));
-        while let Some(node) = free.pop() {
+
+        let mut sources = Vec::from_iter(nodes.iter().filter(|(_, (edges, _))| *edges == 0).map(|(node, _)| *node));
+        while let Some(node) = sources.pop() {
             graph.remove(&node);
             for next in nodes.remove(&node).unwrap_or_default().1 {
                 let Some((edges, _)) = nodes.get_mut(&next) else { continue };
                 *edges -= 1;
-                free.extend((*edges == 0).then_some(next));
+                if *edges == 0 {
+                    sources.push(next);
+                }
             }
         }
     }
@@ -159,13 +169,15 @@ fn find_cycle(graph: &BTreeMap<Timestamp, Vec<Edge<'_>>>, victim: Timestamp) -> 
     let mut path: Vec<Edge<'_>> = Vec::new();
     let mut visited: BTreeSet<Timestamp> = BTreeSet::from([victim]);
     // For each step of the path, the edges that are left to try.
-    let mut left: Vec<Vec<Edge<'_>>> = vec![graph.get(&victim)?.clone()];
-    while let Some(edges) = left.last_mut() {
+    let mut untried_edges: Vec<Vec<Edge<'_>>> = vec![graph.get(&victim)?.clone()];
+    // A depth-first search along the waits, back to the victim.
+    while let Some(edges) = untried_edges.last_mut() {
         let Some(edge) = edges.pop() else {
-            left.pop();
+            untried_edges.pop();
             path.pop();
             continue;
         };
+
         let next = edge.0.holder;
         if next == victim {
             path.push(edge);
@@ -180,7 +192,7 @@ fn find_cycle(graph: &BTreeMap<Timestamp, Vec<Edge<'_>>>, victim: Timestamp) -> 
             && let Some(edges) = graph.get(&next)
         {
             path.push(edge);
-            left.push(edges.clone());
+            untried_edges.push(edges.clone());
         }
     }
     None
@@ -195,6 +207,7 @@ fn cycle_to_deadlock(mut cycle: Vec<WaitEdge>) -> Option<Deadlock> {
     let soft = cycle.iter().position(|wait| wait.soft);
     let first = soft.or_else(|| cycle.iter().position(|wait| !wait.key.is_empty()))?;
     cycle.rotate_left(first);
+
     let mut waits: Vec<WaitEdge> = Vec::with_capacity(cycle.len());
     for wait in cycle {
         match waits.last_mut() {
@@ -207,9 +220,9 @@ fn cycle_to_deadlock(mut cycle: Vec<WaitEdge>) -> Option<Deadlock> {
 
 /// Returns whether all waits of the cycle existed at the same time.
 fn is_simultaneous(cycle: &[Edge<'_>]) -> bool {
-    let closed = cycle.iter().map(|(_, seen)| seen.first).max();
-    let confirmed = cycle.iter().map(|(_, seen)| seen.last).min();
-    closed <= confirmed
+    let completed_in = cycle.iter().map(|(_, span)| span.first).max();
+    let confirmed_until = cycle.iter().map(|(_, span)| span.last).min();
+    completed_in <= confirmed_until
 }
 
 impl From<WaitEdge> for wire::RowWait {

@@ -84,8 +84,8 @@ impl Error {
 }
 
 impl From<crate::PdError> for Error {
-    fn from(e: crate::PdError) -> Self {
-        Error::Unavailable(e.to_string())
+    fn from(error: crate::PdError) -> Self {
+        Error::Unavailable(error.to_string())
     }
 }
 
@@ -102,41 +102,42 @@ pub(crate) enum KeyErrorClass {
 }
 
 impl From<KeyError> for KeyErrorClass {
-    fn from(e: KeyError) -> Self {
-        KeyErrorClass::Error(match e.kind {
+    fn from(error: KeyError) -> Self {
+        KeyErrorClass::Error(match error.kind {
             Some(Kind::Locked(lock)) => return KeyErrorClass::Locked(lock),
             Some(Kind::CommitTsTooLow(low)) => return KeyErrorClass::CommitTsTooLow(Timestamp(low.min_commit_ts)),
             Some(Kind::TxnNotFound(_)) => return KeyErrorClass::TxnNotFound,
-            Some(Kind::Conflict(c)) => Error::Conflict { key: c.key },
-            Some(Kind::ReadConflict(c)) => Error::ReadConflict { key: c.key },
-            Some(Kind::AlreadyExists(c)) => Error::AlreadyExists { key: c.key },
+            Some(Kind::Conflict(conflict)) => Error::Conflict { key: conflict.key },
+            Some(Kind::ReadConflict(conflict)) => Error::ReadConflict { key: conflict.key },
+            Some(Kind::AlreadyExists(duplicate)) => Error::AlreadyExists { key: duplicate.key },
             Some(Kind::Aborted(_)) => Error::Aborted,
             Some(Kind::CommitFenced(_)) => Error::Fenced,
-            Some(Kind::BadTimestamp(b)) => Error::BadTimestamp(b.reason),
+            Some(Kind::BadTimestamp(refusal)) => Error::BadTimestamp(refusal.reason),
             Some(Kind::SnapshotTooOld(old)) => {
                 Error::SnapshotTooOld { ts: Timestamp(old.ts), safe_point: Timestamp(old.safe_point) }
             }
-            Some(Kind::RowLocked(r)) => Error::RowLocked { key: r.key },
-            Some(Kind::Deadlock(d)) => Error::Deadlock(Box::new(d.into())),
-            Some(Kind::TooManyRowLocks(t)) => Error::TooLarge(format!("a store keeps at most {} row locks", t.limit)),
-            Some(Kind::TooMuchKept(k)) => Error::TooLarge(format!(
+            Some(Kind::RowLocked(row)) => Error::RowLocked { key: row.key },
+            Some(Kind::Deadlock(deadlock)) => Error::Deadlock(Box::new(deadlock.into())),
+            Some(Kind::TooManyRowLocks(excess)) => {
+                Error::TooLarge(format!("a store keeps at most {} row locks", excess.limit))
+            }
+            Some(Kind::TooMuchKept(excess)) => Error::TooLarge(format!(
                 "what savepoints keep of the row with key {} has at most {} bytes",
-                abbreviate_key(&k.key),
-                k.limit
+                abbreviate_key(&excess.key),
+                excess.limit
             )),
-            Some(Kind::Corrupt(c)) if c.key.is_empty() => Error::Corrupt(c.reason),
-            Some(Kind::Corrupt(c)) => {
-                tracing::error!(key = hex(&c.key), reason = c.reason, "a stored record is damaged");
-                Error::Corrupt(format!("key {}: {}", abbreviate_key(&c.key), c.reason))
+            Some(Kind::Corrupt(damage)) if damage.key.is_empty() => Error::Corrupt(damage.reason),
+            Some(Kind::Corrupt(damage)) => {
+                tracing::error!(key = hex(&damage.key), reason = damage.reason, "a stored record is damaged");
+                Error::Corrupt(format!("key {}: {}", abbreviate_key(&damage.key), damage.reason))
             }
             None => Error::Corrupt("an empty error came over the wire".into()),
         })
     }
 }
 
-/// Formats a key for messages: hexadecimal, truncated to 32 bytes.
-/// Formats the ids at the start of a key, for an error whose text reaches a client. The client may have no right to read
-/// the values that follow them.
+/// Formats the ids at the start of a key, for an error whose text reaches a client. The client may have no right to
+/// read the values that follow them.
 pub(crate) fn abbreviate_key(key: &[u8]) -> String {
     match key.split_at_checked(proto::keyspace::PREFIX_LEN) {
         Some((ids, [_, ..])) => format!("{}…", hex(ids)),
@@ -144,10 +145,11 @@ pub(crate) fn abbreviate_key(key: &[u8]) -> String {
     }
 }
 
+/// Formats a key for messages: hexadecimal, truncated to 32 bytes.
 pub(crate) fn hex(key: &[u8]) -> String {
-    const SHOWN: usize = 32;
-    let mut text: String = key.iter().take(SHOWN).map(|b| format!("{b:02x}")).collect();
-    if key.len() > SHOWN {
+    const MAX_BYTES: usize = 32;
+    let mut text: String = key.iter().take(MAX_BYTES).map(|b| format!("{b:02x}")).collect();
+    if key.len() > MAX_BYTES {
         text.push('…');
     }
     text

@@ -110,17 +110,21 @@ impl FlowControl {
         if self.unreplicated_writes.len() >= MAX_REGIONS {
             self.unreplicated_writes.clear();
         }
+
         let writes = self.unreplicated_writes.entry(region).or_default();
         let (low, high) = FOLLOWER_LAG_BYTES;
         writes.retain(|(after, _)| *after >= log.replicated);
+
         // Count only committed writes as follower lag. Uncommitted writes need no extra delay, because their clients
         // are still waiting for the quorum.
         let committed = writes.iter().filter(|(after, _)| *after < log.committed);
         let lag: usize = committed.map(|(_, bytes)| bytes).sum();
+        // Beyond the longest delay, further entries would only take memory.
         if lag > high || writes.len() > 2 * high / LARGE_WRITE_BYTES {
             writes.pop_front();
         }
         writes.push_back((log.committed, bytes));
+
         let pressure = (lag.clamp(low, high) - low) as f64 / (high - low) as f64;
         charge(&mut self.large_paid_at, now, bytes, pressure.max(f64::from(compaction_debt) / 100.0))
     }

@@ -116,21 +116,29 @@ impl GcSweep {
         Ok(page)
     }
 
-    fn visit_version(&mut self, at: &[u8], record: &[u8], goes: &mut Vec<(Cf, Bytes)>) -> Result<(), MvccError> {
-        let Some((user, commit_ts)) = codec::split_versioned(at) else {
-            return Err(MvccError::corrupt(at, "too short for a versioned key"));
+    fn visit_version(
+        &mut self,
+        engine_key: &[u8],
+        record: &[u8],
+        garbage: &mut Vec<(Cf, Bytes)>,
+    ) -> Result<(), MvccError> {
+        let Some((user_key, commit_ts)) = codec::split_versioned(engine_key) else {
+            return Err(MvccError::corrupt(engine_key, "too short for a versioned key"));
         };
-        if self.key != user {
-            self.end_key(goes);
+
+        if self.key != user_key {
+            self.end_key(garbage);
             self.key.clear();
-            self.key.extend_from_slice(user);
+            self.key.extend_from_slice(user_key);
         }
-        let kind = Version::decode(user, record)?.kind;
-        let stays = commit_ts > self.safe_point || (kind == WriteKind::Put && !self.passed_visible_version);
+
+        let kind = Version::decode(user_key, record)?.kind;
+        let is_retained = commit_ts > self.safe_point || (kind == WriteKind::Put && !self.passed_visible_version);
         // A kept version becomes garbage once the safe point reaches the key's next newer version. Record that time.
-        if let Some(above) = self.newer_commit_ts.take_if(|_| stays) {
-            self.note_future_garbage(above);
+        if let Some(newer_commit_ts) = self.newer_commit_ts.take_if(|_| is_retained) {
+            self.note_future_garbage(newer_commit_ts);
         }
+
         if commit_ts > self.safe_point {
             self.newer_commit_ts = Some(commit_ts);
             if kind != WriteKind::Put {
@@ -138,7 +146,10 @@ impl GcSweep {
             }
             return Ok(());
         }
-        let key = Bytes::copy_from_slice(at);
+
+        // At or below the safe point, only the newest value stays. A delete marker waits for the versions that it
+        // hides.
+        let key = Bytes::copy_from_slice(engine_key);
         match kind {
             WriteKind::Put if !self.passed_visible_version => self.passed_visible_version = true,
             WriteKind::Delete if !self.passed_visible_version && !self.marker_first => {
@@ -147,21 +158,23 @@ impl GcSweep {
             }
             WriteKind::Delete => {
                 self.passed_visible_version = true;
-                goes.push((Cf::Data, key));
+                garbage.push((Cf::Data, key));
             }
-            WriteKind::Put | WriteKind::Lock => goes.push((Cf::Data, key)),
+            WriteKind::Put | WriteKind::Lock => garbage.push((Cf::Data, key)),
         }
         Ok(())
     }
 
-    fn end_key(&mut self, goes: &mut Vec<(Cf, Bytes)>) {
-        goes.extend(self.pending_tombstone.take().map(|key| (Cf::Data, key)));
+    fn end_key(&mut self, garbage: &mut Vec<(Cf, Bytes)>) {
+        if let Some(tombstone) = self.pending_tombstone.take() {
+            garbage.push((Cf::Data, tombstone));
+        }
         self.passed_visible_version = false;
         self.newer_commit_ts = None;
     }
 
-    fn note_future_garbage(&mut self, at: Timestamp) {
-        self.next_garbage = Some(self.next_garbage.map_or(at, |earliest| earliest.min(at)));
+    fn note_future_garbage(&mut self, ts: Timestamp) {
+        self.next_garbage = Some(self.next_garbage.map_or(ts, |earliest| earliest.min(ts)));
     }
 }
 
@@ -176,7 +189,7 @@ pub fn rollbacks(
     limit: PageLimit,
 ) -> Result<(Page, Option<Timestamp>), MvccError> {
     let mut page = Page::default();
-    let mut stay = None::<Timestamp>;
+    let mut oldest_retained_ts = None::<Timestamp>;
     let mut cursor = snapshot.cursor(Cf::Lock, from, end);
     let mut is_valid = cursor.seek_to_first()?;
     while is_valid {
@@ -185,6 +198,7 @@ pub fn rollbacks(
             break;
         }
         page.records += 1;
+
         if is_rollback(cursor.value()) {
             let Some((_, start_ts)) = codec::split_versioned(cursor.key()) else {
                 return Err(MvccError::corrupt(cursor.key(), "too short for a rollback record"));
@@ -192,16 +206,17 @@ pub fn rollbacks(
             if start_ts < safe_point {
                 page.goes.push((Cf::Lock, Bytes::copy_from_slice(cursor.key())))
             } else {
-                stay = Some(stay.map_or(start_ts, |earliest| earliest.min(start_ts)))
+                oldest_retained_ts = Some(oldest_retained_ts.map_or(start_ts, |earliest| earliest.min(start_ts)))
             }
         } else if raftstore::engine::run::user_key(cursor.key(), cursor.value()).is_none()
             && let LockCfRecord::Rollback = decode(cursor.key(), cursor.value())?
         {
             return Err(MvccError::corrupt(cursor.key(), "a rollback record of two forms"));
         }
+
         is_valid = cursor.next()?;
     }
-    Ok((page, stay))
+    Ok((page, oldest_retained_ts))
 }
 
 #[cfg(test)]
@@ -356,6 +371,7 @@ mod tests {
             history: Bytes::new(),
             spilled: None,
         };
+
         let rollback = |ts| WriteOp::Put(Cf::Lock, codec::versioned(b"a", Timestamp(ts)), lock::rollback_record());
         let ops = vec![
             WriteOp::Put(Cf::Lock, Bytes::from_static(b"a"), lock.encode()),
@@ -364,9 +380,10 @@ mod tests {
             rollback(7),
         ];
         engine.write(WriteBatch { ops }).unwrap();
+
         let limit = PageLimit { records: 9, goes: 9 };
-        let (page, stay) = rollbacks(&*engine.snapshot(), b"", b"", Timestamp(5), limit).unwrap();
+        let (page, oldest_retained_ts) = rollbacks(&*engine.snapshot(), b"", b"", Timestamp(5), limit).unwrap();
         assert_eq!(page.goes, [(Cf::Lock, codec::versioned(b"a", Timestamp(4)))]);
-        assert_eq!(stay, Some(Timestamp(5)));
+        assert_eq!(oldest_retained_ts, Some(Timestamp(5)));
     }
 }

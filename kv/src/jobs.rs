@@ -108,29 +108,38 @@ impl Job {
     }
 
     fn update(&self, change: impl FnOnce(&mut JobStatus)) {
-        self.scheduler.table.lock().active.get_mut(&self.id).map(change);
+        if let Some(status) = self.scheduler.table.lock().active.get_mut(&self.id) {
+            change(status);
+        }
     }
 
     /// Runs one batch of the job, some milliseconds of work, after the batches queued before it. Batches must not nest.
     pub async fn batch<T>(&self, work: impl Future<Output = T>) -> T {
         let clock = &self.scheduler.clock;
         self.update(|status| status.set_state(JobState::Queued));
-        let mut turn = self.scheduler.batch_gate.lock().await;
-        let mut pause = turn.0.saturating_sub(clock.now().since(turn.1));
+        let mut permit = self.scheduler.batch_gate.lock().await;
+
+        // Sit out the rest of the pause after the previous batch. One that is too short for a timer is carried over.
+        let (due_pause, pause_start) = *permit;
+        let mut pause = due_pause.saturating_sub(clock.now().since(pause_start));
         if pause >= LEAST_PAUSE {
             clock.sleep(std::mem::take(&mut pause)).await;
         }
+
         self.update(|status| {
             status.set_state(JobState::Running);
             status.batches += 1;
         });
-        let begun = clock.now();
+        let started_at = clock.now();
         let work = pin!(work);
         let timeout = clock.sleep(MAX_TURN);
         let outcome = select(work, timeout).await;
+
+        // A batch that is still running gives up the gate too, and goes on beside the next ones.
         let now = clock.now();
-        *turn = (pause + now.since(begun).min(MAX_TURN) * PAUSE_PER_BATCH, now);
-        drop(turn);
+        *permit = (pause + now.since(started_at).min(MAX_TURN) * PAUSE_PER_BATCH, now);
+        drop(permit);
+
         match outcome {
             Either::Left((output, _)) => output,
             Either::Right((_, work)) => work.await,
@@ -146,15 +155,15 @@ impl Job {
     pub fn count_unpaced_batch(&self, done: u64) {
         self.update(|status| {
             status.set_state(JobState::Running);
-            status.batches = status.batches + 1;
-            status.done = status.done + done;
+            status.batches += 1;
+            status.done += done;
         });
     }
 
     fn note_failure(&self, error: &str, state: JobState) {
         self.update(|status| {
             status.set_state(state);
-            status.failures = status.failures + 1;
+            status.failures += 1;
             status.last_error = error.to_owned();
         });
     }
@@ -190,10 +199,12 @@ impl Drop for Job {
     fn drop(&mut self) {
         let mut table = self.scheduler.table.lock();
         let Some(mut status) = table.active.remove(&self.id) else { return };
+
         if status.state() != JobState::Succeeded {
             status.set_state(JobState::Failed);
         }
         status.finished_us = self.scheduler.clock.wall_us();
+
         if table.finished_jobs.len() == HISTORY {
             table.finished_jobs.pop_front();
         }
@@ -287,12 +298,15 @@ mod tests {
     fn the_history_tells_outcomes_and_is_bounded() {
         let scheduler = JobScheduler::new(Arc::<ManualClock>::default());
         let start = || scheduler.start(JobKind::OldLocks, Bytes::new(), 0);
-        (0..=HISTORY).for_each(|_| start().succeed());
+        for _ in 0..=HISTORY {
+            start().succeed();
+        }
         assert!(start().end(Err::<(), _>("no quorum")).is_err());
         drop(start());
         start().withdraw();
         let repeating = start();
         drop(repeating.retry_after("no leader"));
+
         let jobs = scheduler.list();
         let last = Vec::from_iter(jobs[HISTORY - 3..].iter().map(|job| (job.state(), &*job.last_error)));
         use proto::wire::JobState::*;

@@ -78,9 +78,11 @@ impl Hasher for KeyHasher {
     fn write(&mut self, key: &[u8]) {
         self.0 = hash(key);
     }
+
     fn write_u64(&mut self, hash: u64) {
         self.0 = hash;
     }
+
     fn finish(&self) -> u64 {
         self.0.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(26)
     }
@@ -91,37 +93,46 @@ impl Latches {
     /// returns its id.
     pub fn acquire<'a>(&mut self, id: CommandId, keys: impl IntoIterator<Item = &'a [u8]>) -> bool {
         let hashes = Vec::from_iter(keys.into_iter().map(hash));
-        let mut missing = 0;
+        let mut blocker_count = 0;
         for hash in &hashes {
             let queue = self.queues.entry(*hash).or_default();
-            if queue.last() != Some(&id) {
-                missing += usize::from(!queue.is_empty());
-                queue.push(id);
+            // Two keys of the command may have the same hash, and it must not wait for itself.
+            if queue.last() == Some(&id) {
+                continue;
+            }
+            if !queue.is_empty() {
+                blocker_count += 1;
+            }
+            queue.push(id);
+        }
+
+        // Bulk commands are in no queue, so each is compared with the keys.
+        for (bulk_id, bulk_keys) in &self.bulk_commands {
+            if bulk_keys.as_ref().is_none_or(|keys| keys.contains_any(&hashes)) {
+                self.commands.get_mut(bulk_id).expect("a bulk command is a command").dependents.push(id);
+                blocker_count += 1;
             }
         }
-        for (earlier, _) in
-            self.bulk_commands.iter().filter(|(_, set)| set.as_ref().is_none_or(|set| set.contains_any(&hashes)))
-        {
-            self.commands.get_mut(earlier).expect("a bulk command is a command").dependents.push(id);
-            missing += 1;
-        }
-        self.add(id, hashes, missing)
+        self.add(id, hashes, blocker_count)
     }
 
     /// Like [`Latches::acquire`], for many keys. `None` stands for all keys, as needed to change a whole range at once.
     pub fn acquire_bulk(&mut self, id: CommandId, keys: Option<KeySet>) -> bool {
-        let mut missing = 0;
+        let mut blocker_count = 0;
         for (earlier_id, earlier) in &mut self.commands {
             let conflicts = match (&keys, self.bulk_commands.iter().find(|(bulk_id, _)| bulk_id == earlier_id)) {
                 (None, _) | (_, Some((_, None))) => true,
                 (Some(keys), Some((_, Some(earlier_keys)))) => keys.intersects(earlier_keys),
                 (Some(keys), None) => keys.contains_any(&earlier.hashes),
             };
-            earlier.dependents.extend(conflicts.then_some(id));
-            missing += usize::from(conflicts);
+            if conflicts {
+                earlier.dependents.push(id);
+                blocker_count += 1;
+            }
         }
+
         self.bulk_commands.push((id, keys));
-        self.add(id, Vec::new(), missing)
+        self.add(id, Vec::new(), blocker_count)
     }
 
     /// Returns the lowest id of the commands that run or wait.
@@ -129,33 +140,42 @@ impl Latches {
         self.commands.keys().next().copied()
     }
 
-    fn add(&mut self, id: CommandId, hashes: Vec<u64>, missing: usize) -> bool {
-        let before = self.commands.insert(id, Command { blocker_count: missing, hashes, dependents: Vec::new() });
-        assert!(before.is_none(), "command {id} takes latches twice");
-        missing == 0
+    fn add(&mut self, id: CommandId, hashes: Vec<u64>, blocker_count: usize) -> bool {
+        let previous = self.commands.insert(id, Command { blocker_count, hashes, dependents: Vec::new() });
+        assert!(previous.is_none(), "command {id} takes latches twice");
+        blocker_count == 0
     }
 
     /// Removes a command from all queues, whether it ran or gave up waiting. Returns the commands that may run now.
     pub fn release(&mut self, id: CommandId) -> Vec<CommandId> {
-        let Some(Command { hashes, dependents: mut next, .. }) = self.commands.remove(&id) else { return Vec::new() };
+        let Some(Command { hashes, dependents: mut successors, .. }) = self.commands.remove(&id) else {
+            return Vec::new();
+        };
         self.bulk_commands.retain(|(bulk_id, _)| *bulk_id != id);
+
         for hash in hashes {
             let Entry::Occupied(mut entry) = self.queues.entry(hash) else { continue };
             let queue = entry.get_mut();
-            let Some(at) = queue.iter().position(|waiting| *waiting == id) else { continue };
-            queue.remove(at);
-            next.extend(queue.first().filter(|_| at == 0));
+            let Some(position) = queue.iter().position(|queued_id| *queued_id == id) else { continue };
+            queue.remove(position);
+            // Only the front of a queue holds the latch, and hands it on.
+            if position == 0
+                && let Some(next_id) = queue.first()
+            {
+                successors.push(*next_id);
+            }
             if queue.is_empty() {
                 entry.remove();
             }
         }
-        next.retain(|id| {
-            self.commands.get_mut(id).is_some_and(|waiting| {
-                waiting.blocker_count -= 1;
-                waiting.blocker_count == 0
-            })
+
+        // Each successor loses one blocker for each time that it is listed. Those with none left may run.
+        successors.retain(|id| {
+            let Some(command) = self.commands.get_mut(id) else { return false };
+            command.blocker_count -= 1;
+            command.blocker_count == 0
         });
-        next
+        successors
     }
 
     /// Returns the number of commands that hold or wait for latches.
@@ -196,6 +216,7 @@ mod tests {
         assert!(latches.acquire(6, keys("f")));
         assert!(!latches.acquire_bulk(7, None));
         assert!(!latches.acquire(8, keys("z")));
+
         assert_eq!(latches.release(1), [2]);
         assert_eq!(latches.release(2), [4]);
         assert_eq!(latches.release(3), [5]);

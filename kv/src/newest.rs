@@ -32,7 +32,7 @@ use crate::latch;
 
 /// The number of slots that keys are hashed into, a power of two. It far exceeds the number of reads that a store
 /// serves during one commit, so collisions are rare.
-const PLACES: usize = 1 << 14;
+const SLOTS: usize = 1 << 14;
 
 /// Records one store's reads without a timestamp, so that later writes of the same keys can be ordered after them.
 pub(crate) struct NewestReadTracker {
@@ -46,8 +46,8 @@ pub(crate) struct NewestReadTracker {
 
 impl Default for NewestReadTracker {
     fn default() -> Self {
-        let last = (0..PLACES).map(|_| AtomicU64::new(0)).collect();
-        NewestReadTracker { process_id: AtomicU64::new(0), count: AtomicU64::new(0), last_read_by_hash: last }
+        let last_read_by_hash = (0..SLOTS).map(|_| AtomicU64::new(0)).collect();
+        NewestReadTracker { process_id: AtomicU64::new(0), count: AtomicU64::new(0), last_read_by_hash }
     }
 }
 
@@ -61,7 +61,9 @@ impl NewestReadTracker {
     /// Records a latest-version read of all keys, so that every later write on this store is ordered after this moment.
     pub(crate) fn record_read_of_all(&self) {
         let number = self.count.fetch_add(1, Ordering::SeqCst) + 1;
-        self.last_read_by_hash.iter().for_each(|place| _ = place.fetch_max(number, Ordering::SeqCst));
+        for slot in &self.last_read_by_hash {
+            slot.fetch_max(number, Ordering::SeqCst);
+        }
     }
 
     /// Uses `fresh`, a unique timestamp from PD, as the id of this store process. Only the first call has an effect.
@@ -85,7 +87,7 @@ impl NewestReadTracker {
     }
 
     fn slot_of(&self, key: &[u8]) -> &AtomicU64 {
-        &self.last_read_by_hash[latch::hash(key) as usize & (PLACES - 1)]
+        &self.last_read_by_hash[latch::hash(key) as usize & (SLOTS - 1)]
     }
 }
 
@@ -100,11 +102,13 @@ mod tests {
         reads.record_read(b"a");
         assert_eq!(reads.read_counter(), None, "this life has no name yet");
         assert!(reads.was_any_read_since(None, &keys));
+
         reads.init_process_id(Timestamp(7));
         reads.init_process_id(Timestamp(9));
         let newest_reads = reads.read_counter();
         assert_eq!(newest_reads, Some(wire::NewestReads { life: 7, count: 1 }));
         assert!(!reads.was_any_read_since(newest_reads, &keys));
+
         reads.record_read(b"b");
         assert!(reads.was_any_read_since(newest_reads, &keys) && !reads.was_any_read_since(newest_reads, &keys[..1]));
         assert!(!reads.was_any_read_since(reads.read_counter(), &keys));

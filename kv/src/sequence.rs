@@ -57,7 +57,14 @@ impl Value {
         let SequenceDefinition { increment, min, max, cycle, .. } = *definition;
         let (start, limit) = if increment > 0 { (min, max) } else { (max, min) };
         let next = self.last.checked_add(increment).filter(|next| (min..=max).contains(next));
-        let first = i128::from(if self.called { next.or(cycle.then_some(start))? } else { self.last });
+        let first = match next {
+            _ if !self.called => self.last,
+            Some(next) => next,
+            None if cycle => start,
+            None => return None,
+        };
+
+        let first = i128::from(first);
         let room = (i128::from(limit) - first).checked_div(increment.into())? + 1;
         let count = room.min(count.into()).max(1);
         // The block lies within the limits, so the casts cannot overflow.
@@ -145,33 +152,47 @@ impl Allocator {
 
     /// Answers a request from memory. Returns `None` if the reserve is too small, or has another definition.
     pub(crate) fn serve(&mut self, request: &SequenceRequest) -> Option<SequenceState> {
-        let definition = request.definition.unwrap_or_default();
         let mut count = 0;
         let mut draw = None;
+        let definition = request.definition.unwrap_or_default();
         if let Some(id) = request.give_back {
-            if let Some((_, block, before)) =
-                self.last_draw.take_if(|(last, block, _)| *last == id && request.count <= block.count)
-            {
-                self.current = if request.count == block.count { before } else { block.state_without(request.count) };
-                self.reserve += request.count;
-            }
+            self.give_back(id, request.count);
         } else if request.count > 0
             && let Some(block) = self.current.next_block(&definition, request.count)
         {
-            self.reserve = self.reserve.checked_sub(block.count).filter(|_| definition == self.definition)?;
-            self.draw_count += 1;
-            let id = DrawId { version: self.version.0, number: self.draw_count };
-            (self.current, self.last_draw) = (block.end(), Some((id, block, self.current)));
+            if definition != self.definition || block.count > self.reserve {
+                return None;
+            }
+            draw = Some(self.draw(block));
             count = block.count;
-            draw = Some(id);
         }
         Some(SequenceState { last_value: self.current.last, is_called: self.current.called, count, draw })
     }
 
+    /// Hands out `block`, the next values of the reserve.
+    fn draw(&mut self, block: Block) -> DrawId {
+        self.reserve -= block.count;
+        self.draw_count += 1;
+        let id = DrawId { version: self.version.0, number: self.draw_count };
+        self.last_draw = Some((id, block, self.current));
+        self.current = block.end();
+        id
+    }
+
+    /// Returns the last `count` values of the draw `id` to the reserve. Only the last draw can be given back, and only
+    /// once.
+    fn give_back(&mut self, id: DrawId, count: u64) {
+        let last_draw = self.last_draw.take_if(|(last_id, block, _)| *last_id == id && count <= block.count);
+        if let Some((_, block, state_before)) = last_draw {
+            self.current = if count == block.count { state_before } else { block.state_without(count) };
+            self.reserve += count;
+        }
+    }
+
     /// Returns the size of a full reserve. A reserve ends at the limit, also if the sequence cycles.
     fn full_reserve(&self) -> u64 {
-        let left = self.current.next_block(&self.definition, u64::MAX).map_or(0, |block| block.count);
-        (2 * self.demand).min(left / MAX_RESERVE_SHARE).max(MIN_RESERVE).min(left)
+        let values_left = self.current.next_block(&self.definition, u64::MAX).map_or(0, |block| block.count);
+        (2 * self.demand).min(values_left / MAX_RESERVE_SHARE).max(MIN_RESERVE).min(values_left)
     }
 
     /// Returns whether more than half of the reserve is used.
@@ -231,10 +252,12 @@ mod tests {
         allocator.on_commit(allocator.refill(0, true).unwrap(), Timestamp(2));
         assert_eq!((draw(&mut allocator, 16), allocator.needs_refill()), (Some(16), false));
         assert_eq!((draw(&mut allocator, 1), allocator.needs_refill()), (Some(17), true));
+
         let refill = allocator.refill(0, true).unwrap();
         assert_eq!([15, 1].map(|count| draw(&mut allocator, count)), [Some(32), None]);
         allocator.on_commit(refill, Timestamp(3));
         assert_eq!([17, 1].map(|count| draw(&mut allocator, count)), [Some(refill.value.last), None]);
+
         allocator.add_demand(u64::MAX);
         assert_eq!(allocator.full_reserve(), 511, "a crash loses a small part of a short sequence");
     }

@@ -41,13 +41,13 @@ impl SortedRun {
     /// Validates a run from the network or from a file.
     pub fn parse(packed: Bytes) -> Result<SortedRun, &'static str> {
         let mut rest = &packed[..];
-        let mut last = &[][..];
+        let mut previous_key = &[][..];
         while !rest.is_empty() {
             let (key, _) = take_row(&mut rest).ok_or("a sorted run ends inside of a row")?;
-            if key <= last {
+            if key <= previous_key {
                 return Err("the keys of a sorted run do not ascend");
             }
-            last = key;
+            previous_key = key;
         }
         Ok(SortedRun(packed))
     }
@@ -98,23 +98,29 @@ impl SortedRunBuilder {
     pub fn merge_from(runs: &mut [SortedRun], bytes: usize) -> Result<Self, Error> {
         let mut merged = SortedRunBuilder::default();
         merged.reserve_for(bytes.min(runs.iter().map(|run| run.0.len()).sum()));
+
         let mut rests = Vec::from_iter(runs.iter().map(|run| &run.0[..]));
         while merged.bytes() < bytes {
-            let mut least: Option<(&[u8], usize, usize)> = None;
-            for (at, mut rest) in rests.iter().copied().enumerate() {
+            // The smallest first key so far, with the index of its run and the size of its row.
+            let mut smallest: Option<(&[u8], usize, usize)> = None;
+            for (run_index, mut rest) in rests.iter().copied().enumerate() {
                 let Some((key, value)) = take_row(&mut rest) else { continue };
-                match least.map_or(Ordering::Less, |(least, ..)| key.cmp(least)) {
-                    Ordering::Less => least = Some((key, at, HEADER_LEN + key.len() + value.len())),
+                match smallest.map_or(Ordering::Less, |(smallest_key, ..)| key.cmp(smallest_key)) {
+                    Ordering::Less => smallest = Some((key, run_index, HEADER_LEN + key.len() + value.len())),
                     Ordering::Equal => return Err(Error::AlreadyExists { key: Bytes::copy_from_slice(key) }),
                     Ordering::Greater => {}
                 }
             }
-            let Some((_, at, len)) = least else { break };
-            merged.0.extend_from_slice(&rests[at][..len]);
-            rests[at] = &rests[at][len..];
+
+            let Some((_, run_index, len)) = smallest else { break };
+            merged.0.extend_from_slice(&rests[run_index][..len]);
+            rests[run_index] = &rests[run_index][len..];
         }
+
         let lengths = Vec::from_iter(rests.iter().map(|rest| rest.len()));
-        runs.iter_mut().zip(lengths).for_each(|(run, len)| run.0 = run.0.slice(run.0.len() - len..));
+        for (run, len) in runs.iter_mut().zip(lengths) {
+            run.0 = run.0.slice(run.0.len() - len..);
+        }
         Ok(merged)
     }
 
@@ -151,27 +157,37 @@ impl SortedRunBuilder {
         if rows(&self.0).is_sorted_by(|a, b| a.0 < b.0) {
             return Ok(SortedRun(self.0.into()));
         }
+
         let row_at = |start: usize| take_row(&mut &self.0[start..]).expect("a row starts here");
-        let first = row_at(0).0;
-        let (count, shared) = rows(&self.0)
-            .fold((0, first.len()), |(count, shared), (key, _)| (count + 1, common_prefix_len(&first[..shared], key)));
+        // The prefix that all keys share decides no comparison.
+        let (first_key, _) = row_at(0);
+        let mut row_count = 0;
+        let mut prefix_len = first_key.len();
+        for (key, _) in rows(&self.0) {
+            row_count += 1;
+            prefix_len = common_prefix_len(&first_key[..prefix_len], key);
+        }
+
+        // Sort the rows' offsets by their abbreviated keys. Only a tie needs the whole keys.
+        let mut order = Vec::with_capacity(row_count);
         let mut start = 0;
-        let mut order = Vec::with_capacity(count);
-        order.extend(rows(&self.0).map(|(key, value)| {
-            let end = start + HEADER_LEN + key.len() + value.len();
+        for (key, value) in rows(&self.0) {
             // As bytes, the number needs no padding.
-            (abbreviated_key(&key[shared..]).to_ne_bytes(), std::mem::replace(&mut start, end))
-        }));
+            order.push((abbreviated_key(&key[prefix_len..]).to_ne_bytes(), start));
+            start += HEADER_LEN + key.len() + value.len();
+        }
         order.sort_unstable_by(|a, b| {
             u128::from_ne_bytes(a.0).cmp(&u128::from_ne_bytes(b.0)).then_with(|| row_at(a.1).0.cmp(row_at(b.1).0))
         });
+
         let mut sorted = SortedRunBuilder(Vec::with_capacity(self.0.len()));
-        let mut last = None;
+        let mut previous_key = None;
         for (key, value) in order.into_iter().map(|(_, start)| row_at(start)) {
-            if last.replace(key) == Some(key) {
+            if previous_key == Some(key) {
                 return Err(Error::AlreadyExists { key: Bytes::copy_from_slice(key) });
             }
             sorted.push(key, value);
+            previous_key = Some(key);
         }
         Ok(SortedRun(sorted.0.into()))
     }
@@ -201,7 +217,7 @@ mod tests {
     proptest! {
         #[test]
         fn merging_in_parts_agrees_with_sorting(
-            given in vec(proptest::collection::btree_set(any::<u8>(), 0..10), 0..4),
+            inputs in vec(proptest::collection::btree_set(any::<u8>(), 0..10), 0..4),
             bytes in 1usize..60,
         ) {
             let run_of = |keys: Vec<&u8>| {
@@ -209,25 +225,25 @@ mod tests {
                 keys.into_iter().for_each(|key| rows.push(&[*key], &[!*key]));
                 rows.sort().ok()
             };
-            let mut runs = Vec::from_iter(given.iter().filter_map(|keys| run_of(keys.iter().collect())));
+            let mut runs = Vec::from_iter(inputs.iter().filter_map(|keys| run_of(keys.iter().collect())));
             let parts: Option<Vec<_>> =
                 (0..30).map(|_| SortedRunBuilder::merge_from(&mut runs, bytes).ok().map(|part| part.0)).collect();
             let merged = parts.map(|parts| SortedRun(parts.concat().into()));
-            prop_assert_eq!(merged, run_of(given.iter().flatten().collect()));
+            prop_assert_eq!(merged, run_of(inputs.iter().flatten().collect()));
         }
 
         #[test]
-        fn sorting_agrees_with_a_map(given in vec((vec(0u8..2, 1..24), vec(any::<u8>(), 0..4)), 0..40)) {
+        fn sorting_agrees_with_a_map(inputs in vec((vec(0u8..2, 1..24), vec(any::<u8>(), 0..4)), 0..40)) {
             let mut rows = SortedRunBuilder::default();
-            given.iter().for_each(|(key, value)| rows.push(key, value));
-            let map = BTreeMap::from_iter(given.iter().map(|(key, value)| (&key[..], &value[..])));
+            inputs.iter().for_each(|(key, value)| rows.push(key, value));
+            let map = BTreeMap::from_iter(inputs.iter().map(|(key, value)| (&key[..], &value[..])));
             match rows.sort() {
                 Ok(run) => {
-                    prop_assert_eq!(map.len(), given.len());
+                    prop_assert_eq!(map.len(), inputs.len());
                     prop_assert_eq!(Vec::from_iter(run.rows()), Vec::from_iter(map));
                     prop_assert_eq!(SortedRun::parse(run.bytes().clone()), Ok(run));
                 }
-                Err(_) => prop_assert!(map.len() < given.len()),
+                Err(_) => prop_assert!(map.len() < inputs.len()),
             }
         }
     }

@@ -30,11 +30,11 @@ impl ActiveTimestamps {
 
 impl Drop for TimestampGuard {
     fn drop(&mut self) {
-        let mut all = self.registry.0.lock();
-        if let Some(count) = all.get_mut(&self.ts) {
+        let mut counts = self.registry.0.lock();
+        if let Some(count) = counts.get_mut(&self.ts) {
             *count -= 1;
             if *count == 0 {
-                all.remove(&self.ts);
+                counts.remove(&self.ts);
             }
         }
     }
@@ -46,15 +46,16 @@ mod tests {
 
     #[test]
     fn the_oldest_holds_until_its_last_use_ends() {
-        let all = Arc::new(ActiveTimestamps::default());
-        let a = all.begin(Timestamp(5));
-        let b = all.begin(Timestamp(5));
-        let c = all.begin(Timestamp(7));
+        let timestamps = Arc::new(ActiveTimestamps::default());
+        let a = timestamps.begin(Timestamp(5));
+        let b = timestamps.begin(Timestamp(5));
+        let c = timestamps.begin(Timestamp(7));
+
         drop(a);
-        assert_eq!(all.oldest(), Some(Timestamp(5)));
+        assert_eq!(timestamps.oldest(), Some(Timestamp(5)));
         drop(b);
-        assert_eq!(all.oldest(), Some(Timestamp(7)));
+        assert_eq!(timestamps.oldest(), Some(Timestamp(7)));
         drop(c);
-        assert_eq!(all.oldest(), None);
+        assert_eq!(timestamps.oldest(), None);
     }
 }

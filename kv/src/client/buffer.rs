@@ -135,8 +135,8 @@ struct RowMoveHistory {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RowRemoval {
     Deleted,
-    /// The row's primary key was changed. To find the new key, look for the write whose `RowMoveHistory::origin` is the old
-    /// key. If there is none, the row was deleted after the change.
+    /// The row's primary key was changed. To find the new key, look for the write whose `RowMoveHistory::origin` is the
+    /// old key. If there is none, the row was deleted after the change.
     Moved,
     /// The row's primary key was changed, but the new key is not recorded. Transactions that wait for the row cannot
     /// find it again.
@@ -170,16 +170,17 @@ impl BufferedWrite {
     /// Returns the key's newest write whose generation (sequence number) is at most `generation`, and that write's
     /// generation.
     fn write_as_of(&self, generation: u64) -> Option<(u64, &Write)> {
-        let all = self.older_versions.iter().map(|(at, write)| (*at, write)).chain([(self.generation, &self.write)]);
-        all.rev().find(|(at, _)| *at <= generation)
+        let older_versions = self.older_versions.iter().map(|(written_in, write)| (*written_in, write));
+        let versions = older_versions.chain([(self.generation, &self.write)]);
+        versions.rev().find(|(written_in, _)| *written_in <= generation)
     }
 
     /// Returns the writes of this key that running statements can still see. A statement sees the newest write whose
     /// sequence number (generation) is at most its entry in the sorted list `views`.
     fn versions_visible_to(&self, views: &[u64]) -> Vec<(u64, Write)> {
-        let mut seen = Vec::from_iter(views.iter().filter_map(|view| self.write_as_of(*view)));
-        seen.dedup_by_key(|(at, _)| *at);
-        seen.into_iter().map(|(at, write)| (at, write.clone())).collect()
+        let mut versions = Vec::from_iter(views.iter().filter_map(|view| self.write_as_of(*view)));
+        versions.dedup_by_key(|(generation, _)| *generation);
+        versions.into_iter().map(|(generation, write)| (generation, write.clone())).collect()
     }
 
     fn bytes(&self) -> usize {
@@ -232,10 +233,12 @@ impl Buffer {
     /// Records that `statement` makes the next write. If another statement made the previous write, this increments the
     /// write counter (generation), so that two statements never share a generation.
     pub(crate) fn record_writer(&mut self, statement: Option<&UndoMark>) {
-        let (generation, writer) = (self.marks.next(), statement.map(UndoMark::generation));
+        let generation = self.marks.next();
+        let writer = statement.map(UndoMark::generation);
         if self.last_writer == (generation, writer) {
             return;
         }
+
         if self.last_writer.0 == generation {
             self.marks.advance();
         }
@@ -263,15 +266,16 @@ impl Buffer {
             let Some((key, old)) = self.undo.pop_back() else { break };
             self.undo_bytes -= undo_bytes(&key, old.as_ref());
             let key_bytes = key.len();
-            let new = match old {
+            let undone_write = match old {
                 Some(old) => {
                     self.bytes += key_bytes + old.bytes();
                     self.writes.insert(key, old)
                 }
                 None => self.writes.remove(&key),
             };
-            self.bytes -= new.map_or(0, |new| key_bytes + new.bytes());
+            self.bytes -= undone_write.map_or(0, |undone_write| key_bytes + undone_write.bytes());
         }
+
         self.pending_moves.retain(|_, (_, generation)| *generation <= savepoint.mark.generation());
         self.histories.roll_back_to(savepoint.mark.generation());
         self.marks.advance();
@@ -307,7 +311,7 @@ impl Buffer {
     /// commit). This buffer is left empty, and continues the numbering of its writes.
     pub(crate) fn take_for_spill(&mut self) -> Buffer {
         self.forget_undo();
-        let rest = Buffer {
+        let empty_buffer = Buffer {
             undo_offset: self.undo_offset + self.undo.len(),
             marks: self.marks.clone(),
             savepoints: self.savepoints.clone(),
@@ -315,7 +319,7 @@ impl Buffer {
             last_writer: self.last_writer,
             ..Buffer::default()
         };
-        std::mem::replace(self, rest)
+        std::mem::replace(self, empty_buffer)
     }
 
     /// Returns the buffered writes as mutations to spill to the stores, in key order. Each includes the key's earlier
@@ -323,29 +327,38 @@ impl Buffer {
     pub(crate) fn to_spill_mutations(&self) -> Vec<Mutation> {
         // Keep only a key's last write in each generation. No savepoint lies within a generation, so a rollback cannot
         // return to the earlier ones.
-        let mut replaced: BTreeMap<&Bytes, BTreeMap<u64, &Write>> = BTreeMap::new();
+        let mut overwritten_writes: BTreeMap<&Bytes, BTreeMap<u64, &Write>> = BTreeMap::new();
         for (key, old) in self.undo.iter().filter_map(|(key, old)| Some((key, old.as_ref()?))) {
-            replaced.entry(key).or_default().insert(old.generation, &old.write);
+            overwritten_writes.entry(key).or_default().insert(old.generation, &old.write);
         }
+
         let earlier_write = |(generation, write): (&u64, &&Write)| {
             let (kind, value) = write.to_spill_mutation();
             EarlierWrite { generation: *generation, kind: kind as i32, value }
         };
-        let mutation = |(key, dated): (&Bytes, &BufferedWrite)| {
-            let (kind, value) = dated.write.to_spill_mutation();
-            let mut earlier: BTreeMap<u64, &Write> = replaced.remove(key).unwrap_or_default();
-            earlier.extend(dated.older_versions.iter().map(|(generation, write)| (*generation, write)));
-            let earlier = earlier.range(..dated.generation).map(earlier_write).collect();
-            let kind = kind as i32;
-            let key = key.clone();
-            let generation = dated.generation;
+
+        let mutation = |(key, buffered): (&Bytes, &BufferedWrite)| {
+            let (kind, value) = buffered.write.to_spill_mutation();
+            let mut earlier: BTreeMap<u64, &Write> = overwritten_writes.remove(key).unwrap_or_default();
+            earlier.extend(buffered.older_versions.iter().map(|(generation, write)| (*generation, write)));
+            let earlier = earlier.range(..buffered.generation).map(earlier_write).collect();
             // If the row's primary key was changed, do not send its new key to the store. The transaction may change
             // the key again later, and the stored one would then be wrong.
-            let row_end = dated.row_removal().map(|(departure, generation)| {
-                Box::new(RowEnd { moved: departure != RowRemoval::Deleted, new_key: Bytes::new(), generation })
+            let row_end = buffered.row_removal().map(|(removal, generation)| {
+                Box::new(RowEnd { moved: removal != RowRemoval::Deleted, new_key: Bytes::new(), generation })
             });
-            Mutation { kind, key, value, seen_ts: dated.seen_ts(), generation, earlier, row_end, ..Mutation::default() }
+            Mutation {
+                kind: kind as i32,
+                key: key.clone(),
+                value,
+                seen_ts: buffered.seen_ts(),
+                generation: buffered.generation,
+                earlier,
+                row_end,
+                ..Mutation::default()
+            }
         };
+
         let mut mutations = Vec::from_iter(self.writes.iter().map(mutation));
         self.histories.attach(&mut mutations);
         mutations
@@ -385,21 +398,27 @@ impl Buffer {
     }
 
     pub(crate) fn has_covered(&self) -> bool {
-        self.writes.values().any(|dated| dated.is_covered)
+        self.writes.values().any(|buffered| buffered.is_covered)
     }
 
     /// Deletes `key` because its row's primary key is being changed. The caller then writes the row under `new_key`.
     pub(crate) fn delete_moved(&mut self, key: Bytes, new_key: Option<Bytes>) -> Result<(), Error> {
+        // A committed row starts its moves at this key. A row that has moved here before keeps its first key as origin.
         let old = self.writes.get(&key);
         let is_stored_row =
             old.is_none_or(|old| old.lineage.is_none() && matches!(old.write, Write::Put(_) | Write::Lock));
         let origin = if is_stored_row { Some(key.clone()) } else { old.and_then(BufferedWrite::origin).cloned() };
+
         self.delete(key.clone())?;
-        if is_stored_row && let Some(dated) = self.writes.get_mut(&key) {
-            let departure = if new_key.is_some() { RowRemoval::Moved } else { RowRemoval::Untraceable };
-            dated.lineage.get_or_insert_default().removal = Some((departure, dated.generation));
+        if is_stored_row && let Some(buffered) = self.writes.get_mut(&key) {
+            let removal = if new_key.is_some() { RowRemoval::Moved } else { RowRemoval::Untraceable };
+            buffered.lineage.get_or_insert_default().removal = Some((removal, buffered.generation));
         }
-        self.pending_moves.extend(new_key.zip(origin.map(|origin| (origin, self.marks.next()))));
+
+        // The write under the new key takes the origin from there.
+        if let (Some(new_key), Some(origin)) = (new_key, origin) {
+            self.pending_moves.insert(new_key, (origin, self.marks.next()));
+        }
         Ok(())
     }
 
@@ -417,7 +436,7 @@ impl Buffer {
     }
 
     fn get_write(&self, key: &[u8]) -> Option<&Write> {
-        self.writes.get(key).map(|dated| &dated.write)
+        self.writes.get(key).map(|buffered| &buffered.write)
     }
 
     /// Records a write of `key`. `change` computes the new write from the key's buffered one. If it returns `None`, the
@@ -429,32 +448,42 @@ impl Buffer {
         change: impl FnOnce(Option<&Write>) -> Option<Write>,
     ) -> Result<(), Error> {
         let key_bytes = key.len();
-        let count = self.writes.len();
+        let write_count = self.writes.len();
         let entry = self.writes.entry(key);
         let old = if let Entry::Occupied(old) = &entry { Some(old.get()) } else { None };
         let write =
             change(old.map(|old| &old.write)).ok_or_else(|| Error::AlreadyExists { key: entry.key().clone() })?;
-        let added = key_bytes + write.bytes();
-        if added > MAX_ROW_BYTES {
+
+        // All checks come before the first change, so that a refused write leaves the buffer as it was.
+        let added_bytes = key_bytes + write.bytes();
+        if added_bytes > MAX_ROW_BYTES {
             return Err(Error::TooLarge(format!("a key with its value has at most {MAX_ROW_BYTES} bytes")));
         }
-        if self.bytes + self.undo_bytes + added > MAX_BYTES {
+        if self.bytes + self.undo_bytes + added_bytes > MAX_BYTES {
             return Err(Error::TooLarge(format!("a transaction writes at most {MAX_BYTES} bytes")));
         }
-        if (count >= MAX_WRITES && old.is_none()) || self.undo.len() >= MAX_WRITES {
+        if (write_count >= MAX_WRITES && old.is_none()) || self.undo.len() >= MAX_WRITES {
             return Err(Error::TooLarge(format!("a transaction writes at most {MAX_WRITES} keys")));
         }
+
+        // A write that completes a move records which key its row has come from.
         let mut lineage = old.filter(|_| !is_covered).and_then(|old| old.lineage_after(&write));
         if matches!(write, Write::Put(_) | Write::Insert(_))
             && let Some((origin, _)) = self.pending_moves.remove(entry.key())
         {
             lineage.get_or_insert_default().origin = Some(origin);
         }
-        let viewed =
-            old.map(|old| old.versions_visible_to(&self.statement_marks.live_generations())).unwrap_or_default();
-        let new = BufferedWrite { generation: self.marks.next(), write, older_versions: viewed, lineage, is_covered };
+
+        // Running statements still read the overwritten values.
+        let older_versions = match old {
+            Some(old) => old.versions_visible_to(&self.statement_marks.live_generations()),
+            None => Vec::new(),
+        };
+        let new = BufferedWrite { generation: self.marks.next(), write, older_versions, lineage, is_covered };
         self.bytes += key_bytes + new.bytes();
-        let undone = (!self.savepoints.is_empty()).then(|| entry.key().clone());
+
+        // The undo log is only kept while a savepoint is held.
+        let undo_key = (!self.savepoints.is_empty()).then(|| entry.key().clone());
         let old = match entry {
             Entry::Occupied(mut entry) => Some(entry.insert(new)),
             Entry::Vacant(entry) => {
@@ -462,8 +491,9 @@ impl Buffer {
                 None
             }
         };
+
         self.bytes -= old.as_ref().map_or(0, |old| key_bytes + old.bytes());
-        match undone {
+        match undo_key {
             Some(key) => {
                 self.undo_bytes += undo_bytes(&key, old.as_ref());
                 self.undo.push_back((key, old));
@@ -475,10 +505,10 @@ impl Buffer {
 
     /// Returns the generation (sequence number) of the key's last buffered write, and the resulting value.
     pub(crate) fn newest_write(&self, key: &[u8]) -> Option<(u64, Option<Bytes>)> {
-        let dated = self.writes.get(key)?;
-        match dated.write.to_lookup() {
-            BufferLookup::Value(value) => Some((dated.generation, Some(value))),
-            BufferLookup::Gone => Some((dated.generation, None)),
+        let buffered = self.writes.get(key)?;
+        match buffered.write.to_lookup() {
+            BufferLookup::Value(value) => Some((buffered.generation, Some(value))),
+            BufferLookup::Gone => Some((buffered.generation, None)),
             BufferLookup::Unknown => None,
         }
     }
@@ -487,7 +517,7 @@ impl Buffer {
     pub(crate) fn lookup(&self, key: &[u8], generation: u64) -> BufferLookup {
         self.writes
             .get(key)
-            .and_then(|dated| dated.write_as_of(generation))
+            .and_then(|buffered| buffered.write_as_of(generation))
             .map_or(BufferLookup::Unknown, |(_, write)| write.to_lookup())
     }
 
@@ -508,26 +538,33 @@ impl Buffer {
     ) -> impl DoubleEndedIterator<Item = (Bytes, BufferLookup)> {
         let upper = if range.end.is_empty() { Bound::Unbounded } else { Bound::Excluded(range.end.as_ref()) };
         let bounds = (Bound::Included(range.start.as_ref()), upper);
-        let inside = (!range.is_empty()).then(|| self.writes.range::<[u8], _>(bounds)).into_iter().flatten();
-        inside.filter_map(move |(key, dated)| {
-            dated.write_as_of(generation).map(|(_, write)| (key.clone(), write.to_lookup()))
+        let writes = (!range.is_empty()).then(|| self.writes.range::<[u8], _>(bounds)).into_iter().flatten();
+        writes.filter_map(move |(key, buffered)| {
+            buffered.write_as_of(generation).map(|(_, write)| (key.clone(), write.to_lookup()))
         })
     }
 
     /// Empties the buffer, and returns its writes as mutations for a prewrite, in key order.
     pub(crate) fn take(&mut self) -> Vec<Mutation> {
         let writes = std::mem::take(&mut self.writes);
-        (self.bytes, self.undo, self.undo_offset, self.undo_bytes, self.pending_moves) = Default::default();
-        let arrivals = writes.iter().filter_map(|(key, dated)| Some((dated.origin()?.clone(), key.clone())));
-        let mut new_keys = BTreeMap::from_iter(arrivals);
-        let mutation = |(key, dated): (Bytes, BufferedWrite)| {
-            let row_end = dated.row_removal().map(|(departure, _)| {
+        self.bytes = 0;
+        self.undo = VecDeque::new();
+        self.undo_offset = 0;
+        self.undo_bytes = 0;
+        self.pending_moves.clear();
+
+        // The old key of a moved row names its new key, so that waiting transactions can follow the row.
+        let moves = writes.iter().filter_map(|(key, buffered)| Some((buffered.origin()?.clone(), key.clone())));
+        let mut new_keys = BTreeMap::from_iter(moves);
+
+        let mutation = |(key, buffered): (Bytes, BufferedWrite)| {
+            let row_end = buffered.row_removal().map(|(removal, _)| {
                 let new_key = new_keys.remove(&key);
-                let moved = new_key.is_some() || departure == RowRemoval::Untraceable;
+                let moved = new_key.is_some() || removal == RowRemoval::Untraceable;
                 Box::new(RowEnd { moved, new_key: new_key.unwrap_or_default(), generation: 0 })
             });
-            let seen_ts = dated.seen_ts();
-            let (kind, value) = match dated.write {
+            let seen_ts = buffered.seen_ts();
+            let (kind, value) = match buffered.write {
                 Write::Put(value) => (MutationKind::Put, value),
                 Write::Insert(value) => (MutationKind::Insert, value),
                 Write::Delete => (MutationKind::Delete, Bytes::new()),
@@ -535,12 +572,16 @@ impl Buffer {
             };
             Mutation { kind: kind as i32, key, value, seen_ts, row_end, ..Mutation::default() }
         };
+
         let mut mutations = Vec::from_iter(writes.into_iter().map(mutation));
         if !self.histories.is_empty() {
             std::mem::take(&mut self.histories).attach(&mut mutations);
             // A change feed skips lock-only versions, so a key that was inserted and deleted again becomes a delete.
-            let is_undone = |write: &&mut Mutation| write.kind() == MutationKind::Lock && !write.history.is_empty();
-            mutations.iter_mut().filter(is_undone).for_each(|write| write.set_kind(MutationKind::Delete));
+            for mutation in &mut mutations {
+                if mutation.kind() == MutationKind::Lock && !mutation.history.is_empty() {
+                    mutation.set_kind(MutationKind::Delete);
+                }
+            }
         }
         mutations
     }
@@ -549,12 +590,16 @@ impl Buffer {
 /// Sets the timestamp of the write conflict check to `ts` for the mutations of index entries (see `set_covered`). Only
 /// versions committed after `ts` conflict with these mutations.
 pub(crate) fn set_covered_check_ts(mutations: &mut [Mutation], ts: Timestamp) {
-    mutations.iter_mut().filter(|mutation| mutation.seen_ts == COVERED).for_each(|mutation| mutation.seen_ts = ts.0);
+    for mutation in mutations.iter_mut().filter(|mutation| mutation.seen_ts == COVERED) {
+        mutation.seen_ts = ts.0;
+    }
 }
 
 /// Sets the timestamp of the write conflict check to `ts` for the mutations that would use the start timestamp.
 pub(crate) fn set_default_check_ts(mutations: &mut [Mutation], ts: Timestamp) {
-    mutations.iter_mut().filter(|mutation| mutation.seen_ts == 0).for_each(|mutation| mutation.seen_ts = ts.0);
+    for mutation in mutations.iter_mut().filter(|mutation| mutation.seen_ts == 0) {
+        mutation.seen_ts = ts.0;
+    }
 }
 
 fn undo_bytes(key: &Bytes, old: Option<&BufferedWrite>) -> usize {
@@ -576,12 +621,14 @@ mod tests {
         assert_eq!(buffer.insert(b("a"), b("2")), Err(Error::AlreadyExists { key: b("a") }));
         buffer.put(b("a"), b("22")).unwrap();
         assert_eq!((buffer.lookup(b"a", NEWEST), buffer.bytes()), (BufferLookup::Value(b("22")), 3));
+
         buffer.insert(b("b"), b("1")).unwrap();
         buffer.delete(b("b")).unwrap();
         assert_eq!(
             (buffer.lookup(b"b", NEWEST), buffer.lookup(b"c", NEWEST)),
             (BufferLookup::Gone, BufferLookup::Unknown)
         );
+
         let kinds: Vec<_> = buffer.take().iter().map(|m| m.kind()).collect();
         assert_eq!(kinds, [MutationKind::Insert, MutationKind::Lock]);
         assert_eq!((buffer.len(), buffer.bytes()), (0, 0));
@@ -592,6 +639,7 @@ mod tests {
         let mut buffer = Buffer::default();
         buffer.put(b("a"), b("1")).unwrap();
         let before = (buffer.writes.clone(), buffer.bytes());
+
         let first = buffer.savepoint();
         buffer.put(b("a"), b("22")).unwrap();
         buffer.insert(b("b"), b("1")).unwrap();
@@ -601,12 +649,15 @@ mod tests {
         buffer.delete(b("a")).unwrap();
         buffer.lock(b("c")).unwrap();
         buffer.put(b("a"), b("333")).unwrap();
+
         buffer.roll_back_to(&second);
         assert_eq!((buffer.writes.clone(), buffer.bytes()), middle);
+
         // A savepoint stays valid after a rollback to it.
         buffer.put(b("d"), b("4")).unwrap();
         buffer.roll_back_to(&second);
         assert_eq!((buffer.writes.clone(), buffer.bytes()), middle);
+
         buffer.roll_back_to(&first);
         assert_eq!((buffer.writes.clone(), buffer.bytes()), before);
         assert_eq!((buffer.undo.len(), buffer.undo_bytes), (0, 0));
@@ -620,6 +671,7 @@ mod tests {
         buffer.put(b("a"), b("2")).unwrap();
         buffer.put(b("a"), b("3")).unwrap();
         buffer.delete(b("b")).unwrap();
+
         let mut spilled = buffer.take_for_spill();
         assert_eq!((buffer.len(), spilled.live_generations()), (0, vec![place.mark.generation()]));
         let mutations = spilled.to_spill_mutations();
@@ -628,11 +680,13 @@ mod tests {
         assert_eq!((a.kind(), a.value.clone()), (MutationKind::Insert, b("3")));
         assert_eq!(earlier, [(place.mark.generation(), MutationKind::Insert)]);
         assert!(a.generation > place.mark.generation());
+
         // The rollback undoes only the write of "c". The earlier writes have left the buffer with `take_for_spill`.
         buffer.put(b("c"), b("1")).unwrap();
         buffer.roll_back_to(&place);
         assert_eq!(buffer.len(), 0);
         assert!(buffer.next_generation() > a.generation);
+
         drop((place, spilled.take()));
         buffer.put(b("c"), b("1")).unwrap();
         assert!(buffer.undo.is_empty() && buffer.live_generations().is_empty());
@@ -646,9 +700,11 @@ mod tests {
         buffer.put(b("a"), b("22")).unwrap();
         buffer.delete(b("a")).unwrap();
         buffer.put(b("b"), b("1")).unwrap();
-        let seen = [b"a", b"b"].map(|key| buffer.lookup(key, view.generation()));
-        assert_eq!((seen, buffer.bytes()), ([BufferLookup::Value(b("1")), BufferLookup::Unknown], 4));
+
+        let lookups = [b"a", b"b"].map(|key| buffer.lookup(key, view.generation()));
+        assert_eq!((lookups, buffer.bytes()), ([BufferLookup::Value(b("1")), BufferLookup::Unknown], 4));
         assert_eq!(buffer.to_spill_mutations()[0].earlier[0].value, b("1"));
+
         drop(view);
         buffer.delete(b("a")).unwrap();
         assert_eq!(buffer.bytes(), 3);

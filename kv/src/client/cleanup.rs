@@ -19,11 +19,11 @@ use crate::{Error, Job, JobKind, error::KeyErrorClass};
 
 /// The pause between two requests of a scan for old locks. Each request may wake a hibernating region, and the pause
 /// keeps the number of woken regions small. Ten thousand regions take a few minutes.
-const OLDER_PAUSE: Duration = Duration::from_millis(20);
+const LOCK_SCAN_PAUSE: Duration = Duration::from_millis(20);
 
 /// The scan for old locks skips hibernating regions, and refreshes its list of them after this many requests (about
 /// five seconds). With an outdated list, it would wake regions that have begun to hibernate since.
-const PAGES_PER_SLEEPER_LIST: usize = 256;
+const PAGES_PER_HIBERNATION_CHECK: usize = 256;
 
 /// The state of a scan that finds and resolves the locks in a key range.
 struct LockScan<F> {
@@ -32,15 +32,20 @@ struct LockScan<F> {
     request: FindLocksRequest,
     /// A predicate that returns whether a lock found by the scan must be resolved.
     must_resolve: F,
-    wait: LockResolveState,
+    lock_wait: LockResolveState,
     /// The start timestamps of the prepared transactions that were pushed above the GC safe point.
-    passed: Vec<u64>,
+    bypassed_txns: Vec<u64>,
 }
 
 impl<F> LockScan<F> {
-    fn new(rest: KeyRange, sought: FindLocksRequest, matters: F) -> Self {
-        let wait = LockResolveState::on_range();
-        LockScan { remaining_range: rest, request: sought, must_resolve: matters, wait, passed: Vec::new() }
+    fn new(remaining_range: KeyRange, request: FindLocksRequest, must_resolve: F) -> Self {
+        LockScan {
+            remaining_range,
+            request,
+            must_resolve,
+            lock_wait: LockResolveState::on_range(),
+            bypassed_txns: Vec::new(),
+        }
     }
 
     /// Continues the scan at `key`. Returns whether any of the range is left.
@@ -63,12 +68,12 @@ impl Client {
         job: &'a Job,
     ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let sought = FindLocksRequest { primaries: Some(range.into()), ..Default::default() };
-            // A lock matters if its primary is to be deleted, because the primary records the outcome. It also matters if
-            // only its own key is: the outcome of an async commit is determined from all its keys.
+            let request = FindLocksRequest { primaries: Some(range.into()), ..Default::default() };
+            // A lock matters if its primary is to be deleted, because the primary records the outcome. It also matters
+            // if only its own key is: the outcome of an async commit is determined from all its keys.
             let is_dropped = |key: &[u8]| dropped.iter().any(|keys| keys.contains(key));
             let needs_dropped = |lock: &LockRecord| is_dropped(&lock.primary) || is_dropped(&lock.key);
-            let mut scan = LockScan::new(range.clone(), sought, needs_dropped);
+            let mut scan = LockScan::new(range.clone(), request, needs_dropped);
             while self.resolve_page_with_retry(&mut scan, job).await {}
         })
     }
@@ -80,27 +85,34 @@ impl Client {
     /// Before the call, PD must have stored `safe_point` durably. Each store that is asked then starts to refuse older
     /// transactions, if it does not already.
     pub async fn finish_older(&self, safe_point: Timestamp) {
-        let all = KeyRange::new(keyspace::keyspace_range(keyspace::PD_KEYSPACE).end, Bytes::new());
-        let older = FindLocksRequest { started_before: safe_point.0, ..Default::default() };
+        let all_keys = KeyRange::new(keyspace::keyspace_range(keyspace::PD_KEYSPACE).end, Bytes::new());
+        let request = FindLocksRequest { started_before: safe_point.0, ..Default::default() };
         let job = self.jobs().start(JobKind::OldLocks, Bytes::new(), 0);
-        let mut scan = LockScan::new(all, older, |_: &LockRecord| true);
+        let mut scan = LockScan::new(all_keys, request, |_: &LockRecord| true);
+
         'pass: loop {
-            let clear = match self.lock_free_hibernated_ranges(safe_point).await {
-                Ok(clear) => clear,
+            let lock_free_ranges = match self.lock_free_hibernated_ranges(safe_point).await {
+                Ok(lock_free_ranges) => lock_free_ranges,
                 Err(error) => {
                     job.retry_after(error).await;
                     continue;
                 }
             };
-            tracing::debug!(%safe_point, sleepers = clear.len(), "old locks are looked for, but for sleepers that have none");
-            for _ in 0..PAGES_PER_SLEEPER_LIST {
-                let has_awake = hibernated_regions::end_of_adjoining(&clear, &scan.remaining_range.start)
-                    .is_none_or(|behind| scan.move_to(behind));
-                if !has_awake || !self.resolve_page_with_retry(&mut scan, &job).await {
+            tracing::debug!(%safe_point, sleepers = lock_free_ranges.len(), "old locks are looked for, but for sleepers that have none");
+
+            for _ in 0..PAGES_PER_HIBERNATION_CHECK {
+                // Skip the hibernating regions at the scan's position, so that they are not woken.
+                let has_more =
+                    match hibernated_regions::end_of_adjoining(&lock_free_ranges, &scan.remaining_range.start) {
+                        Some(end) => scan.move_to(end),
+                        None => true,
+                    };
+                if !has_more || !self.resolve_page_with_retry(&mut scan, &job).await {
                     break 'pass;
                 }
+
                 job.advance(1);
-                self.inner.clock.sleep(OLDER_PAUSE).await;
+                self.inner.clock.sleep(LOCK_SCAN_PAUSE).await;
             }
         }
         job.succeed();
@@ -125,32 +137,36 @@ impl Client {
         &self,
         scan: &mut LockScan<impl Fn(&LockRecord) -> bool>,
     ) -> Result<Option<Bytes>, Error> {
-        let sought = &scan.request;
-        let body = |part: KeyRange| Body::FindLocks(FindLocksRequest { range: Some((&part).into()), ..sought.clone() });
+        let request = &scan.request;
+        let body =
+            |part: KeyRange| Body::FindLocks(FindLocksRequest { range: Some((&part).into()), ..request.clone() });
         let (part, reply) =
             self.call_clipped(&scan.remaining_range, false, ReadSource::Leader, self.deadline(), body).await?;
-        let Some(kv_response::Body::FindLocks(found)) = reply.response.body else {
+        let Some(kv_response::Body::FindLocks(response)) = reply.response.body else {
             return Err(wrong_answer("find locks"));
         };
-        if let Some(error) = found.error {
+        if let Some(error) = response.error {
             return Err(unexpected_key_error(KeyErrorClass::from(error)));
         }
-        // Take only the first lock of each transaction: `resolve_or_wait` also resolves that transaction's locks on later
-        // keys.
+
+        // Take only the first lock of each transaction: `resolve_or_wait` also resolves that transaction's locks on
+        // later keys.
         let mut first_locks = BTreeMap::new();
-        for lock in found.locks.iter().filter(|lock| (scan.must_resolve)(lock) && !scan.passed.contains(&lock.start_ts))
-        {
-            first_locks.entry(lock.start_ts).or_insert(lock);
+        for lock in &response.locks {
+            if (scan.must_resolve)(lock) && !scan.bypassed_txns.contains(&lock.start_ts) {
+                first_locks.entry(lock.start_ts).or_insert(lock);
+            }
         }
         if first_locks.is_empty() {
-            return Ok(Some(if found.resume_key.is_empty() { part.end } else { found.resume_key }));
+            return Ok(Some(if response.resume_key.is_empty() { part.end } else { response.resume_key }));
         }
+
         let safe_point = Timestamp(scan.request.started_before);
         for lock in first_locks.into_values() {
             if safe_point != Timestamp::ZERO && self.pass_prepared(lock, safe_point, self.deadline()).await? {
-                scan.passed.push(lock.start_ts);
+                scan.bypassed_txns.push(lock.start_ts);
             } else {
-                self.resolve_or_wait(lock, &mut scan.wait, self.deadline()).await?;
+                self.resolve_or_wait(lock, &mut scan.lock_wait, self.deadline()).await?;
             }
         }
         Ok(None)

@@ -122,11 +122,12 @@ impl Client {
             TxnOutcome::RolledBack => Timestamp::ZERO,
             TxnOutcome::Alive(_) | TxnOutcome::Above | TxnOutcome::Absent => return Ok(outcome),
         };
-        let mut resolving = Vec::new();
+
+        let mut requests = Vec::new();
         for lock in locks.iter().take(MAX_RESOLVED_REGIONS) {
-            resolving.push(self.resolve(lock, commit_ts, SWEEP, deadline).boxed());
+            requests.push(self.resolve(lock, commit_ts, SWEEP, deadline).boxed());
         }
-        try_join_all(resolving).await.map(|_| outcome)
+        try_join_all(requests).await.map(|_| outcome)
     }
 }
 
@@ -149,12 +150,18 @@ impl ChangeScan {
                 self.round = None;
                 outcome?;
             }
+
             let changes = self.step.as_mut().map(|step| std::mem::take(&mut step.changes)).unwrap_or_default();
+            // The next round runs while the caller consumes these changes.
             if let Some(step) = self.step.take_if(|step| !step.query.ranges.is_empty()) {
                 self.start_round(step, deadline);
             }
-            if !changes.is_empty() || self.round.is_none() {
-                return Ok((!changes.is_empty()).then_some(changes));
+
+            if !changes.is_empty() {
+                return Ok(Some(changes));
+            }
+            if self.round.is_none() {
+                return Ok(None);
             }
         }
     }
@@ -175,20 +182,24 @@ impl FeedStep {
     async fn run_round(&mut self, deadline: Deadline) -> Result<(), Error> {
         self.has_advanced = false;
         self.check_until().await?;
+
         let now = self.client.inner.clock.now();
         let mut round = Round::default();
-        let broadcasts = self.exhausted_at.is_none_or(|at| now.since(at) >= BROADCAST_AGAIN_AFTER);
+        let broadcasts = self.exhausted_at.is_none_or(|exhausted_at| now.since(exhausted_at) >= BROADCAST_AGAIN_AFTER);
         let outcome = if broadcasts {
             self.read_from_stores(&mut round).await
         } else {
             self.read_from_region(&mut round, deadline).await
         };
+        // The changes are kept even if the round has failed, because their keys are no longer pending.
         self.changes.append(&mut round.changes);
         outcome?;
+
         if broadcasts {
             let has_more = round.has_more && (round.has_advanced || !round.locks.is_empty());
             self.exhausted_at = (!has_more).then(|| self.client.inner.clock.now());
         }
+
         let is_cleared = self.resolve_blocking_locks(&round, deadline).await?;
         self.has_advanced = round.has_advanced;
         if round.has_advanced {
@@ -206,11 +217,10 @@ impl FeedStep {
         let until = self.query.until;
         let recent = self.client.inner.recent_ts.lock().0;
         let now = if until <= recent { recent } else { self.client.timestamp().await? };
-        if until <= now {
-            Ok(())
-        } else {
-            Err(Error::BadTimestamp(format!("{until} is in the future: PD is at {now}")))
+        if until > now {
+            return Err(Error::BadTimestamp(format!("{until} is in the future: PD is at {now}")));
         }
+        Ok(())
     }
 
     /// Asks all stores, and waits until each pending key has a leader's answer, or all stores have answered.
@@ -219,9 +229,11 @@ impl FeedStep {
         // This node's own store reads within the call, so the other requests must be sent first.
         let local = self.client.local_store();
         stores.sort_by_key(|store| Some(*store) == local);
+
         let request = FeedRequest::from(&self.query);
         let mut calls = FuturesUnordered::new();
         calls.extend(stores.into_iter().map(|store| self.client.request_store_feed(store, request.clone())));
+
         let mut unanswered = self.query.ranges.clone();
         let mut leaders = LeadershipCheck::default();
         while !unanswered.is_empty()
@@ -233,6 +245,7 @@ impl FeedStep {
                 round.accept(page, &mut self.query.ranges);
             }
         }
+
         // The remaining stores get their requests all the same, which keeps their indexes ready for a failover.
         if !calls.is_empty() {
             self.client.inner.spawn.spawn_bulk(Box::pin(async move { while calls.next().await.is_some() {} }));
@@ -248,7 +261,10 @@ impl FeedStep {
         let Some(kv_response::Body::Feed(response)) = reply.response.body else {
             return Err(wrong_answer("change feed"));
         };
-        check_response(response)?.pages.into_iter().for_each(|page| round.accept(page, &mut self.query.ranges));
+
+        for page in check_response(response)?.pages {
+            round.accept(page, &mut self.query.ranges);
+        }
         Ok(())
     }
 
@@ -256,15 +272,17 @@ impl FeedStep {
     /// that has succeeded for any of them.
     async fn resolve_blocking_locks(&mut self, round: &Round, deadline: Deadline) -> Result<bool, Error> {
         let until = self.query.until;
-        let mut settling = Vec::new();
-        let mut is_cleared = false;
+        let mut requests = Vec::new();
         for locks in round.locks.values().take(MAX_TRANSACTIONS) {
-            settling.push(self.client.push_or_resolve_locks(locks, until, deadline).boxed());
+            requests.push(self.client.push_or_resolve_locks(locks, until, deadline).boxed());
         }
-        let outcomes = try_join_all(settling).await?;
+        let outcomes = try_join_all(requests).await?;
+
+        let mut is_cleared = false;
         for (owner, outcome) in round.locks.keys().zip(outcomes) {
             match outcome {
                 TxnOutcome::Alive(_) | TxnOutcome::Absent => continue,
+                // The commit belongs to this step. Its locks were resolved, so the next round reads its versions.
                 TxnOutcome::Committed(commit_ts) if commit_ts <= until => {}
                 TxnOutcome::Committed(_) | TxnOutcome::RolledBack | TxnOutcome::Above => {
                     self.query.bypassed_txns.push(*owner)
@@ -277,5 +295,8 @@ impl FeedStep {
 }
 
 fn check_response(mut response: FeedResponse) -> Result<FeedResponse, Error> {
-    response.error.take().map_or(Ok(response), |error| Err(unexpected_key_error(KeyErrorClass::from(error))))
+    match response.error.take() {
+        Some(error) => Err(unexpected_key_error(KeyErrorClass::from(error))),
+        None => Ok(response),
+    }
 }

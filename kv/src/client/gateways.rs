@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// A store that has not answered within this time is treated as down.
-const PATIENCE: Duration = Duration::from_secs(1);
+const STORE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long table lock requests use a cached list of stores. A request may miss a node that has just joined, but the
 /// list expires before the request is retried.
@@ -66,9 +66,8 @@ impl Client {
     /// may be missed, and is then treated like one that is down.
     async fn broadcast_to_gateways(&self, body: gateway_request::Body) -> Result<Vec<GatewayResponse>, Error> {
         let stores = self.cached_store_ids(STORES_RECENT).await?;
-        into_gateway_responses(
-            self.send_to_stores(stores, kv_request::Body::Gateway(GatewayRequest { body: Some(body) })).await,
-        )
+        let request = kv_request::Body::Gateway(GatewayRequest { body: Some(body) });
+        into_gateway_responses(self.send_to_stores(stores, request).await)
     }
 
     /// Sends the same request to `stores` in parallel, and returns the responses that arrive.
@@ -78,10 +77,11 @@ impl Client {
         body: kv_request::Body,
     ) -> Vec<(StoreId, kv_response::Body)> {
         let call_store = |store| {
-            let header = RequestHeader { deadline_ms: PATIENCE.as_millis() as u64, ..RequestHeader::default() };
+            let header = RequestHeader { deadline_ms: STORE_TIMEOUT.as_millis() as u64, ..RequestHeader::default() };
             let request = KvRequest { header: Some(header), body: Some(body.clone()) };
             async move { (store, self.inner.rpc.call(store, request).await) }
         };
+
         let mut answers = Vec::new();
         for (store, reply) in join_all(stores.into_iter().map(call_store)).await {
             match reply.map(|reply| reply.response.body) {
@@ -98,6 +98,7 @@ impl Client {
     pub async fn outlive(&self) -> Result<bool, Error> {
         let stores = self.inner.pd.stores().await?.into_iter().filter_map(|status| status.store);
         let members: Vec<_> = stores.filter(|store| store.state() != StoreState::Removed).collect();
+
         let answers = self.broadcast(kv_request::Body::Outlive(OutliveRequest {})).await?;
         let reports_outlived =
             |store: &Store| answers.iter().any(|(id, answer)| id.0 == store.id && is_restart_ack(answer));
@@ -139,6 +140,7 @@ impl Client {
         // Register before asking, so that of two nodes that start at once, at least one sees the other.
         let job = self.jobs().start(kind, key, 0);
         let status = JobStatus { store_id: self.local_store().map_or(0, |store| store.0), ..job.status() };
+
         let answers = self.ask_gateways(gateway_request::Body::ListJobs(ListJobsRequest {})).await.unwrap_or_default();
         if answers.iter().flat_map(|answer| &answer.jobs).any(|other| supersedes(other, &status, interval)) {
             job.withdraw();

@@ -17,31 +17,32 @@ impl Client {
     pub(super) async fn lock_free_hibernated_ranges(&self, safe_point: Timestamp) -> Result<Vec<KeyRange>, Error> {
         let request = SleepersRequest { started_before: safe_point.0 };
         let answers = self.broadcast(kv_request::Body::Sleepers(request)).await?;
-        let sleepers = answers.into_iter().filter_map(|(store, answer)| match answer {
+        let reports = answers.into_iter().filter_map(|(store, answer)| match answer {
             kv_response::Body::Sleepers(answer) => Some((store, answer)),
             _ => None,
         });
-        Ok(confirmed_ranges(&sleepers.collect::<Vec<_>>()))
+        Ok(confirmed_ranges(&reports.collect::<Vec<_>>()))
     }
 }
 
 /// Returns the ranges of the hibernating regions that certainly have no old locks. A leader's report counts only if a
 /// majority of the voters is still in its term, so that no other leader can have been elected. Pure logic, without I/O.
 fn confirmed_ranges(answers: &[(StoreId, SleepersResponse)]) -> Vec<KeyRange> {
-    let term = |(store, answer): &(StoreId, SleepersResponse)| {
-        let store = *store;
-        answer.terms.iter().map(move |replica| ((store.0, replica.region_id), replica.term)).collect::<Vec<_>>()
-    };
-    let terms: BTreeMap<(u64, u64), u64> = answers.iter().flat_map(term).collect();
-    let mut ranges: Vec<KeyRange> = answers
-        .iter()
-        .flat_map(|(_, answer)| &answer.clear)
-        .filter(|region| {
-            let in_term = |store: &&u64| terms.get(&(**store, region.region_id)) == Some(&region.term);
-            region.voters.iter().filter(in_term).count() > region.voters.len() / 2
-        })
-        .filter_map(|region| Some(region.range.clone()?.into()))
-        .collect();
+    let mut terms = BTreeMap::new();
+    for (store, answer) in answers {
+        for replica in &answer.terms {
+            terms.insert((store.0, replica.region_id), replica.term);
+        }
+    }
+
+    let mut ranges: Vec<KeyRange> = Vec::new();
+    for region in answers.iter().flat_map(|(_, answer)| &answer.clear) {
+        let is_in_term = |store: &&u64| terms.get(&(**store, region.region_id)) == Some(&region.term);
+        let has_majority = region.voters.iter().filter(is_in_term).count() > region.voters.len() / 2;
+        if has_majority && let Some(range) = &region.range {
+            ranges.push(range.clone().into());
+        }
+    }
     ranges.sort_by(|a, b| a.start.cmp(&b.start));
     ranges
 }
@@ -49,14 +50,15 @@ fn confirmed_ranges(answers: &[(StoreId, SleepersResponse)]) -> Vec<KeyRange> {
 /// Finds the range that contains `key` in the sorted `ranges`, and extends it over all adjoining ones. Returns the end
 /// key of the result (empty means unbounded), or `None` if no range contains `key`.
 pub(super) fn end_of_adjoining(ranges: &[KeyRange], key: &Bytes) -> Option<Bytes> {
-    let mut at = ranges.partition_point(|range| range.start <= *key).checked_sub(1)?;
-    if !ranges[at].contains(key) {
+    let mut index = ranges.partition_point(|range| range.start <= *key).checked_sub(1)?;
+    if !ranges[index].contains(key) {
         return None;
     }
-    while ranges.get(at + 1).is_some_and(|next| next.start == ranges[at].end) {
-        at += 1;
+
+    while ranges.get(index + 1).is_some_and(|next| next.start == ranges[index].end) {
+        index += 1;
     }
-    Some(ranges[at].end.clone())
+    Some(ranges[index].end.clone())
 }
 
 /// Returns whether `key` is at or past the end of `range`. The empty key means the end of the key space.

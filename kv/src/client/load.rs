@@ -43,10 +43,11 @@ impl Client {
     /// With `distinct`, fails with [`Error::AlreadyExists`] if a key already has a value that was not written at `ts`.
     /// Two loads with `distinct` must not write the same range concurrently.
     pub async fn load(&self, ts: Timestamp, mut run: SortedRun, distinct: bool) -> Result<(), Error> {
-        let mut requests = Vec::new();
         let bytes = run.bytes().len();
         // Split into equal parts, so that no small remainder is left.
         let part_bytes = bytes.div_ceil(bytes.div_ceil(REQUEST_BYTES).max(1));
+
+        let mut requests = Vec::new();
         while run.first_key().is_some() {
             let limit = if run.bytes().len() <= REQUEST_BYTES { REQUEST_BYTES } else { part_bytes };
             let (part, rest) = run.split(|_, bytes| bytes <= limit);
@@ -105,10 +106,11 @@ impl Client {
             let part = Some((&range).into());
             let pushdown = pushdown.clone();
             let scan = ScanRequest { range: part, read_ts, keys_only: true, pushdown, ..ScanRequest::default() };
-            match self.scan_on(store, region, scan).await? {
-                page if page.more => range.start = page.resume_key,
-                _ => return Ok(()),
+            let page = self.scan_on(store, region, scan).await?;
+            if !page.more {
+                return Ok(());
             }
+            range.start = page.resume_key;
         }
     }
 
@@ -151,6 +153,7 @@ impl Client {
             let request = self.request(&route, Body::Scan(scan.clone()), self.remaining(deadline), ReadSource::Nearest);
             let reply = self.inner.rpc.call(store, request).await;
             let response = reply.map_err(|error| Error::Unavailable(error.to_string()))?.response;
+
             match (response.region_error, response.body) {
                 // Retry: the followers of a new region refuse reads until their leader has published a timestamp for
                 // follower reads.
@@ -168,32 +171,41 @@ impl Client {
         &self,
         work: impl Future<Output = Result<T, Error>> + Send + 'static,
     ) -> BoxFuture<'static, Result<T, Error>> {
-        let (done, outcome) = oneshot::channel();
-        self.inner.spawn.spawn_bulk(work.map(|result| drop(done.send(result))).boxed());
-        outcome.map(|sent| sent.unwrap_or_else(|_| Err(Error::Unavailable("this node is stopping".into())))).boxed()
+        let (sender, receiver) = oneshot::channel();
+        self.inner.spawn.spawn_bulk(work.map(|result| drop(sender.send(result))).boxed());
+        receiver
+            .map(|result| result.unwrap_or_else(|_| Err(Error::Unavailable("this node is stopping".into()))))
+            .boxed()
     }
 
     /// Loads `run` with one request to each region that it has keys in.
     async fn load_part(&self, ts: Timestamp, mut run: SortedRun, distinct: bool) -> Result<(), Error> {
         let mut backoff = Backoff::ROUTING;
         let mut deadline = self.deadline();
-        let mut wait = LockResolveState::on_keys();
+        let mut lock_wait = LockResolveState::on_keys();
         while let Some(first) = run.first_key() {
             let route = self.locate(first, deadline).await?;
-            let (here, rest) = run.split(|key, _| route.region.range.contains(key));
-            let ingest = here.bytes().len() >= self.inner.config.ingest_bytes;
-            let request = LoadRequest { run: here.bytes().clone(), ts: ts.0, distinct, ingest };
+            let (region_rows, rest) = run.split(|key, _| route.region.range.contains(key));
+            let ingest = region_rows.bytes().len() >= self.inner.config.ingest_bytes;
+            let request = LoadRequest { run: region_rows.bytes().clone(), ts: ts.0, distinct, ingest };
+
             // Scale the timeout with the size: a retry would build and replicate the file again.
-            let patience = backoff.attempt_timeout() * (1 + (here.bytes().len() >> 21) as u32);
-            let attempt = self.send_once(&route, Body::Load(request), patience, deadline).await;
-            if here.bytes().len() >= MAX_REQUEST_BYTES {
+            let timeout = backoff.attempt_timeout() * (1 + (region_rows.bytes().len() >> 21) as u32);
+            let attempt = self.send_once(&route, Body::Load(request), timeout, deadline).await;
+            if region_rows.bytes().len() >= MAX_REQUEST_BYTES {
                 deadline = self.renew_deadline(deadline, &attempt, &backoff);
             }
+
             let Some(reply) = self.finish_attempt(attempt, &mut backoff, deadline).await? else { continue };
             let Some(kv_response::Body::Load(response)) = reply.response.body else { return Err(wrong_answer("load")) };
+
             match response.error.map(KeyErrorClass::from) {
-                None => (run, backoff, deadline) = (rest, Backoff::ROUTING, self.deadline()),
-                Some(KeyErrorClass::Locked(lock)) => self.resolve_or_wait(&lock, &mut wait, deadline).await?,
+                None => {
+                    run = rest;
+                    backoff = Backoff::ROUTING;
+                    deadline = self.deadline();
+                }
+                Some(KeyErrorClass::Locked(lock)) => self.resolve_or_wait(&lock, &mut lock_wait, deadline).await?,
                 Some(refusal) => return Err(unexpected_key_error(refusal)),
             }
         }

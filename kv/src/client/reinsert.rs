@@ -57,27 +57,32 @@ impl Txn {
     /// remembered keys and values exceed 32 MiB.
     pub async fn prepare_insert(&self, keys: &[Bytes], rows: &[LockedRow]) -> Result<(), Error> {
         let snapshot = self.first_snapshot();
-        let mut deleted = BTreeMap::new();
+        let mut deleted_keys = BTreeMap::new();
         for (key, row) in keys.iter().zip(rows) {
-            if row.value.is_none()
-                && row.commit_ts > snapshot
+            let is_deleted_concurrently = row.value.is_none() && row.commit_ts > snapshot;
+            if is_deleted_concurrently
                 && (self.own(key).is_none() || self.state()?.buffer.is_inserted(key))
                 && !self.state()?.reinserted_keys.contains_key(key)
             {
                 if self.has_read(key) {
                     return Err(Error::Conflict { key: key.clone() });
                 }
-                deleted.insert(key.clone(), row.commit_ts);
+                deleted_keys.insert(key.clone(), row.commit_ts);
             }
         }
-        if deleted.is_empty() {
+        if deleted_keys.is_empty() {
             return Ok(());
         }
-        let visible =
-            self.read_client().read_many(deleted.keys().cloned().collect(), self.point_read_options(snapshot)).await?;
+
+        let old_rows = self
+            .read_client()
+            .read_many(deleted_keys.keys().cloned().collect(), self.point_read_options(snapshot))
+            .await?;
+
         let reinserted = &mut self.state()?.reinserted_keys;
-        for (key, deleted_at) in deleted {
-            let value = visible.binary_search_by(|pair| pair.key.cmp(&key)).ok().map(|at| visible[at].value.clone());
+        for (key, deleted_at) in deleted_keys {
+            let value =
+                old_rows.binary_search_by(|pair| pair.key.cmp(&key)).ok().map(|index| old_rows[index].value.clone());
             reinserted.bytes += KEY_OVERHEAD + key.len() + value.as_ref().map_or(0, Bytes::len);
             if reinserted.bytes > MAX_REINSERTED_BYTES {
                 return Err(Error::Conflict { key });
@@ -96,7 +101,7 @@ impl Txn {
     /// ascending order. Lists only those whose old row is still visible in the snapshot.
     pub async fn reinserted_in(&self, range: &KeyRange) -> Result<Vec<ReinsertedKey>, Error> {
         let keys = Vec::from_iter(self.state()?.reinserted_keys.visible_in(range));
-        let mut found = Vec::new();
+        let mut reinserted = Vec::new();
         for (key, deleted_at, deleted) in keys {
             let own_value = match self.own(&key) {
                 // This transaction's write may already be at the store. To read only that write, read at the timestamp
@@ -106,8 +111,8 @@ impl Txn {
                 }
                 own_value => own_value.flatten(),
             };
-            found.push(ReinsertedKey { key, deleted, own: own_value });
+            reinserted.push(ReinsertedKey { key, deleted, own: own_value });
         }
-        Ok(found)
+        Ok(reinserted)
     }
 }

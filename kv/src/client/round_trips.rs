@@ -18,10 +18,10 @@ impl RoundTrips {
 
     /// Adds the requests and regions counted by `other` to this count.
     pub fn include(&self, other: &RoundTrips) {
-        let (more, others) = other.0.lock().clone();
+        let (other_requests, other_regions) = other.0.lock().clone();
         let (requests, regions) = &mut *self.0.lock();
-        *requests += more;
-        regions.extend(others);
+        *requests += other_requests;
+        regions.extend(other_regions);
     }
 
     /// Requests to stores, the node's own store and retries included.

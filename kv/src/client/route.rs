@@ -51,7 +51,8 @@ impl Client {
         self.remaining(deadline) < LEAST_REMAINING
     }
 
-    /// Sleeps for the next pause of `backoff`, but at least `min_pause`. Fails with `reason` if the deadline would pass.
+    /// Sleeps for the next pause of `backoff`, but at least `min_pause`. Fails with `reason` if the deadline would
+    /// pass.
     pub(crate) async fn pause(
         &self,
         backoff: &mut Backoff,
@@ -174,8 +175,8 @@ impl Client {
         KvRequest { header: Some(header), body: Some(body) }
     }
 
-    /// Sends a request once, and updates the region map from the result. If `source` is `Nearest`, a follower may answer
-    /// it.
+    /// Sends a request once, and updates the region map from the result. If `source` is `Nearest`, a follower may
+    /// answer it.
     pub(crate) async fn send_once_to(
         &self,
         route: &Route,

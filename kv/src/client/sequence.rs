@@ -27,6 +27,7 @@ impl Client {
             if !self.leaders_serve_sequences() {
                 return Ok(None);
             }
+
             let deadline = self.deadline();
             let mut backoff = Backoff::ROUTING;
             loop {
@@ -34,6 +35,7 @@ impl Client {
                 let Some(kv_response::Body::Sequence(response)) = reply.response.body else {
                     return Err(wrong_answer("sequence"));
                 };
+
                 match response.error.map(KeyErrorClass::from) {
                     None => return Ok(response.state),
                     // A read waits for the lock's transaction, or resolves the lock.

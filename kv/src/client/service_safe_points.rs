@@ -23,10 +23,8 @@ impl Client {
     /// Fails with [`Error::SnapshotTooOld`] if some of that may already be deleted.
     pub async fn set_service_safe_point(&self, service: &str, ts: Timestamp, ttl: Duration) -> Result<(), Error> {
         let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-        match self
-            .update_service_safe_point(Change::Set(Claim { service: service.to_owned(), ts: ts.0, ttl_ms }))
-            .await?
-        {
+        let claim = Claim { service: service.to_owned(), ts: ts.0, ttl_ms };
+        match self.update_service_safe_point(Change::Set(claim)).await? {
             Some(safe_point) => Err(Error::SnapshotTooOld { ts, safe_point }),
             None => Ok(()),
         }

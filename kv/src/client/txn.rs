@@ -60,6 +60,7 @@ impl CommitBound {
     pub fn new(now: impl Fn() -> Timestamp + Send + Sync + 'static) -> Self {
         CommitBound(Arc::new(now))
     }
+
     pub(crate) fn now(&self) -> Timestamp {
         (self.0)()
     }
@@ -98,6 +99,7 @@ impl PairedTxnId {
     pub fn set(&self, start_ts: Timestamp) {
         self.0.store(start_ts.0, Ordering::Relaxed);
     }
+
     fn get(&self) -> Timestamp {
         Timestamp(self.0.load(Ordering::Relaxed))
     }
@@ -184,8 +186,8 @@ pub(crate) struct State {
     pub(crate) speculative_read: Option<SpeculativeRead>,
     /// Set while a statement runs speculatively.
     pub(super) speculation: Option<Box<SpeculationLog>>,
-    /// The snapshot of [`Client::begin_without_waiting`], or the timestamp from [`super::Speculation::validate`]. It takes
-    /// the place of the start timestamp in conflict checks, and as the lower bound of the commit timestamp.
+    /// The snapshot of [`Client::begin_without_waiting`], or the timestamp from [`super::Speculation::validate`]. It
+    /// takes the place of the start timestamp in conflict checks, and as the lower bound of the commit timestamp.
     pub(crate) start_snapshot: Option<LazyReadTs>,
     /// The background release of the row locks, started when the transaction ended.
     pub(super) release: Option<LockRelease>,
@@ -208,15 +210,15 @@ impl State {
 
     /// Returns the in-memory writes to `range` in key order. Ignores those with a sequence number above `generation`.
     pub(crate) fn own_writes_in(&self, range: &KeyRange, generation: u64) -> Vec<(Bytes, BufferLookup)> {
-        let here = self.buffer.range(range, generation);
-        match self.spill_state.as_ref().and_then(SpillState::batch_in_flight) {
-            None => here.collect(),
-            Some(leaving) => {
-                let mut all: BTreeMap<Bytes, BufferLookup> = leaving.range(range, generation).collect();
-                all.extend(here.filter(|(_, own_write)| *own_write != BufferLookup::Unknown));
-                all.into_iter().collect()
-            }
-        }
+        let buffered_writes = self.buffer.range(range, generation);
+        let Some(batch) = self.spill_state.as_ref().and_then(SpillState::batch_in_flight) else {
+            return buffered_writes.collect();
+        };
+
+        // The buffer's writes are newer than those of the batch that is being spilled, and replace them.
+        let mut writes: BTreeMap<Bytes, BufferLookup> = batch.range(range, generation).collect();
+        writes.extend(buffered_writes.filter(|(_, own_write)| *own_write != BufferLookup::Unknown));
+        writes.into_iter().collect()
     }
 
     /// Returns the generation (sequence number) and value of the key's last write, if that write is still in memory.
@@ -243,9 +245,8 @@ impl Inner {
     /// Returns how long the transaction's row locks live without a heartbeat.
     pub(crate) fn lock_ttl(&self) -> Duration {
         let state = self.state.lock();
-        self.client.inner.config.lock_ttl_for(
-            state.locks.request_count() + state.spill_state.as_ref().map_or(0, SpillState::spilled_key_count),
-        )
+        let spilled_keys = state.spill_state.as_ref().map_or(0, SpillState::spilled_key_count);
+        self.client.inner.config.lock_ttl_for(state.locks.request_count() + spilled_keys)
     }
 
     /// Returns the stores that hold the transaction's row locks.
@@ -255,53 +256,52 @@ impl Inner {
 
     /// Adds a scan of `range` at `read_ts` to a serializable transaction's read set; see [`TrackedReads::add`].
     pub(crate) fn record_range_read(&self, range: &KeyRange, read_ts: Timestamp) -> Result<(), Error> {
-        self.state.lock().reads.as_mut().map_or(Ok(()), |reads| reads.add(range, Some(read_ts)))
+        match &mut self.state.lock().reads {
+            Some(reads) => reads.add(range, Some(read_ts)),
+            None => Ok(()),
+        }
     }
 }
 
 impl Txn {
-    /// Creates a read-write transaction. `store_read_counts` must be the result of a `Client::store_read_counts` call made before
-    /// `start_ts` was requested. The commit needs it to be ordered after latest-version reads (`newest.rs`).
-    pub(crate) fn new(client: Client, start_ts: Timestamp, known_reads: Arc<StoreReadCounts>) -> Self {
-        Self::with_start_ts(client, start_ts, Some(known_reads), ReadSource::Leader)
+    /// Creates a read-write transaction. `read_counts` must be the result of a `Client::store_read_counts` call made
+    /// before `start_ts` was requested. The commit needs it to be ordered after latest-version reads (`newest.rs`).
+    pub(crate) fn new(client: Client, start_ts: Timestamp, read_counts: Arc<StoreReadCounts>) -> Self {
+        Self::with_start_ts(client, start_ts, Some(read_counts), ReadSource::Leader)
     }
 
     /// Creates a read-only transaction at a past timestamp.
-    pub(crate) fn read_only_at(client: Client, start_ts: Timestamp, from: ReadSource) -> Self {
-        Self::with_start_ts(client, start_ts, None, from)
+    pub(crate) fn read_only_at(client: Client, start_ts: Timestamp, read_source: ReadSource) -> Self {
+        Self::with_start_ts(client, start_ts, None, read_source)
     }
 
+    /// Creates a transaction. It is read-only without `read_counts`, which only a commit needs.
     fn with_start_ts(
         client: Client,
         start_ts: Timestamp,
-        writes: Option<Arc<StoreReadCounts>>,
-        from: ReadSource,
+        read_counts: Option<Arc<StoreReadCounts>>,
+        read_source: ReadSource,
     ) -> Self {
-        let begun = client.inner.clock.now();
-        let renewed = AtomicBool::new(false);
-        let state = Mutex::default();
+        let started_at = client.inner.clock.now();
         let in_use = client.inner.in_use.begin(start_ts);
-        let spilling = tokio::sync::Mutex::default();
-        let twin = OnceLock::new();
-        let read_only = writes.is_none();
-        let known_writes = writes.unwrap_or_default();
         let inner = Arc::new(Inner {
             client,
             start_ts,
             first_snapshot: start_ts.0.into(),
             writer_id: start_ts.0.into(),
             writer_count: AtomicU64::new(0),
-            store_read_counts: known_writes,
-            started_at: begun,
-            read_only,
-            read_source: from,
-            has_renewed_snapshot: renewed,
-            state,
-            spill_mutex: spilling,
-            paired_txn: twin,
+            read_only: read_counts.is_none(),
+            store_read_counts: read_counts.unwrap_or_default(),
+            started_at,
+            read_source,
+            has_renewed_snapshot: AtomicBool::new(false),
+            state: Mutex::default(),
+            spill_mutex: tokio::sync::Mutex::default(),
+            paired_txn: OnceLock::new(),
             attachment: OnceLock::new(),
             _in_use: in_use,
         });
+
         Txn {
             inner,
             snapshot: LazyReadTs::at(start_ts),
@@ -325,7 +325,10 @@ impl Txn {
     /// Returns the timestamp of the transaction's first snapshot, normally [`Txn::start_ts`]. It differs if the
     /// snapshot was imported, taken late (`with_late_snapshot`), or replaced (`with_substitute`).
     pub fn first_snapshot(&self) -> Timestamp {
-        self.substitute.as_ref().map_or(Timestamp(self.inner.first_snapshot.load(Ordering::Relaxed)), |other| other.ts)
+        match &self.substitute {
+            Some(substitute) => substitute.ts,
+            None => Timestamp(self.inner.first_snapshot.load(Ordering::Relaxed)),
+        }
     }
 
     /// Takes the transaction's first snapshot now, instead of at `start_ts`, and returns a clone that reads at it. The
@@ -333,11 +336,11 @@ impl Txn {
     pub async fn with_late_snapshot(&self) -> Result<Txn, Error> {
         self.inner.has_renewed_snapshot.store(true, Ordering::Relaxed);
         loop {
-            let late = Txn { snapshot: LazyReadTs::deferred(), ..self.clone() };
-            let ts = late.read_ts().await?;
+            let txn = Txn { snapshot: LazyReadTs::deferred(), ..self.clone() };
+            let ts = txn.read_ts().await?;
             self.inner.first_snapshot.store(ts.0, Ordering::Relaxed);
             if self.inner.state.lock().reads.as_ref().is_none_or(|reads| reads.set_snapshot(ts)) {
-                return Ok(late);
+                return Ok(txn);
             }
         }
     }
@@ -362,10 +365,10 @@ impl Txn {
         self.inner.start_ts
     }
 
-    /// Links this transaction to `twin`, another transaction of the same session. Deadlock detection then knows that
-    /// `twin` cannot release its locks while this transaction waits. Only the first call has an effect.
-    pub fn pair_with(&self, twin: &PairedTxnId) {
-        let _ = self.inner.paired_txn.set(twin.clone());
+    /// Links this transaction to `paired_txn`, another transaction of the same session. Deadlock detection then knows
+    /// that `paired_txn` cannot release its locks while this transaction waits. Only the first call has an effect.
+    pub fn pair_with(&self, paired_txn: &PairedTxnId) {
+        let _ = self.inner.paired_txn.set(paired_txn.clone());
     }
 
     /// Returns the start timestamp of the same session's other transaction (see `pair_with`), or zero if there is none.
@@ -385,10 +388,13 @@ impl Txn {
     /// must protect them.
     pub fn at_fresh_snapshot(&self) -> Txn {
         self.inner.has_renewed_snapshot.store(true, Ordering::Relaxed);
-        let snapshot = self.inner.state.lock().speculation.as_mut().map_or_else(LazyReadTs::deferred, |log| {
-            log.has_snapshot_after_lock |= !log.locks.is_empty();
-            LazyReadTs::at(NEWEST_TS)
-        });
+        let snapshot = match &mut self.inner.state.lock().speculation {
+            Some(log) => {
+                log.has_snapshot_after_lock |= !log.locks.is_empty();
+                LazyReadTs::at(NEWEST_TS)
+            }
+            None => LazyReadTs::deferred(),
+        };
         Txn { snapshot, barrier: None, ..self.clone() }
     }
 
@@ -440,15 +446,17 @@ impl Txn {
 
     /// Returns the value of `key` at this handle's snapshot, or the transaction's own uncommitted write of it.
     pub async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        let own_writes = {
+        let own_write = {
             let mut state = self.inner.state.lock();
             let own_write = state.lookup_own_write(key, self.generation());
+            // A serializable transaction validates only the reads that its own writes do not answer.
             if let (BufferLookup::Unknown, Some(reads)) = (&own_write, &mut state.reads) {
                 reads.add_key(key, self.read_ts_taken())?;
             }
             own_write
         };
-        match own_writes {
+
+        match own_write {
             BufferLookup::Value(value) => Ok(Some(value)),
             BufferLookup::Gone => Ok(None),
             BufferLookup::Unknown => {
@@ -485,6 +493,8 @@ impl Txn {
             let state = self.inner.state.lock();
             keys.iter().map(|key| state.lookup_own_write(key, self.generation())).collect()
         };
+
+        // The stores are asked for the keys without an own write, in key order and once each.
         let mut requested_keys: Vec<Bytes> = keys
             .iter()
             .zip(&own_writes)
@@ -493,39 +503,48 @@ impl Txn {
             .collect();
         requested_keys.sort_unstable();
         requested_keys.dedup();
+
         if let Some(reads) = &mut self.inner.state.lock().reads {
-            requested_keys.iter().try_for_each(|key| reads.add_key(key, self.read_ts_taken()))?;
+            for key in &requested_keys {
+                reads.add_key(key, self.read_ts_taken())?;
+            }
         }
-        let found = if requested_keys.is_empty() {
+
+        let pairs = if requested_keys.is_empty() {
             Vec::new()
         } else {
             self.read_client().read_many(requested_keys, self.point_read_options(self.read_ts().await?)).await?
         };
-        if found.len() == keys.len() && found.iter().zip(keys).all(|(pair, key)| pair.key == *key) {
-            return Ok(found.into_iter().map(|pair| Some(pair.value)).collect());
+
+        // If the keys were sorted and all exist, the answer already has the caller's order.
+        if pairs.len() == keys.len() && pairs.iter().zip(keys).all(|(pair, key)| pair.key == *key) {
+            return Ok(pairs.into_iter().map(|pair| Some(pair.value)).collect());
         }
-        let stored =
-            |key: &Bytes| found.binary_search_by(|pair| pair.key.cmp(key)).ok().map(|at| found[at].value.clone());
+
+        let stored_value =
+            |key: &Bytes| pairs.binary_search_by(|pair| pair.key.cmp(key)).ok().map(|index| pairs[index].value.clone());
         let value = |(key, own_write)| match own_write {
             BufferLookup::Value(value) => Some(value),
             BufferLookup::Gone => None,
-            BufferLookup::Unknown => stored(key),
+            BufferLookup::Unknown => stored_value(key),
         };
         Ok(keys.iter().zip(own_writes).map(value).collect())
     }
 
     /// Starts a scan of the snapshot, merged with the transaction's writes so far.
     pub fn scan(&self, options: ScanOptions) -> Scan {
-        let (own_writes, recorded, mark) = {
+        let (own_writes, is_serializable, mark) = {
             let state = self.inner.state.lock();
             let own_writes = state.own_writes_in(&options.range, self.generation());
             let mark = self.statement_mark().cloned().unwrap_or_else(|| state.buffer.mark());
             (own_writes, state.reads.is_some(), mark)
         };
-        let reader = recorded.then(|| self.inner.clone());
-        let spills = SpillReadView::new(self.inner.clone(), mark);
+
+        let serializable_txn = is_serializable.then(|| self.inner.clone());
+        let spill_view = SpillReadView::new(self.inner.clone(), mark);
         let snapshot = (self.snapshot.clone(), self.inner.read_source);
-        Scan::new(self.read_client().into_owned(), snapshot, options, own_writes, reader, spills).with_speculation(self)
+        let client = self.read_client().into_owned();
+        Scan::new(client, snapshot, options, own_writes, serializable_txn, spill_view).with_speculation(self)
     }
 
     /// Returns whether another node can scan on behalf of this transaction, with [`Client::begin_at`]. It cannot if the
@@ -579,6 +598,7 @@ impl Txn {
                 return Err(Error::AlreadyExists { key });
             }
         }
+
         self.write_to_buffer(|buffer| buffer.insert(key, value.into()))
     }
 
@@ -618,6 +638,7 @@ impl Txn {
         if state.has_ended {
             return Err(Error::Aborted);
         }
+
         state.buffer.record_writer(self.statement.as_ref());
         change(&mut state.buffer)
     }
@@ -688,14 +709,17 @@ impl Txn {
     /// Undoes the writes and releases the row locks since `savepoint`, which stays valid. The snapshot does not change.
     /// Rows whose writes were already sent to the stores (spilled) stay locked. An error ends the transaction.
     pub async fn roll_back_to(&self, savepoint: &Savepoint) -> Result<(), Error> {
-        let spilled = {
+        let has_spilled = {
             let mut state = self.inner.state.lock();
             state.buffer.roll_back_to(&savepoint.writes);
             state.spill_state.is_some()
         };
-        if spilled {
+
+        if has_spilled {
             self.roll_back_spilled(savepoint.writes.mark.generation()).await?;
         }
+
+        // The locks are released last, once the writes that they protect are undone.
         self.restore_locks(LockPlace(savepoint.locks)).await;
         Ok(())
     }
@@ -705,7 +729,10 @@ impl Txn {
         let (released, downgrade) = {
             let mut state = self.inner.state.lock();
             let deferred_count = place.0.saturating_sub(state.locks.request_count());
-            state.speculation.iter_mut().for_each(|log| log.locks.truncate(deferred_count));
+            if let Some(log) = &mut state.speculation {
+                log.locks.truncate(deferred_count);
+            }
+
             let released = state.locks.take_since(place.0);
             let downgrade = state.locks.downgrade_since(place.0);
             state.record_released_reads(released.values().chain(downgrade.rows.values()).flatten());

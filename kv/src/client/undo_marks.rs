@@ -58,9 +58,11 @@ impl UndoMarks {
 
     fn register_mark(&self, other: Option<UndoMarks>) -> UndoMark {
         let generation = self.generation.fetch_add(1, Ordering::Relaxed) + 1;
-        let all = [Some(self.clone()), other];
-        all.iter().flatten().for_each(|marks| *marks.generations.lock().entry(generation).or_default() += 1);
-        UndoMark(Arc::new(MarkRegistration { generation, mark_sets: all, own_generations: Mutex::default() }))
+        let mark_sets = [Some(self.clone()), other];
+        for marks in mark_sets.iter().flatten() {
+            *marks.generations.lock().entry(generation).or_default() += 1;
+        }
+        UndoMark(Arc::new(MarkRegistration { generation, mark_sets, own_generations: Mutex::default() }))
     }
 
     /// Returns the generations of all live `UndoMark`s, sorted.
@@ -83,11 +85,11 @@ impl UndoMark {
     /// Records that the writes with the sequence number `generation` belong to the statement that began at this mark.
     pub(crate) fn note_write(&self, generation: u64) {
         let bit = generation.saturating_sub(self.0.generation) as usize;
-        let mut written = self.0.own_generations.lock();
-        if written.len() <= bit / 64 {
-            written.resize(bit / 64 + 1, 0);
+        let mut bitmap = self.0.own_generations.lock();
+        if bitmap.len() <= bit / 64 {
+            bitmap.resize(bit / 64 + 1, 0);
         }
-        written[bit / 64] |= 1 << (bit % 64);
+        bitmap[bit / 64] |= 1 << (bit % 64);
     }
 
     /// Returns whether the writes with the sequence number `generation` belong to the statement that began at this

@@ -198,24 +198,29 @@ struct InFlightRequest {
 #[derive(Debug)]
 enum Phase {
     Prewriting,
-    /// The reads are being validated, and `runs` are prewritten afterwards. `lost` is true if an earlier request for
-    /// these keys got no response, and so may have been executed.
+    /// The reads are being validated, and `runs` are prewritten afterwards.
     Validating {
         runs: Vec<MutationRange>,
-        lost: bool,
+        /// Whether an earlier request for these keys got no response.
+        may_have_executed: bool,
     },
+    /// All keys are locked, and the commit timestamp is being fetched.
     Timestamp,
+    /// The request that commits the primary, and with it the transaction, is in flight.
     Committing {
         id: SendId,
         run: MutationRange,
         commit_ts: Timestamp,
-        sent: u32,
-        lost: bool,
+        attempts: u32,
+        /// Whether an earlier attempt got no response.
+        may_have_executed: bool,
     },
-    Asking {
-        otherwise: Error,
+    /// The outcome is in doubt. An attempt to roll back the primary settles it.
+    CheckingPrimary {
+        /// The error to report if the transaction turns out not to have committed.
+        cause: Error,
         commit_ts: Option<Timestamp>,
-        asked: u32,
+        attempts: u32,
     },
     Done,
 }
@@ -242,31 +247,32 @@ pub struct Committer {
     /// Whether the response to a 1PC request was lost. That request may still commit, until the primary is rolled back.
     one_pc_lost: bool,
     /// Whether 1PC may be used if all keys are in one region.
-    one_pc: bool,
+    allows_one_pc: bool,
     next_id: SendId,
 }
 
 impl Committer {
     /// Creates the committer for a non-empty list of mutations, sorted by key. The first key is the primary. If
-    /// `one_pc` is false, only two-phase commit is used. `reads` is true if there are reads to validate.
-    pub fn new(mutations: Vec<Mutation>, one_pc: bool, reads: bool) -> Self {
+    /// `allows_one_pc` is false, only two-phase commit is used. `has_reads` is true if there are reads to validate.
+    pub fn new(mutations: Vec<Mutation>, allows_one_pc: bool, has_reads: bool) -> Self {
         assert!(!mutations.is_empty(), "a transaction without writes needs no commit");
-        let key_bytes: usize = mutations.iter().map(|m| m.key.len()).sum();
-        let few = mutations.len() <= ASYNC_KEYS && key_bytes <= ASYNC_KEY_BYTES;
-        let otherwise = if few && one_pc { Protocol::Async } else { Protocol::TwoPc };
+
+        let key_bytes: usize = mutations.iter().map(|mutation| mutation.key.len()).sum();
+        let fits_async_commit = mutations.len() <= ASYNC_KEYS && key_bytes <= ASYNC_KEY_BYTES;
+        let fallback_protocol = if fits_async_commit && allows_one_pc { Protocol::Async } else { Protocol::TwoPc };
         Committer {
             mutations,
             phase: Phase::Prewriting,
             pending: BTreeMap::new(),
             prewritten_ranges: Vec::new(),
-            fallback_protocol: otherwise,
+            fallback_protocol,
             is_async_commit: false,
             fell_back_to_2pc: false,
-            has_reads: reads,
+            has_reads,
             validated_ts: None,
             min_commit_ts: Timestamp::ZERO,
             one_pc_lost: false,
-            one_pc,
+            allows_one_pc,
             next_id: 0,
         }
     }
@@ -288,7 +294,7 @@ impl Committer {
         match self.phase {
             Phase::Prewriting | Phase::Timestamp => !self.prewritten_ranges.is_empty(),
             Phase::Committing { .. } => true,
-            Phase::Validating { .. } | Phase::Asking { .. } | Phase::Done => false,
+            Phase::Validating { .. } | Phase::CheckingPrimary { .. } | Phase::Done => false,
         }
     }
 
@@ -305,7 +311,7 @@ impl Committer {
             Phase::Validating { .. } => self.step_validating(event, &mut effects),
             Phase::Timestamp => self.step_commit_ts(event, &mut effects),
             Phase::Committing { .. } => self.step_committing(event, &mut effects),
-            Phase::Asking { .. } => self.step_primary_check(event, &mut effects),
+            Phase::CheckingPrimary { .. } => self.step_primary_check(event, &mut effects),
             Phase::Done => {}
         }
         effects
@@ -315,21 +321,22 @@ impl Committer {
         match event {
             Event::Start => {
                 let all = 0..self.mutations.len();
-                let protocol = if self.one_pc { Protocol::OnePc } else { Protocol::TwoPc };
-                self.send(all, protocol, false, effects);
+                let protocol = if self.allows_one_pc { Protocol::OnePc } else { Protocol::TwoPc };
+                self.prewrite(all, protocol, false, effects);
             }
             Event::Split(id, runs) => {
-                let Some(old) = self.pending.remove(&id) else { return };
+                let Some(request) = self.pending.remove(&id) else { return };
+                // An async commit is decided by its last lock, so its reads must be validated before the first.
                 if self.has_reads && self.validated_ts.is_none() && self.fallback_protocol == Protocol::Async {
-                    return self.validate(runs, old.may_have_executed, effects);
+                    return self.validate(runs, request.may_have_executed, effects);
                 }
                 for run in runs {
-                    self.send(run, self.fallback_protocol, old.may_have_executed, effects);
+                    self.prewrite(run, self.fallback_protocol, request.may_have_executed, effects);
                 }
             }
             Event::ReadsElsewhere(id) => {
-                let Some(old) = self.pending.remove(&id) else { return };
-                self.validate(vec![old.range], old.may_have_executed, effects);
+                let Some(request) = self.pending.remove(&id) else { return };
+                self.validate(vec![request.range], request.may_have_executed, effects);
             }
             Event::Prewritten(id, min_commit_ts) => self.on_prewritten(id, min_commit_ts, effects),
             Event::Undecided(id) => {
@@ -343,10 +350,11 @@ impl Committer {
             Event::Again(id, least) => self.resend(id, Some(least), false, effects),
             Event::Lost(id) => self.resend(id, Some(Duration::ZERO), true, effects),
             Event::Refused(id, error) => {
-                if let Some(refused) = self.pending.remove(&id)
-                    && refused.may_have_executed
+                // This attempt wrote nothing, but a lost one may have. Its keys are then rolled back too.
+                if let Some(request) = self.pending.remove(&id)
+                    && request.may_have_executed
                 {
-                    self.prewritten_ranges.push(refused.range);
+                    self.prewritten_ranges.push(request.range);
                 }
                 self.fail(error, effects);
             }
@@ -361,51 +369,55 @@ impl Committer {
     }
 
     fn on_prewritten(&mut self, id: SendId, min_commit_ts: Timestamp, effects: &mut Vec<Effect>) {
-        let Some(done) = self.pending.remove(&id) else { return };
-        self.prewritten_ranges.push(done.range);
+        let Some(request) = self.pending.remove(&id) else { return };
+        self.prewritten_ranges.push(request.range);
         self.min_commit_ts = self.min_commit_ts.max(min_commit_ts);
         if !self.pending.is_empty() {
             return;
         }
-        if done.protocol == Protocol::Async && !self.fell_back_to_2pc {
+
+        // All keys are locked, which already commits an async commit.
+        if request.protocol == Protocol::Async && !self.fell_back_to_2pc {
             return self.finish_committed(self.min_commit_ts, effects);
         }
+
         self.phase = Phase::Timestamp;
         effects.push(Effect::TakeTimestamp);
     }
 
-    /// Starts to validate a serializable transaction's reads. The mutations in `runs` are prewritten afterwards. `lost`
-    /// is true if an earlier 1PC request with those mutations got no response.
-    fn validate(&mut self, runs: Vec<MutationRange>, lost: bool, effects: &mut Vec<Effect>) {
-        self.phase = Phase::Validating { runs, lost };
+    /// Starts to validate a serializable transaction's reads. The mutations in `runs` are prewritten afterwards.
+    /// `may_have_executed` is true if an earlier 1PC request with those mutations got no response.
+    fn validate(&mut self, runs: Vec<MutationRange>, may_have_executed: bool, effects: &mut Vec<Effect>) {
+        self.phase = Phase::Validating { runs, may_have_executed };
         effects.push(Effect::Validate);
     }
 
     fn step_validating(&mut self, event: Event, effects: &mut Vec<Effect>) {
-        let Phase::Validating { runs, lost } = &mut self.phase else { return };
+        let Phase::Validating { runs, may_have_executed } = &mut self.phase else { return };
+        let result = match event {
+            Event::Validated(result) => result,
+            Event::Deadline(reason) => Err(Error::Unavailable(reason)),
+            _ => return,
+        };
+
         let runs = std::mem::take(runs);
-        let lost = *lost;
-        match event {
-            Event::Validated(Ok(at)) => {
-                self.validated_ts = Some(at);
+        let may_have_executed = *may_have_executed;
+        match result {
+            Ok(validated_ts) => {
+                self.validated_ts = Some(validated_ts);
                 self.phase = Phase::Prewriting;
                 let protocol = if runs.len() == 1 { Protocol::OnePc } else { self.fallback_protocol };
                 for run in runs {
-                    self.send(run, protocol, lost, effects);
+                    self.prewrite(run, protocol, may_have_executed, effects);
                 }
             }
-            Event::Validated(Err(_)) | Event::Deadline(_) => {
-                if lost {
+            Err(error) => {
+                // A lost request may have locked the keys, so they are rolled back.
+                if may_have_executed {
                     self.prewritten_ranges.extend(runs);
                 }
-                let error = match event {
-                    Event::Validated(Err(error)) => error,
-                    Event::Deadline(reason) => Error::Unavailable(reason),
-                    _ => unreachable!("matched above"),
-                };
                 self.fail(error, effects);
             }
-            _ => self.phase = Phase::Validating { runs, lost },
         }
     }
 
@@ -413,12 +425,13 @@ impl Committer {
         match event {
             Event::Start => effects.push(Effect::TakeTimestamp),
             Event::Timestamp(Ok(commit_ts)) => {
-                let at =
-                    self.prewritten_ranges.iter().position(|run| run.start == 0).expect("the primary is prewritten");
-                let run = self.prewritten_ranges.swap_remove(at);
+                // Only the primary's run decides the outcome. The others are committed in the background.
+                let primary_run = self.prewritten_ranges.iter().position(|run| run.start == 0);
+                let run = self.prewritten_ranges.swap_remove(primary_run.expect("the primary is prewritten"));
+
                 let id = self.take_id();
                 effects.push(Effect::CommitPrimary { id, run: run.clone(), commit_ts, repeat: RetryState::default() });
-                self.phase = Phase::Committing { id, run, commit_ts, sent: 1, lost: false };
+                self.phase = Phase::Committing { id, run, commit_ts, attempts: 1, may_have_executed: false };
             }
             Event::Timestamp(Err(error)) => self.fail(error, effects),
             Event::Deadline(reason) => self.fail(Error::Unavailable(reason), effects),
@@ -427,11 +440,13 @@ impl Committer {
     }
 
     fn step_committing(&mut self, event: Event, effects: &mut Vec<Effect>) {
-        let Phase::Committing { id, run, commit_ts, sent, lost } = &mut self.phase else { return };
+        let Phase::Committing { id, run, commit_ts, attempts, may_have_executed } = &mut self.phase else { return };
         let id = *id;
         let commit_ts = *commit_ts;
+
         match event {
             Event::Committed(event_id) if event_id == id => self.finish_committed(commit_ts, effects),
+            // The first part has the primary. The others are committed in the background.
             Event::Split(event_id, runs) if event_id == id => {
                 let mut runs = runs.into_iter();
                 *run = runs.next().expect("a run is cut into runs");
@@ -440,14 +455,14 @@ impl Committer {
                 self.prewritten_ranges.extend(runs);
             }
             Event::Again(event_id, least) if event_id == id => {
-                let repeat = RetryState { count: *sent, least };
-                *sent += 1;
+                let repeat = RetryState { count: *attempts, least };
+                *attempts += 1;
                 effects.push(Effect::CommitPrimary { id, run: run.clone(), commit_ts, repeat });
             }
             Event::Lost(event_id) if event_id == id => {
-                *lost = true;
-                let repeat = RetryState { count: *sent, least: Duration::ZERO };
-                *sent += 1;
+                *may_have_executed = true;
+                let repeat = RetryState { count: *attempts, least: Duration::ZERO };
+                *attempts += 1;
                 effects.push(Effect::CommitPrimary { id, run: run.clone(), commit_ts, repeat });
             }
             // Retry with a later timestamp. This is safe: a delayed copy of the refused request has the same low
@@ -458,29 +473,31 @@ impl Committer {
                 effects.push(Effect::TakeTimestamp);
             }
             Event::Refused(event_id, error) if event_id == id => {
-                let settled = matches!(error, Error::Aborted);
-                let run = run.clone();
-                let lost = *lost;
-                self.prewritten_ranges.push(run);
-                if lost && !settled {
-                    self.start_primary_check(error, Some(commit_ts), effects)
-                } else {
-                    self.fail(error, effects)
-                }
+                // `Aborted` means that the primary is rolled back, so no lost attempt can have committed it.
+                let is_in_doubt = *may_have_executed && !matches!(error, Error::Aborted);
+                self.prewritten_ranges.push(run.clone());
+                self.give_up_commit(error, commit_ts, is_in_doubt, effects);
             }
             Event::Deadline(reason) => {
-                let run = run.clone();
-                let lost = *lost;
-                self.prewritten_ranges.push(run);
-                let error = Error::Unavailable(reason);
-                if lost { self.start_primary_check(error, Some(commit_ts), effects) } else { self.fail(error, effects) }
+                let is_in_doubt = *may_have_executed;
+                self.prewritten_ranges.push(run.clone());
+                self.give_up_commit(Error::Unavailable(reason), commit_ts, is_in_doubt, effects);
             }
             _ => {}
         }
     }
 
+    /// Stops sending the primary's commit. If a lost attempt may have succeeded, the primary must tell the outcome.
+    fn give_up_commit(&mut self, error: Error, commit_ts: Timestamp, is_in_doubt: bool, effects: &mut Vec<Effect>) {
+        if is_in_doubt {
+            self.start_primary_check(error, Some(commit_ts), effects);
+        } else {
+            self.fail(error, effects);
+        }
+    }
+
     fn step_primary_check(&mut self, event: Event, effects: &mut Vec<Effect>) {
-        let Phase::Asking { otherwise, commit_ts, asked } = &mut self.phase else { return };
+        let Phase::CheckingPrimary { cause, commit_ts, attempts } = &mut self.phase else { return };
         match event {
             Event::Outcome(Some(ts)) => {
                 assert!(
@@ -490,16 +507,16 @@ impl Committer {
                 self.finish_committed(ts, effects);
             }
             Event::Outcome(None) => {
-                let error = otherwise.clone();
+                let error = cause.clone();
                 self.abort(error, effects);
             }
             Event::NoOutcome(least) => {
-                effects.push(Effect::AskPrimary { repeat: RetryState { count: *asked, least } });
-                *asked += 1;
+                effects.push(Effect::AskPrimary { repeat: RetryState { count: *attempts, least } });
+                *attempts += 1;
             }
             Event::IsCommitted(_, ts) => self.finish_committed(ts, effects),
             Event::Deadline(reason) => {
-                let error = Error::CommitUnknown(format!("{reason}; before that: {otherwise}"));
+                let error = Error::CommitUnknown(format!("{reason}; before that: {cause}"));
                 self.finish(Err(error), effects);
             }
             _ => {}
@@ -511,23 +528,27 @@ impl Committer {
         self.next_id
     }
 
-    fn send(&mut self, run: MutationRange, protocol: Protocol, lost: bool, effects: &mut Vec<Effect>) {
+    /// Emits the first prewrite of `run`, under a new id.
+    fn prewrite(&mut self, run: MutationRange, protocol: Protocol, may_have_executed: bool, effects: &mut Vec<Effect>) {
         let id = self.take_id();
         self.is_async_commit |= protocol == Protocol::Async && !self.fell_back_to_2pc;
+
         let validated = self.validated_ts;
         let repeat = RetryState::default();
         effects.push(Effect::Prewrite { id, run: run.clone(), protocol, validated, repeat });
-        self.pending.insert(id, InFlightRequest { range: run, protocol, attempts: 1, may_have_executed: lost });
+        self.pending.insert(id, InFlightRequest { range: run, protocol, attempts: 1, may_have_executed });
     }
 
-    fn resend(&mut self, id: SendId, pause: Option<Duration>, lost: bool, effects: &mut Vec<Effect>) {
-        let Some(sending) = self.pending.get_mut(&id) else { return };
-        sending.may_have_executed |= lost;
-        self.one_pc_lost |= lost && sending.protocol == Protocol::OnePc;
-        let repeat = pause.map_or(RetryState::default(), |least| RetryState { count: sending.attempts, least });
-        sending.attempts += 1;
-        let run = sending.range.clone();
-        let protocol = sending.protocol;
+    /// Emits the prewrite `id` again, with a backoff if `pause` is set. `is_lost` is true if it got no response.
+    fn resend(&mut self, id: SendId, pause: Option<Duration>, is_lost: bool, effects: &mut Vec<Effect>) {
+        let Some(request) = self.pending.get_mut(&id) else { return };
+        request.may_have_executed |= is_lost;
+        self.one_pc_lost |= is_lost && request.protocol == Protocol::OnePc;
+
+        let repeat = pause.map_or(RetryState::default(), |least| RetryState { count: request.attempts, least });
+        request.attempts += 1;
+        let run = request.range.clone();
+        let protocol = request.protocol;
         let validated = self.validated_ts;
         effects.push(Effect::Prewrite { id, run, protocol, validated, repeat });
     }
@@ -537,11 +558,12 @@ impl Committer {
     fn finish_committed(&mut self, commit_ts: Timestamp, effects: &mut Vec<Effect>) {
         let mut runs = std::mem::take(&mut self.prewritten_ranges);
         if self.is_async_commit {
-            runs.extend(std::mem::take(&mut self.pending).into_values().map(|sending| sending.range));
+            runs.extend(std::mem::take(&mut self.pending).into_values().map(|request| request.range));
         }
         // Sort the keys so that the primary is committed first. Other clients can then resolve the rest without
         // waiting.
         runs.sort_by_key(|run| run.start);
+
         if !runs.is_empty() {
             effects.push(Effect::CommitRest { runs, commit_ts });
         }
@@ -552,7 +574,7 @@ impl Committer {
     /// lost, or if all locks of an async commit may be written. In those cases, first asks the primary key's region for
     /// the outcome.
     fn fail(&mut self, error: Error, effects: &mut Vec<Effect>) {
-        let pending = self.pending.values().map(|sending| &sending.range);
+        let pending = self.pending.values().map(|request| &request.range);
         let may_be_locked: usize = self.prewritten_ranges.iter().chain(pending).map(MutationRange::len).sum();
         if self.one_pc_lost || (self.is_async_commit && may_be_locked == self.mutations.len()) {
             return self.start_primary_check(error, None, effects);
@@ -563,7 +585,7 @@ impl Committer {
     /// Finishes a transaction that can no longer commit, and rolls back the keys that may be locked.
     fn abort(&mut self, error: Error, effects: &mut Vec<Effect>) {
         let mut runs = std::mem::take(&mut self.prewritten_ranges);
-        runs.extend(std::mem::take(&mut self.pending).into_values().map(|s| s.range));
+        runs.extend(std::mem::take(&mut self.pending).into_values().map(|request| request.range));
         runs.sort_by_key(|run| run.start);
         if !runs.is_empty() {
             effects.push(Effect::Rollback { runs });
@@ -571,8 +593,8 @@ impl Committer {
         self.finish(Err(error), effects);
     }
 
-    fn start_primary_check(&mut self, otherwise: Error, commit_ts: Option<Timestamp>, effects: &mut Vec<Effect>) {
-        self.phase = Phase::Asking { otherwise, commit_ts, asked: 1 };
+    fn start_primary_check(&mut self, cause: Error, commit_ts: Option<Timestamp>, effects: &mut Vec<Effect>) {
+        self.phase = Phase::CheckingPrimary { cause, commit_ts, attempts: 1 };
         effects.push(Effect::AskPrimary { repeat: RetryState::default() });
     }
 

@@ -53,17 +53,21 @@ impl HistoryLog {
         if self.is_empty() {
             return;
         }
+
+        // The sort is stable, so each key's entries stay oldest first.
         let mut sorted = Vec::from_iter(&self.entries);
-        let written = mutations.len();
         sorted.sort_by(|a, b| a.0.cmp(&b.0));
-        let mut at = 0;
-        for of_key in sorted.chunk_by(|a, b| a.0 == b.0) {
-            let key = &of_key[0].0;
-            let entries = Vec::from_iter(of_key.iter().map(|(_, entry)| entry.clone()));
-            while at < written && mutations[at].key < *key {
-                at += 1;
+
+        let write_count = mutations.len();
+        let mut index = 0;
+        for key_entries in sorted.chunk_by(|a, b| a.0 == b.0) {
+            let key = &key_entries[0].0;
+            let entries = Vec::from_iter(key_entries.iter().map(|(_, entry)| entry.clone()));
+            while index < write_count && mutations[index].key < *key {
+                index += 1;
             }
-            match mutations[..written].get_mut(at).filter(|mutation| mutation.key == *key) {
+
+            match mutations[..write_count].get_mut(index).filter(|mutation| mutation.key == *key) {
                 Some(mutation) => mutation.history = history::encode(entries, value_of(mutation)),
                 None => mutations.push(Mutation {
                     kind: MutationKind::Lock as i32,
@@ -73,7 +77,8 @@ impl HistoryLog {
                 }),
             }
         }
-        if mutations.len() > written {
+
+        if mutations.len() > write_count {
             mutations.sort_by(|a, b| a.key.cmp(&b.key));
         }
     }

@@ -87,9 +87,13 @@ impl CommitJob {
     /// Creates the state machine of this commit, and moves the mutations into it.
     fn committer(&mut self) -> Committer {
         let mutations = std::mem::take(&mut self.mutations);
-        let one_pc = self.locks_to_verify.is_empty() || self.lock_lease_end.is_some();
-        let reads = !self.reads.spans.is_empty();
-        if self.spilled { Committer::spilled(mutations) } else { Committer::new(mutations, one_pc, reads) }
+        if self.spilled {
+            return Committer::spilled(mutations);
+        }
+
+        // Without leases, row locks are verified between the prewrites and the decision, which takes two phases.
+        let allows_one_pc = self.locks_to_verify.is_empty() || self.lock_lease_end.is_some();
+        Committer::new(mutations, allows_one_pc, !self.reads.spans.is_empty())
     }
 }
 
@@ -110,24 +114,27 @@ pub(crate) struct SerializableReads {
 }
 
 impl SerializableReads {
-    /// Collects the reads that the commit has to validate. `mutations` has the transaction's writes. `proven` has the
-    /// rows that it has locked without writing them.
+    /// Collects the reads that the commit has to validate. `mutations` has the transaction's writes. `unwritten_locks`
+    /// has the rows that it has locked without writing them.
     pub(crate) fn new(
         txn: &super::Txn,
         tracked: Option<Box<TrackedReads>>,
         mutations: &[Mutation],
-        proven: &[LockToVerify],
+        unwritten_locks: &[LockToVerify],
     ) -> Self {
         let snapshot = txn.first_snapshot();
         let Some(mut tracked) = tracked.filter(|_| !txn.client().has_planted_bug(Planted::SkipValidation)) else {
             return SerializableReads { snapshot, ..SerializableReads::default() };
         };
+
         let mut spans = tracked.begin_commit();
-        tracked.add_locked(proven.iter().map(|proof| &proof.key));
+        tracked.add_locked(unwritten_locks.iter().map(|lock| &lock.key));
+
         // The prewrite checks each written key for versions newer than its `seen_ts`. If `seen_ts` is not later than
         // the transaction's start, that check already covers the read, so the key needs no validation.
-        let unchanged = |mutation: &&Mutation| mutation.seen_ts <= txn.start_ts().0;
-        mutations.iter().filter(unchanged).for_each(|mutation| spans.forget(&mutation.key));
+        for mutation in mutations.iter().filter(|mutation| mutation.seen_ts <= txn.start_ts().0) {
+            spans.forget(&mutation.key);
+        }
         SerializableReads { spans: spans.take(), snapshot, tracked: Some(tracked), ..SerializableReads::default() }
     }
 
@@ -141,7 +148,8 @@ impl SerializableReads {
     /// Reports a serializable transaction's `outcome` to this node's `ConflictTracker`, unless the outcome is unknown.
     /// Returns `outcome`.
     fn report_outcome(&self, outcome: Result<Timestamp, Error>) -> Result<Timestamp, Error> {
-        if let Some(tracked) = self.tracked.as_ref().filter(|_| !matches!(outcome, Err(Error::CommitUnknown(_)))) {
+        let is_known = !matches!(outcome, Err(Error::CommitUnknown(_)));
+        if is_known && let Some(tracked) = &self.tracked {
             tracked.unregister(outcome.as_ref().ok().copied());
         }
         outcome
@@ -178,71 +186,79 @@ impl Client {
 /// because in any cycle some transaction waits for a younger one.
 const WAIT_FOR_YOUNGER: Duration = Duration::from_secs(1);
 
+/// A running request. A heartbeat yields `None`, because the committer does not learn of it.
 type PendingEffect = BoxFuture<'static, Option<Event>>;
 
 /// Runs a commit to its end. Returns the commit timestamp.
 pub(crate) async fn run(mut job: CommitJob) -> Result<Timestamp, Error> {
     let mut committer = job.committer();
-    let job = Arc::new(CommitDriver { mutations: committer.mutations().to_vec(), job, is_declined: false.into() });
-    let client = job.job.client.clone();
-    let latest = client.inner.clock.now() + COMMIT_MEMORY;
-    let mut deadline = Deadline(client.deadline().0.min(latest));
-    let mut is_requested = false;
-    let mut waiting: VecDeque<Effect> = committer.step(Event::Start).into();
-    let mut doing: FuturesUnordered<PendingEffect> = FuturesUnordered::new();
-    let mut heartbeat_armed = false;
-    let mut met = BTreeMap::new();
-    let mut gives_way = |lock: &LockRecord| {
+    let driver =
+        Arc::new(CommitDriver { mutations: committer.mutations().to_vec(), job, is_one_pc_declined: false.into() });
+    let client = driver.job.client.clone();
+
+    // After `last_deadline` the primary's commit record may be deleted, and a committed transaction could look rolled
+    // back.
+    let last_deadline = client.inner.clock.now() + COMMIT_MEMORY;
+    let mut deadline = Deadline(client.deadline().0.min(last_deadline));
+    let mut has_asked_primary = false;
+
+    let mut lock_first_seen = BTreeMap::new();
+    let mut must_give_way = |lock: &LockRecord| {
         let now = client.inner.clock.now();
-        lock.start_ts > job.job.start_ts.0
-            && now > *met.entry((lock.start_ts, lock.key.clone())).or_insert(now) + WAIT_FOR_YOUNGER
+        let is_younger = lock.start_ts > driver.job.start_ts.0;
+        is_younger && now > *lock_first_seen.entry((lock.start_ts, lock.key.clone())).or_insert(now) + WAIT_FOR_YOUNGER
     };
+
+    let mut queue: VecDeque<Effect> = committer.step(Event::Start).into();
+    let mut in_flight: FuturesUnordered<PendingEffect> = FuturesUnordered::new();
+    let mut heartbeat_armed = false;
+
     loop {
-        while (doing.len() < job.max_parallelism() || !committer.is_prewriting())
-            && let Some(effect) = waiting.pop_front()
+        // Start the queued effects. Only prewrites are limited in number.
+        while (in_flight.len() < driver.max_parallelism() || !committer.is_prewriting())
+            && let Some(effect) = queue.pop_front()
         {
             match effect {
-                Effect::Finish(Ok(at)) if client.has_planted_bug(Planted::ValidateAfterDecision) => {
-                    return job.validate(at, true, deadline).await.map(|()| at);
+                Effect::Finish(Ok(commit_ts)) if client.has_planted_bug(Planted::ValidateAfterDecision) => {
+                    return driver.validate(commit_ts, true, deadline).await.map(|()| commit_ts);
                 }
-                Effect::Finish(outcome) => return job.job.reads.report_outcome(outcome),
-                Effect::CommitRest { runs, commit_ts } => job.spawn_commit_secondaries(runs, commit_ts),
-                Effect::Rollback { runs } => job.spawn_rollback(runs),
-                Effect::AskPrimary { .. } if !is_requested => {
-                    is_requested = true;
-                    // Extend the deadline to ask for the outcome, but never beyond `latest`. After that time the
-                    // primary's commit record may be deleted, and a committed transaction could look rolled back.
-                    deadline = Deadline(
-                        (deadline.0.max(client.inner.clock.now()) + client.inner.config.outcome_grace).min(latest),
-                    );
-                    doing.push(job.clone().perform(effect, deadline).map(Some).boxed());
+                Effect::Finish(outcome) => return driver.job.reads.report_outcome(outcome),
+                Effect::CommitRest { runs, commit_ts } => driver.spawn_commit_secondaries(runs, commit_ts),
+                Effect::Rollback { runs } => driver.spawn_rollback(runs),
+                // Finding out the outcome gets some extra time, once.
+                Effect::AskPrimary { .. } if !has_asked_primary => {
+                    has_asked_primary = true;
+                    let grace_start = deadline.0.max(client.inner.clock.now());
+                    deadline = Deadline((grace_start + client.inner.config.outcome_grace).min(last_deadline));
+                    in_flight.push(driver.clone().perform(effect, deadline).map(Some).boxed());
                 }
-                Effect::ClearLock { id, lock } if committer.holds_locks() && gives_way(&lock) => {
-                    step(&mut committer, &mut waiting, Event::Refused(id, Error::Conflict { key: lock.key }));
+                // Waiting while holding locks could deadlock; see `WAIT_FOR_YOUNGER`.
+                Effect::ClearLock { id, lock } if committer.holds_locks() && must_give_way(&lock) => {
+                    step(&mut committer, &mut queue, Event::Refused(id, Error::Conflict { key: lock.key }));
                 }
                 _ if client.is_past_deadline(deadline) => {
-                    let reason = format!("the commit of transaction {} ran out of time", job.job.start_ts);
-                    step(&mut committer, &mut waiting, Event::Deadline(reason));
+                    let reason = format!("the commit of transaction {} ran out of time", driver.job.start_ts);
+                    step(&mut committer, &mut queue, Event::Deadline(reason));
                 }
-                effect => {
-                    // The usual case: one request, nothing else to wait for.
-                    if doing.is_empty() && waiting.is_empty() && !committer.holds_locks() {
-                        let event = job.clone().perform(effect, deadline).await;
-                        step(&mut committer, &mut waiting, event);
-                    } else {
-                        doing.push(job.clone().perform(effect, deadline).map(Some).boxed());
-                    }
+                // The usual case: one request, and nothing else to wait for.
+                effect if in_flight.is_empty() && queue.is_empty() && !committer.holds_locks() => {
+                    let event = driver.clone().perform(effect, deadline).await;
+                    step(&mut committer, &mut queue, event);
                 }
+                effect => in_flight.push(driver.clone().perform(effect, deadline).map(Some).boxed()),
             }
         }
+
+        // Without heartbeats the primary lock would expire, and others could roll a slow commit back.
         if committer.holds_locks() && !heartbeat_armed {
             heartbeat_armed = true;
-            doing.push(job.clone().heartbeat(deadline).boxed());
+            in_flight.push(driver.clone().heartbeat(deadline).boxed());
         }
-        match next_completed(&mut doing).await {
-            Some(Some(event)) => step(&mut committer, &mut waiting, event),
+
+        match next_completed(&mut in_flight).await {
+            Some(Some(event)) => step(&mut committer, &mut queue, event),
             Some(None) => heartbeat_armed = false,
-            None if waiting.is_empty() => {
+            None if queue.is_empty() => {
                 return Err(Error::CommitUnknown("the committer stopped without an outcome".into()));
             }
             None => {}
@@ -257,20 +273,21 @@ async fn next_completed<S: Stream + Unpin>(requests: &mut S) -> Option<S::Item> 
 }
 
 /// Passes `event` to the commit's state machine, and appends the resulting effects (I/O actions) to the queue
-/// `waiting`. If the prewrite phase is over, the effects that were already queued are obsolete and are dropped.
-fn step(committer: &mut Committer, waiting: &mut VecDeque<Effect>, event: Event) {
+/// `queue`. If the prewrite phase is over, the effects that were already queued are obsolete and are dropped.
+fn step(committer: &mut Committer, queue: &mut VecDeque<Effect>, event: Event) {
     let effects = committer.step(event);
     if !committer.is_prewriting() {
-        waiting.clear();
+        queue.clear();
     }
-    waiting.extend(effects);
+    queue.extend(effects);
 }
 
+/// Performs the effects of one commit.
 struct CommitDriver {
     job: CommitJob,
     /// Whether a leader has refused to validate the reads as part of a 1PC. The separate validation then fetches a new
     /// timestamp from PD, because the leader may already have served reads above `SerializableReads::fresh_ts`.
-    is_declined: AtomicBool,
+    is_one_pc_declined: AtomicBool,
     mutations: Vec<Mutation>,
 }
 
@@ -287,24 +304,22 @@ impl CommitDriver {
         match effect {
             Effect::Prewrite { id, run, protocol, validated, repeat } => {
                 self.pause(repeat).await;
-                let patience = write_timeout(run.len(), timeout_after(repeat.count));
-                self.prewrite(id, run, protocol, validated, patience, deadline)
-                    .await
-                    .unwrap_or_else(|e| Event::Refused(id, e))
+                let timeout = write_timeout(run.len(), timeout_after(repeat.count));
+                let result = self.prewrite(id, run, protocol, validated, timeout, deadline).await;
+                result.unwrap_or_else(|error| Event::Refused(id, error))
             }
-            Effect::Validate => Event::Validated(self.validate_first(deadline).await),
+            Effect::Validate => Event::Validated(self.validate_before_prewrite(deadline).await),
             Effect::CommitPrimary { id, run, commit_ts, repeat } => {
                 self.pause(repeat).await;
-                let patience = timeout_after(repeat.count);
-                self.commit_primary(id, run, commit_ts, patience, deadline)
-                    .await
-                    .unwrap_or_else(|e| Event::Refused(id, e))
+                let timeout = timeout_after(repeat.count);
+                let result = self.commit_primary(id, run, commit_ts, timeout, deadline).await;
+                result.unwrap_or_else(|error| Event::Refused(id, error))
             }
             Effect::ClearLock { id, lock } => {
-                let few = self.mutations.len() <= FEW_KEYS;
-                let mut wait =
-                    if few { LockResolveState::for_point_write() } else { LockResolveState::for_bulk_write() };
-                match self.job.client.resolve_or_wait(&lock, &mut wait, deadline).await {
+                let is_small = self.mutations.len() <= FEW_KEYS;
+                let mut lock_wait =
+                    if is_small { LockResolveState::for_point_write() } else { LockResolveState::for_bulk_write() };
+                match self.job.client.resolve_or_wait(&lock, &mut lock_wait, deadline).await {
                     Ok(()) => Event::Cleared(id),
                     Err(error) => Event::Refused(id, error),
                 }
@@ -323,9 +338,12 @@ impl CommitDriver {
     /// Fetches the commit timestamp from PD after all writes are prewritten. Fails with `Error::Fenced` if it is at or
     /// above `max_commit_ts`.
     async fn fetch_commit_ts(&self, deadline: Deadline) -> Result<Timestamp, Error> {
-        let at = self.fetch_commit_ts_and_verify(deadline).await?;
+        let commit_ts = self.fetch_commit_ts_and_verify(deadline).await?;
         // Check the upper bound again, because the gateway's catalog lease may have expired during the prewrites.
-        if self.job.max_commit_ts.as_ref().is_some_and(|bound| at >= bound.now()) { Err(Error::Fenced) } else { Ok(at) }
+        if self.job.max_commit_ts.as_ref().is_some_and(|bound| commit_ts >= bound.now()) {
+            return Err(Error::Fenced);
+        }
+        Ok(commit_ts)
     }
 
     /// Fetches a commit timestamp from PD. Then checks that the reads are unchanged at it, and that the row locks are
@@ -337,23 +355,27 @@ impl CommitDriver {
             client.check_rows(self.job.start_ts, rows.clone(), deadline).await?;
             return client.timestamp().await;
         }
+
         let ts = client.timestamp().await?;
         // The order matters: first fetch the commit timestamp, then verify the row locks. Any transaction that locks
         // those rows later reads above the commit timestamp, and so sees this transaction's writes.
-        let proven = client.check_rows(self.job.start_ts, rows, deadline);
-        try_join(self.validate(ts, true, deadline), proven).await.map(|_| ts)
+        let lock_check = client.check_rows(self.job.start_ts, rows, deadline);
+        try_join(self.validate(ts, true, deadline), lock_check).await?;
+        Ok(ts)
     }
 
-    /// Validates the transaction's reads for a commit at `at`. `holds_locks` is true if it may have prewritten locks.
-    async fn validate(&self, at: Timestamp, holds_locks: bool, deadline: Deadline) -> Result<(), Error> {
+    /// Validates the transaction's reads for a commit at `commit_ts`. `holds_locks` is true if it may have prewritten
+    /// locks.
+    async fn validate(&self, commit_ts: Timestamp, holds_locks: bool, deadline: Deadline) -> Result<(), Error> {
         let CommitJob { client, start_ts, reads, .. } = &self.job;
         if reads.spans.is_empty() {
             return Ok(());
         }
+
         let validation = ValidationParams {
             start_ts: *start_ts,
             snapshot: reads.snapshot,
-            commit_ts: at,
+            commit_ts,
             holds_locks,
             passes_prepared: true,
         };
@@ -367,16 +389,17 @@ impl CommitDriver {
 
     /// Validates a serializable transaction's reads at a timestamp from PD, before anything is prewritten. Returns that
     /// timestamp.
-    async fn validate_first(&self, deadline: Deadline) -> Result<Timestamp, Error> {
+    async fn validate_before_prewrite(&self, deadline: Deadline) -> Result<Timestamp, Error> {
         let client = &self.job.client;
-        let at = match self.job.reads.fresh_ts.filter(|_| !self.is_declined.load(Ordering::Relaxed)) {
-            Some(ts) => ts,
-            None => client.timestamp().await?,
+        let commit_ts = match self.job.reads.fresh_ts {
+            Some(ts) if !self.is_one_pc_declined.load(Ordering::Relaxed) => ts,
+            _ => client.timestamp().await?,
         };
+
         if !client.has_planted_bug(Planted::ValidateAfterDecision) {
-            self.validate(at, false, deadline).await?;
+            self.validate(commit_ts, false, deadline).await?;
         }
-        Ok(at)
+        Ok(commit_ts)
     }
 
     async fn pause(&self, repeat: RetryState) {
@@ -390,12 +413,14 @@ impl CommitDriver {
     /// Returns the longest prefix of `run` that fits into one request to one region, and the route to that region.
     async fn first_batch(&self, run: &MutationRange, deadline: Deadline) -> Result<(Route, MutationRange), Error> {
         let route = self.job.client.locate(&self.mutations[run.start].key, deadline).await?;
+
         let mut end = run.start;
         let mut bytes = 0;
         for mutation in &self.mutations[run.clone()] {
             bytes += mutation.key.len() + mutation.value.len() + mutation.history.len();
             bytes += mutation.row_end.as_ref().map_or(0, |end| end.new_key.len());
             let fits = bytes <= MAX_REQUEST_BYTES && end - run.start < MAX_REQUEST_KEYS;
+            // The first mutation is always taken, however large it is.
             if end > run.start && !(fits && route.region.range.contains(&mutation.key)) {
                 break;
             }
@@ -440,34 +465,42 @@ impl CommitDriver {
         run: MutationRange,
         protocol: Protocol,
         validated: Option<Timestamp>,
-        patience: Duration,
+        timeout: Duration,
         deadline: Deadline,
     ) -> Result<Event, Error> {
         let (route, head) = self.first_batch(&run, deadline).await?;
         if head != run {
             return Ok(Event::Split(id, self.split_into_batches(run, deadline).await?));
         }
+
+        // A 1PC validates the reads itself, which its leader can do only if they all lie in its region.
         let reads =
             if protocol == Protocol::OnePc && validated.is_none() { self.job.reads.spans.as_slice() } else { &[] };
         if !reads.iter().all(|span| route.region.range.covers(span)) {
             return Ok(Event::ReadsElsewhere(id));
         }
-        let asynchronous = protocol == Protocol::Async;
-        let lists_others = asynchronous && run.start == 0;
-        let secondaries =
-            if lists_others { self.mutations[1..].iter().map(|m| m.key.clone()).collect() } else { Vec::new() };
+
+        // The primary lock of an async commit lists the other keys, so that any client can find out the outcome.
+        let is_async = protocol == Protocol::Async;
+        let secondaries = if is_async && run.start == 0 {
+            self.mutations[1..].iter().map(|mutation| mutation.key.clone()).collect()
+        } else {
+            Vec::new()
+        };
+        let min_commit_ts =
+            if validated.is_some() { self.job.reads.max_locked_commit_ts } else { self.job.commit_ts_floor };
         let request = PrewriteRequest {
             allows_runs: protocol == Protocol::TwoPc
-                && self.job.client.min_run_keys().is_some_and(|least| run.len() >= least),
+                && self.job.client.min_run_keys().is_some_and(|min_keys| run.len() >= min_keys),
             mutations: self.mutations[run].to_vec(),
             primary: self.primary().clone(),
             start_ts: self.job.start_ts.0,
             ttl_ms: self.job.ttl.as_millis() as u64,
-            min_commit_ts: validated.map_or(self.job.commit_ts_floor, |_| self.job.reads.max_locked_commit_ts).0,
+            min_commit_ts: min_commit_ts.0,
             max_commit_ts: self.max_commit_ts(!reads.is_empty()).map_or(0, |bound| bound.0),
             try_one_pc: protocol == Protocol::OnePc,
             txn_size: self.mutations.len() as u64,
-            async_commit: asynchronous,
+            async_commit: is_async,
             secondaries,
             reads: reads.iter().map(Into::into).collect(),
             snapshot_ts: self.job.reads.snapshot.0,
@@ -478,15 +511,17 @@ impl CommitDriver {
             newest_reads: self.job.known_reads.get(&route.store).copied(),
             ..PrewriteRequest::default()
         };
-        let attempt = self.job.client.send_once(&route, Body::Prewrite(request), patience, deadline).await;
+
+        let attempt = self.job.client.send_once(&route, Body::Prewrite(request), timeout, deadline).await;
         let reply = match self.reply_or_retry_event(id, attempt)? {
             Ok(reply) => reply,
             Err(event) => return Ok(event),
         };
+
         let Some(kv_response::Body::Prewrite(response)) = reply.response.body else {
             return Err(wrong_answer("prewrite"));
         };
-        self.prewrite_event(id, response, asynchronous, !reads.is_empty(), deadline).await
+        self.prewrite_event(id, response, is_async, !reads.is_empty(), deadline).await
     }
 
     /// Returns the event for the response to a prewrite. `has_reads` is true if it was to validate reads too.
@@ -494,15 +529,16 @@ impl CommitDriver {
         &self,
         id: SendId,
         response: PrewriteResponse,
-        asynchronous: bool,
+        is_async: bool,
         has_reads: bool,
         deadline: Deadline,
     ) -> Result<Event, Error> {
         if response.one_pc_commit_ts != 0 {
             return Ok(Event::IsCommitted(id, Timestamp(response.one_pc_commit_ts)));
         }
+
         match response.errors.into_iter().next().map(KeyErrorClass::from) {
-            None if asynchronous
+            None if is_async
                 && response.undecided
                 && !self.job.client.has_planted_bug(Planted::FallbackLockAsAsync) =>
             {
@@ -528,7 +564,7 @@ impl CommitDriver {
     }
 
     fn decline_one_pc(&self, id: SendId) -> Event {
-        self.is_declined.store(true, Ordering::Relaxed);
+        self.is_one_pc_declined.store(true, Ordering::Relaxed);
         Event::ReadsElsewhere(id)
     }
 
@@ -537,19 +573,21 @@ impl CommitDriver {
         id: SendId,
         run: MutationRange,
         commit_ts: Timestamp,
-        patience: Duration,
+        timeout: Duration,
         deadline: Deadline,
     ) -> Result<Event, Error> {
         let (route, head) = self.first_batch(&run, deadline).await?;
         if head != run {
             return Ok(Event::Split(id, self.split_into_batches(run, deadline).await?));
         }
+
         let body = Body::Commit(self.commit_request(&run, commit_ts));
-        let attempt = self.job.client.send_once(&route, body, patience, deadline).await;
+        let attempt = self.job.client.send_once(&route, body, timeout, deadline).await;
         let reply = match self.reply_or_retry_event(id, attempt)? {
             Ok(reply) => reply,
             Err(event) => return Ok(event),
         };
+
         match commit_refusal(reply)? {
             None => Ok(Event::Committed(id)),
             Some(KeyErrorClass::CommitTsTooLow(_)) => Ok(Event::CommitTsTooLow(id)),
@@ -560,7 +598,7 @@ impl CommitDriver {
 
     fn commit_request(&self, run: &MutationRange, commit_ts: Timestamp) -> CommitRequest {
         CommitRequest {
-            keys: self.mutations[run.clone()].iter().map(|m| m.key.clone()).collect(),
+            keys: self.mutations[run.clone()].iter().map(|mutation| mutation.key.clone()).collect(),
             start_ts: self.job.start_ts.0,
             commit_ts: commit_ts.0,
             primary: self.primary().clone(),
@@ -577,7 +615,7 @@ impl CommitDriver {
                 tracing::debug!(start_ts = %self.job.start_ts, why, "request of a commit is routed again");
                 Ok(Err(Event::Again(id, pause.unwrap_or_default())))
             }
-            AttemptOutcome::Lost(reason) if self.job.client.inner.config.plant.has(Planted::LostIsRefused) => {
+            AttemptOutcome::Lost(reason) if self.job.client.has_planted_bug(Planted::LostIsRefused) => {
                 Err(Error::Unavailable(reason))
             }
             AttemptOutcome::Lost(reason) => {
@@ -588,9 +626,10 @@ impl CommitDriver {
         }
     }
 
+    /// Settles an outcome that is in doubt. The rollback of the primary either reports the commit or prevents it.
     async fn ask_primary(&self, deadline: Deadline) -> Event {
         match self.roll_back_run(&(0..1), deadline).await {
-            Ok(committed) => Event::Outcome(committed),
+            Ok(commit_ts) => Event::Outcome(commit_ts),
             Err(error) => {
                 tracing::debug!(start_ts = %self.job.start_ts, %error, "the primary does not tell the outcome");
                 Event::NoOutcome(Duration::ZERO)
@@ -600,16 +639,20 @@ impl CommitDriver {
 
     /// Rolls back keys of one region. Returns their commit timestamp if they turn out to be committed.
     async fn roll_back_run(&self, run: &MutationRange, deadline: Deadline) -> Result<Option<Timestamp>, Error> {
-        let keys: Vec<Bytes> = self.mutations[run.clone()].iter().map(|m| m.key.clone()).collect();
+        let keys: Vec<Bytes> = self.mutations[run.clone()].iter().map(|mutation| mutation.key.clone()).collect();
         let request = || Body::Rollback(RollbackRequest { keys: keys.clone(), start_ts: self.job.start_ts.0 });
         let (_, reply) = self.job.client.call(&keys[0], deadline, request).await?;
+
         let Some(kv_response::Body::Rollback(response)) = reply.response.body else {
             return Err(wrong_answer("rollback"));
         };
         if response.committed_ts != 0 {
             return Ok(Some(Timestamp(response.committed_ts)));
         }
-        response.error.map_or(Ok(None), |error| Err(unexpected_key_error(KeyErrorClass::from(error))))
+        match response.error {
+            Some(error) => Err(unexpected_key_error(KeyErrorClass::from(error))),
+            None => Ok(None),
+        }
     }
 
     /// Spawns the cleanup that follows a known outcome, as bulk work if the transaction is large.
@@ -619,13 +662,13 @@ impl CommitDriver {
     }
 
     fn spawn_rollback(self: &Arc<Self>, runs: Vec<MutationRange>) {
-        let job = self.clone();
+        let driver = self.clone();
         let task = async move {
-            let deadline = job.job.client.deadline();
+            let deadline = driver.job.client.deadline();
             for run in runs {
-                if let Err(error) = job.roll_back_all(run, deadline).await {
+                if let Err(error) = driver.roll_back_all(run, deadline).await {
                     // A transaction that runs into the remaining locks will roll them back once their TTL has expired.
-                    tracing::info!(start_ts = %job.job.start_ts, %error, "locks are left for their TTL");
+                    tracing::info!(start_ts = %driver.job.start_ts, %error, "locks are left for their TTL");
                     return;
                 }
             }
@@ -641,16 +684,17 @@ impl CommitDriver {
     }
 
     fn spawn_commit_secondaries(self: &Arc<Self>, runs: Vec<MutationRange>, commit_ts: Timestamp) {
-        if self.job.client.inner.config.plant.has(Planted::DropSecondaryCommit) {
+        if self.job.client.has_planted_bug(Planted::DropSecondaryCommit) {
             return self.spawn_rollback(runs);
         }
+
         self.job.client.speculation_history().record_commit(self.job.start_ts, commit_ts);
-        let job = self.clone();
+        let driver = self.clone();
         let task = async move {
-            if let Err(error) = job.commit_runs(runs, commit_ts).await {
+            if let Err(error) = driver.commit_runs(runs, commit_ts).await {
                 // A transaction that runs into the remaining locks will see that the primary is committed, and commit
                 // them.
-                tracing::info!(start_ts = %job.job.start_ts, %error, "locks are left to be resolved");
+                tracing::info!(start_ts = %driver.job.start_ts, %error, "locks are left to be resolved");
             }
         };
         self.spawn_cleanup(task.boxed());
@@ -662,10 +706,11 @@ impl CommitDriver {
         for run in runs {
             parts.extend(self.split_into_batches(run, deadline).await?);
         }
+
         let commits = parts.into_iter().map(|part| self.commit_all(part, commit_ts, deadline));
         let mut commits = stream::iter(commits).buffer_unordered(self.max_parallelism());
-        while let Some(done) = next_completed(&mut commits).await {
-            done?;
+        while let Some(result) = next_completed(&mut commits).await {
+            result?;
         }
         Ok(())
     }
@@ -691,18 +736,19 @@ impl CommitDriver {
         let client = &self.job.client;
         let lock_ttl = client.inner.config.lock_ttl;
         client.inner.clock.sleep(lock_ttl / 3).await;
-        if let Ok(now) = client.timestamp().await {
-            let age_ms = now.physical_ms().saturating_sub(self.job.start_ts.physical_ms());
-            let request = || {
-                Body::HeartbeatTxn(HeartbeatTxnRequest {
-                    primary: self.primary().clone(),
-                    start_ts: self.job.start_ts.0,
-                    ttl_ms: age_ms + client.inner.config.lock_ttl_for(self.mutations.len()).as_millis() as u64,
-                })
-            };
-            if let Err(error) = client.call(self.primary(), deadline, request).await {
-                tracing::debug!(start_ts = %self.job.start_ts, %error, "heartbeat of a transaction failed");
-            }
+
+        // A TTL counts from the start timestamp, so it includes the transaction's age.
+        let now = client.timestamp().await.ok()?;
+        let age_ms = now.physical_ms().saturating_sub(self.job.start_ts.physical_ms());
+        let request = || {
+            Body::HeartbeatTxn(HeartbeatTxnRequest {
+                primary: self.primary().clone(),
+                start_ts: self.job.start_ts.0,
+                ttl_ms: age_ms + client.inner.config.lock_ttl_for(self.mutations.len()).as_millis() as u64,
+            })
+        };
+        if let Err(error) = client.call(self.primary(), deadline, request).await {
+            tracing::debug!(start_ts = %self.job.start_ts, %error, "heartbeat of a transaction failed");
         }
         None
     }

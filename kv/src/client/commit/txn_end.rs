@@ -13,149 +13,203 @@ use crate::{
     Error,
     client::{
         CommitOptions, CommitTsFloor, LockRelease, Txn, buffer,
-        commit::{self, CommitJob, SerializableReads},
+        commit::{self, CommitJob, SerializableReads, spill::SpillState},
         locks::held_locks::{Downgrade, HeldRowLocks, LockToVerify},
         serializable::tracked_reads::TrackedReads,
+        speculation::single_row::SpeculativeRead,
         txn::Inner,
     },
     planted::Planted,
     row_locks::LOCK_LEASE,
 };
 
+/// What a commit takes out of its transaction's state.
+struct CommitInput {
+    mutations: Vec<Mutation>,
+    locks: HeldRowLocks,
+    guarded_keys: BTreeSet<Bytes>,
+    tracked_reads: Option<Box<TrackedReads>>,
+    spill_state: Option<SpillState>,
+    speculative_read: Option<SpeculativeRead>,
+}
+
 impl Txn {
     /// Commits the writes atomically and durably. Returns the commit timestamp, or the start timestamp if there are no
     /// writes. The transaction has ended, whatever the result.
     pub async fn commit(&self, options: CommitOptions) -> Result<Timestamp, Error> {
+        // A transaction that has spilled commits only locks, so its last writes are spilled too.
         if self.has_spilled() {
             self.spill().await?;
         }
-        let (mut mutations, locks, guarded, tracked, spilled, speculative) = {
-            let mut state = self.inner.state.lock();
-            if std::mem::replace(&mut state.has_ended, true) {
-                return Err(Error::Aborted);
-            }
-            let reads = state.reads.take();
-            let locks = std::mem::take(&mut state.locks);
-            let guarded = std::mem::take(&mut state.guarded_keys);
-            (state.buffer.take(), locks, guarded, reads, state.spill_state.take(), state.speculative_read.clone())
-        };
-        if let Some(read) = speculative {
+        let CommitInput { mut mutations, locks, guarded_keys, tracked_reads, spill_state, speculative_read } =
+            self.take_commit_input()?;
+
+        if let Some(read) = speculative_read {
             // A transaction that has read from a follower (`get_speculative`) may commit only if it holds no locks at
             // all. Writes that it has already sent to the stores count as locks.
-            if spilled.is_some() || !locks.is_empty() {
+            if spill_state.is_some() || !locks.is_empty() {
                 drop(RowLockGuard::new(self, locks));
                 return Err(Error::Conflict { key: read.key });
             }
+
             read.attach(&mut mutations)?;
-            let committed = self.commit_writes(mutations, Vec::new(), None, read.commit_ts, options).await;
-            let client = &self.inner.client.inner;
-            return committed.inspect_err(|_| client.hot_rows.insert(&read.key, client.clock.now()));
-        }
-        if let Some(spilled) = spilled {
-            let ending = RowLockGuard::new(self, locks);
-            let (_, proven) = ending.prepare_mutations(mutations, &guarded);
-            return self.commit_spilled(&spilled, proven, tracked, options).await;
-        }
-        if locks.is_empty() && guarded.is_empty() {
-            return if mutations.is_empty() {
-                Ok(self.inner.start_ts)
-            } else {
-                self.commit_writes(mutations, Vec::new(), tracked, Timestamp::ZERO, options).await
-            };
+            let outcome = self.commit_writes(mutations, Vec::new(), None, read.commit_ts, options).await;
+            if outcome.is_err() {
+                let client = &self.inner.client.inner;
+                client.hot_rows.insert(&read.key, client.clock.now());
+            }
+            return outcome;
         }
 
-        let mut ending = RowLockGuard::new(self, locks);
-        let (mutations, proven) = ending.prepare_mutations(mutations, &guarded);
-        // `shares_keys` is true if all locked but unwritten rows have only KEY SHARE locks, as foreign key checks take.
-        let shares_keys =
-            proven.iter().all(|proof| ending.locks.commit_ts_if_held_in(&proof.key, RowLockMode::Share).is_none());
-        let client = &self.inner.client;
+        if let Some(spill_state) = spill_state {
+            let lock_guard = RowLockGuard::new(self, locks);
+            let (_, unwritten_locks) = lock_guard.prepare_mutations(mutations, &guarded_keys);
+            return self.commit_spilled(&spill_state, unwritten_locks, tracked_reads, options).await;
+        }
+
+        // Without row locks, there is nothing to verify or release.
+        if locks.is_empty() && guarded_keys.is_empty() {
+            if mutations.is_empty() {
+                return Ok(self.inner.start_ts);
+            }
+            return self.commit_writes(mutations, Vec::new(), tracked_reads, Timestamp::ZERO, options).await;
+        }
+
+        let mut lock_guard = RowLockGuard::new(self, locks);
+        let (mutations, unwritten_locks) = lock_guard.prepare_mutations(mutations, &guarded_keys);
+
+        // A transaction that has only locked rows writes nothing. It still fails if it has lost one of its locks.
         if mutations.is_empty() {
-            if let Some(tracked) = tracked {
-                tracked.add_locked(ending.locks.locked_keys());
+            if let Some(tracked_reads) = tracked_reads {
+                tracked_reads.add_locked(lock_guard.locks.locked_keys());
             }
-            if client.lease_start(&proven, LOCK_LEASE).is_none() {
-                Box::pin(client.check_rows(self.inner.start_ts, proven, client.deadline())).await?;
+            let client = &self.inner.client;
+            if client.lease_start(&unwritten_locks, LOCK_LEASE).is_none() {
+                Box::pin(client.check_rows(self.inner.start_ts, unwritten_locks, client.deadline())).await?;
             }
-            ending.release().await;
+            lock_guard.release().await;
             return Ok(self.inner.start_ts);
         }
-        // The commit must follow those of the rows' earlier owners, which may have left no version there.
-        let options = if shares_keys { options } else { CommitOptions { floor: CommitTsFloor::Pd, ..options } };
-        ending.may_still_commit = !proven.is_empty();
-        let committed =
-            self.commit_writes(mutations, proven.clone(), tracked, ending.locks.max_locked_commit_ts(), options).await;
-        ending.may_still_commit &= matches!(committed, Err(Error::CommitUnknown(_)));
-        if committed.is_ok() {
+
+        // A lock above KEY SHARE (which foreign key checks take) needs a new timestamp. The commit must follow those of
+        // the row's earlier owners, which may have left no version there.
+        let has_strong_locks = unwritten_locks
+            .iter()
+            .any(|lock| lock_guard.locks.commit_ts_if_held_in(&lock.key, RowLockMode::Share).is_some());
+        let options = if has_strong_locks { CommitOptions { floor: CommitTsFloor::Pd, ..options } } else { options };
+
+        // Set before the commit, so that the locks also stay if this future is dropped while a prewrite is in flight.
+        lock_guard.may_still_commit = !unwritten_locks.is_empty();
+        let max_locked_commit_ts = lock_guard.locks.max_locked_commit_ts();
+        let outcome =
+            self.commit_writes(mutations, unwritten_locks.clone(), tracked_reads, max_locked_commit_ts, options).await;
+        lock_guard.may_still_commit &= matches!(outcome, Err(Error::CommitUnknown(_)));
+
+        if outcome.is_ok() {
             // The stores release the row locks of written rows when they apply the writes. Only the others are left to
             // release.
-            ending.locks.retain(&proven);
+            lock_guard.locks.retain(&unwritten_locks);
             // Wait for the release, unless only KEY SHARE locks are left. Those rarely block anyone, so save the round
             // trip.
-            if !shares_keys {
-                ending.release().await;
+            if has_strong_locks {
+                lock_guard.release().await;
             }
         }
-        committed
+        outcome
     }
 
+    /// Ends the transaction, and moves its writes, locks and reads out. Fails if it has already ended.
+    fn take_commit_input(&self) -> Result<CommitInput, Error> {
+        let mut state = self.state()?;
+        state.has_ended = true;
+        Ok(CommitInput {
+            mutations: state.buffer.take(),
+            locks: std::mem::take(&mut state.locks),
+            guarded_keys: std::mem::take(&mut state.guarded_keys),
+            tracked_reads: state.reads.take(),
+            spill_state: state.spill_state.take(),
+            speculative_read: state.speculative_read.clone(),
+        })
+    }
+
+    /// Chooses the lower bound of the commit timestamp and the protection of `unwritten_locks`, and runs the commit.
+    /// `max_locked_commit_ts` is the newest version that the transaction has seen under a row lock.
     fn commit_writes(
         &self,
         mut mutations: Vec<Mutation>,
-        proven: Vec<LockToVerify>,
+        unwritten_locks: Vec<LockToVerify>,
         tracked: Option<Box<TrackedReads>>,
-        newest: Timestamp,
+        max_locked_commit_ts: Timestamp,
         options: CommitOptions,
     ) -> BoxFuture<'_, Result<Timestamp, Error>> {
         Box::pin(async move {
             let client = self.inner.client.clone();
             let start_ts = self.inner.start_ts;
-            let reads = SerializableReads::new(self, tracked, &mutations, &proven);
+            let reads = SerializableReads::new(self, tracked, &mutations, &unwritten_locks);
             let start_snapshot = self.set_conflict_check_ts(&mut mutations).await?;
+
             // The commit needs a new timestamp from PD if the transaction has read at a snapshot later than `start_ts`.
             // It also needs one if it writes a row from `guard_rows`, to commit after the row's earlier KEY SHARE
             // holders. The validation of a speculative statement has made sure of both.
             let is_validated = self.inner.state.lock().start_snapshot.is_some();
-            let renewed = self.inner.has_renewed_snapshot.load(Ordering::Relaxed)
+            let needs_new_ts = self.inner.has_renewed_snapshot.load(Ordering::Relaxed)
                 || (!is_validated && mutations.iter().any(|write| write.guard.is_some()));
             // A locked row with a version newer than `start_ts` also requires a new timestamp from PD. Simply
             // committing one above that version could run ahead of PD's clock, and later snapshots would then miss the
             // commit.
-            let followed = newest > start_snapshot;
-            let needs_pd = options.floor == CommitTsFloor::Pd || renewed || followed || reads.keeps_commit_order();
-            let uses_leases = reads.spans.is_empty() && client.can_lease(&proven);
+            let has_locked_newer_row = max_locked_commit_ts > start_snapshot;
+            let needs_pd = options.floor == CommitTsFloor::Pd
+                || needs_new_ts
+                || has_locked_newer_row
+                || reads.keeps_commit_order();
+
+            // Leases spare the commit a check of its row locks after the prewrites.
+            let uses_leases = reads.spans.is_empty() && client.can_lease(&unwritten_locks);
             // A lease is at least one round trip old. It must last for one more, or for two if PD is asked first.
             let max_age = if needs_pd { LOCK_LEASE / 4 } else { LOCK_LEASE * 2 / 5 };
             let lease_start = client
-                .lease_start(&proven, max_age)
+                .lease_start(&unwritten_locks, max_age)
                 .filter(|_| uses_leases && client.leaders_with_unknown_clock(&mutations).is_empty());
-            let are_locks_safe = proven.is_empty() || lease_start.is_some();
+            let are_locks_safe = unwritten_locks.is_empty() || lease_start.is_some();
+
+            // The leader can ask PD in place of this client, which saves a round trip.
             if needs_pd && reads.tracked.is_none() && are_locks_safe && client.leader_should_ask_pd(&mutations) {
-                let job = self.commit_job(mutations, proven, reads, start_snapshot.max(newest), options);
+                let job = self.commit_job(
+                    mutations,
+                    unwritten_locks,
+                    reads,
+                    start_snapshot.max(max_locked_commit_ts),
+                    options,
+                );
                 let lock_lease_end = lease_start.map(|start| start + LOCK_LEASE);
                 return Box::pin(commit::run(CommitJob { leader_takes_floor: true, lock_lease_end, ..job })).await;
             }
-            let floor = async {
-                Ok(if needs_pd {
-                    (client.store_read_counts(), client.timestamp().await?)
-                } else {
-                    (self.inner.store_read_counts.clone(), start_snapshot)
-                })
+
+            // The request to PD and the renewal of the leases share one round trip.
+            let fetch_floor = async {
+                if !needs_pd {
+                    return Ok((self.inner.store_read_counts.clone(), start_snapshot));
+                }
+                // The read counts must be older than the timestamp (`newest.rs`).
+                let known_reads = client.store_read_counts();
+                Ok((known_reads, client.timestamp().await?))
             };
-            let lease_start = async {
+            let renew_leases = async {
                 if uses_leases && lease_start.is_none() {
-                    Box::pin(client.renew_leases(start_ts, &proven, &mutations)).await.map(Some)
+                    Box::pin(client.renew_leases(start_ts, &unwritten_locks, &mutations)).await.map(Some)
                 } else {
                     Ok(lease_start)
                 }
             };
-            let ((known_reads, floor), lease_start) = try_join(floor, lease_start).await?;
-            let fresh = (floor > start_ts && floor > newest).then_some(floor);
-            let reads = SerializableReads { fresh_ts: fresh, max_locked_commit_ts: newest, ..reads };
-            let floor = floor.max(newest);
+            let ((known_reads, floor), lease_start) = try_join(fetch_floor, renew_leases).await?;
+
+            let fresh_ts = (floor > start_ts && floor > max_locked_commit_ts).then_some(floor);
+            let reads = SerializableReads { fresh_ts, max_locked_commit_ts, ..reads };
+            let floor = floor.max(max_locked_commit_ts);
             buffer::set_covered_check_ts(&mut mutations, floor);
             let lock_lease_end = lease_start.map(|start| start + LOCK_LEASE);
-            let job = self.commit_job(mutations, proven, reads, floor, options);
+
+            let job = self.commit_job(mutations, unwritten_locks, reads, floor, options);
             Box::pin(commit::run(CommitJob { lock_lease_end, known_reads, ..job })).await
         })
     }
@@ -174,7 +228,7 @@ impl Txn {
     pub(super) fn commit_job(
         &self,
         mutations: Vec<Mutation>,
-        proven: Vec<LockToVerify>,
+        unwritten_locks: Vec<LockToVerify>,
         reads: SerializableReads,
         floor: Timestamp,
         options: CommitOptions,
@@ -183,6 +237,7 @@ impl Txn {
         // The TTL counts from the start timestamp, which is older than the transaction if it was prefetched.
         let age =
             std::time::Duration::from_millis(floor.physical_ms().saturating_sub(self.inner.start_ts.physical_ms()));
+
         CommitJob {
             ttl: client.inner.config.lock_ttl_for(mutations.len())
                 + client.inner.clock.now().since(self.inner.started_at).max(age),
@@ -191,7 +246,7 @@ impl Txn {
             commit_ts_floor: floor,
             max_commit_ts: options.max_commit_ts,
             mutations,
-            locks_to_verify: proven,
+            locks_to_verify: unwritten_locks,
             lock_lease_end: None,
             leader_takes_floor: false,
             reads,
@@ -212,6 +267,7 @@ impl Txn {
             state.buffer.take();
             std::mem::take(&mut state.locks)
         };
+
         if !locks.is_empty() {
             drop(RowLockGuard::new(self, locks));
         }
@@ -245,30 +301,31 @@ impl<'a> RowLockGuard<'a> {
     }
 
     /// Prepares the mutations of locked rows for the prewrite. Each will conflict only with versions newer than the one
-    /// seen under its lock (`seen_ts`). For rows in `guarded`, the prewrite will also verify the lock (`guard`).
+    /// seen under its lock (`seen_ts`). For rows in `guarded_keys`, the prewrite will also verify the lock (`guard`).
     ///
     /// Returns the mutations, and the locks of the unwritten rows, which the commit must verify separately.
     fn prepare_mutations(
         &self,
         mut mutations: Vec<Mutation>,
-        guarded: &BTreeSet<Bytes>,
+        guarded_keys: &BTreeSet<Bytes>,
     ) -> (Vec<Mutation>, Vec<LockToVerify>) {
-        let trusting = self.txn.inner.client.inner.config.plant.has(Planted::TrustRowLocks);
+        let trusts_locks = self.txn.inner.client.has_planted_bug(Planted::TrustRowLocks);
         for mutation in &mut mutations {
-            if let Some(seen) = self.locks.commit_ts_at_lock(&mutation.key) {
-                // `seen` is zero if the row had no version when it was locked. Send 1 then, because the store reads a
-                // `seen_ts` of zero as "use `start_ts`".
-                mutation.seen_ts = if trusting { u64::MAX } else { seen.0.max(1) };
+            if let Some(seen_ts) = self.locks.commit_ts_at_lock(&mutation.key) {
+                // `seen_ts` is zero if the row had no version when it was locked. Send 1 then, because the store reads
+                // a `seen_ts` of zero as "use `start_ts`".
+                mutation.seen_ts = if trusts_locks { u64::MAX } else { seen_ts.0.max(1) };
             }
-            if guarded.contains(&mutation.key) {
-                let place = self.locks.lock_to_verify(&mutation.key).scope;
-                mutation.guard = Some(place.map(RowLockPlace::from).unwrap_or_default());
+            if guarded_keys.contains(&mutation.key) {
+                let scope = self.locks.lock_to_verify(&mutation.key).scope;
+                mutation.guard = Some(scope.map(RowLockPlace::from).unwrap_or_default());
             }
         }
-        let written = |key: &Bytes| mutations.binary_search_by(|mutation| mutation.key.cmp(key)).is_ok();
-        let proofs =
-            self.locks.locked_keys().filter(|key| !written(key)).map(|key| self.locks.lock_to_verify(key)).collect();
-        (mutations, proofs)
+
+        let is_written = |key: &Bytes| mutations.binary_search_by(|mutation| mutation.key.cmp(key)).is_ok();
+        let unwritten_keys = self.locks.locked_keys().filter(|key| !is_written(key));
+        let unwritten_locks = unwritten_keys.map(|key| self.locks.lock_to_verify(key)).collect();
+        (mutations, unwritten_locks)
     }
 }
 

@@ -88,40 +88,46 @@ impl HeldRowLocks {
                     }
                 }
                 None => {
-                    let at = self.requested_count;
+                    let request_index = self.requested_count;
                     self.requested_count += 1;
-                    self.rows.insert(
-                        key.clone(),
-                        HeldRowLock {
-                            mode,
-                            commit_ts_at_lock: None,
-                            scope: None,
-                            store,
-                            request_index: at,
-                            has_row: false,
-                            lease_start: None,
-                        },
-                    );
-                    self.order.insert(at, key.clone());
+                    let row = HeldRowLock {
+                        mode,
+                        commit_ts_at_lock: None,
+                        scope: None,
+                        store,
+                        request_index,
+                        has_row: false,
+                        lease_start: None,
+                    };
+                    self.rows.insert(key.clone(), row);
+                    self.order.insert(request_index, key.clone());
                 }
             }
         }
     }
 
-    /// Records that a row lock was granted. `seen` is the commit timestamp of the row's newest version.
+    /// Records that a row lock was granted. `commit_ts` is the commit timestamp of the row's newest version.
     ///
     /// Returns `false` if the transaction had locked the row before and the row has changed since, which means that the
     /// lock was lost. A KEY SHARE lock is exempt, because it lets other transactions update the row.
-    pub(crate) fn record_grant(&mut self, key: &Bytes, mode: RowLockMode, seen: Timestamp, place: LockScope) -> bool {
+    pub(crate) fn record_grant(
+        &mut self,
+        key: &Bytes,
+        mode: RowLockMode,
+        commit_ts: Timestamp,
+        scope: LockScope,
+    ) -> bool {
         let Some(row) = self.rows.get_mut(key) else { return true };
-        row.scope.get_or_insert(place);
+        row.scope.get_or_insert(scope);
+
         if row.mode == RowLockMode::KeyShare {
             row.mode = mode.max(row.mode);
-            row.commit_ts_at_lock = Some(seen);
+            row.commit_ts_at_lock = Some(commit_ts);
             return true;
         }
+
         row.mode = row.mode.max(mode);
-        *row.commit_ts_at_lock.get_or_insert(seen) == seen
+        *row.commit_ts_at_lock.get_or_insert(commit_ts) == commit_ts
     }
 
     /// Completes [`Self::record_grant`]. A lease counts only in the region and term of the row's first grant.
@@ -183,8 +189,8 @@ impl HeldRowLocks {
         self.rows.values().filter_map(|row| row.commit_ts_at_lock).max().unwrap_or(Timestamp::ZERO)
     }
 
-    /// Returns the number of lock requests so far. Pass it to [`HeldRowLocks::take_since`] to get the locks requested after
-    /// this point.
+    /// Returns the number of lock requests so far. Pass it to [`HeldRowLocks::take_since`] to get the locks requested
+    /// after this point.
     pub(crate) fn request_count(&self) -> usize {
         self.requested_count
     }
@@ -199,10 +205,11 @@ impl HeldRowLocks {
     /// Undoes the lock upgrades made since `place`, an earlier result of `request_count`, for a rollback to a
     /// savepoint. Returns the downgrade request, which the caller must send to the stores.
     pub(crate) fn downgrade_since(&mut self, place: usize) -> Downgrade {
-        let later = self.upgrades.iter().filter(|(_, at)| **at >= place);
-        let mut earlier_modes = Vec::from_iter(later.map(|(upgrade, _)| upgrade.clone()));
+        let later_upgrades = self.upgrades.iter().filter(|(_, request_index)| **request_index >= place);
+        let mut earlier_modes = Vec::from_iter(later_upgrades.map(|(upgrade, _)| upgrade.clone()));
+        // A row's upgrades are sorted by mode, so this keeps its weakest one.
         earlier_modes.dedup_by(|stronger, weakest| stronger.0 == weakest.0);
-        self.upgrades.retain(|_, at| *at < place);
+        self.upgrades.retain(|_, request_index| *request_index < place);
         self.downgrade(earlier_modes)
     }
 
@@ -228,21 +235,21 @@ impl HeldRowLocks {
     /// Removes those locks on `keys` that were first requested since `place`, an earlier result of `request_count`.
     /// Returns the removed keys, grouped by store.
     pub(crate) fn take_keys_since(&mut self, keys: &[Bytes], place: usize) -> BTreeMap<StoreId, Vec<Bytes>> {
-        let since = |key: &&Bytes| self.rows.get(*key).is_some_and(|row| row.request_index >= place);
-        let keys: Vec<Bytes> = keys.iter().filter(since).cloned().collect();
+        let is_later = |key: &&Bytes| self.rows.get(*key).is_some_and(|row| row.request_index >= place);
+        let keys: Vec<Bytes> = keys.iter().filter(is_later).cloned().collect();
         self.take_keys(&keys)
     }
 
     /// Removes the held or requested locks on `keys`, and returns their keys grouped by store.
     pub(crate) fn take_keys<'k>(&mut self, keys: impl IntoIterator<Item = &'k Bytes>) -> BTreeMap<StoreId, Vec<Bytes>> {
-        let mut taken: BTreeMap<StoreId, Vec<Bytes>> = BTreeMap::new();
+        let mut keys_by_store: BTreeMap<StoreId, Vec<Bytes>> = BTreeMap::new();
         for key in keys {
             if let Some(store) = self.remove(key) {
                 self.forbid_lease(key);
-                taken.entry(store).or_default().push(key.clone());
+                keys_by_store.entry(store).or_default().push(key.clone());
             }
         }
-        taken
+        keys_by_store
     }
 
     /// Returns the number of row locks held or requested. Shared locks that were merged to save memory do not count.
@@ -267,11 +274,11 @@ impl HeldRowLocks {
     pub(crate) fn shared_lock_groups(&self) -> Vec<(RowLockMode, LockScope, Vec<Bytes>)> {
         let mut groups = BTreeMap::new();
         for (key, row) in self.granted_rows().filter(|(key, _)| !self.is_anchor(key)) {
-            if let Some(place) =
-                row.scope.filter(|_| row.mode <= RowLockMode::Share && row.commit_ts_at_lock > Some(Timestamp::ZERO))
-            {
-                let group = groups.entry((row.mode, place.region, place.term)).or_insert((row.mode, place, Vec::new()));
-                group.2.push(key.clone());
+            let is_packable = row.mode <= RowLockMode::Share && row.commit_ts_at_lock > Some(Timestamp::ZERO);
+            if is_packable && let Some(scope) = row.scope {
+                let (_, _, keys) =
+                    groups.entry((row.mode, scope.region, scope.term)).or_insert((row.mode, scope, Vec::new()));
+                keys.push(key.clone());
             }
         }
         groups.into_values().collect()
@@ -294,17 +301,23 @@ impl HeldRowLocks {
 
     /// Replaces the row locks of `keys` by a single lock on the synthetic key `anchor`. The new lock counts as being as
     /// old as the oldest one that it replaces, so that a rollback to a savepoint releases no row too early.
-    pub(crate) fn replace_with_pack(&mut self, anchor: Bytes, keys: &[Bytes], place: LockScope) {
+    pub(crate) fn replace_with_pack(&mut self, anchor: Bytes, keys: &[Bytes], scope: LockScope) {
         let rows = || keys.iter().filter_map(|key| self.rows.get(key));
         let oldest = rows().map(|row| row.request_index).min();
-        let seen = rows().filter_map(|row| row.commit_ts_at_lock).max();
-        let (Some(at), [first, .., last], Some(row)) = (oldest, keys, self.rows.get_mut(&anchor)) else { return };
+        let commit_ts_at_lock = rows().filter_map(|row| row.commit_ts_at_lock).max();
+        let (Some(request_index), [first, .., last], Some(row)) = (oldest, keys, self.rows.get_mut(&anchor)) else {
+            return;
+        };
+
         self.order.remove(&row.request_index);
-        row.request_index = at;
-        row.commit_ts_at_lock = seen;
-        row.scope = Some(place);
-        keys.iter().for_each(|key| _ = self.remove(key));
-        self.order.insert(at, anchor.clone());
+        row.request_index = request_index;
+        row.commit_ts_at_lock = commit_ts_at_lock;
+        row.scope = Some(scope);
+
+        for key in keys {
+            self.remove(key);
+        }
+        self.order.insert(request_index, anchor.clone());
         self.packs.insert(anchor, KeyRange::new(first.to_vec(), [last, &[0][..]].concat()));
     }
 
@@ -319,9 +332,9 @@ impl HeldRowLocks {
         }
     }
 
-    /// Forgets all row locks except those in the sorted list `proofs`. Nothing is released at the stores.
-    pub(crate) fn retain(&mut self, proofs: &[LockToVerify]) {
-        let stays = |key: &Bytes| proofs.binary_search_by(|proof| proof.key.cmp(key)).is_ok();
+    /// Forgets all row locks except those in the sorted list `locks`. Nothing is released at the stores.
+    pub(crate) fn retain(&mut self, locks: &[LockToVerify]) {
+        let stays = |key: &Bytes| locks.binary_search_by(|lock| lock.key.cmp(key)).is_ok();
         self.rows.retain(|key, _| stays(key));
         self.order.retain(|_, key| stays(key));
         self.packs.retain(|key, _| stays(key));
@@ -367,9 +380,11 @@ mod tests {
         held_rows.record_request(&[key("a"), key("b")], RowLockMode::Share, STORE);
         assert!(held_rows.record_grant(&key("a"), RowLockMode::Share, Timestamp(5), PLACE));
         held_rows.cancel_request(&key("b"));
+
         let place = held_rows.request_count();
         held_rows.record_request(&[key("a"), key("c")], RowLockMode::Update, STORE);
         assert!(held_rows.record_grant(&key("a"), RowLockMode::Update, Timestamp(5), PLACE));
+
         assert_eq!(held_rows.take_since(place), BTreeMap::from([(STORE, vec![key("c")])]));
         assert_eq!(
             (held_rows.commit_ts_if_held_in(&key("a"), RowLockMode::Update), held_rows.commit_ts_at_lock(&key("b"))),

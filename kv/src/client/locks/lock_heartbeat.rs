@@ -35,10 +35,11 @@ impl Client {
         if lock_heartbeat.running.swap(true, Ordering::SeqCst) {
             return;
         }
+
         let inner = std::sync::Arc::downgrade(&self.inner);
         let clock = self.inner.clock.clone();
         let pause = self.inner.config.lock_ttl / 3;
-        let keep = async move {
+        let heartbeats = async move {
             loop {
                 clock.sleep(pause).await;
                 let Some(inner) = inner.upgrade() else { return };
@@ -48,7 +49,7 @@ impl Client {
                 }
             }
         };
-        self.inner.spawn.spawn(keep.boxed());
+        self.inner.spawn.spawn(heartbeats.boxed());
     }
 
     /// Stops the keep-alives for a transaction that no longer has row locks.
@@ -58,23 +59,26 @@ impl Client {
 
     /// Sends keep-alives to all stores that hold row locks of this client. Returns `false` if no transaction is left.
     fn send_lock_heartbeats(&self) -> bool {
-        let mut stores: BTreeMap<(StoreId, u64), Vec<u64>> = BTreeMap::new();
+        let mut owners_by_store_and_ttl: BTreeMap<(StoreId, u64), Vec<u64>> = BTreeMap::new();
         {
             let mut owners = self.inner.lock_heartbeat.owners.lock();
             owners.retain(|start_ts, txn| {
                 let Some(txn) = txn.upgrade() else { return false };
                 let ttl_ms = txn.lock_ttl().as_millis() as u64;
-                txn.lock_stores()
-                    .into_iter()
-                    .for_each(|store| stores.entry((store, ttl_ms)).or_default().push(start_ts.0));
+                for store in txn.lock_stores() {
+                    owners_by_store_and_ttl.entry((store, ttl_ms)).or_default().push(start_ts.0);
+                }
                 true
             });
+
+            // The flag is cleared under the lock, so a transaction that registers later starts a new task.
             if owners.is_empty() {
                 self.inner.lock_heartbeat.running.store(false, Ordering::SeqCst);
                 return false;
             }
         }
-        for ((store, ttl_ms), owners) in stores {
+
+        for ((store, ttl_ms), owners) in owners_by_store_and_ttl {
             for owners in owners.chunks(MAX_OWNERS) {
                 let request = RowLocksRequest {
                     action: RowLocksAction::Keep as i32,

@@ -55,6 +55,7 @@ impl Client {
 
     /// Returns the start of the oldest lease of `locks`, if each has one that is younger than `max_age`.
     pub(crate) fn lease_start(&self, locks: &[LockToVerify], max_age: Duration) -> Option<Instant> {
+        // `None` is the least value, so one lock without a lease gives no start.
         let start = locks.iter().map(|lock| lock.lease_start.filter(|_| lock.is_leasable)).min()??;
         (self.inner.clock.now().since(start) < max_age).then_some(start)
     }
@@ -78,9 +79,12 @@ impl Client {
     ) -> Result<Instant, Error> {
         let ping = RowLocksRequest { action: RowLocksAction::Keep as i32, ..RowLocksRequest::default() };
         let stores = self.leaders_with_unknown_clock(mutations);
+
+        // The leases count from before the requests, so they end here no later than at the stores.
         let start = self.inner.clock.now();
         let pings = join_all(Vec::from_iter(stores.into_iter().map(|store| self.send_and_wait(store, ping.clone()))));
-        join(self.check_rows(start_ts, locks.to_vec(), self.deadline()), pings).await.0.map(|()| start)
+        let (lock_check, _) = join(self.check_rows(start_ts, locks.to_vec(), self.deadline()), pings).await;
+        lock_check.map(|()| start)
     }
 
     /// Sends the result of [`crate::Service::lock_lease_handover`] to the region's new leader, and waits up to a second

@@ -33,12 +33,13 @@ impl Txn {
     pub(in crate::client) async fn pack_shared_locks(&self) -> Result<(), Error> {
         let client = self.client();
         let groups = self.state()?.locks.shared_lock_groups();
-        for (mode, place, keys) in groups {
+        for (mode, scope, keys) in groups {
             if let (RowLockMode::Share, Some(reads)) = (mode, &self.state()?.reads) {
                 reads.add_locked(keys.iter());
             }
-            let count = PACK_BYTES.div_ceil(1 + keys.iter().map(Bytes::len).max().unwrap_or(0));
-            for keys in keys.chunks(count).filter(|keys| keys.len() > 1) {
+
+            let keys_per_pack = PACK_BYTES.div_ceil(1 + keys.iter().map(Bytes::len).max().unwrap_or(0));
+            for keys in keys.chunks(keys_per_pack).filter(|keys| keys.len() > 1) {
                 let anchor = self.state()?.locks.request_anchor(&keys[0], self.start_ts());
                 let request = || {
                     Body::RowLocks(RowLocksRequest {
@@ -46,14 +47,16 @@ impl Txn {
                         action: RowLocksAction::Pack as i32,
                         keys: std::iter::once(&anchor).chain(keys).cloned().collect(),
                         mode: mode as i32,
-                        granted: Some(place.into()),
+                        granted: Some(scope.into()),
                         ..RowLocksRequest::default()
                     })
                 };
-                if is_held(client.call(&anchor, client.deadline(), request).await?.1)? {
-                    self.state()?.locks.replace_with_pack(anchor, keys, place)
+
+                let (_, reply) = client.call(&anchor, client.deadline(), request).await?;
+                if is_held(reply)? {
+                    self.state()?.locks.replace_with_pack(anchor, keys, scope);
                 } else {
-                    self.state()?.locks.cancel_request(&anchor)
+                    self.state()?.locks.cancel_request(&anchor);
                 }
             }
         }
@@ -76,13 +79,16 @@ impl Client {
             let granted = anchor.scope.map(Into::into);
             Body::RowLocks(RowLocksRequest { start_ts: start_ts.0, action, granted, ..RowLocksRequest::default() })
         };
+
         loop {
             let (part, reply) = self.call_clipped(&rest, false, ReadSource::Leader, deadline, request).await?;
-            match is_held(reply)? {
-                false => return Err(Error::Conflict { key: part.start }),
-                true if part.end == rest.end => return Ok(()),
-                true => rest.start = part.end,
+            if !is_held(reply)? {
+                return Err(Error::Conflict { key: part.start });
             }
+            if part.end == rest.end {
+                return Ok(());
+            }
+            rest.start = part.end;
         }
     }
 }

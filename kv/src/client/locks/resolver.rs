@@ -62,13 +62,14 @@ impl LockResolveState {
         }
     }
 
-    /// Creates the `LockResolveState` for clearing all locks of a range. It resolves each transaction's locks in batches.
+    /// Creates the `LockResolveState` for clearing all locks of a range. It resolves each transaction's locks in
+    /// batches.
     pub(crate) fn on_range() -> Self {
         LockResolveState { max_neighbour_locks: SWEEP, ..Self::on_keys() }
     }
 
-    /// Creates the `LockResolveState` for a write of a few keys. The write does not wait for a large transaction that has
-    /// written its locks before COMMIT, but fails with a conflict.
+    /// Creates the `LockResolveState` for a write of a few keys. The write does not wait for a large transaction that
+    /// has written its locks before COMMIT, but fails with a conflict.
     pub(crate) fn for_point_write() -> Self {
         LockResolveState { yields_to_large_txn: true, ..Self::on_keys() }
     }
@@ -152,8 +153,9 @@ impl Client {
     ) -> Result<TxnOutcome, Error> {
         let start_ts = Timestamp(lock.start_ts);
         let now = self.timestamp().await?;
-        let expired = now.physical_ms() >= start_ts.physical_ms().saturating_add(lock.ttl_ms);
-        self.check_txn_status(&lock.primary, start_ts, now, read_ts, expired, deadline).await
+        let is_expired = now.physical_ms() >= start_ts.physical_ms().saturating_add(lock.ttl_ms);
+        // A missing primary may still be on its way. It is rolled back only once this lock has expired.
+        self.check_txn_status(&lock.primary, start_ts, now, read_ts, is_expired, deadline).await
     }
 
     /// Asks the region of a transaction's primary key for the transaction's status. If its TTL has expired at `now`,
@@ -177,6 +179,7 @@ impl Client {
                 rollback_if_absent,
             })
         };
+
         let (_, reply) = self.call(primary, deadline, request).await?;
         let Some(kv_response::Body::CheckTxn(check)) = reply.response.body else {
             return Err(wrong_answer("transaction check"));
@@ -187,6 +190,7 @@ impl Client {
                 other => Err(unexpected_key_error(other)),
             };
         }
+
         match check.outcome {
             Some(Outcome::CommitTs(ts)) => Ok(TxnOutcome::Committed(Timestamp(ts))),
             Some(Outcome::RolledBack(_)) => Ok(TxnOutcome::RolledBack),
@@ -205,24 +209,25 @@ impl Client {
         lock: AsyncLock,
         deadline: Deadline,
     ) -> Result<TxnOutcome, Error> {
-        let alone = self.inner.config.plant.has(Planted::CheckOnlyPrimary);
-        let others = if alone { Vec::new() } else { lock.secondaries };
-        let committed_at = self.check_secondary_locks(others, start_ts, deadline).await?;
-        let Some(commit_ts) = committed_at.map(|ts| ts.max(Timestamp(lock.min_commit_ts))) else {
+        let skips_secondaries = self.has_planted_bug(Planted::CheckOnlyPrimary);
+        let secondaries = if skips_secondaries { Vec::new() } else { lock.secondaries };
+        let secondaries_ts = self.check_secondary_locks(secondaries, start_ts, deadline).await?;
+        let Some(commit_ts) = secondaries_ts.map(|ts| ts.max(Timestamp(lock.min_commit_ts))) else {
             return self.roll_back_primary(primary, start_ts, deadline).await;
         };
+
+        // The primary has the last word: another client may have recorded an outcome there first.
         let request = || {
-            let keys = vec![primary.clone()];
-            let primary = primary.clone();
             Body::Commit(CommitRequest {
-                keys,
+                keys: vec![primary.clone()],
                 start_ts: start_ts.0,
                 commit_ts: commit_ts.0,
-                primary,
+                primary: primary.clone(),
                 is_decided: false,
             })
         };
         let (_, reply) = self.call(primary, deadline, request).await?;
+
         let Some(kv_response::Body::Commit(response)) = reply.response.body else { return Err(wrong_answer("commit")) };
         match response.error.map(KeyErrorClass::from) {
             None => Ok(TxnOutcome::Committed(Timestamp(response.commit_ts))),
@@ -242,13 +247,15 @@ impl Client {
         let mut commit_ts = Timestamp::ZERO;
         let mut backoff = Backoff::ROUTING;
         keys.sort_unstable();
+
         while let Some(first) = keys.first() {
             let route = self.locate(first, deadline).await?;
-            let here = keys.partition_point(|key| route.region.range.contains(key));
-            let request = CheckSecondariesRequest { start_ts: start_ts.0, keys: keys[..here].to_vec() };
+            let keys_in_region = keys.partition_point(|key| route.region.range.contains(key));
+            let request = CheckSecondariesRequest { start_ts: start_ts.0, keys: keys[..keys_in_region].to_vec() };
             let attempt =
                 self.send_once(&route, Body::CheckSecondaries(request), backoff.attempt_timeout(), deadline).await;
             let Some(reply) = self.finish_attempt(attempt, &mut backoff, deadline).await? else { continue };
+
             let Some(kv_response::Body::CheckSecondaries(check)) = reply.response.body else {
                 return Err(wrong_answer("check of secondaries"));
             };
@@ -261,7 +268,7 @@ impl Client {
                 Some(Found::RolledBack(_)) => return Ok(None),
                 None => return Err(wrong_answer("check of secondaries")),
             }
-            keys.drain(..here);
+            keys.drain(..keys_in_region);
         }
         Ok(Some(commit_ts))
     }
@@ -293,8 +300,8 @@ impl Client {
         neighbours: u32,
         deadline: Deadline,
     ) -> Result<(), Error> {
-        let dropped = self.inner.config.plant.has(Planted::DropSecondaryCommit);
-        let commit_ts = if dropped { Timestamp::ZERO } else { commit_ts };
+        let commit_ts = if self.has_planted_bug(Planted::DropSecondaryCommit) { Timestamp::ZERO } else { commit_ts };
+
         let request = || {
             let keys = vec![lock.key.clone()];
             Body::Resolve(ResolveRequest {
@@ -305,12 +312,14 @@ impl Client {
                 range: None,
             })
         };
+
         let (_, reply) = self.call(&lock.key, deadline, request).await?;
-        match reply.response.body {
-            Some(kv_response::Body::Resolve(resolve)) => {
-                resolve.error.map_or(Ok(()), |e| Err(unexpected_key_error(KeyErrorClass::from(e))))
-            }
-            _ => Err(wrong_answer("resolve")),
+        let Some(kv_response::Body::Resolve(response)) = reply.response.body else {
+            return Err(wrong_answer("resolve"));
+        };
+        match response.error {
+            Some(error) => Err(unexpected_key_error(KeyErrorClass::from(error))),
+            None => Ok(()),
         }
     }
 }

@@ -146,10 +146,14 @@ impl Txn {
                 RowLockMode::KeyWrite => Some(RowLockMode::Update),
                 _ => None,
             };
+
             if let Some(log) = &mut state.speculation {
-                let locks = log.locks.iter_mut().filter(|lock| keys.contains(&lock.key));
-                return locks.for_each(|lock| lock.mode = weaker(lock.mode).unwrap_or(lock.mode));
+                for lock in log.locks.iter_mut().filter(|lock| keys.contains(&lock.key)) {
+                    lock.mode = weaker(lock.mode).unwrap_or(lock.mode);
+                }
+                return;
             }
+
             let rows =
                 Vec::from_iter(keys.into_iter().filter_map(|key| Some((key.clone(), weaker(state.locks.mode(key)?)?))));
             state.locks.downgrade(rows)
@@ -189,6 +193,7 @@ impl Txn {
                 Err(error) => return error,
             };
             let Some(store) = store else { return Error::Aborted };
+
             let header = RequestHeader { deadline_ms: AWAIT.as_millis() as u64, ..RequestHeader::default() };
             let request = RowLocksRequest {
                 start_ts: self.start_ts().0,
@@ -200,6 +205,7 @@ impl Txn {
                 ..RowLocksRequest::default()
             };
             let request = KvRequest { header: Some(header), body: Some(Body::RowLocks(request)) };
+
             let answer = client.inner.rpc.call(store, request).await.map(|reply| reply.response.body);
             match answer {
                 Ok(Some(kv_response::Body::RowLocks(answer))) => {
@@ -251,17 +257,21 @@ impl Txn {
                 }
                 return Ok(vec![LockedRow::default(); keys.len()]);
             }
+
             let needs_several_rounds =
                 !parents.is_empty() || (keys.len() > 1 && keys.iter().any(|key| self.client().is_remote(key)));
-            let mut rows =
-                if needs_several_rounds && let Some(rows) = Box::pin(self.try_lock_all(keys, lock, parents)).await? {
-                    rows
-                } else {
-                    self.lock_any_order(keys, keys.to_vec(), lock, None).await?
-                };
+            let rows_in_one_round =
+                if needs_several_rounds { Box::pin(self.try_lock_all(keys, lock, parents)).await? } else { None };
+            let mut rows = match rows_in_one_round {
+                Some(rows) => rows,
+                None => self.lock_any_order(keys, keys.to_vec(), lock, None).await?,
+            };
+
             let state = self.state()?;
             for (key, row) in keys.iter().zip(&mut rows) {
-                row.value.take_if(|_| !state.buffer.is_inserted(key));
+                if !state.buffer.is_inserted(key) {
+                    row.value = None;
+                }
             }
             Ok(rows)
         })
@@ -279,11 +289,13 @@ impl Txn {
         let lock = RowLock { on_locked: OnLocked::Skip, ..lock.clone() };
         let key_share = RowLock { mode: RowLockMode::KeyShare, absent: false, ..lock.clone() };
         let parents = Vec::from_iter(parents.iter().filter(|key| self.own(key).is_none()).cloned());
+
         let (rows, parent_rows) = try_join(
             self.lock_any_order(keys, keys.to_vec(), &lock, None),
             self.lock_any_order(&parents, parents.clone(), &key_share, None),
         )
         .await?;
+
         if rows.iter().chain(&parent_rows).all(|row| !row.skipped) {
             return Ok(Some(rows));
         }
@@ -301,14 +313,12 @@ impl Txn {
         lock: &'a RowLock,
     ) -> BoxFuture<'a, Result<(Bytes, LockedRow), Error>> {
         Box::pin(async move {
-            while let RowStatus::Moved { key: new_key, at } = row.fate {
-                row = self
-                    .lock_with_snapshot(std::slice::from_ref(&new_key), lock, Some(at))
-                    .await?
-                    .pop()
-                    .unwrap_or_default();
+            while let RowStatus::Moved { key: new_key, at: moved_at } = row.fate {
+                let mut rows = self.lock_with_snapshot(std::slice::from_ref(&new_key), lock, Some(moved_at)).await?;
+                row = rows.pop().unwrap_or_default();
                 key = new_key;
             }
+
             if row.fate != RowStatus::Same {
                 row.value = None;
                 row.own_change = OwnChange::None;
@@ -317,6 +327,8 @@ impl Txn {
         })
     }
 
+    /// Locks `keys`, and returns their rows with the transaction's own writes applied. A row's fate is reported since
+    /// `snapshot`.
     async fn lock_with_snapshot(
         &self,
         keys: &[Bytes],
@@ -330,18 +342,26 @@ impl Txn {
             for key in keys {
                 let write = state.newest_write(key);
                 let version = write.as_ref().and_then(|_| state.locks.commit_ts_if_held_in(key, lock.mode));
+                // A row that is written and locked needs no request, unless it has changed since the snapshot.
                 if version.is_none_or(|version| snapshot.is_some_and(|snapshot| version > snapshot)) {
                     requested_keys.push(key.clone());
                 }
                 own_writes.push(write.map(|write| (write, version, state.reinserted_keys.contains_key(key))));
             }
         }
+
         let mut rows = self.lock_any_order(keys, requested_keys, lock, snapshot).await?;
         self.check_unlocked_inserts(keys, &rows)?;
+
+        // Bulk-loaded versions do not show which keys have changed since the transaction's own snapshot.
         if let Some(substitute) = &self.substitute {
-            let newer = rows.iter_mut().zip(keys).filter(|(_, key)| substitute.newer_keys().contains(*key));
-            newer.for_each(|(row, _)| row.commit_ts = row.commit_ts.max(substitute.ts.next()));
+            for (row, key) in rows.iter_mut().zip(keys) {
+                if substitute.newer_keys().contains(key) {
+                    row.commit_ts = row.commit_ts.max(substitute.ts.next());
+                }
+            }
         }
+
         for (row, own_write) in rows.iter_mut().zip(own_writes) {
             let Some(((generation, value), version, is_reinserted)) = own_write else { continue };
             row.value = value;
@@ -370,6 +390,7 @@ impl Txn {
     ) -> Result<Vec<LockedRow>, Error> {
         requested_keys.sort_unstable();
         requested_keys.dedup();
+
         let rows = match requested_keys.len() {
             0 => Vec::new(),
             _ if self.is_speculating() => Box::pin(self.lock_speculatively(&requested_keys, lock)).await?,
@@ -378,13 +399,15 @@ impl Txn {
             }
             _ => self.lock_at_stores(&requested_keys, lock, snapshot).await?,
         };
+
         if requested_keys == keys {
             return Ok(rows);
         }
-        Ok(keys
-            .iter()
-            .map(|key| requested_keys.binary_search(key).map(|at| rows[at].clone()).unwrap_or_default())
-            .collect())
+        let row_of = |key: &Bytes| match requested_keys.binary_search(key) {
+            Ok(index) => rows[index].clone(),
+            Err(_) => LockedRow::default(),
+        };
+        Ok(keys.iter().map(row_of).collect())
     }
 
     /// Locks rows in all their regions in parallel. Only for SKIP LOCKED: it never waits, so it cannot deadlock by
@@ -407,10 +430,11 @@ impl Txn {
         let keys = self.state().map(|state| {
             Vec::from_iter(state.locks.locked_keys().filter(|key| !state.locks.is_anchor(key)).cloned())
         })?;
+
         let mut rest = &keys[..];
-        let mut waits = RowLockRetryState::new(self.client(), None);
+        let mut retry = RowLockRetryState::new(self.client(), None);
         while !rest.is_empty() {
-            let rows = self.lock_first_region(rest, &lock, &mut waits).await?;
+            let rows = self.lock_first_region(rest, &lock, &mut retry).await?;
             let mut state = self.state()?;
             for (key, _) in rest.iter().zip(&rows).filter(|(_, row)| !row.skipped) {
                 state.guarded_keys.insert(key.clone());
@@ -421,38 +445,46 @@ impl Txn {
         Ok(())
     }
 
+    /// Locks the sorted `keys` region by region, in key order.
     async fn lock_at_stores(
         &self,
         keys: &[Bytes],
         lock: &RowLock,
         snapshot: Option<Timestamp>,
     ) -> Result<Vec<LockedRow>, Error> {
+        debug_assert!(keys.is_sorted(), "rows are locked in key order");
+
         let client = self.client();
-        let until = match lock.on_locked {
+        let wait_end = match lock.on_locked {
             OnLocked::WaitFor(limit) => Some(client.inner.clock.now() + limit),
             _ => None,
         };
+
         self.state()?.forbid_speculation()?;
         self.keep_alive();
-        let mut waits = RowLockRetryState::new(client, snapshot);
+
+        let mut retry = RowLockRetryState::new(client, snapshot);
         let mut rows = Vec::with_capacity(keys.len());
         while rows.len() < keys.len() {
             let rest = &keys[rows.len()..];
-            let attempt = self.lock_first_region(rest, lock, &mut waits);
-            let locked = match until {
+            let attempt = self.lock_first_region(rest, lock, &mut retry);
+            let region_rows = match wait_end {
                 None => attempt.await?,
-                Some(until) => {
-                    let left = until.since(client.inner.clock.now());
-                    match select(std::pin::pin!(attempt), client.inner.clock.sleep(left)).await {
-                        Either::Left((locked, _)) => locked?,
+                Some(wait_end) => {
+                    let time_left = wait_end.since(client.inner.clock.now());
+                    match select(std::pin::pin!(attempt), client.inner.clock.sleep(time_left)).await {
+                        Either::Left((region_rows, _)) => region_rows?,
                         Either::Right(_) => return Err(Error::LockTimeout),
                     }
                 }
             };
-            if !locked.is_empty() {
-                waits.snapshot_ts = snapshot.unwrap_or_default().0;
+
+            // The store's answer has replaced the snapshot for the retries of these rows. The next rows start with the
+            // caller's.
+            if !region_rows.is_empty() {
+                retry.snapshot_ts = snapshot.unwrap_or_default().0;
             }
-            rows.extend(locked);
+            rows.extend(region_rows);
         }
         Ok(rows)
     }
@@ -463,45 +495,55 @@ impl Txn {
         &self,
         keys: &[Bytes],
         lock: &RowLock,
-        waits: &mut RowLockRetryState,
+        retry: &mut RowLockRetryState,
     ) -> Result<Vec<LockedRow>, Error> {
         let client = self.read_client();
-        let route = client.locate(&keys[0], waits.deadline).await?;
-        let inside = keys.partition_point(|key| route.region.range.contains(key)).clamp(1, waits.max_keys);
-        let keys = &keys[..inside];
+        let route = client.locate(&keys[0], retry.deadline).await?;
+        let keys_in_region = keys.partition_point(|key| route.region.range.contains(key)).clamp(1, retry.max_keys);
+        let keys = &keys[..keys_in_region];
+
+        // The request is recorded before it is sent, so that the locks are released even if its answer is lost.
         self.state()?.locks.record_request(keys, lock.mode, route.store);
-        let body = Body::LockRows(self.request(keys, lock, waits.snapshot_ts)?);
+        let body = Body::LockRows(self.request(keys, lock, retry.snapshot_ts)?);
         let lease_start = (comes_with_lease(lock.mode) && client.has_lock_leases()).then(|| client.inner.clock.now());
-        let attempt = client.send_once(&route, body, waits.backoff.attempt_timeout(), waits.deadline).await;
+        let attempt = client.send_once(&route, body, retry.backoff.attempt_timeout(), retry.deadline).await;
+
+        // The lost request may still arrive at any time, so no lease of these rows can be trusted.
         if let AttemptOutcome::Lost(_) = attempt {
             let mut state = self.state()?;
-            keys.iter().for_each(|key| state.locks.forbid_lease(key));
+            for key in keys {
+                state.locks.forbid_lease(key);
+            }
         }
-        let Some(reply) = client.finish_attempt(attempt, &mut waits.backoff, waits.deadline).await? else {
+        let Some(reply) = client.finish_attempt(attempt, &mut retry.backoff, retry.deadline).await? else {
             return Ok(Vec::new());
         };
+
         let Some(kv_response::Body::LockRows(response)) = reply.response.body else {
             return Err(wrong_answer("row lock"));
         };
         // The store is responsive, so renew the deadline: a lock wait may take any time.
-        waits.deadline = client.deadline();
-        waits.snapshot_ts = response.snapshot_ts;
+        retry.deadline = client.deadline();
+        retry.snapshot_ts = response.snapshot_ts;
+
         match response.error.map(KeyErrorClass::from) {
             None if response.waiting => Ok(Vec::new()),
             None if (1..=keys.len()).contains(&response.rows.len()) => {
-                if std::mem::replace(&mut waits.max_keys, MAX_KEYS) < MAX_KEYS {
-                    waits.locks = LockResolveState::on_keys();
+                // The request was cut short at a spilled lock, and is now past it.
+                if retry.max_keys < MAX_KEYS {
+                    retry.max_keys = MAX_KEYS;
+                    retry.lock_wait = LockResolveState::on_keys();
                 }
-                let place = LockScope { region: RegionId(response.region_id), term: Term(response.term) };
-                self.on_locks_granted(keys, place, lock, lease_start, response.rows)
+                let scope = LockScope { region: RegionId(response.region_id), term: Term(response.term) };
+                self.on_locks_granted(keys, scope, lock, lease_start, response.rows)
             }
             None => Err(wrong_answer("row lock")),
-            Some(KeyErrorClass::Locked(stored)) => {
+            Some(KeyErrorClass::Locked(stored_lock)) => {
                 // The store remembers a spilled lock's owner only briefly. So skip its row before another one is met.
-                if stored.spilled && lock.on_locked == OnLocked::Skip {
-                    waits.max_keys = keys.partition_point(|key| *key <= stored.key).max(1);
+                if stored_lock.spilled && lock.on_locked == OnLocked::Skip {
+                    retry.max_keys = keys.partition_point(|key| *key <= stored_lock.key).max(1);
                 }
-                client.resolve_or_wait(&stored, &mut waits.locks, waits.deadline).await?;
+                client.resolve_or_wait(&stored_lock, &mut retry.lock_wait, retry.deadline).await?;
                 Ok(Vec::new())
             }
             Some(refusal) => Err(unexpected_key_error(refusal)),
@@ -519,13 +561,13 @@ impl Txn {
             OnLocked::Refuse => RowLockPolicy::Refuse,
             OnLocked::Skip => RowLockPolicy::Skip,
         };
+
         let (held_keys, downgrades) = {
             let state = self.state()?;
-            (
-                keys.iter().filter(|key| state.locks.commit_ts_at_lock(key).is_some()).cloned().collect(),
-                state.locks.downgrades(),
-            )
+            let held_keys = keys.iter().filter(|key| state.locks.commit_ts_at_lock(key).is_some()).cloned().collect();
+            (held_keys, state.locks.downgrades())
         };
+
         Ok(LockRowsRequest {
             keys: keys.to_vec(),
             start_ts: self.start_ts().0,
@@ -543,16 +585,18 @@ impl Txn {
         })
     }
 
+    /// Records the leader's answer for each of `keys` in the transaction's locks, and returns the rows. Fails with
+    /// [`Error::Conflict`] if the answer shows that an earlier lock was lost.
     pub(in crate::client) fn on_locks_granted(
         &self,
         keys: &[Bytes],
-        place: LockScope,
+        scope: LockScope,
         lock: &RowLock,
         lease_start: Option<Instant>,
         rows: Vec<wire::LockedRow>,
     ) -> Result<Vec<LockedRow>, Error> {
         let mut state = self.state()?;
-        let mut locked = Vec::with_capacity(rows.len());
+        let mut locked_rows = Vec::with_capacity(rows.len());
         for (key, row) in keys.iter().zip(rows) {
             let commit_ts = Timestamp(row.commit_ts);
             let is_wanted = lock.mode != RowLockMode::Probe && (row.exists || lock.absent);
@@ -565,17 +609,21 @@ impl Txn {
                 // A uniqueness check (`Probe`) may find a row that is newer than the snapshot. Do not add such a row to
                 // the read set: the caller uses it only to choose which key to lock next.
                 let is_hint = lock.mode == RowLockMode::Probe && commit_ts > self.first_snapshot();
-                if let (false, Some(reads)) = (row.skipped || is_hint, &mut state.reads) {
+                if !row.skipped
+                    && !is_hint
+                    && let Some(reads) = &mut state.reads
+                {
                     // The key stays unlocked, so a serializable transaction must validate this read at commit.
                     reads.add_key(key, self.read_ts_taken())?;
                 }
-            } else if state.locks.record_grant(key, lock.mode, commit_ts, place) {
-                state.locks.record_row(key, row.exists, place, lease_start);
+            } else if state.locks.record_grant(key, lock.mode, commit_ts, scope) {
+                state.locks.record_row(key, row.exists, scope, lease_start);
             } else {
                 // The row has changed since this transaction first locked it, so that lock was lost, for example in a
                 // leader change.
                 return Err(Error::Conflict { key: key.clone() });
             }
+
             // A key that this transaction has inserted after a concurrent delete holds a new row. Do not report that
             // row as changed or deleted.
             let is_reinserted = row.own_generation > 0 && state.reinserted_keys.contains_key(key);
@@ -588,9 +636,9 @@ impl Txn {
             };
             let value = row.exists.then_some(row.value);
             let own_change = self.classify_own_change(row.own_generation);
-            locked.push(LockedRow { value, commit_ts, skipped: row.skipped, own_change, fate });
+            locked_rows.push(LockedRow { value, commit_ts, skipped: row.skipped, own_change, fate });
         }
-        Ok(locked)
+        Ok(locked_rows)
     }
 }
 
@@ -615,7 +663,7 @@ fn release_requests(
 struct RowLockRetryState {
     deadline: Deadline,
     backoff: Backoff,
-    locks: LockResolveState,
+    lock_wait: LockResolveState,
     /// The timestamp at which the caller read the rows that it is locking, or 0. See [`LockRowsRequest::snapshot_ts`].
     snapshot_ts: u64,
     /// The most keys that the next request may have; at least 1.
@@ -628,7 +676,7 @@ impl RowLockRetryState {
         RowLockRetryState {
             deadline: client.deadline(),
             backoff: Backoff::ROUTING,
-            locks: LockResolveState::on_keys(),
+            lock_wait: LockResolveState::on_keys(),
             snapshot_ts,
             max_keys: MAX_KEYS,
         }
@@ -642,7 +690,9 @@ impl Client {
         start_ts: Timestamp,
         rows: impl IntoIterator<Item = (StoreId, Vec<Bytes>)>,
     ) {
-        release_requests(start_ts, rows).for_each(|(store, request)| self.send_in_background(store, request));
+        for (store, request) in release_requests(start_ts, rows) {
+            self.send_in_background(store, request);
+        }
     }
 
     /// Releases row locks, and waits for the stores.
@@ -685,14 +735,15 @@ impl Client {
         if requests.is_empty() {
             return None;
         }
+
         let client = self.clone();
-        let (done, finished) = oneshot::channel();
-        let tell = async move {
+        let (sender, receiver) = oneshot::channel();
+        let task = async move {
             join_all(requests.into_iter().map(|(store, request)| client.send_and_wait(store, request))).await;
-            let _ = done.send(());
+            let _ = sender.send(());
         };
-        self.inner.spawn.spawn(tell.boxed());
-        Some(finished.map(drop).boxed().shared())
+        self.inner.spawn.spawn(task.boxed());
+        Some(receiver.map(drop).boxed().shared())
     }
 
     /// Sends a row lock request to a store in the background. If it is lost, the locks expire with their TTL.
@@ -713,28 +764,29 @@ impl Client {
     /// Returns the row locks of all stores that answer, each with its store.
     pub async fn row_locks(&self) -> Result<Vec<(StoreId, RowLockStatus)>, Error> {
         let list = RowLocksRequest { action: RowLocksAction::List as i32, ..RowLocksRequest::default() };
-        let mut found = Vec::new();
+        let mut locks = Vec::new();
         for (store, answer) in self.broadcast(Body::RowLocks(list)).await? {
             let kv_response::Body::RowLocks(answer) = answer else { return Err(wrong_answer("row lock list")) };
-            found.extend(answer.locks.into_iter().map(|lock| (store, lock)));
+            locks.extend(answer.locks.into_iter().map(|lock| (store, lock)));
         }
-        Ok(found)
+        Ok(locks)
     }
 
-    /// Asks the stores whether the row locks in the sorted list `proofs` were held without interruption. Fails with
+    /// Asks the stores whether the row locks in the sorted list `locks` were held without interruption. Fails with
     /// `Error::Conflict` if not. Each request names the Raft term in which the lock was granted, so that a lock that
     /// was lost and granted again in a later term does not count.
     pub(crate) async fn check_rows(
         &self,
         start_ts: Timestamp,
-        proofs: Vec<LockToVerify>,
+        locks: Vec<LockToVerify>,
         deadline: Deadline,
     ) -> Result<(), Error> {
-        for anchor in proofs.iter().filter(|proof| proof.pack.is_some()) {
+        for anchor in locks.iter().filter(|lock| lock.pack.is_some()) {
             Box::pin(self.check_pack(start_ts, anchor, deadline)).await?;
         }
-        let regions = proofs.chunk_by(|a, b| a.scope == b.scope);
-        let checks = Vec::from_iter(regions.map(|proofs| self.check_region_rows(start_ts, proofs, deadline)));
+
+        let regions = locks.chunk_by(|a, b| a.scope == b.scope);
+        let checks = Vec::from_iter(regions.map(|locks| self.check_region_rows(start_ts, locks, deadline)));
         try_join_all(checks).await.map(drop)
     }
 
@@ -747,16 +799,18 @@ impl Client {
         let mut backoff = Backoff::ROUTING;
         while let Some(first) = rest.first() {
             let route = self.locate(&first.key, deadline).await?;
-            let inside = rest.partition_point(|proof| route.region.range.contains(&proof.key)).clamp(1, MAX_KEYS);
-            let (region_keys, others) = rest.split_at(inside);
+            let keys_in_region = rest.partition_point(|lock| route.region.range.contains(&lock.key)).clamp(1, MAX_KEYS);
+            let (region_keys, others) = rest.split_at(keys_in_region);
             let granted = first.scope.ok_or_else(|| Error::Conflict { key: first.key.clone() })?;
+
             let body = Body::RowLocks(RowLocksRequest {
                 start_ts: start_ts.0,
                 action: RowLocksAction::Check as i32,
-                keys: region_keys.iter().map(|proof| proof.key.clone()).collect(),
+                keys: region_keys.iter().map(|lock| lock.key.clone()).collect(),
                 granted: Some(granted.into()),
                 ..RowLocksRequest::default()
             });
+
             let attempt = self.send_once(&route, body, backoff.attempt_timeout(), deadline).await;
             let Some(reply) = self.finish_attempt(attempt, &mut backoff, deadline).await? else { continue };
             match reply.response.body {

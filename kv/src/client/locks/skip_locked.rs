@@ -53,6 +53,7 @@ impl Txn {
                     }
                 }
             }
+
             self.lock_rows(&candidates[..limit.min(candidates.len())], lock).await
         })
     }
@@ -81,11 +82,14 @@ impl Txn {
     ) -> Result<Option<Vec<LockedRow>>, Error> {
         let client = self.read_client();
         let timeout = Backoff::ROUTING.attempt_timeout();
+
         self.keep_alive();
+        // The request is recorded before it is sent, so that the locks are released even if its answer is lost.
         self.state()?.locks.record_request(keys, lock.mode, route.store);
         let request = self.request(keys, lock, self.read_ts_taken().unwrap_or_default().0)?;
         let body = Body::LockRows(LockRowsRequest { limit: limit as u32, ..request });
         let lease_start = comes_with_lease(lock.mode).then(|| client.inner.clock.now());
+
         let AttemptOutcome::Answer(reply) = client.send_once(route, body, timeout, client.deadline()).await else {
             return Ok(None);
         };
@@ -93,6 +97,8 @@ impl Txn {
         if !(limit..=keys.len()).contains(&response.rows.len()) {
             return Ok(None);
         }
+
+        // The leader has stopped at the limit, and has not locked the later keys.
         for key in &keys[response.rows.len()..] {
             self.state()?.locks.cancel_request(key);
         }

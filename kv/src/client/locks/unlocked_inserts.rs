@@ -23,8 +23,9 @@ impl Txn {
         else {
             return false;
         };
+
         let response = client.read_own_replica(&route, key).await;
-        let is_free = response.is_some_and(|found| found.is_absent && Timestamp(found.commit_ts) <= self.start_ts());
+        let is_free = response.is_some_and(|row| row.is_absent && Timestamp(row.commit_ts) <= self.start_ts());
         self.inner.state.lock().has_unlocked_inserts |= is_free;
         is_free
     }
@@ -49,7 +50,11 @@ impl Txn {
         {
             return Ok(());
         }
+
         let duplicate = keys.iter().zip(rows).find(|(key, row)| row.value.is_some() && state.buffer.is_inserted(key));
-        duplicate.map_or(Ok(()), |(key, _)| Err(Error::AlreadyExists { key: key.clone() }))
+        match duplicate {
+            Some((key, _)) => Err(Error::AlreadyExists { key: key.clone() }),
+            None => Ok(()),
+        }
     }
 }

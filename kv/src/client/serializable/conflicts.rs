@@ -120,6 +120,7 @@ impl State {
         if spans.is_empty() {
             return;
         }
+
         self.committed_bytes += spans.weight();
         self.committed_reads.insert((position, start_ts), spans);
         while self.committed_bytes > MAX_COMMITTED_BYTES
@@ -175,21 +176,27 @@ impl ConflictTracker {
         let writer = Timestamp(request.start_ts);
         let commit_ts = Timestamp(request.commit_ts);
         let mut writes = ReadSpans::default();
-        request.writes.into_iter().for_each(|span| writes.add(&span.into()));
+        for span in request.writes {
+            writes.add(&span.into());
+        }
         let notice =
             ReorderNotice { first_change: Timestamp(request.first_change_ts), commit_ts, writes: writes.to_list() };
+
         let mut state = self.state.lock();
         if notice.writes.is_empty() {
-            let later = state.notices.range((writer, writer)..).map(|(key, _)| *key);
-            for key in Vec::from_iter(later.filter(|key| key.1 == writer)) {
+            let later_keys = state.notices.range((writer, writer)..).map(|(key, _)| *key);
+            for key in Vec::from_iter(later_keys.filter(|(_, start_ts)| *start_ts == writer)) {
                 state.remove_notice(key);
             }
             return true;
         }
+
+        // Raised before the check, so that a read that the check misses waits for the mutex and then sees the notice.
         self.newest_notice.fetch_max(commit_ts.0, Ordering::SeqCst);
         let is_accepted = state.knows_reads_from(notice.first_change)
             && !state.has_conflict(writer, &notice)
             && state.make_room(notice.writes.weight());
+
         if is_accepted {
             state.remove_notice((commit_ts, writer));
             state.notice_bytes += notice.writes.weight();
@@ -218,7 +225,8 @@ impl ConflictTracker {
     /// `committed`, so that they are remembered. Repeated calls have no effect.
     pub(in crate::client) fn unregister_txn(&self, start_ts: Timestamp, committed: Option<(Timestamp, SpanList)>) {
         let mut state = self.state.lock();
-        if let (Some(_), Some((position, spans))) = (state.open_reads.remove(&start_ts), committed) {
+        let was_open = state.open_reads.remove(&start_ts).is_some();
+        if was_open && let Some((position, spans)) = committed {
             state.add_committed_reads(position, start_ts, spans);
         }
     }
@@ -239,11 +247,13 @@ impl ConflictTracker {
     /// Returns whether reads of `spans` at `snapshot` may have missed a write of a reordered transaction. Such a
     /// transaction takes a place in the serial order that is earlier than its commit timestamp (`reorder.rs`).
     pub(in crate::client) fn may_miss_reordered(&self, snapshot: Timestamp, spans: &ReadSpans) -> bool {
-        self.has_notice_above(snapshot) && {
-            let state = self.state.lock();
-            snapshot < state.dropped_notices
-                || state.notices_above(snapshot).any(|notice| notice.writes.overlaps_any(spans.iter()))
+        if !self.has_notice_above(snapshot) {
+            return false;
         }
+
+        let state = self.state.lock();
+        snapshot < state.dropped_notices
+            || state.notices_above(snapshot).any(|notice| notice.writes.overlaps_any(spans.iter()))
     }
 
     /// Records that the newest version of `key` is read without a timestamp. A background task later fetches a
@@ -251,7 +261,8 @@ impl ConflictTracker {
     pub(in crate::client) fn add_untimestamped_read(&self, key: &[u8]) -> bool {
         let mut state = self.state.lock();
         let is_first = state.untimestamped_reads.is_none();
-        state.untimestamped_reads.get_or_insert_default()[1].add_key(key);
+        let [_, later] = state.untimestamped_reads.get_or_insert_default();
+        later.add_key(key);
         is_first
     }
 
@@ -266,10 +277,12 @@ impl ConflictTracker {
         has_reads
     }
 
-    /// Places the reads set aside by [`Self::stage_untimestamped_reads`] at the timestamp `position` in the serial order.
+    /// Places the reads set aside by [`Self::stage_untimestamped_reads`] at the timestamp `position` in the serial
+    /// order.
     pub(in crate::client) fn timestamp_staged_reads(&self, position: Timestamp) {
         let mut state = self.state.lock();
-        if let Some(spans) = state.untimestamped_reads.as_mut().map(|[awaiting, _]| std::mem::take(awaiting)) {
+        if let Some([awaiting, _]) = &mut state.untimestamped_reads {
+            let spans = std::mem::take(awaiting);
             state.add_committed_reads(position, position, spans.to_list());
         }
     }
@@ -355,10 +368,12 @@ mod tests {
         let reader = Timestamp(10);
         let all = KeyRange::default();
         tracker.register_txn(reader, &Arc::default(), reader);
+
         assert!((10..20_000).all(|ts| tracker.handle_reorder_request(notice(ts, ts + 1))));
         assert!(tracker.has_hidden_write(reader, &all));
         assert!(tracker.may_miss_reordered(Timestamp(5), &ReadSpans::default()));
         assert!(!tracker.register_txn(Timestamp(11), &Arc::default(), Timestamp(11)));
+
         tracker.handle_reorder_request(ReorderRequest { start_ts: 1, ..Default::default() });
         assert!(!tracker.has_hidden_write(reader, &all));
     }

@@ -30,7 +30,9 @@ impl ReadSpans {
 
     /// Adds all spans of another set.
     pub(crate) fn add_all(&mut self, other: &ReadSpans) {
-        other.spans.iter().for_each(|(start, end)| self.add(&KeyRange::new(start.clone(), end.clone())));
+        for (start, end) in &other.spans {
+            self.add(&KeyRange::new(start.clone(), end.clone()));
+        }
     }
 
     /// The start and the end of each span, in order.
@@ -43,10 +45,10 @@ impl ReadSpans {
         let mut borders = Vec::with_capacity(self.bytes);
         let mut offsets = Vec::with_capacity(self.spans.len());
         for (start, end) in self.iter() {
-            let at = borders.len();
+            let offset = borders.len();
             borders.extend_from_slice(start);
             borders.extend_from_slice(end);
-            offsets.push([at, at + start.len(), borders.len()]);
+            offsets.push([offset, offset + start.len(), borders.len()]);
         }
         SpanList { borders, offsets }
     }
@@ -56,28 +58,32 @@ impl ReadSpans {
         if range.is_empty() {
             return;
         }
+
         let mut start = range.start.clone();
         let mut end = range.end.clone();
+
         // The preceding span may overlap or adjoin the range.
-        if let Some((before, its_end)) = self.spans.range::<Bytes, _>(..=&start).next_back() {
-            if its_end.is_empty() || (!end.is_empty() && *its_end >= end) {
+        if let Some((previous_start, previous_end)) = self.spans.range::<Bytes, _>(..=&start).next_back() {
+            if previous_end.is_empty() || (!end.is_empty() && *previous_end >= end) {
                 return;
             }
-            if *its_end >= start {
-                start = before.clone();
+            if *previous_end >= start {
+                start = previous_start.clone();
             }
         }
+
         // Absorb the spans that start inside the range or at its end.
-        while let Some((next, its_end)) = self.spans.range::<Bytes, _>(&start..).next() {
-            if !end.is_empty() && *next > end {
+        while let Some((next_start, next_end)) = self.spans.range::<Bytes, _>(&start..).next() {
+            if !end.is_empty() && *next_start > end {
                 break;
             }
-            if !end.is_empty() && (its_end.is_empty() || *its_end > end) {
-                end = its_end.clone();
+            if !end.is_empty() && (next_end.is_empty() || *next_end > end) {
+                end = next_end.clone();
             }
-            let next = next.clone();
-            self.remove(&next);
+            let next_start = next_start.clone();
+            self.remove(&next_start);
         }
+
         self.insert(start, end);
         if self.spans.len() > MAX_SPANS || self.bytes > MAX_BYTES {
             self.coarsen();
@@ -90,13 +96,14 @@ impl ReadSpans {
         let Some((start, end)) = self.spans.range::<Bytes, _>(..=key).next_back() else { return };
         let start = start.clone();
         let end = end.clone();
-        let next = prefix_end(key);
+        let key_end = prefix_end(key);
+
         if start == key {
             self.remove(&start);
-            if end != next {
-                self.insert(next, end);
+            if end != key_end {
+                self.insert(key_end, end);
             }
-        } else if end == next && !end.is_empty() {
+        } else if end == key_end && !end.is_empty() {
             self.remove(&start);
             self.insert(start, key.clone());
         }
@@ -126,23 +133,14 @@ impl ReadSpans {
 
     /// Halves the number of spans by joining pairs of neighbours in the same index.
     fn coarsen(&mut self) {
-        let spans = self.take();
-        let index = |key: &Bytes| keyspace::split_prefix(key).map(|(space, table, index, _)| (space, table, index));
-        let mut open: Option<(KeyRange, bool)> = None;
-        for span in spans {
-            open = match open.take() {
-                Some((before, false)) if index(&before.start) == index(&span.start) => {
-                    Some((KeyRange { start: before.start, end: span.end }, true))
-                }
-                Some((before, _)) => {
-                    self.insert(before.start, before.end);
-                    Some((span, false))
-                }
-                None => Some((span, false)),
+        let index_of = |key: &Bytes| keyspace::split_prefix(key).map(|(space, table, index, _)| (space, table, index));
+        let mut spans = self.take().into_iter().peekable();
+        while let Some(span) = spans.next() {
+            let end = match spans.next_if(|next| index_of(&next.start) == index_of(&span.start)) {
+                Some(next) => next.end,
+                None => span.end,
             };
-        }
-        if let Some((last, _)) = open {
-            self.insert(last.start, last.end);
+            self.insert(span.start, end);
         }
     }
 }
@@ -178,7 +176,7 @@ impl SpanList {
     pub(crate) fn overlaps(&self, start: &[u8], end: &[u8]) -> bool {
         let before_end = self.offsets.partition_point(|offsets| end.is_empty() || self.span(offsets).0 < end);
         let last = self.offsets[..before_end].last().map(|offsets| self.span(offsets));
-        last.is_some_and(|(_, its_end)| its_end.is_empty() || start < its_end)
+        last.is_some_and(|(_, last_end)| last_end.is_empty() || start < last_end)
     }
 
     /// Returns whether a span of the list overlaps any of `spans`.
@@ -236,6 +234,7 @@ mod tests {
                 reads.add_key(&key);
             }
         }
+
         let spans = reads.take();
         assert!(spans.len() <= MAX_SPANS && spans.len() > 2);
         let border = keyspace::index_prefix(1, 201, 0);
@@ -270,7 +269,8 @@ mod tests {
                 reads.add(&KeyRange::new(vec![start], vec![start + len]));
                 covered[start as usize..(start + len) as usize].fill(true);
             }
-            let (list, spans) = (reads.to_list(), reads.take());
+            let list = reads.to_list();
+            let spans = reads.take();
             for (byte, covered) in (0..=255u8).zip(covered) {
                 prop_assert_eq!(list.overlaps(&[byte], &prefix_end(&[byte])), covered);
                 prop_assert_eq!(spans.iter().filter(|span| span.contains(&[byte])).count(), usize::from(covered));

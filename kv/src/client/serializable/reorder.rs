@@ -61,14 +61,20 @@ impl Client {
         deadline: Deadline,
     ) -> Result<(), Error> {
         let Some((first_change, key)) = self.first_change(spans, validation, deadline).await? else { return Ok(()) };
+
+        // The written keys and the reads of constraint checks must be unchanged from the new position on (rule 1).
         let mut writes = tracked.spilled_writes.clone();
-        let mut unchanged = tracked.constraint_reads.clone();
-        mutations.iter().for_each(|mutation| writes.add_key(&mutation.key));
-        unchanged.add_all(&writes);
-        let unchanged = unchanged.take();
+        for mutation in mutations {
+            writes.add_key(&mutation.key);
+        }
+        let mut unchanged_spans = tracked.constraint_reads.clone();
+        unchanged_spans.add_all(&writes);
+        let unchanged_spans = unchanged_spans.take();
         let from_position = ValidationParams { snapshot: first_change.prev(), ..validation };
-        let validated = self.validate_reads(&unchanged, from_position, deadline);
-        let ((), members) = try_join(validated, self.member_stores()).await?;
+        let check = self.validate_reads(&unchanged_spans, from_position, deadline);
+        let ((), members) = try_join(check, self.member_stores()).await?;
+
+        // No transaction that comes later in the serial order may have missed the writes (rule 3).
         let notice = ReorderRequest {
             start_ts: validation.start_ts.0,
             first_change_ts: first_change.0,
@@ -97,22 +103,25 @@ impl Client {
     /// timestamp. Returns whether all accept. If not, the transaction cannot commit, so this withdraws the request: it
     /// would make readers fail needlessly.
     async fn send_notice(&self, members: Vec<StoreId>, notice: ReorderRequest) -> bool {
-        let count = members.len();
+        let member_count = members.len();
         let start_ts = notice.start_ts;
         let commit_ts = Timestamp(notice.commit_ts);
         let answers = self.send_to_stores(members, Body::Reorder(notice)).await;
-        if answers.len() < count {
+        if answers.len() < member_count {
             // A node has not answered. Disable reordering for a few seconds, so that other commits do not wait for the
             // same node.
             self.inner.conflicts.mark_reads_unknown(commit_ts);
         }
+
         let accepts =
             |answer: &kv_response::Body| matches!(answer, kv_response::Body::Reorder(response) if response.accepted);
-        let accepted = Vec::from_iter(answers.iter().filter(|(_, answer)| accepts(answer)).map(|(store, _)| *store));
-        if accepted.len() == count {
+        let accepting_stores =
+            Vec::from_iter(answers.iter().filter(|(_, answer)| accepts(answer)).map(|(store, _)| *store));
+        if accepting_stores.len() == member_count {
             return true;
         }
-        self.send_to_stores(accepted, Body::Reorder(ReorderRequest { start_ts, ..Default::default() })).await;
+
+        self.send_to_stores(accepting_stores, Body::Reorder(ReorderRequest { start_ts, ..Default::default() })).await;
         false
     }
 }

@@ -42,13 +42,12 @@ impl TrackedReads {
     /// Registers a serializable transaction with the node's conflict tracker. Returns `None` if the tracker has already
     /// evicted writes that are concurrent with `start_ts`. The transaction must then begin again.
     pub(in crate::client) fn register(client: Client, start_ts: Timestamp) -> Option<Box<Self>> {
-        let (set, checked, spilled) = Default::default();
         let reads = Box::new(TrackedReads {
             client,
             start_ts,
-            set,
-            constraint_reads: checked,
-            spilled_writes: spilled,
+            set: Arc::default(),
+            constraint_reads: ReadSpans::default(),
+            spilled_writes: ReadSpans::default(),
             may_reorder: true,
         });
         reads.set_snapshot(start_ts).then_some(reads)
@@ -68,19 +67,22 @@ impl TrackedReads {
     pub(in crate::client) fn add(&mut self, range: &KeyRange, read_ts: Option<Timestamp>) -> Result<(), Error> {
         let mut set = self.set.lock();
         let snapshot = set.snapshot;
+        // Only constraint checks read at a later snapshot.
         if read_ts.is_none_or(|ts| ts > snapshot) {
             self.constraint_reads.add(range);
             return Ok(());
         }
+
+        // The read is recorded before the notices are checked, so that it and a concurrent notice cannot miss each
+        // other.
         set.spans.add(range);
         drop(set);
         if self.client.inner.conflicts.has_hidden_write(snapshot, range)
             && !self.client.has_planted_bug(Planted::IgnoreNotices)
         {
-            Err(Error::ReadConflict { key: range.start.clone() })
-        } else {
-            Ok(())
+            return Err(Error::ReadConflict { key: range.start.clone() });
         }
+        Ok(())
     }
 
     /// Adds a read of `key` to the read set; see `add`.
@@ -91,7 +93,9 @@ impl TrackedReads {
     /// Adds rows that were read under row locks to the read set. Call it before the locks are released.
     pub(in crate::client) fn add_locked<'k>(&self, keys: impl Iterator<Item = &'k Bytes>) {
         let mut set = self.set.lock();
-        keys.for_each(|key| set.spans.add_key(key));
+        for key in keys {
+            set.spans.add_key(key);
+        }
     }
 
     /// Removes `key` from the read set, because its prewrite checks it for changes anyway. See [`ReadSpans::forget`].
@@ -113,6 +117,7 @@ impl TrackedReads {
         set.spans.add_all(&self.constraint_reads);
         set.spans.add_all(&self.spilled_writes);
         drop(set);
+
         self.may_reorder &= !self.client.inner.conflicts.may_miss_reordered(snapshot, &spans);
         spans
     }
@@ -132,8 +137,13 @@ impl Drop for TrackedReads {
         // committed.
         if Arc::strong_count(&self.set) > 1 {
             let ReadSet { snapshot, phase, .. } = *self.set.lock();
-            let last_timestamp = || self.client.inner.recent_ts.lock().0;
-            self.unregister(Some(if phase == Phase::Committing { max_commit_ts(last_timestamp()) } else { snapshot }));
+            let position = if phase == Phase::Committing {
+                let last_timestamp = self.client.inner.recent_ts.lock().0;
+                max_commit_ts(last_timestamp)
+            } else {
+                snapshot
+            };
+            self.unregister(Some(position));
         }
     }
 }
@@ -174,6 +184,7 @@ impl Client {
         if !self.inner.conflicts.add_untimestamped_read(key) {
             return;
         }
+
         let client = self.clone();
         let task = async move {
             while client.inner.conflicts.stage_untimestamped_reads() {

@@ -23,10 +23,10 @@ use crate::{
 const MAX_PARALLEL: usize = 16;
 /// Maximum number of retries when a younger transaction's lock blocks the validation of reads: about 800 ms in total.
 /// The limit applies only if the validating transaction holds locks itself, and so could deadlock.
-const ROUNDS: u32 = 25;
+const MAX_WAITS_FOR_YOUNGER: u32 = 25;
 /// Maximum number of retries when an older transaction's lock blocks the validation of reads: about 30 ms in total. It
-/// is lower than `ROUNDS`, so that of two transactions that block each other, the younger one fails first.
-const ROUNDS_FOR_OLDER: u32 = 5;
+/// is the lower limit, so that of two transactions that block each other, the younger one fails first.
+const MAX_WAITS_FOR_OLDER: u32 = 5;
 
 /// The parameters for checking that a serializable transaction's reads are unchanged at its commit.
 #[derive(Clone, Copy, Debug)]
@@ -53,8 +53,8 @@ impl Client {
         deadline: Deadline,
     ) -> Result<(), Error> {
         let parts = self.group_spans_by_region(spans, deadline).await?;
-        let one = |part| self.validate_part(part, validation, false, deadline);
-        stream::iter(parts).map(one).buffer_unordered(MAX_PARALLEL).map_ok(|_| ()).try_collect::<()>().await
+        let validate = |part| self.validate_part(part, validation, false, deadline);
+        stream::iter(parts).map(validate).buffer_unordered(MAX_PARALLEL).map_ok(|_| ()).try_collect::<()>().await
     }
 
     /// Returns the commit timestamp and key of the earliest change to `spans` after the snapshot, or `None` if nothing
@@ -66,8 +66,8 @@ impl Client {
         deadline: Deadline,
     ) -> Result<Option<(Timestamp, Bytes)>, Error> {
         let parts = self.group_spans_by_region(spans, deadline).await?;
-        let one = |part| self.validate_part(part, validation, true, deadline);
-        let changes: Vec<_> = stream::iter(parts).map(one).buffer_unordered(MAX_PARALLEL).try_collect().await?;
+        let validate = |part| self.validate_part(part, validation, true, deadline);
+        let changes: Vec<_> = stream::iter(parts).map(validate).buffer_unordered(MAX_PARALLEL).try_collect().await?;
         Ok(changes.into_iter().flatten().min())
     }
 
@@ -90,7 +90,7 @@ impl Client {
     }
 
     /// Validates spans that are expected to lie in one region. Uses several requests if the region has been split
-    /// meanwhile.
+    /// meanwhile. With `find_first`, a change is no error, and the earliest one is returned with its key.
     async fn validate_part(
         &self,
         mut spans: Vec<KeyRange>,
@@ -98,56 +98,63 @@ impl Client {
         find_first: bool,
         deadline: Deadline,
     ) -> Result<Option<(Timestamp, Bytes)>, Error> {
-        let ValidationParams { start_ts, snapshot, commit_ts: mut at, .. } = validation;
-        let mut backoff = Backoff::ROUTING;
+        let ValidationParams { start_ts, snapshot, commit_ts: mut until_ts, .. } = validation;
         let mut first_change = None;
-        let mut wait = LockResolveState::on_keys();
-        let mut rounds = 0;
-        let mut passed = Vec::new();
+        let mut backoff = Backoff::ROUTING;
+        let mut lock_wait = LockResolveState::on_keys();
+        let mut wait_count = 0;
+        let mut bypassed_txns = Vec::new();
         while let Some(first) = spans.first() {
             let route = self.locate(&first.start, deadline).await?;
             let pieces: Vec<KeyRange> = spans.iter().map_while(|span| route.region.range.intersect(span)).collect();
-            let request_spans = pieces.iter().map(Into::into).collect();
             let request = ValidateRequest {
-                spans: request_spans,
+                spans: pieces.iter().map(Into::into).collect(),
                 start_ts: start_ts.0,
-                at_ts: at.0,
+                at_ts: until_ts.0,
                 snapshot_ts: snapshot.0,
                 find_first,
-                passed: passed.clone(),
+                passed: bypassed_txns.clone(),
             };
+
             let attempt = self.send_once(&route, Body::Validate(request), backoff.attempt_timeout(), deadline).await;
             let Some(reply) = self.finish_attempt(attempt, &mut backoff, deadline).await? else { continue };
             let Some(kv_response::Body::Validate(response)) = reply.response.body else {
                 return Err(wrong_answer("validation"));
             };
+
+            // From here on, only an earlier change matters.
             if let Some(change) = response.first_change {
                 let changed_at = Timestamp(change.conflict_commit_ts);
-                at = changed_at.prev();
+                until_ts = changed_at.prev();
                 first_change = Some((changed_at, change.key));
             }
+
             match response.error.map(KeyErrorClass::from) {
+                // All pieces are validated. The last one's span may continue in the next region.
                 None if response.resume_key.is_empty() => {
-                    let done = pieces.len();
-                    let cut = pieces.last().and_then(|last| remainder_after(&spans[done - 1], last));
-                    spans.drain(..done);
-                    spans.splice(..0, cut);
+                    let piece_count = pieces.len();
+                    let remainder = pieces.last().and_then(|last| remainder_after(&spans[piece_count - 1], last));
+                    spans.drain(..piece_count);
+                    spans.splice(..0, remainder);
                 }
+                // The leader has stopped early.
                 None => {
-                    let from = KeyRange::new(response.resume_key, "");
-                    spans = spans.iter().filter_map(|span| span.intersect(&from)).collect();
+                    let unchecked_range = KeyRange::new(response.resume_key, "");
+                    spans = spans.iter().filter_map(|span| span.intersect(&unchecked_range)).collect();
                 }
                 Some(KeyErrorClass::Locked(lock)) => {
                     if validation.passes_prepared && self.pass_prepared(&lock, validation.commit_ts, deadline).await? {
-                        passed.push(lock.start_ts);
+                        bypassed_txns.push(lock.start_ts);
                         continue;
                     }
-                    rounds += 1;
-                    let patience = if lock.start_ts < start_ts.0 { ROUNDS_FOR_OLDER } else { ROUNDS };
-                    if validation.holds_locks && rounds > patience {
+
+                    wait_count += 1;
+                    let max_waits =
+                        if lock.start_ts < start_ts.0 { MAX_WAITS_FOR_OLDER } else { MAX_WAITS_FOR_YOUNGER };
+                    if validation.holds_locks && wait_count > max_waits {
                         return Err(Error::ReadConflict { key: lock.key });
                     }
-                    self.resolve_or_wait(&lock, &mut wait, deadline).await?;
+                    self.resolve_or_wait(&lock, &mut lock_wait, deadline).await?;
                 }
                 Some(refusal) => return Err(unexpected_key_error(refusal)),
             }

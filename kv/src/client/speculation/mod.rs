@@ -109,6 +109,8 @@ impl Speculation {
         self.txn.inner.state.lock().speculation = None;
         self.txn.client().speculation_history().record_outcome(self.statement, false);
         self.txn.roll_back_to(&self.savepoint).await?;
+
+        // A guard without a lock or a write would fail the commit.
         let State { guarded_keys, locks, buffer, .. } = &mut *self.txn.state()?;
         guarded_keys.retain(|key| locks.mode(key).is_some() || buffer.newest_write(key).is_some());
         Ok(())
@@ -165,8 +167,8 @@ impl Txn {
         result.ok_or_else(misspeculation)
     }
 
-    /// Defers the locks of `keys` on a speculating handle. With `assumed_row`, the speculation is valid only if each key
-    /// has a committed row (`true`) or has none (`false`). It stays valid if another transaction updates that row.
+    /// Defers the locks of `keys` on a speculating handle. With `assumed_row`, the speculation is valid only if each
+    /// key has a committed row (`true`) or has none (`false`). It stays valid if another transaction updates that row.
     pub fn defer_locks(&self, keys: &[Bytes], lock: &RowLock, assumed_row: Option<bool>) -> Result<(), Error> {
         // The rows of system tables are queues, whose users rely on waiting.
         let is_user_key = |key: &Bytes| user_table(key).is_some();
@@ -183,7 +185,8 @@ impl Txn {
         let pairs = self.read_client().read_many(keys.to_vec(), self.point_read_options(NEWEST_TS)).await?;
         let existing_keys = Vec::from_iter(pairs.iter().map(|pair| pair.key.clone()));
         self.defer_locks(if lock.absent { keys } else { &existing_keys }, lock, None)?;
-        let value = |key| existing_keys.binary_search(key).ok().map(|at| pairs[at].value.clone());
+
+        let value = |key| existing_keys.binary_search(key).ok().map(|index| pairs[index].value.clone());
         Ok(keys.iter().map(|key| LockedRow { value: value(key), ..LockedRow::default() }).collect())
     }
 
@@ -205,16 +208,19 @@ impl Txn {
             let history = client.speculation_history();
             (history.pushed_index(route.region.id).unwrap_or_default(), history.commits())
         };
+
+        // The region is recorded before its first read, so that the validation covers all writes from that index on.
         let index = self.with_log(|log| {
             let progress = progress?;
             log.reads_follow_locks |= log.has_snapshot_after_lock;
             let replica =
                 FollowerProgress { applied_index: progress.applied_index.max(pushed_index.0), reads: 0, ..progress };
-            let new = || ReplicaReads { route: route.clone(), replica, spans: Vec::new() };
-            let reads = log.reads.entry(route.region.id).or_insert_with(new);
+            let new_reads = || ReplicaReads { route: route.clone(), replica, spans: Vec::new() };
+            let reads = log.reads.entry(route.region.id).or_insert_with(new_reads);
             reads.replica.reads += progress.reads;
             (reads.replica.epoch == replica.epoch).then_some(LogIndex(reads.replica.applied_index))
         })?;
+
         let reply = client.read_at_index(route, index, body.clone(), commits, deadline).await;
         self.with_log(|log| {
             let (spans, bytes) = spans_read(body, reply.as_ref()?.response.body.as_ref()?)?;
@@ -234,9 +240,11 @@ fn spans_read(request: Body, response: &kv_response::Body) -> Option<(Vec<wire::
             Some((request.keys.iter().map(span).collect(), response.pairs.iter().map(|pair| pair.value.len()).sum()))
         }
         (Body::ScanSpans(mut request), kv_response::Body::ScanSpans(response)) => {
+            // The result depends only on the keys that were scanned.
             request.spans.truncate(response.pages.len());
             for (span, page) in request.spans.iter_mut().zip(&response.pages).filter(|(_, page)| page.more) {
-                *(if request.reverse { &mut span.start_key } else { &mut span.end_key }) = page.resume_key.clone();
+                let unread_border = if request.reverse { &mut span.start_key } else { &mut span.end_key };
+                *unread_border = page.resume_key.clone();
             }
             Some((request.spans, response.rows.len()))
         }

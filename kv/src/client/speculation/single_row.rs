@@ -67,8 +67,11 @@ impl SpeculativeRead {
     /// Tells the leader to accept the write of this row only if the version that was read is still the newest. Fails
     /// with a conflict if the sorted `mutations` have no write of the row, because the read would then go unchecked.
     pub(in crate::client) fn attach(&self, mutations: &mut [Mutation]) -> Result<(), Error> {
-        let at = mutations.binary_search_by(|write| write.key.cmp(&self.key));
-        let write = &mut mutations[at.map_err(|_| Error::Conflict { key: self.key.clone() })?];
+        let Ok(index) = mutations.binary_search_by(|write| write.key.cmp(&self.key)) else {
+            return Err(Error::Conflict { key: self.key.clone() });
+        };
+
+        let write = &mut mutations[index];
         write.seen_ts = self.commit_ts.0;
         write.is_speculative = true;
         Ok(())
@@ -106,7 +109,10 @@ impl Txn {
         if client.local_follower(&route).is_none() || client.inner.hot_rows.contains(key, client.inner.clock.now()) {
             return None;
         }
+
         let (value, commit_ts) = client.read_stale_version(&route, key).await?;
+
+        // The commit can check only one such read, and only in a transaction without locks or a read set.
         let mut state = self.state().ok()?;
         if state.speculative_read.is_some()
             || state.reads.is_some()
@@ -119,8 +125,8 @@ impl Txn {
         Some(value)
     }
 
-    /// Returns the probable value of `key` without a request to another node: the transaction's own write, or the newest
-    /// version in this node's replica. It may be stale, and `None` does not prove that the key is absent.
+    /// Returns the probable value of `key` without a request to another node: the transaction's own write, or the
+    /// newest version in this node's replica. It may be stale, and `None` does not prove that the key is absent.
     pub async fn get_hint(&self, key: &Bytes) -> Option<Bytes> {
         if let Some(own_write) = self.own(key) {
             return own_write;

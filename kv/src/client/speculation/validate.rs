@@ -31,7 +31,6 @@ struct LockGroup {
 /// single mode serves a key.
 fn strongest_locks(locks: &[DeferredLock]) -> Option<BTreeMap<(RowLockMode, bool), Vec<Bytes>>> {
     let mut by_key = BTreeMap::new();
-    let mut groups = BTreeMap::<_, Vec<_>>::new();
     for lock in locks {
         let (mode, absent) = by_key.entry(&lock.key).or_insert((lock.mode, lock.absent));
         // A probe waits for all writers of the row, and KEY SHARE does not.
@@ -41,7 +40,11 @@ fn strongest_locks(locks: &[DeferredLock]) -> Option<BTreeMap<(RowLockMode, bool
         *mode = lock.mode.max(*mode);
         *absent = lock.absent || *absent;
     }
-    by_key.into_iter().for_each(|(key, kind)| groups.entry(kind).or_default().push(key.clone()));
+
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for (key, kind) in by_key {
+        groups.entry(kind).or_default().push(key.clone());
+    }
     Some(groups)
 }
 
@@ -55,8 +58,10 @@ impl Speculation {
             let inner = &self.txn.inner;
             let client = self.txn.client();
             let Some(log) = inner.state.lock().speculation.take().filter(|log| !log.has_failed) else { return false };
+
             let floor = OptionFuture::from((is_whole_txn && self.txn.write_count() > 0).then(|| client.timestamp()));
             let (Some(()), floor) = join(self.lock_and_validate(&log), floor).await else { return false };
+
             if let Some(Ok(floor)) = floor {
                 inner.state.lock().start_snapshot = Some(LazyReadTs::at(floor));
                 inner.has_renewed_snapshot.store(false, Ordering::Relaxed);
@@ -77,16 +82,20 @@ impl Speculation {
                 groups.push(LockGroup { route: read_route.unwrap_or(route), lock: lock.clone(), keys });
             }
         }
+
         if !groups.is_empty() {
             self.txn.keep_alive();
         }
         let store_count = self.ask_stores(log, &groups).await?;
+
         let is_as_assumed = |lock: &DeferredLock| {
             lock.assumed_row.is_none() || lock.assumed_row == self.txn.locked_key_has_row(&lock.key)
         };
         if !log.locks.iter().all(is_as_assumed) {
             return None;
         }
+
+        // One store may have validated reads before another granted the locks that they rely on.
         if log.reads_follow_locks && store_count > 1 && !client.has_planted_bug(Planted::ValidateBeforeLocks) {
             self.ask_stores(log, &[]).await?;
         }
@@ -101,10 +110,12 @@ impl Speculation {
         join_all(requests).await.iter().all(Option::is_some).then_some(stores.len())
     }
 
+    /// Sends its locks and reads to the store of `route`, and records the grants. Returns `None` unless it agrees.
     async fn ask_store(&self, log: &SpeculationLog, groups: &[LockGroup], route: &Route) -> Option<()> {
         let groups = Vec::from_iter(groups.iter().filter(|group| group.route.store == route.store));
         let client = self.txn.client();
         let body = Body::Speculation(self.request(log, &groups, route.store)?);
+
         // Any store answers this request, so the answer must not count as that of a leader.
         let route = Route { known_leader: true, ..route.clone() };
         let sent_at = client.inner.clock.now();
@@ -113,20 +124,29 @@ impl Speculation {
             return None;
         };
         let kv_response::Body::Speculation(response) = reply.response.body? else { return None };
+
         if response.locks.is_empty() {
             let mut state = self.txn.state().ok()?;
-            groups.iter().flat_map(|group| &group.keys).for_each(|key| state.locks.cancel_request(key));
+            for key in groups.iter().flat_map(|group| &group.keys) {
+                state.locks.cancel_request(key);
+            }
         }
         if !response.are_reads_current || response.locks.len() != groups.len() {
             return None;
         }
-        groups.iter().zip(response.locks).try_for_each(|(group, grant)| self.record_grant(group, grant, sent_at))
+
+        for (group, grant) in groups.iter().zip(response.locks) {
+            self.record_grant(group, grant, sent_at)?;
+        }
+        Some(())
     }
 
+    /// Builds the request to `store`, and records its locks as requested.
     fn request(&self, log: &SpeculationLog, groups: &[&LockGroup], store: StoreId) -> Option<SpeculationRequest> {
         let max_commit_ts = self.txn.client().speculation_history().max_commit_ts.0;
         let mut request =
             SpeculationRequest { max_commit_ts, reads_follow_locks: log.reads_follow_locks, ..Default::default() };
+
         for reads in log.reads.values().filter(|reads| reads.route.store == store) {
             let progress = self.txn.replica_progress(&reads.route)?;
             let replica =
@@ -134,6 +154,7 @@ impl Speculation {
             request.max_commit_ts = request.max_commit_ts.max(progress.max_commit_ts);
             request.reads.push(RegionReads { replica: Some(replica), spans: reads.spans.clone() });
         }
+
         for LockGroup { route, lock, keys } in groups {
             self.txn.state().ok()?.locks.record_request(keys, lock.mode, store);
             let region_id = route.region.id.0;

@@ -162,7 +162,7 @@ impl SpillState {
 
     /// Returns the batch of writes that is being sent to the stores, if there is one.
     pub(crate) fn batch_in_flight(&self) -> Option<&Buffer> {
-        self.batch_in_flight.as_ref().map(|part| &part.buffer)
+        self.batch_in_flight.as_ref().map(|batch| &batch.buffer)
     }
 
     /// Returns a counter that grows whenever a batch of writes has reached the stores and is dropped from the client's
@@ -204,8 +204,8 @@ impl Txn {
 
     /// Returns whether the transaction may have a spilled lock on one of the sorted `keys`.
     pub fn may_have_spilled(&self, keys: &[Bytes]) -> bool {
-        let (Some(spilled), Some(low), Some(high)) = (&self.inner.state.lock().spill_state, keys.first(), keys.last())
-        else {
+        let state = self.inner.state.lock();
+        let (Some(spilled), Some(low), Some(high)) = (&state.spill_state, keys.first(), keys.last()) else {
             return false;
         };
         spilled.locks_guard.extents.lock().values().any(|(first, last)| last >= low && first <= high)
@@ -219,30 +219,28 @@ impl Txn {
     /// writes. An error ends the transaction.
     pub async fn make_room(&self) -> Result<(), Error> {
         let config = &self.inner.client.inner.config;
-        let (full, flushes, lost) = {
+        let (is_full, is_flush_due, is_primary_lost) = {
             let state = self.state()?;
-            let lost = state
+            let is_full = state.buffer.weight() > config.spill_bytes || state.locks.len() > config.spill_rows;
+            let is_flush_due = state.buffer.len() >= config.flush_keys;
+            let is_primary_lost = state
                 .spill_state
                 .as_ref()
                 .is_some_and(|spilled| spilled.locks_guard.is_primary_lost.load(Ordering::SeqCst));
-            (
-                state.buffer.weight() > config.spill_bytes || state.locks.len() > config.spill_rows,
-                state.buffer.len() >= config.flush_keys,
-                lost,
-            )
+            (is_full, is_flush_due, is_primary_lost)
         };
-        if lost {
+
+        // Another transaction has rolled this one back, so further work would be wasted.
+        if is_primary_lost {
             self.rollback();
             return Err(Error::Aborted);
         }
-        if full || flushes {
-            self.state()?.forbid_speculation()?;
+        if !is_full && !is_flush_due {
+            return Ok(());
         }
-        match (full, flushes) {
-            (true, _) => self.spill().await,
-            (false, true) => Box::pin(self.spill_in_background()).await,
-            (false, false) => Ok(()),
-        }
+
+        self.state()?.forbid_speculation()?;
+        if is_full { self.spill().await } else { Box::pin(self.spill_in_background()).await }
     }
 
     /// Makes a large transaction verify its row locks whenever it sends writes to the stores before its commit. It
@@ -265,26 +263,29 @@ impl Txn {
         if lock_count()? <= limit {
             return Ok(());
         }
+
+        // Aim well below the limit, so that the next few locks do not start all this again.
+        let target = limit - limit / 8;
         self.spill().await?;
-        if lock_count()? > limit - limit / 8 && !self.is_serializable() {
+        if lock_count()? > target && !self.is_serializable() {
             Box::pin(self.pack_shared_locks()).await?;
         }
-        if lock_count()? > limit - limit / 8 {
+        if lock_count()? > target {
             Box::pin(self.escalate_shared_locks()).await?;
             self.spill().await?;
         }
+
         if lock_count()? > limit {
-            Err(Error::TooLarge(format!("a transaction shares the locks of at most {limit} rows with others")))
-        } else {
-            Ok(())
+            return Err(Error::TooLarge(format!("a transaction shares the locks of at most {limit} rows with others")));
         }
+        Ok(())
     }
 
     /// Sends all buffered writes to the stores, where they are kept as locks until the commit (a spill).
     pub fn spill(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             self.inner.state.lock().forbid_speculation()?;
-            let _one = self.inner.spill_mutex.lock().await;
+            let _spill_permit = self.inner.spill_mutex.lock().await;
             while self.advance_batch().await?.is_some() {}
             Ok(())
         })
@@ -292,17 +293,19 @@ impl Txn {
 
     /// Starts a background task that sends the buffered writes to the stores, where they are kept as locks.
     async fn spill_in_background(&self) -> Result<(), Error> {
-        let _one = self.inner.spill_mutex.lock().await;
-        self.advance_batch().await?.map_or(Ok(()), |batch| self.send_in_background(batch))
+        let _spill_permit = self.inner.spill_mutex.lock().await;
+        let Some(batch) = self.advance_batch().await? else { return Ok(()) };
+        self.send_in_background(batch)
     }
 
-    fn send_in_background(&self, (part, hold): InFlightSpill) -> Result<(), Error> {
-        let (mut sender, result) = oneshot::channel();
+    fn send_in_background(&self, (batch, locks_guard): InFlightSpill) -> Result<(), Error> {
+        let (mut sender, receiver) = oneshot::channel();
         if let Some(spilled) = &mut self.state()?.spill_state {
-            spilled.flush = Some(result.shared());
+            spilled.flush = Some(receiver.shared());
         }
+
         let task = async move {
-            let result = match select(sender.cancellation(), hold.prewrite_batch(&part).boxed()).await {
+            let result = match select(sender.cancellation(), locks_guard.prewrite_batch(&batch).boxed()).await {
                 Either::Left(_) => return,
                 Either::Right((result, _)) => result,
             };
@@ -317,86 +320,101 @@ impl Txn {
     async fn advance_batch(&self) -> Result<Option<InFlightSpill>, Error> {
         self.finish_batch().await?;
         let has_covered = self.state()?.buffer.has_covered();
-        self.prepare_batch(if has_covered {
+        let covered_check_ts = if has_covered {
             self.inner.client.timestamp().await.inspect_err(|_| self.rollback())?
         } else {
             self.inner.start_ts
-        })
+        };
+        self.prepare_batch(covered_check_ts)
     }
 
-    /// Turns the write buffer into the next batch to send to the stores. Returns `None` if the buffer is empty. `now`
-    /// becomes the timestamp of the write conflict check for index entries (`Txn::put_covered`).
-    fn prepare_batch(&self, now: Timestamp) -> Result<Option<InFlightSpill>, Error> {
+    /// Turns the write buffer into the next batch to send to the stores. Returns `None` if the buffer is empty.
+    /// `covered_check_ts` is the timestamp of the write conflict check for index entries (`Txn::put_covered`).
+    fn prepare_batch(&self, covered_check_ts: Timestamp) -> Result<Option<InFlightSpill>, Error> {
         let mut guard = self.state()?;
         let state = &mut *guard;
+
+        // Too many row locks: the exclusive ones go to the stores with this batch, and then leave the memory.
         if state.locks.len() > self.inner.client.inner.config.spill_rows {
             let rows: Vec<Bytes> = state.locks.exclusive_keys().cloned().collect();
-            rows.into_iter().try_for_each(|key| state.buffer.lock(key))?;
+            for key in rows {
+                state.buffer.lock(key)?;
+            }
         }
         if state.buffer.is_empty() {
             return Ok(None);
         }
+
         let buffer = state.buffer.take_for_spill();
         let mut mutations = buffer.to_spill_mutations();
-        buffer::set_covered_check_ts(&mut mutations, now);
+        buffer::set_covered_check_ts(&mut mutations, covered_check_ts);
         if let Some(ts) = state.start_snapshot.as_ref().and_then(|snapshot| snapshot.known_ts()) {
             buffer::set_default_check_ts(&mut mutations, ts);
         }
+
+        // The first key of the first batch becomes the primary.
         let spilled = match &mut state.spill_state {
             Some(spilled) => spilled,
             none => none.insert(SpillState::begin(self, &mutations[0].key)),
         };
         spilled.locks_guard.add_keys(mutations.iter().map(|mutation| &mutation.key[..]));
-        let trusting = self.inner.client.has_planted_bug(Planted::TrustRowLocks);
-        let mut locked = Vec::new();
-        let mut guarded = Vec::new();
+
+        // A locked row conflicts only with versions newer than the one seen under its lock. A `seen_ts` of zero would
+        // mean `start_ts`, so 1 stands for no version.
+        let trusts_locks = self.inner.client.has_planted_bug(Planted::TrustRowLocks);
+        let mut locked_keys = Vec::new();
+        let mut locks_to_verify = Vec::new();
         for Mutation { key, seen_ts, .. } in &mut mutations {
-            let Some(seen) = state.locks.commit_ts_at_lock(key) else { continue };
-            *seen_ts = if trusting { u64::MAX } else { seen.0.max(1) };
-            spilled.max_locked_commit_ts = spilled.max_locked_commit_ts.max(seen);
-            locked.push(key.clone());
+            let Some(commit_ts_at_lock) = state.locks.commit_ts_at_lock(key) else { continue };
+            *seen_ts = if trusts_locks { u64::MAX } else { commit_ts_at_lock.0.max(1) };
+            spilled.max_locked_commit_ts = spilled.max_locked_commit_ts.max(commit_ts_at_lock);
+            locked_keys.push(key.clone());
             if state.guarded_keys.remove(key) || state.guard_spills {
-                guarded.push(state.locks.lock_to_verify(key));
+                locks_to_verify.push(state.locks.lock_to_verify(key));
             }
         }
+
+        // The conflict check of such a write also covers the read of its key.
         if let Some(reads) = &mut state.reads {
-            let unchanged = |mutation: &&Mutation| mutation.seen_ts <= self.inner.start_ts.0;
-            mutations.iter().filter(unchanged).for_each(|mutation| reads.forget(&mutation.key));
+            for mutation in mutations.iter().filter(|mutation| mutation.seen_ts <= self.inner.start_ts.0) {
+                reads.forget(&mutation.key);
+            }
         }
+
         let generation = buffer.next_generation();
         let live_generations = buffer.live_generations();
-        let batch = SpillBatch {
-            buffer,
-            mutations,
-            locked_keys: locked,
-            locks_to_verify: guarded,
-            live_generations,
-            ..SpillBatch::default()
-        };
+        let batch =
+            SpillBatch { buffer, mutations, locked_keys, locks_to_verify, live_generations, ..SpillBatch::default() };
         Ok(Some(spilled.begin_batch(generation, batch)))
     }
 
     /// Waits until the current batch of writes has reached the stores, and then releases its in-memory row locks. If no
     /// background task is sending the batch, this call sends it. An error ends the transaction.
     async fn finish_batch(&self) -> Result<(), Error> {
-        let (part, hold, flush) = match &mut self.state()?.spill_state {
-            Some(SpillState { locks_guard: hold, batch_in_flight: Some(part), flush, .. }) => {
-                (part.clone(), hold.clone(), flush.clone())
+        let (batch, locks_guard, flush) = match &mut self.state()?.spill_state {
+            Some(SpillState { locks_guard, batch_in_flight: Some(batch), flush, .. }) => {
+                (batch.clone(), locks_guard.clone(), flush.clone())
             }
             _ => return Ok(()),
         };
+
         let result = match flush {
             Some(flush) => flush.await.unwrap_or(Err(Error::Aborted)),
-            None => hold.prewrite_batch(&part).await,
+            None => locks_guard.prewrite_batch(&batch).await,
         };
-        result.inspect_err(|_| self.rollback())?;
+        if let Err(error) = result {
+            self.rollback();
+            return Err(error);
+        }
+
+        // The stored locks now protect the rows, so their row locks can go.
         let released = {
             let mut state = self.state()?;
             if let Some(spilled) = &mut state.spill_state {
                 spilled.batch_in_flight = None;
                 spilled.flush = None;
             }
-            state.locks.take_keys(&part.locked_keys)
+            state.locks.take_keys(&batch.locked_keys)
         };
         self.inner.client.release_rows_and_wait(self.inner.start_ts, released).await;
         Ok(())
@@ -404,11 +422,11 @@ impl Txn {
 
     /// Undoes the spilled writes of generations after `keep`, for a rollback to a savepoint.
     pub(crate) async fn roll_back_spilled(&self, keep: u64) -> Result<(), Error> {
-        let _one = self.inner.spill_mutex.lock().await;
+        let _spill_permit = self.inner.spill_mutex.lock().await;
         // Finish the spill in progress first, or its writes could arrive after the rollback.
         self.finish_batch().await?;
-        let Some((hold, spill)) = self.prepare_spill_rollback(keep)? else { return Ok(()) };
-        hold.drop_generations(keep, spill).await.inspect_err(|_| self.rollback())
+        let Some((locks_guard, batch_number)) = self.prepare_spill_rollback(keep)? else { return Ok(()) };
+        locks_guard.drop_generations(keep, batch_number).await.inspect_err(|_| self.rollback())
     }
 
     /// Prepares the request that rolls the writes at the stores back to a savepoint. `keep` is the sequence number
@@ -419,6 +437,7 @@ impl Txn {
         let Some(spilled) = state.spill_state.as_mut().filter(|spilled| spilled.generation > keep) else {
             return Ok(None);
         };
+
         if self.inner.client.has_planted_bug(Planted::KeepRolledBackSpill) {
             return Ok(None);
         }
@@ -431,29 +450,33 @@ impl Txn {
     pub(crate) fn commit_spilled<'a>(
         &'a self,
         spilled: &'a SpillState,
-        proven: Vec<LockToVerify>,
+        unwritten_locks: Vec<LockToVerify>,
         mut tracked: Option<Box<TrackedReads>>,
         options: CommitOptions,
     ) -> BoxFuture<'a, Result<Timestamp, Error>> {
         Box::pin(async move {
-            let hold = &spilled.locks_guard;
+            let locks_guard = &spilled.locks_guard;
             let floor = self.inner.client.timestamp().await?;
-            let newest = spilled.max_locked_commit_ts;
+            let max_locked_commit_ts = spilled.max_locked_commit_ts;
+
             if let Some(tracked) = &mut tracked {
-                for (first, last) in hold.extents.lock().values() {
+                for (first, last) in locks_guard.extents.lock().values() {
                     tracked.spilled_writes.add(&KeyRange::new(first.clone(), prefix_range(last).end));
                 }
             }
+
             let reads = SerializableReads {
-                max_locked_commit_ts: newest,
-                ..SerializableReads::new(self, tracked, &[], &proven)
+                max_locked_commit_ts,
+                ..SerializableReads::new(self, tracked, &[], &unwritten_locks)
             };
-            let primary = vec![Mutation { key: hold.primary.clone(), ..Mutation::default() }];
-            let job = self.commit_job(primary, proven, reads, floor.max(newest), options);
-            let committed = commit::run(CommitJob { spilled: true, ..job }).await?;
-            hold.is_resolved.store(true, Ordering::SeqCst);
-            hold.clone().resolve_later(committed);
-            Ok(committed)
+            let primary = vec![Mutation { key: locks_guard.primary.clone(), ..Mutation::default() }];
+            let job = self.commit_job(primary, unwritten_locks, reads, floor.max(max_locked_commit_ts), options);
+            let commit_ts = commit::run(CommitJob { spilled: true, ..job }).await?;
+
+            // The outcome is known, so the guard need not ask the primary when it is dropped.
+            locks_guard.is_resolved.store(true, Ordering::SeqCst);
+            locks_guard.clone().resolve_later(commit_ts);
+            Ok(commit_ts)
         })
     }
 }
@@ -461,16 +484,17 @@ impl Txn {
 impl SpillState {
     /// Numbers `batch`, whose writes have at most this `generation`, and makes it the batch in flight.
     fn begin_batch(&mut self, generation: u64, batch: SpillBatch) -> InFlightSpill {
-        self.last_batch_number = self.last_batch_number + 1;
+        self.last_batch_number += 1;
         self.generation = generation;
         let batch = Arc::new(SpillBatch { number: self.last_batch_number, ..batch });
         (self.batch_in_flight.insert(batch).clone(), self.locks_guard.clone())
     }
 
+    /// Creates the state for the first spill, and starts the heartbeats of the `primary` lock.
     fn begin(txn: &Txn, primary: &Bytes) -> Self {
         let client = txn.inner.client.clone();
         let start_ts = txn.inner.start_ts;
-        let hold = Arc::new(SpilledLocksGuard {
+        let locks_guard = Arc::new(SpilledLocksGuard {
             client: client.clone(),
             start_ts,
             started_at: txn.inner.started_at,
@@ -482,19 +506,22 @@ impl SpillState {
             is_resolved: AtomicBool::new(false),
             is_paced: AtomicBool::new(false),
         });
-        let weak = Arc::downgrade(&hold);
+
+        // The task must not keep the guard alive, whose drop ends the transaction.
+        let weak_guard = Arc::downgrade(&locks_guard);
         let clock = client.inner.clock.clone();
         let pause = client.inner.config.lock_ttl / 3;
-        let keep = async move {
+        let heartbeats = async move {
             loop {
                 clock.sleep(pause).await;
-                let Some(hold) = weak.upgrade() else { return };
-                hold.heartbeat().await;
+                let Some(locks_guard) = weak_guard.upgrade() else { return };
+                locks_guard.heartbeat().await;
             }
         };
-        client.inner.spawn.spawn(keep.boxed());
+        client.inner.spawn.spawn(heartbeats.boxed());
+
         SpillState {
-            locks_guard: hold,
+            locks_guard,
             last_batch_number: 0,
             generation: 0,
             max_locked_commit_ts: Timestamp::ZERO,
@@ -510,14 +537,22 @@ impl SpilledLocksGuard {
         fn index_of(key: &[u8]) -> Option<&[u8; keyspace::PREFIX_LEN]> {
             key.first_chunk()
         }
+
         let mut extents = self.extents.lock();
         let mut keys = keys.peekable();
         let mut count = 0;
-        while let Some(&low) = keys.peek() {
-            let same_index = std::iter::from_fn(|| keys.next_if(|key| index_of(key) == index_of(low)));
-            let high = same_index.inspect(|_| count += 1).last().unwrap_or(low);
-            let [index, low, high] =
-                [index_of(low).map_or(&[][..], |index| index), low, high].map(Bytes::copy_from_slice);
+        while let Some(low) = keys.next() {
+            // The keys of one index are adjacent.
+            let mut high = low;
+            count += 1;
+            while let Some(key) = keys.next_if(|key| index_of(key) == index_of(low)) {
+                high = key;
+                count += 1;
+            }
+
+            let index = Bytes::copy_from_slice(index_of(low).map_or(&[][..], |index| index));
+            let low = Bytes::copy_from_slice(low);
+            let high = Bytes::copy_from_slice(high);
             let (first, last) = extents.entry(index).or_insert_with(|| (low.clone(), high.clone()));
             *first = low.min(first.clone());
             *last = high.max(last.clone());
@@ -525,14 +560,14 @@ impl SpilledLocksGuard {
         self.spilled_key_count.fetch_add(count, Ordering::Relaxed);
     }
 
-    /// Returns a prewrite of `part` without its writes.
-    fn prewrite_request(&self, part: &SpillBatch) -> PrewriteRequest {
+    /// Returns a prewrite of `batch` without its writes.
+    fn prewrite_request(&self, batch: &SpillBatch) -> PrewriteRequest {
         PrewriteRequest {
             primary: self.primary.clone(),
             start_ts: self.start_ts.0,
             ttl_ms: self.client.inner.clock.now().since(self.started_at).as_millis() as u64 + self.ttl_ms(),
-            spill: part.number,
-            marks: part.live_generations.clone(),
+            spill: batch.number,
+            marks: batch.live_generations.clone(),
             accepts_partial: true,
             allows_runs: self.client.min_run_keys().is_some(),
             ..PrewriteRequest::default()
@@ -544,50 +579,62 @@ impl SpilledLocksGuard {
         self.client.inner.config.lock_ttl_for(self.spilled_key_count.load(Ordering::Relaxed)).as_millis() as u64
     }
 
+    /// Returns key ranges that cover all spilled locks, one for each index.
     fn ranges(&self) -> Vec<KeyRange> {
-        let behind = |key: &Bytes| Bytes::from([key, &[0][..]].concat());
-        self.extents.lock().values().map(|(first, last)| KeyRange::new(first.clone(), behind(last))).collect()
+        let successor = |key: &Bytes| Bytes::from([key, &[0][..]].concat());
+        self.extents.lock().values().map(|(first, last)| KeyRange::new(first.clone(), successor(last))).collect()
     }
 
     /// Prewrites a batch of a large transaction's writes at the stores. Returns once all its locks are written.
-    async fn prewrite_batch(&self, part: &SpillBatch) -> Result<(), Error> {
-        if let Some(sorted) = &part.sorted {
-            return self.prewrite_sorted(part, sorted).await;
+    async fn prewrite_batch(&self, batch: &SpillBatch) -> Result<(), Error> {
+        if let Some(sorted) = &batch.sorted {
+            return self.prewrite_sorted(batch, sorted).await;
         }
-        if part.number == 1 {
+
+        if batch.number == 1 {
             // Write the primary lock first, because the other locks are resolved through it.
-            let at = part.mutations.binary_search_by(|mutation| mutation.key.cmp(&self.primary)).unwrap_or(0);
-            self.prewrite(part, &part.mutations[at..=at]).await?;
+            let primary_index =
+                batch.mutations.binary_search_by(|mutation| mutation.key.cmp(&self.primary)).unwrap_or(0);
+            self.prewrite(batch, &batch.mutations[primary_index..=primary_index]).await?;
         }
-        let all: Vec<BoxFuture<'_, Result<(), Error>>> =
-            split_into_requests(&part.mutations).into_iter().map(|group| self.prewrite(part, group).boxed()).collect();
-        stream::iter(all).buffer_unordered(MAX_PARALLEL_FULL).try_collect::<()>().await?;
+
+        let requests: Vec<BoxFuture<'_, Result<(), Error>>> = split_into_requests(&batch.mutations)
+            .into_iter()
+            .map(|group| self.prewrite(batch, group).boxed())
+            .collect();
+        stream::iter(requests).buffer_unordered(MAX_PARALLEL_FULL).try_collect::<()>().await?;
         self.is_primary_written.store(true, Ordering::SeqCst);
-        if part.locks_to_verify.is_empty() {
+
+        // The row locks must have lasted until the stored locks took over, so they are verified only now.
+        if batch.locks_to_verify.is_empty() {
             return Ok(());
         }
-        self.client.check_rows(self.start_ts, part.locks_to_verify.clone(), self.client.deadline()).await
+        self.client.check_rows(self.start_ts, batch.locks_to_verify.clone(), self.client.deadline()).await
     }
 
-    /// Prewrites `mutations`, a sorted slice of the batch `part`, with one request for each region.
-    async fn prewrite(&self, part: &SpillBatch, mut mutations: &[Mutation]) -> Result<(), Error> {
+    /// Prewrites `mutations`, a sorted slice of the batch `batch`, with one request for each region.
+    async fn prewrite(&self, batch: &SpillBatch, mut mutations: &[Mutation]) -> Result<(), Error> {
         let client = &self.client;
         let mut backoff = Backoff::ROUTING;
-        let mut wait = LockResolveState::for_bulk_write();
+        let mut lock_wait = LockResolveState::for_bulk_write();
         let mut deadline = client.deadline();
         while let Some(first) = mutations.first() {
             let route = client.locate(&first.key, deadline).await?;
-            let inside = mutations.partition_point(|mutation| route.region.range.contains(&mutation.key)).max(1);
-            let request = PrewriteRequest { mutations: mutations[..inside].to_vec(), ..self.prewrite_request(part) };
-            let attempt = self.try_prewrite(&route, request, inside, &mut backoff, &mut deadline).await?;
+            let keys_in_region =
+                mutations.partition_point(|mutation| route.region.range.contains(&mutation.key)).max(1);
+            let request =
+                PrewriteRequest { mutations: mutations[..keys_in_region].to_vec(), ..self.prewrite_request(batch) };
+            let attempt = self.try_prewrite(&route, request, keys_in_region, &mut backoff, &mut deadline).await?;
             let PrewriteAttempt::Answered(response) = attempt else { continue };
+
             match response.errors.into_iter().next().map(KeyErrorClass::from) {
                 None => {
-                    mutations = &mutations[inside.saturating_sub(response.unwritten as usize)..];
+                    // The store may have left the last keys unwritten. Any progress starts the retry limits anew.
+                    mutations = &mutations[keys_in_region.saturating_sub(response.unwritten as usize)..];
                     backoff = Backoff::ROUTING;
                     deadline = client.deadline();
                 }
-                Some(KeyErrorClass::Locked(lock)) => client.resolve_or_wait(&lock, &mut wait, deadline).await?,
+                Some(KeyErrorClass::Locked(lock)) => client.resolve_or_wait(&lock, &mut lock_wait, deadline).await?,
                 // Another transaction holds the row lock: this transaction never took it, or has lost it. Report a
                 // conflict.
                 Some(KeyErrorClass::Error(Error::RowLocked { key })) => return Err(Error::Conflict { key }),
@@ -613,21 +660,21 @@ impl SpilledLocksGuard {
         if key_count >= MANY_KEYS {
             *deadline = client.renew_deadline(*deadline, &attempt, backoff);
         }
-        match client.finish_attempt(attempt, backoff, *deadline).await?.map(|reply| reply.response.body) {
-            None => Ok(PrewriteAttempt::Retry { is_lost }),
-            Some(Some(kv_response::Body::Prewrite(response))) => {
-                self.is_paced.store(response.is_paced, Ordering::Relaxed);
-                Ok(PrewriteAttempt::Answered(response))
-            }
-            Some(_) => Err(wrong_answer("prewrite")),
-        }
+
+        let Some(reply) = client.finish_attempt(attempt, backoff, *deadline).await? else {
+            return Ok(PrewriteAttempt::Retry { is_lost });
+        };
+        let Some(kv_response::Body::Prewrite(response)) = reply.response.body else {
+            return Err(wrong_answer("prewrite"));
+        };
+        self.is_paced.store(response.is_paced, Ordering::Relaxed);
+        Ok(PrewriteAttempt::Answered(response))
     }
 
+    /// Undoes the spilled writes of the generations after `keep`. The request has the batch number `spill`.
     async fn drop_generations(&self, keep: u64, spill: u64) -> Result<(), Error> {
         let request = |range| {
-            let start_ts = self.start_ts.0;
-            let range = Some(range);
-            Body::DropGenerations(DropGenerationsRequest { start_ts, keep, spill, range })
+            Body::DropGenerations(DropGenerationsRequest { start_ts: self.start_ts.0, keep, spill, range: Some(range) })
         };
         self.client
             .send_for_each_range(self.ranges(), request, |reply| match reply.response.body {
@@ -653,11 +700,12 @@ impl SpilledLocksGuard {
         spawn.spawn_bulk(task.boxed());
     }
 
-    /// Extends the TTL of the primary lock. If another transaction has removed that lock, records this in `self.lost`.
+    /// Extends the TTL of the primary lock. Sets `is_primary_lost` if another transaction has removed that lock.
     async fn heartbeat(&self) {
         let client = &self.client;
-        let stood = self.is_primary_written.load(Ordering::SeqCst);
+        let was_primary_written = self.is_primary_written.load(Ordering::SeqCst);
         let Ok(now) = client.timestamp().await else { return };
+
         let age_ms = now.physical_ms().saturating_sub(self.start_ts.physical_ms());
         let request = || {
             Body::HeartbeatTxn(HeartbeatTxnRequest {
@@ -666,15 +714,18 @@ impl SpilledLocksGuard {
                 ttl_ms: age_ms + self.ttl_ms(),
             })
         };
+
         match client.call(&self.primary, client.deadline(), request).await {
-            Ok((_, reply)) => match reply.response.body {
-                // The primary lock is missing. If it had been written before this heartbeat began (`stood`), another
-                // transaction has rolled it back. Otherwise its prewrite may still be in flight.
-                Some(kv_response::Body::HeartbeatTxn(answer)) if answer.error.is_some() => {
-                    self.is_primary_lost.fetch_or(stood, Ordering::SeqCst);
+            Ok((_, reply)) => {
+                // A missing primary lock was rolled back by another transaction only if it had been written before this
+                // heartbeat began. Otherwise its prewrite may still be in flight.
+                if let Some(kv_response::Body::HeartbeatTxn(answer)) = reply.response.body
+                    && answer.error.is_some()
+                    && was_primary_written
+                {
+                    self.is_primary_lost.store(true, Ordering::SeqCst);
                 }
-                _ => {}
-            },
+            }
             Err(error) => {
                 tracing::debug!(start_ts = %self.start_ts, %error, "heartbeat of a transaction failed");
             }
@@ -691,10 +742,12 @@ impl Client {
         commit_ts: Timestamp,
     ) -> Result<(), Error> {
         let request = |range| {
-            let start_ts = start_ts.0;
-            let commit_ts = commit_ts.0;
-            let range = Some(range);
-            Body::Resolve(ResolveRequest { start_ts, commit_ts, range, ..ResolveRequest::default() })
+            Body::Resolve(ResolveRequest {
+                start_ts: start_ts.0,
+                commit_ts: commit_ts.0,
+                range: Some(range),
+                ..ResolveRequest::default()
+            })
         };
         self.send_for_each_range(ranges, request, |reply| match reply.response.body {
             Some(kv_response::Body::Resolve(answer)) => Ok((answer.error, answer.resume_key)),
@@ -718,17 +771,20 @@ impl Client {
                 let deadline = self.deadline();
                 let body = |part: KeyRange| request((&part).into());
                 let (part, reply) = self.call_clipped(&rest, false, ReadSource::Leader, deadline, body).await?;
-                let (error, resume) = answer(reply)?;
+
+                let (error, resume_key) = answer(reply)?;
                 if let Some(error) = error {
                     return Err(unexpected_key_error(KeyErrorClass::from(error)));
                 }
-                let next = if resume.is_empty() { part.end } else { resume };
+
+                let next = if resume_key.is_empty() { part.end } else { resume_key };
                 if next.is_empty() || next >= rest.end {
                     return Ok(());
                 }
                 rest.start = next;
             }
         };
+
         let ranges = Vec::from_iter(ranges.into_iter().map(|range| send(range).boxed()));
         stream::iter(ranges).buffer_unordered(MAX_PARALLEL_FULL).try_collect().await
     }
@@ -739,7 +795,9 @@ impl Drop for SpilledLocksGuard {
         if self.is_resolved.load(Ordering::SeqCst) {
             return;
         }
-        let rest = SpilledLocksGuard {
+
+        // The task needs a guard of its own. It counts as resolved, so that its drop starts no further task.
+        let guard = SpilledLocksGuard {
             client: self.client.clone(),
             start_ts: self.start_ts,
             started_at: self.started_at,
@@ -751,18 +809,20 @@ impl Drop for SpilledLocksGuard {
             is_resolved: AtomicBool::new(true),
             is_paced: AtomicBool::new(false),
         };
+
         let spawn = self.client.inner.spawn.clone();
         let task = async move {
-            let ended = match rest.client.roll_back_primary(&rest.primary, rest.start_ts, rest.client.deadline()).await
-            {
-                Ok(TxnOutcome::Committed(commit_ts)) => rest.resolve(commit_ts).await,
-                Ok(_) => rest.resolve(Timestamp::ZERO).await,
+            // The primary comes first: a commit whose answer was lost may have succeeded.
+            let outcome = guard.client.roll_back_primary(&guard.primary, guard.start_ts, guard.client.deadline()).await;
+            let result = match outcome {
+                Ok(TxnOutcome::Committed(commit_ts)) => guard.resolve(commit_ts).await,
+                Ok(_) => guard.resolve(Timestamp::ZERO).await,
                 Err(error) => Err(error),
             };
-            if let Err(error) = ended {
+            if let Err(error) = result {
                 // A transaction that runs into the remaining locks will resolve them, at the latest after the primary's
                 // TTL.
-                tracing::info!(start_ts = %rest.start_ts, %error, "locks are left for their TTL");
+                tracing::info!(start_ts = %guard.start_ts, %error, "locks are left for their TTL");
             }
         };
         spawn.spawn_bulk(task.boxed());
@@ -775,17 +835,19 @@ fn split_into_requests(mutations: &[Mutation]) -> Vec<&[Mutation]> {
         let earlier: usize = mutation.earlier.iter().map(|earlier| earlier.value.len()).sum();
         mutation.key.len() + mutation.value.len() + mutation.history.len() + earlier
     };
+
     let mut groups = Vec::new();
     let mut start = 0;
     let mut bytes = 0;
-    for (at, mutation) in mutations.iter().enumerate() {
+    for (index, mutation) in mutations.iter().enumerate() {
         bytes += size(mutation);
-        if at > start && (bytes > MAX_REQUEST_BYTES || at - start >= MAX_REQUEST_KEYS) {
-            groups.push(&mutations[start..at]);
-            start = at;
+        if index > start && (bytes > MAX_REQUEST_BYTES || index - start >= MAX_REQUEST_KEYS) {
+            groups.push(&mutations[start..index]);
+            start = index;
             bytes = size(mutation);
         }
     }
+
     if start < mutations.len() {
         groups.push(&mutations[start..]);
     }

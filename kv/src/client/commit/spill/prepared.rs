@@ -61,8 +61,8 @@ impl PreparedTxn {
     pub fn has_read_any(&self, ranges: &[KeyRange]) -> bool {
         let reads = self.reads.as_deref().unwrap_or_default();
         ranges.iter().any(|range| {
-            let ended = reads.partition_point(|read| !read.end.is_empty() && read.end <= range.start);
-            reads.get(ended).is_some_and(|read| read.intersect(range).is_some())
+            let first_candidate = reads.partition_point(|read| !read.end.is_empty() && read.end <= range.start);
+            reads.get(first_candidate).is_some_and(|read| read.intersect(range).is_some())
         })
     }
 }
@@ -115,18 +115,22 @@ impl Txn {
                 reads.add_locked(state.locks.locked_keys());
             }
         }
+
         self.lock(name)?;
+        // The ranges come first, because the spill leaves only one range for each index.
         let lock_ranges = self.lock_ranges().await?;
         self.spill().await?;
         if let Some((batch, guard)) = self.begin_durable_row_locks()? {
             guard.prewrite_batch(&batch).await?;
         }
+
         let (spilled, tracked) = {
             let mut state = self.state()?;
             (state.spill_state.take().ok_or(Error::Aborted)?, state.reads.take())
         };
         let is_serializable = tracked.is_some();
         let reads = SerializableReads::new(self, tracked, &[], &[]);
+
         let prepared = PreparedTxn {
             start_ts: self.start_ts(),
             primary: spilled.locks_guard.primary.clone(),
@@ -146,10 +150,12 @@ impl Txn {
             let keys = Vec::from_iter(written.chain(state.locks.locked_keys().cloned()));
             (keys, Vec::from_iter(state.spill_state.iter().flat_map(|spilled| spilled.locks_guard.ranges())))
         };
+
         keys.sort_unstable();
         for (_, group) in self.client().group(keys, |key| key, self.client().deadline()).await? {
-            let ends = group.first().zip(group.last());
-            ranges.extend(ends.map(|(first, last)| KeyRange::new(first.clone(), prefix_range(last).end)));
+            if let (Some(first), Some(last)) = (group.first(), group.last()) {
+                ranges.push(KeyRange::new(first.clone(), prefix_range(last).end));
+            }
         }
         Ok(ranges)
     }
@@ -164,6 +170,7 @@ impl Txn {
             let limit = self.inner.client.inner.config.spill_rows;
             return Err(Error::TooLarge(format!("a prepared transaction has at most {limit} shared row locks")));
         }
+
         let Some(spilled) = state.spill_state.as_mut().filter(|_| !rows.is_empty()) else { return Ok(None) };
         let mutation = |row: &&Bytes| Some(durable_row_lock::mutation(Bytes::clone(row), locks.mode(row)?));
         let mutations = Vec::from_iter(rows.iter().filter_map(mutation));
@@ -171,6 +178,7 @@ impl Txn {
             mutations.iter().map(|write| durable_row_lock::key(&write.key, &write.value, self.start_ts()));
         let stored_keys = Vec::from_iter(stored_keys);
         spilled.locks_guard.add_keys(stored_keys.iter().map(|key| &key[..]));
+
         let locks_to_verify = Vec::from_iter(rows.iter().map(|row| locks.lock_to_verify(row)));
         let generation = spilled.generation;
         Ok(Some(spilled.begin_batch(generation, SpillBatch { mutations, locks_to_verify, ..SpillBatch::default() })))
@@ -183,8 +191,8 @@ impl PreparingTxn {
         &self.prepared
     }
 
-    /// Makes the transaction prepared. Fails with [`Error::ReadConflict`] if its reads have changed or others are about to
-    /// change them, and with [`Error::Aborted`] if its locks have expired. After [`Error::CommitUnknown`] it may be
+    /// Makes the transaction prepared. Fails with [`Error::ReadConflict`] if its reads have changed or others are about
+    /// to change them, and with [`Error::Aborted`] if its locks have expired. After [`Error::CommitUnknown`] it may be
     /// prepared, and after any other error it is not.
     pub fn finish(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
@@ -192,6 +200,7 @@ impl PreparingTxn {
             let start_ts = self.prepared.start_ts;
             let client = &guard.client;
             let primary = &guard.primary;
+
             if !self.reads.spans.is_empty() {
                 let snapshot = self.reads.snapshot;
                 let commit_ts = client.timestamp().await?;
@@ -199,13 +208,17 @@ impl PreparingTxn {
                     ValidationParams { start_ts, snapshot, commit_ts, holds_locks: true, passes_prepared: false };
                 client.validate_reads(&self.reads.spans, validation, client.deadline()).await?;
             }
+
+            // The endless TTL makes the transaction prepared, so it is set only after the validation.
             let request = || {
-                let primary = primary.clone();
-                let start_ts = start_ts.0;
-                Body::HeartbeatTxn(HeartbeatTxnRequest { primary, start_ts, ttl_ms: PREPARED_TTL_MS })
+                Body::HeartbeatTxn(HeartbeatTxnRequest {
+                    primary: primary.clone(),
+                    start_ts: start_ts.0,
+                    ttl_ms: PREPARED_TTL_MS,
+                })
             };
-            let sent = client.call(primary, client.deadline(), request).await;
-            let (_, reply) = sent.map_err(|error| Error::CommitUnknown(error.to_string()))?;
+            let result = client.call(primary, client.deadline(), request).await;
+            let (_, reply) = result.map_err(|error| Error::CommitUnknown(error.to_string()))?;
             match reply.response.body {
                 Some(kv_response::Body::HeartbeatTxn(response)) if response.error.is_none() => {}
                 Some(kv_response::Body::HeartbeatTxn(_)) => {
@@ -218,6 +231,8 @@ impl PreparingTxn {
                 }
                 _ => return Err(wrong_answer("heartbeat")),
             }
+
+            // From now on, dropping the guard must not roll the transaction back.
             guard.is_resolved.store(true, Ordering::SeqCst);
             Ok(())
         })
@@ -238,7 +253,8 @@ impl Client {
     pub fn prepared_state<'a>(&'a self, txn: &'a PreparedTxn) -> BoxFuture<'a, Result<PreparedState, Error>> {
         Box::pin(async move {
             let now = self.timestamp().await?;
-            Ok(match self.check_txn_status(&txn.primary, txn.start_ts, now, None, true, self.deadline()).await? {
+            let status = self.check_txn_status(&txn.primary, txn.start_ts, now, None, true, self.deadline()).await?;
+            Ok(match status {
                 TxnOutcome::Committed(commit_ts) => PreparedState::Ended(Some(commit_ts)),
                 TxnOutcome::RolledBack => PreparedState::Ended(None),
                 TxnOutcome::Alive(time_left) if time_left > ENDLESS => PreparedState::Prepared,
@@ -247,8 +263,8 @@ impl Client {
         })
     }
 
-    /// Commits a prepared transaction, or rolls back one in any state, unless it has ended. Returns its outcome: the commit
-    /// timestamp, or `None` for a rollback. Fails with [`Error::CommitUnknown`] if the primary does not answer.
+    /// Commits a prepared transaction, or rolls back one in any state, unless it has ended. Returns its outcome: the
+    /// commit timestamp, or `None` for a rollback. Fails with [`Error::CommitUnknown`] if the primary does not answer.
     pub fn decide_prepared<'a>(
         &'a self,
         txn: &'a PreparedTxn,
@@ -259,8 +275,10 @@ impl Client {
             if !commits {
                 let outcome =
                     self.roll_back_primary(&txn.primary, txn.start_ts, self.deadline()).await.map_err(unknown)?;
-                return Ok(if let TxnOutcome::Committed(commit_ts) = outcome { Some(commit_ts) } else { None });
+                let TxnOutcome::Committed(commit_ts) = outcome else { return Ok(None) };
+                return Ok(Some(commit_ts));
             }
+
             let commit_ts = self.timestamp().await?;
             let request = || {
                 Body::Commit(CommitRequest {
@@ -272,6 +290,7 @@ impl Client {
                 })
             };
             let (_, reply) = self.call(&txn.primary, self.deadline(), request).await.map_err(unknown)?;
+
             let Some(kv_response::Body::Commit(response)) = reply.response.body else {
                 return Err(wrong_answer("commit"));
             };
@@ -322,8 +341,10 @@ impl Client {
         deadline: Deadline,
     ) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
-            Ok(self.is_prepared_lock(lock, deadline).await?
-                && self.lock_owner_status(lock, Some(ts), deadline).await? == TxnOutcome::Above)
+            if !self.is_prepared_lock(lock, deadline).await? {
+                return Ok(false);
+            }
+            Ok(self.lock_owner_status(lock, Some(ts), deadline).await? == TxnOutcome::Above)
         })
     }
 }

@@ -40,7 +40,8 @@ pub struct SortedPart {
 pub enum LockOrder {
     /// They may, and their requests run in parallel.
     Any,
-    /// All later keys are skipped. The caller can then wait for that key without a deadlock, if others lock in key order too.
+    /// All later keys are skipped. The caller can then wait for that key without a deadlock, if others lock in key
+    /// order too.
     Ascending,
 }
 
@@ -70,27 +71,36 @@ impl Txn {
         order: LockOrder,
     ) -> Result<Arc<SortedPart>, Error> {
         self.spill().await?;
-        let _one = self.inner.spill_mutex.lock().await;
+        let _spill_permit = self.inner.spill_mutex.lock().await;
+
         let mut generation = 0;
         self.write_to_buffer(|buffer| {
             generation = buffer.next_generation();
             Ok(())
         })?;
+
         let skipped_rows = Mutex::new(rows.clone());
         let part = Arc::new(SortedPart { rows, seen_ts, generation, order, skipped_rows });
-        let batch = self.state()?.spill_state.as_mut().map(|spilled| {
-            spilled.locks_guard.add_keys(part.rows.rows().map(|(key, _)| key));
-            spilled.max_locked_commit_ts = spilled.max_locked_commit_ts.max(seen_ts);
-            spilled.begin_batch(generation, SpillBatch { sorted: Some(part.clone()), ..SpillBatch::default() })
-        });
-        batch.map_or(Ok(()), |batch| self.send_in_background(batch)).map(|()| part)
+
+        let batch = match &mut self.state()?.spill_state {
+            Some(spilled) => {
+                spilled.locks_guard.add_keys(part.rows.rows().map(|(key, _)| key));
+                spilled.max_locked_commit_ts = spilled.max_locked_commit_ts.max(seen_ts);
+                spilled.begin_batch(generation, SpillBatch { sorted: Some(part.clone()), ..SpillBatch::default() })
+            }
+            // Without a primary lock, all rows stay skipped.
+            None => return Ok(part),
+        };
+        self.send_in_background(batch)?;
+        Ok(part)
     }
 
     /// Waits until `part` is written, and returns its skipped writes. An error ends the transaction.
     pub fn finish_sorted<'a>(&'a self, part: &'a SortedPart) -> BoxFuture<'a, Result<SortedRun, Error>> {
         Box::pin(async move {
-            let _one = self.inner.spill_mutex.lock().await;
-            self.finish_batch().await.map(|()| part.skipped_rows.lock().clone())
+            let _spill_permit = self.inner.spill_mutex.lock().await;
+            self.finish_batch().await?;
+            Ok(part.skipped_rows.lock().clone())
         })
     }
 }
@@ -101,13 +111,14 @@ impl SpilledLocksGuard {
         let mut requests = Vec::new();
         let mut rest = part.rows.clone();
         while rest.first_key().is_some() {
-            let rows;
-            (rows, rest) = match part.order {
+            let (rows, later_rows) = match part.order {
                 LockOrder::Any => rest.split(|_, bytes| bytes <= MAX_REQUEST_BYTES),
                 LockOrder::Ascending => (rest, SortedRun::default()),
             };
+            rest = later_rows;
             requests.push(self.prewrite_rows(batch, part, rows, &skipped).boxed());
         }
+
         stream::iter(requests).buffer_unordered(MAX_PARALLEL_FULL).try_collect::<()>().await?;
         *part.skipped_rows.lock() = skipped.into_inner().sort()?;
         Ok(())
@@ -132,37 +143,44 @@ impl SpilledLocksGuard {
             stops_at_lock: part.order == LockOrder::Ascending,
             ..Default::default()
         };
+
         while let Some(first) = rows.first_key() {
             let route = client.locate(first, deadline).await?;
             let end = &route.region.range.end;
             let max_bytes = if self.is_paced.load(Ordering::Relaxed) { PACED_REQUEST_BYTES } else { MAX_REQUEST_BYTES };
-            let (inside, rest) = rows.split(|key, bytes| bytes <= max_bytes && (end.is_empty() || *key < **end));
-            let count = inside.rows().count();
-            writes.rows = inside.bytes().clone();
+            let (request_rows, rest) = rows.split(|key, bytes| bytes <= max_bytes && (end.is_empty() || *key < **end));
+            let count = request_rows.rows().count();
+            writes.rows = request_rows.bytes().clone();
+
             let request = PrewriteRequest { sorted: Some(Box::new(writes.clone())), ..self.prewrite_request(batch) };
             let response = match self.try_prewrite(&route, request, count, &mut backoff, &mut deadline).await? {
                 PrewriteAttempt::Answered(response) => response,
                 PrewriteAttempt::Retry { is_lost } => {
                     if is_lost {
-                        max_lost_key = max_lost_key.max(inside.last_key().unwrap_or_default().to_vec());
+                        max_lost_key = max_lost_key.max(request_rows.last_key().unwrap_or_default().to_vec());
                     }
                     continue;
                 }
             };
+
             match response.errors.into_iter().next().map(KeyErrorClass::from) {
                 // A skipped key has no lock that would stop a late request from writing it behind the caller's back.
                 None if *first <= *max_lost_key && (response.unwritten > 0 || !response.skipped.is_empty()) => {
                     return Err(Error::Conflict { key: Bytes::copy_from_slice(first) });
                 }
                 None => {
-                    let skipped_rows =
-                        (0..).zip(inside.rows()).filter(|(at, _)| response.skipped.binary_search(at).is_ok());
-                    skipped_rows
-                        .take(response.skipped.len())
-                        .for_each(|(_, (key, write))| skipped.lock().push(key, write));
+                    let skipped_rows = (0..)
+                        .zip(request_rows.rows())
+                        .filter(|(index, _)| response.skipped.binary_search(index).is_ok());
+                    for (_, (key, write)) in skipped_rows.take(response.skipped.len()) {
+                        skipped.lock().push(key, write);
+                    }
+
+                    // The store has stopped early, so all later rows are skipped too.
                     if response.unwritten > 0 {
-                        let later_rows = rows.rows().skip(count.saturating_sub(response.unwritten as usize));
-                        later_rows.for_each(|(key, write)| skipped.lock().push(key, write));
+                        for (key, write) in rows.rows().skip(count.saturating_sub(response.unwritten as usize)) {
+                            skipped.lock().push(key, write);
+                        }
                         break;
                     }
                     rows = rest;
@@ -170,10 +188,12 @@ impl SpilledLocksGuard {
                 Some(KeyErrorClass::Locked(lock)) => match client.lock_owner_status(&lock, None, deadline).await? {
                     TxnOutcome::Committed(commit_ts) => client.resolve(&lock, commit_ts, SWEEP, deadline).await?,
                     TxnOutcome::RolledBack => client.resolve(&lock, Timestamp::ZERO, SWEEP, deadline).await?,
+                    // Sorted writes never wait. The next request lets the store skip this transaction's keys.
                     _ => writes.running_txns.push(lock.start_ts),
                 },
                 Some(refusal) => return Err(unexpected_key_error(refusal)),
             }
+
             backoff = Backoff::ROUTING;
             deadline = client.deadline();
         }
