@@ -43,16 +43,16 @@ impl Block {
         let mut sink = read.scan.start(&spec).map_err(MvccError::Pushdown)?;
         let mut keys = PrefixCompressedKeys::new(common_prefix_len(&range.start, &range.end));
         let mut bytes = 0;
-        let walked =
-            Reader::new(read.snapshot).committed(range, read.ts, limits.max_outdated_keys(), |key, value| {
-                sink.push(key, value).map_err(MvccError::Pushdown)?;
-                keys.push(key);
-                bytes += key.len() + value.len();
-                Ok(keys.len() < limits.rows && bytes < MAX_BLOCK_BYTES)
-            })?;
-        let Some(walked) = walked else { return Ok(None) };
+        let walk = Reader::new(read.snapshot).committed(range, read.ts, limits.max_outdated_keys(), |key, value| {
+            sink.push(key, value).map_err(MvccError::Pushdown)?;
+            keys.push(key);
+            bytes += key.len() + value.len();
+            Ok(keys.len() < limits.rows && bytes < MAX_BLOCK_BYTES)
+        })?;
+        let Some(walk) = walk else { return Ok(None) };
+
         let columns = sink.finish().map_err(MvccError::Pushdown)?;
-        Ok(Some((Block::new(read, walked.range, walked.newest_ts, spec, keys, columns)?, walked.changed)))
+        Ok(Some((Block::new(read, walk.range, walk.newest_ts, spec, keys, columns)?, walk.changed)))
     }
 
     fn new(
@@ -66,6 +66,7 @@ impl Block {
         // Copy the request's bytes: they may be slices that keep a large buffer alive.
         let range = KeyRange::new(range.start.to_vec(), range.end.to_vec());
         let spec = Bytes::from(spec.to_vec());
+
         let keys = keys.into_compressed(common_prefix_len(&range.start, &range.end));
         let columns = read.scan.compress(&columns).map_err(MvccError::Pushdown)?;
         let bytes = read.scan.bytes(&columns) + keys.bytes() + spec.len();
@@ -92,6 +93,7 @@ impl Block {
         (spec, intervals): (&Bytes, &[Interval]),
         delta: &DeltaLayer,
     ) -> Result<(ScanChunk, u64), MvccError> {
+        // The slices of the whole range are the same for every scan, so the layer keeps them.
         let mut slices = if *part == self.range {
             delta.slices.get_or_init(|| self.slices(part, delta)).clone()
         } else {
@@ -100,6 +102,7 @@ impl Block {
         if self.rules_out(intervals) {
             slices.retain(|(source, _)| *source == DELTA);
         }
+
         let chunk = self.assemble(read.scan, spec, delta, &slices).map_err(MvccError::Pushdown)?;
         Ok((chunk, slices.iter().map(|(_, rows)| rows.len() as u64).sum()))
     }
@@ -108,9 +111,7 @@ impl Block {
     pub fn rules_out(&self, intervals: &[Interval]) -> bool {
         intervals.iter().any(|interval| {
             let statistics = self.statistics.iter().find(|statistics| statistics.column == interval.column);
-            statistics.is_some_and(|held_statistics| {
-                held_statistics.greatest < interval.least || interval.greatest < held_statistics.least
-            })
+            statistics.is_some_and(|bounds| bounds.greatest < interval.least || interval.greatest < bounds.least)
         })
     }
 
@@ -122,11 +123,17 @@ impl Block {
         let mut keys = PrefixCompressedKeys::new(self.keys.prefix_len());
         let mut delta_keys = delta.rows.iter().filter(|(_, row)| row.value.is_some());
         for (source, rows) in &slices {
-            match *source {
-                BLOCK => rows.clone().for_each(|at| keys.push_suffix(self.keys.suffix(at))),
-                _ => delta_keys.by_ref().take(rows.len()).for_each(|(key, _)| keys.push(key)),
+            if *source == BLOCK {
+                for row in rows.clone() {
+                    keys.push_suffix(self.keys.suffix(row));
+                }
+            } else {
+                for (key, _) in delta_keys.by_ref().take(rows.len()) {
+                    keys.push(key);
+                }
             }
         }
+
         let columns = self.assemble(read.scan, &self.spec, delta, &slices).map_err(MvccError::Pushdown)?;
         let block =
             Block::new(read, self.range.clone(), self.ts.max(delta.newest_ts), self.spec.clone(), keys, columns)?;
@@ -136,23 +143,31 @@ impl Block {
     /// Returns the rows of `part` in key order. No slice is empty.
     fn slices(&self, part: &KeyRange, delta: &DeltaLayer) -> Vec<Slice> {
         let mut slices = Vec::<Slice>::new();
-        let mut push = |source, rows: Range<usize>| match slices.last_mut() {
-            _ if rows.is_empty() => {}
-            Some((last_source, last)) if *last_source == source && last.end == rows.start => last.end = rows.end,
-            _ => slices.push((source, rows)),
+        // Appends rows, and joins them to the last slice if they continue it.
+        let mut push = |source, rows: Range<usize>| {
+            if rows.is_empty() {
+                return;
+            }
+            match slices.last_mut() {
+                Some((last_source, last)) if *last_source == source && last.end == rows.start => last.end = rows.end,
+                _ => slices.push((source, rows)),
+            }
         };
+
         let mut next_block_row = self.keys.find(&part.start).start;
         let mut next_delta_row = 0;
         for (key, row) in &delta.rows {
-            let newer = next_delta_row..next_delta_row + usize::from(row.value.is_some());
-            next_delta_row = newer.end;
+            // A deleted key has no row in the layer's columns, and only hides the block's row.
+            let delta_rows = next_delta_row..next_delta_row + usize::from(row.value.is_some());
+            next_delta_row = delta_rows.end;
             if part.contains(key) {
-                let replaced = self.keys.find_from(next_block_row, key);
-                push(BLOCK, next_block_row..replaced.start);
-                push(DELTA, newer);
-                next_block_row = replaced.end;
+                let replaced_rows = self.keys.find_from(next_block_row, key);
+                push(BLOCK, next_block_row..replaced_rows.start);
+                push(DELTA, delta_rows);
+                next_block_row = replaced_rows.end;
             }
         }
+
         let end = if part.end == self.range.end { self.keys.len() } else { self.keys.find(&part.end).start };
         push(BLOCK, next_block_row..end);
         slices
@@ -169,6 +184,7 @@ impl Block {
         if slices == [(BLOCK, 0..self.keys.len())] {
             return Ok(block_rows);
         }
+
         let delta_rows = match &delta.columns {
             Some(columns) => scan.project(columns, &self.spec, spec)?,
             None => scan.start(spec)?.finish()?,
@@ -193,6 +209,7 @@ mod tests {
         let spec = Bytes::new();
         let block = Arc::new(Block { range, ts, spec, bytes: 1, keys, columns: Arc::new(()), statistics: Vec::new() });
         let mut cache = BlockCache::new(BlockLimits { rows: 8, ..BlockLimits::default() });
+
         for (changed_keys, count) in [(vec![], 1), (vec![Bytes::from("a")], 0)] {
             let watch = cache.watch(&block.range);
             cache.offer(watch, &block, &changed_keys, at(0));

@@ -100,10 +100,9 @@ impl BlockCache {
     /// the others fit into the rest.
     pub fn lend(&mut self, bytes: usize) {
         self.lent_bytes = bytes;
-        while self.bytes > self.capacity_bytes()
-            && let Some(start) =
-                self.entries.iter().min_by_key(|(_, entry)| entry.last_used).map(|(start, _)| start.clone())
-        {
+        while self.bytes > self.capacity_bytes() {
+            let oldest = self.entries.iter().min_by_key(|(_, entry)| entry.last_used);
+            let Some(start) = oldest.map(|(start, _)| start.clone()) else { break };
             self.remove(&start);
         }
     }
@@ -112,9 +111,9 @@ impl BlockCache {
     /// `range` starts inside a cached block, this records writes to that block's range, because the scan may rebuild
     /// it.
     pub fn watch(&mut self, range: &KeyRange) -> u64 {
-        let watched = self.entry_containing(&range.start).map_or(range, |entry| &entry.block.range).clone();
+        let watched_range = self.entry_containing(&range.start).map_or(range, |entry| &entry.block.range).clone();
         self.last_watch += 1;
-        self.watches.insert(self.last_watch, (watched, Vec::new()));
+        self.watches.insert(self.last_watch, (watched_range, Vec::new()));
         self.last_watch
     }
 
@@ -138,22 +137,22 @@ impl BlockCache {
             let delta = Arc::clone(&entry.delta);
             return BlockLookup::Block(BlockView { block, delta, outdated_keys });
         }
-        let next = self.entries.range(range.start.clone()..).next().map(|(start, _)| start);
-        BlockLookup::Gap(KeyRange::new(
-            range.start.clone(),
-            next.filter(|start| range.contains(start)).unwrap_or(&range.end).clone(),
-        ))
+
+        let next_start = self.entries.range(range.start.clone()..).next().map(|(start, _)| start);
+        let gap_end = next_start.filter(|start| range.contains(start)).unwrap_or(&range.end);
+        BlockLookup::Gap(KeyRange::new(range.start.clone(), gap_end.clone()))
     }
 
     /// Adds a newly built block to the cache if there is memory for it, and removes the blocks that it overlaps. Two
     /// sets of keys are marked as outdated in the block: `outdated_keys`, and those written during the build, as recorded
     /// under the id `watch`.
     pub fn offer(&mut self, watch: u64, block: &Arc<Block>, outdated_keys: &[Bytes], now: Instant) {
-        let Some(since) = self.take_watched_keys(watch, block) else { return };
+        let Some(written_keys) = self.take_watched_keys(watch, block) else { return };
         self.remove_in(&block.range);
         if !block.is_worth_keeping(self.limits) || !self.make_room(block.bytes, now) {
             return;
         }
+
         let entry = Entry {
             block: Arc::clone(block),
             delta: Arc::default(),
@@ -164,17 +163,22 @@ impl BlockCache {
         };
         self.bytes += entry.bytes;
         self.entries.insert(block.range.start.clone(), entry);
-        outdated_keys.iter().chain(&since).for_each(|key| self.mark_outdated(key));
+
+        for key in outdated_keys.iter().chain(&written_keys) {
+            self.mark_outdated(key);
+        }
     }
 
     /// Replaces the delta layer of `block`, if that block is still cached and there is memory for it. `delta` must
     /// cover the block's whole range, and come from a snapshot that was taken after the start of `watch`.
     pub fn offer_delta(&mut self, watch: u64, block: &Arc<Block>, delta: &Arc<DeltaLayer>, now: Instant) {
-        let Some(since) = self.take_watched_keys(watch, block) else { return };
+        let Some(written_keys) = self.take_watched_keys(watch, block) else { return };
         let Some(entry) = self.entries.get(&block.range.start).filter(|entry| Arc::ptr_eq(&entry.block, block)) else {
             return;
         };
+
         let bytes = block.bytes + delta.bytes;
+        // Making room may evict this very block, so it is looked up again.
         if self.make_room(bytes.saturating_sub(entry.bytes), now)
             && let Some(entry) = self.entries.get_mut(&block.range.start)
         {
@@ -182,7 +186,9 @@ impl BlockCache {
             entry.delta = Arc::clone(delta);
             entry.outdated_keys = BTreeSet::new();
             entry.bytes = bytes;
-            delta.unsettled_keys.iter().chain(&since).for_each(|key| self.mark_outdated(key));
+            for key in delta.unsettled_keys.iter().chain(&written_keys) {
+                self.mark_outdated(key);
+            }
         }
     }
 
@@ -204,12 +210,15 @@ impl BlockCache {
         if self.entries.is_empty() && self.watches.is_empty() {
             return;
         }
+
         for op in ops {
             match op {
                 WriteOp::Put(Cf::Data, key, _) => self.on_key_written(&key[..key.len().saturating_sub(codec::TS_LEN)]),
                 _ if let Some(run) = Run::written_by(op) => {
                     if self.follows(&run.first_key(), &run.key) {
-                        run.keys().for_each(|key| self.on_key_written(&key));
+                        for key in run.keys() {
+                            self.on_key_written(&key);
+                        }
                     }
                 }
                 WriteOp::Put(Cf::Lock, key, record) if !lock::is_rollback(record) => self.on_key_written(key),
@@ -224,29 +233,33 @@ impl BlockCache {
     /// Drops the blocks that overlap `range`, including those being built, because any of its keys may have changed.
     pub fn forget(&mut self, range: &KeyRange) {
         self.remove_in(range);
-        self.watches.retain(|_, (watched, _)| watched.intersect(range).is_none());
+        self.watches.retain(|_, (watched_range, _)| watched_range.intersect(range).is_none());
     }
 
     fn on_key_written(&mut self, key: &[u8]) {
         self.mark_outdated(key);
         self.watches.retain(|_, (range, keys)| {
-            keys.extend(range.contains(key).then(|| Bytes::copy_from_slice(key)));
+            if range.contains(key) {
+                keys.push(Bytes::copy_from_slice(key));
+            }
             keys.len() <= self.limits.max_outdated_keys()
         });
     }
 
     fn mark_outdated(&mut self, key: &[u8]) {
-        let most = self.limits.max_outdated_keys();
+        let max_keys = self.limits.max_outdated_keys();
         let bytes = key.len() + KEY_OVERHEAD_BYTES;
         let has_room = self.bytes + bytes <= self.capacity_bytes();
         let Some(entry) = self.entry_containing(key) else { return };
+
         if !entry.outdated_keys.insert(Bytes::copy_from_slice(key)) {
             return;
         }
-        if entry.outdated_keys.len() <= most && has_room {
+        if entry.outdated_keys.len() <= max_keys && has_room {
             entry.bytes += bytes;
             self.bytes += bytes;
         } else {
+            // A block that cannot track one more key would be wrong for it.
             let start = entry.block.range.start.clone();
             self.remove(&start);
         }
@@ -273,7 +286,7 @@ impl BlockCache {
         let entries = blocks.iter().filter_map(|block| self.entries.get(&block.range.start));
         let is_unchanged = entries.clone().all(|entry| entry.outdated_keys.is_empty() && entry.delta.rows.is_empty());
         entries
-            .filter(|entry| is_unchanged || entry.last_scan.is_some_and(|at| now.since(at) < IN_USE_FOR))
+            .filter(|entry| is_unchanged || entry.last_scan.is_some_and(|last_scan| now.since(last_scan) < IN_USE_FOR))
             .map(|entry| Arc::clone(&entry.block))
             .collect()
     }
@@ -286,17 +299,20 @@ impl BlockCache {
     }
 
     fn remove(&mut self, start: &[u8]) {
-        self.bytes -= self.entries.remove(start).map_or(0, |entry| entry.bytes);
+        if let Some(entry) = self.entries.remove(start) {
+            self.bytes -= entry.bytes;
+        }
     }
 
     /// Evicts the least recently used blocks until `bytes` more fit.
     fn make_room(&mut self, bytes: usize, now: Instant) -> bool {
         let fits = |cache: &Self| cache.bytes + bytes <= cache.capacity_bytes();
         if !fits(self) {
-            let idle = self.entries.iter().filter(|(_, entry)| now.since(entry.last_used) >= PROTECTED_FOR);
-            let mut idle = BTreeSet::from_iter(idle.map(|(start, entry)| (entry.last_used, start.clone())));
+            let idle_blocks = self.entries.iter().filter(|(_, entry)| now.since(entry.last_used) >= PROTECTED_FOR);
+            let mut idle_blocks =
+                BTreeSet::from_iter(idle_blocks.map(|(start, entry)| (entry.last_used, start.clone())));
             while !fits(self)
-                && let Some((_, start)) = idle.pop_first()
+                && let Some((_, start)) = idle_blocks.pop_first()
             {
                 self.remove(&start);
             }

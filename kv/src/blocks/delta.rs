@@ -68,6 +68,7 @@ impl DeltaLayer {
         if outdated_keys.is_empty() && !self.is_newer_than(read.ts) {
             return Ok(DeltaRead::Layer(Arc::clone(self)));
         }
+
         let mut layer = DeltaLayer { rows: self.rows.clone(), ..DeltaLayer::default() };
         layer.rows.retain(|key, _| part.contains(key));
         outdated_keys.extend(layer.rows.iter().filter(|(_, row)| row.commit_ts > read.ts).map(|(key, _)| key.clone()));
@@ -77,7 +78,9 @@ impl DeltaLayer {
         let reader = Reader::for_keys(read.snapshot, &outdated_keys);
         let mut bytes_read = 0;
         for key in outdated_keys {
-            let newest = reader.lock(&key)?.is_none().then(|| reader.newest_value(&key)).transpose()?;
+            // A key is settled if it has no lock and the scan sees its newest version. Only then can later scans use the row.
+            let is_locked = reader.lock(&key)?.is_some();
+            let newest = if is_locked { None } else { Some(reader.newest_value(&key)?) };
             let row = match newest {
                 Some((commit_ts, value)) if commit_ts <= read.ts => DeltaRow { value, commit_ts },
                 _ => match reader.read(&key, read.ts, bypassed_locks)? {
@@ -88,12 +91,14 @@ impl DeltaLayer {
                     Err(lock) => return Ok(DeltaRead::Locked(lock)),
                 },
             };
+
             bytes_read += row.value.as_ref().map_or(0, Bytes::len);
             if bytes_read > MAX_BLOCK_BYTES {
                 return Ok(DeltaRead::TooLarge);
             }
             layer.rows.insert(key, row);
         }
+
         layer.finish(read, spec).map_err(MvccError::Pushdown)?;
         Ok(DeltaRead::Layer(Arc::new(layer)))
     }
@@ -102,12 +107,17 @@ impl DeltaLayer {
     fn finish(&mut self, read: &BlockRead<'_>, spec: &Bytes) -> Result<(), String> {
         let mut sink = read.scan.start(spec)?;
         for (key, row) in &self.rows {
-            row.value.iter().try_for_each(|value| sink.push(key, value))?;
+            if let Some(value) = &row.value {
+                sink.push(key, value)?;
+            }
             self.newest_ts = self.newest_ts.max(row.commit_ts);
             self.bytes +=
                 size_of::<(Bytes, DeltaRow, [Slice; 2])>() + key.len() + row.value.as_ref().map_or(0, Bytes::len);
         }
-        self.bytes += read.scan.bytes(self.columns.insert(sink.finish()?));
+
+        let columns = sink.finish()?;
+        self.bytes += read.scan.bytes(&columns);
+        self.columns = Some(columns);
         Ok(())
     }
 
@@ -191,6 +201,7 @@ mod tests {
             batch.put(Cf::Data, codec::versioned(key.as_bytes(), Timestamp(commit_ts.into())), record);
         }
         local::apply(&engine, batch).unwrap();
+
         let read = BlockRead { snapshot: &*engine.snapshot(), scan: &EmptyScan, ts: Timestamp(ts) };
         let outdated_keys = outdated.iter().copied().map(Bytes::from).collect();
         match layer.refresh(&read, (&KeyRange::default(), &Bytes::new()), outdated_keys, &BypassedLocks::default()) {

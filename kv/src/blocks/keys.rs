@@ -12,48 +12,59 @@ pub(super) struct PrefixCompressedKeys {
 }
 
 impl PrefixCompressedKeys {
-    /// Creates an empty list for keys whose first `shared` bytes are the same.
-    pub(super) fn new(shared: usize) -> PrefixCompressedKeys {
-        PrefixCompressedKeys { prefix_len: shared, suffixes: Vec::new(), count: 0, ends: Vec::new() }
+    /// Creates an empty list for keys whose first `prefix_len` bytes are the same.
+    pub(super) fn new(prefix_len: usize) -> PrefixCompressedKeys {
+        PrefixCompressedKeys { prefix_len, suffixes: Vec::new(), count: 0, ends: Vec::new() }
     }
+
     pub(super) fn prefix_len(&self) -> usize {
         self.prefix_len
     }
+
     pub(super) fn len(&self) -> usize {
         self.count
     }
+
     /// Returns the memory used by the keys, in bytes.
     pub(super) fn bytes(&self) -> usize {
         self.suffixes.len() + size_of_val(&self.ends[..])
     }
+
     pub(super) fn push(&mut self, key: &[u8]) {
         self.push_suffix(&key[self.prefix_len..]);
     }
+
     pub(super) fn push_suffix(&mut self, suffix: &[u8]) {
+        // The first suffix of another length makes the offsets necessary.
         if self.ends.is_empty() && self.suffixes.len() != self.count * suffix.len() {
             let width = self.suffixes.len() / self.count;
             self.ends.extend((1..=self.count).map(|count| (count * width) as u32));
         }
+
         self.suffixes.extend_from_slice(suffix);
         self.count += 1;
         if !self.ends.is_empty() {
             self.ends.push(self.suffixes.len() as u32);
         }
     }
-    pub(super) fn suffix(&self, at: usize) -> &[u8] {
+
+    pub(super) fn suffix(&self, row: usize) -> &[u8] {
         if self.ends.is_empty() {
             let width = self.suffixes.len() / self.count;
-            return &self.suffixes[at * width..][..width];
+            return &self.suffixes[row * width..][..width];
         }
-        &self.suffixes[at.checked_sub(1).map_or(0, |before| self.ends[before] as usize)..self.ends[at] as usize]
+        let start = row.checked_sub(1).map_or(0, |previous| self.ends[previous] as usize);
+        &self.suffixes[start..self.ends[row] as usize]
     }
 
-    /// Shrinks the list's memory: strips the first `shared` bytes, which all keys must have in common, and frees spare
+    /// Shrinks the list's memory: strips the first `prefix_len` bytes, which all keys must have in common, and frees spare
     /// capacity.
-    pub(super) fn into_compressed(mut self, shared: usize) -> PrefixCompressedKeys {
-        if shared > self.prefix_len {
-            let mut shorter = PrefixCompressedKeys::new(shared);
-            (0..self.count).for_each(|at| shorter.push_suffix(&self.suffix(at)[shared - self.prefix_len..]));
+    pub(super) fn into_compressed(mut self, prefix_len: usize) -> PrefixCompressedKeys {
+        if prefix_len > self.prefix_len {
+            let mut shorter = PrefixCompressedKeys::new(prefix_len);
+            for row in 0..self.count {
+                shorter.push_suffix(&self.suffix(row)[prefix_len - self.prefix_len..]);
+            }
             self = shorter;
         }
         self.suffixes.shrink_to_fit();
@@ -90,7 +101,9 @@ mod tests {
     fn keys_are_found_with_one_length_and_with_several() {
         for (all, bytes) in [(&["taa", "tab", "tad"][..], 3), (&["ta", "tab", "tadd"], 15)] {
             let mut keys = PrefixCompressedKeys::new(1);
-            all.iter().for_each(|key| keys.push(key.as_bytes()));
+            for key in all {
+                keys.push(key.as_bytes());
+            }
             let keys = keys.into_compressed(2);
             assert_eq!(Vec::from_iter(all.iter().map(|key| keys.find(key.as_bytes()))), [0..1, 1..2, 2..3]);
             assert_eq!((keys.find(b"tac"), keys.find(b"taz"), keys.bytes()), (2..2, 3..3, bytes));

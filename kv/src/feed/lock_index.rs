@@ -97,6 +97,7 @@ impl LockIndex {
                     });
                 }
                 WriteOp::Put(Cf::Lock, key, record) => match lock::pending_change(record) {
+                    // Spilled locks, and any beyond the list's limit, are tracked by key range.
                     Some(lock) if lock.is_spilled || self.listed_locks.len() >= self.max_listed => {
                         add_to_runs(&mut runs, lock.start_ts, key);
                     }
@@ -111,7 +112,10 @@ impl LockIndex {
                 WriteOp::Put(..) | WriteOp::Delete(..) | WriteOp::DeleteRange(..) => {}
             }
         }
-        runs.into_iter().for_each(|run| self.add_run(run));
+
+        for run in runs {
+            self.add_run(run);
+        }
     }
 
     /// Returns whether a listed lock in `ranges` blocks `query`.
@@ -130,6 +134,7 @@ impl LockIndex {
 
     /// Narrows the extents by the scans of one request.
     pub(crate) fn narrow_extents(&mut self, mut scans: Vec<ExtentScan>) {
+        // A scan proves nothing about an extent that has grown since.
         scans.retain(|scan| self.extents.get(&scan.owner).is_some_and(|extent| extent.revision == scan.revision));
         for scan in &scans {
             if let Some(extent) = self.extents.get_mut(&scan.owner) {
@@ -137,23 +142,31 @@ impl LockIndex {
             }
         }
         self.extents.retain(|_, extent| !extent.ranges.is_empty());
-        scans.into_iter().flat_map(|scan| scan.found_runs).for_each(|run| self.add_run(run));
+
+        // The locks that the scans have found are still there, so their ranges come back.
+        for run in scans.into_iter().flat_map(|scan| scan.found_runs) {
+            self.add_run(run);
+        }
     }
 
     fn blocking_keys(&self, query: &FeedQuery) -> impl Iterator<Item = &Bytes> {
-        let listed = self.listed_locks.iter();
-        listed.filter(move |(_, lock)| query.waits_for(lock.start_ts, lock.earliest_commit_ts)).map(|(key, _)| key)
+        let locks = self.listed_locks.iter();
+        locks.filter(move |(_, lock)| query.waits_for(lock.start_ts, lock.earliest_commit_ts)).map(|(key, _)| key)
     }
 
     fn add_run(&mut self, LockRun { owner, first, mut last }: LockRun) {
         let index = keyspace::split_prefix(&first).map(|(space, table, id, _)| keyspace::index_range(space, table, id));
+        // The zero byte makes the range's exclusive end the key just after `last`.
         last.push(0);
         self.widen(owner, KeyRange::new(first, last)).fill_gaps(&index.unwrap_or_default());
+
         if self.extents.len() > MAX_EXTENTS
             && let Some(oldest) = self.extents.keys().copied().find(|owner| *owner != UNKNOWN)
             && let Some(extent) = self.extents.remove(&oldest)
         {
-            extent.ranges.iter().for_each(|range| self.reset(&range));
+            for range in extent.ranges.iter() {
+                self.reset(&range);
+            }
         }
     }
 
@@ -210,46 +223,51 @@ impl LockSearch<'_> {
     /// Returns the first key of `part` that is not known to be free of blocking locks.
     pub(super) fn first_page_end(&mut self, part: &KeyRange) -> Result<Option<PageEnd>, MvccError> {
         let hints = self.hints;
-        let mut first = None;
-        let listed = &hints.keys[hints.keys.partition_point(|key| *key < part.start)..];
-        for key in listed.iter().take_while(|key| part.contains(key)) {
-            first = self.blocking_lock(key)?;
-            if first.is_some() {
+        let mut page_end = None;
+        let listed_keys = &hints.keys[hints.keys.partition_point(|key| *key < part.start)..];
+        for key in listed_keys.iter().take_while(|key| part.contains(key)) {
+            page_end = self.blocking_lock(key)?;
+            if page_end.is_some() {
                 break;
             }
         }
+
+        // Scan the extents only below the earliest end that is known so far.
         for (owner, extent) in &hints.extents {
             for mut range in extent.ranges.within(part) {
-                match &first {
-                    Some(first) if first.key <= range.start => break,
-                    Some(first) if range.contains(&first.key) => range.end = first.key.clone(),
+                match &page_end {
+                    Some(page_end) if page_end.key <= range.start => break,
+                    Some(page_end) if range.contains(&page_end.key) => range.end = page_end.key.clone(),
                     _ => {}
                 }
                 let scan = ExtentScan { owner: *owner, revision: extent.revision, range, found_runs: Vec::new() };
-                first = self.scan(scan)?.or(first);
+                page_end = self.scan(scan)?.or(page_end);
             }
         }
-        Ok(first)
+        Ok(page_end)
     }
 
     fn blocking_lock(&self, key: &[u8]) -> Result<Option<PageEnd>, MvccError> {
-        let lock = Reader::new(self.snapshot).lock(key)?;
-        let lock = lock.filter(|lock| lock.blocks_read_at(self.query.until));
-        let lock =
-            lock.filter(|lock| !self.query.bypassed_txns.contains(&lock.start_ts.0)).map(|lock| lock.to_wire(key));
-        Ok(lock.map(|lock| PageEnd { key: lock.key.clone(), lock: Some(lock) }))
+        let Some(lock) = Reader::new(self.snapshot).lock(key)? else { return Ok(None) };
+        if !lock.blocks_read_at(self.query.until) || self.query.bypassed_txns.contains(&lock.start_ts.0) {
+            return Ok(None);
+        }
+        let lock = lock.to_wire(key);
+        Ok(Some(PageEnd { key: lock.key.clone(), lock: Some(lock) }))
     }
 
     /// Scans the locks of `scan.range` up to the first that ends the page, and records what it has seen.
     fn scan(&mut self, mut scan: ExtentScan) -> Result<Option<PageEnd>, MvccError> {
         let snapshot = self.snapshot;
         let limit = self.records + self.max_records;
+
         let mut cursor = lock_cursor(snapshot, &scan.range.start, &scan.range.end);
         let mut is_valid = cursor.seek_to_first()?;
         let mut page_end = None;
         while is_valid {
             let key = cursor.key();
             let record = cursor.value();
+
             // The key of a rollback record lies among the versions of its user key, so a page cannot end there.
             if self.records >= limit && !lock::is_rollback(record) {
                 page_end = Some(PageEnd { key: Bytes::copy_from_slice(key), lock: None });
@@ -265,8 +283,9 @@ impl LockSearch<'_> {
                 }
             }
             is_valid = cursor.next()?;
-            self.records = self.records + 1;
+            self.records += 1;
         }
+
         if let Some(page_end) = &page_end {
             scan.range.end = page_end.key.clone();
         }

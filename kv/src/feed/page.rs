@@ -87,16 +87,21 @@ impl<'a> PageReader<'a> {
         self.bytes >= self.limits.page_bytes || self.records >= self.limits.page_records
     }
 
+    /// Reads the changes in one of the query's ranges. Returns where the page ends, if that is before the end of
+    /// `part`.
     fn read_part(&mut self, mut part: KeyRange, changes: &mut Vec<FeedChange>) -> Result<Option<PageEnd>, MvccError> {
         if self.is_full() || self.locks.records >= self.limits.page_records {
             return Ok(Some(PageEnd { key: part.start, lock: None }));
         }
+
+        // Versions are read only up to the first blocking lock, which may still become a change.
         let page_end = self.locks.first_page_end(&part)?;
         match &page_end {
-            Some(first) if first.key <= part.start => return Ok(page_end),
-            Some(first) => part.end = first.key.clone(),
+            Some(end) if end.key <= part.start => return Ok(page_end),
+            Some(end) => part.end = end.key.clone(),
             None => {}
         }
+
         let resume_key = self.read_versions(&part, changes)?;
         Ok(resume_key.map(|key| PageEnd { key, lock: None }).or(page_end))
     }
@@ -104,20 +109,23 @@ impl<'a> PageReader<'a> {
     /// Reads the changes in `part`, which has no blocking lock. Returns the engine key to resume at, if the response
     /// has become full.
     fn read_versions(&mut self, part: &KeyRange, changes: &mut Vec<FeedChange>) -> Result<Option<Bytes>, MvccError> {
-        let mut unlisted = self.unlisted_ranges.within(part).peekable();
+        let mut unlisted_ranges = self.unlisted_ranges.within(part).peekable();
         let mut versions = None;
         let mut from = part.start.clone();
         loop {
-            let listed = self.listed_versions.first_from(&from).filter(|key| part.contains(key));
             // The next stretch of engine keys to read is a range of the catch-up scan, or the rest of a listed key.
-            let (start, end) = match (unlisted.next_if(|range| listed.is_none_or(|key| range.start <= *key)), listed) {
+            let listed_key = self.listed_versions.first_from(&from).filter(|key| part.contains(key));
+            let unlisted_range = unlisted_ranges.next_if(|range| listed_key.is_none_or(|key| range.start <= *key));
+            let (start, end) = match (unlisted_range, listed_key) {
                 (Some(range), _) => (range.start.max(from), range.end),
                 (None, Some(key)) => {
-                    let user = &key[..key.len().saturating_sub(codec::TS_LEN)];
-                    (Bytes::copy_from_slice(key), codec::behind_versions(user).into())
+                    let user_key = &key[..key.len().saturating_sub(codec::TS_LEN)];
+                    (Bytes::copy_from_slice(key), codec::behind_versions(user_key).into())
                 }
                 (None, None) => return Ok(None),
             };
+
+            // The cursor is opened only once there is something to read.
             let versions = match &mut versions {
                 Some(versions) => versions,
                 none => none.insert(DataCursor::open(self.snapshot, part, &start)?),
@@ -129,6 +137,7 @@ impl<'a> PageReader<'a> {
                 }
                 changes.extend(self.read_version(versions)?);
             }
+
             from = match versions.key() {
                 Some(key) => Bytes::copy_from_slice(key),
                 None => return Ok(None),
@@ -144,7 +153,9 @@ impl<'a> PageReader<'a> {
         let Some((key, commit_ts)) = codec::split_versioned(engine_key) else {
             return Err(MvccError::corrupt(engine_key, "too short for a versioned key"));
         };
+
         if !query.includes(commit_ts) {
+            // Skip to the key's first version in the interval, or past its older ones.
             let mut target = std::mem::take(&mut versions.target);
             if commit_ts > query.until {
                 codec::versioned_into(&mut target, key, query.until);
@@ -156,11 +167,14 @@ impl<'a> PageReader<'a> {
             versions.target = target;
             return Ok(None);
         }
+
         let version = Version::decode(key, versions.cursor.value())?;
         // Only a bulk load commits at its start timestamp.
         if version.kind == WriteKind::Lock || version.start_ts == commit_ts {
-            return versions.step().map(|()| None);
+            versions.step()?;
+            return Ok(None);
         }
+
         self.bytes += size_of::<FeedChange>();
         let mut change = FeedChange {
             key: self.copy(key),
@@ -172,6 +186,8 @@ impl<'a> PageReader<'a> {
             history: self.copy(version.history),
         };
         self.bytes += change.row_end.as_ref().map_or(0, |end| end.new_key.len());
+
+        // The old value is that of the next older version that is a put or a delete.
         versions.step()?;
         while query.old_values && versions.is_on(&change.key) {
             let older = Version::decode(&change.key, versions.cursor.value())?;
@@ -220,7 +236,7 @@ impl<'a> DataCursor<'a> {
 
     /// Returns whether the cursor is on a version of the user key `key`.
     fn is_on(&self, key: &[u8]) -> bool {
-        self.key().and_then(codec::split_versioned).is_some_and(|(user, _)| user == key)
+        self.key().and_then(codec::split_versioned).is_some_and(|(user_key, _)| user_key == key)
     }
 
     fn step(&mut self) -> Result<(), MvccError> {
@@ -230,11 +246,11 @@ impl<'a> DataCursor<'a> {
 
     /// Moves to the first record from `target` on, unless the cursor is already past it. Tries `steps` steps before a
     /// seek.
-    fn advance(&mut self, target: &[u8], steps: usize) -> Result<(), MvccError> {
-        let mut taken_count = 0;
+    fn advance(&mut self, target: &[u8], max_steps: usize) -> Result<(), MvccError> {
+        let mut steps = 0;
         while self.key().is_some_and(|key| key < target) {
-            self.is_valid = if taken_count < steps { self.cursor.next()? } else { self.cursor.seek(target)? };
-            taken_count += 1;
+            self.is_valid = if steps < max_steps { self.cursor.next()? } else { self.cursor.seek(target)? };
+            steps += 1;
         }
         Ok(())
     }

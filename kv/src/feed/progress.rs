@@ -27,24 +27,26 @@ impl Round {
     /// So no change is taken twice, even if an old and a new leader both answer for it.
     pub(crate) fn accept(&mut self, page: RegionFeedPage, pending: &mut RangeSet) {
         let mut version_key = Vec::new();
-        let mut complete = KeyRange::from(page.range.unwrap_or_default());
         for change in page.changes {
             codec::versioned_into(&mut version_key, &change.key, Timestamp(change.commit_ts));
             if pending.contains(&version_key) {
                 self.changes.push(change.into());
             }
         }
+
         if let Some(lock) = page.lock {
             self.locks.entry(lock.start_ts).or_default().push(lock);
         }
+
+        let mut completed_range = KeyRange::from(page.range.unwrap_or_default());
         if page.more {
             self.has_more = true;
-            if page.resume_key <= complete.start {
+            if page.resume_key <= completed_range.start {
                 return;
             }
-            complete.end = page.resume_key;
+            completed_range.end = page.resume_key;
         }
-        self.has_advanced |= pending.remove(&complete);
+        self.has_advanced |= pending.remove(&completed_range);
     }
 }
 
@@ -67,6 +69,7 @@ impl LeadershipCheck {
             let in_term = |voter: &&u64| self.replicas.contains(&(**voter, page.region_id, page.term));
             page.voters.is_empty() || page.voters.iter().filter(in_term).count() > page.voters.len() / 2
         };
+
         let pages = std::mem::take(&mut self.unconfirmed).into_iter().chain(response.pages);
         let (confirmed, unconfirmed) = pages.partition(is_confirmed);
         self.unconfirmed = unconfirmed;
@@ -97,6 +100,7 @@ mod tests {
         let mut pending = RangeSet::from_iter([KeyRange::default()]);
         round.accept(RegionFeedPage { more: true, ..page("", "m", &[]) }, &mut pending);
         assert!(!round.has_advanced, "a page that ends at its start completes nothing");
+
         let resume_key = codec::versioned(b"b", Timestamp(7));
         round.accept(RegionFeedPage { more: true, resume_key, ..page("", "m", &[("a", 5), ("b", 9)]) }, &mut pending);
         round.accept(page("", "g", &[("a", 5), ("b", 9), ("b", 7), ("c", 6)]), &mut pending);
@@ -114,6 +118,7 @@ mod tests {
         let asleep = RegionFeedPage { region_id: 7, term: 5, voters: vec![1, 2, 3], ..page("a", "b", &[]) };
         let mut check = LeadershipCheck::default();
         let leased = page("b", "c", &[]);
+
         assert_eq!(check.add_response(StoreId(1), response(5, vec![asleep.clone(), leased.clone()])), [leased]);
         assert!(check.add_response(StoreId(4), response(5, vec![])).is_empty(), "a learner");
         assert!(check.add_response(StoreId(2), response(6, vec![])).is_empty(), "a later term");

@@ -45,7 +45,9 @@ impl RangeSet {
         if range.is_empty() {
             return;
         }
+
         self.remove(&range);
+        // Join the ranges that touch the new one.
         if let Some((start, _)) = self.floor_range(&range.start).filter(|(_, end)| **end == range.start) {
             range.start = start.clone();
         }
@@ -54,6 +56,7 @@ impl RangeSet {
         {
             range.end = end;
         }
+
         self.0.insert(range.start, range.end);
     }
 
@@ -61,6 +64,7 @@ impl RangeSet {
     pub(crate) fn remove(&mut self, range: &KeyRange) -> bool {
         let overlapping =
             Vec::from_iter(self.overlap_candidates(range).filter(|member| member.intersect(range).is_some()));
+
         for member in &overlapping {
             self.0.remove(&member.start);
             if member.start < range.start {
@@ -96,7 +100,9 @@ impl RangeSet {
 impl FromIterator<KeyRange> for RangeSet {
     fn from_iter<I: IntoIterator<Item = KeyRange>>(ranges: I) -> Self {
         let mut set = RangeSet::default();
-        ranges.into_iter().for_each(|range| set.insert(range));
+        for range in ranges {
+            set.insert(range);
+        }
         set
     }
 }
@@ -115,7 +121,8 @@ mod tests {
     proptest! {
         #[test]
         fn it_agrees_with_a_set_of_keys(steps in prop::collection::vec((any::<bool>(), 0..8u8, 0..8u8), 0..12)) {
-            let (mut set, mut model) = (RangeSet::default(), [false; 9]);
+            let mut set = RangeSet::default();
+            let mut model = [false; 9];
             for (inserts, start, end) in steps {
                 let range = KeyRange::new(key(start), key(end));
                 let inside = Vec::from_iter((0..9).filter(|n| range.contains(&key(*n))).map(usize::from));
@@ -126,7 +133,9 @@ mod tests {
                 } else {
                     prop_assert_eq!(set.remove(&range), overlaps);
                 }
-                inside.iter().for_each(|n| model[*n] = inserts);
+                for n in inside {
+                    model[n] = inserts;
+                }
                 prop_assert_eq!(Vec::from_iter((0..9).map(|n| set.contains(&key(n)))), model.to_vec());
                 prop_assert_eq!(set.len(), model.chunk_by(|a, b| a == b).filter(|run| run[0]).count());
             }

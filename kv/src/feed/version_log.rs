@@ -33,13 +33,11 @@ struct VersionKeyChunk {
 
 impl Default for VersionKeyChunk {
     fn default() -> Self {
-        let oldest = Timestamp::MAX;
-        let newest = Timestamp::ZERO;
         VersionKeyChunk {
             keys: Vec::new(),
             ends: Vec::new(),
-            min_commit_ts: oldest,
-            max_commit_ts: newest,
+            min_commit_ts: Timestamp::MAX,
+            max_commit_ts: Timestamp::ZERO,
             sorted_positions: OnceLock::new(),
         }
     }
@@ -63,13 +61,13 @@ impl VersionKeyChunk {
         self.keys.len() + 2 * size_of_val(&self.ends[..])
     }
 
-    fn key(&self, at: u32) -> &[u8] {
-        let start = at.checked_sub(1).map_or(0, |before| self.ends[before as usize]);
-        &self.keys[start as usize..self.ends[at as usize] as usize]
+    fn key(&self, position: u32) -> &[u8] {
+        let start = position.checked_sub(1).map_or(0, |previous| self.ends[previous as usize]);
+        &self.keys[start as usize..self.ends[position as usize] as usize]
     }
 
     fn iter(&self) -> impl Iterator<Item = &[u8]> {
-        (0..self.ends.len() as u32).map(|at| self.key(at))
+        (0..self.ends.len() as u32).map(|position| self.key(position))
     }
 
     fn overlaps(&self, query: &FeedQuery) -> bool {
@@ -80,11 +78,11 @@ impl VersionKeyChunk {
     fn first_from(&self, from: &[u8], query: &FeedQuery) -> Option<&[u8]> {
         let order = self.sorted_positions.get_or_init(|| {
             let mut order = Vec::from_iter(0..self.ends.len() as u32);
-            order.sort_unstable_by_key(|at| self.key(*at));
+            order.sort_unstable_by_key(|position| self.key(*position));
             order
         });
-        let later = &order[order.partition_point(|at| self.key(*at) < from)..];
-        later.iter().map(|at| self.key(*at)).find(|key| query.includes(commit_ts_of(key)))
+        let later_positions = &order[order.partition_point(|position| self.key(*position) < from)..];
+        later_positions.iter().map(|position| self.key(*position)).find(|key| query.includes(commit_ts_of(key)))
     }
 }
 
@@ -102,11 +100,14 @@ pub(super) struct VersionLog {
 impl VersionLog {
     /// Creates an empty log whose chunks suit a limit of `memory_bytes`.
     pub(super) fn new(memory_bytes: usize) -> Self {
-        let chunk_bytes = (memory_bytes / MIN_CHUNKS).min(MAX_CHUNK_BYTES);
-        let open = VersionKeyChunk::default();
-        let full = VecDeque::new();
-        let zones = ZoneMap::default();
-        VersionLog { open_chunk: open, full_chunks: full, bytes: 0, limit_bytes: memory_bytes, chunk_bytes, zones }
+        VersionLog {
+            open_chunk: VersionKeyChunk::default(),
+            full_chunks: VecDeque::new(),
+            bytes: 0,
+            limit_bytes: memory_bytes,
+            chunk_bytes: (memory_bytes / MIN_CHUNKS).min(MAX_CHUNK_BYTES),
+            zones: ZoneMap::default(),
+        }
     }
 
     pub(super) fn set_limit(&mut self, limit_bytes: usize) {
@@ -143,7 +144,10 @@ impl VersionLog {
             && let Some(chunk) = self.full_chunks.pop_front()
         {
             self.bytes -= chunk.bytes();
-            chunk.iter().for_each(|key| self.zones.raise(key));
+            // The zone map takes over, so that a catch-up scan still finds these versions.
+            for key in chunk.iter() {
+                self.zones.raise(key);
+            }
         }
     }
 
@@ -151,9 +155,12 @@ impl VersionLog {
     pub(super) fn hints(&self, query: &FeedQuery) -> VersionHints {
         let mut chunks = Vec::from_iter(self.full_chunks.iter().filter(|chunk| chunk.overlaps(query)).cloned());
         if self.open_chunk.overlaps(query) {
-            let mut newest = VersionKeyChunk::default();
-            self.open_chunk.iter().filter(|key| query.includes(commit_ts_of(key))).for_each(|key| newest.push(key));
-            chunks.push(Arc::new(newest));
+            // The open chunk still grows, so the reader gets a copy of its keys.
+            let mut copy = VersionKeyChunk::default();
+            for key in self.open_chunk.iter().filter(|key| query.includes(commit_ts_of(key))) {
+                copy.push(key);
+            }
+            chunks.push(Arc::new(copy));
         }
         VersionHints { chunks, unlisted_ranges: self.zones.newer_than(query.since) }
     }
@@ -169,17 +176,16 @@ pub(crate) struct VersionHints {
 impl VersionHints {
     /// Returns whether the engine keys `range` may have a version in the interval of `query`.
     pub(crate) fn may_have_version(&self, range: &proto::KeyRange, query: &FeedQuery) -> bool {
-        self.unlisted_ranges.overlaps(range)
-            || self
-                .chunks
-                .iter()
-                .any(|chunk| chunk.iter().any(|key| query.includes(commit_ts_of(key)) && range.contains(key)))
+        let is_match = |key: &[u8]| query.includes(commit_ts_of(key)) && range.contains(key);
+        self.unlisted_ranges.overlaps(range) || self.chunks.iter().any(|chunk| chunk.iter().any(is_match))
     }
 
     /// Returns a cursor over the listed versions in the interval of `query`.
     pub(super) fn versions_in_interval<'a>(&'a self, query: &'a FeedQuery) -> ChunkMergeCursor<'a> {
-        let first = |(at, chunk): (usize, &'a Arc<VersionKeyChunk>)| Some(Reverse((chunk.first_from(&[], query)?, at)));
-        let heads = self.chunks.iter().enumerate().filter_map(first).collect();
+        let head_of = |(position, chunk): (usize, &'a Arc<VersionKeyChunk>)| {
+            Some(Reverse((chunk.first_from(&[], query)?, position)))
+        };
+        let heads = self.chunks.iter().enumerate().filter_map(head_of).collect();
         ChunkMergeCursor { chunks: &self.chunks, query, heads }
     }
 }
@@ -197,12 +203,12 @@ impl<'a> ChunkMergeCursor<'a> {
     pub(super) fn first_from(&mut self, from: &[u8]) -> Option<&'a [u8]> {
         let chunks = self.chunks;
         loop {
-            let Reverse((key, at)) = *self.heads.peek()?;
+            let Reverse((key, position)) = *self.heads.peek()?;
             if key >= from {
                 return Some(key);
             }
             self.heads.pop();
-            self.heads.extend(chunks[at].first_from(from, self.query).map(|key| Reverse((key, at))));
+            self.heads.extend(chunks[position].first_from(from, self.query).map(|key| Reverse((key, position))));
         }
     }
 }
@@ -220,6 +226,7 @@ mod tests {
             let keys = [codec::versioned(b"row", Timestamp(ts)), proto::keyspace::index_prefix(PD_KEYSPACE, 1, 0)];
             log.before_write(&keys.map(|key| WriteOp::Put(Cf::Data, key, Default::default())));
         }
+
         let query = FeedQuery { since: Timestamp(998), until: Timestamp(999), ..FeedQuery::default() };
         assert!(log.full_chunks.len() > 1);
         assert_eq!(log.hints(&query).chunks.len(), 1);
@@ -235,11 +242,16 @@ mod tests {
             let mut log = VersionLog::new(memory_bytes);
             log.zones.set_unknown_bounds(0, Timestamp::ZERO);
             let keys = Vec::from_iter(versions.iter().map(|(key, ts)| codec::versioned(&[*key], Timestamp(*ts))));
-            keys.iter().for_each(|key| log.push(key));
+            for key in &keys {
+                log.push(key);
+            }
             prop_assert!(log.bytes <= memory_bytes);
+
             let query = FeedQuery { since: Timestamp(since), until: Timestamp(since + 10), ..FeedQuery::default() };
             let hints = log.hints(&query);
-            let (mut cursor, mut listed, mut from) = (hints.versions_in_interval(&query), Vec::new(), Vec::new());
+            let mut cursor = hints.versions_in_interval(&query);
+            let mut listed = Vec::new();
+            let mut from = Vec::new();
             while let Some(key) = cursor.first_from(&from) {
                 prop_assert!(query.includes(commit_ts_of(key)));
                 from = [key, &[0]].concat();

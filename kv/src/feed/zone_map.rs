@@ -50,10 +50,12 @@ impl ZoneMap {
     /// Records that the version with the engine key `version_key` is not listed in the version log.
     pub(super) fn raise(&mut self, version_key: &[u8]) {
         let Some((key, commit_ts)) = codec::split_versioned(version_key) else { return };
-        let starts_above = |at: usize| self.zones.get(at).is_none_or(|zone| version_key < &zone.start[..]);
+        let starts_above = |position: usize| self.zones.get(position).is_none_or(|zone| version_key < &zone.start[..]);
         if starts_above(self.last_raised_index) || !starts_above(self.last_raised_index + 1) {
             self.last_raised_index = self.position(version_key);
         }
+
+        // Give the key's index a zone of its own, so that its writes do not raise the bounds of its neighbours.
         if !self.zones[self.last_raised_index].is_one_index
             && let Some((keyspace, table, index, _)) = keyspace::split_prefix(key)
         {
@@ -61,6 +63,7 @@ impl ZoneMap {
             self.last_raised_index = self.position(version_key);
             self.zones[self.last_raised_index].is_one_index = true;
         }
+
         let zone = &mut self.zones[self.last_raised_index];
         zone.max_commit_ts = zone.max_commit_ts.max(commit_ts);
     }
@@ -75,8 +78,10 @@ impl ZoneMap {
     /// Makes the bounds of `range` unknown.
     pub(super) fn reset(&mut self, range: &KeyRange) {
         self.split_at_boundaries(range);
-        self.zones.iter_mut().filter(|zone| range.contains(&zone.start)).for_each(|zone| zone.is_bounded = false);
-        self.resets = self.resets + 1;
+        for zone in self.zones.iter_mut().filter(|zone| range.contains(&zone.start)) {
+            zone.is_bounded = false;
+        }
+        self.resets += 1;
         self.has_unknown = true;
     }
 
@@ -100,9 +105,10 @@ impl ZoneMap {
 
     /// Returns the engine keys that may have unlisted versions above `since`.
     pub(super) fn newer_than(&self, since: Timestamp) -> RangeSet {
-        let end = |at: usize| self.zones.get(at + 1).map(|next| next.start.clone()).unwrap_or_default();
-        let newer = self.zones.iter().enumerate().filter(|(_, zone)| !zone.is_bounded || zone.max_commit_ts > since);
-        newer.map(|(at, zone)| KeyRange::new(zone.start.clone(), end(at))).collect()
+        let end = |position: usize| self.zones.get(position + 1).map(|next| next.start.clone()).unwrap_or_default();
+        let newer_zones =
+            self.zones.iter().enumerate().filter(|(_, zone)| !zone.is_bounded || zone.max_commit_ts > since);
+        newer_zones.map(|(position, zone)| KeyRange::new(zone.start.clone(), end(position))).collect()
     }
 
     fn position(&self, key: &[u8]) -> usize {
@@ -111,6 +117,7 @@ impl ZoneMap {
 
     /// Makes zones start at both borders of `range`.
     fn split_at_boundaries(&mut self, range: &KeyRange) {
+        // Make room by joining neighbours. That only loosens their bounds.
         if self.zones.len() + 2 > MAX_ZONES {
             let join = |pair: &[Zone]| Zone {
                 start: pair[0].start.clone(),
@@ -120,11 +127,12 @@ impl ZoneMap {
             };
             self.zones = self.zones.chunks(2).map(join).collect();
         }
+
         for border in [&range.start, &range.end] {
-            let at = self.position(border);
-            if self.zones[at].start != *border {
-                let zone = Zone { start: Bytes::copy_from_slice(border), ..self.zones[at].clone() };
-                self.zones.insert(at + 1, zone);
+            let position = self.position(border);
+            if self.zones[position].start != *border {
+                let zone = Zone { start: Bytes::copy_from_slice(border), ..self.zones[position].clone() };
+                self.zones.insert(position + 1, zone);
             }
         }
     }
@@ -157,6 +165,7 @@ mod tests {
         zones.split_zones_at(&last_region);
         zones.raise(&codec::versioned(&row(5, 1), Timestamp(20)));
         zones.raise(&codec::versioned(&row(8, 200), Timestamp(30)));
+
         assert_eq!(newer(&zones, 9), [KeyRange::default()]);
         assert_eq!(newer(&zones, 10), [index_range(1, 5, 0), last_region.clone()]);
         assert_eq!(newer(&zones, 20), [last_region]);
@@ -168,11 +177,13 @@ mod tests {
         let mut zones = bounded_at(10);
         let first = KeyRange::new("a", "b");
         let second = KeyRange::new("x", "");
+
         zones.reset(&first);
         let token = zones.unknown_bounds_token().unwrap();
         zones.reset(&second);
         zones.set_unknown_bounds(token, Timestamp(20));
         assert_eq!(newer(&zones, 99), [first.clone(), second.clone()]);
+
         zones.set_unknown_bounds(zones.unknown_bounds_token().unwrap(), Timestamp(30));
         assert_eq!((newer(&zones, 29), newer(&zones, 30)), (vec![first, second], vec![]));
         assert_eq!(zones.unknown_bounds_token(), None);
@@ -183,7 +194,10 @@ mod tests {
         let mut zones = bounded_at(1);
         let tables = 1..=MAX_ZONES as u32;
         let version = |table: u32| codec::versioned(&row(table, 0), Timestamp(u64::from(table)));
-        tables.clone().for_each(|table| zones.raise(&version(table)));
+        for table in tables.clone() {
+            zones.raise(&version(table));
+        }
+
         assert!(zones.zones.len() <= MAX_ZONES);
         let newer = zones.newer_than(Timestamp(1000));
         assert!(tables.skip(1000).all(|table| newer.contains(&version(table))));

@@ -48,7 +48,7 @@ impl Script {
         // count as having no active request.
         let silent: Vec<Timestamp> =
             rest(args).iter().map(|owner| owner.parse().map(Timestamp)).collect::<Result<_, _>>()?;
-        let reported = || self.locks.reported(|waiter, _| !silent.contains(&waiter));
+        let reported = || self.locks.waits_to_report(|waiter, _| !silent.contains(&waiter));
         let waits = if name == "waits" { self.locks.waits() } else { reported() };
         Ok(waits.into_iter().map(wait).collect::<Vec<_>>().join("\n"))
     }
@@ -101,12 +101,12 @@ impl super::Script for Script {
             "behind" => {
                 let key = Bytes::from(next::<String>(args, "key")?);
                 let others = rest(args).iter().map(|other| other.parse().map(Timestamp)).collect::<Result<_, _>>()?;
-                let holds = self.locks.wait_behind(owner, &key, others, Waiter { label: Bytes::new(), twin });
+                let holds = self.locks.begin_txn_wait(owner, &key, others, Waiter { label: Bytes::new(), twin });
                 vec![if holds { String::new() } else { "does not hold it".to_string() }]
             }
-            // Script command: `go_on TRANSACTION` ends the wait that `behind` began.
-            "go_on" => {
-                self.locks.go_on(owner);
+            // Script command: `end_txn_wait TRANSACTION` ends the wait that `behind` began.
+            "end_txn_wait" => {
+                self.locks.end_txn_wait(owner);
                 Vec::new()
             }
             // Script command: `keep TRANSACTION` extends the TTL of the transaction's locks.
@@ -122,7 +122,7 @@ impl super::Script for Script {
             // continuously.
             "check" => {
                 let key: String = next(args, "key")?;
-                let excludes = self.locks.excludes(key.as_bytes(), owner, place, self.now);
+                let excludes = self.locks.holds_now(key.as_bytes(), owner, place, self.now);
                 let holds = self.locks.holds(key.as_bytes(), owner, place, self.now);
                 vec![format!("excludes {excludes}, without a gap {holds}")]
             }

@@ -128,7 +128,11 @@ impl<G> GraphCache<G> {
         for op in ops {
             match op {
                 WriteOp::Put(Cf::Data, key, _) => self.mark_changed(&key[..key.len().saturating_sub(codec::TS_LEN)]),
-                _ if let Some(run) = Run::written_by(op) => run.keys().for_each(|key| self.mark_changed(&key)),
+                _ if let Some(run) = Run::written_by(op) => {
+                    for key in run.keys() {
+                        self.mark_changed(&key);
+                    }
+                }
                 WriteOp::Put(Cf::Lock, key, record) if !lock::is_rollback(record) => self.mark_changed(key),
                 WriteOp::DeleteRange(Cf::Data | Cf::Lock, start, end) => {
                     self.forget(&KeyRange::new(start.clone(), end.clone()));
@@ -163,11 +167,13 @@ impl<G> GraphCache<G> {
     /// Returns the newest ready graph that contains `key`, with its range. Drops the idle graphs that it supersedes.
     pub fn find(&mut self, index: &[u8], key: &[u8], now: Instant) -> Option<(GraphId, &G, &KeyRange)> {
         let serves = |entry: &Entry<G>| entry.phase != Phase::Building && entry.tracked_range.contains(key);
-        let mut serving = self.entries.range(ids_of(key)).rev().filter(|(_, entry)| serves(entry));
-        let id = *serving.find(|(_, entry)| *entry.index_spec == *index)?.0;
-        for older in Vec::from_iter(serving.filter(|(_, entry)| entry.is_idle(now)).map(|(id, _)| *id)) {
-            self.remove(older);
+        let mut serving_graphs = self.entries.range(ids_of(key)).rev().filter(|(_, entry)| serves(entry));
+        let id = *serving_graphs.find(|(_, entry)| *entry.index_spec == *index)?.0;
+
+        for older_id in Vec::from_iter(serving_graphs.filter(|(_, entry)| entry.is_idle(now)).map(|(id, _)| *id)) {
+            self.remove(older_id);
         }
+
         let entry = self.entries.get_mut(&id)?;
         entry.last_used = now;
         Some((id, &entry.graph, &entry.tracked_range))
@@ -176,14 +182,16 @@ impl<G> GraphCache<G> {
     /// Returns a graph's changed keys in `range`. `None` if the graph was dropped, or if they are too many to read.
     pub fn changed(&self, id: GraphId, range: &KeyRange) -> Option<Vec<Bytes>> {
         let keys = self.entries.get(&id)?.changed_in(range).map(|(key, _)| key.clone());
-        Some(Vec::from_iter(keys.take(MAX_OVERLAY + 1))).filter(|keys| keys.len() <= MAX_OVERLAY)
+        let keys = Vec::from_iter(keys.take(MAX_OVERLAY + 1));
+        (keys.len() <= MAX_OVERLAY).then_some(keys)
     }
 
     /// Returns the part of `range` that the newest ready graph of each index covers, with the index's description.
     pub fn ready_in(&self, range: &KeyRange) -> Vec<(KeyRange, Bytes)> {
-        let ready = self.entries.iter().filter(|(_, entry)| entry.phase != Phase::Building);
-        let parts = ready
+        let ready_graphs = self.entries.iter().filter(|(_, entry)| entry.phase != Phase::Building);
+        let parts = ready_graphs
             .filter_map(|(id, entry)| Some((id.0, (entry.tracked_range.intersect(range)?, entry.index_spec.clone()))));
+        // Of the graphs of one index, the newest comes last and replaces the others.
         BTreeMap::from_iter(parts).into_values().collect()
     }
 
@@ -200,6 +208,7 @@ impl<G> GraphCache<G> {
     pub fn need(&mut self, index: &[u8], range: &KeyRange, now: Instant) -> GraphNeed {
         self.shorten_builds(&range.start);
         self.shorten_builds(&range.end);
+
         let is_own = |entry: &&Entry<G>| entry.planned_range == *range && *entry.index_spec == *index;
         if let Some(entry) = self.entries.range(ids_of(&range.start)).rev().map(|(_, entry)| entry).find(is_own) {
             if entry.phase == Phase::Building {
@@ -212,6 +221,7 @@ impl<G> GraphCache<G> {
                 return GraphNeed::Nothing;
             }
         }
+
         if self.entries.values().filter(|entry| entry.phase == Phase::Building).count() >= MAX_BUILDS {
             return GraphNeed::Wait;
         }
@@ -228,6 +238,7 @@ impl<G> GraphCache<G> {
     pub fn begin_build(&mut self, graph: G, index: &[u8], range: &KeyRange, now: Instant) -> GraphId {
         self.entries
             .retain(|_, entry| entry.phase != Phase::Building || entry.planned_range.intersect(range).is_none());
+
         self.counter += 1;
         let id = (ids_of(&range.start).start().0, self.counter);
         let entry = Entry {
@@ -251,18 +262,32 @@ impl<G> GraphCache<G> {
 
     /// Records a step of a build: the key that it has reached, the graph's size, and the keys that are locked. Returns
     /// the range that is left; `None` if the build must end.
-    pub fn built(&mut self, id: GraphId, step: (Bytes, usize), locked: &[Bytes], now: Instant) -> Option<KeyRange> {
+    pub fn built(
+        &mut self,
+        id: GraphId,
+        (built_up_to, graph_bytes): (Bytes, usize),
+        locked_keys: &[Bytes],
+        now: Instant,
+    ) -> Option<KeyRange> {
         self.counter += 1;
         let entry = self.entries.get_mut(&id)?;
-        ((entry.built_up_to, entry.graph_bytes), entry.last_used) = (step, now);
-        locked.iter().for_each(|key| entry.mark_changed(key, self.counter));
+        entry.built_up_to = built_up_to;
+        entry.graph_bytes = graph_bytes;
+        entry.last_used = now;
+        for key in locked_keys {
+            entry.mark_changed(key, self.counter);
+        }
+
         let rest = KeyRange::new(entry.built_up_to.clone(), entry.planned_range.end.clone());
-        (self.make_room(self.build_bytes(), now) && rest.start < rest.end).then_some(rest)
+        let has_room = self.make_room(self.build_bytes(), now);
+        (has_room && rest.start < rest.end).then_some(rest)
     }
 
     /// Records that a build has failed. Its graph serves no key, and delays the next build of its range.
     pub fn abandon(&mut self, id: GraphId) {
-        self.entries.entry(id).and_modify(|entry| entry.built_up_to = entry.tracked_range.start.clone());
+        if let Some(entry) = self.entries.get_mut(&id) {
+            entry.built_up_to = entry.tracked_range.start.clone();
+        }
     }
 
     /// Makes a graph ready for the keys that its build has reached, and drops the older graphs that it covers.
@@ -270,10 +295,11 @@ impl<G> GraphCache<G> {
         let Some(entry) = self.entries.get_mut(&id) else { return };
         entry.phase = Phase::Ready;
         entry.tracked_range.end = entry.built_up_to.clone();
-        let planned = entry.planned_range.clone();
+
+        let planned_range = entry.planned_range.clone();
         let range = entry.tracked_range.clone();
         let is_replaced = |old: &Entry<G>| {
-            range.covers(&old.tracked_range) || (old.tracked_range.is_empty() && old.planned_range == planned)
+            range.covers(&old.tracked_range) || (old.tracked_range.is_empty() && old.planned_range == planned_range)
         };
         self.entries.retain(|other, old| other.1 >= id.1 || !is_replaced(old));
     }
@@ -300,15 +326,24 @@ impl<G> GraphCache<G> {
 
     /// Records that a graph has taken in these changes. A key that was written again stays changed. Drops the graph if
     /// it no longer fits in memory.
-    pub fn updated(&mut self, id: GraphId, changes: &[(Bytes, u64)], size: (usize, bool), now: Instant) {
+    pub fn updated(
+        &mut self,
+        id: GraphId,
+        changes: &[(Bytes, u64)],
+        (graph_bytes, needs_rebuild): (usize, bool),
+        now: Instant,
+    ) {
         let Some(entry) = self.entries.get_mut(&id) else { return };
-        (entry.graph_bytes, entry.needs_rebuild) = size;
+        entry.graph_bytes = graph_bytes;
+        entry.needs_rebuild = needs_rebuild;
+
         for (key, write) in changes {
             if entry.changed_keys.get(key) == Some(write) {
                 entry.changed_keys.remove(key);
                 entry.changed_bytes -= key.len() + KEY_OVERHEAD_BYTES;
             }
         }
+
         if !self.make_room(self.memory_bytes, now) {
             self.remove(id);
         }
@@ -316,14 +351,18 @@ impl<G> GraphCache<G> {
 
     /// Records that the task of `begin_update` has ended.
     pub fn end_update(&mut self, id: GraphId) {
-        self.entries.entry(id).and_modify(|entry| entry.phase = Phase::Ready);
+        if let Some(entry) = self.entries.get_mut(&id) {
+            entry.phase = Phase::Ready;
+        }
     }
 
     /// Evicts idle graphs, the least recently used first, until less than `bytes` are used. Returns whether it could.
     fn make_room(&mut self, bytes: usize, now: Instant) -> bool {
         while self.bytes() >= bytes {
-            let idle = self.entries.iter().filter(|(_, entry)| entry.is_idle(now));
-            let Some(oldest) = idle.min_by_key(|(_, entry)| entry.last_used).map(|(id, _)| *id) else { return false };
+            let idle_graphs = self.entries.iter().filter(|(_, entry)| entry.is_idle(now));
+            let Some(oldest) = idle_graphs.min_by_key(|(_, entry)| entry.last_used).map(|(id, _)| *id) else {
+                return false;
+            };
             self.remove(oldest);
         }
         true
@@ -353,7 +392,7 @@ mod tests {
         cache.end_build(id);
     }
 
-    fn found(cache: &mut GraphCache<char>, suffix: &str) -> Option<char> {
+    fn graph_at(cache: &mut GraphCache<char>, suffix: &str) -> Option<char> {
         cache.find(b"", &key(suffix), Instant::default()).map(|(_, graph, _)| *graph)
     }
 
@@ -363,13 +402,17 @@ mod tests {
         let all = range("a", "z");
         let now = Instant::default();
         let id = cache.begin_build('g', b"", &all, now);
-        ["b", "c", "zz"].into_iter().for_each(|suffix| write(&mut cache, suffix));
+        for suffix in ["b", "c", "zz"] {
+            write(&mut cache, suffix);
+        }
         end_build(&mut cache, id, "z");
+
         assert!(cache.begin_update(id, &all, now + UPDATE_EVERY));
         let changes = cache.next_changes(id, &all, 10);
         write(&mut cache, "c");
         cache.updated(id, &changes, (100, false), now);
         assert_eq!((changes.len(), cache.changed(id, &all)), (2, Some(vec![key("c")])));
+
         cache.forget(&range("m", "n"));
         assert_eq!((cache.changed(id, &all), cache.bytes()), (None, 0));
     }
@@ -381,11 +424,13 @@ mod tests {
         let now = Instant::default();
         let old = cache.begin_build('o', b"", &range("a", "z"), now);
         end_build(&mut cache, old, "z");
+
         assert_eq!(cache.need(b"", &left, now), GraphNeed::Build);
         let new = cache.begin_build('n', b"", &left, now);
-        assert_eq!((cache.need(b"", &left, now), found(&mut cache, "a")), (GraphNeed::Wait, Some('o')));
+        assert_eq!((cache.need(b"", &left, now), graph_at(&mut cache, "a")), (GraphNeed::Wait, Some('o')));
+
         end_build(&mut cache, new, "m");
-        assert_eq!((found(&mut cache, "a"), found(&mut cache, "m")), (Some('n'), Some('o')));
+        assert_eq!((graph_at(&mut cache, "a"), graph_at(&mut cache, "m")), (Some('n'), Some('o')));
         assert_eq!(cache.need(b"", &left, now), GraphNeed::Nothing);
     }
 
@@ -406,10 +451,12 @@ mod tests {
         let all = range("a", "z");
         let now = Instant::default();
         let id = cache.begin_build('g', b"", &all, now);
+
         assert_eq!(cache.built(id, (key("k"), 600), &[], now), Some(range("k", "z")));
         assert_eq!(cache.built(id, (key("m"), 700), &[], now), None);
         cache.end_build(id);
-        assert_eq!((found(&mut cache, "a"), found(&mut cache, "m")), (Some('g'), None));
+
+        assert_eq!((graph_at(&mut cache, "a"), graph_at(&mut cache, "m")), (Some('g'), None));
         assert_eq!(cache.need(b"", &all, now + REBUILD_AFTER), GraphNeed::Nothing);
         assert_eq!(cache.need(b"", &range("z", "zz"), now), GraphNeed::Nothing);
         assert_eq!(cache.need(b"", &range("z", "zz"), now + PROTECTED_FOR), GraphNeed::Build);

@@ -34,9 +34,11 @@ impl RecentVersions {
     /// Returns the keys in `range` whose version in the graph a read at `ts` does not see. `None` if they are no longer
     /// all known.
     pub fn newer_than(&self, ts: Timestamp, range: &KeyRange) -> Option<Vec<Bytes>> {
-        let newer = self.versions.iter().rev().take_while(|(commit_ts, _)| *commit_ts > ts);
-        (ts >= self.complete_after_ts)
-            .then(|| newer.map(|(_, key)| key).filter(|key| range.contains(key)).cloned().collect())
+        if ts < self.complete_after_ts {
+            return None;
+        }
+        let newer_versions = self.versions.iter().rev().take_while(|(commit_ts, _)| *commit_ts > ts);
+        Some(newer_versions.map(|(_, key)| key).filter(|key| range.contains(key)).cloned().collect())
     }
 }
 
@@ -49,7 +51,10 @@ mod tests {
         let mut recent = RecentVersions::default();
         let all = KeyRange::default();
         let last = MAX_OVERLAY as u64 + 5;
-        (1..=last).for_each(|ts| recent.add(Bytes::from(ts.to_string()), Timestamp(ts)));
+        for ts in 1..=last {
+            recent.add(Bytes::from(ts.to_string()), Timestamp(ts));
+        }
+
         assert_eq!(recent.newer_than(Timestamp(last - 1), &all), Some(vec![Bytes::from(last.to_string())]));
         assert_eq!(recent.newer_than(Timestamp(5), &all).map(|keys| keys.len()), Some(MAX_OVERLAY));
         assert_eq!(recent.newer_than(Timestamp(4), &all), None);

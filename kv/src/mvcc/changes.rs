@@ -55,14 +55,14 @@ impl Reader<'_> {
     }
 
     /// Searches `range` for a key that a transaction other than `own_start_ts` has changed after `since`, up to
-    /// `until`. `left` is the budget of records to examine, and is decremented.
+    /// `until`. `visits_left` is the budget of records to examine, and is decremented.
     pub fn changes(
         &self,
         range: &KeyRange,
         own_start_ts: Timestamp,
         since: Timestamp,
         until: Timestamp,
-        left: &mut usize,
+        visits_left: &mut usize,
     ) -> Result<Changes, MvccError> {
         let mut cursor = self.snapshot.cursor(Cf::Data, &range.start, &range.end);
         let mut is_valid = cursor.seek_to_first()?;
@@ -70,28 +70,33 @@ impl Reader<'_> {
         let mut seek_to = Vec::new();
         let mut steps = 0;
         while is_valid {
-            let Some((user, commit_ts)) = codec::split_versioned(cursor.key()) else {
+            let Some((user_key, commit_ts)) = codec::split_versioned(cursor.key()) else {
                 return Err(MvccError::corrupt(cursor.key(), "too short for a versioned key"));
             };
-            if user != key {
-                if *left == 0 {
-                    return Ok(Changes::NoneUpTo(Bytes::copy_from_slice(user)));
+
+            if user_key != key {
+                // The search stops only between two keys, so that it can resume at a user key.
+                if *visits_left == 0 {
+                    return Ok(Changes::NoneUpTo(Bytes::copy_from_slice(user_key)));
                 }
                 key.clear();
-                key.extend_from_slice(user);
+                key.extend_from_slice(user_key);
                 steps = 0;
             }
-            *left = left.saturating_sub(1);
+            *visits_left = visits_left.saturating_sub(1);
+
             if commit_ts > since && commit_ts <= until {
-                let Version { kind, start_ts, history, .. } = Version::decode(user, cursor.value())?;
+                let Version { kind, start_ts, history, .. } = Version::decode(user_key, cursor.value())?;
                 // A key that one transaction has inserted and deleted gets a delete only to carry its history.
                 let is_void =
-                    kind == WriteKind::Delete && !history.is_empty() && self.get(user, commit_ts.prev())?.is_none();
+                    kind == WriteKind::Delete && !history.is_empty() && self.get(user_key, commit_ts.prev())?.is_none();
                 if kind != WriteKind::Lock && start_ts != own_start_ts && !is_void {
                     let newest = NewestWrite { commit_ts, start_ts, kind };
-                    return Ok(Changes::One(Bytes::copy_from_slice(user), newest));
+                    return Ok(Changes::One(Bytes::copy_from_slice(user_key), newest));
                 }
             }
+
+            // After a few steps within one key, seek over the versions outside the interval.
             steps += 1;
             is_valid = if steps < STEPS_BEFORE_SEEK {
                 cursor.next()?

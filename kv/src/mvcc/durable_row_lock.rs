@@ -68,17 +68,19 @@ impl Lock {
 impl Reader<'_> {
     /// Returns a durable row lock on `row` that conflicts with a request for `mode`.
     pub(crate) fn conflicting_durable_lock(&self, row: &[u8], mode: RowLockMode) -> Result<Option<Lock>, MvccError> {
-        let Some(weakest) = MODES.into_iter().find(|held| conflicts(*held, mode)) else { return Ok(None) };
+        // A row's records are sorted by mode, so the search starts at the weakest mode that conflicts.
+        let Some(weakest) = MODES.into_iter().find(|held_mode| conflicts(*held_mode, mode)) else { return Ok(None) };
         let bound = |byte: u8| [codec::behind_versions(row), vec![byte]].concat();
         let start = bound(weakest as u8);
         let end = bound(u8::MAX);
+
         let mut cursor = self.snapshot.cursor(Cf::Lock, &start, &end);
         let mut is_valid = cursor.seek_to_first()?;
         while is_valid {
             if is_record(cursor.key(), cursor.value()) {
-                let found = lock::expect_lock(cursor.key(), cursor.value())?;
-                if found.row_lock_mode().is_some_and(|held| conflicts(held, mode)) {
-                    return Ok(Some(found));
+                let lock = lock::expect_lock(cursor.key(), cursor.value())?;
+                if lock.row_lock_mode().is_some_and(|held_mode| conflicts(held_mode, mode)) {
+                    return Ok(Some(lock));
                 }
             }
             is_valid = cursor.next()?;

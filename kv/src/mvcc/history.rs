@@ -22,6 +22,7 @@ pub(super) const FLAG: u8 = 0x10;
 
 /// Encodes the history of a record that has `value`, or is a delete.
 pub fn encode(mut entries: Vec<Entry>, value: Option<&Bytes>) -> Bytes {
+    // The last write mostly has the record's own value, which is not stored twice.
     if let Some(last) = entries.last_mut().filter(|last| value.is_some() && last.value.as_ref() == value) {
         last.value = None;
         last.has_record_value = true;
@@ -31,8 +32,8 @@ pub fn encode(mut entries: Vec<Entry>, value: Option<&Bytes>) -> Bytes {
 
 /// Decodes the history of the record of `key` that has `value`, or is a delete. The entries are oldest first.
 pub fn decode(key: &[u8], history: &Bytes, value: Option<&Bytes>) -> Result<Vec<Entry>, MvccError> {
-    let decoded = WriteHistory::decode(history.clone());
-    let mut entries = decoded.map_err(|_| MvccError::corrupt(key, "write history does not decode"))?.entries;
+    let message = WriteHistory::decode(history.clone());
+    let mut entries = message.map_err(|_| MvccError::corrupt(key, "write history does not decode"))?.entries;
     for entry in entries.iter_mut().filter(|entry| entry.has_record_value) {
         entry.value = value.cloned();
         entry.has_record_value = false;

@@ -110,16 +110,19 @@ pub enum LockCfRecord {
 impl Lock {
     /// Encodes the lock for storage.
     pub fn encode(&self) -> Bytes {
+        let async_flag = if self.secondaries.is_some() { ASYNC } else { 0 };
+        let spilled_flag = if self.spilled.is_some() { SPILLED } else { 0 };
+        let row_end_flag = if self.row_end.is_some() { row_end::FLAG } else { 0 };
+        let flags = async_flag | spilled_flag | row_end_flag | history::flag(&self.history);
+
         let mut out = BytesMut::with_capacity(self.encoded_len());
-        let how = if self.secondaries.is_some() { ASYNC } else { 0 };
-        let spilled = if self.spilled.is_some() { SPILLED } else { 0 };
-        let ended = if self.row_end.is_some() { row_end::FLAG } else { 0 };
-        out.put_slice(&[FORMAT, self.kind as u8 | how | spilled | ended | history::flag(&self.history)]);
+        out.put_slice(&[FORMAT, self.kind as u8 | flags]);
         out.put_u64(self.start_ts.0);
         out.put_u64(self.ttl_ms);
         out.put_u64(self.min_commit_ts.0);
         out.put_u32(self.primary.len() as u32);
         out.put_slice(&self.primary);
+
         if let Some(secondaries) = &self.secondaries {
             out.put_u32(secondaries.len() as u32);
             for key in secondaries {
@@ -133,6 +136,7 @@ impl Lock {
         if let Some(end) = &self.row_end {
             row_end::encode(end, &mut out);
         }
+
         history::put(&self.history, &mut out);
         out.put_slice(&self.value);
         out.freeze()
@@ -150,10 +154,11 @@ impl Lock {
 
     /// Returns the byte offset within the encoded lock of what a commit copies: the history, and then the value.
     pub fn payload_offset(&self) -> u64 {
-        let listed = |keys: &Vec<Bytes>| 4 + keys.iter().map(|key| 4 + key.len()).sum::<usize>();
-        let spilled = self.spilled.as_ref().map_or(0, SpillHistory::encoded_len);
-        let ended = self.row_end.as_deref().map_or(0, row_end::encoded_len);
-        (HEADER_LEN + self.primary.len() + self.secondaries.as_ref().map_or(0, listed) + spilled + ended) as u64
+        let key_list_len = |keys: &Vec<Bytes>| 4 + keys.iter().map(|key| 4 + key.len()).sum::<usize>();
+        let secondaries_len = self.secondaries.as_ref().map_or(0, key_list_len);
+        let spilled_len = self.spilled.as_ref().map_or(0, SpillHistory::encoded_len);
+        let row_end_len = self.row_end.as_deref().map_or(0, row_end::encoded_len);
+        (HEADER_LEN + self.primary.len() + secondaries_len + spilled_len + row_end_len) as u64
     }
 
     /// Returns the byte offset of the version record, if the lock is encoded as an entry of a run.
@@ -226,14 +231,18 @@ pub struct PendingChange {
 pub fn pending_change(record: &[u8]) -> Option<PendingChange> {
     /// The bits of the kind byte that are not flags.
     const KIND_BITS: u8 = 0x03;
+
     let mut header = record.get(1..HEADER_LEN)?;
     let kind = header.get_u8();
-    let start_ts = header.get_u64();
+    let start_ts = Timestamp(header.get_u64());
     let _ttl_ms = header.get_u64();
-    let min_commit_ts = header.get_u64();
-    let (start_ts, earliest_commit_ts) = (Timestamp(start_ts), Timestamp(start_ts.max(min_commit_ts)));
-    let change = PendingChange { start_ts, earliest_commit_ts, is_spilled: kind & SPILLED != 0 };
-    let kind = if kind & IN_RUN == 0 { kind } else { *record.get(version_offset(header.get_u32() as usize) + 1)? };
+    let min_commit_ts = Timestamp(header.get_u64());
+    let change =
+        PendingChange { start_ts, earliest_commit_ts: start_ts.max(min_commit_ts), is_spilled: kind & SPILLED != 0 };
+
+    // An entry of a run has its kind in its version record, after the format byte.
+    let primary_len = header.get_u32() as usize;
+    let kind = if kind & IN_RUN == 0 { kind } else { *record.get(version_offset(primary_len) + 1)? };
     (kind & KIND_BITS != WriteKind::Lock as u8).then_some(change)
 }
 
@@ -260,17 +269,20 @@ fn decode_lock(mut record: &[u8]) -> Option<Lock> {
     if record.len() < HEADER_LEN || record.get_u8() != FORMAT {
         return None;
     }
+
     let kind = record.get_u8();
     let is_async = kind & ASYNC != 0;
     let is_spilled = kind & SPILLED != 0;
-    let has_end = kind & row_end::FLAG != 0;
+    let has_row_end = kind & row_end::FLAG != 0;
     let has_history = kind & history::FLAG != 0;
     let is_run_entry = kind & IN_RUN != 0;
     let kind = WriteKind::from_byte(kind & !(ASYNC | SPILLED | IN_RUN | row_end::FLAG | history::FLAG))?;
+
     let start_ts = Timestamp(record.get_u64());
     let ttl_ms = record.get_u64();
     let min_commit_ts = Timestamp(record.get_u64());
     let primary = take_key(&mut record)?;
+
     if is_run_entry {
         let spill = record.try_get_u64().ok()?;
         let generation = record.try_get_u64().ok()?;
@@ -278,7 +290,6 @@ fn decode_lock(mut record: &[u8]) -> Option<Lock> {
         let Version { kind, value, history, row_end, .. } = Version::decode(&[], record).ok()?;
         let [value, history] = [value, history].map(Bytes::copy_from_slice);
         let row_end = row_end::decode(row_end);
-        let secondaries = None;
         return Some(Lock {
             kind,
             start_ts,
@@ -286,13 +297,14 @@ fn decode_lock(mut record: &[u8]) -> Option<Lock> {
             min_commit_ts,
             primary,
             value,
-            secondaries,
+            secondaries: None,
             spilled,
             row_end,
             history,
             is_run_entry,
         });
     }
+
     let secondaries = if is_async {
         let count = record.try_get_u32().ok()?;
         Some((0..count).map(|_| take_key(&mut record)).collect::<Option<Vec<Bytes>>>()?)
@@ -300,7 +312,7 @@ fn decode_lock(mut record: &[u8]) -> Option<Lock> {
         None
     };
     let spilled = if is_spilled { Some(SpillHistory::decode(&mut record)?) } else { None };
-    let row_end = if has_end { row_end::decode(row_end::split_off(&mut record)?) } else { None };
+    let row_end = if has_row_end { row_end::decode(row_end::split_off(&mut record)?) } else { None };
     let history = if has_history { Bytes::copy_from_slice(history::split_off(&mut record)?) } else { Bytes::new() };
     let value = Bytes::copy_from_slice(record);
     Some(Lock {

@@ -98,23 +98,27 @@ fn run(engine: &MemoryEngine, model: &mut Model, write: &TestTxn, start_ts: u64)
         Mutation { kind: kind as i32, key: key(k), value: value.into(), ..Mutation::default() }
     };
     let mutations: Vec<Mutation> = write.changes.iter().map(mutation).collect();
-    let keys: Vec<Bytes> = mutations.iter().map(|m| m.key.clone()).collect();
+    let keys: Vec<Bytes> = mutations.iter().map(|mutation| mutation.key.clone()).collect();
     let request = PrewriteRequest { primary: keys[0].clone(), mutations, start_ts, ..Default::default() };
+
     let commit_ts = start_ts + 5;
     let mode = if matches!(write.end, TxnEnding::OnePc) {
         PrewriteMode::OnePc(Timestamp(commit_ts))
     } else {
         PrewriteMode::Locks
     };
-    let view = engine.snapshot();
-    let (batch, response) = txn::prewrite(&Reader::for_keys(view.as_ref(), &keys), &request, mode, &|_| None).unwrap();
+
+    let snapshot = engine.snapshot();
+    let (batch, response) =
+        txn::prewrite(&Reader::for_keys(snapshot.as_ref(), &keys), &request, mode, &|_| None).unwrap();
     assert_eq!(response.errors.is_empty(), model.accepts(write), "{write:?} at {start_ts}: {response:?}");
     if !response.errors.is_empty() {
         return;
     }
+
     local::apply(engine, batch).unwrap();
-    let view = engine.snapshot();
-    let reader = Reader::new(view.as_ref());
+    let snapshot = engine.snapshot();
+    let reader = Reader::new(snapshot.as_ref());
     let batch = match write.end {
         TxnEnding::OnePc => {
             model.commit(write, commit_ts);
@@ -135,10 +139,10 @@ fn run(engine: &MemoryEngine, model: &mut Model, write: &TestTxn, start_ts: u64)
 
 /// Returns all rows of a scan up to the first lock that blocks it, and that lock's key.
 fn scan(engine: &MemoryEngine, mut range: KeyRange, spec: ScanSpec) -> (Vec<(u8, u8)>, Option<u8>) {
-    let view = engine.snapshot();
+    let snapshot = engine.snapshot();
     let mut rows = Vec::new();
     loop {
-        let page = scan_page(view.as_ref(), &range, spec, &BypassedLocks::default(), |key, value| {
+        let page = scan_page(snapshot.as_ref(), &range, spec, &BypassedLocks::default(), |key, value| {
             rows.push((key[1], value[0]));
             Ok(())
         });
@@ -172,7 +176,8 @@ proptest! {
 
     #[test]
     fn reads_agree_with_a_naive_map(writes in proptest::collection::vec(arbitrary_txn(), 1..60)) {
-        let (engine, mut model) = (MemoryEngine::new(), Model::default());
+        let engine = MemoryEngine::new();
+        let mut model = Model::default();
         for (at, write) in writes.iter().enumerate() {
             run(&engine, &mut model, write, 10 * (at as u64 + 1));
         }

@@ -47,17 +47,21 @@ pub enum LockCheck {
 
 impl BypassedLocks {
     /// Returns the effect of the lock on `key` on a read at `ts`.
-    pub fn meet(&self, key: &[u8], lock: &Lock, ts: Timestamp) -> LockCheck {
-        match self.own {
-            Some((own_ts, generation)) if own_ts == lock.start_ts => LockCheck::Own(lock.own(generation)),
-            _ if lock.blocks_read_at(ts) && !self.passed.contains(&lock.start_ts.0) => {
-                match self.commits.iter().find(|(start_ts, _)| *start_ts == lock.start_ts) {
-                    Some((_, commit_ts)) if *commit_ts <= ts => LockCheck::Own(lock.own(u64::MAX)),
-                    Some(_) => LockCheck::Nothing,
-                    None => LockCheck::Blocked(lock.to_wire(key)),
-                }
-            }
-            _ => LockCheck::Nothing,
+    pub fn check_lock(&self, key: &[u8], lock: &Lock, ts: Timestamp) -> LockCheck {
+        if let Some((own_start_ts, generation)) = self.own
+            && own_start_ts == lock.start_ts
+        {
+            return LockCheck::Own(lock.own(generation));
+        }
+        if !lock.blocks_read_at(ts) || self.passed.contains(&lock.start_ts.0) {
+            return LockCheck::Nothing;
+        }
+
+        // The lock of a committed transaction is as good as its version.
+        match self.commits.iter().find(|(start_ts, _)| *start_ts == lock.start_ts) {
+            Some((_, commit_ts)) if *commit_ts <= ts => LockCheck::Own(lock.own(u64::MAX)),
+            Some(_) => LockCheck::Nothing,
+            None => LockCheck::Blocked(lock.to_wire(key)),
         }
     }
 }
@@ -120,14 +124,15 @@ impl<'a> Reader<'a> {
     /// Creates a reader that is optimized for `keys`. Any key can be read, but many keys are read fastest in ascending
     /// order.
     pub fn for_keys(snapshot: &'a dyn Snapshot, keys: &[Bytes]) -> Self {
-        let cursor = |cf, min_keys| {
-            let (first, last) =
-                keys.first().zip(keys.last()).filter(|(first, last)| keys.len() >= min_keys && first < last)?;
-            Some(RefCell::new(VersionCursor::new(snapshot, cf, first, last)))
+        let shared_cursor = |cf, min_keys| match keys {
+            [first, .., last] if keys.len() >= min_keys && first < last => {
+                Some(RefCell::new(VersionCursor::new(snapshot, cf, first, last)))
+            }
+            _ => None,
         };
         Reader {
-            version_cursor: cursor(Cf::Data, MANY_KEYS),
-            single_lock_cursor: cursor(Cf::Lock, MANY_LOCKS),
+            version_cursor: shared_cursor(Cf::Data, MANY_KEYS),
+            single_lock_cursor: shared_cursor(Cf::Lock, MANY_LOCKS),
             ..Reader::new(snapshot)
         }
     }
@@ -160,30 +165,33 @@ impl<'a> Reader<'a> {
     /// Gives the reader the newest state of some keys, for example from the row cache, so that it need not look them
     /// up. `latest_states` must be sorted, and agree with the snapshot.
     pub fn knowing(self, latest_states: Vec<(Bytes, LatestState)>) -> Self {
+        debug_assert!(latest_states.is_sorted_by(|(a, _), (b, _)| a <= b), "the states are searched by key");
         Reader { latest_states, ..self }
     }
 
     fn cached_state(&self, key: &[u8]) -> Option<&LatestState> {
-        self.latest_states
-            .binary_search_by(|(candidate, _)| candidate[..].cmp(key))
-            .ok()
-            .map(|at| &self.latest_states[at].1)
+        let position = self.latest_states.binary_search_by(|(candidate, _)| candidate[..].cmp(key)).ok()?;
+        Some(&self.latest_states[position].1)
     }
 
     /// Returns the lock on `key`, if there is one.
     pub fn lock(&self, key: &[u8]) -> Result<Option<Lock>, MvccError> {
+        // Only keys without a lock have a cached state.
         if self.cached_state(key).is_some() {
             return Ok(None);
         }
+
         if let Some((run, entry)) = self.run_lookup.borrow_mut().find(key)? {
             let mut record = Vec::new();
             run.value_into(entry, &mut record);
             return lock::expect_lock(key, &record).map(Some);
         }
+
         let lock = match self.single_lock_cursor.as_ref().map(RefCell::borrow_mut).filter(|cursor| cursor.covers(key)) {
-            Some(mut cursor) => {
-                cursor.seek(key)?.filter(|(at, _)| *at == key).map(|(_, record)| lock::expect_lock(key, record))
-            }
+            Some(mut cursor) => cursor
+                .seek(key)?
+                .filter(|(lock_key, _)| *lock_key == key)
+                .map(|(_, record)| lock::expect_lock(key, record)),
             None => self.snapshot.get(Cf::Lock, key)?.map(|record| lock::expect_lock(key, &record)),
         };
         lock.transpose()
@@ -201,6 +209,7 @@ impl<'a> Reader<'a> {
             if version.kind == WriteKind::Put {
                 value = Some(Bytes::copy_from_slice(version.value));
             }
+            // A version that only records a lock has no value, so the search goes on.
             version.kind == WriteKind::Lock
         })?;
         Ok(value)
@@ -211,10 +220,10 @@ impl<'a> Reader<'a> {
         &self,
         key: &[u8],
         ts: Timestamp,
-        seen: &BypassedLocks,
+        bypass: &BypassedLocks,
     ) -> Result<Result<Option<Bytes>, LockRecord>, MvccError> {
-        let met = self.lock(key)?.map_or(LockCheck::Nothing, |lock| seen.meet(key, &lock, ts));
-        Ok(match met {
+        let check = self.lock(key)?.map_or(LockCheck::Nothing, |lock| bypass.check_lock(key, &lock, ts));
+        Ok(match check {
             LockCheck::Blocked(lock) => Err(lock),
             LockCheck::Own(OwnWrite::Value(value)) => Ok(Some(value)),
             LockCheck::Own(OwnWrite::Gone) => Ok(None),
@@ -227,6 +236,7 @@ impl<'a> Reader<'a> {
         if let Some(latest) = self.cached_state(key) {
             return Ok(latest.newest);
         }
+
         let mut newest = None;
         self.visit_versions(key, Timestamp::MAX, Timestamp::ZERO, |commit_ts, version| {
             newest = Some(NewestWrite { commit_ts, start_ts: version.start_ts, kind: version.kind });
@@ -240,16 +250,17 @@ impl<'a> Reader<'a> {
         if let Some(LatestState { newest, value, .. }) = self.cached_state(key) {
             return Ok((newest.map_or(Timestamp::ZERO, |newest| newest.commit_ts), value.clone()));
         }
-        let mut newest = Timestamp::ZERO;
+
+        let mut newest_ts = Timestamp::ZERO;
         let mut value = None;
         self.visit_versions(key, Timestamp::MAX, Timestamp::ZERO, |commit_ts, version| {
-            newest = newest.max(commit_ts);
+            newest_ts = newest_ts.max(commit_ts);
             if version.kind == WriteKind::Put {
                 value = Some(Bytes::copy_from_slice(version.value));
             }
             version.kind == WriteKind::Lock
         })?;
-        Ok((newest, value))
+        Ok((newest_ts, value))
     }
 
     /// Finds the first commit after `ts` that deleted the key's row or moved it to another key. Returns that commit's
@@ -258,6 +269,8 @@ impl<'a> Reader<'a> {
         if self.cached_state(key).and_then(|latest| latest.same_row_since).is_some_and(|since| since <= ts) {
             return Ok(None);
         }
+
+        // Versions come newest first, so the last row end that is visited is the first in time.
         let mut oldest = None;
         self.visit_versions(key, Timestamp::MAX, ts.next(), |commit_ts, version| {
             if let Some(end) = version.row_end() {
@@ -297,8 +310,9 @@ impl<'a> Reader<'a> {
             if !is_valid {
                 break;
             }
-            let here = codec::split_versioned(cursor.key()).is_some_and(|(user, _)| user == key);
-            if here && Version::decode(key, cursor.value())?.start_ts != own_start_ts && self.exists(key)? {
+
+            let has_version = codec::split_versioned(cursor.key()).is_some_and(|(user_key, _)| user_key == key);
+            if has_version && Version::decode(key, cursor.value())?.start_ts != own_start_ts && self.exists(key)? {
                 return Ok(Some(Bytes::copy_from_slice(key)));
             }
         }
@@ -307,51 +321,51 @@ impl<'a> Reader<'a> {
 
     /// Returns the timestamp at which transaction `start_ts` committed a write of `key`, or `None` if it has not.
     pub fn commit_of(&self, key: &[u8], start_ts: Timestamp) -> Result<Option<Timestamp>, MvccError> {
-        let mut found = None;
+        let mut own_commit_ts = None;
         self.visit_versions(key, Timestamp::MAX, start_ts.next(), |commit_ts, version| {
             if version.start_ts == start_ts {
-                found = Some(commit_ts);
+                own_commit_ts = Some(commit_ts);
             }
-            found.is_none()
+            own_commit_ts.is_none()
         })?;
-        Ok(found)
+        Ok(own_commit_ts)
     }
 
-    /// Returns up to `limit` keys of `range` that transaction `start_ts` has locked. Examines at most `visit` lock
+    /// Returns up to `limit` keys of `range` that transaction `start_ts` has locked. Examines at most `max_visits` lock
     /// records. Also returns the key to resume at, if it stopped early.
     pub fn own_locks(
         &self,
         start_ts: Timestamp,
         range: &KeyRange,
         limit: usize,
-        visit: usize,
+        max_visits: usize,
     ) -> Result<(Vec<Bytes>, Option<Bytes>), MvccError> {
         let mut keys = Vec::new();
         let mut cursor = lock_cursor(self.snapshot, &range.start, &range.end);
         let mut is_valid = cursor.seek_to_first()?;
-        let mut visited = 0;
-        while is_valid && visited < visit && keys.len() < limit {
+        let mut visits = 0;
+        while is_valid && visits < max_visits && keys.len() < limit {
             if lock::start_ts_of(cursor.value()) == Some(start_ts) {
                 keys.push(Bytes::copy_from_slice(cursor.key()));
             }
-            visited += 1;
+            visits += 1;
             is_valid = cursor.next()?;
         }
         Ok((keys, is_valid.then(|| Bytes::copy_from_slice(cursor.key()))))
     }
 
-    /// Returns the locks in `range` for which `is_wanted` is true. Examines at most `visit` lock records. Also returns
+    /// Returns the locks in `range` for which `is_wanted` is true. Examines at most `max_visits` lock records. Also returns
     /// the key to resume at, if it stopped early.
     pub fn locks_where(
         &self,
         range: &KeyRange,
-        visit: usize,
+        max_visits: usize,
         is_wanted: impl Fn(&Lock) -> bool,
     ) -> Result<(Vec<LockRecord>, Option<Bytes>), MvccError> {
         let mut locks = Vec::new();
         let mut cursor = lock_cursor(self.snapshot, &range.start, &range.end);
         let mut is_valid = cursor.seek_to_first()?;
-        for _ in 0..visit {
+        for _ in 0..max_visits {
             if !is_valid {
                 return Ok((locks, None));
             }
@@ -378,29 +392,35 @@ impl<'a> Reader<'a> {
             engine_key.extend_from_slice(&(!ts.0).to_be_bytes());
             engine_key
         };
+
         let lower = engine_key(from);
         // The exclusive upper bound: the engine key right after the version at `to`.
         let mut upper = engine_key(to);
         upper.push(0);
+
         // Visits one record, and returns whether to continue.
-        let mut record = |engine_key: &[u8], value: &[u8]| {
+        let mut visit_record = |engine_key: &[u8], value: &[u8]| {
             let (_, commit_ts) = codec::split_versioned(engine_key)
-                .filter(|(user, _)| *user == key)
+                .filter(|(user_key, _)| *user_key == key)
                 .ok_or_else(|| MvccError::corrupt(engine_key, "not a versioned key"))?;
             Ok::<_, MvccError>(visit(commit_ts, Version::decode(key, value)?))
         };
-        let Some(mut along) = self.version_cursor.as_ref().map(RefCell::borrow_mut).filter(|along| along.covers(key))
-        else {
+
+        // A key outside the shared cursor's range gets a cursor of its own.
+        let shared_cursor = self.version_cursor.as_ref().map(RefCell::borrow_mut);
+        let Some(mut shared_cursor) = shared_cursor.filter(|cursor| cursor.covers(key)) else {
             let mut cursor = self.snapshot.group_cursor(&lower, &upper);
             let mut is_valid = cursor.seek(&lower)?;
-            while is_valid && record(cursor.key(), cursor.value())? {
+            while is_valid && visit_record(cursor.key(), cursor.value())? {
                 is_valid = cursor.next()?;
             }
             return Ok(());
         };
+
         let mut target = lower;
-        while let Some((engine_key, value)) = along.seek(&target)?.filter(|(engine_key, _)| **engine_key < *upper)
-            && record(engine_key, value)?
+        while let Some((engine_key, value)) =
+            shared_cursor.seek(&target)?.filter(|(engine_key, _)| **engine_key < *upper)
+            && visit_record(engine_key, value)?
         {
             target = SmallVec::from_slice(engine_key);
             target.push(0);

@@ -65,72 +65,82 @@ pub enum PageEnd {
     Locked(LockRecord),
 }
 
-/// Scans one page of `range`, and calls `row` with each visible key and value. `seen` names the locks that do not block
-/// the scan, including the reading transaction's own. Returns why the scan stopped, and the number of rows.
+/// Scans one page of `range`, and calls `on_row` with each visible key and value. `bypass` names the locks that do not
+/// block the scan, including the reading transaction's own. Returns why the scan stopped, and the number of rows.
 pub fn scan_page(
     snapshot: &dyn Snapshot,
     range: &KeyRange,
     spec: ScanSpec,
-    seen: &BypassedLocks,
-    mut row: impl FnMut(&[u8], &[u8]) -> Result<(), MvccError>,
+    bypass: &BypassedLocks,
+    mut on_row: impl FnMut(&[u8], &[u8]) -> Result<(), MvccError>,
 ) -> Result<(PageEnd, u64), MvccError> {
     let mut versions = VersionScanner::new(snapshot, range, spec)?;
-    let mut window = RowBatch::new(range);
-    window.advance(&mut versions, (spec.limit, spec.max_bytes))?;
-    let mut locks = LockScanner::new(snapshot, &window.range, spec, seen)?;
+    let mut batch = RowBatch::new(range);
+    batch.advance(&mut versions, spec.limit, spec.max_bytes)?;
+    let mut locks = LockScanner::new(snapshot, &batch.range, spec, bypass)?;
+
     let mut rows = 0u64;
     let mut bytes = 0u64;
-    // The last key that was processed.
-    let mut last = Vec::new();
+    let mut last_key = Vec::new();
     loop {
+        // While the batch has no lock left, most of its rows need no check.
         if !locks.is_valid && locks.visited_records < MAX_VISITED {
-            window.emit_rows(spec, &mut rows, &mut bytes, &mut row)?;
+            batch.emit_rows(spec, &mut rows, &mut bytes, &mut on_row)?;
         }
-        let key = window.key();
-        let own_write = match locks.next_lock_up_to(key)? {
+
+        // Look at the locks up to the next row. An own write among them comes before that row, or replaces it.
+        let row_key = batch.key();
+        let own_write = match locks.next_lock_up_to(row_key)? {
             Some(EncounteredLock::Blocked(lock)) => {
                 return Ok(match rows {
                     0 => (PageEnd::Locked(lock), 0),
-                    _ if spec.reverse => (PageEnd::More(last.into()), rows),
+                    _ if spec.reverse => (PageEnd::More(last_key.into()), rows),
                     _ => (PageEnd::More(lock.key), rows),
                 });
             }
-            Some(EncounteredLock::Bound(resume)) => return Ok((PageEnd::More(resume), rows)),
+            Some(EncounteredLock::Bound(resume_key)) => return Ok((PageEnd::More(resume_key), rows)),
             Some(EncounteredLock::Own(own_write)) => Some(own_write),
             None => None,
         };
+
         // The limit on examined versions is only checked before the next batch of rows is read. The rows of the current
         // batch are already in memory, so returning them is cheap.
-        let full = rows >= spec.limit || bytes >= spec.max_bytes || locks.visited_records >= MAX_VISITED;
-        let Some(next) = own_write.as_ref().map(|(key, _)| key.as_ref()).or(key) else {
-            let Some(border) = window.resume_key() else { return Ok((PageEnd::Done, rows)) };
-            if full || versions.visited_records + locks.visited_records >= MAX_VISITED {
+        let is_full = rows >= spec.limit || bytes >= spec.max_bytes || locks.visited_records >= MAX_VISITED;
+        let own_key = own_write.as_ref().map(|(key, _)| key.as_ref());
+        let Some(next_key) = own_key.or(row_key) else {
+            // The batch is used up: end the page, or read the next batch.
+            let Some(border) = batch.resume_key() else { return Ok((PageEnd::Done, rows)) };
+            if is_full || versions.visited_records + locks.visited_records >= MAX_VISITED {
                 return Ok((PageEnd::More(border), rows));
             }
-            window.advance(&mut versions, (spec.limit - rows, spec.max_bytes - bytes))?;
-            locks.seek_range(snapshot, &window.range)?;
+            batch.advance(&mut versions, spec.limit - rows, spec.max_bytes - bytes)?;
+            locks.seek_range(snapshot, &batch.range)?;
             continue;
         };
-        if full && !last.is_empty() {
-            let resume = if spec.reverse { last.into() } else { Bytes::copy_from_slice(next) };
-            return Ok((PageEnd::More(resume), rows));
+
+        // A page ends only after its first key, so that every call makes progress.
+        if is_full && !last_key.is_empty() {
+            let resume_key = if spec.reverse { last_key.into() } else { Bytes::copy_from_slice(next_key) };
+            return Ok((PageEnd::More(resume_key), rows));
         }
+
         let value = match &own_write {
             Some((_, OwnWrite::Value(value))) => Some(value.as_ref()),
             Some(_) => None,
-            None => window.value(),
+            None => batch.value(),
         };
         if let Some(value) = value {
-            row(next, value)?;
+            on_row(next_key, value)?;
             rows += 1;
-            bytes += (next.len() + value.len()) as u64;
+            bytes += (next_key.len() + value.len()) as u64;
         }
-        last.clear();
-        last.extend_from_slice(next);
+
+        last_key.clear();
+        last_key.extend_from_slice(next_key);
         // Move past the batch's next row if it has this key. The row was either returned, or overridden by the
         // transaction's own write.
-        if key.is_some_and(|key| key == last) {
-            window.step();
+        if row_key.is_some_and(|key| key == last_key) {
+            batch.step();
         }
     }
 }
@@ -148,34 +158,31 @@ struct RowBatch {
     /// scan.
     remaining_range: Option<(KeyRange, Bytes)>,
     /// In a reverse scan, the last key that was examined. It becomes the lower boundary of this batch's range.
-    last: Vec<u8>,
+    last_key: Vec<u8>,
 }
 
 impl RowBatch {
     /// Creates an empty batch for a scan of `range`. `advance` loads the first rows.
     fn new(range: &KeyRange) -> Self {
-        let bytes = Vec::new();
-        let rows = Vec::new();
-        let last = Vec::new();
         RowBatch {
-            bytes,
-            rows,
+            bytes: Vec::new(),
+            rows: Vec::new(),
             position: 0,
             range: KeyRange::default(),
             remaining_range: Some((range.clone(), Bytes::new())),
-            last,
+            last_key: Vec::new(),
         }
     }
 
-    /// Replaces the batch by the next visible rows. `left` is the number of rows and of bytes that the scan may still
-    /// return.
-    fn advance(&mut self, versions: &mut VersionScanner<'_>, left: (u64, u64)) -> Result<(), MvccError> {
+    /// Replaces the batch by the next visible rows. The scan may still return `rows_left` rows and `bytes_left` bytes.
+    fn advance(&mut self, versions: &mut VersionScanner<'_>, rows_left: u64, bytes_left: u64) -> Result<(), MvccError> {
         let Some((rest, _)) = self.remaining_range.take() else { return Ok(()) };
-        let rows = left.0.min(WINDOW_ROWS);
-        let bytes = left.1.min(WINDOW_BYTES);
         self.bytes.clear();
         self.rows.clear();
         self.position = 0;
+
+        let max_rows = rows_left.min(WINDOW_ROWS);
+        let max_bytes = bytes_left.min(WINDOW_BYTES);
         while versions.has_key {
             if let Some(value) = versions.value() {
                 self.bytes.extend_from_slice(&versions.key);
@@ -184,25 +191,30 @@ impl RowBatch {
                 self.rows.push((key_end, self.bytes.len()));
             }
             if versions.spec.reverse {
-                self.last.clone_from(&versions.key);
+                self.last_key.clone_from(&versions.key);
             }
+
             versions.advance()?;
-            if self.rows.len() as u64 >= rows
-                || self.bytes.len() as u64 >= bytes
+            if self.rows.len() as u64 >= max_rows
+                || self.bytes.len() as u64 >= max_bytes
                 || versions.visited_records >= MAX_VISITED
             {
                 break;
             }
         }
-        self.range = rest.clone();
-        if versions.has_key {
-            let border = Bytes::copy_from_slice(if versions.spec.reverse { &self.last } else { &versions.key });
-            let before = KeyRange::new(rest.start, border.clone());
-            let behind = KeyRange::new(border.clone(), rest.end);
-            let (range, rest) = if versions.spec.reverse { (behind, before) } else { (before, behind) };
-            self.range = range;
-            self.remaining_range = Some((rest, border));
+
+        if !versions.has_key {
+            self.range = rest;
+            return Ok(());
         }
+
+        // Split the range between this batch and the next.
+        let border = Bytes::copy_from_slice(if versions.spec.reverse { &self.last_key } else { &versions.key });
+        let lower = KeyRange::new(rest.start, border.clone());
+        let upper = KeyRange::new(border.clone(), rest.end);
+        let (range, rest) = if versions.spec.reverse { (upper, lower) } else { (lower, upper) };
+        self.range = range;
+        self.remaining_range = Some((rest, border));
         Ok(())
     }
 
@@ -213,7 +225,7 @@ impl RowBatch {
     }
 
     fn key_offset(&self) -> usize {
-        self.position.checked_sub(1).map_or(0, |before| self.rows[before].1)
+        self.position.checked_sub(1).map_or(0, |previous| self.rows[previous].1)
     }
 
     /// Returns the key of the next row.
@@ -225,7 +237,7 @@ impl RowBatch {
         self.rows.get(self.position).map(|(key_end, end)| &self.bytes[*key_end..*end])
     }
 
-    /// The fast path for a batch without locks: passes its rows to `row`, and adds them to the counts `rows` and
+    /// The fast path for a batch without locks: passes its rows to `on_row`, and adds them to the counts `rows` and
     /// `bytes`. Stops before the batch's last row and before any limit of `spec`. The caller handles those cases, which
     /// need a resume key.
     fn emit_rows(
@@ -233,7 +245,7 @@ impl RowBatch {
         spec: ScanSpec,
         rows: &mut u64,
         bytes: &mut u64,
-        mut row: impl FnMut(&[u8], &[u8]) -> Result<(), MvccError>,
+        mut on_row: impl FnMut(&[u8], &[u8]) -> Result<(), MvccError>,
     ) -> Result<(), MvccError> {
         while self.position + 1 < self.rows.len() && *rows + 1 < spec.limit {
             let start = self.key_offset();
@@ -242,8 +254,9 @@ impl RowBatch {
             if total >= spec.max_bytes {
                 break;
             }
-            row(&self.bytes[start..key_end], &self.bytes[key_end..end])?;
-            *rows = *rows + 1;
+
+            on_row(&self.bytes[start..key_end], &self.bytes[key_end..end])?;
+            *rows += 1;
             *bytes = total;
             self.step();
         }
@@ -279,23 +292,17 @@ impl<'a> VersionScanner<'a> {
     fn new(snapshot: &'a dyn Snapshot, range: &KeyRange, spec: ScanSpec) -> Result<Self, MvccError> {
         let mut cursor = snapshot.cursor(Cf::Data, &range.start, &range.end);
         let is_valid = if spec.reverse { cursor.seek_to_last()? } else { cursor.seek_to_first()? };
-        let key = Vec::new();
-        let copy = Vec::new();
-        let seek_to = Vec::new();
-        let found = false;
-        let visible = false;
-        let visited = 0;
         let mut versions = VersionScanner {
             cursor,
             spec,
             is_valid,
-            key,
-            has_key: found,
-            is_visible: visible,
+            key: Vec::new(),
+            has_key: false,
+            is_visible: false,
             value_start: 0,
-            value_copy: copy,
-            seek_to,
-            visited_records: visited,
+            value_copy: Vec::new(),
+            seek_to: Vec::new(),
+            visited_records: 0,
         };
         versions.advance()?;
         Ok(versions)
@@ -303,24 +310,29 @@ impl<'a> VersionScanner<'a> {
 
     /// Returns the current key's value at the read timestamp, or `None` if it has none.
     fn value(&self) -> Option<&[u8]> {
-        match (self.is_visible, self.spec.reverse) {
-            (false, _) => None,
-            (true, true) => Some(&self.value_copy),
-            // `value_start` was set when the cursor reached this record, so it need not be decoded again.
-            (true, false) => Some(&self.cursor.value()[self.value_start..]),
+        if !self.is_visible {
+            return None;
         }
+        if self.spec.reverse {
+            return Some(&self.value_copy);
+        }
+        // `value_start` was set when the cursor reached this record, so it need not be decoded again.
+        Some(&self.cursor.value()[self.value_start..])
     }
 
     /// Moves to the next user key in the scan's direction, if there is one.
     fn advance(&mut self) -> Result<(), MvccError> {
         // In a forward scan the cursor is still on the visible version.
-        if std::mem::take(&mut self.is_visible) && !self.spec.reverse {
+        let was_visible = std::mem::take(&mut self.is_visible);
+        if was_visible && !self.spec.reverse {
             self.step()?;
         }
         self.has_key = if self.spec.reverse { self.advance_back()? } else { self.advance_forward()? };
         Ok(())
     }
 
+    /// Moves a forward scan to its next key, and leaves the cursor on that key's visible version, if it has one.
+    /// Returns `false` at the end of the range.
     fn advance_forward(&mut self) -> Result<bool, MvccError> {
         if !self.key.is_empty() {
             self.skip_older_versions()?;
@@ -328,6 +340,7 @@ impl<'a> VersionScanner<'a> {
         if !self.enter_key()? {
             return Ok(false);
         }
+
         let mut steps = 0;
         loop {
             let commit_ts = self.timestamp()?;
@@ -338,8 +351,10 @@ impl<'a> VersionScanner<'a> {
                 match self.kind()? {
                     WriteKind::Lock => self.step()?,
                     kind => {
-                        self.is_visible =
-                            self.spec.changed_after.map_or(kind == WriteKind::Put, |after| commit_ts > after);
+                        self.is_visible = match self.spec.changed_after {
+                            Some(changed_after) => commit_ts > changed_after,
+                            None => kind == WriteKind::Put,
+                        };
                         return Ok(true);
                     }
                 }
@@ -358,6 +373,7 @@ impl<'a> VersionScanner<'a> {
             }
             self.step()?;
         }
+
         if self.is_on_key() {
             codec::versioned_into(&mut self.seek_to, &self.key, Timestamp::ZERO);
             self.seek_to.push(0);
@@ -373,6 +389,8 @@ impl<'a> VersionScanner<'a> {
         if !self.enter_key()? {
             return Ok(false);
         }
+
+        // Versions come oldest first, so each one up to the snapshot replaces the one before.
         let mut steps = 0;
         while self.is_on_key() && self.timestamp()? <= self.spec.read_ts {
             steps += 1;
@@ -389,6 +407,7 @@ impl<'a> VersionScanner<'a> {
             }
             self.step_back()?;
         }
+
         // Skip the remaining versions, which are newer than the snapshot.
         while self.is_on_key() {
             steps += 1;
@@ -429,16 +448,16 @@ impl<'a> VersionScanner<'a> {
         if !self.is_valid {
             return Ok(false);
         }
-        let Some((user, _)) = codec::split_versioned(self.cursor.key()) else {
+        let Some((user_key, _)) = codec::split_versioned(self.cursor.key()) else {
             return Err(MvccError::corrupt(self.cursor.key(), "too short for a versioned key"));
         };
         self.key.clear();
-        self.key.extend_from_slice(user);
+        self.key.extend_from_slice(user_key);
         Ok(true)
     }
 
     fn is_on_key(&self) -> bool {
-        self.is_valid && codec::split_versioned(self.cursor.key()).is_some_and(|(user, _)| user == self.key)
+        self.is_valid && codec::split_versioned(self.cursor.key()).is_some_and(|(user_key, _)| user_key == self.key)
     }
 
     fn timestamp(&self) -> Result<Timestamp, MvccError> {
@@ -448,6 +467,7 @@ impl<'a> VersionScanner<'a> {
         }
     }
 
+    /// Decodes the version under the cursor, notes where its value starts, and returns its kind.
     fn kind(&mut self) -> Result<WriteKind, MvccError> {
         let record = self.cursor.value();
         let version = Version::decode(&self.key, record)?;
@@ -497,10 +517,10 @@ impl<'a> LockScanner<'a> {
         snapshot: &'a dyn Snapshot,
         range: &KeyRange,
         spec: ScanSpec,
-        seen: &'a BypassedLocks,
+        bypassed_locks: &'a BypassedLocks,
     ) -> Result<Self, MvccError> {
         let cursor = lock_cursor(snapshot, &range.start, &range.end);
-        let mut locks = LockScanner { cursor, spec, bypassed_locks: seen, is_valid: false, visited_records: 0 };
+        let mut locks = LockScanner { cursor, spec, bypassed_locks, is_valid: false, visited_records: 0 };
         locks.seek_to_start()?;
         Ok(locks)
     }
@@ -527,52 +547,62 @@ impl<'a> LockScanner<'a> {
                 self.skip_rollback(rollbacks)?;
                 continue;
             }
-            let at = self.cursor.key();
-            let beyond = |key: &[u8]| if self.spec.reverse { at < key } else { at > key };
-            if key.is_some_and(beyond) {
+
+            let lock_key = self.cursor.key();
+            let is_beyond = |key: &[u8]| if self.spec.reverse { lock_key < key } else { lock_key > key };
+            if key.is_some_and(is_beyond) {
                 return Ok(None);
             }
-            let ahead = match lock::decode(at, record)? {
-                LockCfRecord::Lock(lock) => match self.bypassed_locks.meet(at, &lock, self.spec.read_ts) {
+
+            let own_lock = match lock::decode(lock_key, record)? {
+                LockCfRecord::Lock(lock) => match self.bypassed_locks.check_lock(lock_key, &lock, self.spec.read_ts) {
                     LockCheck::Blocked(lock) => return Ok(Some(EncounteredLock::Blocked(lock))),
                     LockCheck::Own(OwnWrite::Unchanged) | LockCheck::Nothing => None,
-                    LockCheck::Own(own_write) => Some(EncounteredLock::Own((Bytes::copy_from_slice(at), own_write))),
+                    LockCheck::Own(own_write) => {
+                        Some(EncounteredLock::Own((Bytes::copy_from_slice(lock_key), own_write)))
+                    }
                 },
                 LockCfRecord::Rollback => None,
             };
+
             rollbacks = 0;
             self.visited_records += 1;
-            let bound = ahead.is_none() && self.visited_records >= MAX_VISITED;
+
             // If the scan stops here because it has examined too many locks, it must resume at this same key, whose row
             // has not been returned yet.
-            let bound = bound.then(|| {
-                if self.spec.reverse { codec::behind_versions(at).into() } else { Bytes::copy_from_slice(at) }
-            });
+            let stop = if own_lock.is_some() || self.visited_records < MAX_VISITED {
+                own_lock
+            } else if self.spec.reverse {
+                Some(EncounteredLock::Bound(codec::behind_versions(lock_key).into()))
+            } else {
+                Some(EncounteredLock::Bound(Bytes::copy_from_slice(lock_key)))
+            };
             self.is_valid = if self.spec.reverse { self.cursor.prev()? } else { self.cursor.next()? };
-            if let Some(ahead) = ahead.or(bound.map(EncounteredLock::Bound)) {
-                return Ok(Some(ahead));
+            if stop.is_some() {
+                return Ok(stop);
             }
         }
         Ok(None)
     }
 
     /// Skips a rollback record. A contended key collects many of them, so this seeks after a few steps.
-    fn skip_rollback(&mut self, met: usize) -> Result<(), MvccError> {
-        if met <= STEPS_BEFORE_SEEK {
+    fn skip_rollback(&mut self, rollbacks_in_a_row: usize) -> Result<(), MvccError> {
+        if rollbacks_in_a_row <= STEPS_BEFORE_SEEK {
             self.is_valid = if self.spec.reverse { self.cursor.prev()? } else { self.cursor.next()? };
             return Ok(());
         }
-        let Some((user, _)) = codec::split_versioned(self.cursor.key()) else {
+
+        let Some((user_key, _)) = codec::split_versioned(self.cursor.key()) else {
             return Err(MvccError::corrupt(self.cursor.key(), "too short for a rollback record"));
         };
         self.is_valid = if self.spec.reverse {
-            let user = user.to_vec();
-            self.cursor.seek_for_prev(&user)?
+            let user_key = user_key.to_vec();
+            self.cursor.seek_for_prev(&user_key)?
         } else {
-            let mut past = Vec::with_capacity(user.len() + codec::TS_LEN + 1);
-            codec::versioned_into(&mut past, user, Timestamp::ZERO);
-            past.push(0);
-            self.cursor.seek(&past)?
+            let mut seek_to = Vec::with_capacity(user_key.len() + codec::TS_LEN + 1);
+            codec::versioned_into(&mut seek_to, user_key, Timestamp::ZERO);
+            seek_to.push(0);
+            self.cursor.seek(&seek_to)?
         };
         Ok(())
     }
@@ -621,24 +651,25 @@ mod tests {
             WriteOp::Put(Cf::Data, key, version::record(kind, Timestamp(4), b"v"))
         };
         engine.write(WriteBatch { ops: (0..KEYS).map(put).collect() }).unwrap();
+
         for reverse in [false, true] {
             let mut range = KeyRange::new("k", "l");
-            let mut found = 0;
+            let mut rows = 0;
             let mut pages = 0;
             loop {
                 let spec =
                     ScanSpec { read_ts: Timestamp(9), limit: 1000, max_bytes: u64::MAX, reverse, changed_after: None };
                 let page =
                     scan_page(&*engine.snapshot(), &range, spec, &BypassedLocks::default(), |_, _| Ok(())).unwrap();
-                found = found + page.1;
-                pages = pages + 1;
+                rows += page.1;
+                pages += 1;
                 match page.0 {
                     PageEnd::More(border) if reverse => range.end = border,
                     PageEnd::More(border) => range.start = border,
                     end => break assert_eq!(end, PageEnd::Done),
                 }
             }
-            assert_eq!(found, u64::from(KEYS / 500));
+            assert_eq!(rows, u64::from(KEYS / 500));
             assert!(pages <= KEYS as usize / MAX_VISITED + 1, "{pages} pages");
         }
     }
@@ -656,28 +687,31 @@ mod tests {
             )
         };
         engine.write(WriteBatch { ops: (0..100).map(put).collect() }).unwrap();
+
         for reverse in [false, true] {
             let mut range = KeyRange::new("k", "l");
             for page in 0..10 {
-                let spied = RecordingSnapshot { inner: engine.snapshot(), locks: Mutex::default() };
+                let snapshot = RecordingSnapshot { inner: engine.snapshot(), locks: Mutex::default() };
                 let spec =
                     ScanSpec { read_ts: Timestamp(9), limit: 10, max_bytes: u64::MAX, reverse, changed_after: None };
-                let (end, rows) = scan_page(&spied, &range, spec, &BypassedLocks::default(), |_, _| Ok(())).unwrap();
+                let (end, rows) = scan_page(&snapshot, &range, spec, &BypassedLocks::default(), |_, _| Ok(())).unwrap();
                 assert_eq!(rows, 10);
                 let PageEnd::More(border) = end else {
                     assert_eq!((end, page), (PageEnd::Done, 9));
                     continue;
                 };
+
                 let KeyRange { start, end } = range;
                 let before = KeyRange::new(start, border.clone());
                 let behind = KeyRange::new(border, end);
-                let (seen, rest) = if reverse { (behind, before) } else { (before, behind) };
+                let (page_range, rest) = if reverse { (behind, before) } else { (before, behind) };
+
                 // Together, the lock cursors that were opened must cover exactly the key range of this page of results.
-                let mut looked = std::mem::take(&mut *spied.locks.lock());
-                looked.sort_by(|a, b| a.start.cmp(&b.start));
-                assert!(looked.windows(2).all(|two| two[0].end == two[1].start), "{looked:?}");
-                let [first, last] = [&looked[0], &looked[looked.len() - 1]];
-                assert_eq!(KeyRange::new(first.start.clone(), last.end.clone()), seen);
+                let mut lock_ranges = std::mem::take(&mut *snapshot.locks.lock());
+                lock_ranges.sort_by(|a, b| a.start.cmp(&b.start));
+                assert!(lock_ranges.windows(2).all(|two| two[0].end == two[1].start), "{lock_ranges:?}");
+                let [first, last] = [&lock_ranges[0], &lock_ranges[lock_ranges.len() - 1]];
+                assert_eq!(KeyRange::new(first.start.clone(), last.end.clone()), page_range);
                 range = rest;
             }
         }

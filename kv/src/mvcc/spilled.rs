@@ -83,7 +83,8 @@ impl SpillHistory {
         let spill = record.try_get_u64().ok()?;
         let generation = record.try_get_u64().ok()?;
         let count = record.try_get_u32().ok()?;
-        let one = |_| {
+
+        let decode_earlier_write = |_| {
             let generation = record.try_get_u64().ok()?;
             let kind = WriteKind::from_byte(record.try_get_u8().ok()?)?;
             let len = record.try_get_u32().ok()? as usize;
@@ -91,7 +92,7 @@ impl SpillHistory {
             *record = rest;
             Some(SupersededWrite { generation, kind, value: Bytes::copy_from_slice(value) })
         };
-        let earlier = (0..count).map(one).collect::<Option<Vec<SupersededWrite>>>()?;
+        let earlier = (0..count).map(decode_earlier_write).collect::<Option<Vec<SupersededWrite>>>()?;
         Some(SpillHistory { spill, generation, earlier })
     }
 
@@ -99,17 +100,20 @@ impl SpillHistory {
     /// remaining values. `marks` is sorted, and has the last write sequence number that each savepoint or statement
     /// sees.
     pub fn prune(&mut self, marks: &[u64]) -> usize {
-        let mut above = self.generation;
+        let mut next_generation = self.generation;
         let mut bytes = 0;
         let mut retained = Vec::with_capacity(self.earlier.len());
+
+        // A write is needed if a mark lies between it and the next write that is kept.
         while let Some(earlier) = self.earlier.pop() {
-            let from = marks.partition_point(|mark| *mark < earlier.generation);
-            if marks.get(from).is_some_and(|mark| *mark < above) {
-                above = earlier.generation;
+            let first_mark = marks.partition_point(|mark| *mark < earlier.generation);
+            if marks.get(first_mark).is_some_and(|mark| *mark < next_generation) {
+                next_generation = earlier.generation;
                 bytes += earlier.value.len();
                 retained.push(earlier);
             }
         }
+
         retained.reverse();
         self.earlier = retained;
         bytes
@@ -124,8 +128,9 @@ impl Lock {
         if spilled.generation <= generation {
             return to_own_write(self.kind, &self.value);
         }
-        let seen = spilled.earlier.iter().rev().find(|earlier| earlier.generation <= generation);
-        seen.map_or(OwnWrite::Unchanged, |earlier| to_own_write(earlier.kind, &earlier.value))
+
+        let visible_write = spilled.earlier.iter().rev().find(|earlier| earlier.generation <= generation);
+        visible_write.map_or(OwnWrite::Unchanged, |earlier| to_own_write(earlier.kind, &earlier.value))
     }
 
     /// Returns this lock as it is after a rollback to a savepoint: without the writes whose sequence number is above
@@ -133,13 +138,20 @@ impl Lock {
     /// lock has already seen this or a later request. The caller must set the write history of the result.
     pub fn back_to(&self, keep: u64, spill: u64) -> Option<Lock> {
         let spilled = self.spilled.as_ref().filter(|spilled| spilled.generation > keep && spilled.spill < spill)?;
+
         let mut earlier = spilled.earlier.clone();
         earlier.retain(|earlier| earlier.generation <= keep);
-        let top =
+        let newest_write =
             earlier.pop().unwrap_or(SupersededWrite { generation: 0, kind: WriteKind::Lock, value: Bytes::new() });
-        let spilled = SpillHistory { spill, generation: top.generation, earlier };
+        let spilled = SpillHistory { spill, generation: newest_write.generation, earlier };
         let row_end = self.row_end.clone().filter(|end| end.generation <= keep);
-        Some(Lock { row_end, kind: top.kind, value: top.value, spilled: Some(spilled), ..self.clone() })
+        Some(Lock {
+            row_end,
+            kind: newest_write.kind,
+            value: newest_write.value,
+            spilled: Some(spilled),
+            ..self.clone()
+        })
     }
 
     /// Decodes the write history of this lock on `key`.
@@ -195,9 +207,11 @@ mod tests {
             history: Bytes::new(),
             spilled: Some(spilled),
         };
-        let seen = [1, 2, 3, 4, 5].map(|generation| lock.own(generation));
+
+        let own_writes = [1, 2, 3, 4, 5].map(|generation| lock.own(generation));
         let value = |text: &'static str| OwnWrite::Value(Bytes::from_static(text.as_bytes()));
-        assert_eq!(seen, [OwnWrite::Unchanged, value("2"), value("2"), value("4"), OwnWrite::Gone]);
+        assert_eq!(own_writes, [OwnWrite::Unchanged, value("2"), value("2"), value("4"), OwnWrite::Gone]);
+
         assert_eq!((lock.back_to(5, 8), lock.back_to(3, 7)), (None, None));
         let back = lock.back_to(3, 8).unwrap();
         assert_eq!((back.own(u64::MAX), back.spilled.as_ref().map(|s| s.spill)), (value("2"), Some(8)));

@@ -33,6 +33,7 @@ pub(super) struct VersionCursor<'a> {
 impl<'a> VersionCursor<'a> {
     /// Opens a cursor for the user keys from `first` to `last`.
     pub(super) fn new(snapshot: &'a dyn Snapshot, cf: Cf, first: &[u8], last: &[u8]) -> Self {
+        debug_assert!(first <= last, "the cursor's range is not empty");
         let range = KeyRange::new(first.to_vec(), codec::behind_versions(last));
         VersionCursor {
             cursor: snapshot.cursor(cf, &range.start, &range.end),
@@ -49,19 +50,22 @@ impl<'a> VersionCursor<'a> {
 
     /// Moves to the first record at or after `target`, and returns it.
     pub(super) fn seek(&mut self, target: &[u8]) -> Result<Option<Record<'_>>, EngineError> {
-        let is_ahead = self.last_seek_key.as_deref().is_some_and(|floor| floor <= target);
+        let is_ahead = self.last_seek_key.as_deref().is_some_and(|last_seek_key| last_seek_key <= target);
+        let max_steps = if self.seeks % SEEKS_FOR_A_TRIAL < 3 { STEPS_BEFORE_SEEK } else { SPARSE_STEPS };
         let mut steps = 0;
-        let limit = if self.seeks % SEEKS_FOR_A_TRIAL < 3 { STEPS_BEFORE_SEEK } else { SPARSE_STEPS };
-        while is_ahead && self.is_valid && self.cursor.key() < target && steps < limit {
+        while is_ahead && self.is_valid && self.cursor.key() < target && steps < max_steps {
             self.is_valid = self.cursor.next()?;
-            steps = steps + 1;
+            steps += 1;
         }
+
         if !is_ahead || (self.is_valid && self.cursor.key() < target) {
             self.is_valid = self.cursor.seek(target)?;
-            self.seeks = self.seeks + 1;
+            self.seeks += 1;
         } else if steps > SPARSE_STEPS {
+            // Stepping has paid off, so the keys are close together.
             self.seeks = 0;
         }
+
         target.clone_into(self.last_seek_key.get_or_insert_default());
         Ok(self.is_valid.then(|| (self.cursor.key(), self.cursor.value())))
     }

@@ -134,10 +134,12 @@ impl RowCache {
     pub fn new(limits: RowCacheLimits) -> Self {
         RowCache { limits, ..RowCache::default() }
     }
+
     /// Returns the cache's limits.
     pub fn limits(&self) -> RowCacheLimits {
         self.limits
     }
+
     /// Memory of all segments, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
@@ -192,12 +194,15 @@ impl RowCache {
     /// Pairs each key with the segment (cached key range) that holds it. Consecutive keys in one segment share a
     /// search.
     fn segments_of<'k>(&self, keys: &'k [Bytes]) -> impl Iterator<Item = (&'k Bytes, Option<&Segment>)> {
-        let mut last: Option<&Segment> = None;
+        let mut last_segment: Option<&Segment> = None;
         keys.chunks(PREFETCH_KEYS).flat_map(move |keys| {
-            let group = SmallVec::<[_; PREFETCH_KEYS]>::from_iter(keys.iter().map(|key| {
-                last = last.filter(|segment| segment.range.contains(key)).or_else(|| self.segment_containing(key));
-                (key, last)
-            }));
+            let mut group = SmallVec::<[(&'k Bytes, Option<&Segment>); PREFETCH_KEYS]>::new();
+            for key in keys {
+                if !last_segment.is_some_and(|segment| segment.range.contains(key)) {
+                    last_segment = self.segment_containing(key);
+                }
+                group.push((key, last_segment));
+            }
             segment::prefetch(&group);
             group
         })
@@ -221,14 +226,18 @@ impl RowCache {
     /// any. That is where a stretch of deleted rows begins: the cache skips them at once, whereas the engine steps over
     /// each.
     pub fn end_of_gap(&self, rest: &KeyRange, ts: Timestamp, reverse: bool) -> Option<Bytes> {
-        let inside = |(_, segment): (&SegmentStart, &Segment)| {
+        let first_pruned_key = |(_, segment): (&SegmentStart, &Segment)| {
             segment.first_pruned(ts, reverse).filter(|key| **key > rest.start && rest.contains(key)).cloned()
         };
         if !reverse {
-            return self.segments.range::<[u8], _>(bounds_from(&rest.start)).take(SEGMENTS_AHEAD).find_map(inside);
+            return self
+                .segments
+                .range::<[u8], _>(bounds_from(&rest.start))
+                .take(SEGMENTS_AHEAD)
+                .find_map(first_pruned_key);
         }
         let upper = if rest.end.is_empty() { Bound::Unbounded } else { Bound::Excluded(&rest.end[..]) };
-        self.segments.range::<[u8], _>((Bound::Unbounded, upper)).rev().take(SEGMENTS_AHEAD).find_map(inside)
+        self.segments.range::<[u8], _>((Bound::Unbounded, upper)).rev().take(SEGMENTS_AHEAD).find_map(first_pruned_key)
     }
 
     /// Removes old tombstones from the segment (cached key range) that holds `key`, if there are many. Their age is
@@ -244,11 +253,12 @@ impl RowCache {
     /// Adds a segment (a cached key range) that overlaps no other. An empty segment directly before it is merged into
     /// it.
     fn insert(&mut self, mut segment: Segment) {
-        let before = self.segments.range::<[u8], _>(bounds_up_to(&segment.range.start)).next_back();
-        let empty = before.filter(|(_, before)| before.is_empty_before(&segment)).map(|(start, _)| start.clone());
+        let previous = self.segments.range::<[u8], _>(bounds_up_to(&segment.range.start)).next_back();
+        let empty = previous.filter(|(_, previous)| previous.is_empty_before(&segment)).map(|(start, _)| start.clone());
         if let Some(empty) = empty.and_then(|start| self.remove(&start)) {
             segment.merge_empty_predecessor(empty);
         }
+
         self.bytes += segment.bytes();
         self.segments.insert(SegmentStart::from_slice(&segment.range.start), segment);
     }
@@ -274,7 +284,11 @@ impl RowCache {
     pub fn first_missing(&self, first: &[u8], last: &[u8]) -> Option<Bytes> {
         let mut start = first;
         while let Some(segment) = self.segment_containing(start) {
-            start = Some(&segment.range.end[..]).filter(|end| !end.is_empty() && *end <= last)?;
+            let end = &segment.range.end[..];
+            if end.is_empty() || end > last {
+                return None;
+            }
+            start = end;
         }
         Some(Bytes::copy_from_slice(start))
     }
@@ -302,14 +316,19 @@ impl RowCache {
     pub fn offer(&mut self, watch: u64, segment: Option<Segment>, read_ts: Timestamp) -> Option<Bytes> {
         let watch = self.watches.remove(&watch)?;
         let mut segment = segment?;
+
+        // The segment's snapshot may lack the writes since the watch began.
         match watch.first_written.filter(|key| segment.is_before_end(key)) {
             Some(key) if *key <= *segment.range.start => return None,
             Some(key) => segment.truncate(&key),
             None => {}
         }
+
+        // Another load may have cached some of these keys meanwhile.
         if self.overlapping_starts(&segment.range).next().is_some() {
             return None;
         }
+
         let end = segment.range.end.clone();
         segment.prune(self.pruning_thresholds(read_ts));
         self.insert(segment);
@@ -319,8 +338,8 @@ impl RowCache {
 
     /// Returns whether writes to the keys between `first` and `last` may affect a cached range, or one being loaded.
     pub fn follows(&self, first: &[u8], last: &[u8]) -> bool {
-        let before = self.segments.range::<[u8], _>(bounds_up_to(last)).next_back();
-        !self.watches.is_empty() || before.is_some_and(|(_, segment)| segment.is_before_end(first))
+        let previous = self.segments.range::<[u8], _>(bounds_up_to(last)).next_back();
+        !self.watches.is_empty() || previous.is_some_and(|(_, segment)| segment.is_before_end(first))
     }
 
     /// Updates the cache with a batch that the engine has written.
@@ -328,6 +347,7 @@ impl RowCache {
         if self.segments.is_empty() && self.watches.is_empty() {
             return;
         }
+
         for op in ops {
             match op {
                 WriteOp::Put(Cf::Data, key, record) => {
@@ -341,7 +361,9 @@ impl RowCache {
                 // The end of a run does not name its keys, so their segments are dropped instead of marked.
                 _ if let Some(run) = Run::written_by(op) => {
                     if self.follows(&run.first_key(), &run.key) {
-                        run.keys().for_each(|key| self.on_write(&key, |_| false));
+                        for key in run.keys() {
+                            self.on_write(&key, |_| false);
+                        }
                     }
                 }
                 WriteOp::Put(Cf::Lock, key, record) if !lock::is_rollback(record) => self.on_write(key, |segment| {
@@ -371,10 +393,15 @@ impl RowCache {
 
     /// Drops the segments that start in `range`, and were not read since the previous call.
     pub fn evict_unread(&mut self, range: &KeyRange) {
-        let inside = self.segments.range_mut::<[u8], _>(bounds_from(&range.start));
-        let inside = inside.take_while(|(start, _)| range.contains(start));
-        let unread = inside.filter_map(|(start, segment)| (!segment.take_used_flag()).then(|| start.clone()));
-        for start in Vec::from_iter(unread) {
+        let mut unread_starts = Vec::new();
+        let segments = self.segments.range_mut::<[u8], _>(bounds_from(&range.start));
+        for (start, segment) in segments.take_while(|(start, _)| range.contains(start)) {
+            if !segment.take_used_flag() {
+                unread_starts.push(start.clone());
+            }
+        }
+
+        for start in unread_starts {
             self.remove(&start);
         }
     }
@@ -387,13 +414,15 @@ impl RowCache {
                 watch.first_written = Some(key.to_vec());
             }
         }
-        let before = self.segments.range_mut::<[u8], _>(bounds_up_to(key)).next_back();
-        let Some((start, segment)) = before.filter(|(_, segment)| segment.is_before_end(key)) else { return };
+
+        let previous = self.segments.range_mut::<[u8], _>(bounds_up_to(key)).next_back();
+        let Some((start, segment)) = previous.filter(|(_, segment)| segment.is_before_end(key)) else { return };
+
         self.bytes -= segment.bytes();
-        let has_followed = change(segment);
+        let is_valid = change(segment);
         segment.limit_rows(self.limits.rows);
         self.bytes += segment.bytes();
-        if !has_followed {
+        if !is_valid {
             let start = start.clone();
             self.remove(&start);
         }
@@ -407,17 +436,28 @@ impl RowCache {
     }
 
     fn remove(&mut self, start: &[u8]) -> Option<Segment> {
-        self.segments.remove(start).inspect(|segment| self.bytes -= segment.bytes())
+        let segment = self.segments.remove(start)?;
+        self.bytes -= segment.bytes();
+        Some(segment)
     }
 
     /// Evicts segments until the cache fits its capacity, choosing those not read since the CLOCK hand last passed
     /// them.
     fn evict(&mut self) {
         while self.bytes > self.capacity() {
-            let mut ahead = self.segments.range_mut::<[u8], _>(bounds_from(&self.hand));
-            let unused = ahead.find_map(|(start, segment)| (!segment.take_used_flag()).then(|| start.clone()));
-            self.hand = unused.clone().unwrap_or_default();
-            unused.and_then(|start| self.remove(&start));
+            let mut victim = None;
+            for (start, segment) in self.segments.range_mut::<[u8], _>(bounds_from(&self.hand)) {
+                if !segment.take_used_flag() {
+                    victim = Some(start.clone());
+                    break;
+                }
+            }
+
+            // At the end of the key space, the hand wraps around.
+            self.hand = victim.clone().unwrap_or_default();
+            if let Some(start) = victim {
+                self.remove(&start);
+            }
         }
     }
 }

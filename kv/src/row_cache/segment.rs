@@ -95,7 +95,7 @@ impl Row {
 /// Returns the four bytes of `key` at offset `from` as a number, padded with zeros. Among keys with the same first
 /// `from` bytes, these numbers follow the key order.
 fn abbreviated_key(key: &[u8], from: usize) -> u32 {
-    (from..from + 4).fold(0, |head, at| head << 8 | u32::from(key.get(at).copied().unwrap_or(0)))
+    (from..from + 4).fold(0, |head, offset| head << 8 | u32::from(key.get(offset).copied().unwrap_or(0)))
 }
 
 /// Prefetches the cached rows of a group of keys into the CPU cache, if they lie in different segments.
@@ -108,15 +108,19 @@ pub(super) fn prefetch(group: &[(&Bytes, Option<&Segment>)]) {
     if std::ptr::eq(*first, *last) {
         return;
     }
-    let mut places = SmallVec::<[(&Segment, usize); PREFETCH_KEYS]>::new();
+
+    let mut positions = SmallVec::<[(&Segment, usize); PREFETCH_KEYS]>::new();
     for (key, segment) in group.iter().filter_map(|(key, segment)| Some((key, (*segment)?))) {
         let head = abbreviated_key(key, segment.prefix_len);
-        places.push((segment, segment.abbreviated_keys.partition_point(|stored_head| *stored_head < head)));
+        positions.push((segment, segment.abbreviated_keys.partition_point(|stored_head| *stored_head < head)));
     }
-    for (segment, at) in &mut places {
-        *at = segment.rows.get(*at).map_or(0, |row| row.offset as usize);
+
+    // Each position in `rows` becomes an offset in `records`.
+    for (segment, position) in &mut positions {
+        *position = segment.rows.get(*position).map_or(0, |row| row.offset as usize);
     }
-    for (segment, offset) in places {
+
+    for (segment, offset) in positions {
         std::hint::black_box([0, 64, 128].map(|ahead| segment.records.get(offset + ahead).copied()));
     }
 }
@@ -152,17 +156,18 @@ pub struct Segment {
 impl Segment {
     /// Returns the key in the uncached range `gap` at which to start a new segment. `gap` ends at the key that a read
     /// has missed. The result is about half a segment before that key, so that its neighbours on both sides get cached.
-    pub fn start_in(snapshot: &dyn Snapshot, gap: &KeyRange, most_rows: usize) -> Result<Bytes, MvccError> {
+    pub fn start_in(snapshot: &dyn Snapshot, gap: &KeyRange, max_rows: usize) -> Result<Bytes, MvccError> {
         let mut cursor = snapshot.cursor(Cf::Data, &gap.start, &gap.end);
         let mut start = gap.end.to_vec();
         let mut records = 0;
         let mut bytes = 0;
+
         let mut is_valid = cursor.seek_to_last()?;
         while is_valid {
-            records = records + 1;
-            bytes = bytes + cursor.key().len() + cursor.value().len();
+            records += 1;
+            bytes += cursor.key().len() + cursor.value().len();
             let fits =
-                records <= most_rows / 2 && bytes <= SEGMENT_BYTES / 2 && cursor.value().len() <= LARGEST_VALUE_BYTES;
+                records <= max_rows / 2 && bytes <= SEGMENT_BYTES / 2 && cursor.value().len() <= LARGEST_VALUE_BYTES;
             match codec::split_versioned(cursor.key()) {
                 Some((key, _)) if fits && gap.contains(key) => key.clone_into(&mut start),
                 _ => return Ok(start.into()),
@@ -172,17 +177,18 @@ impl Segment {
         Ok(gap.start.clone())
     }
 
-    /// Loads a segment of up to `most_rows` keys from the start of `range`. Returns `None` if the first value is too
+    /// Loads a segment of up to `max_rows` keys from the start of `range`. Returns `None` if the first value is too
     /// large to cache.
-    pub fn read(snapshot: &dyn Snapshot, range: &KeyRange, most_rows: usize) -> Result<Option<Segment>, MvccError> {
+    pub fn read(snapshot: &dyn Snapshot, range: &KeyRange, max_rows: usize) -> Result<Option<Segment>, MvccError> {
         // Let the cursor run past `range.end`. That boundary may lie between a user key and its versions, which would
         // otherwise be missed.
         let upper = if range.end.is_empty() { Vec::new() } else { codec::behind_versions(&range.end) };
         let mut cursor = snapshot.cursor(Cf::Data, &range.start, &upper);
         let mut range = KeyRange::new(range.start.to_vec(), range.end.to_vec());
+
         // A buffer that grows is copied at each doubling. This one is allocated once, and shrunk when it is complete.
         let mut records = Vec::with_capacity(SEGMENT_BYTES + LARGEST_VALUE_BYTES);
-        let mut rows = Vec::with_capacity(most_rows);
+        let mut rows = Vec::with_capacity(max_rows);
         let mut is_valid = cursor.seek_to_first()?;
         while is_valid {
             let Some((key, commit_ts)) = codec::split_versioned(cursor.key()) else {
@@ -191,20 +197,26 @@ impl Segment {
             if !range.end.is_empty() && *key >= *range.end {
                 break;
             }
+
+            // A version that only records a lock leaves the key the value of an older one.
             let Version { kind, start_ts, value, .. } = Version::decode(key, cursor.value())?;
-            let older = if kind == WriteKind::Lock { Reader::new(snapshot).get(key, commit_ts)? } else { None };
-            let value = if kind == WriteKind::Put { Some(value) } else { older.as_deref() };
+            let older_value = if kind == WriteKind::Lock { Reader::new(snapshot).get(key, commit_ts)? } else { None };
+            let value = if kind == WriteKind::Put { Some(value) } else { older_value.as_deref() };
+
             let is_large = value.is_some_and(|value| value.len() > LARGEST_VALUE_BYTES);
-            if is_large || rows.len() == most_rows || records.len() >= SEGMENT_BYTES {
+            if is_large || rows.len() == max_rows || records.len() >= SEGMENT_BYTES {
                 range.end = Bytes::copy_from_slice(key);
                 break;
             }
+
             let row =
                 Row { commit_ts, start_ts, kind: Some(kind), ..Row::default() }.with_record(&mut records, key, value);
             rows.push(row);
+
+            // Skip the key's older versions.
             let key = row.key(&records);
             let mut steps = 0;
-            while is_valid && codec::split_versioned(cursor.key()).is_some_and(|(user, _)| user == key) {
+            while is_valid && codec::split_versioned(cursor.key()).is_some_and(|(user_key, _)| user_key == key) {
                 steps += 1;
                 is_valid = if steps > STEPS_BEFORE_SEEK {
                     cursor.seek(&codec::behind_versions(key))?
@@ -213,29 +225,32 @@ impl Segment {
                 };
             }
         }
+
         // The end of a run does not name its keys, so a mark of theirs would stay for good.
         if range.is_empty() || snapshot.runs().depth(&range.start, &range.end) > 0 {
             return Ok(None);
         }
-        let (locks, rest) = Reader::new(snapshot).locks_where(&range, LOCKS_VISITED, |_| true)?;
-        range.end = rest.unwrap_or(range.end);
+
+        // The segment must know every lock of its range, so it ends where the search for them has stopped.
+        let (locks, resume_key) = Reader::new(snapshot).locks_where(&range, LOCKS_VISITED, |_| true)?;
+        range.end = resume_key.unwrap_or(range.end);
         rows.retain(|row| range.contains(row.key(&records)));
-        let heads = Vec::new();
-        let horizon = Timestamp::ZERO;
-        let was_used = true.into();
+
         let mut segment = Segment {
             range,
             rows,
-            abbreviated_keys: heads,
+            abbreviated_keys: Vec::new(),
             prefix_len: 0,
             records,
-            max_pruned_ts: horizon,
+            max_pruned_ts: Timestamp::ZERO,
             pruned_bounds: None,
-            was_used,
+            was_used: true.into(),
         };
         segment.records.shrink_to_fit();
         segment.rebuild_abbreviated_keys();
-        locks.iter().for_each(|lock| segment.lock(&lock.key));
+        for lock in &locks {
+            segment.lock(&lock.key);
+        }
         Ok(Some(segment))
     }
 
@@ -251,26 +266,26 @@ impl Segment {
     /// Compacts the buffer of keys and values, dropping overwritten ones. `spare` computes the extra capacity from the
     /// bytes in use.
     fn repack(&mut self, spare: impl FnOnce(usize) -> usize) {
-        let used = self.rows.iter().map(Row::bytes).sum::<usize>();
-        let old = std::mem::replace(&mut self.records, Vec::with_capacity(used + spare(used)));
+        let used_bytes = self.rows.iter().map(Row::bytes).sum::<usize>();
+        let old_records = std::mem::replace(&mut self.records, Vec::with_capacity(used_bytes + spare(used_bytes)));
         for row in &mut self.rows {
-            *row = row.with_record(&mut self.records, row.key(&old), row.value(&old));
+            *row = row.with_record(&mut self.records, row.key(&old_records), row.value(&old_records));
         }
     }
 
     /// Removes the keys from `end` on. `end` must lie in the segment's range.
     pub(super) fn truncate(&mut self, end: &[u8]) {
-        self.rows.truncate(self.find(end).unwrap_or_else(|at| at));
+        self.rows.truncate(self.find(end).unwrap_or_else(|position| position));
         self.range.end = Bytes::copy_from_slice(end);
-        self.pruned_bounds.take_if(|pruned| *pruned.1 >= *end);
+        self.pruned_bounds.take_if(|bounds| *bounds.1 >= *end);
         self.repack(|_| 0);
         self.rebuild_abbreviated_keys();
     }
 
-    /// Truncates the segment to its first `most_rows` rows, if it has more than twice that many.
-    pub(super) fn limit_rows(&mut self, most_rows: usize) {
-        if self.rows.len() > 2 * most_rows {
-            let end = self.rows[most_rows].key(&self.records).to_vec();
+    /// Truncates the segment to its first `max_rows` rows, if it has more than twice that many.
+    pub(super) fn limit_rows(&mut self, max_rows: usize) {
+        if self.rows.len() > 2 * max_rows {
+            let end = self.rows[max_rows].key(&self.records).to_vec();
             self.truncate(&end);
         }
     }
@@ -282,18 +297,21 @@ impl Segment {
         if tombstones().count() < least_rows {
             return;
         }
+
         let key_of = |row: &Row| Bytes::copy_from_slice(row.key(&self.records));
         let keys = tombstones().next().map(key_of).zip(tombstones().next_back().map(key_of));
         self.max_pruned_ts = tombstones().map(|row| row.commit_ts).fold(self.max_pruned_ts, Timestamp::max);
         self.note_pruned(keys);
+
         self.rows.retain(|row| !row.is_tombstone_before(before));
         self.repack(|_| 0);
         self.rebuild_abbreviated_keys();
     }
 
     fn note_pruned(&mut self, keys: Option<(Bytes, Bytes)>) {
-        let all = self.pruned_bounds.take().map(|pruned_key| *pruned_key).into_iter().chain(keys);
-        self.pruned_bounds = all.reduce(|(a, b), (c, d)| (a.min(c), b.max(d))).map(Box::new);
+        let all_bounds = self.pruned_bounds.take().map(|bounds| *bounds).into_iter().chain(keys);
+        let hull = all_bounds.reduce(|(low, high), (other_low, other_high)| (low.min(other_low), high.max(other_high)));
+        self.pruned_bounds = hull.map(Box::new);
     }
 
     /// Returns the first key, in scan order, of the deleted keys that were dropped from this segment. Returns `None` if
@@ -311,7 +329,8 @@ impl Segment {
     /// Extends this segment's range over `empty`, a segment without rows that directly precedes it
     /// ([`Segment::is_empty_before`]).
     pub(super) fn merge_empty_predecessor(&mut self, empty: Segment) {
-        (self.range.start, self.max_pruned_ts) = (empty.range.start, self.max_pruned_ts.max(empty.max_pruned_ts));
+        self.range.start = empty.range.start;
+        self.max_pruned_ts = self.max_pruned_ts.max(empty.max_pruned_ts);
         self.note_pruned(empty.pruned_bounds.map(|keys| *keys));
         self.rebuild_abbreviated_keys();
     }
@@ -337,8 +356,8 @@ impl Segment {
         let end = self.abbreviated_keys.partition_point(|stored_head| *stored_head <= head);
         self.rows[first..end]
             .binary_search_by(|row| row.key(&self.records).cmp(key))
-            .map(|at| first + at)
-            .map_err(|at| first + at)
+            .map(|position| first + position)
+            .map_err(|position| first + position)
     }
 
     fn note_use(&self) {
@@ -365,38 +384,50 @@ impl Segment {
             return ScanStop::Gap;
         }
         self.note_use();
-        let place = |key: &[u8]| self.find(key).unwrap_or_else(|at| at);
+
+        // The positions of the rows that lie in `rest`.
+        let position_of = |key: &[u8]| self.find(key).unwrap_or_else(|position| position);
         let has_start = !reverse || rest.start >= self.range.start;
-        let first = if has_start { place(&rest.start) } else { 0 };
-        let end =
-            if !rest.end.is_empty() && self.is_before_end(&rest.end) { place(&rest.end) } else { self.rows.len() };
+        let has_end = !rest.end.is_empty() && self.is_before_end(&rest.end);
+        let first = if has_start { position_of(&rest.start) } else { 0 };
+        let end = if has_end { position_of(&rest.end) } else { self.rows.len() };
+
+        let key_of = |row: &Row| Bytes::copy_from_slice(row.key(&self.records));
         let mut tombstones = 0;
         for step in first..end {
-            let at = if reverse { end - 1 - (step - first) } else { step };
-            let (row, key_of) = (&self.rows[at], |row: &Row| Bytes::copy_from_slice(row.key(&self.records)));
-            let stop = match row.value(&self.records) {
-                _ if row.is_locked || row.commit_ts > ts => ScanStop::Unknown(key_of(row)),
-                Some(value) if accept(row.key(&self.records), value) => continue,
-                Some(_) => ScanStop::Border,
-                None => {
-                    tombstones += usize::from(row.is_tombstone_before(pruning.before));
-                    if tombstones < pruning.least_rows {
-                        continue;
-                    }
-                    ScanStop::Tombstones(key_of(row))
+            let position = if reverse { end - 1 - (step - first) } else { step };
+            let row = &self.rows[position];
+            let stop = if row.is_locked || row.commit_ts > ts {
+                ScanStop::Unknown(key_of(row))
+            } else if let Some(value) = row.value(&self.records) {
+                if accept(row.key(&self.records), value) {
+                    continue;
                 }
+                ScanStop::Border
+            } else {
+                tombstones += usize::from(row.is_tombstone_before(pruning.before));
+                if tombstones < pruning.least_rows {
+                    continue;
+                }
+                ScanStop::Tombstones(key_of(row))
             };
-            match reverse {
-                true if step > first => rest.end = key_of(&self.rows[at + 1]),
-                true => {}
-                false => rest.start = key_of(row),
+
+            // The row was not returned, so it stays in `rest`.
+            if !reverse {
+                rest.start = key_of(row);
+            } else if step > first {
+                rest.end = key_of(&self.rows[position + 1]);
             }
             return stop;
         }
-        match reverse {
-            true if !has_start => rest.end = self.range.start.clone(),
-            false if !self.extends_to(&rest.end) => rest.start = self.range.end.clone(),
-            _ => return ScanStop::End,
+
+        // The segment is used up. The scan goes on if `rest` reaches beyond it.
+        if reverse && !has_start {
+            rest.end = self.range.start.clone();
+        } else if !reverse && !self.extends_to(&rest.end) {
+            rest.start = self.range.end.clone();
+        } else {
+            return ScanStop::End;
         }
         ScanStop::Border
     }
@@ -404,15 +435,19 @@ impl Segment {
     /// Returns the cached entry of `key`, or an empty entry if the segment has none.
     fn row_or_none(&self, key: &[u8]) -> Row {
         self.note_use();
-        self.find(key).map_or_else(|_| Row::default(), |at| self.rows[at])
+        self.find(key).map_or_else(|_| Row::default(), |position| self.rows[position])
     }
 
     /// Returns the newest state of `key`, or `None` if it is locked or unknown. See [`super::RowCache::latest`].
     pub(super) fn latest(&self, key: &[u8]) -> Option<LatestState> {
         let row = self.row_or_none(key);
-        let is_known = !row.is_locked && (row.kind.is_some() || self.max_pruned_ts == Timestamp::ZERO);
-        let value = row.value(&self.records).filter(|_| is_known).map(Bytes::copy_from_slice);
-        is_known.then(|| LatestState { newest: row.newest(), value, same_row_since: row.same_row_since() })
+        let may_be_pruned = row.kind.is_none() && self.max_pruned_ts != Timestamp::ZERO;
+        if row.is_locked || may_be_pruned {
+            return None;
+        }
+
+        let value = row.value(&self.records).map(Bytes::copy_from_slice);
+        Some(LatestState { newest: row.newest(), value, same_row_since: row.same_row_since() })
     }
 
     /// Returns the value of `key` at `ts`: `Some(None)` if it has no row, `None` if the segment cannot tell. See
@@ -431,12 +466,15 @@ impl Segment {
 
     /// Returns the position of a key's row. Inserts a row without a version if there is none.
     fn find_or_insert_row(&mut self, key: &[u8]) -> usize {
-        self.find(key).unwrap_or_else(|at| {
-            self.reserve(key.len());
-            self.abbreviated_keys.insert(at, abbreviated_key(key, self.prefix_len));
-            self.rows.insert(at, Row::default().with_record(&mut self.records, key, None));
-            at
-        })
+        let position = match self.find(key) {
+            Ok(position) => return position,
+            Err(position) => position,
+        };
+
+        self.reserve(key.len());
+        self.abbreviated_keys.insert(position, abbreviated_key(key, self.prefix_len));
+        self.rows.insert(position, Row::default().with_record(&mut self.records, key, None));
+        position
     }
 
     /// Makes sure that `bytes` more fit into the buffer of keys and values. A full buffer is compacted, and gets 25%
@@ -450,17 +488,21 @@ impl Segment {
     /// Applies a new version. Returns false if the segment must be dropped.
     pub(super) fn put_version(&mut self, key: &[u8], commit_ts: Timestamp, record: &[u8]) -> bool {
         let Ok(version @ Version { kind, start_ts, value, .. }) = Version::decode(key, record) else { return false };
-        let at = self.find_or_insert_row(key);
-        let mut row = self.rows[at];
+        let position = self.find_or_insert_row(key);
+        let mut row = self.rows[position];
+        // The segment holds neither a large value nor a version below the key's newest.
         if value.len() > LARGEST_VALUE_BYTES || self.unchanged_since(&row) > commit_ts {
             return false;
         }
+
         let unbroken_ms = u64::from(row.unbroken_ms) + commit_ts.physical_ms() - row.commit_ts.physical_ms();
         let is_same_row = row.has_value && version.row_end().is_none();
         row.unbroken_ms = if is_same_row { u16::try_from(unbroken_ms).unwrap_or(u16::MAX) } else { 0 };
+
         match kind {
             WriteKind::Lock => {}
             WriteKind::Delete => row.has_value = false,
+            // A value that fits overwrites the old one in place.
             WriteKind::Put if value.len() <= row.value_len.into() => {
                 self.records[row.value_offset()..][..value.len()].copy_from_slice(value);
                 row.value_len = value.len() as u16;
@@ -471,25 +513,25 @@ impl Segment {
                 row = row.with_record(&mut self.records, key, Some(value));
             }
         }
-        self.rows[at] = Row { commit_ts, start_ts, kind: Some(kind), ..row };
+        self.rows[position] = Row { commit_ts, start_ts, kind: Some(kind), ..row };
         true
     }
 
     /// Returns whether the segment stays valid when garbage collection deletes the version of `key` at `commit_ts`. It
     /// does, unless that is the cached version.
     pub(super) fn survives_gc_of(&self, key: &[u8], commit_ts: Timestamp) -> bool {
-        let newest = self.find(key).ok().and_then(|at| self.rows[at].newest());
+        let newest = self.find(key).ok().and_then(|position| self.rows[position].newest());
         newest.is_none_or(|newest| newest.commit_ts != commit_ts)
     }
 
     pub(super) fn lock(&mut self, key: &[u8]) {
-        let at = self.find_or_insert_row(key);
-        self.rows[at].is_locked = true;
+        let position = self.find_or_insert_row(key);
+        self.rows[position].is_locked = true;
     }
 
     pub(super) fn unlock(&mut self, key: &[u8]) {
-        if let Ok(at) = self.find(key) {
-            self.rows[at].is_locked = false;
+        if let Ok(position) = self.find(key) {
+            self.rows[position].is_locked = false;
         }
     }
 }

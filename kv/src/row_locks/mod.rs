@@ -52,7 +52,7 @@ pub(crate) const GRACE_PERIOD: std::time::Duration =
     std::time::Duration::from_millis(LOCK_LEASE.as_millis() as u64 * (100 + MAX_DRIFT_PERCENT) / 100);
 /// How often the whole table is searched for expired locks. Locks that have waiters are removed sooner, by those
 /// waiters.
-const SWEEP: std::time::Duration = std::time::Duration::from_secs(10);
+const SWEEP_INTERVAL: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// A row with more holders and waiters than this is checked for expired transactions only once per `CROWD_REFRESH`, not
 /// at every lock request.
@@ -74,14 +74,14 @@ pub struct LockScope {
 }
 
 impl From<proto::wire::RowLockPlace> for LockScope {
-    fn from(place: proto::wire::RowLockPlace) -> Self {
-        LockScope { region: RegionId(place.region_id), term: Term(place.term) }
+    fn from(scope: proto::wire::RowLockPlace) -> Self {
+        LockScope { region: RegionId(scope.region_id), term: Term(scope.term) }
     }
 }
 
 impl From<LockScope> for proto::wire::RowLockPlace {
-    fn from(place: LockScope) -> Self {
-        Self { region_id: place.region.0, term: place.term.0 }
+    fn from(scope: LockScope) -> Self {
+        Self { region_id: scope.region.0, term: scope.term.0 }
     }
 }
 
@@ -105,7 +105,7 @@ pub struct LockRequest {
 }
 
 /// Describes a waiting transaction to deadlock detection, for a wait that is not for a row lock but for other
-/// transactions to end (`RowLocks::wait_behind`).
+/// transactions to end (`RowLocks::begin_txn_wait`).
 #[derive(Clone, Debug, Default)]
 pub struct Waiter {
     /// The text of the waiting statement.
@@ -231,38 +231,41 @@ impl RowLocks {
     pub fn claim(
         &mut self,
         key: &Bytes,
-        place: LockScope,
-        claim: LockRequest,
+        scope: LockScope,
+        request: LockRequest,
         now: Instant,
         grants: &mut Vec<Grant>,
     ) -> AcquireOutcome {
         self.sweep(now);
-        self.release_expired(claim.owner, now, grants);
-        let LockRequest { owner, mode, until, label, twin, downgrades } = claim;
-        let part = LockHolder { owner, mode, scope: place };
+        self.release_expired(request.owner, now, grants);
+
+        let LockRequest { owner, mode, until, label, twin, downgrades } = request;
+        let claim = LockHolder { owner, mode, scope };
         let is_full = self.rows.len() >= MAX_ROWS;
-        let claimed = match self.rows.entry(key.clone()) {
+        let outcome = match self.rows.entry(key.clone()) {
             Entry::Vacant(_) if is_full => return AcquireOutcome::Full,
-            Entry::Vacant(free) => free.insert(RowLockState::default()).acquire_or_enqueue(part),
+            Entry::Vacant(entry) => entry.insert(RowLockState::default()).acquire_or_enqueue(claim),
             Entry::Occupied(_) => {
-                self.remove_expired(key, Some(place), now, grants);
-                self.rows.entry(key.clone()).or_default().acquire_or_enqueue(part)
+                // This may remove the row, so it is looked up again.
+                self.remove_expired(key, Some(scope), now, grants);
+                self.rows.entry(key.clone()).or_default().acquire_or_enqueue(claim)
             }
         };
+
         let entry = self.owners.entry(owner).or_insert_with(|| Owner::expiring_at(until));
         entry.expires_at = entry.expires_at.max(until);
         entry.label = label;
         entry.paired_start_ts = twin;
         entry.downgrades = entry.downgrades.max(downgrades);
         entry.keys.insert(key.clone());
-        claimed
+        outcome
     }
 
     /// The transactions that hold a row of `range`, or wait for one.
     pub fn owners_in(&self, range: &KeyRange) -> BTreeSet<Timestamp> {
         let rows = self.rows.iter().filter(|(key, _)| range.contains(key));
         rows.flat_map(|(_, row)| row.holders.iter().chain(&row.queue))
-            .map(|part| part.owner)
+            .map(|lock| lock.owner)
             .chain(self.pack_owners(range))
             .collect()
     }
@@ -278,14 +281,16 @@ impl RowLocks {
         until: Instant,
     ) {
         let Some(row) = self.rows.get_mut(key) else { return };
-        if row.holders.iter().any(|part| part.owner == holder) {
+        if row.holders.iter().any(|lock| lock.owner == holder) {
             return;
         }
-        let Some(at) = row.holders.iter().position(|part| part.owner == claimant) else { return };
-        let part = row.holders.swap_remove(at);
-        row.queue.retain(|waiting| waiting.owner != claimant);
-        row.queue.insert(0, part);
-        row.holders.push(LockHolder { owner: holder, mode, scope: part.scope });
+        let Some(position) = row.holders.iter().position(|lock| lock.owner == claimant) else { return };
+
+        let lock = row.holders.swap_remove(position);
+        row.queue.retain(|request| request.owner != claimant);
+        row.queue.insert(0, lock);
+        row.holders.push(LockHolder { owner: holder, mode, scope: lock.scope });
+
         let entry = self.owners.entry(holder).or_insert_with(|| Owner::expiring_at(until));
         entry.expires_at = entry.expires_at.max(until);
         entry.keys.insert(key.clone());
@@ -300,7 +305,7 @@ impl RowLocks {
                 if entry.keys.is_empty() {
                     self.owners.remove(&owner);
                 }
-                self.remove_holders_and_waiters(key, |part| part.owner == owner, &mut grants);
+                self.remove_holders_and_waiters(key, |lock| lock.owner == owner, &mut grants);
             }
         }
         self.drop_packs(owner);
@@ -315,9 +320,13 @@ impl RowLocks {
         if self.owners.get(&owner).is_none_or(|entry| entry.downgrades >= number) {
             return grants;
         }
+
         for key in keys {
-            let holders = self.rows.get_mut(key).into_iter().flat_map(|row| &mut row.holders);
-            holders.filter(|part| part.owner == owner).for_each(|part| part.mode = part.mode.min(mode));
+            if let Some(row) = self.rows.get_mut(key) {
+                for lock in row.holders.iter_mut().filter(|lock| lock.owner == owner) {
+                    lock.mode = lock.mode.min(mode);
+                }
+            }
             grants.extend(self.give_up(owner, key));
         }
         grants
@@ -326,15 +335,18 @@ impl RowLocks {
     /// Grants a waiting lock request ahead of the rest of the queue, if it conflicts with no holder.
     pub fn jump_queue(&mut self, owner: Timestamp, key: &Bytes) -> Option<Grant> {
         let row = self.rows.get_mut(key)?;
-        let claim = *row.queue.iter().find(|part| part.owner == owner && !row.is_blocked_by_holder(part))?;
+        let claim = *row.queue.iter().find(|lock| lock.owner == owner && !row.is_blocked_by_holder(lock))?;
         row.promote_to_holder(claim);
         Some(Grant { owner, key: key.clone() })
     }
 
     /// Returns whether `owner` holds the row `key` while it waits for other transactions to end. See
-    /// [`RowLocks::wait_behind`].
-    pub fn is_behind(&self, owner: Timestamp, key: &Bytes) -> bool {
-        self.owners.get(&owner).and_then(|entry| entry.blocking_txns.as_ref()).is_some_and(|(at, _)| at == key)
+    /// [`RowLocks::begin_txn_wait`].
+    pub fn waits_for_txns(&self, owner: Timestamp, key: &Bytes) -> bool {
+        self.owners
+            .get(&owner)
+            .and_then(|entry| entry.blocking_txns.as_ref())
+            .is_some_and(|(row_key, _)| row_key == key)
     }
 
     /// Cancels the owner's waiting request for a row. If the request was an upgrade, the weaker lock stays. Returns the
@@ -342,8 +354,8 @@ impl RowLocks {
     pub fn give_up(&mut self, owner: Timestamp, key: &Bytes) -> Vec<Grant> {
         let mut grants = Vec::new();
         let Some(row) = self.rows.get_mut(key) else { return grants };
-        row.queue.retain(|part| part.owner != owner);
-        let holds = row.holders.iter().any(|part| part.owner == owner);
+        row.queue.retain(|lock| lock.owner != owner);
+        let holds = row.holders.iter().any(|lock| lock.owner == owner);
         if !holds {
             self.remove_owner_key(owner, key);
         }
@@ -353,20 +365,21 @@ impl RowLocks {
 
     /// Records, for deadlock detection, that `owner` holds the row `key` and waits for the transactions `others` to
     /// end. They need not have locks on this store. Returns `false` if `owner` does not hold the row.
-    pub fn wait_behind(&mut self, owner: Timestamp, key: &Bytes, others: Vec<Timestamp>, who: Waiter) -> bool {
-        let holds = |row: &RowLockState| row.holders.iter().any(|part| part.owner == owner);
+    pub fn begin_txn_wait(&mut self, owner: Timestamp, key: &Bytes, others: Vec<Timestamp>, waiter: Waiter) -> bool {
+        let holds = |row: &RowLockState| row.holders.iter().any(|lock| lock.owner == owner);
         if !self.rows.get(key).is_some_and(holds) {
             return false;
         }
+
         let Some(entry) = self.owners.get_mut(&owner) else { return false };
         entry.blocking_txns = Some((key.clone(), others));
-        entry.label = who.label;
-        entry.paired_start_ts = who.twin;
+        entry.label = waiter.label;
+        entry.paired_start_ts = waiter.twin;
         true
     }
 
-    /// Records that `owner` no longer waits for other transactions to end. Undoes `wait_behind`.
-    pub fn go_on(&mut self, owner: Timestamp) {
+    /// Records that `owner` no longer waits for other transactions to end. Undoes `begin_txn_wait`.
+    pub fn end_txn_wait(&mut self, owner: Timestamp) {
         if let Some(entry) = self.owners.get_mut(&owner) {
             entry.blocking_txns = None;
         }
@@ -402,8 +415,11 @@ impl RowLocks {
     /// Releases all locks of the transaction `owner` if they have expired. A late keep-alive must not revive them,
     /// because other transactions may have written the rows since.
     fn release_expired(&mut self, owner: Timestamp, now: Instant, grants: &mut Vec<Grant>) {
-        let dead = self.owners.get(&owner).filter(|entry| entry.expires_at <= now);
-        if let Some(keys) = dead.map(|entry| BTreeSet::from_iter(entry.keys.iter().cloned())) {
+        if let Some(entry) = self.owners.get(&owner)
+            && entry.expires_at <= now
+        {
+            // Sorted, so that the order of the grants is deterministic.
+            let keys = BTreeSet::from_iter(entry.keys.iter().cloned());
             grants.extend(self.release(owner, &keys));
         }
     }
@@ -414,27 +430,27 @@ impl RowLocks {
         key: &[u8],
         owner: Timestamp,
         mode: RowLockMode,
-        place: LockScope,
+        scope: LockScope,
         now: Instant,
     ) -> Option<Timestamp> {
-        if let Some((packer, _)) = self.blocking_pack(key, owner, mode, place, now) {
+        if let Some((packer, _)) = self.blocking_pack(key, owner, mode, scope, now) {
             return Some(packer);
         }
-        let others = self.rows.get(key)?.holders.iter().filter(|part| part.owner != owner);
-        let mut others = others.filter(|part| conflicts(part.mode, mode) && !part.is_stale(place));
-        others.find(|part| self.is_alive(part.owner, now)).map(|part| part.owner)
+        let others = self.rows.get(key)?.holders.iter().filter(|lock| lock.owner != owner);
+        let mut others = others.filter(|lock| conflicts(lock.mode, mode) && !lock.is_stale(scope));
+        others.find(|lock| self.is_alive(lock.owner, now)).map(|lock| lock.owner)
     }
 
     /// Returns whether the owner holds the row's lock now. Unlike `holds`, it does not check that the lock was held
     /// without interruption.
-    pub fn excludes(&self, key: &[u8], owner: Timestamp, place: LockScope, now: Instant) -> bool {
-        let is_held = |part: &LockHolder| part.owner == owner && !part.is_stale(place);
+    pub fn holds_now(&self, key: &[u8], owner: Timestamp, scope: LockScope, now: Instant) -> bool {
+        let is_held = |lock: &LockHolder| lock.owner == owner && !lock.is_stale(scope);
         self.rows.get(key).is_some_and(|row| row.holders.iter().any(is_held)) && self.is_alive(owner, now)
     }
 
-    /// Returns whether `owner` still holds the row lock that it was granted in the region and Raft term `place`.
-    pub fn holds(&self, key: &[u8], owner: Timestamp, place: LockScope, now: Instant) -> bool {
-        let is_held = |part: &LockHolder| part.owner == owner && part.scope == place;
+    /// Returns whether `owner` still holds the row lock that it was granted in the region and Raft term `scope`.
+    pub fn holds(&self, key: &[u8], owner: Timestamp, scope: LockScope, now: Instant) -> bool {
+        let is_held = |lock: &LockHolder| lock.owner == owner && lock.scope == scope;
         self.rows.get(key).is_some_and(|row| row.holders.iter().any(is_held)) && self.is_alive(owner, now)
     }
 
@@ -447,13 +463,13 @@ impl RowLocks {
         self.splits.push_back((parent, child));
     }
 
-    /// Returns whether row locks are still valid in `present`, a region and term, if they were granted in `granted`.
-    /// They are if the two are equal, or if `present` descends from `granted` only through splits on this store.
-    pub fn continues(&self, granted: LockScope, mut present: LockScope) -> bool {
+    /// Returns whether row locks are still valid in `current_scope`, a region and term, if they were granted in `grant_scope`.
+    /// They are if the two are equal, or if `current_scope` descends from `grant_scope` only through splits on this store.
+    pub fn continues(&self, grant_scope: LockScope, mut current_scope: LockScope) -> bool {
         let mut splits = self.splits.iter().rev();
-        while present != granted {
-            let Some((parent, _)) = splits.find(|(_, child)| *child == present) else { return false };
-            present = *parent;
+        while current_scope != grant_scope {
+            let Some((parent, _)) = splits.find(|(_, child)| *child == current_scope) else { return false };
+            current_scope = *parent;
         }
         true
     }
@@ -472,31 +488,40 @@ impl RowLocks {
         self.owners.get(&owner).is_some_and(|entry| entry.expires_at > now)
     }
 
-    /// Removes a row's expired holders and waiters. If `place` gives the current region and Raft term, this also
+    /// Removes a row's expired holders and waiters. If `scope` gives the current region and Raft term, this also
     /// removes the locks granted in other terms. Waiters from other terms stay queued.
-    fn remove_expired(&mut self, key: &Bytes, place: Option<LockScope>, now: Instant, grants: &mut Vec<Grant>) {
+    fn remove_expired(&mut self, key: &Bytes, scope: Option<LockScope>, now: Instant, grants: &mut Vec<Grant>) {
         let Some(row) = self.rows.get_mut(key) else { return };
-        let stale = |part: &&LockHolder| place.is_some_and(|place| part.is_stale(place));
+        let is_stale = |lock: &LockHolder| scope.is_some_and(|scope| lock.is_stale(scope));
         let is_crowded = row.holders.len() + row.queue.len() > CROWD;
-        if is_crowded && now.since(row.refreshed_at) < CROWD_REFRESH && !row.holders.iter().any(|part| stale(&part)) {
+        if is_crowded && now.since(row.refreshed_at) < CROWD_REFRESH && !row.holders.iter().any(is_stale) {
             return;
         }
         row.refreshed_at = now;
-        let dead = |part: &&LockHolder| self.owners.get(&part.owner).is_none_or(|entry| entry.expires_at <= now);
-        let holders: Vec<Timestamp> = row.holders.iter().filter(|p| dead(p) || stale(p)).map(|p| p.owner).collect();
-        let waiting: Vec<Timestamp> = row.queue.iter().filter(dead).map(|part| part.owner).collect();
-        if holders.is_empty() && waiting.is_empty() {
+
+        let is_expired = |lock: &LockHolder| self.owners.get(&lock.owner).is_none_or(|entry| entry.expires_at <= now);
+        let void_holders: Vec<Timestamp> =
+            row.holders.iter().filter(|lock| is_expired(lock) || is_stale(lock)).map(|lock| lock.owner).collect();
+        let void_waiters: Vec<Timestamp> =
+            row.queue.iter().filter(|lock| is_expired(lock)).map(|lock| lock.owner).collect();
+        if void_holders.is_empty() && void_waiters.is_empty() {
             return;
         }
-        row.holders.retain(|part| !holders.contains(&part.owner));
-        row.queue.retain(|part| !waiting.contains(&part.owner));
-        for part in &mut row.queue {
-            part.scope = place.unwrap_or(part.scope);
+
+        row.holders.retain(|lock| !void_holders.contains(&lock.owner));
+        row.queue.retain(|lock| !void_waiters.contains(&lock.owner));
+        // The remaining waiters will be granted the row in the current term.
+        for request in &mut row.queue {
+            request.scope = scope.unwrap_or(request.scope);
         }
-        let stays = |owner: &Timestamp| row.holders.iter().chain(&row.queue).any(|part| part.owner == *owner);
+
+        // A holder that has lost its lock may still wait for an upgrade, and then keeps its entry for the row.
+        let stays = |owner: &Timestamp| row.holders.iter().chain(&row.queue).any(|lock| lock.owner == *owner);
         let departed_owners: Vec<Timestamp> =
-            holders.into_iter().chain(waiting).filter(|owner| !stays(owner)).collect();
-        departed_owners.into_iter().for_each(|owner| self.remove_owner_key(owner, key));
+            void_holders.into_iter().chain(void_waiters).filter(|owner| !stays(owner)).collect();
+        for owner in departed_owners {
+            self.remove_owner_key(owner, key);
+        }
         self.grant_waiters(key, grants);
     }
 
@@ -518,8 +543,8 @@ impl RowLocks {
     ) {
         let Entry::Occupied(mut entry) = self.rows.entry(key.clone()) else { return };
         let row = entry.get_mut();
-        row.holders.retain(|part| !is_dropped(part));
-        row.queue.retain(|part| !is_dropped(part));
+        row.holders.retain(|lock| !is_dropped(lock));
+        row.queue.retain(|lock| !is_dropped(lock));
         if !row.queue.is_empty() {
             self.grant_waiters(key, grants);
         } else if row.holders.is_empty() {
@@ -536,90 +561,100 @@ impl RowLocks {
         }
     }
 
-    /// Removes the locks of all expired transactions, at most once per `SWEEP`. Otherwise a lock on a row that is never
+    /// Removes the locks of all expired transactions, at most once per `SWEEP_INTERVAL`. Otherwise a lock on a row that is never
     /// requested again would stay forever, for example after the store has lost the region's leadership.
     pub fn sweep(&mut self, now: Instant) {
-        if now.since(self.last_sweep) < SWEEP {
+        if now.since(self.last_sweep) < SWEEP_INTERVAL {
             return;
         }
         self.last_sweep = now;
-        let dead = |entry: &&Owner| entry.expires_at <= now;
-        let keys: BTreeSet<Bytes> = self.owners.values().filter(dead).flat_map(|entry| entry.keys.clone()).collect();
+
+        let is_expired = |entry: &&Owner| entry.expires_at <= now;
+        let keys: BTreeSet<Bytes> =
+            self.owners.values().filter(is_expired).flat_map(|entry| entry.keys.clone()).collect();
+
         // Skip rows that have a live waiter, because this sweep has no way to wake it. The waiter's next poll removes
         // the expired locks instead.
-        let waited_for = |key: &Bytes| {
-            self.rows.get(key).is_some_and(|row| row.queue.iter().any(|part| self.is_alive(part.owner, now)))
+        let has_live_waiter = |key: &Bytes| {
+            self.rows.get(key).is_some_and(|row| row.queue.iter().any(|lock| self.is_alive(lock.owner, now)))
         };
-        let keys: Vec<Bytes> = keys.into_iter().filter(|key| !waited_for(key)).collect();
-        keys.iter().for_each(|key| self.remove_expired(key, None, now, &mut Vec::new()));
+        let keys: Vec<Bytes> = keys.into_iter().filter(|key| !has_live_waiter(key)).collect();
+
+        for key in &keys {
+            self.remove_expired(key, None, now, &mut Vec::new());
+        }
         self.rows.shrink_to(2 * self.rows.len());
     }
 }
 
 impl LockHolder {
-    /// Returns whether the lock is from another Raft term of the current region `place`, and therefore void. Terms of
+    /// Returns whether the lock is from another Raft term of the current region `scope`, and therefore void. Terms of
     /// different regions cannot be compared, so a lock from before a split or merge does not count as stale.
-    fn is_stale(&self, place: LockScope) -> bool {
-        self.scope.region == place.region && self.scope.term != place.term
+    fn is_stale(&self, scope: LockScope) -> bool {
+        self.scope.region == scope.region && self.scope.term != scope.term
     }
 }
 
 impl RowLockState {
     fn acquire_or_enqueue(&mut self, claim: LockHolder) -> AcquireOutcome {
         let LockHolder { owner, mode, .. } = claim;
-        if let Some(holder) = self.holders.iter().find(|part| part.owner == owner)
+        if let Some(holder) = self.holders.iter().find(|lock| lock.owner == owner)
             && holder.mode >= mode
         {
             return AcquireOutcome::Held;
         }
+
         let is_blocked = self.is_blocked_by_holder(&claim);
         if !is_blocked && self.queue.is_empty() {
             self.promote_to_holder(claim);
             return AcquireOutcome::Held;
         }
-        match self.queue.iter_mut().find(|part| part.owner == owner) {
-            Some(waiting) => waiting.mode = waiting.mode.max(mode),
+
+        // A repeated request keeps its position in the queue.
+        match self.queue.iter_mut().find(|lock| lock.owner == owner) {
+            Some(request) => request.mode = request.mode.max(mode),
             None => self.queue.push(claim),
         }
         // Adding a request to the queue cannot make any other request grantable.
         if !is_blocked && self.grant().contains(&owner) { AcquireOutcome::Held } else { AcquireOutcome::Waits }
     }
 
-    fn is_upgrade(&self, waiting: &LockHolder) -> bool {
-        self.holders.iter().any(|part| part.owner == waiting.owner)
+    fn is_upgrade(&self, request: &LockHolder) -> bool {
+        self.holders.iter().any(|lock| lock.owner == request.owner)
     }
 
     /// Moves all grantable lock requests from the queue to the holders, and returns their transactions.
     fn grant(&mut self) -> Vec<Timestamp> {
-        let mut granted = Vec::new();
-        let mut passed: Vec<LockHolder> = Vec::new();
         let mut order: Vec<LockHolder> = self.queue.clone();
         // Consider the lock upgrades of current holders first. The sort is stable, so arrival order is otherwise kept.
-        order.sort_by_cached_key(|part| !self.is_upgrade(part));
+        order.sort_by_cached_key(|lock| !self.is_upgrade(lock));
+
+        let mut new_holders = Vec::new();
+        let mut blocked_requests: Vec<LockHolder> = Vec::new();
         for claim in order {
-            let is_behind_waiter = || passed.iter().any(|part| queues_behind(part.mode, claim.mode));
+            let is_behind_waiter = || blocked_requests.iter().any(|lock| queues_behind(lock.mode, claim.mode));
             if self.is_blocked_by_holder(&claim) || is_behind_waiter() {
-                passed.push(claim);
+                blocked_requests.push(claim);
                 continue;
             }
             self.promote_to_holder(claim);
-            granted.push(claim.owner);
+            new_holders.push(claim.owner);
         }
-        granted
+        new_holders
     }
 
     /// Moves a lock request from the queue to the holders.
     fn promote_to_holder(&mut self, mut claim: LockHolder) {
-        self.queue.retain(|part| part.owner != claim.owner);
+        self.queue.retain(|lock| lock.owner != claim.owner);
         // An upgraded lock retains the region and term of the original grant.
-        if let Some(at) = self.holders.iter().position(|part| part.owner == claim.owner) {
-            claim.scope = self.holders.swap_remove(at).scope;
+        if let Some(position) = self.holders.iter().position(|lock| lock.owner == claim.owner) {
+            claim.scope = self.holders.swap_remove(position).scope;
         }
         self.holders.push(claim);
     }
 
     fn is_blocked_by_holder(&self, claim: &LockHolder) -> bool {
-        self.holders.iter().any(|part| part.owner != claim.owner && conflicts(part.mode, claim.mode))
+        self.holders.iter().any(|lock| lock.owner != claim.owner && conflicts(lock.mode, claim.mode))
     }
 }
 
@@ -629,14 +664,15 @@ mod tests {
 
     #[test]
     fn a_place_continues_through_splits_but_through_no_election() {
-        let place = |region, term| LockScope { region: RegionId(region), term: Term(term) };
+        let scope = |region, term| LockScope { region: RegionId(region), term: Term(term) };
         let mut locks = RowLocks::default();
-        locks.split(place(2, 9), place(3, 6));
-        locks.split(place(3, 6), place(4, 6));
-        locks.split(place(3, 8), place(5, 6));
-        let present = [place(2, 9), place(3, 6), place(4, 6), place(2, 10), place(3, 8), place(5, 6)];
+        locks.split(scope(2, 9), scope(3, 6));
+        locks.split(scope(3, 6), scope(4, 6));
+        locks.split(scope(3, 8), scope(5, 6));
+
+        let current_scopes = [scope(2, 9), scope(3, 6), scope(4, 6), scope(2, 10), scope(3, 8), scope(5, 6)];
         assert_eq!(
-            present.map(|present| locks.continues(place(2, 9), present)),
+            current_scopes.map(|current_scope| locks.continues(scope(2, 9), current_scope)),
             [true, true, true, false, false, false]
         );
     }

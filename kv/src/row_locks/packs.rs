@@ -38,40 +38,48 @@ impl RowLocks {
     /// Replaces the owner's shared locks on the sorted `keys` by one compact `LockPack`. An ordinary lock on the
     /// synthetic key `anchor` then stands for all of them. Idempotent.
     ///
-    /// All keys must be locked in `mode`, and granted in the region and term `place`. If not, or if the store has no
+    /// All keys must be locked in `mode`, and granted in the region and term `scope`. If not, or if the store has no
     /// room for another pack, returns `false` and changes nothing.
     pub fn pack(
         &mut self,
         owner: Timestamp,
         (anchor, keys): (&Bytes, &[Bytes]),
         mode: RowLockMode,
-        place: LockScope,
+        scope: LockScope,
         now: Instant,
     ) -> bool {
+        // An earlier attempt has made the pack.
         if self.rows.contains_key(anchor) {
-            return self.holds(anchor, owner, place, now);
+            return self.holds(anchor, owner, scope, now);
         }
-        let is_own = |part: &LockHolder| (part.owner, part.mode, part.scope) == (owner, mode, place);
+
+        let is_own = |lock: &LockHolder| (lock.owner, lock.mode, lock.scope) == (owner, mode, scope);
         let is_held = |key: &Bytes| self.rows.get(key).is_some_and(|row| row.holders.iter().any(is_own));
-        let packed: usize = self.packs.iter().map(|pack| pack.hashes.len()).sum();
-        let has_room = self.packs.len() < MAX_PACKS && packed + keys.len() <= MAX_PACKED_ROWS;
+        let packed_rows: usize = self.packs.iter().map(|pack| pack.hashes.len()).sum();
+        let has_room = self.packs.len() < MAX_PACKS && packed_rows + keys.len() <= MAX_PACKED_ROWS;
         let [first, .., last] = keys else { return false };
         if !(has_room && keys.is_sorted() && self.is_alive(owner, now) && keys.iter().all(is_held)) {
             return false;
         }
+
         let mut hashes = Vec::from_iter(keys.iter().map(|key| hash(key)));
         hashes.sort_unstable();
         // Copy the keys, so that they do not keep the request's buffer alive.
         let anchor = Bytes::copy_from_slice(anchor);
         let range = KeyRange::new(first.to_vec(), [last, &[0][..]].concat());
-        self.rows.entry(anchor.clone()).or_default().promote_to_holder(LockHolder { owner, mode, scope: place });
-        self.owners.entry(owner).and_modify(|entry| _ = entry.keys.insert(anchor.clone()));
+        self.rows.entry(anchor.clone()).or_default().promote_to_holder(LockHolder { owner, mode, scope });
+        if let Some(entry) = self.owners.get_mut(&owner) {
+            entry.keys.insert(anchor.clone());
+        }
         self.packs.push(LockPack { owner, mode, anchor, range, hashes });
+
         for key in keys {
             // Drop the row's waiters, or releasing the individual locks below would grant them the row. They will
             // repeat their requests, and then wait for the pack.
             let queue = self.rows.get_mut(key).map(|row| std::mem::take(&mut row.queue)).unwrap_or_default();
-            queue.iter().for_each(|waiter| drop(self.give_up(waiter.owner, key)));
+            for waiter in &queue {
+                self.give_up(waiter.owner, key);
+            }
         }
         self.release(owner, keys);
         true
@@ -84,11 +92,11 @@ impl RowLocks {
         key: &[u8],
         owner: Timestamp,
         mode: RowLockMode,
-        place: LockScope,
+        scope: LockScope,
         now: Instant,
     ) -> Option<(Timestamp, &Bytes)> {
         let mut others = self.packs.iter().filter(|pack| pack.owner != owner && conflicts(pack.mode, mode));
-        let pack = others.find(|pack| pack.contains(key) && self.excludes(&pack.anchor, pack.owner, place, now))?;
+        let pack = others.find(|pack| pack.contains(key) && self.holds_now(&pack.anchor, pack.owner, scope, now))?;
         Some((pack.owner, &pack.anchor))
     }
 

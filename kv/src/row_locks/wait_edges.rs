@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use proto::{Timestamp, wire::RowLockStatus};
 
-use super::{RowLocks, conflicts, queues_behind};
+use super::{LockHolder, RowLockState, RowLocks, conflicts, queues_behind};
 
 /// One transaction that waits for another.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -16,7 +16,7 @@ pub struct WaitEdge {
     /// The transaction that is waited for: it holds the row, or is ahead in its queue.
     pub holder: Timestamp,
     /// The key of the row that is waited for. Empty if the edge only links two transactions of the same session
-    /// ([`RowLocks::reported`]).
+    /// ([`RowLocks::waits_to_report`]).
     pub key: Bytes,
     /// The text of the waiting statement, for deadlock reports.
     pub label: Bytes,
@@ -40,21 +40,29 @@ impl RowLocks {
     /// Returns the first `limit` held or awaited locks, in key order.
     pub fn list(&self, limit: usize) -> Vec<RowLockStatus> {
         let mut waits: BTreeMap<(Timestamp, Bytes), Vec<u64>> = BTreeMap::new();
-        self.waits().into_iter().for_each(|wait| waits.entry((wait.waiter, wait.key)).or_default().push(wait.holder.0));
-        let parts = first_in_key_order(self.rows.iter(), limit).into_iter().flat_map(|(key, row)| {
-            let holders = row.holders.iter().map(|part| (part, true));
-            holders.chain(row.queue.iter().map(|part| (part, false))).map(move |(part, granted)| (key, part, granted))
-        });
-        let parts = parts.map(|(key, part, granted)| (key, part, granted && !self.is_behind(part.owner, key)));
-        let status = |(key, part, granted): (&Bytes, &super::LockHolder, bool)| RowLockStatus {
-            key: key.clone(),
-            owner: part.owner.0,
-            mode: part.mode as i32,
-            granted,
-            waits_for: waits.get(&(part.owner, key.clone())).filter(|_| !granted).cloned().unwrap_or_default(),
-            label: self.owners.get(&part.owner).map(|owner| owner.label.clone()).unwrap_or_default(),
+        for wait in self.waits() {
+            waits.entry((wait.waiter, wait.key)).or_default().push(wait.holder.0);
+        }
+
+        let status = |key: &Bytes, lock: &LockHolder, is_holder: bool| {
+            // A holder that waits for other transactions to end is shown as waiting.
+            let granted = is_holder && !self.waits_for_txns(lock.owner, key);
+            let blockers = if granted { None } else { waits.get(&(lock.owner, key.clone())) };
+            RowLockStatus {
+                key: key.clone(),
+                owner: lock.owner.0,
+                mode: lock.mode as i32,
+                granted,
+                waits_for: blockers.cloned().unwrap_or_default(),
+                label: self.owners.get(&lock.owner).map(|owner| owner.label.clone()).unwrap_or_default(),
+            }
         };
-        parts.take(limit).map(status).collect()
+
+        let locks = first_in_key_order(self.rows.iter(), limit).into_iter().flat_map(|(key, row)| {
+            let holders = row.holders.iter().map(move |lock| (key, lock, true));
+            holders.chain(row.queue.iter().map(move |lock| (key, lock, false)))
+        });
+        locks.take(limit).map(|(key, lock, is_holder)| status(key, lock, is_holder)).collect()
     }
 
     /// Returns the edges of the wait-for graph for all waiters.
@@ -64,46 +72,60 @@ impl RowLocks {
     pub fn waits(&self) -> Vec<WaitEdge> {
         let mut waits = self.txn_wait_edges();
         for (key, row) in first_in_key_order(self.rows.iter().filter(|(_, row)| !row.queue.is_empty()), usize::MAX) {
-            let mut order: Vec<_> = row.queue.iter().collect();
-            order.sort_by_cached_key(|part| !row.is_upgrade(part));
-            // For each lock mode, the queue position of its first request. This bounds the backward search for
-            // conflicting requests.
-            let mut firsts = BTreeMap::new();
-            for (at, claim) in order.iter().enumerate() {
-                let label = self.owners.get(&claim.owner).map(|entry| entry.label.clone()).unwrap_or_default();
-                let mut edge = |holder, soft| {
-                    waits.push(WaitEdge { waiter: claim.owner, holder, key: key.clone(), label: label.clone(), soft });
-                };
-                let in_the_way = firsts.iter().filter(|(mode, _)| queues_behind(**mode, claim.mode));
-                let first = in_the_way.map(|(_, first)| *first).min().unwrap_or(at);
-                firsts.entry(claim.mode).or_insert(at);
-                let ahead = order[first..at].iter().rev().filter(|other| queues_behind(other.mode, claim.mode));
-                let mut behind = false;
-                for other in ahead {
-                    edge(other.owner, !row.is_blocked_by_holder(claim));
-                    behind = other.mode >= claim.mode && !row.is_upgrade(other);
-                    if behind {
-                        break;
-                    }
-                }
-                if !behind {
-                    let holders = row.holders.iter().filter(|other| other.owner != claim.owner);
-                    holders
-                        .filter(|other| conflicts(other.mode, claim.mode))
-                        .for_each(|other| edge(other.owner, self.is_behind(other.owner, key)));
-                }
-            }
+            self.add_queue_edges(key, row, &mut waits);
         }
         waits
     }
 
-    /// Returns the waits to report to the deadlock detector. Only waiters for which `asks` returns true, because they
-    /// are still polling, are included: an abandoned queue entry cannot be part of a deadlock.
+    /// Adds the edges of the requests in one row's queue to `waits`.
+    fn add_queue_edges(&self, key: &Bytes, row: &RowLockState, waits: &mut Vec<WaitEdge>) {
+        // Upgrades come first, as when locks are granted.
+        let mut order: Vec<_> = row.queue.iter().collect();
+        order.sort_by_cached_key(|request| !row.is_upgrade(request));
+
+        // For each lock mode, the queue position of its first request. This bounds the backward search for
+        // conflicting requests.
+        let mut first_positions = BTreeMap::new();
+        for (position, claim) in order.iter().enumerate() {
+            let label = self.owners.get(&claim.owner).map(|entry| entry.label.clone()).unwrap_or_default();
+            let mut add_edge = |holder, soft| {
+                waits.push(WaitEdge { waiter: claim.owner, holder, key: key.clone(), label: label.clone(), soft });
+            };
+
+            let conflicting_modes = first_positions.iter().filter(|(mode, _)| queues_behind(**mode, claim.mode));
+            let first_conflict = conflicting_modes.map(|(_, first)| *first).min().unwrap_or(position);
+            first_positions.entry(claim.mode).or_insert(position);
+
+            // A request ahead that is at least as strong waits for everything that this one would wait for beyond it.
+            let requests_ahead = order[first_conflict..position].iter().rev();
+            let mut has_transitive_edge = false;
+            for other in requests_ahead.filter(|other| queues_behind(other.mode, claim.mode)) {
+                add_edge(other.owner, !row.is_blocked_by_holder(claim));
+                if other.mode >= claim.mode && !row.is_upgrade(other) {
+                    has_transitive_edge = true;
+                    break;
+                }
+            }
+            if has_transitive_edge {
+                continue;
+            }
+
+            for holder in &row.holders {
+                if holder.owner != claim.owner && conflicts(holder.mode, claim.mode) {
+                    add_edge(holder.owner, self.waits_for_txns(holder.owner, key));
+                }
+            }
+        }
+    }
+
+    /// Returns the waits to report to the deadlock detector. Only waiters for which `is_polling` returns true are
+    /// included: an abandoned queue entry cannot be part of a deadlock.
     ///
     /// If a waiter's session has another open transaction, an edge from that transaction to the waiter is added.
-    pub fn reported(&self, asks: impl Fn(Timestamp, &Bytes) -> bool) -> Vec<WaitEdge> {
+    pub fn waits_to_report(&self, is_polling: impl Fn(Timestamp, &Bytes) -> bool) -> Vec<WaitEdge> {
         let mut waits = self.waits();
-        waits.retain(|wait| asks(wait.waiter, &wait.key));
+        waits.retain(|wait| is_polling(wait.waiter, &wait.key));
+
         let waiters: BTreeSet<Timestamp> = waits.iter().map(|wait| wait.waiter).collect();
         for waiter in waiters {
             let twin =

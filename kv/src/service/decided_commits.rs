@@ -22,6 +22,7 @@ pub(super) struct DecidedCommitGuard {
 
 impl DecidedCommits {
     pub(super) fn register(self: &Arc<Self>, commit: Arc<CommitRequest>) -> DecidedCommitGuard {
+        debug_assert!(commit.keys.is_sorted(), "`of_keys` searches a commit's keys");
         self.0.write().push(commit.clone());
         DecidedCommitGuard { commits: self.clone(), commit }
     }

@@ -198,7 +198,7 @@ impl RowLockTable {
         let (sender, wake_receiver) = oneshot::channel();
         let waiter_key = (owner, key.clone());
         let id = self.update_and_wake(|state, _| {
-            if !state.locks.wait_behind(owner, key, others, waiter) {
+            if !state.locks.begin_txn_wait(owner, key, others, waiter) {
                 return None;
             }
             state.last_waiter_id += 1;
@@ -288,7 +288,7 @@ impl RowLockTable {
     pub(super) fn holds_now(&self, keys: &[Bytes], owner: Timestamp, scope: LockScope) -> bool {
         let state = self.state.lock();
         let now = self.clock.now();
-        keys.iter().all(|key| state.locks.excludes(key, owner, scope, now))
+        keys.iter().all(|key| state.locks.holds_now(key, owner, scope, now))
     }
 
     /// Returns whether the owner's locks on `keys` were held without interruption. `grant_scope` is the region and Raft
@@ -332,7 +332,7 @@ impl RowLockTable {
         let now = self.clock.now();
         self.update_and_wake(|state, _| {
             state.locks.sweep(now);
-            state.locks.reported(|waiter, key| state.waiters.contains_key(&(waiter, key.clone())))
+            state.locks.waits_to_report(|waiter, key| state.waiters.contains_key(&(waiter, key.clone())))
         })
     }
 
@@ -386,7 +386,7 @@ impl RowLockTable {
 
         self.update_and_wake(|state, grants| {
             let key = &waiter_key.1;
-            if is_soft && !state.locks.is_behind(txn, key) {
+            if is_soft && !state.locks.waits_for_txns(txn, key) {
                 grants.extend(state.locks.jump_queue(deadlock.victim, key));
                 return;
             }
@@ -436,7 +436,7 @@ impl Drop for WaitEdgeGuard {
         let mut state = self.0.table.state.lock();
         // Unregister the wait, unless a newer request of the same transaction has registered it again.
         if state.waiters.get(&self.0.waiter_key).is_none_or(|waiter| waiter.id == self.0.id) {
-            state.locks.go_on(self.0.waiter_key.0);
+            state.locks.end_txn_wait(self.0.waiter_key.0);
         }
     }
 }

@@ -339,6 +339,8 @@ impl RequestContext<'_> {
 
     /// Commits `write` in one phase, and tells the allocator. The caller holds the sequence's write lock.
     async fn write_sequence(&self, sequence: &Sequence, write: SequenceWrite) -> Result<(), SequenceError> {
+        debug_assert!(sequence.write_lock.try_lock().is_err(), "only one write of a sequence is under way");
+
         // The counter is taken before the timestamp, so that every read that it counts is older than the timestamp.
         let newest_reads = self.inner.concurrency.newest_reads().read_counter();
         let start_ts = self.fresh_timestamp().await?.0;

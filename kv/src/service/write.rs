@@ -172,6 +172,7 @@ impl RequestContext<'_> {
         let floor = self.min_commit_ts_above_reads(&memory_locks, floor, request.newest_reads).await?;
         let commit_ts = memory_locks.choose_commit_ts(floor);
         let commit_ts = if self.inner.planted_bug.has(Planted::SkipMaxTs) { floor.next() } else { commit_ts };
+        debug_assert!(commit_ts.0 > request.start_ts, "a transaction commits after it has started");
 
         // The leases are checked after the timestamp is chosen, which proves that the rows were still locked then.
         let is_in_time = !request.needs_lock_lease || self.is_before_lease_end(request.lock_lease_end);
@@ -401,6 +402,7 @@ impl RequestContext<'_> {
 
     /// Takes the latches of the sorted `keys`, and then a snapshot, which therefore has every earlier write of them.
     async fn latch_and_snapshot(&self, keys: &[Bytes]) -> Result<LatchedSnapshot, RegionError> {
+        debug_assert!(keys.is_sorted(), "the caller has checked the order of the keys");
         let latch_guard = self.before_deadline("waiting for latches", self.inner.latches.take(keys)).await?;
         let write_guard = self.begin_write()?;
         let snapshot = self.snapshot().await?;
