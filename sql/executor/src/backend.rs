@@ -71,8 +71,12 @@ impl dyn Backend + '_ {
         // The future is pinned where it is, because one of `kv` has kilobytes and an async block would copy it twice.
         let mut future = std::pin::pin!(future);
         let mut output = None;
-        let polled = std::future::poll_fn(|context| future.as_mut().poll(context).map(|done| output = Some(done)));
-        self.block_on(std::pin::pin!(polled))?;
+        let store_output = std::future::poll_fn(|context| {
+            output = Some(std::task::ready!(future.as_mut().poll(context)));
+            std::task::Poll::Ready(())
+        });
+
+        self.block_on(std::pin::pin!(store_output))?;
         output.ok_or_else(|| catalog::error::SqlError::internal("a wait ended before its future"))
     }
 }

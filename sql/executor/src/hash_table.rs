@@ -30,6 +30,7 @@ impl KeyTable {
         if let Some(number) = self.find_hashed(hash, key) {
             return (number, false);
         }
+
         let number = self.ends.len();
         self.keys.extend_from_slice(key);
         self.ends.push(self.keys.len());
@@ -39,7 +40,8 @@ impl KeyTable {
 
     /// Returns the key whose index in insertion order is `number`.
     pub fn key(&self, number: usize) -> &[u8] {
-        &self.keys[number.checked_sub(1).map_or(0, |before| self.ends[before])..self.ends[number]]
+        let start = if number == 0 { 0 } else { self.ends[number - 1] };
+        &self.keys[start..self.ends[number]]
     }
 
     /// Returns the allocated memory in bytes.
@@ -48,13 +50,15 @@ impl KeyTable {
     }
 
     fn find_hashed(&self, hash: u64, key: &[u8]) -> Option<usize> {
-        self.slots.find(hash, |slot| slot.0 == hash && self.key(slot.1) == key).map(|slot| slot.1)
+        let (_, number) = self.slots.find(hash, |&(slot_hash, number)| slot_hash == hash && self.key(number) == key)?;
+        Some(*number)
     }
 }
 
 /// A hash set whose keys can spill to disk, while their hashes stay in memory. It is for callers that need the answer
 /// to each lookup immediately, and so cannot use an external sort.
 pub(crate) struct KeySet {
+    /// The hash of each key, and its index in `keys`.
     slots: HashTable<(u64, usize)>,
     hasher: DefaultHashBuilder,
     keys: RecordStore,
@@ -84,6 +88,7 @@ impl KeySet {
         if self.contains(key)? {
             return Ok(false);
         }
+
         let hash = self.hasher.hash_one(key);
         let number = self.slots.len();
         self.keys.push(key)?;

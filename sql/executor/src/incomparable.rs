@@ -60,10 +60,11 @@ impl IncomparableKeys {
         if !key.clone().any(|(order, value)| order.has_anonymous_rows || matches!(value, Value::Record(_))) {
             return Ok(());
         }
-        let keys = self.0.get_or_insert_with(|| RecordKeyChecker::new(execution));
+
+        let checker = self.0.get_or_insert_with(|| RecordKeyChecker::new(execution));
         let key = Vec::from_iter(key);
-        keys.check_types(sort, &key, execution)?;
-        keys.check_order(sort, &key, execution)
+        checker.check_types(sort, &key, execution)?;
+        checker.check_order(sort, &key, execution)
     }
 }
 
@@ -78,34 +79,50 @@ impl RecordKeyChecker {
         })
     }
 
+    /// Fails with 42883 if an earlier key equals `key` up to a field whose type has no order.
     fn check_order(&mut self, sort: usize, key: &[SortValue], execution: &Execution) -> SqlResult<()> {
         let mut parts = key.iter().enumerate();
-        let found = parts.find_map(|(at, (order, value))| Some((at, order, eval::incomparable_field(value)?)));
-        let Some((at, order, (type_oid, start))) = found else { return Ok(()) };
+        let first_unorderable =
+            parts.find_map(|(index, (order, value))| Some((index, order, eval::incomparable_field(value)?)));
+        let Some((index, order, (type_oid, leading_fields))) = first_unorderable else { return Ok(()) };
+
         let mut prefix = sort.to_le_bytes().to_vec();
-        key[..at].iter().try_for_each(|(order, value)| order.encode(value, execution.runtime, &mut prefix))?;
-        order.encode(&start, execution.runtime, &mut prefix)?;
-        if self.unorderable_prefixes.insert(&prefix)? { Ok(()) } else { Err(eval::no_comparison(type_oid).into()) }
+        for (order, value) in &key[..index] {
+            order.encode(value, execution.runtime, &mut prefix)?;
+        }
+        order.encode(&leading_fields, execution.runtime, &mut prefix)?;
+
+        let is_new = self.unorderable_prefixes.insert(&prefix)?;
+        if !is_new {
+            return Err(eval::no_comparison(type_oid).into());
+        }
+        Ok(())
     }
 
+    /// Fails with 42804 if an earlier key equals `key` up to a field that has another type there.
     fn check_types(&mut self, sort: usize, key: &[SortValue], execution: &Execution) -> SqlResult<()> {
         let Some(last) = key.iter().rposition(|(order, _)| order.has_anonymous_rows) else { return Ok(()) };
         let key = &key[..=last];
+
+        // While all records have the same field types, no two keys can conflict, so the keys are only kept.
         let mut rows = (0..).zip(key).filter(|(_, (order, _))| order.has_anonymous_rows);
-        if let Some(similar) = &mut self.first_keys
+        if let Some(first_keys) = &mut self.first_keys
             && rows.all(|(place, (_, value))| self.shapes.agrees(place, value))
         {
-            if similar.len() < MAX_SIMILAR_KEYS {
-                similar.push((sort, key.iter().map(|&(order, value)| (order.clone(), value.clone())).collect()));
+            if first_keys.len() < MAX_SIMILAR_KEYS {
+                first_keys.push((sort, key.iter().map(|&(order, value)| (order.clone(), value.clone())).collect()));
             }
             return Ok(());
         }
+
+        // The field types vary. The first time, catch up on the keys that were kept.
         for (sort, key) in self.first_keys.take().unwrap_or_default() {
             self.add_prefixes(sort, &Vec::from_iter(key.iter().map(|(order, value)| (order, value))), execution)?;
         }
         self.add_prefixes(sort, key, execution)
     }
 
+    /// Adds each record field of `key` to `typed_prefixes`. Fails if its prefix is there with another type.
     fn add_prefixes(&mut self, sort: usize, key: &[SortValue], execution: &Execution) -> SqlResult<()> {
         let mut bytes = sort.to_le_bytes().to_vec();
         let mut fields = Vec::new();
@@ -117,15 +134,17 @@ impl RecordKeyChecker {
                 order.encode(value, execution.runtime, &mut bytes)?
             }
         }
+
         for field in fields {
-            let typed = |type_oid: u32| [&bytes[..field.offset], &type_oid.to_le_bytes()].concat();
-            for other in self.field_types.iter().filter(|other| **other != field.type_oid) {
-                if self.typed_prefixes.contains(&typed(*other))? {
-                    return Err(eval::dissimilar_fields(*other, field).into());
+            let typed_prefix = |type_oid: u32| [&bytes[..field.offset], &type_oid.to_le_bytes()].concat();
+            for other_type in self.field_types.iter().filter(|other_type| **other_type != field.type_oid) {
+                if self.typed_prefixes.contains(&typed_prefix(*other_type))? {
+                    return Err(eval::dissimilar_fields(*other_type, field).into());
                 }
             }
+
             self.field_types.insert(field.type_oid);
-            self.typed_prefixes.insert(&typed(field.type_oid))?;
+            self.typed_prefixes.insert(&typed_prefix(field.type_oid))?;
         }
         Ok(())
     }

@@ -87,9 +87,11 @@ impl Executor {
         if let Some(root) = &mut self.reversible_root {
             return root.step(direction, self.pending_start.unwrap_or_default(), &mut execution);
         }
+
         if direction == Direction::Backward {
             return Err(forward_only());
         }
+
         if let Some(demand) = self.pending_start.take() {
             self.root.rescan(demand);
         }
@@ -111,7 +113,9 @@ impl Executor {
         if scan.columns != self.plan.output {
             return Ok(());
         }
+
         let mut execution = Execution { plan: &self.plan, backend, runtime, state: &mut self.state };
+        // The row plan is the fallback unless the engine starts.
         self.source = ResultSource::RowPlan;
         if let Some(mut run) = operator::columnar::open(scan, &mut execution, export)?
             && execution.wait(run.start())?
@@ -159,11 +163,11 @@ impl Executor {
         let mut execution = Execution { plan: &self.plan, backend, runtime, state: &mut self.state };
         for node in self.plan.nodes() {
             if let NodeKind::Columnar(scan) = &*node.kind
-                && execution.state.instrumentation.get(node.id).is_some_and(|measured| measured.loops == 0)
+                && execution.state.instrumentation.get(node.id).is_some_and(|metrics| metrics.loops == 0)
                 && let Some(mut run) = operator::columnar::open(scan, &mut execution, None)?
             {
                 execution.backend.wait(run.plan_only())?;
-                execution.record(node, |measured| measured.columnar = Some(run.explain()));
+                execution.record(node, |metrics| metrics.columnar = Some(run.explain()));
             }
         }
         Ok(())

@@ -61,16 +61,21 @@ struct StatementTriggerScope {
 
 impl TriggerQueue {
     pub(crate) fn new(spill: &SpillSpace) -> Self {
-        let (slots, slot_numbers, rounds, open_rounds) = Default::default();
-        TriggerQueue { events: EventQueue::new(spill), slots, slot_numbers, statement_scopes: rounds, open_rounds }
+        TriggerQueue {
+            events: EventQueue::new(spill),
+            slots: Vec::new(),
+            slot_numbers: BTreeMap::new(),
+            statement_scopes: Vec::new(),
+            open_rounds: BTreeMap::new(),
+        }
     }
 
     /// Registers the start of a write to a relation. Returns whether the caller must fire the BEFORE STATEMENT
     /// triggers. It need not if another write with the same operation and relation has already fired them.
     pub(crate) fn begin_write(&mut self, relation: u32, triggers: &StatementTriggers, spill: &SpillSpace) -> bool {
-        let is_first =
-            *self.open_rounds.entry((relation, triggers.operation as i16)).or_insert(self.statement_scopes.len())
-                == self.statement_scopes.len();
+        let next_round = self.statement_scopes.len();
+        let round = *self.open_rounds.entry((relation, triggers.operation as i16)).or_insert(next_round);
+        let is_first = round == next_round;
         if is_first {
             let tables = triggers
                 .transition_tables
@@ -88,10 +93,9 @@ impl TriggerQueue {
         side: usize,
         row: &[Value],
     ) -> SqlResult<()> {
-        let round = self.open_rounds.get(&(relation, operation as i16));
-        round
-            .and_then(|round| self.statement_scopes[*round].tables[side].as_ref())
-            .map_or(Ok(()), |table| table.lock().push(row))
+        let Some(round) = self.open_rounds.get(&(relation, operation as i16)) else { return Ok(()) };
+        let Some(table) = &self.statement_scopes[*round].tables[side] else { return Ok(()) };
+        table.lock().push(row)
     }
 
     /// Queues a call of an AFTER trigger with the OLD and NEW `rows`. The caller has already tested its WHEN condition.
@@ -110,6 +114,7 @@ impl TriggerQueue {
             self.slots.len() as u32 - 1
         });
         self.slots[slot as usize].event_count += 1;
+
         let deferral = match trigger.deferrable() {
             None => Deferral::Never,
             Some(deferrable) if deferrable.initially_deferred => Deferral::Deferred,
@@ -120,6 +125,8 @@ impl TriggerQueue {
         let event =
             Event { table: pg::oids::id_of(relation).unwrap_or_default(), constraint: trigger.id(), deferral, kind };
         self.events.push(&event)?;
+
+        // The event only borrowed the rows: hand them back.
         if let EventKind::Trigger(TriggerEvent { old, new, .. }) = event.kind {
             *rows = [old, new];
         }
@@ -136,19 +143,24 @@ impl TriggerQueue {
         let EventKind::Trigger(TriggerEvent { slot, role, mut old, mut new, .. }) = event.kind else {
             return Err(SqlError::internal("a constraint's event was fired as a trigger"));
         };
-        let QueuedTrigger { trigger, statement_scope: round, event_count: queued } = &mut self.slots[slot as usize];
-        *queued -= 1;
-        if trigger.timing() == Timing::AfterStatement && *queued > 0 {
+
+        let QueuedTrigger { trigger, statement_scope: round, event_count } = &mut self.slots[slot as usize];
+        *event_count -= 1;
+        // A statement trigger fires once, for the last write of its round.
+        if trigger.timing() == Timing::AfterStatement && *event_count > 0 {
             return Ok(());
         }
+
         let mut tables = [None, None];
         if let Some(round) = round.filter(|_| trigger.transition_tables().contains(&true)) {
-            self.open_rounds.retain(|_, open| *open != round);
+            // Reading the transition tables ends the round, so later writes fill new ones.
+            self.open_rounds.retain(|_, open_round| *open_round != round);
             tables = self.statement_scopes[round]
                 .tables
                 .clone()
                 .map(|table| table.map(|table| table as Arc<dyn Any + Send + Sync>));
         }
+
         run_as(role, &mut || {
             crate::trigger_call::call_trigger(trigger, old.take(), new.take(), &tables, runtime)?;
             Ok(())
@@ -185,17 +197,20 @@ pub fn fire_for_row(
     runtime: &Runtime<'_>,
 ) -> SqlResult<Option<Vec<Value>>> {
     let has_new = rows[1].is_some();
-    for (at, trigger) in triggers.iter().enumerate() {
+    for (index, trigger) in triggers.iter().enumerate() {
         if applies(trigger, &rows, is_replica, runtime)? {
-            let old = if has_new && at + 1 == triggers.len() { rows[0].take() } else { rows[0].clone() };
+            // OLD is cloned while it is still needed: by a later trigger, or as the result of a delete.
+            let old = if has_new && index + 1 == triggers.len() { rows[0].take() } else { rows[0].clone() };
             let Some(returned) =
                 crate::trigger_call::call_trigger(trigger, old, rows[1].take(), &[None, None], runtime)?
             else {
                 return Ok(None);
             };
+            // Each trigger sees the NEW that the previous one returned.
             rows[1] = has_new.then_some(returned);
         }
     }
+
     let [old, new] = rows;
     Ok(new.or(old))
 }

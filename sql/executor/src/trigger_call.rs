@@ -19,11 +19,13 @@ pub fn call_trigger(
     runtime: &Runtime<'_>,
 ) -> Result<Option<Vec<Value>>> {
     let Trigger { catalog, row, table, .. } = trigger;
+    // Values beyond the table's columns describe the row's version. They are split off into its system columns.
     let system_columns = [(true, &mut new), (false, &mut old)].map(|(is_new, values)| {
         let version = values.as_mut().map(|values| values.split_off(table.columns.len().min(values.len())));
         let [tableoid, xmin, ctid] = trigger.system_columns(is_new, &version.unwrap_or_default());
         SystemColumns { tableoid, xmin, ctid }
     });
+
     let (when, level) = match trigger.timing {
         Timing::BeforeStatement => ("BEFORE", "STATEMENT"),
         Timing::BeforeRow => ("BEFORE", "ROW"),
@@ -40,16 +42,19 @@ pub fn call_trigger(
     let schema = catalog.schema(table.namespace);
     let schema = schema.as_ref().map_or("", |schema| &schema.name);
     let call = TriggerCall { trigger: row, when, level, op, table, schema, new, old, system_columns };
-    let own = Runtime::new(runtime.session_snapshot, catalog, runtime.host());
-    let named = [&row.old_table, &row.new_table].into_iter().zip(transition).filter_map(|(name, rows)| {
+
+    let trigger_runtime = Runtime::new(runtime.session_snapshot, catalog, runtime.host());
+    let transition_tables = [&row.old_table, &row.new_table].into_iter().zip(transition).filter_map(|(name, rows)| {
         Some(TransitionTable { name: name.clone()?, relation: table.oid, rows: Arc::clone(rows.as_ref()?) })
     });
     let mut scope = runtime.call_scope().clone();
-    scope.trigger_depth = scope.trigger_depth + 1;
-    scope.transition_tables = named.collect();
-    let functions = own.functions.ok_or_else(|| Error::internal("functions cannot be called"))?;
-    let result = functions.trigger(&own, call, scope);
-    drop(own);
+    scope.trigger_depth += 1;
+    scope.transition_tables = transition_tables.collect();
+
+    let functions = trigger_runtime.functions.ok_or_else(|| Error::internal("functions cannot be called"))?;
+    let result = functions.trigger(&trigger_runtime, call, scope);
+    drop(trigger_runtime);
+    // The caller's runtime becomes the thread's active one again, also after an error.
     runtime.activate();
     result
 }

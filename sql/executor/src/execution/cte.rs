@@ -6,6 +6,7 @@ use table::spill::{RecordCursor, RecordStore};
 
 use super::{Demand, Execution, Input, OuterValueTracker};
 
+/// One WITH query: its running plan, and the rows that it has produced so far.
 pub(super) struct CteState {
     input: Input,
     rows: RecordStore,
@@ -14,6 +15,7 @@ pub(super) struct CteState {
 }
 
 impl Execution<'_> {
+    /// Runs `work` on the state of a WITH query. The state is taken out meanwhile, so that `work` can borrow both.
     fn with_cte<T>(&mut self, cte: usize, work: impl FnOnce(&mut Self, &mut CteState) -> T) -> T {
         let mut state = self.state.ctes[cte].take().unwrap_or_else(|| {
             let rows = RecordStore::new(&self.state.spill);
@@ -24,6 +26,7 @@ impl Execution<'_> {
                 record: Vec::new(),
             })
         });
+
         let result = work(self, &mut state);
         self.state.ctes[cte] = Some(state);
         result
@@ -48,20 +51,26 @@ impl Execution<'_> {
         if !plan.outer_columns.is_empty() {
             self.open_cte(cte, Demand::All);
         }
+
         self.with_cte(cte, |execution, state| {
             loop {
                 if let Some(record) = state.rows.read(position)? {
                     return execution.deserialize(columns, record).map(|()| true);
                 }
-                // The reader may be drawing sequence values for a batch of its own rows.
-                let expected_calls = plan.writes.then(|| execution.backend.expect_nextval_calls(0));
+
+                // The reader may be drawing sequence values for a batch of its own rows. That count does not apply
+                // to the rows that this query writes.
+                let reader_nextval_calls =
+                    if plan.writes { Some(execution.backend.expect_nextval_calls(0)) } else { None };
                 let has_row = state.input.next(&plan.root, execution);
-                if let Some(count) = expected_calls {
+                if let Some(count) = reader_nextval_calls {
                     execution.backend.expect_nextval_calls(count);
                 }
                 if !has_row? {
                     return Ok(false);
                 }
+
+                // Store the row for all readers. The next iteration reads it back, which advances `position`.
                 state.record.clear();
                 execution.serialize(&plan.output, &mut state.record);
                 state.rows.push(&state.record)?;

@@ -84,10 +84,12 @@ pub(crate) trait AnyOperator: Send {
     fn prefetch_node(&mut self, node: &Node, execution: &mut Execution, demand: Demand);
 }
 
+/// How far an [`Input`] has been read.
 #[derive(Clone, Copy, Default)]
 enum Phase {
     #[default]
     End,
+    /// A rescan was requested, and the operator has not been told yet.
     Start(Demand),
     Rows,
 }
@@ -132,23 +134,26 @@ impl Input {
             Phase::Start(demand) => operator.rescan_node(node, execution, demand)?,
             Phase::Rows => {}
         }
+
         let has_row = operator.next_of_node(node, execution)?;
         self.phase = if has_row { Phase::Rows } else { Phase::End };
         Ok(has_row)
     }
 
+    /// Like [`Input::advance`], and also records the node's rows and time for EXPLAIN ANALYZE.
     #[cold]
     fn advance_measured(&mut self, node: &Node, execution: &mut Execution) -> SqlResult<bool> {
-        let starts = matches!(self.phase, Phase::Start(_));
-        let before = execution.backend.elapsed();
+        let is_first_row = matches!(self.phase, Phase::Start(_));
+        let start_time = execution.backend.elapsed();
         let has_row = self.advance(node, execution)?;
-        let time = execution.backend.elapsed().saturating_sub(before);
-        execution.record(node, |measured| {
-            measured.rows += u64::from(has_row);
-            measured.total += time;
-            if starts {
-                measured.loops += 1;
-                measured.startup += time;
+        let time = execution.backend.elapsed().saturating_sub(start_time);
+
+        execution.record(node, |metrics| {
+            metrics.rows += u64::from(has_row);
+            metrics.total += time;
+            if is_first_row {
+                metrics.loops += 1;
+                metrics.startup += time;
             }
         });
         Ok(has_row)

@@ -136,11 +136,15 @@ impl Execution<'_> {
 
     /// Stores `values` in the registers (value slots) `columns`, one each. Surplus values stay in the iterator.
     pub fn assign(&mut self, columns: &[ColumnId], values: impl IntoIterator<Item = Value>) {
-        columns.iter().zip(values).for_each(|(column, value)| self.set(*column, value));
+        for (column, value) in columns.iter().zip(values) {
+            self.set(*column, value);
+        }
     }
 
     pub fn set_null(&mut self, columns: &[ColumnId]) {
-        columns.iter().for_each(|column| self.set(*column, Value::Null));
+        for column in columns {
+            self.set(*column, Value::Null);
+        }
     }
 
     /// Copies the current row of an Append or set operation input to the parent node's registers (value slots)
@@ -153,7 +157,9 @@ impl Execution<'_> {
 
     /// Appends a lossless encoding of the registers (value slots) `columns` to `bytes`.
     pub fn serialize(&self, columns: &[ColumnId], bytes: &mut Vec<u8>) {
-        self.values(columns).for_each(|value| eval::serialize(value, bytes));
+        for value in self.values(columns) {
+            eval::serialize(value, bytes);
+        }
     }
 
     /// Loads the registers (value slots) `columns` from bytes that [`Execution::serialize`] wrote.
@@ -165,17 +171,24 @@ impl Execution<'_> {
     /// do by `keys`.
     pub fn encode_key(&self, keys: &[SortKey], bytes: &mut Vec<u8>) -> SqlResult<()> {
         bytes.clear();
-        Ok(keys.iter().try_for_each(|key| key.order.encode(self.get(key.column), self.runtime, bytes))?)
+        for key in keys {
+            key.order.encode(self.get(key.column), self.runtime, bytes)?;
+        }
+        Ok(())
     }
 
     /// Like [`Execution::encode_key`], but the bytes tell only whether two rows have equal keys.
     pub fn encode_group(&self, keys: &[SortKey], bytes: &mut Vec<u8>) -> SqlResult<()> {
         bytes.clear();
-        Ok(keys.iter().try_for_each(|key| key.order.encode_for_equality(self.get(key.column), self.runtime, bytes))?)
+        for key in keys {
+            key.order.encode_for_equality(self.get(key.column), self.runtime, bytes)?;
+        }
+        Ok(())
     }
 
     /// Appends one part of a hash key to `bytes`. For NULL it appends nothing and returns `false`.
     pub fn encode_part(&mut self, part: &Scalar, order: &eval::SortOrder, bytes: &mut Vec<u8>) -> SqlResult<bool> {
+        // A plain column is encoded straight from its register, which saves a clone.
         let computed;
         let value = match eval::as_column(part.expr()) {
             Some(column) => self.get(column),
@@ -187,6 +200,7 @@ impl Execution<'_> {
         if matches!(value, Value::Null) {
             return Ok(false);
         }
+
         order.encode(value, self.runtime, bytes)?;
         Ok(true)
     }
@@ -217,7 +231,7 @@ impl Execution<'_> {
     /// Returns the error to report for a failed expression. If a subquery in it failed, that is the subquery's saved
     /// error, which has more details. Otherwise it is `error`.
     #[cold]
-    pub fn whole_error(&mut self, error: SqlError) -> SqlError {
+    pub fn subplan_error_or(&mut self, error: SqlError) -> SqlError {
         self.state.subplan_error.take().unwrap_or(error)
     }
 
@@ -237,8 +251,8 @@ impl Execution<'_> {
     /// Updates a node's EXPLAIN ANALYZE metrics, if they are being collected.
     #[inline]
     pub fn record(&mut self, node: &Node, change: impl FnOnce(&mut Instrumentation)) {
-        if let Some(measurements) = self.state.instrumentation.get_mut(node.id) {
-            change(measurements);
+        if let Some(metrics) = self.state.instrumentation.get_mut(node.id) {
+            change(metrics);
         }
     }
 }

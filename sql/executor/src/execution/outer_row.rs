@@ -50,12 +50,15 @@ impl OuterValueTracker {
     pub fn update(&mut self, root: &Node, columns: &[ColumnId], execution: &Execution) -> bool {
         self.current.clear();
         execution.serialize(columns, &mut self.current);
+
+        // A volatile result depends on which outer rows supplied the values, too.
         if !root.is_repeatable {
             let rows = execution.state.outer_rows.registers.iter().filter(|(column, _)| columns.contains(column));
             self.current.extend(rows.flat_map(|(_, row)| row.to_le_bytes()));
         }
-        let differs = self.last.as_ref() != Some(&self.current);
+
+        let has_changed = self.last.as_ref() != Some(&self.current);
         std::mem::swap(self.last.get_or_insert_default(), &mut self.current);
-        differs
+        has_changed
     }
 }

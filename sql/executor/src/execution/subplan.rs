@@ -25,10 +25,11 @@ pub(super) struct SubplanState {
 impl Execution<'_> {
     pub(super) fn evaluate_subplan(&mut self, id: SubplanId) -> SqlResult<Value> {
         let plan = self.plan;
-        let at = id.0 as usize;
-        let mut state = self.state.subplans[at].take().unwrap_or_default();
-        let value = state.evaluate(&plan.subplans[at], self)?;
-        self.state.subplans[at] = Some(state);
+        let index = id.0 as usize;
+        // The state is taken out while the subquery runs, because that borrows the whole execution.
+        let mut state = self.state.subplans[index].take().unwrap_or_default();
+        let value = state.evaluate(&plan.subplans[index], self)?;
+        self.state.subplans[index] = Some(state);
         Ok(value)
     }
 }
@@ -39,23 +40,30 @@ impl SubplanState {
             self.value = None;
             self.rows = None;
             self.keys = None;
-            self.input.rescan(match plan.kind {
+            let demand = match plan.kind {
                 SubplanKind::Exists => Demand::AtMost(1),
+                // A second row is read only to report that there is more than one.
                 SubplanKind::Scalar | SubplanKind::Row | SubplanKind::RowCompare(_) => Demand::AtMost(2),
                 _ => Demand::All,
-            });
+            };
+            self.input.rescan(demand);
         }
+
         if let Some(value) = &self.value {
             return Ok(value.clone());
         }
+
         let row = execution.number_outer_row();
         execution.for_outer_row(row, &plan.row_columns, |execution| self.compute(plan, execution))
     }
 
+    /// Runs the subquery as its kind requires, and caches the result if only the subquery's rows determine it.
     fn compute(&mut self, plan: &Subplan, execution: &mut Execution) -> SqlResult<Value> {
         let columns = &execution.plan.columns;
         let types = || plan.output.iter().map(|column| columns[column.index()].type_oid);
+
         let value = match &plan.kind {
+            // These kinds compare with a value of the outer row, so they keep their rows instead of a result.
             SubplanKind::Any(test) => return self.evaluate_any_all(plan, test, true, execution),
             SubplanKind::All(test) => return self.evaluate_any_all(plan, test, false, execution),
             SubplanKind::RowCompare(test) => return self.compare_row(plan, test, execution),
@@ -69,6 +77,7 @@ impl SubplanState {
                 eval::array_of(self.collect_array(plan, execution)?, types().next().unwrap_or_default())?
             }
         };
+
         Ok(self.value.insert(value).clone())
     }
 
@@ -76,21 +85,23 @@ impl SubplanState {
     /// there is memory for twice their size.
     fn collect_array(&mut self, plan: &Subplan, execution: &mut Execution) -> SqlResult<Vec<Value>> {
         const CHECK_INTERVAL_BYTES: usize = 1 << 20;
+
         let mut values = Vec::new();
         let mut bytes = 0;
-        let mut checked = 0;
+        let mut reserved_for_bytes = 0;
         while self.input.next(&plan.root, execution)? {
             let value = execution.get(plan.output[0]);
             bytes += size_of::<Value>() + eval::value_bytes(value);
-            if bytes >= checked + CHECK_INTERVAL_BYTES {
+            if bytes >= reserved_for_bytes + CHECK_INTERVAL_BYTES {
                 execution.runtime.host().reserve(2 * bytes)?;
-                checked = bytes;
+                reserved_for_bytes = bytes;
             }
             values.push(value.clone());
         }
         Ok(values)
     }
 
+    /// Returns `value_of` the subquery's only row, or NULL if it has none. Fails with 21000 for a second row.
     fn only_row(
         &mut self,
         plan: &Subplan,
@@ -100,8 +111,12 @@ impl SubplanState {
         if !self.input.next(&plan.root, execution)? {
             return Ok(Value::Null);
         }
+
         let value = value_of(execution);
-        if self.input.next(&plan.root, execution)? { Err(more_than_one_row()) } else { Ok(value) }
+        if self.input.next(&plan.root, execution)? {
+            return Err(more_than_one_row());
+        }
+        Ok(value)
     }
 
     /// Loads the row at `position` into the registers (value slots), running the subquery further if that row is not
@@ -109,10 +124,12 @@ impl SubplanState {
     fn load_row(&mut self, plan: &Subplan, position: &mut RecordCursor, execution: &mut Execution) -> SqlResult<bool> {
         let rows = self.rows.get_or_insert_with(|| RecordStore::new(&execution.state.spill));
         execution.tick()?;
+
         loop {
             if let Some(record) = rows.read(position)? {
                 return execution.deserialize(&plan.output, record).map(|()| true);
             }
+
             if !self.input.next(&plan.root, execution)? {
                 return Ok(false);
             }
@@ -137,19 +154,25 @@ impl SubplanState {
             match execution.eval(test)? {
                 Value::Bool(outcome) if outcome == decisive => return Ok(Value::Bool(decisive)),
                 Value::Bool(_) => {}
+                // A NULL makes the result unknown, unless a later row decides it.
                 _ => result = Value::Null,
             }
         }
         Ok(result)
     }
 
+    /// Evaluates `test` on the subquery's only row; NULL if it has none. Fails with 21000 for a second row.
     fn compare_row(&mut self, plan: &Subplan, test: &Scalar, execution: &mut Execution) -> SqlResult<Value> {
         let mut position = RecordCursor::default();
         if !self.load_row(plan, &mut position, execution)? {
             return Ok(Value::Null);
         }
+
         let result = execution.eval(test)?;
-        if self.load_row(plan, &mut position, execution)? { Err(more_than_one_row()) } else { Ok(result) }
+        if self.load_row(plan, &mut position, execution)? {
+            return Err(more_than_one_row());
+        }
+        Ok(result)
     }
 
     /// Evaluates a hashed IN: TRUE if a row is equal, NULL if a row is equal except for NULL fields, else FALSE.
@@ -157,20 +180,28 @@ impl SubplanState {
         let key = &mut self.record;
         let spill = &execution.state.spill;
         let (complete, partial) = self.keys.get_or_insert_with(|| (KeySet::new(spill), KeySet::new(spill)));
+
+        // Only the first probe finds rows here: it fills the sets.
         while self.input.next(&plan.root, execution)? {
-            if encode_fields(keys, |key| &key.inner, key, execution)? {
-                complete.insert(key)?
+            let is_complete = encode_fields(keys, |key| &key.inner, key, execution)?;
+            if is_complete {
+                complete.insert(key)?;
             } else {
-                partial.insert(key)?
-            };
+                partial.insert(key)?;
+            }
         }
+
+        // Nothing is IN an empty set, not even NULL.
         if complete.is_empty() && partial.is_empty() {
             return Ok(Value::Bool(false));
         }
+
         let is_complete = encode_fields(keys, |key| &key.outer, key, execution)?;
         if is_complete && complete.contains(key)? {
             return Ok(Value::Bool(true));
         }
+
+        // A NULL field could stand for any value, so a hash lookup cannot find these keys.
         let may_equal = |other: &[u8]| {
             fields(key).zip(fields(other)).all(|(left, right)| left.is_empty() || right.is_empty() || left == right)
         };
@@ -189,15 +220,18 @@ fn encode_fields(
     bytes.clear();
     let mut is_complete = true;
     for key in keys {
+        // Leave room for the length, which is known only afterwards.
         bytes.extend([0; 4]);
         let start = bytes.len();
         is_complete &= execution.encode_part(side(key), &key.order, bytes)?;
+
         let length = (bytes.len() - start) as u32;
         bytes[start - 4..start].copy_from_slice(&length.to_le_bytes());
     }
     Ok(is_complete)
 }
 
+/// Splits a key from [`encode_fields`] into its fields. An empty field is NULL.
 fn fields(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let (length, rest) = bytes.split_first_chunk()?;

@@ -77,15 +77,19 @@ impl CarriedKeys {
         let Some(session) = statement.session.take().filter(|_| !statement.unchecked_keys.is_empty()) else {
             return Ok(());
         };
+
         for (storage_id, (target, keys)) in std::mem::take(&mut statement.unchecked_keys) {
-            self.unchecked_keys.entry(storage_id).or_insert_with(|| (target, PendingKeys::default())).1.append(keys);
+            let (_, carried_keys) =
+                self.unchecked_keys.entry(storage_id).or_insert_with(|| (target, PendingKeys::default()));
+            carried_keys.append(keys);
         }
+
         let bytes = session.reader.main().write_bytes();
-        if bytes.abs_diff(self.first_statement.get_or_insert((session, bytes)).1) < Self::MAX_BYTES {
-            Ok(())
-        } else {
-            self.verify(backend)
+        let (_, bytes_at_first_statement) = self.first_statement.get_or_insert((session, bytes));
+        if bytes.abs_diff(*bytes_at_first_statement) < Self::MAX_BYTES {
+            return Ok(());
         }
+        self.verify(backend)
     }
 
     /// Runs the postponed checks: locks the unique keys of the inserted rows, and fails with 23505 if one is a
@@ -104,16 +108,22 @@ pub(crate) struct WriteSession {
 }
 
 impl WriteSession {
+    /// Checks `pending` for duplicates, or with `at_commit` leaves that to the commit where possible.
     async fn verify_unique_keys(&self, mut pending: KeysByTable, at_commit: bool) -> SqlResult<()> {
         let WriteSession { reader, constraints } = self;
         for (storage_id, (target, keys)) in &mut pending {
-            let conflict_check = match reader.is_unpublished(*storage_id) {
-                true => ConflictCheck::Read,
-                false if at_commit && !target.table.has_opaque_unique_keys() => ConflictCheck::AtCommit,
-                false => ConflictCheck::Locked(&constraints.locking),
+            let conflict_check = if reader.is_unpublished(*storage_id) {
+                // No other transaction can see this table, so its keys need no locks.
+                ConflictCheck::Read
+            } else if at_commit && !target.table.has_opaque_unique_keys() {
+                ConflictCheck::AtCommit
+            } else {
+                ConflictCheck::Locked(&constraints.locking)
             };
             keys.verify(target, reader.txn(*storage_id), conflict_check).await?;
         }
+
+        // A write buffer may be flushed to the stores only once its unique keys are verified.
         for storage_id in pending.keys() {
             recorder::make_room(reader.txn(*storage_id)).await.map_err(|error| spill_error(constraints, error))?;
         }
@@ -131,8 +141,12 @@ impl WriteSession {
 }
 
 impl Execution<'_> {
+    /// Returns the statement's context for writing rows, and creates it on first use.
     pub fn write_session(&mut self) -> SqlResult<Arc<WriteSession>> {
-        self.state.writes.session.clone().map_or_else(|| self.lock_tables(&[]), Ok)
+        match &self.state.writes.session {
+            Some(session) => Ok(Arc::clone(session)),
+            None => self.lock_tables(&[]),
+        }
     }
 
     /// Takes table locks, and returns a new context for writing rows. A new one is needed because the catalog may have
@@ -154,6 +168,7 @@ impl Execution<'_> {
         if self.state.writes.unchecked_keys.is_empty() {
             return Ok(());
         }
+
         let session = self.write_session()?;
         let pending = std::mem::take(&mut self.state.writes.unchecked_keys);
         self.wait(session.verify_unique_keys(pending, at_commit))
@@ -173,12 +188,13 @@ impl Execution<'_> {
     fn check_exclusions(&mut self, events: Vec<Event>) -> SqlResult<()> {
         let session = self.write_session()?;
         let settings = self.backend.settings();
-        let checked = self.backend.wait(session.integrity().check_exclusions(events, &settings, self.runtime))?;
+        let result = self.backend.wait(session.integrity().check_exclusions(events, &settings, self.runtime))?;
+
         // A duplicate key whose check was left to the commit takes precedence over this error.
-        if checked.as_ref().is_err_and(|error| error.sqlstate == SqlState::EXCLUSION_VIOLATION) {
+        if result.as_ref().is_err_and(|error| error.sqlstate == SqlState::EXCLUSION_VIOLATION) {
             self.verify_keys(false)?;
         }
-        checked
+        result
     }
 
     /// Runs the queued constraint checks, foreign key actions and AFTER triggers, including any that they queue in
@@ -187,11 +203,14 @@ impl Execution<'_> {
         if self.state.writes.queue.as_ref().is_none_or(|queue| queue.events.is_empty()) {
             return Ok(());
         }
+
         let backend = self.backend;
         let runtime = self.runtime;
         let settings = self.backend.settings();
+
         loop {
             self.tick()?;
+            // The session is fetched anew for each step, because locking tables replaces it.
             let session = self.write_session()?;
             let queue = self.trigger_queue();
             match backend.wait(session.integrity().advance(&mut queue.events, &settings))? {

@@ -21,6 +21,7 @@ pub(super) struct AppendState {
     inputs: Vec<Input>,
     /// The indexes of the inputs (branches) to read from next, as a stack.
     pending: Vec<usize>,
+    /// When merging: the next row of each branch that is not in `pending`, smallest key first.
     heads: BinaryHeap<Reverse<BranchHead>>,
 }
 
@@ -31,26 +32,32 @@ impl Operator for AppendState {
         self.inputs.resize_with(node.branches.len(), Input::default);
         self.pending = prune_branches(&node, execution)?;
         self.pending.reverse();
-        self.pending.iter().for_each(|branch| self.inputs[*branch].rescan(demand));
+        for branch in &self.pending {
+            self.inputs[*branch].rescan(demand);
+        }
         self.heads.clear();
         Ok(())
     }
 
     fn next(&mut self, node: NodeRef<Append>, execution: &mut Execution) -> SqlResult<bool> {
-        while let Some(&at) = self.pending.last() {
-            let branch = &node.branches[at];
-            if self.inputs[at].next(&branch.node, execution)? {
+        // A plain Append stays on a branch until it ends. A merge takes one row from each pending branch.
+        while let Some(&index) = self.pending.last() {
+            let branch = &node.branches[index];
+            if self.inputs[index].next(&branch.node, execution)? {
                 execution.copy_from(branch, node.columns.iter().copied());
                 if node.merge_keys.is_empty() {
                     return Ok(true);
                 }
-                let mut head = BranchHead { branch: at, ..BranchHead::default() };
+
+                let mut head = BranchHead { branch: index, ..BranchHead::default() };
                 execution.encode_key(&node.merge_keys, &mut head.key)?;
                 execution.serialize(&branch.node.output, &mut head.row);
                 self.heads.push(Reverse(head));
             }
             self.pending.pop();
         }
+
+        // Output the smallest head. Its branch must supply a new one in the next call.
         let Some(Reverse(head)) = self.heads.pop() else { return Ok(false) };
         let branch = &node.branches[head.branch];
         execution.deserialize(&branch.node.output, &head.row)?;
@@ -61,12 +68,13 @@ impl Operator for AppendState {
 
     fn prefetch(&mut self, node: NodeRef<Append>, execution: &mut Execution, demand: Demand) {
         self.inputs.resize_with(node.branches.len(), Input::default);
-        for at in prune_branches(&node, execution).unwrap_or_default() {
-            self.inputs[at].prefetch(&node.branches[at].node, execution, demand);
+        for index in prune_branches(&node, execution).unwrap_or_default() {
+            self.inputs[index].prefetch(&node.branches[index].node, execution, demand);
         }
     }
 }
 
+/// Returns the indexes of the branches that are left after run-time partition pruning.
 pub(super) fn prune_branches(node: &Append, execution: &mut Execution) -> SqlResult<Vec<usize>> {
     match &node.pruning {
         Some(pruning) => pruning.surviving(execution),

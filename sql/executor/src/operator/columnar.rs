@@ -19,6 +19,7 @@ pub(crate) struct ColumnarState {
     /// The query's execution on the columnar engine; `None` while the row-at-a-time fallback plan runs instead.
     run: Option<Box<dyn ColumnarRun>>,
     row_plan: Input,
+    /// Whether the engine has declined the query once. Rescans then go straight to the fallback plan.
     has_given_up: bool,
     /// The remaining rows of the current Arrow batch, not yet converted into `chunk`.
     remaining_batch: Option<RecordBatch>,
@@ -38,9 +39,11 @@ pub(crate) fn open(
     if execution.state.reader.needs_corrections() {
         return Ok(None);
     }
+
     let Ok(arguments) = scan.arguments.iter().map(|argument| execution.eval(argument)).collect() else {
         return execution.backend.check_interrupts().map(|()| None);
     };
+
     let reader = execution.state.reader.clone();
     let space = execution.state.spill.clone();
     // A transaction that has written rows keeps its normal priority, because others may be waiting for its locks.
@@ -48,6 +51,7 @@ pub(crate) fn open(
     let session_snapshot = Arc::new(pg::SessionSnapshot::clone(execution.runtime.session_snapshot));
     let distribution = execution.backend.distribution();
     let is_explained = !execution.state.instrumentation.is_empty();
+
     let input =
         ColumnarInput { arguments, reader, session_snapshot, space, yields, distribution, is_explained, export };
     execution.backend.wait(scan.plan.open(input))
@@ -60,13 +64,17 @@ impl Operator for ColumnarState {
         self.run = None;
         self.remaining_batch = None;
         self.chunk_rows = 0;
+
         if !self.has_given_up
             && let Some(mut run) = open(&node, execution, None)?
         {
             let has_started = execution.wait(run.start())?;
-            execution.record(node.header, |measured| measured.columnar = Some(run.explain()));
-            self.run = has_started.then_some(run);
+            execution.record(node.header, |metrics| metrics.columnar = Some(run.explain()));
+            if has_started {
+                self.run = Some(run);
+            }
         }
+
         self.has_given_up = self.run.is_none();
         self.row_plan.rescan(demand);
         Ok(())
@@ -74,15 +82,17 @@ impl Operator for ColumnarState {
 
     fn next(&mut self, node: NodeRef<ColumnarScan>, execution: &mut Execution) -> SqlResult<bool> {
         let Some(run) = &mut self.run else { return self.row_plan.next(&node.row_plan, execution) };
+
         while self.chunk_rows == 0 {
             if self.remaining_batch.is_none() {
                 self.remaining_batch = execution.wait(run.next_batch())?;
             }
             let Some(batch) = self.remaining_batch.take() else {
-                execution.record(node.header, |measured| measured.columnar = Some(run.explain()));
+                execution.record(node.header, |metrics| metrics.columnar = Some(run.explain()));
                 self.run = None;
                 return Ok(false);
             };
+
             let rows = batch.num_rows().min(CHUNK_ROWS);
             let columns = batch.columns().iter().zip(run.column_types());
             self.chunk = columns
@@ -91,6 +101,7 @@ impl Operator for ColumnarState {
             self.chunk_rows = rows;
             self.remaining_batch = (rows < batch.num_rows()).then(|| batch.slice(rows, batch.num_rows() - rows));
         }
+
         self.chunk_rows -= 1;
         execution.assign(&node.columns, self.chunk.iter_mut().filter_map(Iterator::next));
         Ok(true)

@@ -37,23 +37,33 @@ impl Operator for DistinctState {
         while self.input.next(&node.input, execution)? {
             execution.encode_group(&node.keys, &mut self.key)?;
             self.incomparable.check_current(&node.keys, execution)?;
+
             if node.is_sorted {
                 if starts_group(&mut self.last_key, &self.key) {
                     return Ok(true);
                 }
             } else if let Some(overflow) = &mut self.overflow {
+                // The table is full, but still filters out the keys that were already returned.
                 if self.known_keys.find(&self.key).is_none() {
                     overflow.push(&self.key, |row| execution.serialize(&node.header.output, row))?;
                 }
-            } else if self.known_keys.insert(&self.key).1 {
+            } else {
+                let (_, is_new) = self.known_keys.insert(&self.key);
+                if !is_new {
+                    continue;
+                }
+
                 let spill = &execution.state.spill;
-                if !self.reservation.get_or_insert_with(|| spill.reservation()).try_resize(self.known_keys.bytes()) {
+                let reservation = self.reservation.get_or_insert_with(|| spill.reservation());
+                if !reservation.try_resize(self.known_keys.bytes()) {
                     self.overflow = Some(Sorter::new(spill, None));
-                    execution.record(node.header, |measured| measured.has_spilled = true);
+                    execution.record(node.header, |metrics| metrics.has_spilled = true);
                 }
                 return Ok(true);
             }
         }
+
+        // The input has ended. The spilled rows come back sorted, so their duplicates are adjacent.
         let Some(overflow) = &mut self.overflow else { return Ok(false) };
         while let Some((key, row)) = overflow.read()? {
             execution.tick()?;

@@ -26,7 +26,7 @@ impl Operator for FilterState {
             if node.is_one_time || execution.passes(&node.conditions)? {
                 return Ok(true);
             }
-            execution.record(node.header, |measured| measured.removed_rows += 1);
+            execution.record(node.header, |metrics| metrics.removed_rows += 1);
         }
         Ok(false)
     }
@@ -36,6 +36,7 @@ impl Operator for FilterState {
     }
 }
 
+/// A one-time filter passes all rows or none, so it keeps a hard limit. Any other may need more rows than it returns.
 fn input_demand(node: &Filter, demand: Demand) -> Demand {
     if node.is_one_time { demand } else { demand.loose() }
 }

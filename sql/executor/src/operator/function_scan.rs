@@ -57,12 +57,13 @@ impl SetReturningCalls {
     /// Restarts the calls of ROWS FROM. As in PostgreSQL, a volatile call that reads no outer row runs only once, and
     /// its rows are replayed.
     fn restart<'a>(&mut self, calls: impl Iterator<Item = &'a SetCall>, execution: &mut Execution) -> SqlResult<()> {
-        let mut earlier = std::mem::take(&mut self.calls).into_iter();
+        let mut previous_calls = std::mem::take(&mut self.calls).into_iter();
         for call in calls {
-            let reads_row = |part: &Expr| matches!(part.kind, ExprKind::Var(_) | ExprKind::SubColumn(_)).then_some(());
-            let runs_once =
-                call.expr().find(0, &mut |part, _| reads_row(part)).is_none() && pg::is_volatile(call.expr());
-            let rows = match earlier.next() {
+            let is_column = |part: &Expr| matches!(part.kind, ExprKind::Var(_) | ExprKind::SubColumn(_));
+            let reads_outer_row = call.expr().find(0, &mut |part, _| is_column(part).then_some(())).is_some();
+            let runs_once = !reads_outer_row && pg::is_volatile(call.expr());
+
+            let rows = match previous_calls.next() {
                 Some((CallRows::Stored(store, _), _)) if runs_once => CallRows::Stored(store, RecordCursor::default()),
                 _ => CallRows::start(call, runs_once, &mut self.row, execution)?,
             };
@@ -112,6 +113,7 @@ impl CallRows {
         if !must_be_stored {
             return Ok(rows);
         }
+
         let mut store = Box::new(RowStore::new(&execution.state.spill));
         while rows.next(row, execution)? {
             store.push(row.iter())?;

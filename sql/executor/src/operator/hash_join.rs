@@ -56,25 +56,33 @@ impl Operator for HashJoinState {
     fn rescan(&mut self, node: NodeRef<HashJoin>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
         self.phase = Phase::Outer;
         self.outer.rescan(demand.loose());
+        // After a spill the table holds only the last chunk, so it cannot be reused.
         if self.partitions.take().is_some() {
-            (self.table, self.built_for) = Default::default();
+            self.table = JoinTable::default();
+            self.built_for = OuterValueTracker::default();
         }
+
         // As in PostgreSQL, fetch one outer row first if that is cheap: an empty outer side makes the build
         // unnecessary.
-        let looks_first =
-            !keeps_inner(&node) && (keeps_outer(&node) || node.outer.estimate.startup < node.inner.estimate.total);
-        self.has_first_row = looks_first && self.outer.next(&node.outer, execution)?;
-        if looks_first && !self.has_first_row {
+        let fetches_outer_first = !emits_unmatched_inner(&node)
+            && (emits_unmatched_outer(&node) || node.outer.estimate.startup < node.inner.estimate.total);
+        self.has_first_row = fetches_outer_first && self.outer.next(&node.outer, execution)?;
+        if fetches_outer_first && !self.has_first_row {
             return Ok(());
         }
+
+        // If the keys are plain inner columns, only the inner side determines the table. A key expression may read
+        // other outer columns, or be volatile.
         let is_plain =
             |key: &JoinKey| eval::as_column(key.inner.expr()).is_some_and(|column| node.inner.output.contains(&column));
         let source = if node.keys.iter().all(is_plain) { &node.inner } else { node.header };
         if self.built_for.update(source, &source.outer_columns, execution) {
             self.build(&node, execution)?;
-            execution.record(node.header, |measured| measured.has_spilled |= self.partitions.is_some());
-        } else if keeps_inner(&node) {
-            self.table.rows.iter_mut().for_each(|row| row.has_match = false);
+            execution.record(node.header, |metrics| metrics.has_spilled |= self.partitions.is_some());
+        } else if emits_unmatched_inner(&node) {
+            for row in &mut self.table.rows {
+                row.has_match = false;
+            }
         }
         Ok(())
     }
@@ -88,9 +96,10 @@ impl Operator for HashJoinState {
                     self.phase = Phase::Probe(self.table.rows[row].next);
                     self.table.load_row(row, &node.inner.output, execution);
                     if !execution.passes(&node.conditions)? {
-                        execution.record(node.header, |measured| measured.removed_rows += 1);
+                        execution.record(node.header, |metrics| metrics.removed_rows += 1);
                         continue;
                     }
+
                     self.has_match = true;
                     self.table.rows[row].has_match = true;
                     if stops_at_match(&node) {
@@ -102,14 +111,16 @@ impl Operator for HashJoinState {
                 }
                 Phase::Probe(None) => {
                     self.phase = Phase::Outer;
+
+                    // An outer row counts as unmatched only once it has probed every chunk of its partition.
                     let partition = self.partitions.as_mut().and_then(|partitions| partitions.last_mut());
                     let is_final = partition.is_none_or(|partition| partition.end_outer_row(self.has_match));
-                    if is_final && !self.has_match && keeps_outer(&node) {
+                    if is_final && !self.has_match && emits_unmatched_outer(&node) {
                         execution.set_null(&node.inner.output);
                         return Ok(true);
                     }
                 }
-                Phase::UnmatchedInner(row) if keeps_inner(&node) && row < self.table.rows.len() => {
+                Phase::UnmatchedInner(row) if emits_unmatched_inner(&node) && row < self.table.rows.len() => {
                     self.phase = Phase::UnmatchedInner(row + 1);
                     if !self.table.rows[row].has_match {
                         execution.set_null(&node.outer.output);
@@ -118,11 +129,10 @@ impl Operator for HashJoinState {
                     }
                 }
                 Phase::UnmatchedInner(_) => {
-                    if self.load_chunk(&node, execution)? {
-                        self.phase = Phase::Outer
-                    } else {
+                    if !self.load_chunk(&node, execution)? {
                         return Ok(false);
                     }
+                    self.phase = Phase::Outer;
                 }
             }
         }
@@ -134,6 +144,7 @@ impl Operator for HashJoinState {
 }
 
 impl HashJoinState {
+    /// Reads the inner side into the hash table, and spills the join if that does not fit.
     fn build(&mut self, node: &HashJoin, execution: &mut Execution) -> SqlResult<()> {
         self.table = JoinTable::default();
         self.inner.rescan(Demand::All);
@@ -150,7 +161,7 @@ impl HashJoinState {
     fn next_inner(&mut self, node: &HashJoin, execution: &mut Execution) -> SqlResult<bool> {
         while self.inner.next(&node.inner, execution)? {
             encode_key(node, |key| &key.inner, &mut self.key, execution)?;
-            if !self.key.is_empty() || keeps_inner(node) {
+            if !self.key.is_empty() || emits_unmatched_inner(node) {
                 return Ok(true);
             }
         }
@@ -159,10 +170,11 @@ impl HashJoinState {
 
     /// Spills the hash table and the rest of both inputs to partition files on disk.
     fn spill(&mut self, node: &HashJoin, execution: &mut Execution) -> SqlResult<()> {
-        let files = || (0..PARTITIONS).map(|_| RecordStore::on_disk(&execution.state.spill)).collect::<Vec<_>>();
-        let mut inner = files();
-        let mut outer = files();
+        let new_files = || (0..PARTITIONS).map(|_| RecordStore::on_disk(&execution.state.spill)).collect::<Vec<_>>();
+        let mut inner = new_files();
+        let mut outer = new_files();
         let mut record = Vec::new();
+
         let mut write = |files: &mut [RecordStore], key: &[u8], side: &[ColumnId], execution: &Execution| {
             let mut hasher = DefaultHasher::new();
             hasher.write(key);
@@ -171,18 +183,23 @@ impl HashJoinState {
             execution.serialize(side, &mut record);
             files[(hasher.finish() % PARTITIONS) as usize].push(&record)
         };
-        for (at, row) in self.table.rows.iter().enumerate() {
-            self.table.load_row(at, &node.inner.output, execution);
+
+        // The inner side: first the rows that are in the table, then those not read yet.
+        for (index, row) in self.table.rows.iter().enumerate() {
+            self.table.load_row(index, &node.inner.output, execution);
             write(&mut inner, self.table.keys.key(row.key), &node.inner.output, execution)?;
         }
+
         self.table = JoinTable::default();
         while self.next_inner(node, execution)? {
             write(&mut inner, &self.key, &node.inner.output, execution)?;
         }
+
         while std::mem::take(&mut self.has_first_row) || self.outer.next(&node.outer, execution)? {
             encode_key(node, |key| &key.outer, &mut self.key, execution)?;
             write(&mut outer, &self.key, &node.outer.output, execution)?;
         }
+
         self.partitions = Some(inner.into_iter().zip(outer).map(Partition::new).collect());
         self.load_chunk(node, execution).map(drop)
     }
@@ -192,9 +209,14 @@ impl HashJoinState {
     fn load_chunk(&mut self, node: &HashJoin, execution: &mut Execution) -> SqlResult<bool> {
         let Some(partitions) = &mut self.partitions else { return Ok(false) };
         self.table = JoinTable::default();
+        // The current partition is done once its last chunk has been joined.
         partitions.pop_if(|partition| partition.is_last_chunk);
         let Some(partition) = partitions.last_mut() else { return Ok(false) };
-        (partition.outer_position, partition.outer_row) = Default::default();
+
+        // Each chunk is probed by all outer rows of the partition.
+        partition.outer_position = RecordCursor::default();
+        partition.outer_row = 0;
+
         while let Some(record) = partition.inner.read(&mut partition.inner_position)? {
             let (key, row) = unpack(record)?;
             execution.tick()?;
@@ -207,35 +229,45 @@ impl HashJoinState {
         Ok(true)
     }
 
+    /// Loads the next outer row, from the current partition if the join has spilled. Returns the phase that follows.
     fn next_outer(&mut self, node: &HashJoin, execution: &mut Execution) -> SqlResult<Phase> {
         let end = Ok(Phase::UnmatchedInner(0));
-        if self.table.rows.is_empty() && !keeps_outer(node) {
+        if self.table.rows.is_empty() && !emits_unmatched_outer(node) {
             return end;
         }
+
         if let Some(partition) = self.partitions.as_mut().and_then(|partitions| partitions.last_mut()) {
             let Some(record) = partition.outer.read(&mut partition.outer_position)? else { return end };
             let (key, row) = unpack(record)?;
             execution.deserialize(&node.outer.output, row)?;
+
             self.has_match = partition.outer_matches.get(partition.outer_row) == Some(&true);
-            return Ok(Phase::Probe(self.table.first_row(key).filter(|_| !(self.has_match && stops_at_match(node)))));
+            // A semi or anti join is done with a row that has matched in an earlier chunk.
+            let is_done = self.has_match && stops_at_match(node);
+            return Ok(Phase::Probe(if is_done { None } else { self.table.first_row(key) }));
         }
+
         if !std::mem::take(&mut self.has_first_row) && !self.outer.next(&node.outer, execution)? {
             return end;
         }
+
         self.has_match = false;
         encode_key(node, |key| &key.outer, &mut self.key, execution)?;
         Ok(Phase::Probe(self.table.first_row(&self.key)))
     }
 }
 
-fn keeps_outer(node: &HashJoin) -> bool {
+/// Returns whether the join outputs the outer rows that have no match.
+fn emits_unmatched_outer(node: &HashJoin) -> bool {
     matches!(node.join_type, JoinType::Left | JoinType::Full | JoinType::Anti)
 }
 
-fn keeps_inner(node: &HashJoin) -> bool {
+/// Returns whether the join outputs the inner rows that have no match.
+fn emits_unmatched_inner(node: &HashJoin) -> bool {
     matches!(node.join_type, JoinType::Right | JoinType::Full)
 }
 
+/// Returns whether an outer row's first match decides its result.
 fn stops_at_match(node: &HashJoin) -> bool {
     matches!(node.join_type, JoinType::Semi | JoinType::Anti)
 }
@@ -248,6 +280,7 @@ fn encode_key(
     execution: &mut Execution,
 ) -> SqlResult<()> {
     bytes.clear();
+    // This byte keeps a valid key from being empty.
     bytes.push(1);
     for key in &node.keys {
         if !execution.encode_part(side(key), &key.order, bytes)? {
@@ -259,6 +292,7 @@ fn encode_key(
 }
 
 struct InnerRow {
+    /// The index of the row's key in `JoinTable::keys`.
     key: usize,
     /// The next row with the same key.
     next: Option<usize>,
@@ -284,13 +318,17 @@ impl JoinTable {
         let row = self.rows.len();
         let (key, is_new) = self.keys.insert(key);
         if is_new {
-            self.chains.push((row, row))
+            self.chains.push((row, row));
         } else {
-            self.rows[std::mem::replace(&mut self.chains[key].1, row)].next = Some(row)
+            let (_, last_row) = &mut self.chains[key];
+            self.rows[*last_row].next = Some(row);
+            *last_row = row;
         }
+
         self.rows.push(InnerRow { key, next: None, has_match: false });
         self.values.extend(execution.values(columns).cloned());
         self.row_bytes += execution.values(columns).map(eval::value_bytes).sum::<usize>();
+
         let bytes = self.keys.bytes()
             + self.row_bytes
             + self.rows.capacity() * size_of::<InnerRow>()
@@ -299,8 +337,12 @@ impl JoinTable {
         self.reservation.get_or_insert_with(|| execution.state.spill.reservation()).try_resize(bytes)
     }
 
+    /// Returns the index of the first row with `key`. An empty key stands for NULL, and matches nothing.
     fn first_row(&self, key: &[u8]) -> Option<usize> {
-        self.keys.find(key).filter(|_| !key.is_empty()).map(|key| self.chains[key].0)
+        if key.is_empty() {
+            return None;
+        }
+        self.keys.find(key).map(|key| self.chains[key].0)
     }
 
     fn load_row(&self, row: usize, columns: &[ColumnId], execution: &mut Execution) {
@@ -315,6 +357,7 @@ struct Partition {
     is_last_chunk: bool,
     outer: RecordStore,
     outer_position: RecordCursor,
+    /// The index of the current outer row in `outer`.
     outer_row: usize,
     /// For each outer row of the partition, whether it has matched in an earlier chunk of the inner rows.
     outer_matches: Vec<bool>,
@@ -322,8 +365,15 @@ struct Partition {
 
 impl Partition {
     fn new((inner, outer): (RecordStore, RecordStore)) -> Self {
-        let (inner_position, outer_position, outer_matches) = Default::default();
-        Partition { inner, inner_position, is_last_chunk: false, outer, outer_position, outer_row: 0, outer_matches }
+        Partition {
+            inner,
+            inner_position: RecordCursor::default(),
+            is_last_chunk: false,
+            outer,
+            outer_position: RecordCursor::default(),
+            outer_row: 0,
+            outer_matches: Vec::new(),
+        }
     }
 
     /// Records whether the current outer row has matched, and advances to the next. Returns `true` if the hash table

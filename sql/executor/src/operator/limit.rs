@@ -28,6 +28,7 @@ impl Operator for LimitState {
     }
 
     fn next(&mut self, node: NodeRef<Limit>, execution: &mut Execution) -> SqlResult<bool> {
+        // Past the limit, only WITH TIES returns more rows: those with the last row's key.
         if self.to_yield == Some(0) {
             if self.last_key.is_none() || !self.input.next(&node.input, execution)? {
                 return Ok(false);
@@ -35,11 +36,14 @@ impl Operator for LimitState {
             execution.encode_group(&node.ties, &mut self.key)?;
             return Ok(self.last_key.as_ref() == Some(&self.key));
         }
+
+        // Skip the OFFSET, the first time, and read one more row to return.
         for _ in 0..=std::mem::take(&mut self.to_skip) {
             if !self.input.next(&node.input, execution)? {
                 return Ok(false);
             }
         }
+
         self.to_yield = self.to_yield.map(|rows| rows - 1);
         if self.to_yield == Some(0) && !node.ties.is_empty() {
             execution.encode_group(&node.ties, self.last_key.insert(Vec::new()))?;
@@ -48,6 +52,7 @@ impl Operator for LimitState {
     }
 
     fn prefetch(&mut self, node: NodeRef<Limit>, execution: &mut Execution, demand: Demand) {
+        // A prefetch must have no side effects, so it evaluates only constants and parameters.
         let is_plain = |bound: &Scalar| matches!(bound.expr().kind, ExprKind::Const(_) | ExprKind::Param(_));
         if node.offset.iter().chain(&node.count).all(is_plain)
             && let Ok(bounds) = evaluate_offset_limit(&node, execution)
@@ -59,17 +64,21 @@ impl Operator for LimitState {
 
 /// Evaluates OFFSET and LIMIT. Fails with 2201X for a negative OFFSET, and 2201W for a negative LIMIT.
 pub(super) fn evaluate_offset_limit(node: &Limit, execution: &mut Execution) -> SqlResult<(u64, Option<u64>)> {
-    let mut value = |bound: &Option<Scalar>, clause: &str, code: &'static str| -> SqlResult<Option<u64>> {
+    let mut evaluate = |bound: &Option<Scalar>, clause: &str, code: &'static str| -> SqlResult<Option<u64>> {
         let Some(bound) = bound else { return Ok(None) };
         let rows = execution.eval(bound)?.as_i64().map(u64::try_from).transpose();
         rows.map_err(|_| SqlError::new(SqlState(code), format!("{clause} must not be negative")))
     };
-    Ok((value(&node.offset, "OFFSET", "2201X")?.unwrap_or(0), value(&node.count, "LIMIT", "2201W")?))
+
+    let offset = evaluate(&node.offset, "OFFSET", "2201X")?.unwrap_or(0);
+    let count = evaluate(&node.count, "LIMIT", "2201W")?;
+    Ok((offset, count))
 }
 
 pub(super) fn input_demand(node: &Limit, (offset, count): (u64, Option<u64>), demand: Demand) -> Demand {
     match count {
         Some(count) if node.ties.is_empty() => Demand::AtMost(offset + count),
+        // WITH TIES reads at least one more row, to see whether it ties.
         Some(count) => Demand::About(offset + count + 1),
         None => demand.rows().map_or(Demand::All, |rows| Demand::About(rows.saturating_add(offset))),
     }

@@ -51,18 +51,22 @@ impl Operator for LockRowsState {
     fn rescan(&mut self, node: NodeRef<LockRows>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
         self.lock_results.clear();
         self.batch_size = BATCH_ROWS;
+        // A lock outlasts the statement, so batches cover only rows that are certain to be read.
         self.rows_wanted = match demand {
             Demand::All if node.is_batched => u64::MAX,
             Demand::AtMost(rows) if node.is_batched => rows,
             _ => 0,
         };
+
         self.spare_rows = 0;
         if node.read_ahead == LockReadAhead::Always
             && let Some(table) = node.tables.first().and_then(|table| table.members.values().next())
         {
             self.begin_read_ahead(execution.state.reader.main(), &table.rows().start);
         }
-        self.rows.rescan(demand.rows().map_or(Demand::All, |rows| Demand::About(rows + self.spare_rows as u64)));
+
+        let input_demand = demand.rows().map_or(Demand::All, |rows| Demand::About(rows + self.spare_rows as u64));
+        self.rows.rescan(input_demand);
         Ok(())
     }
 
@@ -74,6 +78,7 @@ impl Operator for LockRowsState {
             } else if self.lock_results.is_empty() && self.rows_wanted > 1 {
                 self.lock_batch(&node, &session, execution)?;
             }
+
             if !self.rows.next(&node.input, execution)? {
                 return Ok(false);
             }
@@ -81,6 +86,8 @@ impl Operator for LockRowsState {
                 self.rows_wanted = self.rows_wanted.saturating_sub(1);
                 return Ok(true);
             }
+
+            // The row was skipped. Others probably will be too, so spare rows now pay off.
             if self.spare_rows == 0
                 && node.read_ahead != LockReadAhead::Never
                 && let [table] = &node.tables[..]
@@ -100,13 +107,18 @@ impl LockRowsState {
         }
     }
 
+    /// For SKIP LOCKED: buffers the wanted and the spare rows, and locks the first `rows_wanted` that are free.
     fn lock_first_free(&mut self, node: &LockRows, session: &WriteSession, execution: &mut Execution) -> SqlResult<()> {
-        let ([table], limit) = (&node.tables[..], self.rows_wanted as usize) else { return Ok(()) };
+        let [table] = &node.tables[..] else { return Ok(()) };
+        let limit = self.rows_wanted as usize;
         self.rows.fill(&node.input, execution, BATCH_ROWS.min(limit + self.spare_rows));
         self.rows.check_interruption()?;
+
         let keys = Vec::from_iter((0..self.rows.len()).map_while(|row| self.batch_key(node, table, row, session)));
         let rows =
             execution.wait(session.reader.main().lock_first_free(&keys, limit, &lock_request(table, session)))?;
+
+        // The request went through all buffered rows, so the next one needs more spare rows.
         if rows.len() == self.rows.len() {
             self.spare_rows = BATCH_ROWS.min(2 * self.spare_rows);
         }
@@ -122,23 +134,28 @@ impl LockRowsState {
         (!is_dead(&key) && std::ptr::eq(txn, session.reader.main())).then_some(key)
     }
 
+    /// Buffers the next rows, locks as many as it can in one request without waiting, and fills `lock_results`.
     fn lock_batch(&mut self, node: &LockRows, session: &WriteSession, execution: &mut Execution) -> SqlResult<()> {
         let count = self.rows_wanted.min(self.batch_size as u64) as usize;
         self.rows.fill(&node.input, execution, count);
+
         let txn = session.reader.main();
         let mut requests = Vec::new();
-        let mut places = Vec::new();
-        let parts = self.rows.len().min(count) * node.tables.len();
-        for (place, table) in (0..parts).zip(node.tables.iter().cycle()) {
-            if let Some(key) = self.batch_key(node, table, place / node.tables.len(), session) {
+        let mut result_indexes = Vec::new();
+        let result_count = self.rows.len().min(count) * node.tables.len();
+        for (result_index, table) in (0..result_count).zip(node.tables.iter().cycle()) {
+            if let Some(key) = self.batch_key(node, table, result_index / node.tables.len(), session) {
                 requests.push((key, lock_mode(table)));
-                places.push(place);
+                result_indexes.push(result_index);
             }
         }
-        self.lock_results.resize(parts, None);
+
+        self.lock_results.resize(result_count, None);
+        // A single lock gains nothing from a batch, and is left to `lock_current`.
         if requests.len() < 2 {
             return Ok(());
         }
+
         let rows = match &node.tables[..] {
             [only] if only.wait == WaitPolicy::Skip => {
                 let keys: Vec<Bytes> = requests.into_iter().map(|(key, _)| key).collect();
@@ -146,28 +163,33 @@ impl LockRowsState {
             }
             _ => execution.wait(session.constraints.locking.lock_free_prefix(txn, &requests, false))?,
         };
+
         // The batch ends with the first row that could not be locked.
-        let row_count = places.get(rows.len()).map_or(count, |blocked| blocked / node.tables.len() + 1);
+        let row_count = result_indexes.get(rows.len()).map_or(count, |blocked| blocked / node.tables.len() + 1);
         self.lock_results.truncate(row_count * node.tables.len());
         self.batch_size = BATCH_ROWS.min(2 * row_count);
-        places.into_iter().zip(rows).for_each(|(place, row)| self.lock_results[place] = Some(row));
+        for (result_index, row) in result_indexes.into_iter().zip(rows) {
+            self.lock_results[result_index] = Some(row);
+        }
         Ok(())
     }
 
     /// Locks the table rows that the current joined row was built from. Returns `false` if the joined row must be
     /// skipped.
     fn lock_current(&mut self, node: &LockRows, session: &WriteSession, execution: &mut Execution) -> SqlResult<bool> {
-        let mut answers = self.lock_results.drain(..node.tables.len().min(self.lock_results.len()));
+        let mut batch_results = self.lock_results.drain(..node.tables.len().min(self.lock_results.len()));
         let mut has_changed = false;
         for table in &node.tables {
-            let answer = answers.next().flatten();
+            let batch_result = batch_results.next().flatten();
             let Some((oid, key)) = row_address(execution.get(table.row.table_oid), execution.get(table.row.key)) else {
+                // The table is on the NULL side of an outer join, so there is no row to lock.
                 continue;
             };
             let member = table
                 .members
                 .get(&oid)
                 .ok_or_else(|| SqlError::internal("a locked row is in no table of its statement"))?;
+
             if session.reader.is_unpublished(member.storage_id) {
                 // Such a table needs no locks. But other statements may run between the rows of a cursor.
                 if self.rows_wanted == 0
@@ -177,11 +199,13 @@ impl LockRowsState {
                 }
                 continue;
             }
+
             if is_dead(&key) {
                 return Err(concurrent_change());
             }
+
             let lock = lock_request(table, session);
-            let version = execution.wait(lock_row(session, member, &key, &lock, answer, &mut self.has_waited))?;
+            let version = execution.wait(lock_row(session, member, &key, &lock, batch_result, &mut self.has_waited))?;
             match version {
                 RowVersion::Unchanged => {}
                 RowVersion::Absent | RowVersion::SelfModified(_) => return Ok(false),
@@ -191,37 +215,42 @@ impl LockRowsState {
                 }
             }
         }
+
+        // As in PostgreSQL's EvalPlanQual, the newer versions must still pass the query's conditions.
         Ok(!has_changed || recheck(&node.recheck, &node.input, execution)?)
     }
 }
 
-/// Locks one row, and returns whether it has been updated or deleted since the snapshot. `answer` is the row's result
-/// from a batched lock request, if there was one; no new request is then needed to lock it.
+/// Locks one row, and returns whether it has been updated or deleted since the snapshot. `batch_result` is the row's
+/// result from a batched lock request, if there was one; no new request is then needed to lock it.
 async fn lock_row(
     session: &WriteSession,
     table: &catalog::Table,
     key: &Bytes,
     lock: &RowLock,
-    mut answer: Option<LockedRow>,
+    mut batch_result: Option<LockedRow>,
     has_waited: &mut bool,
 ) -> SqlResult<RowVersion> {
     let txn = session.reader.txn(table.storage_id);
     let locking = &session.constraints.locking;
     let keys = std::slice::from_ref(key);
-    if answer.is_none()
+    // FOR KEY SHARE first tries without waiting, to learn whether it has to wait; see `has_waited`.
+    if batch_result.is_none()
         && lock.mode == RowLockMode::KeyShare
         && lock.on_locked != OnLocked::Skip
         && !locking.isolation.keeps_snapshot()
     {
-        answer =
+        batch_result =
             txn.lock_rows(keys, &locking.request(lock.mode, OnLocked::Skip)).await?.pop().filter(|row| !row.skipped);
-        *has_waited |= answer.is_none();
+        *has_waited |= batch_result.is_none();
     }
-    let mut row = match answer {
+
+    let mut row = match batch_result {
         Some(row) => row,
         None => txn.lock_rows(keys, lock).await.map_err(|error| lock_error(table, error))?.pop().unwrap_or_default(),
     };
     row.own_change = txn.own_change(key).unwrap_or(row.own_change);
+
     if *has_waited && known_version(txn.read_ts().await?, &row).is_none() {
         locking.newer_version(txn, table, key, row, lock).await
     } else {
@@ -235,9 +264,11 @@ async fn has_changed_since(txn: &Txn, key: &Bytes) -> SqlResult<bool> {
     if txn.has_spilled() || txn.own(key).is_some() {
         return Ok(txn.own_change(key).is_some_and(|change| change != OwnChange::None));
     }
+
     let now = txn.at_fresh_snapshot();
     let range = KeyRange::new(key.clone(), prefix_end(key));
     let mut changes = now.changed_since(txn, range).await?;
+
     while let Some(page) = changes.next_page().await? {
         if !page.rows.is_empty() {
             return Ok(true);

@@ -32,12 +32,15 @@ impl Operator for MaterializeState {
         if let Some(record) = rows.read(&mut self.position)? {
             return execution.deserialize(&node.input.output, record).map(|()| true);
         }
+
         if !self.input.next(&node.input, execution)? {
             return Ok(false);
         }
+
         self.record.clear();
         execution.serialize(&node.input.output, &mut self.record);
         rows.push(&self.record)?;
+        // The row is in the registers already. Reading it back only moves `position` past it.
         Ok(rows.read(&mut self.position)?.is_some())
     }
 }

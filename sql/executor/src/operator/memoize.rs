@@ -50,8 +50,10 @@ impl Operator for MemoizeState {
 
     fn rescan(&mut self, node: NodeRef<Memoize>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
         self.demand = demand;
-        self.mode =
-            self.look_up(&node, execution, demand).map_or(CacheMode::Record(self.cache.row_count), CacheMode::Replay);
+        self.mode = match self.look_up(&node, execution, demand) {
+            Some(rows) => CacheMode::Replay(rows),
+            None => CacheMode::Record(self.cache.row_count),
+        };
         self.input.rescan(demand);
         Ok(())
     }
@@ -64,23 +66,28 @@ impl Operator for MemoizeState {
             execution.assign(columns, cache.values[row * columns.len()..].iter().cloned());
             return Ok(true);
         }
+
         let has_row = self.input.next(&node.input, execution)?;
-        let CacheMode::Record(first) = self.mode else { return Ok(has_row) };
+        let CacheMode::Record(first_row) = self.mode else { return Ok(has_row) };
         if has_row {
             cache.values.extend(execution.values(columns).cloned());
             cache.value_bytes += execution.values(columns).map(value_bytes).sum::<usize>();
             cache.row_count += 1;
         }
-        if !has_row || self.demand == Demand::AtMost((cache.row_count - first) as u64) {
+
+        // The entry is added only when it is complete: at the input's end, or at the consumer's limit.
+        if !has_row || self.demand == Demand::AtMost((cache.row_count - first_row) as u64) {
             cache.keys.insert(&self.key);
-            cache.entries.push(first..cache.row_count);
+            cache.entries.push(first_row..cache.row_count);
             self.mode = CacheMode::Bypass;
         }
+
         let bytes = cache.keys.bytes()
             + cache.value_bytes
             + cache.values.capacity() * size_of::<Value>()
             + cache.entries.capacity() * size_of::<Range<usize>>();
-        if !cache.reservation.get_or_insert_with(|| execution.state.spill.reservation()).try_resize(bytes) {
+        let reservation = cache.reservation.get_or_insert_with(|| execution.state.spill.reservation());
+        if !reservation.try_resize(bytes) {
             self.cache = Cache::default();
             self.mode = CacheMode::Bypass;
         }

@@ -40,10 +40,12 @@ impl Operator for NestedLoopState {
     fn rescan(&mut self, node: NodeRef<NestedLoop>, _: &mut Execution, demand: Demand) -> SqlResult<()> {
         self.outer.rescan(demand.loose());
         self.inner_demand = match node.join_type {
+            // One match decides a semi or anti join. With conditions, finding it may take more inner rows.
             JoinType::Semi | JoinType::Anti if node.conditions.is_empty() => Demand::AtMost(1),
             JoinType::Semi | JoinType::Anti => Demand::About(1),
             _ => demand.loose(),
         };
+
         self.batch.clear();
         self.has_match = None;
         self.batch_rows = 0;
@@ -62,18 +64,25 @@ impl Operator for NestedLoopState {
                 self.inner.rescan(self.inner_demand);
                 self.has_match = Some(false);
             }
+
             if !self.next_inner(&node, execution)? {
-                if self.has_match.take() == Some(false) && matches!(node.join_type, JoinType::Left | JoinType::Anti) {
+                let is_unmatched = self.has_match.take() == Some(false);
+                if is_unmatched && matches!(node.join_type, JoinType::Left | JoinType::Anti) {
                     execution.set_null(&node.inner.output);
                     return Ok(true);
                 }
-            } else if execution.passes(&node.conditions)? {
-                self.has_match = (!matches!(node.join_type, JoinType::Semi | JoinType::Anti)).then_some(true);
-                if node.join_type != JoinType::Anti {
-                    return Ok(true);
-                }
-            } else {
-                execution.record(node.header, |measured| measured.removed_rows += 1);
+                continue;
+            }
+            if !execution.passes(&node.conditions)? {
+                execution.record(node.header, |metrics| metrics.removed_rows += 1);
+                continue;
+            }
+
+            // A semi or anti join is done with the outer row at its first match.
+            let stops_at_match = matches!(node.join_type, JoinType::Semi | JoinType::Anti);
+            self.has_match = if stops_at_match { None } else { Some(true) };
+            if node.join_type != JoinType::Anti {
+                return Ok(true);
             }
         }
     }
@@ -84,26 +93,31 @@ impl Operator for NestedLoopState {
 }
 
 impl NestedLoopState {
+    /// Reads the next inner row. A volatile inner side runs under the number of the current outer row.
     fn next_inner(&mut self, node: &NestedLoop, execution: &mut Execution) -> SqlResult<bool> {
         let columns: &[_] = if node.inner.is_repeatable { &[] } else { &node.outer.output };
         execution.for_outer_row(self.outer_row, columns, |execution| self.inner.next(&node.inner, execution))
     }
 
+    /// Loads the next outer row: in a lookup join from the batch, which is refilled when it is empty.
     fn next_outer(&mut self, node: &NestedLoop, execution: &mut Execution) -> SqlResult<bool> {
         if !node.is_batched {
             return self.outer.next(&node.outer, execution);
         }
+
         if self.batch_rows == 0 && self.outer_error.is_none() {
             self.outer_error = self.read_batch(node, execution).err();
         }
         if self.batch_rows == 0 {
             return self.outer_error.take().map_or(Ok(false), Err);
         }
+
         self.batch_rows -= 1;
         execution.assign(&node.outer.output, self.batch.drain(..node.outer.output.len()));
         Ok(true)
     }
 
+    /// Reads outer rows into `batch`, and announces to the inner side a rescan for each.
     fn read_batch(&mut self, node: &NestedLoop, execution: &mut Execution) -> SqlResult<()> {
         let mut bytes = 0;
         while self.batch_rows < self.next_batch_rows
@@ -115,6 +129,7 @@ impl NestedLoopState {
             self.batch_rows += 1;
             self.inner.prefetch(&node.inner, execution, self.inner_demand);
         }
+
         self.next_batch_rows = MAX_BATCH_ROWS.min(self.next_batch_rows * 2);
         Ok(())
     }

@@ -20,8 +20,12 @@ pub(super) fn compute_batch_row<'a>(
     execution: &mut Execution,
 ) -> SqlResult<()> {
     execution.backend.expect_nextval_calls(1 + later_rows);
-    let result =
-        columns.try_for_each(|(column, scalar)| execution.eval(scalar).map(|value| execution.set(*column, value)));
+    let result: SqlResult<()> = columns.try_for_each(|(column, scalar)| {
+        let value = execution.eval(scalar)?;
+        execution.set(*column, value);
+        Ok(())
+    });
+    // The count is withdrawn after an error too.
     execution.backend.expect_nextval_calls(0);
     result
 }
@@ -47,6 +51,7 @@ impl Operator for ProjectState {
             let columns = node.columns.iter().map(|(column, scalar)| (column, scalar));
             return compute_batch_row(columns, batch.len(), execution).map(|()| true);
         }
+
         if !self.input.next(&node.input, execution)? {
             return Ok(false);
         }

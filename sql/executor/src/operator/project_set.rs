@@ -24,13 +24,17 @@ impl Operator for ProjectSetState {
     }
 
     fn next(&mut self, node: NodeRef<ProjectSet>, execution: &mut Execution) -> SqlResult<bool> {
-        while !(self.calls.is_running() && self.compute_next_row(&node, execution)?) {
+        loop {
+            if self.calls.is_running() && self.compute_next_row(&node, execution)? {
+                return Ok(true);
+            }
+
+            // All calls have ended for this input row, so they start again for the next.
             if !self.input.next(&node.input, execution)? {
                 return Ok(false);
             }
             self.calls.start(node.calls.iter().map(|(_, call)| call), execution)?;
         }
-        Ok(true)
     }
 
     fn prefetch(&mut self, node: NodeRef<ProjectSet>, execution: &mut Execution, demand: Demand) {

@@ -43,23 +43,30 @@ impl Operator for RecursiveUnionState {
                 (&mut self.initial, &node.initial)
             };
             if !input.next(&branch.node, execution)? {
+                // The iteration has ended. Its rows become the next work table; without any, the recursion ends.
                 execution.state.work_tables.retain(|(name, _)| *name != node.work_table);
                 let Some(rows) = self.new_rows.take() else { return Ok(false) };
                 execution.state.work_tables.push((node.work_table, rows));
+
                 self.is_recursing = true;
-                self.iteration = self.iteration + 1;
+                self.iteration += 1;
+                // The pseudo-column changes, so that results cached for the previous work table are computed again.
                 execution.set(node.work_table, Value::Int8(self.iteration));
                 self.recursive.rescan(Demand::All);
                 continue;
             }
+
             execution.copy_from(branch, node.columns.iter().copied());
             let spill = &execution.state.spill;
             if let Some(keys) = &node.distinct {
                 execution.encode_group(keys, &mut self.record)?;
-                if !self.distinct_rows.get_or_insert_with(|| KeySet::new(spill)).insert(&self.record)? {
+                let distinct_rows = self.distinct_rows.get_or_insert_with(|| KeySet::new(spill));
+                let is_new = distinct_rows.insert(&self.record)?;
+                if !is_new {
                     continue;
                 }
             }
+
             self.record.clear();
             execution.serialize(&node.columns, &mut self.record);
             self.new_rows.get_or_insert_with(|| RecordStore::new(spill)).push(&self.record)?;

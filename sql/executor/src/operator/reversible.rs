@@ -9,7 +9,7 @@
 use std::{cmp::Ordering, mem};
 
 use catalog::error::{SqlError, SqlResult, SqlState};
-use pg::tree::{ExprKind, is_volatile};
+use pg::tree::{Expr, ExprKind, is_volatile};
 use planner::plan::{Append, ColumnId, Limit, Node, NodeKind, Scalar, Values};
 use table::spill::{RecordStore, SpillSpace};
 
@@ -101,7 +101,9 @@ impl ReversibleNode {
             Self::Stored(rows) => rows.step(direction, demand, execution),
             Self::Values { values, position } => {
                 *position = position_after_step(*position, direction, values.rows.len());
-                let Some(row) = position.checked_sub(1).and_then(|at| values.rows.get(at)) else { return Ok(false) };
+                let Some(row) = position.checked_sub(1).and_then(|index| values.rows.get(index)) else {
+                    return Ok(false);
+                };
                 for (column, scalar) in values.columns.iter().zip(row) {
                     let value = execution.eval(scalar)?;
                     execution.set(*column, value);
@@ -168,7 +170,9 @@ impl ReversibleNode {
             }
             Self::Append(append) => {
                 append.current = 0;
-                append.inputs.iter_mut().for_each(Self::rewind);
+                for input in &mut append.inputs {
+                    input.rewind();
+                }
             }
         }
     }
@@ -184,20 +188,20 @@ fn position_after_step(position: usize, direction: Direction, count: usize) -> u
 
 /// Takes the conditions out of a scan from the first one that may be volatile. The scan then outputs all its columns.
 fn split_volatile_filter(mut node: Node) -> (Node, Vec<Scalar>) {
+    let is_subquery = |part: &Expr| matches!(part.kind, ExprKind::SubColumn(_));
     let may_be_volatile = |condition: &Scalar| {
-        is_volatile(condition.expr())
-            || condition
-                .expr()
-                .find(0, &mut |part, _| matches!(part.kind, ExprKind::SubColumn(_)).then_some(()))
-                .is_some()
+        let expr = condition.expr();
+        is_volatile(expr) || expr.find(0, &mut |part, _| is_subquery(part).then_some(())).is_some()
     };
     let (filter, columns) = match &mut *node.kind {
         NodeKind::Scan(scan) => (&mut scan.filter, Vec::from_iter(scan.columns.iter().map(|column| column.0))),
         NodeKind::SystemScan(scan) => (&mut scan.filter, Vec::from_iter(scan.columns.iter().map(|column| column.0))),
         _ => return (node, Vec::new()),
     };
-    let first = filter.iter().position(may_be_volatile).unwrap_or(filter.len());
-    let conditions = filter.split_off(first);
+
+    let first_volatile = filter.iter().position(may_be_volatile).unwrap_or(filter.len());
+    let conditions = filter.split_off(first_volatile);
+
     node.output.retain(|column| !columns.contains(column));
     node.output.extend(columns);
     (node, conditions)
@@ -240,9 +244,12 @@ impl MaterializedNode {
         if self.position > count {
             return self.read_new_row(demand, execution);
         }
+
         let Some(index) = self.position.checked_sub(self.discarded_rows + 1) else {
+            // The position is before the stored rows: before the first row of all, or on a discarded one.
             return if self.discarded_rows == 0 { Ok(false) } else { Err(forward_only()) };
         };
+
         let record = match index.checked_sub(self.older_rows.len()) {
             Some(index) => self.newer_rows.get(index)?,
             None => self.older_rows.get(index)?,
@@ -251,6 +258,7 @@ impl MaterializedNode {
         execution.deserialize(&self.node.output, record).map(|()| true)
     }
 
+    /// Reads one more row from the node, and stores it.
     fn read_new_row(&mut self, demand: Demand, execution: &mut Execution) -> SqlResult<bool> {
         let input = self.input.get_or_insert_with(|| {
             let mut input = Input::default();
@@ -260,12 +268,15 @@ impl MaterializedNode {
         if !input.next(&self.node, execution)? {
             return Ok(false);
         }
-        if self.kept_bytes.is_some_and(|most| self.newer_bytes > most) {
-            self.discarded_rows = self.discarded_rows + self.older_rows.len();
+
+        // Rows are discarded a whole store at a time, so at least `kept_bytes` of them always remain.
+        if self.kept_bytes.is_some_and(|kept_bytes| self.newer_bytes > kept_bytes) {
+            self.discarded_rows += self.older_rows.len();
             self.newer_bytes = 0;
             self.older_rows.clear();
             mem::swap(&mut self.older_rows, &mut self.newer_rows);
         }
+
         self.record.clear();
         execution.serialize(&self.node.output, &mut self.record);
         self.newer_bytes += size_of::<usize>() + self.record.len();
@@ -299,9 +310,15 @@ pub(crate) struct ReversibleLimit {
 impl ReversibleLimit {
     fn new(node: &Limit, input: ReversibleNode) -> Self {
         let has_volatile_bounds = node.offset.iter().chain(&node.count).any(|bound| is_volatile(bound.expr()));
-        let node = node.clone();
-        let last_key = Vec::new();
-        ReversibleLimit { node, input, has_volatile_bounds, bounds: None, position: 0, edge: None, last_key }
+        ReversibleLimit {
+            node: node.clone(),
+            input,
+            has_volatile_bounds,
+            bounds: None,
+            position: 0,
+            edge: None,
+            last_key: Vec::new(),
+        }
     }
 
     fn step(&mut self, direction: Direction, demand: Demand, execution: &mut Execution) -> SqlResult<bool> {
@@ -311,13 +328,18 @@ impl ReversibleLimit {
         };
         let demand = limit::input_demand(&self.node, bounds, demand);
         let demand = if self.has_volatile_bounds { demand.loose() } else { demand };
-        if self.position == 0 && (direction == Direction::Backward || bounds.1 == Some(0)) {
+
+        // There is no row before the first, under LIMIT 0, or further beyond an edge.
+        let (_, count) = bounds;
+        if self.position == 0 && (direction == Direction::Backward || count == Some(0)) {
             return Ok(false);
         }
         if self.edge.as_ref().is_some_and(|edge| edge.direction == direction) {
             return Ok(false);
         }
+
         match (self.edge.take(), direction) {
+            // A step back from an edge returns the row that was returned last.
             (Some(LimitEdge { row: Some(row), .. }), _) => {
                 execution.deserialize(&self.node.input.output, &row).map(|()| true)
             }
@@ -331,6 +353,7 @@ impl ReversibleLimit {
         }
     }
 
+    /// Moves to the next row within the limit. The first step also skips the OFFSET.
     fn step_forward(
         &mut self,
         (offset, count): (u64, Option<u64>),
@@ -341,23 +364,32 @@ impl ReversibleLimit {
         if !has_ties && count == Some(self.position) {
             return Ok(self.stop_on_row(Direction::Forward, execution));
         }
-        let skipped = if self.position == 0 { offset } else { 0 };
+
+        let rows_to_skip = if self.position == 0 { offset } else { 0 };
         let mut has_row = true;
-        for _ in 0..=skipped {
+        for _ in 0..=rows_to_skip {
             has_row = self.input.step(Direction::Forward, demand, execution)?;
             if !has_row {
                 break;
             }
         }
-        match count.filter(|_| has_row && has_ties).map(|count| (self.position + 1).cmp(&count)) {
-            Some(Ordering::Equal) => execution.encode_group(&self.node.ties, &mut self.last_key)?,
-            Some(Ordering::Greater) => {
-                let mut key = Vec::new();
-                execution.encode_group(&self.node.ties, &mut key)?;
-                has_row = key == self.last_key;
+
+        // WITH TIES: the last row within the limit sets the key, and later rows must have the same.
+        if has_row
+            && has_ties
+            && let Some(count) = count
+        {
+            match (self.position + 1).cmp(&count) {
+                Ordering::Less => {}
+                Ordering::Equal => execution.encode_group(&self.node.ties, &mut self.last_key)?,
+                Ordering::Greater => {
+                    let mut key = Vec::new();
+                    execution.encode_group(&self.node.ties, &mut key)?;
+                    has_row = key == self.last_key;
+                }
             }
-            _ => {}
         }
+
         if has_row {
             self.position += 1
         } else {
@@ -390,10 +422,11 @@ impl ReversibleAppend {
         if self.branches.is_none() {
             self.branches = Some(append::prune_branches(&self.node, execution)?);
         }
+
         let branches = self.branches.as_deref().unwrap_or_default();
-        while let Some(&at) = branches.get(self.current) {
-            if self.inputs[at].step(direction, demand, execution)? {
-                execution.copy_from(&self.node.branches[at], self.node.columns.iter().copied());
+        while let Some(&index) = branches.get(self.current) {
+            if self.inputs[index].step(direction, demand, execution)? {
+                execution.copy_from(&self.node.branches[index], self.node.columns.iter().copied());
                 return Ok(true);
             }
             match direction {

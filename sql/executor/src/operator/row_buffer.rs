@@ -55,6 +55,7 @@ impl RowBuffer {
         if self.row_count > 0 || self.error.is_some() {
             return;
         }
+
         let mut bytes = 0;
         while self.row_count < count && bytes < BATCH_BYTES {
             let Some(row_bytes) = self.read_ahead(input, execution) else { return };
@@ -66,9 +67,18 @@ impl RowBuffer {
     /// Appends the input's next row, which also stays in the registers. Returns its size in bytes, or `None` at the
     /// end and after an error.
     pub fn read_ahead(&mut self, input: &Node, execution: &mut Execution) -> Option<usize> {
-        if self.error.is_some() || !self.read(input, execution).map_err(|error| self.error = Some(error)).ok()? {
+        if self.error.is_some() {
             return None;
         }
+        match self.read(input, execution) {
+            Ok(true) => {}
+            Ok(false) => return None,
+            Err(error) => {
+                self.error = Some(error);
+                return None;
+            }
+        }
+
         self.values.extend(execution.values(&input.output).cloned());
         self.row_count += 1;
         Some(execution.values(&input.output).map(eval::value_bytes).sum())
@@ -94,8 +104,10 @@ impl RowBuffer {
 
     /// Returns the value of `column` in the buffered row at index `row`.
     pub fn value(&self, input: &Node, row: usize, column: ColumnId) -> &Value {
-        let at = input.output.iter().position(|candidate| *candidate == column);
-        at.map_or(&Value::Null, |at| &self.values[row * input.output.len() + at])
+        let Some(position) = input.output.iter().position(|candidate| *candidate == column) else {
+            return &Value::Null;
+        };
+        &self.values[row * input.output.len() + position]
     }
 
     /// Loads a buffered row into the registers (value slots) without removing it from the buffer.
@@ -106,13 +118,18 @@ impl RowBuffer {
     /// Loads the next row into the registers (value slots). Returns `false` at the end.
     pub fn next(&mut self, input: &Node, execution: &mut Execution) -> SqlResult<bool> {
         if self.row_count == 0 {
-            return self.error.take().map_or_else(|| self.read(input, execution), Err);
+            return match self.error.take() {
+                Some(error) => Err(error),
+                None => self.read(input, execution),
+            };
         }
+
         self.row_count -= 1;
         execution.assign(&input.output, std::iter::from_fn(|| self.values.pop_front()));
         execution.tick().map(|()| true)
     }
 
+    /// Reads a row from the input. Its registers are restored first, because an input relies on their contents.
     fn read(&mut self, input: &Node, execution: &mut Execution) -> SqlResult<bool> {
         if let Some(last) = self.last.take() {
             execution.assign(&input.output, last);
@@ -133,16 +150,19 @@ impl RowBuffer {
         value: &Bytes,
         execution: &mut Execution,
     ) -> SqlResult<()> {
+        // Save the input's own row before it is overwritten; see `last`.
         self.last.get_or_insert_with(|| execution.values(&input.output).cloned().collect());
+
         let target = Target::of(member);
         let row = target.codec.decode(key, value)?;
         let mut keeps_ctid = false;
         let mut has_changed = false;
         for (register, column) in identity.columns.iter().filter(|(register, _)| input.output.contains(register)) {
             let value = match column {
-                ScanColumn::Column(at) => {
-                    let Some(at) = member.position(&identity.table.columns[*at].name) else { continue };
-                    values::value(&row[at], member.columns[at].column_type)?
+                ScanColumn::Column(position) => {
+                    // A partition may order its columns differently, so they are matched by name.
+                    let Some(position) = member.position(&identity.table.columns[*position].name) else { continue };
+                    values::value(&row[position], member.columns[position].column_type)?
                 }
                 ScanColumn::Ctid => Locator::of(member, &target.codec, key, value)?.value(),
                 ScanColumn::RowKey => Value::Bytea(key.to_vec()),
@@ -154,7 +174,11 @@ impl RowBuffer {
             has_changed |= *column == ScanColumn::RowValue && *execution.get(*register) != value;
             execution.set(*register, value);
         }
-        if keeps_ctid && has_changed { Err(concurrent_change()) } else { Ok(()) }
+
+        if keeps_ctid && has_changed {
+            return Err(concurrent_change());
+        }
+        Ok(())
     }
 }
 
@@ -167,10 +191,10 @@ pub(super) fn recheck(steps: &[RecheckStep], input: &Node, execution: &mut Execu
             (_, Value::Bool(true)) => {}
             (RecheckStep::Condition(_), _) => return Ok(false),
             (RecheckStep::OuterJoin(_, columns), _) => {
-                columns
-                    .iter()
-                    .filter(|column| input.output.contains(column))
-                    .for_each(|column| execution.set(*column, Value::Null));
+                // The join condition no longer holds, so the other side becomes NULL.
+                for column in columns.iter().filter(|column| input.output.contains(column)) {
+                    execution.set(*column, Value::Null);
+                }
             }
         }
     }

@@ -36,18 +36,21 @@ impl Operator for SetOpState {
         let sorter = self.sorter.insert(Sorter::new(&execution.state.spill, None));
         let mut key = Vec::new();
         let mut incomparable = IncomparableKeys::default();
+
         for (input, branch, side) in [(&mut self.left, &node.left, LEFT), (&mut self.right, &node.right, RIGHT)] {
             input.rescan(Demand::All);
-            let stored = if side == LEFT { &node.columns[..] } else { &[] };
+            // Only left rows are ever returned, so right rows need just their key.
+            let stored_columns = if side == LEFT { &node.columns[..] } else { &[] };
             while input.next(&branch.node, execution)? {
                 execution.copy_from(branch, node.columns.iter().copied());
                 execution.encode_key(&node.keys, &mut key)?;
                 incomparable.check_current(&node.keys, execution)?;
                 key.push(side);
-                sorter.push(&key, |row| execution.serialize(stored, row))?;
+                sorter.push(&key, |row| execution.serialize(stored_columns, row))?;
             }
         }
-        execution.record(node.header, |measured| measured.has_spilled |= sorter.has_spilled());
+
+        execution.record(node.header, |metrics| metrics.has_spilled |= sorter.has_spilled());
         Ok(())
     }
 
@@ -59,11 +62,15 @@ impl Operator for SetOpState {
                 self.left_rows = 0;
                 self.right_rows = 0;
             }
+
             if *side == RIGHT {
                 self.right_rows += 1;
                 continue;
             }
+
             self.left_rows += 1;
+            // INTERSECT returns the left rows that have a right partner, and EXCEPT the others. Without ALL, only the
+            // first left row of each key counts.
             let is_paired = self.left_rows <= self.right_rows;
             if is_paired == node.intersects && (node.all || self.left_rows == 1) {
                 return execution.deserialize(&node.columns, row).map(|()| true);

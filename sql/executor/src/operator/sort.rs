@@ -43,6 +43,7 @@ impl Operator for SortState {
                 self.bound = self.bound.map(|rows| rows.saturating_sub(1));
                 return execution.deserialize(&node.header.output, row).map(|()| true);
             }
+
             self.sorter = None;
             if self.lookahead.is_some() {
                 self.sort_batch(node, execution)?;
@@ -57,6 +58,7 @@ impl Operator for SortState {
 }
 
 impl SortState {
+    /// Sorts the whole input, or the next batch of an incremental sort.
     fn sort_batch(&mut self, node: NodeRef<Sort>, execution: &mut Execution) -> SqlResult<()> {
         let mut sorter = Sorter::new(&execution.state.spill, self.bound.and_then(|rows| rows.try_into().ok()));
         if node.keys.iter().all(|key| key.order.is_encodable()) {
@@ -64,31 +66,38 @@ impl SortState {
         } else {
             self.fill_by_comparisons(&mut sorter, node, execution)?
         }
+
         sorter.order_ties_as_postgres();
-        execution.record(node.header, |measured| measured.has_spilled |= sorter.has_spilled());
+        execution.record(node.header, |metrics| metrics.has_spilled |= sorter.has_spilled());
         self.sorter = Some(sorter);
         Ok(())
     }
 
+    /// Reads input rows into `sorter`. An incremental sort stops at the first change of the presorted keys after the
+    /// batch has reached its minimum size.
     fn fill(&mut self, sorter: &mut Sorter, node: NodeRef<Sort>, execution: &mut Execution) -> SqlResult<()> {
-        let enough = self.bound.unwrap_or(u64::MAX).clamp(1, INCREMENTAL_ROWS);
+        let min_batch_rows = self.bound.unwrap_or(u64::MAX).clamp(1, INCREMENTAL_ROWS);
         let mut key = Vec::new();
-        let mut last_group = Vec::new();
+        // The presorted keys of the batch's last group. It is empty, and so matches any key, until that is known.
+        let mut last_group_prefix = Vec::new();
         let mut incomparable = IncomparableKeys::default();
+
         for count in 1.. {
             match self.lookahead.take() {
                 Some(row) => execution.deserialize(&node.input.output, &row)?,
                 None if self.input.next(&node.input, execution)? => {}
                 None => break,
             }
+
             execution.encode_key(&node.keys, &mut key)?;
-            if !key.starts_with(&last_group) {
+            if !key.starts_with(&last_group_prefix) {
                 execution.serialize(&node.input.output, self.lookahead.insert(Vec::new()));
                 break;
             }
+
             incomparable.check_current(&node.keys, execution)?;
-            if count == enough {
-                execution.encode_key(&node.keys[..node.presorted], &mut last_group)?;
+            if count == min_batch_rows {
+                execution.encode_key(&node.keys[..node.presorted], &mut last_group_prefix)?;
             }
             sorter.push(&key, |row| execution.serialize(&node.header.output, row))?;
         }
@@ -109,14 +118,21 @@ impl SortState {
             execution.serialize(&node.header.output, &mut row);
             rows.push((node.keys.iter().map(|key| execution.get(key.column).clone()).collect(), row));
         }
-        merge_sort(rows, &node.keys, execution)?
-            .into_iter()
-            .try_for_each(|(_, row)| sorter.push(&[], |bytes| bytes.extend(row)))
+
+        // The keys are all empty, so the sorter only stores the rows in this order.
+        for (_, row) in merge_sort(rows, &node.keys, execution)? {
+            sorter.push(&[], |bytes| bytes.extend(row))?;
+        }
+        Ok(())
     }
 }
 
+/// A full sort reads all rows. An incremental sort reads at least one beyond those wanted, to see its group end.
 fn input_demand(node: &Sort, demand: Demand) -> Demand {
-    demand.rows().filter(|_| node.presorted > 0).map_or(Demand::All, |rows| Demand::About(rows.saturating_add(1)))
+    match demand.rows() {
+        Some(rows) if node.presorted > 0 => Demand::About(rows.saturating_add(1)),
+        _ => Demand::All,
+    }
 }
 
 type KeyAndRow = (Vec<Value>, Vec<u8>);
@@ -127,16 +143,23 @@ fn merge_sort(mut rows: Vec<KeyAndRow>, keys: &[SortKey], execution: &mut Execut
     if rows.len() < 2 {
         return Ok(rows);
     }
+
     let mut right = merge_sort(rows.split_off(rows.len() / 2), keys, execution)?.into_iter().peekable();
     let mut left = merge_sort(rows, keys, execution)?.into_iter().peekable();
+
     let mut sorted = Vec::new();
-    while let (Some((first, _)), Some((second, _))) = (left.peek(), right.peek()) {
+    while let (Some((left_key, _)), Some((right_key, _))) = (left.peek(), right.peek()) {
         execution.tick()?;
-        let mut orders =
-            keys.iter().enumerate().map(|(at, key)| key.order.compare(&first[at], &second[at], execution.runtime));
+        let mut orders = keys
+            .iter()
+            .enumerate()
+            .map(|(index, key)| key.order.compare(&left_key[index], &right_key[index], execution.runtime));
         let order = orders.find(|order| !matches!(order, Ok(Ordering::Equal))).transpose()?;
-        sorted.extend(if order == Some(Ordering::Greater) { right.next() } else { left.next() });
+        // On a tie the left row goes first, which keeps the sort stable.
+        let next_row = if order == Some(Ordering::Greater) { right.next() } else { left.next() };
+        sorted.extend(next_row);
     }
+
     sorted.extend(left.chain(right));
     Ok(sorted)
 }

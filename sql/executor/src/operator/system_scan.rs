@@ -26,12 +26,13 @@ impl Operator for SystemScanState {
     fn rescan(&mut self, node: NodeRef<SystemScan>, execution: &mut Execution, _: Demand) -> SqlResult<()> {
         let table = match &mut self.table {
             Some(table) => table,
-            none => {
+            empty_slot => {
                 let table = execution.backend.system_table(&node, execution.state.reader.main())?;
                 self.column_positions = node.columns.iter().map(|(_, name)| table.place(name)).collect();
-                none.insert(table)
+                empty_slot.insert(table)
             }
         };
+
         self.matching_rows = match node.key.as_ref().filter(|_| !table.rows().is_empty()) {
             Some(key) => table.find(&key.column, &execution.eval(&key.value)?),
             None => None,
@@ -42,31 +43,34 @@ impl Operator for SystemScanState {
 
     fn next(&mut self, node: NodeRef<SystemScan>, execution: &mut Execution) -> SqlResult<bool> {
         let Some(table) = &self.table else { return Ok(false) };
-        for at in self.remaining_rows.by_ref() {
-            let at = self.matching_rows.as_ref().map_or(at, |found| found[at]);
-            let row = &table.rows()[at];
-            for ((register, name), place) in node.columns.iter().zip(&self.column_positions) {
-                match (place.map(|place| &row[place]), &mut execution.state.registers[register.index()]) {
+        for position in self.remaining_rows.by_ref() {
+            let row_index = self.matching_rows.as_ref().map_or(position, |matching_rows| matching_rows[position]);
+            let row = &table.rows()[row_index];
+            for ((register, name), column_position) in node.columns.iter().zip(&self.column_positions) {
+                let value = column_position.map(|position| &row[position]);
+                match (value, &mut execution.state.registers[register.index()]) {
+                    // The previous row's buffer is reused, which saves an allocation.
                     (Some(Value::Text(text)), Value::Text(old)) => old.clone_from(text),
                     (Some(value), out) => *out = value.clone(),
                     (None, out) if name == "tableoid" => *out = Value::Oid(oid_of(&node.relation)),
-                    (None, out) if name == "ctid" => *out = tuple_id(at),
+                    (None, out) if name == "ctid" => *out = tuple_id(row_index),
                     (None, out) => *out = Value::Null,
                 }
             }
+
             if execution.passes(&node.filter)? {
                 return Ok(true);
             }
-            execution.record(node.header, |measured| measured.removed_rows += 1);
+            execution.record(node.header, |metrics| metrics.removed_rows += 1);
             execution.tick()?;
         }
         Ok(false)
     }
 }
 
-/// Returns the `ctid` of the row at position `at`, as if each block had 256 rows.
-fn tuple_id(at: usize) -> Value {
-    Value::Int8((((at / 256) << 16) | (at % 256 + 1)) as i64)
+/// Returns the `ctid` of the row at position `row_index`, as if each block had 256 rows.
+fn tuple_id(row_index: usize) -> Value {
+    Value::Int8((((row_index / 256) << 16) | (row_index % 256 + 1)) as i64)
 }
 
 fn oid_of(relation: &SystemRelation) -> u32 {

@@ -24,9 +24,11 @@ impl Operator for TransitionScanState {
 
     fn rescan(&mut self, node: NodeRef<TransitionScan>, execution: &mut Execution, _: Demand) -> SqlResult<()> {
         let table = execution.runtime.transition_table(&node.name).and_then(|rows| rows.downcast().ok());
-        self.table = Some(
-            table.ok_or_else(|| SqlError::internal(format!("the transition table \"{}\" is missing", node.name)))?,
-        );
+        let Some(table) = table else {
+            return Err(SqlError::internal(format!("the transition table \"{}\" is missing", node.name)));
+        };
+
+        self.table = Some(table);
         self.position = RecordCursor::default();
         Ok(())
     }

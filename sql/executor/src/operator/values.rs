@@ -22,6 +22,7 @@ impl Operator for ValuesState {
     fn next(&mut self, node: NodeRef<Values>, execution: &mut Execution) -> SqlResult<bool> {
         let Some(row) = node.rows.get(self.position) else { return Ok(false) };
         self.position += 1;
+
         if execution.plan.nextval_batch_node == Some(node.header.id) {
             let later_rows = node.rows.len() - self.position;
             return compute_batch_row(node.columns.iter().zip(row), later_rows, execution).map(|()| true);

@@ -21,8 +21,10 @@ impl Operator for WorkTableScanState {
 
     fn next(&mut self, node: NodeRef<WorkTableScan>, execution: &mut Execution) -> SqlResult<bool> {
         let state = &mut *execution.state;
-        let found = state.work_tables.iter_mut().find(|(name, _)| *name == node.work_table);
-        let (_, rows) = found.ok_or_else(|| SqlError::internal("a work table is read outside of its recursion"))?;
+        let work_table = state.work_tables.iter_mut().find(|(name, _)| *name == node.work_table);
+        let (_, rows) =
+            work_table.ok_or_else(|| SqlError::internal("a work table is read outside of its recursion"))?;
+
         let Some(record) = rows.read(&mut self.position)? else { return Ok(false) };
         deserialize_into(&mut state.registers, &node.columns, record)?;
         Ok(true)

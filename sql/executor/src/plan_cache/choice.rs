@@ -88,14 +88,18 @@ impl CachedPlan {
                 reads_by_unique_keys &= scan.is_unique_lookup();
             }
         }
-        let mode = |id: u32| {
-            query.tables.binary_search_by_key(&id, |(candidate, _)| *candidate).ok().map(|at| query.tables[at].1)
+
+        // A scanned partition needs the statement's lock mode on itself and on its ancestors.
+        let mode_of = |id: u32| {
+            let index = query.tables.binary_search_by_key(&id, |(candidate, _)| *candidate).ok()?;
+            Some(query.tables[index].1)
         };
         let mut locks = BTreeMap::new();
         for id in scanned.keys() {
             locks.insert(*id, Mode::AccessShare);
-            locks.extend(query.catalog.upwards(*id).filter_map(|table| Some((table.id, mode(table.id)?))));
+            locks.extend(query.catalog.upwards(*id).filter_map(|table| Some((table.id, mode_of(table.id)?))));
         }
+
         CachedPlan {
             plan: Arc::new(plan),
             locks: locks.into_iter().filter(|lock| !query.locks.contains(lock)).collect(),
@@ -143,17 +147,26 @@ impl CachedQuery {
             history = PlanHistory { settings, ..PlanHistory::default() };
             *self.plans.lock() = history.clone();
         }
-        let is_adopted = match mode {
+
+        let uses_generic = match mode {
             PlanCacheMode::Auto => history.generic_plan_score >= VOTES_FOR_GENERIC,
             PlanCacheMode::GenericByKeys => history.generic.as_ref().is_some_and(|plan| plan.reads_by_unique_keys),
             PlanCacheMode::ForceGeneric => true,
             PlanCacheMode::ForceCustom => false,
         };
-        if is_adopted || parameters.is_empty() {
-            return history.generic.map_or_else(|| self.make_generic(settings, maker), Ok);
+        if uses_generic || parameters.is_empty() {
+            return match history.generic {
+                Some(plan) => Ok(plan),
+                None => self.make_generic(settings, maker),
+            };
         }
-        if mode != PlanCacheMode::ForceCustom && history.has_run && !history.lacks_generic && history.generic.is_none()
-        {
+
+        // The generic plan is made at the second execution, so that a statement that runs once is planned once.
+        let should_make_generic = mode != PlanCacheMode::ForceCustom
+            && history.has_run
+            && !history.lacks_generic
+            && history.generic.is_none();
+        if should_make_generic {
             match self.make_generic(settings, maker) {
                 Ok(plan) if plan.reads_by_unique_keys => return Ok(plan),
                 Ok(_) => {}
@@ -163,6 +176,8 @@ impl CachedQuery {
                 Err(error) => return Err(error),
             }
         }
+
+        // Make a custom plan, and let it vote on the generic one.
         let custom = maker.make_plan(Some(parameters))?;
         let mut history = self.plans.lock();
         // Do not count the generic plan as equally good if it would call a user-defined function for each row. A custom
@@ -175,8 +190,10 @@ impl CachedQuery {
         Ok(Arc::new(custom))
     }
 
+    /// Makes the generic plan, and caches it unless it is private to a session or the settings have changed meanwhile.
     fn make_generic(&self, settings: PlanSettings, maker: &mut dyn PlanMaker) -> SqlResult<Arc<CachedPlan>> {
         let plan = Arc::new(CachedPlan { is_generic: true, ..maker.make_plan(None)? });
+
         let mut history = self.plans.lock();
         if plan.is_private && self.is_shared.load(Ordering::Relaxed) {
             history.lacks_generic = true;

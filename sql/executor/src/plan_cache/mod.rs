@@ -72,12 +72,14 @@ impl CachedQuery {
     pub fn new(statement: Statement, text: Arc<str>, catalog: &Arc<CatalogSnapshot>) -> SqlResult<Arc<Self>> {
         let query = statement.query();
         let parts = query.ctes.iter().filter(|cte| cte.write.is_some()).map(|cte| &*cte.query).chain([query]);
-        let written = Vec::from_iter(parts.filter_map(|part| Some(part.write.as_ref()?.table)));
-        let locked = statement.locked_tables();
+        let written_oids = Vec::from_iter(parts.filter_map(|part| Some(part.write.as_ref()?.table)));
+        let row_locked_oids = statement.locked_tables();
+
         let mut locks = Vec::new();
         let mut tables = BTreeMap::new();
-        let mut unpopulated = None;
+        let mut unpopulated_view = None;
         for oid in statement.named_objects() {
+            // Of the objects other than tables, only views are locked.
             if let Some(id) = oids::object_of(oid) {
                 if catalog.object(id).is_some_and(|object| object.kind == ObjectKind::View) {
                     locks.push((id, Mode::AccessShare));
@@ -85,21 +87,27 @@ impl CachedQuery {
                 }
                 continue;
             }
+
             let Some(table) = oids::id_of(oid).and_then(|id| catalog.by_id(id)) else { continue };
-            let mode = match (written.contains(&oid), locked.contains(&oid)) {
-                (true, _) => table.check_changeable().map(|()| Mode::RowExclusive)?,
-                (false, true) => Mode::RowShare,
-                (false, false) => Mode::AccessShare,
+            let mode = if written_oids.contains(&oid) {
+                table.check_changeable()?;
+                Mode::RowExclusive
+            } else if row_locked_oids.contains(&oid) {
+                Mode::RowShare
+            } else {
+                Mode::AccessShare
             };
             if mode != Mode::RowExclusive && table.check_populated().is_err() {
-                unpopulated = Some(Arc::clone(table));
+                unpopulated_view = Some(Arc::clone(table));
             }
+
             locks.push((table.id, mode));
             for member in catalog.visible_descendants(table.id) {
                 member.check_collator_versions()?;
                 tables.entry(member.id).and_modify(|entry| *entry = mode.max(*entry)).or_insert(mode);
             }
         }
+
         Ok(Arc::new(CachedQuery {
             text,
             catalog: Arc::clone(catalog),
@@ -107,10 +115,10 @@ impl CachedQuery {
             tables: tables.into_iter().collect(),
             column_types: statement.columns().iter().map(|column| column.oid).collect(),
             write_kind: query.write.as_ref().map(|write| write.kind),
-            writes: !written.is_empty(),
-            locks_rows: !locked.is_empty(),
+            writes: !written_oids.is_empty(),
+            locks_rows: !row_locked_oids.is_empty(),
             may_wait: statement.is_volatile() || statement.calls_users(),
-            unpopulated_view: unpopulated,
+            unpopulated_view,
             valid_for: ValidCatalog::default(),
             plans: Mutex::default(),
             is_shared: AtomicBool::new(false),
@@ -122,15 +130,22 @@ impl CachedQuery {
     /// Returns the query that a cursor runs. Its rows may end with hidden columns for WHERE CURRENT OF, which
     /// [`CachedQuery::column_types`] does not count.
     pub fn for_cursor(self: &Arc<Self>) -> &Arc<Self> {
-        let extended = self.for_cursor.get_or_init(|| {
-            let places = self.cursor_key_table().map(|table| {
-                Vec::from_iter(table.key.iter().filter_map(|key| table.visible().position(|(at, _)| at == *key)))
+        let cursor_query = self.for_cursor.get_or_init(|| {
+            let key_positions = self.cursor_key_table().map(|table| {
+                Vec::from_iter(
+                    table.key.iter().filter_map(|key| table.visible().position(|(position, _)| position == *key)),
+                )
             });
-            let statement = self.statement.with_cursor_columns(places.as_deref())?;
+            let statement = self.statement.with_cursor_columns(key_positions.as_deref())?;
             CachedQuery::new(statement, Arc::clone(&self.text), &self.catalog).ok()
         });
-        extended.iter().filter(|_| self.is_shared.load(Ordering::Relaxed)).for_each(|query| query.share());
-        extended.as_ref().unwrap_or(self)
+
+        if self.is_shared.load(Ordering::Relaxed)
+            && let Some(query) = cursor_query
+        {
+            query.share();
+        }
+        cursor_query.as_ref().unwrap_or(self)
     }
 
     /// Returns the table of a cursor whose hidden columns are a primary key. That is so if it reads one table without
@@ -138,8 +153,10 @@ impl CachedQuery {
     pub fn cursor_key_table(&self) -> Option<&Table> {
         let [scanned] = self.statement.cursor_tables()[..] else { return None };
         let table = self.catalog.by_id(oids::id_of(scanned.oid)?)?;
-        let is_plain =
-            table.key.iter().all(|at| !table.columns[*at].hidden && !table.columns[*at].column_type.is_opaque());
+        let is_plain = table
+            .key
+            .iter()
+            .all(|position| !table.columns[*position].hidden && !table.columns[*position].column_type.is_opaque());
         (is_plain && !self.locks_rows && !table.family.has_others_rows()).then_some(table)
     }
 

@@ -41,19 +41,20 @@ const REPEATABLE_FUNCTIONS: &[&str] = &[
 
 /// Returns whether a call of this session function leaves nothing behind once its transaction is rolled back.
 pub fn is_repeatable_function(name: &str) -> bool {
-    REPEATABLE_FUNCTIONS
-        .iter()
-        .any(|pattern| pattern.strip_suffix('*').map_or(name == *pattern, |prefix| name.starts_with(prefix)))
+    REPEATABLE_FUNCTIONS.iter().any(|pattern| match pattern.strip_suffix('*') {
+        Some(prefix) => name.starts_with(prefix),
+        None => name == *pattern,
+    })
 }
 
 impl CachedQuery {
     /// Returns whether the statement's expressions and those of its tables have no lasting effect. Triggers are left out.
     pub fn is_repeatable(&self) -> bool {
-        let may_last =
+        let has_lasting_effect =
             |name: &str| name == "setval" || (pg::overrides::is_sessions(name) && !is_repeatable_function(name));
         let mut tables = self.tables.iter().filter_map(|(id, _)| self.catalog.by_id(*id));
         !self.statement.calls_users()
-            && !self.statement.functions().any(may_last)
+            && !self.statement.functions().any(has_lasting_effect)
             && !tables.any(|table| table.family.callable.has_session_expression())
     }
 }

@@ -21,12 +21,12 @@ const UNDOABLE_FUNCTIONS: [&str; 7] =
 
 impl CachedPlan {
     /// Returns the statement's hash if this plan of `query` should speculate on this run.
-    /// `single` means that the statement is its whole transaction.
+    /// `is_whole_transaction` means that the transaction has no other statement.
     pub fn admit_speculation(
         &self,
         query: &CachedQuery,
         takes_locks: bool,
-        single: bool,
+        is_whole_transaction: bool,
         catalog: &CatalogSnapshot,
         client: &kv::Client,
     ) -> Option<u64> {
@@ -41,6 +41,7 @@ impl CachedPlan {
         {
             return None;
         }
+
         // A statement with a user's function takes its snapshot first.
         let mut needs_rounds =
             !self.scanned.is_empty() || !self.plan.ctes.is_empty() || query.statement().calls_users();
@@ -51,20 +52,20 @@ impl CachedPlan {
                 NodeKind::ModifyTable(write) if !may_speculate(write, catalog) => return None,
                 NodeKind::ModifyTable(write) => {
                     needs_rounds |= write.on_conflict.is_some()
-                        || write
-                            .relation
-                            .tables()
-                            .any(|table| speculation::insert_needs_rounds(table, single, catalog, client));
+                        || write.relation.tables().any(|table| {
+                            speculation::insert_needs_rounds(table, is_whole_transaction, catalog, client)
+                        });
                 }
                 _ => {}
             }
         }
+
+        // Speculation saves round trips only for a statement that needs several.
+        if !needs_rounds {
+            return None;
+        }
         let shape = (query.write_kind.map(|kind| kind as u8), self.plan.node_count, self.plan.columns.len());
-        speculation::admit(
-            client,
-            tables().next().filter(|_| needs_rounds)?,
-            (shape, query.statement().function_oids()),
-        )
+        speculation::admit(client, tables().next()?, (shape, query.statement().function_oids()))
     }
 }
 
@@ -74,13 +75,17 @@ fn has_undoable_calls(statement: &Statement) -> bool {
     if statement.calls_users() {
         statement.recall_functions();
     }
+
     statement.function_oids().iter().all(|oid| {
         let Some(tree::Function { name, volatility, asks, .. }) = tree::function(*oid) else { return false };
-        match (oids::object_of(*oid), volatility) {
-            (Some(_), Volatility::Volatile) => !asks,
-            (Some(_), _) => true,
-            (None, Volatility::Volatile) => UNDOABLE_FUNCTIONS.contains(&name),
-            (None, _) => name == "current_setting" || !pg::overrides::is_sessions(name),
+        let is_user_defined = oids::object_of(*oid).is_some();
+        let is_volatile = matches!(volatility, Volatility::Volatile);
+        if is_user_defined {
+            !is_volatile || !asks
+        } else if is_volatile {
+            UNDOABLE_FUNCTIONS.contains(&name)
+        } else {
+            name == "current_setting" || !pg::overrides::is_sessions(name)
         }
     })
 }

@@ -23,6 +23,7 @@ impl ValidCatalog {
         if self.0.lock().as_ptr() == Arc::as_ptr(catalog) {
             return true;
         }
+
         let passes = test();
         if passes {
             *self.0.lock() = Arc::downgrade(catalog);
@@ -39,34 +40,45 @@ impl CachedQuery {
         Arc::ptr_eq(&self.catalog, catalog) || self.valid_for.check(catalog, || self.has_same_dependencies(catalog))
     }
 
+    /// Returns whether everything that the statement depends on is the same in `now` as when it was analysed.
     fn has_same_dependencies(&self, now: &CatalogSnapshot) -> bool {
         let before = &*self.catalog;
         if before.searched() != now.searched() || before.roles() != now.roles() {
             return false;
         }
+
         // The look-ups of an inlined body are not recorded, so any change may concern it.
         let is_sql = |oid: &u32| self.statement.catalog().function(*oid).is_some_and(|row| row.language == oids::SQL);
-        let mut users = self.statement.function_oids().iter().filter(|oid| oids::object_of(**oid).is_some());
-        if users.any(is_sql) && pg::Catalog::generation(before) != pg::Catalog::generation(now) {
+        let mut user_functions = self.statement.function_oids().iter().filter(|oid| oids::object_of(**oid).is_some());
+        if user_functions.any(is_sql) && pg::Catalog::generation(before) != pg::Catalog::generation(now) {
             return false;
         }
+
         // Plans embed the constraints of domains, the functions that these call, and the fields of row types.
-        let found = || self.statement.dependencies.iter().chain(&**self.statement.user_types()).copied();
-        if found().filter_map(oids::object_of).any(|id| before.object(id) != now.object(id)) {
+        let dependencies = || self.statement.dependencies.iter().chain(&**self.statement.user_types()).copied();
+        if dependencies().filter_map(oids::object_of).any(|id| before.object(id) != now.object(id)) {
             return false;
         }
+
         let mut tables = BTreeSet::from_iter(self.tables.iter().map(|(id, _)| *id));
-        tables.extend(found().filter_map(oids::table_of));
-        for (id, _) in self.tables.iter().filter(|_| self.writes) {
-            for table in before.upwards(*id) {
-                tables.extend(before.reached_from(table.id).into_iter().map(|(id, _)| id));
+        tables.extend(dependencies().filter_map(oids::table_of));
+        if self.writes {
+            // A write also reaches the tables that foreign keys link to its tables, or to their ancestors.
+            for (id, _) in &self.tables {
+                for table in before.upwards(*id) {
+                    tables.extend(before.reached_from(table.id).into_iter().map(|(id, _)| id));
+                }
             }
         }
-        let mut used = self.statement.named_objects();
+
+        let mut used_oids = self.statement.named_objects();
         // The statement does not name the views that a write has passed through, but their rules and triggers count.
-        used.extend(found().filter(|oid| oids::object_of(*oid).is_some_and(|id| *oid == oids::oid_of_relation(id))));
-        used.extend(tables.iter().filter(|id| before.by_id(**id).is_some()).map(|id| oids::oid_of(*id)));
-        let [old, new] = [before, now].map(|catalog| {
+        used_oids.extend(
+            dependencies().filter(|oid| oids::object_of(*oid).is_some_and(|id| *oid == oids::oid_of_relation(id))),
+        );
+        used_oids.extend(tables.iter().filter(|id| before.by_id(**id).is_some()).map(|id| oids::oid_of(*id)));
+
+        let [old_privileges, new_privileges] = [before, now].map(|catalog| {
             // Compare only the privileges on objects other than tables here. `invalidates` below covers table
             // privileges.
             catalog
@@ -74,6 +86,6 @@ impl CachedQuery {
                 .iter()
                 .filter(|((_, oid), _)| oids::id_of(*oid).is_none_or(|id| catalog.by_id(id).is_none()))
         });
-        !now.invalidates(before, &used) && old.eq(new)
+        !now.invalidates(before, &used_oids) && old_privileges.eq(new_privileges)
     }
 }

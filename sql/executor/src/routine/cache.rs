@@ -27,14 +27,14 @@ const MAX_VIEWS: usize = 12;
 
 thread_local! {
     /// The cache of the session that runs on this thread.
-    static OF_SESSION: Rc<RoutineCache> = Rc::default();
+    static SESSION_CACHE: Rc<RoutineCache> = Rc::default();
     static GENERATION: Cell<u64> = const { Cell::new(0) };
 }
 
 /// Empties this thread's cache of compiled functions and their analysed statements. Functions that are currently
 /// running are not affected.
 pub(super) fn clear() {
-    drop(OF_SESSION.with(|cache| cache.views.take()));
+    drop(SESSION_CACHE.with(|cache| cache.views.take()));
     plpgsql::clear_cache();
 }
 
@@ -82,13 +82,19 @@ impl PreparedStatement {
     pub(super) fn prepare(statement: Statement, is_dynamic: bool, runtime: &Runtime<'_>) -> Result<Rc<Self>> {
         statement.check_privileges()?;
         register_types(&statement);
+
         let query = statement.query();
         let compile = |target: &tree::Target| fold::expression(target.expr.clone(), None, runtime).map(Scalar::new);
-        let expressions =
-            tree::is_select_list(query).then(|| query.targets.iter().map(compile).collect()).transpose()?;
+        let expressions = if tree::is_select_list(query) {
+            Some(query.targets.iter().map(compile).collect::<Result<Vec<_>>>()?)
+        } else {
+            None
+        };
+
         let is_call = statement.function_oids().iter().any(|oid| {
             statement.catalog().function(*oid).is_some_and(|function| function.kind == FunctionKind::Procedure)
         });
+
         Ok(Rc::new(PreparedStatement {
             expressions,
             writing_command: statement.writing_command().or(is_call.then_some("CALL")),
@@ -100,15 +106,18 @@ impl PreparedStatement {
 /// Makes the user-defined types of a statement known to the kernels, for evaluating its expressions directly.
 #[inline]
 pub(super) fn register_types(statement: &Statement) {
-    statement.user_types().iter().copied().for_each(pg::kernel::register_type);
+    for type_oid in statement.user_types().iter().copied() {
+        pg::kernel::register_type(type_oid);
+    }
 }
 
 impl RoutineCache {
     /// Returns the cache for the calling statement. Without a session it lasts only as long as `caller`.
     pub(super) fn for_caller(caller: &Runtime<'_>) -> Result<Rc<Self>> {
         if caller.host().statements().is_some() {
-            return Ok(OF_SESSION.with(Rc::clone));
+            return Ok(SESSION_CACHE.with(Rc::clone));
         }
+
         let routines = caller.routine_cache.get_or_init(|| -> Rc<dyn Any> { Rc::new(RoutineCache::default()) });
         Rc::clone(routines).downcast().map_err(|_| Error::internal("a runtime has a foreign cache of functions"))
     }
@@ -120,6 +129,7 @@ impl RoutineCache {
             Some((_, authority)) => CatalogViewKey::Session(Arc::clone(authority)),
             None => CatalogViewKey::Path(runtime.schemas()),
         };
+
         let is_same = |view: &Rc<CatalogView>| match (&view.key, &key) {
             (CatalogViewKey::Session(cached), CatalogViewKey::Session(now)) => Arc::ptr_eq(cached, now),
             (CatalogViewKey::Path(cached), CatalogViewKey::Path(now)) => {
@@ -127,11 +137,14 @@ impl RoutineCache {
             }
             _ => false,
         };
+
         let mut views = self.views.borrow_mut();
-        if let Some(at) = views.iter().position(is_same) {
-            views[..=at].rotate_right(1);
+        if let Some(index) = views.iter().position(is_same) {
+            // Move the entry to the front, so that the least recently used one is dropped first.
+            views[..=index].rotate_right(1);
             return Ok(Rc::clone(&views[0]));
         }
+
         let catalog = match session {
             Some((session, authority)) => {
                 authority.role_names().install();
@@ -147,6 +160,7 @@ impl RoutineCache {
             dynamic_queries: DynamicQueries::default(),
             sql_functions: RefCell::default(),
         });
+
         views.truncate(MAX_VIEWS - 1);
         views.insert(0, Rc::clone(&view));
         Ok(view)

@@ -29,7 +29,7 @@ fn no_tables_error() -> pg::Error {
     not_yet("a function that uses a table or a sequence in a constraint, an index or ALTER TABLE")
 }
 
-fn refusal<T>() -> SqlResult<T> {
+fn needs_session<T>() -> SqlResult<T> {
     Err(SqlError::from(no_tables_error()))
 }
 
@@ -38,6 +38,7 @@ pub(super) fn run(statement: &Statement, parameters: &[Value], runtime: &Runtime
     if !statement.relations().is_empty() {
         return Err(no_tables_error());
     }
+
     let plan = planner::plan(PlanRequest {
         statement,
         catalog: &Arc::new(CatalogSnapshot::default()),
@@ -51,6 +52,7 @@ pub(super) fn run(statement: &Statement, parameters: &[Value], runtime: &Runtime
         wanted_rows: None,
     });
     let plan = Arc::new(plan.map_err(outside)?);
+
     let mut executor = Executor::start(plan, parameters.to_vec(), None, SpillSpace::default(), Demand::All);
     let mut rows = Rows::new();
     while executor.next_row(&NoSession(runtime), runtime).map_err(outside)? {
@@ -64,7 +66,11 @@ struct NoSession<'r, 'a>(&'r Runtime<'a>);
 
 impl Backend for NoSession<'_, '_> {
     fn block_on(&self, future: Pin<&mut (dyn Future<Output = ()> + '_)>) -> SqlResult<()> {
-        futures::FutureExt::now_or_never(future).map_or_else(refusal, Ok)
+        // Without tables nothing should have to wait, so one poll is enough.
+        match futures::FutureExt::now_or_never(future) {
+            Some(()) => Ok(()),
+            None => needs_session(),
+        }
     }
 
     fn check_interrupts(&self) -> SqlResult<()> {
@@ -80,13 +86,13 @@ impl Backend for NoSession<'_, '_> {
     }
 
     fn system_table(&self, _: &SystemScan, _: &kv::Txn) -> SqlResult<Arc<SystemTable>> {
-        refusal()
+        needs_session()
     }
 }
 
 impl WriteBackend for NoSession<'_, '_> {
     fn lock_tables(&self, _: &[(u32, Mode)]) -> SqlResult<ConstraintState> {
-        refusal()
+        needs_session()
     }
 
     fn settings(&self) -> FormatSettings {
@@ -94,7 +100,7 @@ impl WriteBackend for NoSession<'_, '_> {
     }
 
     fn next_row_id(&self) -> SqlResult<i64> {
-        refusal()
+        needs_session()
     }
 
     fn expect_nextval_calls(&self, _: usize) -> usize {
@@ -102,7 +108,7 @@ impl WriteBackend for NoSession<'_, '_> {
     }
 
     fn run_action(&self, _: foreign::Statement, _: &mut Option<Box<TriggerQueue>>) -> SqlResult<()> {
-        refusal()
+        needs_session()
     }
 
     fn current_user(&self) -> u32 {
@@ -110,7 +116,7 @@ impl WriteBackend for NoSession<'_, '_> {
     }
 
     fn run_trigger_as(&self, _: u32, _: &mut dyn FnMut() -> SqlResult<()>) -> SqlResult<()> {
-        refusal()
+        needs_session()
     }
 
     fn is_nested(&self) -> bool {
@@ -118,10 +124,10 @@ impl WriteBackend for NoSession<'_, '_> {
     }
 
     fn begin_load(&self, _: &Table, _: bool) -> SqlResult<Option<LoadWriter>> {
-        refusal()
+        needs_session()
     }
 
     fn end_load(&self, _: &mut EventQueue) -> SqlResult<()> {
-        refusal()
+        needs_session()
     }
 }

@@ -15,6 +15,7 @@ use super::{
     detached,
 };
 
+/// The catalog and the runtime in which one call of a function runs its statements.
 pub(super) struct CallFrame<'a> {
     routines: Rc<RoutineCache>,
     view: RefCell<Rc<CatalogView>>,
@@ -22,14 +23,15 @@ pub(super) struct CallFrame<'a> {
     runtime: RefCell<Rc<Runtime<'a>>>,
 }
 
+/// Returns the runtime in which a function's body evaluates its expressions.
 fn body_runtime<'a>(
     caller: &Runtime<'a>,
     view: &CatalogView,
     scope: &'a CallScope,
     routines: &Rc<RoutineCache>,
 ) -> Runtime<'a> {
-    let described = caller.host().statements().and_then(StatementHost::described_catalog);
-    caller.for_body(described.as_ref().unwrap_or(&view.catalog), scope, Rc::<RoutineCache>::clone(routines))
+    let described_catalog = caller.host().statements().and_then(StatementHost::described_catalog);
+    caller.for_body(described_catalog.as_ref().unwrap_or(&view.catalog), scope, Rc::<RoutineCache>::clone(routines))
 }
 
 impl<'a> CallFrame<'a> {
@@ -81,6 +83,7 @@ impl<'a> CallFrame<'a> {
             }
             self.view.replace(view);
         }
+
         self.runtime().activate();
         Ok(())
     }
@@ -96,7 +99,9 @@ impl<'a> CallFrame<'a> {
         let runtime = self.runtime();
         let mut analysis = analysis?;
         runtime.activate();
-        analysis.notices.drain(..).for_each(|notice| runtime.host().notice(notice.with_position(None)));
+        for notice in analysis.notices.drain(..) {
+            runtime.host().notice(notice.with_position(None));
+        }
         Ok(analysis)
     }
 
@@ -119,11 +124,19 @@ impl<'a> CallFrame<'a> {
     pub(super) fn try_lock(&self, prepared: &PreparedStatement) -> Result<bool> {
         let runtime = self.runtime();
         runtime.host().interrupted()?;
-        prepared.writing_command.map_or(Ok(()), |command| runtime.call_scope().check_writes(command))?;
-        match runtime.host().statements().filter(|_| prepared.expressions.is_none()) {
-            Some(session) if !session.lock(&prepared.nested)? => self.refresh().map(|()| false),
-            _ => Ok(true),
+        if let Some(command) = prepared.writing_command {
+            runtime.call_scope().check_writes(command)?;
         }
+
+        // A plain select list uses no table.
+        if let Some(session) = runtime.host().statements()
+            && prepared.expressions.is_none()
+            && !session.lock(&prepared.nested)?
+        {
+            self.refresh()?;
+            return Ok(false);
+        }
+        Ok(true)
     }
 
     /// Runs a statement whose tables are already locked; see [`StatementHost::execute`]. A procedure that EXECUTE calls
@@ -137,25 +150,30 @@ impl<'a> CallFrame<'a> {
     ) -> Result<u64> {
         let runtime = self.runtime();
         let statement = &prepared.nested.statement;
-        let atomic = prepared.nested.is_dynamic.then(|| runtime.call_scope().to_atomic());
-        let scope = atomic.as_ref().unwrap_or(runtime.call_scope());
+        let atomic_scope = prepared.nested.is_dynamic.then(|| runtime.call_scope().to_atomic());
+        let scope = atomic_scope.as_ref().unwrap_or(runtime.call_scope());
+
         let count = if let Some(expressions) = &prepared.expressions {
+            // A plain select list is evaluated here, without a plan.
             register_types(statement);
-            let own_runtime = atomic
+            let atomic_runtime = atomic_scope
                 .as_ref()
                 .map(|scope| runtime.for_body(runtime.catalog(), scope, Rc::<RoutineCache>::clone(&self.routines)));
-            let mut environment = RowEnvironment::new(&[], parameters, own_runtime.as_ref().unwrap_or(&runtime));
+            let mut environment = RowEnvironment::new(&[], parameters, atomic_runtime.as_ref().unwrap_or(&runtime));
             sink(expressions.iter().map(|expression| expression.eval(&mut environment)).collect::<Result<_>>()?)?;
             1
         } else if runtime.host().statements().is_none() {
             let mut rows = detached::run(statement, parameters, &runtime)?;
             rows.truncate(limit.map_or(usize::MAX, |limit| limit as usize));
             let count = rows.len() as u64;
-            rows.into_iter().try_for_each(sink)?;
+            for row in rows {
+                sink(row)?;
+            }
             count
         } else {
             self.session()?.execute(&prepared.nested, parameters, scope, limit, sink)?
         };
+
         self.refresh().map(|()| count)
     }
 
@@ -192,6 +210,7 @@ pub(super) fn command_name(text: &str) -> String {
     let words = Vec::from_iter(
         words.filter(|word| !matches!(&**word, "OR" | "REPLACE" | "TEMP" | "TEMPORARY" | "UNIQUE")).take(2),
     );
+
     match &words[..] {
         [first, _] if !matches!(&**first, "CREATE" | "ALTER" | "DROP") => first.clone(),
         _ => words.join(" "),

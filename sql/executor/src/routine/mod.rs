@@ -53,6 +53,8 @@ pub fn code_statement(
     let Node::DoStmt(statement) = parsed.node() else { return Err(Error::internal("a statement is not DO")) };
     let code = plpgsql::syntax::inline_code(statement)?;
     plpgsql::validate_inline(code, parsed.source().0, catalog, session)?;
+
+    // The function exists only in a catalog of this statement, layered over the session's.
     let oid = oids::oid_of_relation(INLINE_CODE);
     let mut definition = Definition::new(INLINE_CODE);
     definition.push(Function {
@@ -63,6 +65,7 @@ pub fn code_statement(
         source: code.to_owned(),
         ..Function::default()
     });
+
     let catalog: Arc<dyn Catalog> = Arc::new(MemoryCatalog::over(Arc::clone(catalog)).with(definition));
     let query = Query { targets: vec![tree::target(Expr::call(oid, Vec::new(), oid::VOID))], ..Query::default() };
     Statement::new(query, Vec::new(), &catalog)
@@ -80,13 +83,18 @@ struct Invocation<'a> {
 
 impl<'a> Invocation<'a> {
     fn new(function: Arc<Function>, (types, result): (&'a [u32], u32), arguments: &'a [Value]) -> Self {
-        let declared = function.input_types.len();
-        let columns =
-            (arguments.len() > declared).then(|| column_definitions::from_call(function.oid, arguments)).flatten();
+        let declared_count = function.input_types.len();
+        let columns = if arguments.len() > declared_count {
+            column_definitions::from_call(function.oid, arguments)
+        } else {
+            None
+        };
+
+        // Take the extras off the end: first the column definition list, then the collation.
         let types = &types[..types.len().saturating_sub(usize::from(columns.is_some()))];
-        let (types, collation) = pg::split_routine_collation(declared, types);
-        let types = &types[..declared.min(types.len())];
-        let arguments = &arguments[..declared.min(arguments.len())];
+        let (types, collation) = pg::split_routine_collation(declared_count, types);
+        let types = &types[..declared_count.min(types.len())];
+        let arguments = &arguments[..declared_count.min(arguments.len())];
         Invocation { function, types, arguments, collation, result, columns }
     }
 
@@ -107,6 +115,7 @@ impl<'a> Invocation<'a> {
     }
 }
 
+/// The implementation of [`Functions`] that [`install`] registers.
 struct UserFunctionExecutor;
 
 impl Functions for UserFunctionExecutor {
@@ -124,9 +133,11 @@ impl Functions for UserFunctionExecutor {
         {
             return values;
         }
+
         if !is_granted {
             check_execute(runtime, &function)?;
         }
+
         let call = Invocation::new(function, types, arguments);
         match call.function.language {
             SQL => run_in_frame(runtime, &call.function, |frame| sql::call(frame, call.call(), call.arguments)),
@@ -144,6 +155,7 @@ impl Functions for UserFunctionExecutor {
     ) -> Result<Option<Box<dyn ValueStream>>> {
         let function = runtime.host().statements().and_then(|_| definition(runtime, function).ok());
         let Some(function) = function else { return Ok(None) };
+
         let call = Invocation::new(function, types, arguments);
         Ok(Some(match call.function.language {
             // The function runs to its end, and its values wait in a store that can spill to disk.
@@ -165,24 +177,35 @@ impl Functions for UserFunctionExecutor {
 
     fn inlinable_body(&self, runtime: &Runtime<'_>, function: u32, types: &[u32]) -> Option<Query> {
         let function = definition(runtime, function).ok()?;
-        let declared = pg::split_routine_collation(function.input_types.len(), types).0;
-        (declared.len() == function.input_types.len()).then_some(())?;
+        let (argument_types, _) = pg::split_routine_collation(function.input_types.len(), types);
+        if argument_types.len() != function.input_types.len() {
+            return None;
+        }
+
         let analyzer = Analyzer::new(runtime.catalog(), runtime.session_snapshot);
-        let result = analyzer.resolve_polymorphic(declared, &mut function.input_types.clone(), function.result).ok()?;
+        let result =
+            analyzer.resolve_polymorphic(argument_types, &mut function.input_types.clone(), function.result).ok()?;
         let call = Invocation::new(function, (types, result), &[]);
+
         let frame = CallFrame::new(runtime, runtime.call_scope()).ok();
         let query = frame.and_then(|frame| sql::inlinable_body(&frame, call.call()));
         runtime.activate();
         query
     }
 
-    fn trigger(&self, runtime: &Runtime<'_>, call: TriggerCall<'_>, of_call: CallScope) -> Result<Option<Vec<Value>>> {
+    fn trigger(
+        &self,
+        runtime: &Runtime<'_>,
+        call: TriggerCall<'_>,
+        call_scope: CallScope,
+    ) -> Result<Option<Vec<Value>>> {
         let function = definition(runtime, call.trigger.function)?;
         if function.language != PLPGSQL {
             return trigger_functions::call(runtime, call);
         }
-        let mut scope = of_call.for_function(function.volatility == Volatility::Volatile, false);
-        scope.transition_tables = of_call.transition_tables;
+
+        let mut scope = call_scope.for_function(function.volatility == Volatility::Volatile, false);
+        scope.transition_tables = call_scope.transition_tables;
         run_call(runtime, &function, || plpgsql::run_trigger(&CallFrame::new(runtime, &scope)?, &function, call))
     }
 
@@ -191,6 +214,7 @@ impl Functions for UserFunctionExecutor {
         let [query] = parsed.as_slice() else {
             return Err(Error::new(SqlState::INVALID_CURSOR_DEFINITION, "cannot open multi-query plan as cursor"));
         };
+
         let scope = runtime.call_scope().for_function(false, false);
         let result = StackGuard::run(|| CallFrame::new(runtime, &scope)?.run_parsed(query));
         runtime.activate();
@@ -214,18 +238,20 @@ struct SqlSetCall {
 }
 
 impl ValueStream for SqlSetCall {
-    fn next(&mut self, most: usize, runtime: &Runtime<'_>) -> Result<Vec<Value>> {
-        let read = || std::iter::from_fn(|| self.rows.next(runtime).transpose()).take(most).collect();
+    fn next(&mut self, max_values: usize, runtime: &Runtime<'_>) -> Result<Vec<Value>> {
+        let read = || std::iter::from_fn(|| self.rows.next(runtime).transpose()).take(max_values).collect();
         with_settings(runtime, &self.function, read)
     }
 }
 
 /// Looks up a function. A session has its current definition, which may be newer than the calling statement's plan.
 fn definition(runtime: &Runtime<'_>, function: u32) -> Result<Arc<Function>> {
-    let current = || cache::RoutineCache::for_caller(runtime)?.current_view(runtime);
-    let of_session = runtime.host().statements().and_then(|_| current().ok()?.catalog.function(function));
-    let found = of_session.or_else(|| runtime.catalog().function(function)).or_else(|| pg::catalog::function(function));
-    found.ok_or_else(|| Error::internal(format!("cache lookup failed for function {function}")))
+    let current_view = || cache::RoutineCache::for_caller(runtime)?.current_view(runtime);
+    let session_definition = runtime.host().statements().and_then(|_| current_view().ok()?.catalog.function(function));
+    session_definition
+        .or_else(|| runtime.catalog().function(function))
+        .or_else(|| pg::catalog::function(function))
+        .ok_or_else(|| Error::internal(format!("cache lookup failed for function {function}")))
 }
 
 /// Returns whether the function is the temporary one that holds the code of a DO block.
@@ -245,8 +271,8 @@ fn run_in_frame<T>(
     function: &Function,
     body: impl FnOnce(&CallFrame<'_>) -> Result<T>,
 ) -> Result<T> {
-    let is_code = is_do_block(function);
-    let may_commit = is_code || (function.kind == FunctionKind::Procedure && function.language != SQL);
+    // As in PostgreSQL, only DO blocks and procedures that are not written in SQL can end the transaction.
+    let may_commit = is_do_block(function) || (function.kind == FunctionKind::Procedure && function.language != SQL);
     let scope =
         runtime.call_scope().for_function(may_commit || function.volatility == Volatility::Volatile, may_commit);
     run_call(runtime, function, || body(&CallFrame::new(runtime, &scope)?))
@@ -272,12 +298,16 @@ fn with_settings<T>(runtime: &Runtime<'_>, function: &Function, body: impl FnOnc
             .host()
             .enter_function(&function.options.settings, function.options.is_security_definer.then_some(function.oid))?;
         runtime.push_function_settings(&function.options.settings);
+
         let result = StackGuard::run(body);
+        // The settings are restored after an error too.
         runtime.pop_function_settings();
         runtime.host().leave_function().and(result)
     } else {
         StackGuard::run(body)
     };
+
+    // The body has activated runtimes of its own on this thread.
     runtime.activate();
     result
 }

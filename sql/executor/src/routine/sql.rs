@@ -54,6 +54,7 @@ struct ResultShape {
 }
 
 impl ResultShape {
+    /// Converts a row of the last statement to a value of the function.
     fn value(&self, row: Vec<Value>) -> Result<Value> {
         let mut record = match &self.packed_types {
             Some(types) => Box::new(Record::new(types.clone(), row)),
@@ -68,6 +69,7 @@ impl ResultShape {
                 (value, _) => return Ok(value),
             },
         };
+
         record.names.clone_from(&self.names);
         Ok(Value::Record(record))
     }
@@ -97,11 +99,12 @@ impl ResultRows {
 
 /// Returns whether a statement has a constant that may have been read from a literal such as `'today'`.
 pub(super) fn has_time_constant(statement: &Statement) -> bool {
-    let mut found = false;
+    let mut has_constant = false;
     tree::visit_exprs(statement.query(), &mut |expr| {
-        found = found || (expr.as_const().is_some_and(|value| !value.is_null()) && pg::may_contain_time(expr.ty));
+        has_constant =
+            has_constant || (expr.as_const().is_some_and(|value| !value.is_null()) && pg::may_contain_time(expr.ty));
     });
-    found
+    has_constant
 }
 
 /// Returns the settings for analysing a body. Outside a client's session, it has the search path of its creation.
@@ -119,15 +122,20 @@ impl SqlFunction {
         let function = Arc::clone(call.function);
         let (parsed, count) = match &function.sql_body {
             Some(body) => (Vec::new(), standard_statements(body.node()?).len()),
-            None => pg::parse(&function.source).map(|parsed| (parsed, 0))?,
+            None => {
+                let parsed = pg::parse(&function.source)?;
+                let count = parsed.len();
+                (parsed, count)
+            }
         };
+
         Ok(SqlFunction {
             function,
             argument_types: call.argument_types.to_vec(),
             collation: call.collation,
             result: call.result,
             columns: call.columns.map(<[_]>::to_vec),
-            statements: (0..count + parsed.len()).map(|_| OnceCell::new()).collect(),
+            statements: (0..count).map(|_| OnceCell::new()).collect(),
             parsed,
             read_at: Cell::new(None),
         })
@@ -136,18 +144,21 @@ impl SqlFunction {
     /// Returns the form of a function for a call in the frame's current catalog.
     fn cached(frame: &CallFrame<'_>, call: FunctionCall<'_>) -> Result<Rc<Self>> {
         let view = frame.view();
-        let mut all = view.sql_functions.borrow_mut();
-        let forms = all.entry(call.function.oid).or_default();
+        let mut functions = view.sql_functions.borrow_mut();
+        let forms = functions.entry(call.function.oid).or_default();
+        // A form with a literal such as `'today'` lasts only for the client's statement in which that was read.
         forms.retain(|form| form.read_at.get().is_none_or(|start| start == frame.runtime().statement_start()));
-        let fits = |form: &&Rc<SqlFunction>| {
+
+        let matches_call = |form: &&Rc<SqlFunction>| {
             (&form.argument_types[..], form.collation, form.result)
                 == (call.argument_types, call.collation, call.result)
                 && form.columns.as_deref() == call.columns
                 && Arc::ptr_eq(&form.function, call.function)
         };
-        if let Some(form) = forms.iter().find(fits) {
+        if let Some(form) = forms.iter().find(matches_call) {
             return Ok(Rc::clone(form));
         }
+
         let form = Rc::new(SqlFunction::new(call)?);
         forms.push(Rc::clone(&form));
         Ok(form)
@@ -158,10 +169,11 @@ impl SqlFunction {
         FunctionCall { function, argument_types, collation: *collation, result: *result, columns: columns.as_deref() }
     }
 
-    fn node(&self, at: usize) -> Result<&Node> {
+    /// Returns the parse tree of the body's statement at `index`.
+    fn node(&self, index: usize) -> Result<&Node> {
         match &self.function.sql_body {
-            Some(body) => Ok(standard_statements(body.node()?)[at]),
-            None => Ok(self.parsed[at].node()),
+            Some(body) => Ok(standard_statements(body.node()?)[index]),
+            None => Ok(self.parsed[index].node()),
         }
     }
 
@@ -173,6 +185,7 @@ impl SqlFunction {
             Some(fields) => Some(fields.iter().map(|field| field.name.clone()).collect()),
             None => (self.result == RECORD).then(|| query.outputs().map(|target| target.name.clone()).collect()),
         };
+
         Ok(ResultShape {
             packed_types: is_packed.then(|| query.outputs().map(|target| target.expr.ty).collect()),
             fields: fields.map(Arc::from),
@@ -180,28 +193,33 @@ impl SqlFunction {
         })
     }
 
-    fn analyze(&self, frame: &CallFrame<'_>, at: usize) -> Result<(analyzer::Analysis, Option<ResultShape>)> {
+    /// Analyses the body's statement at `index`. The shape is returned for the one that gives the function's result.
+    fn analyze(&self, frame: &CallFrame<'_>, index: usize) -> Result<(analyzer::Analysis, Option<ResultShape>)> {
         let view = frame.view();
         let session = body_session(frame, &self.function);
         let mut analyzer = frame.analyzer(&view, &session);
-        let mut query = analyzer.function_statement(self.call(), self.node(at)?)?;
-        let is_result = at + 1 == self.statements.len() && self.result != VOID;
-        let shape = is_result.then(|| self.shape(&mut analyzer, &mut query)).transpose()?;
+        let mut query = analyzer.function_statement(self.call(), self.node(index)?)?;
+
+        let is_result = index + 1 == self.statements.len() && self.result != VOID;
+        let shape = if is_result { Some(self.shape(&mut analyzer, &mut query)?) } else { None };
         let analysis = frame.report(analyzer.compile(query))?;
+
         if self.function.sql_body.is_none() && analysis.statements.iter().any(has_time_constant) {
             self.read_at.set(Some(frame.runtime().statement_start()));
         }
         Ok((analysis, shape))
     }
 
-    fn prepared(&self, frame: &CallFrame<'_>, at: usize) -> Result<Rc<BodyStatement>> {
-        if let Some(statement) = self.statements[at].get() {
+    /// Returns the body's statement at `index`, which is analysed on first use.
+    fn prepared(&self, frame: &CallFrame<'_>, index: usize) -> Result<Rc<BodyStatement>> {
+        if let Some(statement) = self.statements[index].get() {
             return Ok(Rc::clone(statement));
         }
-        let (analysis, shape) = self.analyze(frame, at)?;
+
+        let (analysis, shape) = self.analyze(frame, index)?;
         let parts = analysis.statements.into_iter().map(|part| PreparedStatement::new(part, &frame.runtime()));
         let statement = Rc::new(BodyStatement { parts: parts.collect::<Result<_>>()?, main: analysis.main, shape });
-        Ok(Rc::clone(self.statements[at].get_or_init(|| statement)))
+        Ok(Rc::clone(self.statements[index].get_or_init(|| statement)))
     }
 
     /// Runs a utility statement, whose query may read the arguments.
@@ -225,7 +243,10 @@ impl SqlFunction {
 /// Returns the query of a function whose body is one query without locks and without a literal such as `'today'`.
 pub(super) fn inlinable_body(frame: &CallFrame<'_>, call: FunctionCall<'_>) -> Option<Query> {
     let function = SqlFunction::cached(frame, call).ok().filter(|function| function.statements.len() == 1)?;
-    matches!(function.node(0).ok()?, Node::SelectStmt(_) | Node::ReturnStmt(_)).then_some(())?;
+    if !matches!(function.node(0).ok()?, Node::SelectStmt(_) | Node::ReturnStmt(_)) {
+        return None;
+    }
+
     let statement = function.analyze(frame, 0).ok()?.0.into_single().ok()?;
     let is_plain = statement.privilege_error.is_none()
         && statement.writing_command().is_none()
@@ -258,49 +279,58 @@ pub(super) fn start(
         error.with_context(format!("SQL function \"{}\" during startup", call.function.name))
     };
     let function = SqlFunction::cached(frame, call).map_err(at_startup)?;
-    let mut result = ResultRows::default();
+
     let count = function.statements.len();
     let generation = frame.generation();
-    let is_query = |at: usize| function.parsed.get(at).is_none_or(|parsed| parsed.kind() == Kind::Rows);
+    let is_query = |index: usize| function.parsed.get(index).is_none_or(|parsed| parsed.kind() == Kind::Rows);
+
+    // Without a final query there is nothing to return. The analyser has the error for that.
     if call.result != VOID && !count.checked_sub(1).is_some_and(is_query) {
         let view = frame.view();
         let session = frame.session_snapshot();
         frame.analyzer(&view, &session).cast_result(call, None).map_err(at_startup)?;
     }
-    for at in 0..count {
-        let stage = || format!("statement {}", at + 1);
+
+    let mut result = ResultRows::default();
+    for index in 0..count {
+        let stage = || format!("statement {}", index + 1);
         let in_statement = |error: Error| function.locate(error.with_position(None), &stage());
-        if !is_query(at) {
-            if matches!(function.parsed[at].node(), Node::TransactionStmt(_)) {
-                let command = super::frame::command_name(function.parsed[at].text());
+        if !is_query(index) {
+            if matches!(function.parsed[index].node(), Node::TransactionStmt(_)) {
+                let command = super::frame::command_name(function.parsed[index].text());
                 let message = format!("{command} is not allowed in an SQL function");
                 return Err(at_startup(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)));
             }
-            function.run_utility(frame, &function.parsed[at], arguments).map_err(in_statement)?;
+            function.run_utility(frame, &function.parsed[index], arguments).map_err(in_statement)?;
             continue;
         }
+
+        // Analyse the statement and lock its tables, again if the catalog changes during the wait for the locks.
         let statement = loop {
             let is_current = frame.generation() == generation;
             let form = if is_current { Rc::clone(&function) } else { SqlFunction::cached(frame, call)? };
-            let statement = form.prepared(frame, at).map_err(|error| function.locate(error, &stage()))?;
-            let lock = |is_valid: bool, part: &Rc<PreparedStatement>| Ok(is_valid && frame.try_lock(part)?);
-            let mut commands = statement.parts.iter().filter_map(|part| part.writing_command);
-            commands.try_for_each(|command| frame.runtime().call_scope().check_writes(command)).map_err(at_startup)?;
-            if statement.parts.iter().try_fold(true, lock).map_err(in_statement)? {
+            let statement = form.prepared(frame, index).map_err(|error| function.locate(error, &stage()))?;
+            for command in statement.parts.iter().filter_map(|part| part.writing_command) {
+                frame.runtime().call_scope().check_writes(command).map_err(at_startup)?;
+            }
+            if try_lock_all(frame, &statement.parts).map_err(in_statement)? {
                 break statement;
             }
         };
-        for (number, part) in statement.parts.iter().enumerate() {
-            let Some(shape) = statement.shape.as_ref().filter(|_| statement.main == Some(number)) else {
+
+        // Only the main part of the last statement gives the result. The rows of all others are dropped.
+        for (part_index, part) in statement.parts.iter().enumerate() {
+            let Some(shape) = statement.shape.as_ref().filter(|_| statement.main == Some(part_index)) else {
                 frame.run_into(part, arguments, None, &mut |_| Ok(())).map_err(in_statement)?;
                 continue;
             };
+
             let query = part.nested.statement.query();
             let writes = query.write.is_some() || query.ctes.iter().any(|cte| cte.write.is_some());
             if is_lazy && !writes && part.expressions.is_none() && statement.parts.len() == 1 {
                 let query = frame.session()?.start(&part.nested, arguments, frame.runtime().call_scope());
-                let line = format!("SQL function \"{}\" {}", call.function.name, stage());
-                result.suspended_query = Some((query.map_err(in_statement)?, line));
+                let context_line = format!("SQL function \"{}\" {}", call.function.name, stage());
+                result.suspended_query = Some((query.map_err(in_statement)?, context_line));
                 frame.refresh()?;
             } else {
                 let limit = (!call.function.returns_set).then_some(1);
@@ -310,4 +340,14 @@ pub(super) fn start(
         }
     }
     Ok(result)
+}
+
+/// Takes the table locks of `parts`. Returns `false` if the catalog has changed, so that they must be analysed again.
+fn try_lock_all(frame: &CallFrame<'_>, parts: &[Rc<PreparedStatement>]) -> Result<bool> {
+    for part in parts {
+        if !frame.try_lock(part)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }

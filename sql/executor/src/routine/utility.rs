@@ -25,12 +25,18 @@ pub(super) fn parse_one(text: &str) -> Result<ParsedStatement> {
 
 /// Returns the query within a utility statement, and its byte range in the statement's source.
 fn inner_query(parsed: &ParsedStatement, database: &str) -> Result<Option<(ParsedStatement, Range<usize>)>> {
-    let (source, own) = parsed.source();
-    let start = own.start;
-    let text = &source[own];
+    let (source, statement_range) = parsed.source();
+    let start = statement_range.start;
+    let text = &source[statement_range];
+
+    // The query's position is a number of characters after the byte offset `start`.
     let (start, characters, inner) = match parsed.node() {
-        Node::ExplainStmt(_) => Explain::of(parsed, text).map(|it| (start, it.statement.at, it.statement.text))?,
-        Node::DeclareCursorStmt(_) => DeclareCursor::of(parsed, text).map(|it| (start, it.query_at, it.query))?,
+        Node::ExplainStmt(_) => {
+            Explain::of(parsed, text).map(|explain| (start, explain.statement.at, explain.statement.text))?
+        }
+        Node::DeclareCursorStmt(_) => {
+            DeclareCursor::of(parsed, text).map(|declare| (start, declare.query_at, declare.query))?
+        }
         Node::CreateTableAsStmt(create) if create.objtype == ObjectType::OBJECT_TABLE => {
             match Utility::of(parsed, database)? {
                 Some(Utility::CreateTableAs(outer)) => (0, outer.query_at, outer.query),
@@ -39,12 +45,14 @@ fn inner_query(parsed: &ParsedStatement, database: &str) -> Result<Option<(Parse
         }
         _ => return Ok(None),
     };
+
     let offset = start + source[start..].chars().take(characters).map(char::len_utf8).sum::<usize>();
-    let found = match parse_one(&inner)? {
+    // The inner statement may be a utility statement again, as in EXPLAIN CREATE TABLE AS.
+    let query_and_range = match parse_one(&inner)? {
         query if query.kind() == Kind::Rows => Some((query, 0..inner.len())),
         utility => inner_query(&utility, database)?,
     };
-    Ok(found.map(|(query, range)| (query, offset + range.start..offset + range.end)))
+    Ok(query_and_range.map(|(query, range)| (query, offset + range.start..offset + range.end)))
 }
 
 /// Returns the text of a utility statement with the values of its query's parameters as constants. `analyze` gives that
@@ -57,10 +65,12 @@ pub(super) fn with_values(
     let view = frame.view();
     let session = frame.session_snapshot();
     let Some((parsed, range)) = inner_query(outer, &session.database)? else { return Ok(outer.text().to_owned()) };
+
     let (mut query, values) = analyze(frame.analyzer(&view, &session), parsed.node()).map_err(|error| {
-        let at = error.position().map(|at| at + range.start);
-        error.with_position(at)
+        let position = error.position().map(|position| position + range.start);
+        error.with_position(position)
     })?;
+
     let mut has_parameter = false;
     tree::visit_queries_mut(&mut query, &mut |query| {
         for expr in query.exprs_mut() {
@@ -76,10 +86,11 @@ pub(super) fn with_values(
     if !has_parameter {
         return Ok(outer.text().to_owned());
     }
-    let written = Deparser::stored(&view.catalog).statement(&query, Rows::None);
+
+    let query_text = Deparser::stored(&view.catalog).statement(&query, Rows::None);
     frame.runtime().activate();
-    let (source, own) = outer.source();
-    let head = &source[own.start..range.start];
-    let tail = source.get(range.end..own.end).unwrap_or_default();
-    Ok(format!("{} {} {tail}", head.trim_start(), written?))
+    let (source, statement_range) = outer.source();
+    let head = &source[statement_range.start..range.start];
+    let tail = source.get(range.end..statement_range.end).unwrap_or_default();
+    Ok(format!("{} {} {tail}", head.trim_start(), query_text?))
 }

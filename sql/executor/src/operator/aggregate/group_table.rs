@@ -18,6 +18,7 @@ pub(super) struct GroupTable {
     group_indexes: KeyTable,
     groups: GroupStates,
     reservation: Reservation,
+    /// The rows whose groups did not fit in memory, sorted by key. `None` until the table is full.
     overflow: Option<Sorter>,
     /// The number of groups that have already been returned.
     position: usize,
@@ -49,6 +50,8 @@ impl GroupTable {
     pub fn add(&mut self, node: NodeRef<Aggregate>, row: &InputRow, execution: &mut Execution) -> SqlResult<()> {
         execution.encode_group(&self.keys, &mut self.key)?;
         self.incomparable.check_current(&self.keys, execution)?;
+
+        // A full table still serves the groups that it has, but takes no new ones.
         if let Some(overflow) = &mut self.overflow {
             if let Some(group) = self.group_indexes.find(&self.key) {
                 return self.groups.advance(group, node, row, execution);
@@ -57,15 +60,17 @@ impl GroupTable {
             row.serialize(node, execution, &mut self.record)?;
             return overflow.push(&self.key, |bytes| bytes.extend_from_slice(&self.record));
         }
+
         let (group, is_new) = self.group_indexes.insert(&self.key);
         if is_new {
             self.groups.push(node, row, execution)?;
         }
+
         // Reserve before the aggregates advance, because a user's transition function checks the statement's memory.
         if !self.reservation.try_resize(self.group_indexes.bytes() + self.groups.bytes()) {
             self.overflow = Some(Sorter::new(&execution.state.spill, None));
             self.groups.is_full = true;
-            execution.record(node.header, |measured| measured.has_spilled = true);
+            execution.record(node.header, |metrics| metrics.has_spilled = true);
         }
         self.groups.advance(group, node, row, execution)
     }
@@ -77,10 +82,13 @@ impl GroupTable {
         row: &mut InputRow,
         execution: &mut Execution,
     ) -> SqlResult<Option<(&mut GroupStates, usize)>> {
+        // The empty grouping set has one group even if there was no input.
         if self.keys.is_empty() && self.groups.count == 0 {
             execution.set_null(&node.input.output);
             self.groups.push(node, row, execution)?;
         }
+
+        // Once the groups in memory are returned, the spilled ones follow, one at a time.
         if self.position == self.groups.count {
             if !self.has_record {
                 self.read_record()?;
@@ -90,6 +98,7 @@ impl GroupTable {
             }
             self.collect_group(node, row, execution)?;
         }
+
         self.position += 1;
         Ok(Some((&mut self.groups, self.position - 1)))
     }
@@ -101,12 +110,15 @@ impl GroupTable {
         row: &mut InputRow,
         execution: &mut Execution,
     ) -> SqlResult<()> {
+        // The first spilled group frees the memory of the full table.
         if self.groups.is_full {
-            (self.group_indexes, self.groups) = Default::default();
+            self.group_indexes = KeyTable::default();
+            self.groups = GroupStates::default();
             self.reservation.try_resize(0);
         }
         self.groups.clear();
         self.position = 0;
+
         loop {
             execution.tick()?;
             row.deserialize(node, execution, &self.record)?;
@@ -114,7 +126,9 @@ impl GroupTable {
                 self.groups.push(node, row, execution)?;
             }
             self.groups.advance(0, node, row, execution)?;
-            if !self.read_record()? {
+
+            let is_same_group = self.read_record()?;
+            if !is_same_group {
                 return Ok(());
             }
         }
@@ -127,10 +141,11 @@ impl GroupTable {
             self.has_record = false;
             return Ok(false);
         };
-        let continues = key == self.key;
+
+        let is_same_group = key == self.key;
         key.clone_into(&mut self.key);
         record.clone_into(&mut self.record);
         self.has_record = true;
-        Ok(continues)
+        Ok(is_same_group)
     }
 }

@@ -34,33 +34,33 @@ pub(super) struct InputRow {
 
 impl InputRow {
     pub fn new(node: NodeRef<Aggregate>, execution: &Execution) -> SqlResult<Self> {
-        let mut keeps_all = false;
+        // Direct arguments, as in `percentile_cont(x) WITHIN GROUP`, are evaluated on the group's first row, and may
+        // read columns that the node does not output.
+        let mut keeps_all_columns = false;
         for (_, call) in &node.calls {
-            keeps_all |= call.function(execution.runtime)?.has_direct_arguments();
+            keeps_all_columns |= call.function(execution.runtime)?.has_direct_arguments();
         }
+
+        let is_kept = |column: &ColumnId| keeps_all_columns || node.header.output.contains(column);
         Ok(InputRow {
-            columns: node
-                .input
-                .output
-                .iter()
-                .copied()
-                .filter(|column| keeps_all || node.header.output.contains(column))
-                .collect(),
+            columns: node.input.output.iter().copied().filter(is_kept).collect(),
             inputs: node.calls.iter().map(|_| AggregateInput::default()).collect(),
             shared_states: AggregateCall::shared_states(node.calls.iter().map(|(_, call)| call), execution.runtime)?,
         })
     }
 
+    /// Evaluates the arguments of each aggregate call for the current input row.
     #[inline]
     pub fn evaluate(&mut self, node: NodeRef<Aggregate>, execution: &mut Execution) -> SqlResult<()> {
-        for (at, ((_, call), input)) in node.calls.iter().zip(&mut self.inputs).enumerate() {
-            if self.shared_states.iter().all(|(_, sharer)| *sharer != at) {
+        for (call_index, ((_, call), input)) in node.calls.iter().zip(&mut self.inputs).enumerate() {
+            if self.shared_states.iter().all(|(_, sharer)| *sharer != call_index) {
                 call.function(execution.runtime)?.evaluate(execution, input).map_err(|error| execution.error(error))?;
             }
         }
         Ok(())
     }
 
+    /// Appends the evaluated arguments and the saved columns to `bytes`, to spill the row.
     pub fn serialize(&self, node: NodeRef<Aggregate>, execution: &Execution, bytes: &mut Vec<u8>) -> SqlResult<()> {
         for ((_, call), input) in node.calls.iter().zip(&self.inputs) {
             call.function(execution.runtime)?.serialize(input, &execution.state.registers, bytes);
@@ -69,6 +69,7 @@ impl InputRow {
         Ok(())
     }
 
+    /// Restores a row that [`InputRow::serialize`] wrote.
     pub fn deserialize(
         &mut self,
         node: NodeRef<Aggregate>,
@@ -89,6 +90,7 @@ struct AggregateSlot {
     buffered_inputs: u64,
 }
 
+/// The states of the groups that are in memory, which are numbered from 0.
 #[derive(Default)]
 pub(super) struct GroupStates {
     pub count: usize,
@@ -98,6 +100,7 @@ pub(super) struct GroupStates {
     /// The first input row of each group (only the columns `InputRow::columns`), flattened into one vector in group
     /// order.
     first_rows: Vec<Value>,
+    /// One slot for each aggregate call of each group, in group order.
     slots: Vec<AggregateSlot>,
     /// For each aggregate call, the sorter that buffers its inputs, if it needs one.
     sorters: Vec<Option<Sorter>>,
@@ -130,6 +133,7 @@ impl GroupStates {
         self.heap_bytes +=
             node.calls.len() * ACCUMULATOR_HEAP_BYTES + execution.values(&row.columns).map(value_bytes).sum::<usize>();
         self.first_rows.extend(execution.values(&row.columns).cloned());
+
         for ((_, call), input) in node.calls.iter().zip(&row.inputs) {
             let function = call.function(execution.runtime)?;
             // Add the size of one input value to the memory estimate, because aggregates such as `min` keep a copy of
@@ -151,24 +155,34 @@ impl GroupStates {
     ) -> SqlResult<()> {
         let runtime = execution.runtime;
         let registers = &execution.state.registers;
-        for (at, ((_, call), input)) in node.calls.iter().zip(&row.inputs).enumerate() {
+        for (call_index, ((_, call), input)) in node.calls.iter().zip(&row.inputs).enumerate() {
             let function = call.function(runtime)?;
-            let slot = &mut self.slots[group * node.calls.len() + at];
+            let slot_index = group * node.calls.len() + call_index;
+            let slot = &mut self.slots[slot_index];
             let Some(values) = function.values(input, registers) else { continue };
+
             let grows = function.is_unbounded();
-            if function.sort_keys.is_empty() && !(grows && self.is_full) {
-                self.heap_bytes += if grows { size_of_val(values) + heap_bytes_of(values) } else { 0 };
+            let must_buffer = !function.sort_keys.is_empty() || (grows && self.is_full);
+            if !must_buffer {
+                if grows {
+                    self.heap_bytes += size_of_val(values) + heap_bytes_of(values);
+                }
                 function.advance(&mut slot.accumulator, values, runtime)?;
                 continue;
             }
+
+            // All groups share the call's sorter. The key begins with the group, so `finish` reads them in order.
             slot.buffered_inputs += 1;
             self.key.clear();
             self.key.extend_from_slice(&(group as u32).to_be_bytes());
-            function.sort_keys.iter().try_for_each(|(at, order)| order.encode(&values[*at], runtime, &mut self.key))?;
-            let keys = function.sort_keys.iter().map(|(at, order)| (order, &values[*at]));
-            self.incomparable.check(group * node.calls.len() + at, keys, execution)?;
+            for (argument, order) in &function.sort_keys {
+                order.encode(&values[*argument], runtime, &mut self.key)?;
+            }
+            let keys = function.sort_keys.iter().map(|(argument, order)| (order, &values[*argument]));
+            self.incomparable.check(slot_index, keys, execution)?;
+
             self.sorters.resize_with(node.calls.len(), || None);
-            let sorter = self.sorters[at].get_or_insert_with(|| Sorter::new(&execution.state.spill, None));
+            let sorter = self.sorters[call_index].get_or_insert_with(|| Sorter::new(&execution.state.spill, None));
             sorter.push(&self.key, |bytes| function.serialize(input, registers, bytes))?;
         }
         Ok(())
@@ -191,16 +205,19 @@ impl GroupStates {
         execution: &mut Execution,
     ) -> SqlResult<()> {
         let runtime = execution.runtime;
-        for (at, (column, call)) in node.calls.iter().enumerate() {
-            let (earlier, later) = self.slots.split_at_mut(group * node.calls.len() + at + 1);
+        for (call_index, (column, call)) in node.calls.iter().enumerate() {
+            let slot_index = group * node.calls.len() + call_index;
+            let (slots, later_slots) = self.slots.split_at_mut(slot_index + 1);
             let function = call.function(runtime)?;
-            let AggregateSlot { accumulator, buffered_inputs: waiting } = &mut earlier[group * node.calls.len() + at];
-            function.begin_sorted(accumulator, *waiting, execution).map_err(|error| execution.error(error))?;
-            if let Some(Some(sorter)) = self.sorters.get_mut(at) {
-                execution.record(node.header, |measured| measured.has_spilled |= sorter.has_spilled());
+            let AggregateSlot { accumulator, buffered_inputs } = &mut slots[slot_index];
+            function.begin_sorted(accumulator, *buffered_inputs, execution).map_err(|error| execution.error(error))?;
+
+            // Accumulate the buffered inputs, which are next in the sorter. DISTINCT skips those with equal keys.
+            if let Some(Some(sorter)) = self.sorters.get_mut(call_index) {
+                execution.record(node.header, |metrics| metrics.has_spilled |= sorter.has_spilled());
                 let mut last_key = None;
                 let mut input = AggregateInput::default();
-                for _ in 0..*waiting {
+                for _ in 0..*buffered_inputs {
                     execution.tick()?;
                     let (key, mut bytes) = sorter.read()?.ok_or_else(|| SqlError::internal("a sort has lost a row"))?;
                     if !function.is_distinct || starts_group(&mut last_key, key) {
@@ -209,9 +226,12 @@ impl GroupStates {
                     }
                 }
             }
-            for (_, sharer) in row.shared_states.iter().filter(|(owner, _)| *owner == at) {
-                later[sharer - at - 1].accumulator.copy_state(accumulator);
+
+            // Calls that share this state got no inputs. They copy it before the final function runs.
+            for (_, sharer) in row.shared_states.iter().filter(|(owner, _)| *owner == call_index) {
+                later_slots[sharer - call_index - 1].accumulator.copy_state(accumulator);
             }
+
             execution.set(*column, accumulator.finish(runtime)?);
         }
         Ok(())

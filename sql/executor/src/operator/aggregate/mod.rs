@@ -45,12 +45,17 @@ impl Operator for AggregateState {
     }
 
     fn next(&mut self, node: NodeRef<Aggregate>, execution: &mut Execution) -> SqlResult<bool> {
-        let mut row = self.row.take().map_or_else(|| InputRow::new(node, execution), Ok)?;
+        let mut row = match self.row.take() {
+            Some(row) => row,
+            None => InputRow::new(node, execution)?,
+        };
+
         let has_group = if node.grouping_sets.is_none() && (node.is_sorted || node.keys.is_empty()) {
             self.next_sorted(node, &mut row, execution)
         } else {
             self.next_hashed(node, &mut row, execution)
         };
+
         self.row = Some(row);
         self.is_started = true;
         has_group
@@ -61,6 +66,7 @@ impl Operator for AggregateState {
     }
 }
 
+/// Estimates the input rows needed for `demand` groups. Only sorted grouping can stop before the input's end.
 fn input_demand(node: NodeRef<Aggregate>, demand: Demand) -> Demand {
     let rows_per_group = (node.input.estimate.rows / node.header.estimate.rows.max(1.0)).max(1.0);
     match demand.rows() {
@@ -72,23 +78,30 @@ fn input_demand(node: NodeRef<Aggregate>, demand: Demand) -> Demand {
 }
 
 impl AggregateState {
+    /// Outputs the next group of an input whose groups are contiguous. Returns `false` at the end.
     fn next_sorted(
         &mut self,
         node: NodeRef<Aggregate>,
         row: &mut InputRow,
         execution: &mut Execution,
     ) -> SqlResult<bool> {
+        // Load the group's first row: from the input at the start, and later from where the last call parked it.
         if !self.is_started {
             self.has_next_group = self.input.next(&node.input, execution)?;
         } else if self.has_next_group {
             self.group.swap_first_row(0, row, execution);
         }
-        if !self.has_next_group && (self.is_started || !node.keys.is_empty()) {
+
+        // Without GROUP BY there is one group even if the input is empty.
+        let needs_empty_group = !self.is_started && node.keys.is_empty();
+        if !self.has_next_group && !needs_empty_group {
             return Ok(false);
         }
         if !self.is_started {
+            // This only records the first group's key.
             self.key_changes(node, execution)?;
         }
+
         self.group.clear();
         self.group.push(node, row, execution)?;
         while self.has_next_group {
@@ -99,10 +112,13 @@ impl AggregateState {
                 break;
             }
         }
+
+        // The output needs this group's first row. The swap also parks the next group's, which is in the registers.
         self.group.swap_first_row(0, row, execution);
         self.group.finish(0, node, row, execution).map(|()| true)
     }
 
+    /// Returns whether the current row's group key differs from the previous row's, and remembers it.
     #[inline]
     fn key_changes(&mut self, node: NodeRef<Aggregate>, execution: &Execution) -> SqlResult<bool> {
         if node.keys.is_empty() {
@@ -112,6 +128,7 @@ impl AggregateState {
         Ok(starts_group(&mut self.last_key, &self.key))
     }
 
+    /// Outputs the next group from the hash tables, which the first call fills. Returns `false` at the end.
     fn next_hashed(
         &mut self,
         node: NodeRef<Aggregate>,
@@ -121,11 +138,13 @@ impl AggregateState {
         if !self.is_started {
             self.fill_tables(node, row, execution)?;
         }
+
         while let Some((set, table)) = self.tables.last_mut() {
             let Some((groups, group)) = table.next(node, row, execution)? else {
                 self.tables.pop();
                 continue;
             };
+
             groups.swap_first_row(group, row, execution);
             if let Some(sets) = &node.grouping_sets {
                 prepare_grouping_set(node, sets, *set, execution);
@@ -135,22 +154,26 @@ impl AggregateState {
         Ok(false)
     }
 
+    /// Reads the whole input into one hash table for each grouping set.
     fn fill_tables(
         &mut self,
         node: NodeRef<Aggregate>,
         row: &mut InputRow,
         execution: &mut Execution,
     ) -> SqlResult<()> {
-        let keys_of = |set: &Vec<usize>| set.iter().map(|at| node.keys[*at].clone()).collect();
-        let sets = node
-            .grouping_sets
-            .as_ref()
-            .map_or_else(|| vec![node.keys.clone()], |all| all.sets.iter().map(keys_of).collect());
+        let keys_of = |set: &Vec<usize>| set.iter().map(|index| node.keys[*index].clone()).collect();
+        let sets: Vec<Vec<_>> = match &node.grouping_sets {
+            Some(grouping_sets) => grouping_sets.sets.iter().map(keys_of).collect(),
+            None => vec![node.keys.clone()],
+        };
         self.tables =
             sets.into_iter().map(|keys| GroupTable::new(keys, &execution.state.spill)).enumerate().rev().collect();
+
         while self.input.next(&node.input, execution)? {
             row.evaluate(node, execution)?;
-            self.tables.iter_mut().try_for_each(|(_, table)| table.add(node, row, execution))?;
+            for (_, table) in &mut self.tables {
+                table.add(node, row, execution)?;
+            }
         }
         Ok(())
     }
@@ -160,11 +183,13 @@ impl AggregateState {
 /// results of the `GROUPING(…)` calls.
 fn prepare_grouping_set(node: NodeRef<Aggregate>, sets: &GroupingSets, number: usize, execution: &mut Execution) {
     let set = &sets.sets[number];
-    for key in node.keys.iter().filter(|key| set.iter().all(|at| node.keys[*at].column != key.column)) {
+    for key in node.keys.iter().filter(|key| set.iter().all(|index| node.keys[*index].column != key.column)) {
         execution.set(key.column, Value::Null);
     }
+
+    // GROUPING has one bit for each argument, the last one lowest. It is 1 if the set lacks that argument.
     for (column, arguments) in &sets.groupings {
-        execution
-            .set(*column, Value::Int4(arguments.iter().fold(0, |mask, at| 2 * mask + i32::from(!set.contains(at)))));
+        let mask = arguments.iter().fold(0, |mask, index| 2 * mask + i32::from(!set.contains(index)));
+        execution.set(*column, Value::Int4(mask));
     }
 }

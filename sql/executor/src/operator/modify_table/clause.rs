@@ -30,10 +30,11 @@ pub(super) enum WrittenRow<'a> {
     View(&'a [Value]),
 }
 
+/// Converts the columns of `row` at `positions` to values, in that order.
 fn values_at(table: &TableDescriptor, row: &[Datum], positions: impl Iterator<Item = usize>) -> SqlResult<Vec<Value>> {
     let mut values = Vec::with_capacity(row.len());
-    for at in positions {
-        values.push(values::value(&row[at], table.columns[at].column_type)?);
+    for position in positions {
+        values.push(values::value(&row[position], table.columns[position].column_type)?);
     }
     Ok(values)
 }
@@ -45,8 +46,8 @@ pub(super) fn target_table_values(table: &ResultTable, row: &[Datum]) -> SqlResu
 
 /// Replaces the visible columns of a row.
 pub(super) fn set_visible_columns(table: &TableDescriptor, values: Vec<Value>, row: &mut [Datum]) -> SqlResult<()> {
-    for ((at, column), value) in table.visible().zip(values) {
-        row[at] = values::datum(value, column.column_type)?;
+    for ((position, column), value) in table.visible().zip(values) {
+        row[position] = values::datum(value, column.column_type)?;
     }
     Ok(())
 }
@@ -66,16 +67,19 @@ impl<'a> ModifyTableCall<'a, '_> {
         rows: [Option<&[Datum]>; 2],
     ) -> SqlResult<TriggerRows> {
         let descriptor = table.table();
-        let visible = |row: &[Datum]| values_at(descriptor, row, descriptor.visible().map(|(at, _)| at));
+        let visible = |row: &[Datum]| values_at(descriptor, row, descriptor.visible().map(|(position, _)| position));
         let mut values = [rows[0].map(visible).transpose()?, rows[1].map(visible).transpose()?];
+
         let Some(trigger) = triggers.iter().find(|trigger| trigger.reads_versions()) else { return Ok(values) };
         let has_xmin = self.session.reader.main().client().pd().known_cluster_version().allows(Feature::RowVersions);
         let version = |row: &[Datum], stored: &[u8]| -> SqlResult<[Value; 2]> {
             Ok([if has_xmin { Xmin::of_row(stored)?.value() } else { Value::Null }, ctid(table, row, stored)?])
         };
+
         if let (Some(row), Some(values)) = (rows[0], &mut values[0]) {
             values.extend(version(row, self.old_value())?);
         }
+        // The new version has an `xmin` and a `ctid` only once it is written, so only AFTER triggers get them.
         if let (Some(row), Some(values), Timing::AfterRow) = (rows[1], &mut values[1], trigger.timing()) {
             values.extend(version(row, &table.target.codec.stamped_value(row, self.new_xmin(table))?)?);
         }
@@ -94,23 +98,31 @@ impl<'a> ModifyTableCall<'a, '_> {
         if triggers.is_empty() {
             return Ok(true);
         }
+
+        // Generated columns are computed after the BEFORE triggers, which see them as NULL.
         if let Some(new) = &mut new {
-            table.generated.iter().for_each(|(at, _)| new[*at] = Datum::Null);
+            for (position, _) in &table.generated {
+                new[*position] = Datum::Null;
+            }
         }
+
         // A trigger inherited from a partitioned table must not move a new row out of its partition. Fire such triggers
         // one by one, to check that after each.
         let is_routed = operation == Operation::Insert && triggers.iter().any(Trigger::is_inherited);
-        for some in triggers.chunks(if is_routed { 1 } else { triggers.len() }) {
-            let rows = self.trigger_rows(table, some, [old, new.as_deref()])?;
+        let group_size = if is_routed { 1 } else { triggers.len() };
+        for group in triggers.chunks(group_size) {
+            let rows = self.trigger_rows(table, group, [old, new.as_deref()])?;
             let runtime = self.execution.runtime;
-            let Some(values) = trigger::fire_for_row(some, rows, self.session.constraints.replica, runtime)? else {
+            let Some(values) = trigger::fire_for_row(group, rows, self.session.constraints.replica, runtime)? else {
                 return Ok(false);
             };
+
             let Some(new) = &mut new else { continue };
-            let before = (is_routed && some[0].is_inherited()).then(|| new.to_vec());
+            let row_before = (is_routed && group[0].is_inherited()).then(|| new.to_vec());
             set_visible_columns(table.table(), values, new)?;
-            if before.is_some_and(|before| before != **new) && !table.target.is_within_bound(new, runtime)? {
-                return Err(moved_by_trigger_error(&some[0], table.table()));
+            let has_changed = row_before.is_some_and(|row_before| row_before != **new);
+            if has_changed && !table.target.is_within_bound(new, runtime)? {
+                return Err(moved_by_trigger_error(&group[0], table.table()));
             }
         }
         Ok(true)
@@ -118,41 +130,47 @@ impl<'a> ModifyTableCall<'a, '_> {
 
     /// Adds a written row to the transition tables, and queues its AFTER triggers and constraint checks.
     ///
-    /// `moves` marks the delete and the insert that make up a cross-partition UPDATE. For such a delete, the caller
+    /// `is_move` marks the delete and the insert that make up a cross-partition UPDATE. For such a delete, the caller
     /// must queue the constraint checks itself.
     pub(super) fn queue_events(
         &mut self,
         table: &ResultTable,
         operation: Operation,
         rows: [Option<&[Datum]>; 2],
-        moves: bool,
+        is_move: bool,
     ) -> SqlResult<()> {
         let relation = &self.node.relation;
-        let whole = if moves { Operation::Update } else { operation };
-        for triggers in relation.operations.iter().filter(|triggers| triggers.operation == whole) {
+        // A row that changes partition is still an update in the transition tables.
+        let statement_operation = if is_move { Operation::Update } else { operation };
+        for triggers in relation.operations.iter().filter(|triggers| triggers.operation == statement_operation) {
             for (side, row) in rows.into_iter().enumerate().filter(|(side, _)| triggers.transition_tables[*side]) {
                 let Some(row) = row else { continue };
                 self.execution.trigger_queue().capture_transition_row(
                     relation.oid,
-                    whole,
+                    statement_operation,
                     side,
                     &target_table_values(table, row)?,
                 )?;
             }
         }
+
+        // The constraint checks take their place among the triggers, which are sorted by name.
         let triggers = &table.triggers(operation).after;
-        let (early, late) = triggers.split_at(triggers.partition_point(|trigger| trigger.name() < CONSTRAINT_TRIGGERS));
+        let (before_constraints, after_constraints) =
+            triggers.split_at(triggers.partition_point(|trigger| trigger.name() < CONSTRAINT_TRIGGERS));
         let mut values = if triggers.is_empty() { [None, None] } else { self.trigger_rows(table, triggers, rows)? };
-        self.queue_triggers(early, operation, &mut values)?;
+
+        self.queue_triggers(before_constraints, operation, &mut values)?;
         match rows {
             [None, Some(new)] => self.queue_constraints(table, RowChange::Insert(new))?,
             [Some(old), Some(new)] => self.queue_constraints(table, RowChange::Update(old, new))?,
-            [Some(old), None] if !moves => self.queue_constraints(table, RowChange::Delete(old))?,
+            [Some(old), None] if !is_move => self.queue_constraints(table, RowChange::Delete(old))?,
             _ => {}
         }
-        self.queue_triggers(late, operation, &mut values)
+        self.queue_triggers(after_constraints, operation, &mut values)
     }
 
+    /// Queues the constraint checks and foreign key actions for a written row, if it can have any.
     pub(super) fn queue_constraints(&mut self, table: &ResultTable, change: RowChange<'_>) -> SqlResult<()> {
         let table = table.table();
         let effects = self.node.effects;
@@ -163,9 +181,11 @@ impl<'a> ModifyTableCall<'a, '_> {
         if !may_queue {
             return Ok(());
         }
+
         self.session.integrity().queue_row(&mut self.execution.trigger_queue().events, table, change)
     }
 
+    /// Queues those of the AFTER `triggers` that are enabled and whose WHEN condition holds.
     pub(super) fn queue_triggers(
         &mut self,
         triggers: &[Trigger],
@@ -182,15 +202,22 @@ impl<'a> ModifyTableCall<'a, '_> {
     }
 
     /// Loads a written row into `registers` (value slots), so that a clause such as RETURNING can read its columns.
-    pub(super) fn assign_row(&mut self, registers: &RowRegisters, row: WrittenRow<'_>, xmax: bool) -> SqlResult<()> {
+    /// With `has_xmax`, its `xmax` is the id of this transaction, which has locked or replaced the row. Otherwise it is
+    /// 0.
+    pub(super) fn assign_row(
+        &mut self,
+        registers: &RowRegisters,
+        row: WrittenRow<'_>,
+        has_xmax: bool,
+    ) -> SqlResult<()> {
         for (register, column) in registers {
             let value = match (*column, row) {
-                (RowColumn::Column(at), WrittenRow::View(values)) => values[at].clone(),
+                (RowColumn::Column(index), WrittenRow::View(values)) => values[index].clone(),
                 (RowColumn::Presence, _) => Value::Bool(true),
                 (_, WrittenRow::View(_)) => Value::Null,
-                (RowColumn::Column(at), WrittenRow::Stored(table, row) | WrittenRow::Old(table, row)) => {
-                    let at = table.positions[at];
-                    values::value(&row[at], table.table().columns[at].column_type)?
+                (RowColumn::Column(index), WrittenRow::Stored(table, row) | WrittenRow::Old(table, row)) => {
+                    let position = table.positions[index];
+                    values::value(&row[position], table.table().columns[position].column_type)?
                 }
                 (RowColumn::TableOid, WrittenRow::Stored(table, _) | WrittenRow::Old(table, _)) => {
                     Value::Oid(table.oid)
@@ -201,7 +228,7 @@ impl<'a> ModifyTableCall<'a, '_> {
                 (RowColumn::Ctid, WrittenRow::Old(table, row)) => ctid(table, row, self.old_value())?,
                 (RowColumn::Xmin, WrittenRow::Stored(table, _)) => self.new_xmin(table).value(),
                 (RowColumn::Xmin, WrittenRow::Old(..)) => Xmin::of_row(self.old_value())?.value(),
-                (RowColumn::Xmax, WrittenRow::Stored(table, _) | WrittenRow::Old(table, _)) if xmax => {
+                (RowColumn::Xmax, WrittenRow::Stored(table, _) | WrittenRow::Old(table, _)) if has_xmax => {
                     self.new_xmin(table).value()
                 }
                 (RowColumn::Xmax, _) => Value::Oid(0),
@@ -240,12 +267,13 @@ impl<'a> ModifyTableCall<'a, '_> {
         let Some((_, check)) = self.node.policies.iter().find(|(candidate, _)| *candidate == kind) else {
             return Ok(());
         };
+
         let is_old = matches!(kind, RowCheck::BeforeUpdate | RowCheck::BeforeDelete);
-        let failed = self.failed_condition(
-            check,
-            if is_old { WrittenRow::Old(table, row) } else { WrittenRow::Stored(table, row) },
-        )?;
-        failed.map_or(Ok(()), |message| Err(SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, message)))
+        let row = if is_old { WrittenRow::Old(table, row) } else { WrittenRow::Stored(table, row) };
+        if let Some(message) = self.failed_condition(check, row)? {
+            return Err(SqlError::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
+        }
+        Ok(())
     }
 
     /// Runs the last steps for a written row: checks WITH CHECK OPTION, which fails with 44000, and computes RETURNING.
@@ -257,18 +285,27 @@ impl<'a> ModifyTableCall<'a, '_> {
             let error = SqlError::new(SqlState("44000"), format!("new row violates check option for view \"{view}\""));
             return Err(error.with_detail(self.failing_row(row)?));
         }
+
         let Some(returning) = &self.node.returning else { return Ok(()) };
+        // As in PostgreSQL, a new row has a nonzero `xmax` only if ON CONFLICT DO UPDATE has written it.
+        let is_conflict_update = old.is_some() && self.node.kind == WriteKind::Insert;
         let old_version = (old, true);
-        let new_version = (new, old.is_some() && self.node.kind == WriteKind::Insert);
-        let default = if new.is_some() { new_version } else { old_version };
-        for (registers, (row, xmax)) in
-            [(&returning.row, default), (&returning.old, old_version), (&returning.new, new_version)]
-        {
-            match row {
-                Some(row) => self.assign_row(registers, row, xmax)?,
-                None => registers.iter().for_each(|(register, _)| self.execution.set(*register, Value::Null)),
+        let new_version = (new, is_conflict_update);
+        // Columns without OLD or NEW read the new row, or the old one after a delete.
+        let default_version = if new.is_some() { new_version } else { old_version };
+        let versions =
+            [(&returning.row, default_version), (&returning.old, old_version), (&returning.new, new_version)];
+        for (registers, (row, has_xmax)) in versions {
+            if let Some(row) = row {
+                self.assign_row(registers, row, has_xmax)?;
+            } else {
+                for (register, _) in registers {
+                    self.execution.set(*register, Value::Null);
+                }
             }
         }
+
+        // This is the value of MERGE's `merge_action()`.
         if let Some(register) = returning.action {
             let action = match (old, new) {
                 (None, _) => "INSERT",
@@ -277,6 +314,7 @@ impl<'a> ModifyTableCall<'a, '_> {
             };
             self.execution.set(register, Value::text(action));
         }
+
         for (register, value) in &returning.columns {
             let value = self.execution.eval(value)?;
             self.execution.set(*register, value);
@@ -291,20 +329,22 @@ impl<'a> ModifyTableCall<'a, '_> {
             WrittenRow::View(values) => values,
             WrittenRow::Stored(table, row) | WrittenRow::Old(table, row) => {
                 let named_table = self.node.relation.table.as_ref().unwrap_or(table.table());
-                let mut as_named = vec![Datum::Null; named_table.columns.len()];
-                named_table
-                    .visible()
-                    .zip(&table.positions)
-                    .for_each(|((at, _), position)| as_named[at] = row[*position].clone());
-                return Ok(failing_row(named_table, &as_named));
+                let mut named_table_row = vec![Datum::Null; named_table.columns.len()];
+                for ((named_position, _), position) in named_table.visible().zip(&table.positions) {
+                    named_table_row[named_position] = row[*position].clone();
+                }
+                return Ok(failing_row(named_table, &named_table_row));
             }
         };
+
+        // The types of a view's columns come from the expressions that compute its new row.
         let new_row = self.node.actions.iter().find_map(|action| match &action.command {
             WriteCommand::Insert(values) => Some(Vec::from_iter(values)),
             WriteCommand::Update(assignments) => Some(assignments.iter().map(|(_, value)| value).collect()),
             WriteCommand::Delete | WriteCommand::Nothing => None,
         });
         let columns = new_row.unwrap_or_default();
+
         let names = &self.node.relation.names;
         let session_snapshot = self.execution.runtime.session_snapshot;
         let texts = columns.iter().zip(values).map(|(column, value)| {
@@ -317,12 +357,14 @@ impl<'a> ModifyTableCall<'a, '_> {
     /// trigger skipped it.
     pub(super) fn write_view(&mut self) -> SqlResult<bool> {
         let node = self.node;
+        // There is no old row for an INSERT, nor for a source row of MERGE without a match, whose marker is NULL.
         let old: Option<Vec<Value>> = match &node.old_row {
             OldRow::View { columns, marker } if marker.is_none_or(|marker| !self.execution.get(marker).is_null()) => {
                 Some(self.execution.values(columns).cloned().collect())
             }
             _ => None,
         };
+
         let Some(WriteAction { command, .. }) = self.choose_action(old.is_some())? else { return Ok(false) };
         let (operation, new) = match command {
             WriteCommand::Insert(values) => (Operation::Insert, Some(self.eval_all(values)?)),
@@ -333,6 +375,7 @@ impl<'a> ModifyTableCall<'a, '_> {
             WriteCommand::Delete => (Operation::Delete, None),
             WriteCommand::Nothing => return Ok(false),
         };
+
         let triggers = node.relation.operations.iter().find(|triggers| triggers.operation == operation);
         let triggers = triggers.ok_or_else(|| SqlError::internal("an action without its triggers"))?;
         let is_replica = self.session.constraints.replica;
@@ -340,6 +383,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         let Some(row) = trigger::fire_for_row(&triggers.instead, [old.clone(), new], is_replica, runtime)? else {
             return Ok(false);
         };
+
         let new = (operation != Operation::Delete).then_some(WrittenRow::View(&row));
         self.finish_row(old.as_deref().map(WrittenRow::View), new).map(|()| true)
     }

@@ -33,6 +33,7 @@ const MAX_WRITERS: usize = 8;
 /// The total size, in bytes, of these buffers at which all partitions' writers are finished and started anew.
 const MAX_SORT_BYTES: usize = 48 << 20;
 
+/// The state of a bulk load: the buffered rows, and the writers that they go to.
 #[derive(Default)]
 pub(super) struct BulkLoad {
     rows: Vec<(Arc<ResultTable>, Vec<Datum>)>,
@@ -47,7 +48,8 @@ pub(super) struct BulkLoad {
 
 impl BulkLoad {
     fn is_full(&self) -> bool {
-        self.bytes >= LOAD_BYTES || self.rows.len() >= if self.checks_rows { BATCH_ROWS } else { LOAD_ROWS }
+        let max_rows = if self.checks_rows { BATCH_ROWS } else { LOAD_ROWS };
+        self.bytes >= LOAD_BYTES || self.rows.len() >= max_rows
     }
 }
 
@@ -64,6 +66,7 @@ pub(super) fn can_bulk_load(node: &ModifyTable) -> bool {
 }
 
 impl ModifyTableCall<'_, '_> {
+    /// Buffers a new row for the load, and writes the buffer once it is full.
     pub(super) fn bulk_load_row(&mut self, table: &Arc<ResultTable>, row: Vec<Datum>) -> SqlResult<()> {
         let Some(load) = &mut self.state.load else { return Ok(()) };
         load.bytes += row_bytes(&row);
@@ -74,18 +77,24 @@ impl ModifyTableCall<'_, '_> {
     /// Writes the buffered rows. If no table has got a writer, the rest of the statement inserts its rows normally.
     fn flush_load(&mut self) -> SqlResult<()> {
         let Some(mut load) = self.state.load.take() else { return Ok(()) };
+
         let min_keys = self.session.reader.main().client().min_run_keys();
         let min_rows = min_keys.map_or(MIN_LOAD_ROWS, |keys| MIN_LOAD_ROWS.min(RUN_KEYS_FACTOR * keys));
         if !load.checks_rows && (load.is_full() || load.rows.len() >= min_rows) {
             self.choose_writers(&mut load)?;
         }
-        let written = self.write_batch(&mut load);
+
+        let result = self.write_batch(&mut load);
+
         // After a row has violated its own constraints, the writers can still find a duplicate among the earlier rows.
-        let own_errors = [SqlState::NOT_NULL_VIOLATION, SqlState::CHECK_VIOLATION];
-        if !load.writers.is_empty() && written.as_ref().err().is_none_or(|error| own_errors.contains(&error.sqlstate)) {
+        let keeps_writers = match &result {
+            Ok(()) => true,
+            Err(error) => [SqlState::NOT_NULL_VIOLATION, SqlState::CHECK_VIOLATION].contains(&error.sqlstate),
+        };
+        if keeps_writers && !load.writers.is_empty() {
             self.state.load = Some(load);
         }
-        written
+        result
     }
 
     /// Starts the join, and writers for the tables that get many of the buffered rows.
@@ -97,28 +106,42 @@ impl ModifyTableCall<'_, '_> {
         if self.execution.state.writes.queue.is_none() {
             self.execution.trigger_queue().events.join_parents(&session.constraints.spill, commit_follows);
         }
+
         // An enclosing statement would not see loaded files, and may have unique keys that are not verified yet.
         if backend.is_nested() {
             return Ok(());
         }
-        let mut counts = BTreeMap::<u32, usize>::new();
-        load.rows.iter().for_each(|(table, _)| *counts.entry(table.oid).or_default() += 1);
-        let bytes = |writer: &LoadWriter| if let LoadWriter::Runs(runs) = writer { runs.buffered_bytes() } else { 0 };
-        let is_full = load.writers.values().map(bytes).sum::<usize>() > MAX_SORT_BYTES;
-        for oid in Vec::from_iter(load.writers.keys().copied().filter(|oid| is_full || !counts.contains_key(oid))) {
+
+        let mut row_counts = BTreeMap::<u32, usize>::new();
+        for (table, _) in &load.rows {
+            *row_counts.entry(table.oid).or_default() += 1;
+        }
+
+        // Finish the writers that get no row of this batch, or all of them if their buffers are too large.
+        let buffered_bytes =
+            |writer: &LoadWriter| if let LoadWriter::Runs(runs) = writer { runs.buffered_bytes() } else { 0 };
+        let finishes_all = load.writers.values().map(buffered_bytes).sum::<usize>() > MAX_SORT_BYTES;
+        let oids_to_finish =
+            Vec::from_iter(load.writers.keys().copied().filter(|oid| finishes_all || !row_counts.contains_key(oid)));
+        for oid in oids_to_finish {
             if let Some(mut writer) = load.writers.remove(&oid) {
                 self.execution.wait(writer.finish())?;
             }
         }
-        counts.retain(|oid, count| *count * 4 * MAX_WRITERS >= load.rows.len() && !load.writers.contains_key(oid));
-        for oid in counts.into_keys().take(MAX_WRITERS - load.writers.len()) {
+
+        // A table gets a writer if it has at least a quarter of one writer's even share of the batch.
+        row_counts.retain(|oid, count| *count * 4 * MAX_WRITERS >= load.rows.len() && !load.writers.contains_key(oid));
+
+        for oid in row_counts.into_keys().take(MAX_WRITERS - load.writers.len()) {
             let table = self.result_table(oid)?;
             let storage_id = table.table().storage_id;
+            // Only the statement's own target, with a full batch, may load files. Otherwise runs are tried.
             let mut writer = if oid == self.node.relation.oid && load.is_full() {
                 backend.begin_load(table.table(), commit_follows)?
             } else {
                 None
             };
+
             // A partition may have got a trigger while the statement waited for its lock.
             let triggers = table.triggers(planner::triggers::Operation::Insert);
             let has_triggers = !triggers.before.is_empty() || !triggers.after.is_empty();
@@ -130,25 +153,32 @@ impl ModifyTableCall<'_, '_> {
                     commit_follows,
                 );
             }
-            load.writers.extend(writer.map(|writer| (oid, writer)));
+            if let Some(writer) = writer {
+                load.writers.insert(oid, writer);
+            }
         }
+
         load.checks_rows = load.writers.contains_key(&self.node.relation.oid);
         Ok(())
     }
 
+    /// Passes the buffered rows to the writers of their tables, and inserts the others normally.
     fn write_batch(&mut self, load: &mut BulkLoad) -> SqlResult<()> {
         let rows = std::mem::take(&mut load.rows);
-        let runtime = self.execution.runtime;
-        let reader = &self.session.reader;
         load.bytes = 0;
+
         for (table, row) in rows.iter().filter(|(table, _)| !load.writers.contains_key(&table.oid)) {
             self.insert(table, row, &[])?;
         }
+
         if load.writers.is_empty() {
             return Ok(());
         }
         self.verify_keys(false)?;
-        let mut groups = Vec::from_iter(rows.chunk_by(|left, right| left.0.oid == right.0.oid));
+
+        let runtime = self.execution.runtime;
+        let reader = &self.session.reader;
+        let mut groups = Vec::from_iter(rows.chunk_by(|(left, _), (right, _)| left.oid == right.oid));
         groups.retain(|group| load.writers.contains_key(&group[0].0.oid));
         self.execution.wait(async {
             for group in &groups {
@@ -162,19 +192,26 @@ impl ModifyTableCall<'_, '_> {
             }
             SqlResult::Ok(())
         })?;
-        groups.into_iter().flatten().try_for_each(|(table, row)| self.queue_constraints(table, RowChange::Insert(row)))
+
+        for (table, row) in groups.into_iter().flatten() {
+            self.queue_constraints(table, RowChange::Insert(row))?;
+        }
+        Ok(())
     }
 
+    /// Writes the remaining rows and finishes all writers. Loaded files then become part of the transaction.
     pub(super) fn finish_load(&mut self) -> SqlResult<()> {
         self.flush_load()?;
+
         for (oid, mut writer) in self.state.load.take().into_iter().flat_map(|load| load.writers) {
             self.execution.wait(writer.finish())?;
             if let LoadWriter::Files(_) = writer {
                 let table = self.result_table(oid)?;
                 let backend = self.execution.backend;
+                // `end_load` runs the queued foreign key checks, which need the parent tables locked.
                 if !self.execution.trigger_queue().events.is_empty() {
-                    self.execution
-                        .lock_tables(&self.session.constraints.catalog.reached_by_insert(table.table().id))?;
+                    let table_locks = self.session.constraints.catalog.reached_by_insert(table.table().id);
+                    self.execution.lock_tables(&table_locks)?;
                 }
                 backend.end_load(&mut self.execution.trigger_queue().events)?;
             }
@@ -185,11 +222,11 @@ impl ModifyTableCall<'_, '_> {
     /// Ends the load after a row has failed. The rows before it are written first, because an error in one of them must
     /// be reported instead.
     pub(super) fn abandon_load(&mut self) -> SqlResult<()> {
-        let flushed = self.flush_load();
+        let flush_result = self.flush_load();
         let writers = self.state.load.take().into_iter().flat_map(|load| load.writers.into_values());
         for mut writer in writers.filter(|writer| matches!(writer, LoadWriter::Runs(_))) {
             self.execution.wait(writer.finish())?;
         }
-        flushed
+        flush_result
     }
 }

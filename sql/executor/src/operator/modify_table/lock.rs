@@ -49,6 +49,7 @@ pub(super) enum LockState {
 }
 
 impl RowLocks {
+    /// Records that locks are being requested in `txn`, so that a later flush of its write buffer can be detected.
     pub fn note_request(&mut self, txn: &Txn) {
         self.last_request = Some((txn.clone(), txn.spill_count()));
     }
@@ -60,7 +61,7 @@ impl RowLocks {
 
 /// Returns the lock mode for an update whose new values are not known yet: the stronger mode if SET assigns a key
 /// column.
-pub(super) fn mode_by_columns(table: &ResultTable) -> RowLockMode {
+pub(super) fn lock_mode_by_set_list(table: &ResultTable) -> RowLockMode {
     if table.assigns_key { RowLockMode::KeyWrite } else { RowLockMode::NoKeyWrite }
 }
 
@@ -89,23 +90,25 @@ impl ModifyTableCall<'_, '_> {
     /// locks.
     pub(super) fn next_row(&mut self) -> SqlResult<bool> {
         let node = self.node;
+        // A flush of the write buffer makes the results of the last lock request stale.
         if !self.state.locks.ahead.is_empty() && self.state.locks.has_spilled_since_request() {
             self.state.locks.ahead.clear();
         }
-        if self.state.row_number > 1
-            && self.state.rows.len() == 0
-            && self.state.write_ahead.is_none()
-            && node.kind != WriteKind::Insert
-        {
+
+        let is_between_batches = self.state.row_number > 1 && self.state.rows.len() == 0;
+        if is_between_batches && self.state.write_ahead.is_none() && node.kind != WriteKind::Insert {
             self.try_begin_write_ahead()?;
         }
         if self.state.write_ahead.as_ref().is_some_and(|ahead| ahead.current_rows.is_empty()) {
             self.advance_batch()?;
         }
+
         if self.state.locks.ahead.is_empty() && !self.is_written_ahead(0) && self.may_read_ahead() {
             let count = self.lock_batch_rows();
             self.state.rows.fill(&node.input, self.execution, count);
-            if self.state.rows.len() > usize::from(self.state.unfinished_updates.is_empty()) {
+            // A single row gains nothing from a batch, unless its own request would end the postponed updates early.
+            let min_batch_rows = if self.state.unfinished_updates.is_empty() { 2 } else { 1 };
+            if self.state.rows.len() >= min_batch_rows {
                 self.verify_keys(false)?;
                 match &node.old_row {
                     OldRow::Stored { row, value, .. } => self.lock_batch(row, *value)?,
@@ -113,33 +116,47 @@ impl ModifyTableCall<'_, '_> {
                 }
             }
         }
+
         self.state.locks.current = self.state.locks.ahead.pop_front().unwrap_or_default();
         let has_row = self.state.rows.next(&node.input, self.execution)?;
+
+        // The scan may have locked the row in the request that read it.
         if let LockingRead::Granted(mode) = std::mem::take(&mut self.execution.state.writes.locking_read) {
             self.state.locks.current = LockState::Current(mode);
         }
         Ok(has_row)
     }
 
-    /// Returns whether the buffered row at position `at` is already written, and so needs no lock.
-    fn is_written_ahead(&self, at: usize) -> bool {
-        matches!(self.state.write_ahead.as_ref().and_then(|ahead| ahead.current_rows.get(at)), Some(Some(row)) if row.is_written)
+    /// Returns whether the buffered row at `index` is already written, and so needs no lock.
+    fn is_written_ahead(&self, index: usize) -> bool {
+        let Some(write_ahead) = &self.state.write_ahead else { return false };
+        matches!(write_ahead.current_rows.get(index), Some(Some(row)) if row.is_written)
     }
 
+    /// Returns whether input rows should be read ahead, to lock them or look up their conflicts in one request.
     fn may_read_ahead(&self) -> bool {
         let node = self.node;
         let effects = self.node.effects;
-        let has_use = match node.old_row {
+        let saves_requests = match node.old_row {
             OldRow::Stored { .. } => !self.state.is_optimistic || self.needs_store_request(self.session.reader.main()),
             _ => node.on_conflict.is_some() && node.relation.table.is_some(),
         };
-        let interleaves = || {
-            effects.is_observed
-                || (effects.is_volatile && node.scalars().iter().any(|scalar| pg::is_volatile(scalar.expr())))
-        };
-        has_use
-            && (self.state.row_number >= UNBATCHED_ROWS || (self.state.is_only_write && !effects.is_observed))
-            && (node.input.is_repeatable || !effects.is_volatile || !interleaves())
+        if !saves_requests {
+            return false;
+        }
+
+        // The first rows go one by one if a function or another write of the statement could notice a batch.
+        let is_unnoticed = self.state.is_only_write && !effects.is_observed;
+        if self.state.row_number < UNBATCHED_ROWS && !is_unnoticed {
+            return false;
+        }
+
+        // Reading ahead runs the input's volatile calls early. That is harmless only if they cannot see the writes, and
+        // if this node has no volatile calls of its own to alternate with them.
+        if node.input.is_repeatable || !effects.is_volatile {
+            return true;
+        }
+        !effects.is_observed && !node.scalars().iter().any(|scalar| pg::is_volatile(scalar.expr()))
     }
 
     /// Returns whether a request to the stores is needed to find out if this statement has already changed a row. It is
@@ -149,80 +166,89 @@ impl ModifyTableCall<'_, '_> {
         (may_repeat || self.node.effects.is_observed || !self.state.is_only_write) && txn.has_spilled()
     }
 
+    /// Returns whether a row of `table` needs a lock request before it is written.
     fn needs_lock(&self, table: &ResultTable) -> bool {
         let reader = &self.session.reader;
         let storage_id = table.table().storage_id;
-        !(self.state.is_optimistic || reader.is_unpublished(storage_id))
-            || self.needs_store_request(reader.txn(storage_id))
+        let can_skip_lock = self.state.is_optimistic || reader.is_unpublished(storage_id);
+        !can_skip_lock || self.needs_store_request(reader.txn(storage_id))
     }
 
     /// Locks the buffered input rows in one request. Stops at the first row that another transaction has locked.
     fn lock_batch(&mut self, identity: &RowIdentity, value: ColumnId) -> SqlResult<()> {
         let reader = &self.session.reader;
         let input = &self.node.input;
-        let available = self
-            .state
-            .write_ahead
-            .as_ref()
-            .map_or(self.state.rows.len(), |ahead| ahead.current_rows.len().min(BATCH_ROWS));
-        let mut count = available.min(self.state.locks.batch_size.unwrap_or(BATCH_ROWS));
+        let available_rows = match &self.state.write_ahead {
+            Some(write_ahead) => write_ahead.current_rows.len().min(BATCH_ROWS),
+            None => self.state.rows.len(),
+        };
+        let mut count = available_rows.min(self.state.locks.batch_size.unwrap_or(BATCH_ROWS));
+
+        // One request serves one KV transaction: that of the first row that needs a lock.
         let mut requests = Vec::with_capacity(count);
-        let mut places = Vec::with_capacity(count);
+        let mut row_indexes = Vec::with_capacity(count);
         let mut batch_txn = None;
-        for at in 0..count {
-            let column = |column| self.state.rows.value(input, at, column);
+        for index in 0..count {
+            let column = |column| self.state.rows.value(input, index, column);
             let Some((oid, key)) = row_address(column(identity.table_oid), column(identity.key)) else { continue };
             let table = self.result_table(oid)?;
             let txn = reader.txn(table.table().storage_id);
             // Ignore errors here. They are raised when the row itself is processed.
-            if !self.is_written_ahead(at)
+            if !self.is_written_ahead(index)
                 && self.needs_lock(&table)
                 && !is_dead(&key)
                 && std::ptr::eq(*batch_txn.get_or_insert(txn), txn)
-                && let Ok(Some(mode)) = self.expected_mode(&table, at, &key, value)
+                && let Ok(Some(mode)) = self.predict_lock_mode(&table, index, &key, value)
             {
                 requests.push((key, mode));
-                places.push(at);
+                row_indexes.push(index);
             }
         }
+
         let txn = batch_txn.unwrap_or(reader.main());
         let rows = self.execution.wait(self.session.constraints.locking.lock_free_prefix(txn, &requests, false))?;
-        count = places.get(rows.len()).map_or(count, |blocked| blocked + 1);
+
+        // The batch ends with the first row that could not be locked.
+        count = row_indexes.get(rows.len()).map_or(count, |blocked| blocked + 1);
+
         let locks = &mut self.state.locks;
         locks.note_request(txn);
         locks.batch_size = Some(2 * count);
         locks.ahead.resize_with(count, LockState::default);
-        for ((at, (_, mode)), row) in places.into_iter().zip(requests).zip(rows) {
-            locks.ahead[at] = LockState::Granted(mode, row);
+        for ((index, (_, mode)), row) in row_indexes.into_iter().zip(requests).zip(rows) {
+            locks.ahead[index] = LockState::Granted(mode, row);
         }
         Ok(())
     }
 
     /// Predicts the lock mode that a buffered input row will need, so that it can be locked in a batch. Returns `None`
     /// if the row needs no lock, or if the prediction would have to run functions with side effects.
-    fn expected_mode(
+    fn predict_lock_mode(
         &mut self,
         table: &ResultTable,
-        at: usize,
+        index: usize,
         key: &Bytes,
         value: ColumnId,
     ) -> SqlResult<Option<RowLockMode>> {
         let node = self.node;
         let is_pure = !node.effects.is_volatile && !node.effects.calls_users;
         let mut action = node.actions.iter().find(|action| action.is_matched);
+        // Which action of MERGE applies depends on the row.
         if action.is_some_and(|action| action.condition.is_some()) {
-            self.state.rows.peek(&node.input, at, self.execution);
+            self.state.rows.peek(&node.input, index, self.execution);
             action = if is_pure { self.choose_action(true)? } else { None };
         }
-        Ok(match action.map(|action| &action.command) {
+
+        let mode = match action.map(|action| &action.command) {
             Some(WriteCommand::Delete) => Some(RowLockMode::KeyWrite),
+            // A BEFORE trigger may change the new values, so they cannot be computed in advance.
             Some(WriteCommand::Update(_)) if !table.triggers(Operation::Update).before.is_empty() => {
-                Some(mode_by_columns(table))
+                Some(lock_mode_by_set_list(table))
             }
             Some(WriteCommand::Update(assignments)) if table.assigns_key && is_pure => {
-                self.state.rows.peek(&node.input, at, self.execution);
-                let change =
-                    self.evaluate_set_list(table, key.clone(), self.stored_row(table, key, value)?, assignments)?;
+                self.state.rows.peek(&node.input, index, self.execution);
+                let old = self.stored_row(table, key, value)?;
+                let change = self.evaluate_set_list(table, key.clone(), old, assignments)?;
                 Some(table.target.update_lock(&[change]))
             }
             // The new values cannot be computed in advance here. To choose the lock mode, assume that a key column
@@ -230,14 +256,15 @@ impl ModifyTableCall<'_, '_> {
             Some(WriteCommand::Update(assignments)) if table.assigns_key => {
                 let descriptor = table.table();
                 let keys = || descriptor.key.iter().copied().chain(table::write::locking::unique_columns(descriptor));
-                let is_drawn = assignments
-                    .iter()
-                    .any(|(at, new)| keys().any(|key| key == table.positions[*at]) && pg::is_volatile(new.expr()));
-                Some(if is_drawn { RowLockMode::KeyWrite } else { RowLockMode::NoKeyWrite })
+                let has_volatile_key = assignments.iter().any(|(column, new)| {
+                    keys().any(|key| key == table.positions[*column]) && pg::is_volatile(new.expr())
+                });
+                Some(if has_volatile_key { RowLockMode::KeyWrite } else { RowLockMode::NoKeyWrite })
             }
             Some(WriteCommand::Update(_)) => Some(RowLockMode::NoKeyWrite),
             _ => None,
-        })
+        };
+        Ok(mode)
     }
 
     /// In optimistic mode, records that this row is processed without a lock. Call it before evaluating any expression
@@ -255,6 +282,8 @@ impl ModifyTableCall<'_, '_> {
         if is_dead(key) {
             return Err(concurrent_change());
         }
+
+        // Planted bugs, which tests switch on to prove that their checkers notice them.
         let plant = self.session.constraints.plant;
         Ok(match self.newest_version(table, key, mode)? {
             RowVersion::Updated(new_key, _) if new_key == *key && plant.has(Planted::SkipRecheck) => {
@@ -270,47 +299,49 @@ impl ModifyTableCall<'_, '_> {
         })
     }
 
+    /// Locks the current row unless a sufficient lock is held, and compares its newest version with the snapshot's.
     fn newest_version(&mut self, table: &ResultTable, key: &Bytes, mode: RowLockMode) -> SqlResult<RowVersion> {
         let txn = self.session.reader.txn(table.table().storage_id);
         let locking = &self.session.constraints.locking;
         let own_change = txn.own_change(key);
-        let of_own =
+        let version_after =
             |change| if change == OwnChange::None { RowVersion::Unchanged } else { RowVersion::SelfModified(change) };
         if !self.needs_lock(table) {
-            return Ok(of_own(own_change.unwrap_or_default()));
+            return Ok(version_after(own_change.unwrap_or_default()));
         }
-        let is_known = own_change.is_some() || !self.state.locks.has_spilled_since_request();
+
+        // After a flush of the write buffer, only the stores know whether this transaction has changed the row.
+        let knows_own_change = own_change.is_some() || !self.state.locks.has_spilled_since_request();
         let (held_mode, mut row) = match std::mem::replace(&mut self.state.locks.current, LockState::Current(mode)) {
-            LockState::Current(held_mode) if held_mode >= mode && is_known => {
+            // The row was locked and checked before, so only this transaction can have changed it since.
+            LockState::Current(held_mode) if held_mode >= mode && knows_own_change => {
                 self.state.locks.current = LockState::Current(held_mode);
-                return Ok(of_own(own_change.unwrap_or_default()));
+                return Ok(version_after(own_change.unwrap_or_default()));
             }
-            LockState::Current(_) => return Ok(of_own(self.request_lock(txn, key, mode)?.own_change)),
-            LockState::Granted(held_mode, row) if held_mode >= mode && is_known => (held_mode, row),
+            LockState::Current(_) => return Ok(version_after(self.request_lock(txn, key, mode)?.own_change)),
+            LockState::Granted(held_mode, row) if held_mode >= mode && knows_own_change => (held_mode, row),
             LockState::Granted(..) => (mode, self.request_lock(txn, key, mode)?),
             LockState::None
                 if let Some(change) = own_change
                     && self.is_locked_unchanged(txn, key, mode) =>
             {
-                return Ok(of_own(change));
+                return Ok(version_after(change));
             }
             LockState::None => {
+                // This request may wait, so the earlier rows take their keys and report their errors first.
                 self.run_postponed_work()?;
                 (mode, self.request_lock(txn, key, mode)?)
             }
         };
+
         self.state.locks.current = LockState::Current(held_mode);
         row.own_change = own_change.unwrap_or(row.own_change);
-        match txn.read_ts_taken().and_then(|snapshot| known_version(snapshot, &row)) {
-            Some(version) => Ok(version),
-            None => self.execution.wait(locking.version(
-                txn,
-                table.table(),
-                key,
-                row,
-                &locking.request(held_mode, OnLocked::Wait),
-            )),
+
+        if let Some(version) = txn.read_ts_taken().and_then(|snapshot| known_version(snapshot, &row)) {
+            return Ok(version);
         }
+        let lock = locking.request(held_mode, OnLocked::Wait);
+        self.execution.wait(locking.version(txn, table.table(), key, row, &lock))
     }
 
     /// Returns whether the transaction already holds a sufficient lock on the row, and the row is unchanged since the
@@ -319,19 +350,25 @@ impl ModifyTableCall<'_, '_> {
     /// The lock of SELECT FOR UPDATE is sufficient only if the transaction commits right after this statement.
     /// Otherwise a write lock is needed, because only that makes another transaction's ON CONFLICT DO NOTHING wait.
     fn is_locked_unchanged(&self, txn: &Txn, key: &Bytes, mode: RowLockMode) -> bool {
-        let needed = match (self.execution.state.writes.commit_follows, mode) {
-            (true, RowLockMode::NoKeyWrite) => RowLockMode::NoKeyUpdate,
-            (true, _) => RowLockMode::Update,
-            (false, _) if txn.own(key).is_some() => mode,
-            (false, _) => return false,
+        let sufficient_mode = if self.execution.state.writes.commit_follows {
+            if mode == RowLockMode::NoKeyWrite { RowLockMode::NoKeyUpdate } else { RowLockMode::Update }
+        } else if txn.own(key).is_some() {
+            mode
+        } else {
+            return false;
         };
-        txn.locked_version(key, needed).zip(txn.read_ts_taken()).is_some_and(|(version, snapshot)| version <= snapshot)
+
+        let locked_version = txn.locked_version(key, sufficient_mode);
+        locked_version.zip(txn.read_ts_taken()).is_some_and(|(version, snapshot)| version <= snapshot)
     }
 
+    /// Locks one row in a request of its own, waiting for other transactions.
     fn request_lock(&mut self, txn: &Txn, key: &Bytes, mode: RowLockMode) -> SqlResult<LockedRow> {
+        // Drop stale batch results now, because `note_request` forgets the flush that made them stale.
         if self.state.locks.has_spilled_since_request() {
             self.state.locks.ahead.clear();
         }
+
         self.state.locks.note_request(txn);
         let lock = self.session.constraints.locking.request(mode, OnLocked::Wait);
         Ok(self.execution.wait(txn.lock_rows(std::slice::from_ref(key), &lock))?.pop().unwrap_or_default())
@@ -340,18 +377,18 @@ impl ModifyTableCall<'_, '_> {
     /// Records a row that was locked for a write but then left unchanged. Its lock is later downgraded, so that another
     /// transaction's ON CONFLICT DO NOTHING need not wait for it.
     pub(super) fn record_unwritten(&mut self, key: Bytes) {
-        self.state.unverified_size.0 += 1;
+        self.state.unverified_rows += 1;
         if !self.execution.state.writes.commit_follows {
             self.state.locks.unwritten.push(key);
         }
     }
 
+    /// Downgrades the locks of the rows from [`Self::record_unwritten`].
     pub(super) fn release_unwritten(&mut self) -> SqlResult<()> {
         let keys = std::mem::take(&mut self.state.locks.unwritten);
         if keys.is_empty() {
-            Ok(())
-        } else {
-            self.execution.backend.wait(self.session.reader.main().downgrade_unwritten(&keys))
+            return Ok(());
         }
+        self.execution.backend.wait(self.session.reader.main().downgrade_unwritten(&keys))
     }
 }

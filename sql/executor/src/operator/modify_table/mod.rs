@@ -63,8 +63,10 @@ pub(super) struct ModifyTableState {
     unfinished_updates: row::UnfinishedUpdates,
     write_ahead: Option<Box<write_ahead::WriteAhead>>,
     load: Option<Box<load::BulkLoad>>,
-    /// The number of rows and the approximate bytes written since the unique keys were last verified.
-    unverified_size: (usize, usize),
+    /// The number of rows written since the unique keys were last verified.
+    unverified_rows: usize,
+    /// The approximate size of those rows, in bytes.
+    unverified_bytes: usize,
 }
 
 /// A ModifyTable node with its state and execution context, borrowed for one call.
@@ -81,40 +83,36 @@ impl Operator for ModifyTableState {
     fn rescan(&mut self, node: NodeRef<ModifyTable>, execution: &mut Execution, _: Demand) -> SqlResult<()> {
         let effects = node.effects;
         let is_root = node.header.id == execution.plan.root.id;
+
         self.rows.rescan(Demand::All);
         self.write_ahead = None;
         self.has_pending_insert = false;
         self.is_only_write = modify_nodes(execution.plan).count() == 1;
         self.is_optimistic = execution.state.writes.is_repeatable
-            && match node.kind {
-                WriteKind::Insert => modify_nodes(execution.plan).all(is_plain_insert),
-                WriteKind::Merge => false,
-                _ if effects.is_volatile || effects.calls_users || effects.has_triggers || effects.queues_events => {
-                    false
-                }
-                // An UPDATE of several partitions cannot skip row locks. A row that changes partition may claim a
-                // unique key before another row frees it, and the check at commit would miss that duplicate.
-                WriteKind::Update if node.relation.tables().nth(1).is_some() => false,
-                // An UPDATE that may change a key column cannot skip row locks. It must wait for FOR KEY SHARE locks,
-                // which the conflict check at commit does not see.
-                WriteKind::Update if assigns_key(&node)? => false,
-                _ => is_root && self.is_only_write && !effects.is_observed && takes_no_locks(&node, execution.plan),
-            };
+            && can_skip_locks(&node, execution.plan, is_root && self.is_only_write)?;
+
         let session = execution.write_session()?;
         let may_load = is_root && self.is_only_write && !session.reader.main().is_speculating();
         self.load = (may_load && load::can_bulk_load(&node)).then(Box::default);
         check_published_tables(&node, execution.plan, &session.constraints.catalog)?;
+
+        // Only READ COMMITTED may go on with a row's newest version, which is what a locking read returns.
         if !self.is_optimistic && !session.constraints.locking.isolation.keeps_snapshot() {
             execution.state.writes.locking_read = lock::locking_read(&node, execution.plan);
         }
-        if effects.queues_events
-            || (effects.is_observed && node.relation.tables().any(|table| !table.family.referrers.is_empty()))
-        {
+
+        let has_referrers = || node.relation.tables().any(|table| !table.family.referrers.is_empty());
+        if effects.queues_events || (effects.is_observed && has_referrers()) {
             session.reader.main().guard_spills();
         }
-        for triggers in node.relation.operations.iter().filter(|_| effects.has_triggers) {
-            if execution.trigger_queue().begin_write(node.relation.oid, triggers, &session.constraints.spill) {
-                trigger::fire_for_statement(&triggers.before, session.constraints.replica, execution.runtime)?;
+
+        if effects.has_triggers {
+            for triggers in &node.relation.operations {
+                let is_first_write =
+                    execution.trigger_queue().begin_write(node.relation.oid, triggers, &session.constraints.spill);
+                if is_first_write {
+                    trigger::fire_for_statement(&triggers.before, session.constraints.replica, execution.runtime)?;
+                }
             }
         }
         Ok(())
@@ -126,6 +124,25 @@ impl Operator for ModifyTableState {
         let mut modify = ModifyTableCall { node: node.fields, state: self, session: &session, execution };
         modify.run(is_root).map_err(|error| modify.earliest_error(error))
     }
+}
+
+/// Returns whether `node` can write its rows without locks, and leave conflicts to the commit. `is_whole_statement`
+/// says that it is the plan's root and its only writing node.
+fn can_skip_locks(node: &ModifyTable, plan: &Plan, is_whole_statement: bool) -> SqlResult<bool> {
+    let effects = node.effects;
+    let has_side_effects = effects.is_volatile || effects.calls_users || effects.has_triggers || effects.queues_events;
+    Ok(match node.kind {
+        WriteKind::Insert => modify_nodes(plan).all(is_plain_insert),
+        WriteKind::Merge => false,
+        _ if has_side_effects => false,
+        // An UPDATE of several partitions cannot skip row locks. A row that changes partition may claim a unique key
+        // before another row frees it, and the check at commit would miss that duplicate.
+        WriteKind::Update if node.relation.tables().nth(1).is_some() => false,
+        // An UPDATE that may change a key column cannot skip row locks. It must wait for FOR KEY SHARE locks, which the
+        // conflict check at commit does not see.
+        WriteKind::Update if assigns_key(node)? => false,
+        _ => is_whole_statement && !effects.is_observed && takes_no_locks(node, plan),
+    })
 }
 
 /// The writing nodes of a statement.
@@ -146,11 +163,13 @@ fn check_published_tables(node: &ModifyTable, plan: &Plan, catalog: &CatalogSnap
     if catalog.publications().next().is_none() {
         return Ok(());
     }
+
     let nodes = if node.kind == WriteKind::Insert { Vec::new() } else { plan.nodes() };
     let scans =
         nodes.iter().filter_map(|child| if let NodeKind::Scan(scan) = &*child.kind { Some(scan) } else { None });
-    let changed = BTreeSet::from_iter(scans.map(|scan| scan.table.id).chain(pg::oids::id_of(node.relation.oid)));
-    let mut tables = node.relation.tables().filter(|table| changed.contains(&table.id));
+
+    let table_ids = BTreeSet::from_iter(scans.map(|scan| scan.table.id).chain(pg::oids::id_of(node.relation.oid)));
+    let mut tables = node.relation.tables().filter(|table| table_ids.contains(&table.id));
     tables.try_for_each(|table| check_replica_identity(node, table.id, catalog))
 }
 
@@ -163,7 +182,8 @@ fn check_replica_identity(node: &ModifyTable, table: u32, catalog: &CatalogSnaps
 /// Returns whether an UPDATE of a single table assigns a column that a foreign key could reference.
 fn assigns_key(node: &ModifyTable) -> SqlResult<bool> {
     let relation = &node.relation;
-    relation.tables().next().map_or(Ok(false), |table| Ok(relation.member(pg::oids::oid_of(table.id))?.assigns_key))
+    let Some(table) = relation.tables().next() else { return Ok(false) };
+    Ok(relation.member(pg::oids::oid_of(table.id))?.assigns_key)
 }
 
 /// Returns whether the statement's input and subqueries take no row locks. Only then may rows be written
@@ -188,23 +208,31 @@ impl ModifyTableCall<'_, '_> {
         while self.state.has_pending_insert || self.next_row()? {
             self.state.row_number += 1;
             self.execution.state.writes.input_rows += u64::from(is_root);
-            let is_written = match (&self.node.relation.table, &self.node.old_row) {
-                _ if std::mem::take(&mut self.state.has_pending_insert) => self.write_unmatched()?,
-                (None, _) => self.write_view()?,
-                (_, OldRow::Stored { row, value, .. }) => self.write_joined(row, *value)?,
-                _ => self.write_unmatched()?,
+
+            let is_written = if std::mem::take(&mut self.state.has_pending_insert) {
+                self.write_unmatched()?
+            } else if self.node.relation.table.is_none() {
+                self.write_view()?
+            } else if let OldRow::Stored { row, value, .. } = &self.node.old_row {
+                self.write_joined(row, *value)?
+            } else {
+                self.write_unmatched()?
             };
             self.execution.state.writes.row_count += u64::from(is_written && is_root);
+
             if self.node.effects.is_observed && self.state.row_number <= UNBATCHED_ROWS {
                 self.execution.check_immediate_exclusions()?;
             }
-            let is_full = self.execution.state.writes.unchecked_keys.values().any(|(_, keys)| keys.is_full());
-            if is_full {
+
+            // Check the unique keys once a batch of them has gathered.
+            let keys_are_full = self.execution.state.writes.unchecked_keys.values().any(|(_, keys)| keys.is_full());
+            if keys_are_full {
                 self.finish_updates()?;
             }
-            if is_full || self.state.unverified_size.0 >= BATCH_ROWS || self.state.unverified_size.1 >= BATCH_BYTES {
+            if keys_are_full || self.state.unverified_rows >= BATCH_ROWS || self.state.unverified_bytes >= BATCH_BYTES {
                 self.verify_keys(self.state.is_optimistic)?;
             }
+
             if is_written && self.node.returning.is_some() {
                 return Ok(true);
             }
@@ -212,37 +240,47 @@ impl ModifyTableCall<'_, '_> {
         self.finish().map(|()| false)
     }
 
+    /// Ends the node after its last row: completes the postponed writes and checks, and queues the AFTER STATEMENT
+    /// triggers.
     fn finish(&mut self) -> SqlResult<()> {
         self.finish_load()?;
-        self.finish_entries()?;
+        self.finish_index_entries()?;
         self.finish_updates()?;
+
+        // The duplicate check may be left to the commit or to the caller, unless a table has opaque unique keys.
         let writes = &self.execution.state.writes;
         let is_carried = writes.may_carry_keys
             && self.state.is_only_write
             && is_plain_insert(self.node)
             && !writes.unchecked_keys.keys().any(|storage_id| self.session.reader.is_unpublished(*storage_id));
-        let is_opaque = writes.unchecked_keys.values().any(|(target, _)| target.table.has_opaque_unique_keys());
-        if is_opaque || !(self.state.is_optimistic || is_carried) {
+        let has_opaque_keys = writes.unchecked_keys.values().any(|(target, _)| target.table.has_opaque_unique_keys());
+        if has_opaque_keys || !(self.state.is_optimistic || is_carried) {
             self.verify_keys(false)?;
         }
         // A part of the statement that runs later must not be able to remove a conflict.
         if !self.state.is_only_write {
             self.execution.check_immediate_exclusions()?;
         }
+
         for (table, counts) in self.state.tables.values() {
-            let counts = [Counter::Inserted, Counter::Updated, Counter::Deleted].into_iter().zip(*counts);
-            counts
-                .filter(|(_, rows)| *rows > 0)
-                .for_each(|(counter, rows)| self.session.reader.wrote(counter, table.table(), rows));
+            for (counter, rows) in [Counter::Inserted, Counter::Updated, Counter::Deleted].into_iter().zip(*counts) {
+                if rows > 0 {
+                    self.session.reader.wrote(counter, table.table(), rows);
+                }
+            }
         }
+
+        // PostgreSQL fires these in the reverse order of the BEFORE STATEMENT triggers.
         for triggers in self.node.relation.operations.iter().rev() {
             self.queue_triggers(&triggers.after, triggers.operation, &mut [None, None])?;
         }
         Ok(())
     }
 
+    /// Ends a batch of rows: downgrades the locks of unwritten rows, and checks the new unique keys.
     fn verify_keys(&mut self, at_commit: bool) -> SqlResult<()> {
-        self.state.unverified_size = (0, 0);
+        self.state.unverified_rows = 0;
+        self.state.unverified_bytes = 0;
         self.release_unwritten()?;
         self.execution.verify_keys(at_commit)
     }
@@ -264,26 +302,29 @@ impl ModifyTableCall<'_, '_> {
         if !is_about_row(&error) {
             return error;
         }
-        let unlocked = std::mem::take(&mut self.state.locks.unlocked);
-        if !unlocked.is_empty()
-            && let Err(conflict) = self.execution.wait(check_uncontended(self.session.reader.main(), &unlocked))
+
+        let unlocked_keys = std::mem::take(&mut self.state.locks.unlocked);
+        if !unlocked_keys.is_empty()
+            && let Err(conflict) = self.execution.wait(check_uncontended(self.session.reader.main(), &unlocked_keys))
         {
             return conflict;
         }
-        if let Err(earlier) = self.abandon_load().and_then(|()| self.finish_updates())
-            && is_about_row(&earlier)
+
+        if let Err(earlier_error) = self.abandon_load().and_then(|()| self.finish_updates())
+            && is_about_row(&earlier_error)
         {
-            error = earlier;
+            error = earlier_error;
         }
+
         match self.execution.verify_keys(false) {
             // The postponed uniqueness check of an earlier row has failed, so its error is reported instead of `error`.
             // But keep `error` if it is a duplicate key and the check failed with 40001, which is then only a side
             // effect of the aborted transaction.
-            Err(earlier)
-                if earlier.sqlstate != SqlState::SERIALIZATION_FAILURE
+            Err(earlier_error)
+                if earlier_error.sqlstate != SqlState::SERIALIZATION_FAILURE
                     || error.sqlstate != SqlState::UNIQUE_VIOLATION =>
             {
-                earlier
+                earlier_error
             }
             Ok(()) if ![SqlState::UNIQUE_VIOLATION, SqlState::EXCLUSION_VIOLATION].contains(&error.sqlstate) => {
                 self.execution.check_immediate_exclusions().err().unwrap_or(error)
@@ -297,26 +338,34 @@ impl ModifyTableCall<'_, '_> {
         if let Some((table, _)) = self.state.tables.get(&oid) {
             return Ok(Arc::clone(table));
         }
+
         let relation = &self.node.relation;
         let mut table = Arc::clone(relation.member(oid)?);
         if oid != relation.oid {
-            let planned = table.table();
-            let before = &self.session.constraints.catalog;
-            let below = before.upwards(planned.id).take_while(|above| pg::oids::oid_of(above.id) != relation.oid);
+            // Lock the table and its ancestors below the statement's target, which is locked already.
+            let planned_table = table.table();
+            let old_catalog = &self.session.constraints.catalog;
+            let path = old_catalog
+                .upwards(planned_table.id)
+                .take_while(|ancestor| pg::oids::oid_of(ancestor.id) != relation.oid);
             let session =
-                self.execution.lock_tables(&Vec::from_iter(below.map(|table| (table.id, Mode::RowExclusive))))?;
+                self.execution.lock_tables(&Vec::from_iter(path.map(|table| (table.id, Mode::RowExclusive))))?;
+
+            // DDL may have changed the table during the wait for those locks.
             let catalog = &session.constraints.catalog;
-            let now = catalog.by_id(planned.id).filter(|now| now.family.parents == planned.family.parents);
-            let now = now.ok_or_else(|| {
-                SqlError::serialization("A partition was detached while the statement waited for it.")
-            })?;
+            let current_table =
+                catalog.by_id(planned_table.id).filter(|table| table.family.parents == planned_table.family.parents);
+            let Some(current_table) = current_table else {
+                return Err(SqlError::serialization("A partition was detached while the statement waited for it."));
+            };
             if self.node.on_conflict.is_some() {
-                check_replica_identity(self.node, now.id, catalog)?;
+                check_replica_identity(self.node, current_table.id, catalog)?;
             }
-            if now.version != planned.version || catalog.version != before.version {
-                table = Arc::new(relation.prepare(now, &catalog.shared())?);
+            if current_table.version != planned_table.version || catalog.version != old_catalog.version {
+                table = Arc::new(relation.prepare(current_table, &catalog.shared())?);
             }
         }
+
         self.state.tables.insert(oid, (Arc::clone(&table), [0; 3]));
         Ok(table)
     }
@@ -325,14 +374,15 @@ impl ModifyTableCall<'_, '_> {
     /// see the writes, the checks for the first `UNBATCHED_ROWS` rows run immediately.
     fn count_written_row(&mut self, table: &ResultTable, operation: Operation, bytes: usize) -> SqlResult<()> {
         if let Some((_, [inserted, updated, deleted])) = self.state.tables.get_mut(&table.oid) {
-            *match operation {
-                Operation::Insert => inserted,
-                Operation::Update => updated,
-                Operation::Delete | Operation::Truncate => deleted,
-            } += 1;
+            match operation {
+                Operation::Insert => *inserted += 1,
+                Operation::Update => *updated += 1,
+                Operation::Delete | Operation::Truncate => *deleted += 1,
+            }
         }
-        self.state.unverified_size.0 += 1;
-        self.state.unverified_size.1 += bytes;
+
+        self.state.unverified_rows += 1;
+        self.state.unverified_bytes += bytes;
         if self.node.effects.is_observed && self.state.row_number <= UNBATCHED_ROWS {
             self.verify_keys(false)?;
         }

@@ -31,7 +31,7 @@ use table::{
 use super::{
     ModifyTableCall,
     clause::{WrittenRow, set_visible_columns, target_table_values},
-    lock::mode_by_columns,
+    lock::lock_mode_by_set_list,
 };
 use crate::operator::row_buffer::{recheck, row_address};
 
@@ -69,6 +69,7 @@ pub(super) fn row_bytes(row: &[Datum]) -> usize {
 }
 
 impl<'a> ModifyTableCall<'a, '_> {
+    /// Returns the first action whose condition holds, among those for a row with, or without, a matching target row.
     pub(super) fn choose_action(&mut self, is_matched: bool) -> SqlResult<Option<&'a WriteAction>> {
         for action in self.node.actions.iter().filter(|action| action.is_matched == is_matched) {
             if self.execution.passes(action.condition.as_slice())? {
@@ -83,8 +84,10 @@ impl<'a> ModifyTableCall<'a, '_> {
         let Some(WriteAction { command: WriteCommand::Insert(values), .. }) = self.choose_action(false)? else {
             return Ok(false);
         };
+
         let values = self.eval_all(values)?;
         let Some((table, row)) = self.prepare_insert(values, RowCheck::Inserted)? else { return Ok(false) };
+
         match &self.node.on_conflict {
             Some(clause) => self.upsert(&table, row, clause),
             None if self.state.load.is_some() => self.bulk_load_row(&table, row).map(|()| true),
@@ -98,7 +101,9 @@ impl<'a> ModifyTableCall<'a, '_> {
         if let Some(row) = prepared_row.take_if(|row| row.is_written) {
             return self.complete_written_row(row).map(|()| true);
         }
+
         let node = self.node;
+        // Each iteration tries one version of the target row. A concurrent update leads to another iteration.
         while let Some((oid, key)) =
             row_address(self.execution.get(identity.table_oid), self.execution.get(identity.key))
         {
@@ -106,11 +111,14 @@ impl<'a> ModifyTableCall<'a, '_> {
                 None | Some(WriteAction { command: WriteCommand::Nothing, .. }) => return Ok(false),
                 Some(action) => &action.command,
             };
+
             let table = self.result_table(oid)?;
+            // A row that was prepared for writing ahead has its SET list evaluated already.
             let (old, new) = match prepared_row.take().and_then(|row| row.update) {
                 Some(change) => (change.old, Some(change.row)),
                 None => (self.stored_row(&table, &key, value)?, None),
             };
+
             self.note_unlocked(&key);
             let outcome = if let WriteCommand::Update(assignments) = command {
                 self.check_policy(RowCheck::BeforeUpdate, &table, &old)?;
@@ -123,29 +131,35 @@ impl<'a> ModifyTableCall<'a, '_> {
                 self.check_policy(RowCheck::BeforeDelete, &table, &old)?;
                 self.delete(&table, &key, &old, false)?
             };
-            let unwritten = match outcome {
+
+            let unwritten_key = match outcome {
                 ModifyOutcome::Written => return Ok(true),
                 ModifyOutcome::Skipped => key,
                 ModifyOutcome::Stale(RowVersion::SelfModified(change)) => {
                     return self.handle_self_modified(change).map(|()| false);
                 }
                 ModifyOutcome::Stale(RowVersion::Updated(key, value)) => {
+                    // As in PostgreSQL's EvalPlanQual, the newer version must still pass the query's conditions.
                     self.state.rows.replace(&node.input, identity, table.table(), &key, &value, self.execution)?;
                     let had_source = self.has_source_row();
-                    let passes = recheck(&node.recheck, &node.input, self.execution)?;
-                    self.state.has_pending_insert |=
-                        node.source_marker.is_some() && had_source && !(passes && self.has_source_row());
-                    if passes {
+                    let passes_recheck = recheck(&node.recheck, &node.input, self.execution)?;
+                    let still_matches = passes_recheck && self.has_source_row();
+                    if node.source_marker.is_some() && had_source && !still_matches {
+                        self.state.has_pending_insert = true;
+                    }
+                    if passes_recheck {
                         continue;
                     }
                     key
                 }
+                // The target row is gone. A source row of MERGE then counts as not matched.
                 ModifyOutcome::Stale(_) if !self.has_source_row() => return Ok(false),
                 ModifyOutcome::Stale(_) => break,
             };
-            self.record_unwritten(unwritten);
+            self.record_unwritten(unwritten_key);
             return Ok(false);
         }
+
         self.write_unmatched()
     }
 
@@ -170,6 +184,7 @@ impl<'a> ModifyTableCall<'a, '_> {
             (_, WriteKind::Delete) => "deleted",
             _ => "updated",
         };
+
         let message =
             format!("tuple to be {verb} was already modified by an operation triggered by the current command");
         Err(SqlError::new(SqlState("27000"), message).with_hint(
@@ -185,6 +200,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         Ok(row)
     }
 
+    /// Decodes the current row of `table`, whose stored value is in the register `value`.
     pub(super) fn stored_row(&self, table: &ResultTable, key: &Bytes, value: ColumnId) -> SqlResult<Vec<Datum>> {
         let Value::Bytea(value) = self.execution.get(value) else {
             return Err(SqlError::internal("a row without its stored value"));
@@ -202,8 +218,8 @@ impl<'a> ModifyTableCall<'a, '_> {
     ) -> SqlResult<Change> {
         let mut row = old.clone();
         for (column, value) in assignments {
-            let at = table.positions[*column];
-            row[at] = values::datum(self.execution.eval(value)?, table.table().columns[at].column_type)?;
+            let position = table.positions[*column];
+            row[position] = values::datum(self.execution.eval(value)?, table.table().columns[position].column_type)?;
         }
         Ok(Change { old_key, old, row })
     }
@@ -215,6 +231,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         } else {
             (self.node.relation.oid, values)
         };
+
         let table = self.result_table(oid)?;
         let mut row = vec![Datum::Null; table.table().columns.len()];
         set_visible_columns(table.table(), values, &mut row)?;
@@ -227,8 +244,8 @@ impl<'a> ModifyTableCall<'a, '_> {
 
     /// Computes the stored generated columns, and discards what a trigger has assigned to virtual ones.
     pub(super) fn compute_generated(&self, table: &ResultTable, row: &mut [Datum]) -> SqlResult<()> {
-        for (at, expression) in &table.generated {
-            row[*at] = if table.table().columns[*at].is_virtual {
+        for (position, expression) in &table.generated {
+            row[*position] = if table.table().columns[*position].is_virtual {
                 Datum::Null
             } else {
                 expression.eval(row, self.execution.runtime)?
@@ -248,10 +265,12 @@ impl<'a> ModifyTableCall<'a, '_> {
         if !self.fire_before(&table, Operation::Insert, None, Some(&mut row))? {
             return Ok(None);
         }
+
         self.compute_generated(&table, &mut row)?;
-        if let Some(at) = table.table().row_id() {
-            row[at] = Datum::Int8(self.execution.backend.next_row_id()?);
+        if let Some(position) = table.table().row_id() {
+            row[position] = Datum::Int8(self.execution.backend.next_row_id()?);
         }
+
         self.check_policy(policy, &table, &row)?;
         // During a bulk load, the bulk writer checks the row's constraints.
         if self.state.load.as_ref().is_none_or(|load| !load.checks_rows) {
@@ -264,6 +283,7 @@ impl<'a> ModifyTableCall<'a, '_> {
     /// table, which may differ from a partition's.
     fn check_row(&self, table: &ResultTable, row: &[Datum]) -> SqlResult<()> {
         table.target.check_row(row, self.execution.runtime).map_err(|error| {
+            // Only the "Failing row" detail is replaced.
             if error.detail != Some(failing_row(table.table(), row)) {
                 return error;
             }
@@ -271,14 +291,16 @@ impl<'a> ModifyTableCall<'a, '_> {
         })
     }
 
+    /// Returns a writer for one row of `table`. It adds the row's unique keys to the statement's unchecked keys.
     fn writer<'w>(&'w mut self, table: &'w ResultTable) -> RowWriter<'w> {
         let reader = &self.session.reader;
         let storage_id = table.table().storage_id;
-        let new = || (Arc::clone(&table.target), PendingKeys::new(reader.is_unpublished(storage_id)));
+        let new_entry = || (Arc::clone(&table.target), PendingKeys::new(reader.is_unpublished(storage_id)));
+        let (_, pending) = self.execution.state.writes.unchecked_keys.entry(storage_id).or_insert_with(new_entry);
         RowWriter {
             target: &table.target,
             txn: reader.txn(storage_id),
-            pending: &mut self.execution.state.writes.unchecked_keys.entry(storage_id).or_insert_with(new).1,
+            pending,
             evaluator: self.execution.runtime,
             plant: self.session.constraints.plant,
         }
@@ -295,10 +317,13 @@ impl<'a> ModifyTableCall<'a, '_> {
         {
             return Ok(());
         }
+
+        // A statement with many rows leaves the parents to its foreign key checks.
         if self.state.row_number > table::write::MAX_ROWS_WITH_PARENTS as u64 {
             self.writer(table).pending.parent_keys.clear();
             return Ok(());
         }
+
         for (parent, key) in self.session.integrity().remote_parents(table.table(), row) {
             self.execution.lock_tables(&[(parent, super::Mode::RowShare)])?;
             self.writer(table).pending.parent_keys.push(key);
@@ -311,6 +336,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         self.lock_parents_with_keys(table, row)?;
         self.writer(table).insert(row, reserved)?;
         self.count_written_row(table, Operation::Insert, row_bytes(row))?;
+
         self.queue_events(table, Operation::Insert, [None, Some(row)], false)?;
         if self.node.effects.is_observed {
             self.check_recorded_exclusions(table)?;
@@ -318,9 +344,10 @@ impl<'a> ModifyTableCall<'a, '_> {
         self.finish_row(None, Some(WrittenRow::Stored(table, row)))
     }
 
-    /// Locks and deletes a row. With `moves`, the delete is the first half of a cross-partition update.
-    fn delete(&mut self, table: &ResultTable, key: &Bytes, row: &[Datum], moves: bool) -> SqlResult<ModifyOutcome> {
+    /// Locks and deletes a row. With `is_move`, the delete is the first half of a cross-partition update.
+    fn delete(&mut self, table: &ResultTable, key: &Bytes, row: &[Datum], is_move: bool) -> SqlResult<ModifyOutcome> {
         if !table.triggers(Operation::Delete).before.is_empty() {
+            // As in PostgreSQL, the row is locked first, so that the triggers see the version that is deleted.
             if let Some(stale) = self.lock_and_check_stale(table, key, RowLockMode::KeyWrite)? {
                 return Ok(stale);
             }
@@ -328,15 +355,19 @@ impl<'a> ModifyTableCall<'a, '_> {
                 return Ok(ModifyOutcome::Skipped);
             }
         }
+
+        // After triggers this is the second call, which finds out whether they have changed the row.
         if let Some(stale) = self.lock_and_check_stale(table, key, RowLockMode::KeyWrite)? {
             return Ok(stale);
         }
+
         self.finish_updates()?;
         self.check_recorded_exclusions(table)?;
-        self.writer(table).delete(key, row, moves)?;
+        self.writer(table).delete(key, row, is_move)?;
         self.count_written_row(table, Operation::Delete, row_bytes(row))?;
-        self.queue_events(table, Operation::Delete, [Some(row), None], moves)?;
-        if !moves {
+
+        self.queue_events(table, Operation::Delete, [Some(row), None], is_move)?;
+        if !is_move {
             self.finish_row(Some(WrittenRow::Old(table, row)), None)?;
         }
         Ok(ModifyOutcome::Written)
@@ -349,56 +380,66 @@ impl<'a> ModifyTableCall<'a, '_> {
         key: &Bytes,
         mode: RowLockMode,
     ) -> SqlResult<Option<ModifyOutcome>> {
-        Ok(Some(self.lock(table, key, mode)?)
-            .filter(|version| !matches!(version, RowVersion::Unchanged))
-            .map(ModifyOutcome::Stale))
+        match self.lock(table, key, mode)? {
+            RowVersion::Unchanged => Ok(None),
+            version => Ok(Some(ModifyOutcome::Stale(version))),
+        }
     }
 
+    /// Locks and updates a row, or moves it to another partition. The SET list has already been applied to `change`.
     pub(super) fn update(&mut self, table: &Arc<ResultTable>, mut change: Change) -> SqlResult<ModifyOutcome> {
         let has_triggers = !table.triggers(Operation::Update).before.is_empty();
         if has_triggers {
-            if let Some(stale) = self.lock_and_check_stale(table, &change.old_key, mode_by_columns(table))? {
+            // As in PostgreSQL, the row is locked first, so that the triggers see the version that is replaced.
+            if let Some(stale) = self.lock_and_check_stale(table, &change.old_key, lock_mode_by_set_list(table))? {
                 return Ok(stale);
             }
             if !self.fire_before(table, Operation::Update, Some(&change.old), Some(&mut change.row))? {
                 return Ok(ModifyOutcome::Skipped);
             }
         }
+
         self.compute_generated(table, &mut change.row)?;
         if !table.target.is_within_bound(&change.row, self.execution.runtime)? {
             return self.move_row(table, &change);
         }
+
         self.check_policy(RowCheck::Updated, table, &change.row)?;
         self.check_row(table, &change.row)?;
+
+        // Only a change of a key column needs the stronger lock, which conflicts with FOR KEY SHARE.
         let changes_key = (has_triggers || table.assigns_key) && table.target.changes_key(&change);
-        if let Some(stale) = self.lock_and_check_stale(
-            table,
-            &change.old_key,
-            if changes_key { RowLockMode::KeyWrite } else { RowLockMode::NoKeyWrite },
-        )? {
+        let mode = if changes_key { RowLockMode::KeyWrite } else { RowLockMode::NoKeyWrite };
+        if let Some(stale) = self.lock_and_check_stale(table, &change.old_key, mode)? {
             return Ok(stale);
         }
+
         self.check_recorded_exclusions(table)?;
-        let new = self.writer(table).begin_update(&change)?;
-        let bytes = row_bytes(&change.row);
-        // The stored value of the old row is at hand only until the next row is read.
-        let may_wait = self.node.kind == WriteKind::Update
+        let new_version = self.writer(table).begin_update(&change)?;
+
+        // The new unique keys may wait in `unfinished_updates` if nothing can notice. A trigger that reads versions
+        // rules that out, because the stored value of the old row is at hand only until the next row is read.
+        let may_postpone = self.node.kind == WriteKind::Update
             && self.state.is_only_write
             && !self.node.effects.is_observed
             && !table.triggers(Operation::Update).after.iter().any(planner::triggers::Trigger::reads_versions);
         let old_row = Some(WrittenRow::Old(table, &change.old));
         let new_row = Some(WrittenRow::Stored(table, &change.row));
-        if !may_wait || (self.state.unfinished_updates.is_empty() && !new.takes_keys()) {
-            record_updates(self.finish_update(table, &change, new)?.as_slice())?;
+        let should_postpone = may_postpone && (!self.state.unfinished_updates.is_empty() || new_version.takes_keys());
+        if !should_postpone {
+            record_updates(self.finish_update(table, &change, new_version)?.as_slice())?;
             if self.node.effects.is_observed {
                 self.check_recorded_exclusions(table)?;
             }
             return self.finish_row(old_row, new_row).map(|()| ModifyOutcome::Written);
         }
-        let finished = self.finish_row(old_row, new_row);
-        self.state.unfinished_updates.rows.push((Arc::clone(table), change, new));
-        self.state.unfinished_updates.bytes += 3 * bytes;
-        finished?;
+
+        // The update is buffered even if `finish_row` fails, so that its duplicate key can be reported instead.
+        let result = self.finish_row(old_row, new_row);
+        self.state.unfinished_updates.bytes += 3 * row_bytes(&change.row);
+        self.state.unfinished_updates.rows.push((Arc::clone(table), change, new_version));
+        result?;
+
         if self.state.unfinished_updates.bytes > MAX_UNFINISHED_BYTES {
             self.run_postponed_work()?;
         }
@@ -435,12 +476,14 @@ impl<'a> ModifyTableCall<'a, '_> {
         }
         let rows = std::mem::take(&mut self.state.unfinished_updates).rows;
         let order = sequential_order(&Vec::from_iter(rows.iter().map(|(table, _, new)| (&*table.target, new))))?;
+
         let mut rows = Vec::from_iter(rows.into_iter().map(Some));
-        let mut published = Vec::new();
-        for (table, change, new) in order.into_iter().filter_map(|at| rows[at].take()) {
-            published.extend(self.finish_update(&table, &change, new)?);
+        let mut published_updates = Vec::new();
+        for index in order {
+            let Some((table, change, new)) = rows[index].take() else { continue };
+            published_updates.extend(self.finish_update(&table, &change, new)?);
         }
-        record_updates(&published)
+        record_updates(&published_updates)
     }
 
     /// Moves an updated row to another partition. This runs as a delete and an insert, and fires the row triggers of
@@ -453,22 +496,31 @@ impl<'a> ModifyTableCall<'a, '_> {
         if !self.is_partitioned() {
             return Err(outside(table.table(), &change.row));
         }
-        let deleted = self.delete(table, &change.old_key, &change.old, true)?;
-        if !matches!(deleted, ModifyOutcome::Written) {
-            return Ok(deleted);
+
+        let delete_outcome = self.delete(table, &change.old_key, &change.old, true)?;
+        if !matches!(delete_outcome, ModifyOutcome::Written) {
+            return Ok(delete_outcome);
         }
+
         let Some((new_table, row)) =
             self.prepare_insert(target_table_values(table, &change.row)?, RowCheck::Updated)?
         else {
+            // A trigger has skipped the insert, so the row is only deleted.
             return self.queue_constraints(table, RowChange::Delete(&change.old)).map(|()| ModifyOutcome::Skipped);
         };
+
         self.writer(&new_table).insert(&row, &[])?;
         self.count_written_row(&new_table, Operation::Insert, row_bytes(&row))?;
         self.queue_events(&new_table, Operation::Insert, [None, Some(&row)], true)?;
-        let mut as_old = change.row.clone();
-        table.positions.iter().zip(&new_table.positions).for_each(|(old, new)| as_old[*old] = row[*new].clone());
+
+        // The foreign keys see the move as one change, with the new row in the old partition's column order.
+        let mut row_in_old_layout = change.row.clone();
+        for (old_position, new_position) in table.positions.iter().zip(&new_table.positions) {
+            row_in_old_layout[*old_position] = row[*new_position].clone();
+        }
         let target = self.node.relation.table.as_ref().map_or(table.table().id, |target| target.id);
-        self.queue_constraints(table, RowChange::Move(&change.old, &as_old, target))?;
+        self.queue_constraints(table, RowChange::Move(&change.old, &row_in_old_layout, target))?;
+
         self.finish_row(Some(WrittenRow::Old(table, &change.old)), Some(WrittenRow::Stored(&new_table, &row)))
             .map(|()| ModifyOutcome::Written)
     }

@@ -19,17 +19,18 @@ use table::write::{
 use super::{
     ModifyTableCall,
     clause::WrittenRow,
-    lock::{LockState, mode_by_columns},
+    lock::{LockState, lock_mode_by_set_list},
     row::ModifyOutcome,
 };
 
 impl<'a> ModifyTableCall<'a, '_> {
+    /// Returns how to search `table` for conflicts. DO UPDATE locks the row that it finds, and DO NOTHING does not.
     fn conflict_search(&self, table: &ResultTable) -> ConflictSearch<'a> {
-        let updates = matches!(self.node.on_conflict, Some(OnConflict::Update { .. }));
+        let is_update = matches!(self.node.on_conflict, Some(OnConflict::Update { .. }));
         ConflictSearch {
             txn: self.session.reader.txn(table.table().storage_id),
             locking: &self.session.constraints.locking,
-            mode: if updates { mode_by_columns(table) } else { RowLockMode::Probe },
+            mode: if is_update { lock_mode_by_set_list(table) } else { RowLockMode::Probe },
         }
     }
 
@@ -38,26 +39,30 @@ impl<'a> ModifyTableCall<'a, '_> {
     pub(super) fn prefetch_conflicts(&mut self) -> SqlResult<()> {
         let count = self.state.rows.len();
         self.state.locks.ahead.resize_with(count, LockState::default);
+
         // Stop at the first row whose keys cannot be computed. Its error is raised later, when the row is inserted.
-        let rows = Vec::from_iter((0..count).map_while(|at| self.expected_keys(at).ok()));
+        let rows = Vec::from_iter((0..count).map_while(|index| self.expected_keys(index).ok()));
         // A row that an exclusion constraint skips must not keep unique keys reserved.
         if rows.iter().any(|(table, _)| !table.arbiters.exclusions().is_empty()) {
             return Ok(());
         }
+
+        // One request serves the rows that need the same KV transaction and lock mode as the first.
         let Some(search) = rows.first().map(|(table, _)| self.conflict_search(table)) else { return Ok(()) };
         let is_alike = |other: ConflictSearch<'_>| std::ptr::eq(other.txn, search.txn) && other.mode == search.mode;
-        let alike = rows.iter().filter(|(table, _)| is_alike(self.conflict_search(table)));
-        let targets = Vec::from_iter(alike.map(|(table, keys)| (&*table.target, keys.clone())));
+        let alike_rows = rows.iter().filter(|(table, _)| is_alike(self.conflict_search(table)));
+        let targets = Vec::from_iter(alike_rows.map(|(table, keys)| (&*table.target, keys.clone())));
         self.state.conflicts = self.execution.wait(search.prefetch(&targets))?;
         self.state.locks.note_request(search.txn);
         Ok(())
     }
 
-    fn expected_keys(&mut self, at: usize) -> SqlResult<(Arc<ResultTable>, Vec<Bytes>)> {
+    /// Computes the table and the arbiter keys of the buffered input row at `index`, without firing triggers.
+    fn expected_keys(&mut self, index: usize) -> SqlResult<(Arc<ResultTable>, Vec<Bytes>)> {
         let WriteCommand::Insert(values) = &self.node.actions[0].command else {
             return Err(SqlError::internal("ON CONFLICT without INSERT"));
         };
-        self.state.rows.peek(&self.node.input, at, self.execution);
+        self.state.rows.peek(&self.node.input, index, self.execution);
         let values = self.eval_all(values)?;
         let (table, mut row) = self.route(values)?;
         self.compute_generated(&table, &mut row)?;
@@ -71,14 +76,15 @@ impl<'a> ModifyTableCall<'a, '_> {
         if table.arbiters.exclusions().is_empty() {
             return self.upsert_by_unique_keys(table, row, clause);
         }
+
         // Only DO NOTHING has exclusion constraints as arbiters. A skipped row keeps none of the locks taken for it.
         self.run_postponed_work()?;
         let txn = self.conflict_search(table).txn;
-        let place = txn.lock_place();
+        let locks_before = txn.lock_place();
         let is_written =
             !self.has_exclusion_conflict(table, &row)? && self.upsert_by_unique_keys(table, row, clause)?;
         if !is_written {
-            self.execution.backend.wait(txn.restore_locks(place))?;
+            self.execution.backend.wait(txn.restore_locks(locks_before))?;
         }
         Ok(is_written)
     }
@@ -96,6 +102,7 @@ impl<'a> ModifyTableCall<'a, '_> {
         Ok(false)
     }
 
+    /// Like [`Self::upsert`], for the arbiters that are unique indexes.
     fn upsert_by_unique_keys(
         &mut self,
         table: &Arc<ResultTable>,
@@ -107,6 +114,7 @@ impl<'a> ModifyTableCall<'a, '_> {
             table.arbiters.check_immediate()?;
             return self.insert(table, &row, &keys).map(|()| true);
         };
+
         let OnConflict::Update { existing, excluded, condition, assignments } = clause else { return Ok(false) };
         if is_own {
             return Err(SqlError::new(
@@ -117,9 +125,12 @@ impl<'a> ModifyTableCall<'a, '_> {
                 "Ensure that no rows proposed for insertion within the same command have duplicate constrained values.",
             ));
         }
-        self.state.locks.current = LockState::Current(mode_by_columns(table));
+
+        // The search has locked the existing row, and has returned its newest version.
+        self.state.locks.current = LockState::Current(lock_mode_by_set_list(table));
         self.assign_row(existing, WrittenRow::Old(table, &old), true)?;
         self.assign_row(excluded, WrittenRow::Stored(table, &row), false)?;
+
         if self.execution.passes(condition.as_slice())? {
             self.check_policy(RowCheck::BeforeUpdate, table, &old)?;
             let change = self.evaluate_set_list(table, key.clone(), old, assignments)?;
@@ -129,6 +140,7 @@ impl<'a> ModifyTableCall<'a, '_> {
                 _ => {}
             }
         }
+
         self.record_unwritten(key);
         Ok(false)
     }
@@ -143,8 +155,8 @@ impl<'a> ModifyTableCall<'a, '_> {
         let search = self.conflict_search(table);
         let target = &*table.target;
         for _ in 0..MAX_ROUNDS {
-            let found = match search.find_cached(target, keys, &self.state.conflicts)? {
-                Some(found) => found,
+            let conflict = match search.find_cached(target, keys, &self.state.conflicts)? {
+                Some(conflict) => conflict,
                 None => {
                     self.run_postponed_work()?;
                     if self.state.locks.ahead.is_empty() {
@@ -153,14 +165,15 @@ impl<'a> ModifyTableCall<'a, '_> {
                     self.execution.wait(search.find(target, keys))?
                 }
             };
-            let Some(found) = found else { return Ok(None) };
-            let row = target.codec.decode(&found.key, &found.value)?;
+            let Some(conflict) = conflict else { return Ok(None) };
+
+            let row = target.codec.decode(&conflict.key, &conflict.value)?;
             // Recheck the conflict: a writer that this search waited for may have changed the row's keys.
-            if keys.contains(&found.key)
+            if keys.contains(&conflict.key)
                 || table.arbiters.keys(target, &row, self.execution.runtime)?.iter().any(|key| keys.contains(key))
             {
-                self.state.conflicting_value = found.value.clone();
-                return Ok(Some((found, row)));
+                self.state.conflicting_value = conflict.value.clone();
+                return Ok(Some((conflict, row)));
             }
             self.state.conflicts = ConflictCache::default();
         }

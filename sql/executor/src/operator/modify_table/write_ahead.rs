@@ -34,9 +34,11 @@ use crate::{
 
 /// A statement reads its rows in batches after this many times [`kv::Client::min_run_keys`] rows.
 const START_FACTOR: usize = 2;
-/// The bytes of rows in a batch: while their keys ascend, and otherwise. Unordered batches are larger because their
-/// runs overlap. So is a batch that has to show whether the transaction is large.
-const BATCH_BYTES: (usize, usize) = (4 << 20, 24 << 20);
+/// The bytes of rows in a batch whose keys ascend.
+const SMALL_BATCH_BYTES: usize = 4 << 20;
+/// The bytes of rows in an unordered batch, which is larger because its runs overlap. Also for a batch that has to show
+/// whether the transaction is large.
+const LARGE_BATCH_BYTES: usize = 24 << 20;
 /// The bytes of index entries that all partitions together may hold in memory.
 const MAX_ENTRY_BYTES: usize = 64 << 20;
 
@@ -64,12 +66,14 @@ pub(super) struct WriteAhead {
 }
 
 /// Returns whether nothing in the statement can notice that rows are computed and written early.
-fn is_eligible(node: &ModifyTable, plan: &Plan) -> SqlResult<bool> {
+fn can_write_ahead(node: &ModifyTable, plan: &Plan) -> SqlResult<bool> {
     let effects = node.effects;
     let has_late_calls = node.returning.is_some() || node.view_checks.is_some() || effects.has_triggers;
-    Ok((node.kind == WriteKind::Delete || (node.kind == WriteKind::Update && !super::assigns_key(node)?))
+    let keeps_keys = node.kind == WriteKind::Delete || (node.kind == WriteKind::Update && !super::assigns_key(node)?);
+    let is_noticeable = effects.is_observed || (effects.is_volatile && has_late_calls);
+    Ok(keeps_keys
         && matches!(node.old_row, OldRow::Stored { .. })
-        && !(effects.is_observed || (effects.is_volatile && has_late_calls))
+        && !is_noticeable
         && super::takes_no_locks(node, plan))
 }
 
@@ -89,7 +93,7 @@ impl ModifyTableCall<'_, '_> {
         let txn = self.session.reader.main();
         let is_due =
             txn.client().min_run_keys().is_some_and(|keys| self.state.row_number >= (START_FACTOR * keys) as u64);
-        if is_due && self.state.is_only_write && !txn.is_speculating() && is_eligible(node, self.execution.plan)? {
+        if is_due && self.state.is_only_write && !txn.is_speculating() && can_write_ahead(node, self.execution.plan)? {
             self.state.write_ahead = Some(Box::default());
             self.write_ahead().next_batch = self.prepare_batch();
         }
@@ -109,19 +113,26 @@ impl ModifyTableCall<'_, '_> {
     /// Writes the next batch, and reads the one after it meanwhile.
     pub(super) fn advance_batch(&mut self) -> SqlResult<()> {
         let (mut rows, batch) = std::mem::take(&mut self.write_ahead().next_batch);
-        let txn = self.session.reader.main();
-        if self.write_ahead().writers.values().flatten().map(RunWriter::buffered_bytes).sum::<usize>() > MAX_ENTRY_BYTES
-        {
-            self.finish_entries()?;
+        let entry_bytes: usize = self.write_ahead().writers.values().flatten().map(RunWriter::buffered_bytes).sum();
+        if entry_bytes > MAX_ENTRY_BYTES {
+            self.finish_index_entries()?;
         }
-        let pays = !batch.is_empty() && self.should_send(&rows);
-        let batch_in_flight = if pays { Some(self.send_batch(batch)?) } else { None };
+
+        let is_worth_sending = !batch.is_empty() && self.should_send(&rows);
+        let batch_in_flight = if is_worth_sending { Some(self.send_batch(batch)?) } else { None };
         self.write_ahead().next_batch = self.prepare_batch();
+
+        // The rows that the stores have skipped, or all if none was sent, go through the ordinary steps.
+        let txn = self.session.reader.main();
         let skipped_positions = match batch_in_flight {
             Some(batch) => self.execution.wait(batch.skipped_positions(txn))?,
             None => (0..rows.len()).collect(),
         };
-        skipped_positions.into_iter().for_each(|at| rows[at].iter_mut().for_each(|row| row.is_written = false));
+        for position in skipped_positions {
+            if let Some(row) = &mut rows[position] {
+                row.is_written = false;
+            }
+        }
         self.write_ahead().current_rows = rows;
         Ok(())
     }
@@ -134,11 +145,15 @@ impl ModifyTableCall<'_, '_> {
             || (self.execution.state.writes.commit_follows && !(self.node.kind == WriteKind::Update && is_parent()))
     }
 
+    /// Returns whether a batch is large enough to be written ahead.
     fn should_send(&self, rows: &PreparedRows) -> bool {
         let txn = self.session.reader.main();
         if self.may_spill_early() {
             return txn.has_spilled() || Some(rows.len()) >= txn.client().min_run_keys();
         }
+
+        // The batch must make the transaction large. An update replaces each affected index entry, which takes two
+        // keys.
         let entry_count = |PreparedRow { table, update, .. }: &PreparedRow| match update {
             None => table.target.indexes.len(),
             Some(change) => {
@@ -169,13 +184,14 @@ impl ModifyTableCall<'_, '_> {
         let mut rows = PreparedRows::new();
         let mut batch = RowBatch::default();
         let may_repeat = matches!(self.node.old_row, OldRow::Stored { may_repeat: true, .. });
-        let mut keys = may_repeat.then(HashSet::new);
+        let mut seen_keys = may_repeat.then(HashSet::new);
         let mut bytes = 0;
-        let mut limit = if self.may_spill_early() { BATCH_BYTES.0 } else { BATCH_BYTES.1 };
-        while bytes < limit
+        let mut max_bytes = if self.may_spill_early() { SMALL_BATCH_BYTES } else { LARGE_BATCH_BYTES };
+
+        while bytes < max_bytes
             && let Some(input_bytes) = self.state.rows.read_ahead(input, self.execution)
         {
-            let row = match self.prepare_row(rows.len(), &mut batch, &mut keys) {
+            let row = match self.prepare_row(rows.len(), &mut batch, &mut seen_keys) {
                 Ok(row) => row,
                 Err(error) => {
                     self.state.rows.fail_last(input, error);
@@ -183,13 +199,15 @@ impl ModifyTableCall<'_, '_> {
                 }
             };
             if batch.is_unordered() {
-                limit = BATCH_BYTES.1;
+                max_bytes = LARGE_BATCH_BYTES;
             }
+
             let update = row.as_ref().and_then(|row| row.update.as_ref());
             bytes += input_bytes + size_of_val(&row) + input.output.len() * size_of::<Value>();
             bytes += update.map_or(0, |change| row_bytes(&change.old) + row_bytes(&change.row));
             rows.push_back(row);
         }
+
         self.state.rows.end_read_ahead(input, self.execution);
         (rows, batch)
     }
@@ -199,23 +217,28 @@ impl ModifyTableCall<'_, '_> {
         &mut self,
         position: usize,
         batch: &mut RowBatch,
-        keys: &mut Option<HashSet<Bytes>>,
+        seen_keys: &mut Option<HashSet<Bytes>>,
     ) -> SqlResult<Option<PreparedRow>> {
         let OldRow::Stored { row: identity, value, .. } = &self.node.old_row else { return Ok(None) };
         let address = borrowed_row_address(self.execution.get(identity.table_oid), self.execution.get(identity.key));
         let Some((oid, key)) = address.filter(|(_, key)| !is_dead(key)) else { return Ok(None) };
-        let is_first = keys.as_mut().is_none_or(|keys| keys.insert(Bytes::copy_from_slice(key)));
+
+        // A join may reach a row twice. The second time is left to the ordinary steps, which handle that.
+        let is_first = seen_keys.as_mut().is_none_or(|seen_keys| seen_keys.insert(Bytes::copy_from_slice(key)));
         let table = self.result_table(oid)?;
         let may_write = is_first && self.run_writer(&table).is_some();
+
         let Some(WriteCommand::Update(assignments)) = self.node.actions.first().map(|action| &action.command) else {
+            // This is a DELETE.
             let is_written = may_write && batch.push(position, self.old_key(), None);
             return Ok(Some(PreparedRow { table, update: None, is_written }));
         };
+
         let key = Bytes::copy_from_slice(self.old_key());
         let old = self.stored_row(&table, &key, *value)?;
         let mut change = self.evaluate_set_list(&table, key, old, assignments)?;
         // A row that fails a check, or leaves its partition, meets that again in the ordinary steps.
-        let new_value = if may_write { self.checked_value(&table, &mut change).ok().flatten() } else { None };
+        let new_value = if may_write { self.check_and_encode_update(&table, &mut change).ok().flatten() } else { None };
         let is_written = new_value.is_some_and(|value| batch.push(position, &change.old_key, Some(&value)));
         Ok(Some(PreparedRow { table, update: Some(change), is_written }))
     }
@@ -226,25 +249,30 @@ impl ModifyTableCall<'_, '_> {
     }
 
     /// Completes and checks an updated row. Returns its stored value, unless one of its unique keys changes.
-    fn checked_value(&mut self, table: &ResultTable, change: &mut Change) -> SqlResult<Option<Bytes>> {
+    fn check_and_encode_update(&mut self, table: &ResultTable, change: &mut Change) -> SqlResult<Option<Bytes>> {
         self.check_policy(RowCheck::BeforeUpdate, table, &change.old)?;
         self.compute_generated(table, &mut change.row)?;
         self.check_policy(RowCheck::Updated, table, &change.row)?;
         table.target.check_row(&change.row, self.execution.runtime)?;
-        self.run_writer(table)
-            .filter(|writer| writer.keeps_keys(change))
-            .map(|writer| writer.encode_value(&change.row))
-            .transpose()
+
+        match self.run_writer(table) {
+            Some(writer) if writer.keeps_keys(change) => writer.encode_value(&change.row).map(Some),
+            _ => Ok(None),
+        }
     }
 
+    /// Returns the writer for `table`, and creates it on first use. `None` if its rows cannot be written ahead.
     fn run_writer(&mut self, table: &ResultTable) -> Option<&mut RunWriter> {
         let reader = &self.session.reader;
         let constraints = &self.session.constraints;
-        let new = || {
-            let txn = Some(reader.main()).filter(|main| std::ptr::eq(*main, reader.txn(table.table().storage_id)))?;
+        let new_writer = || {
+            let txn = reader.main();
+            if !std::ptr::eq(txn, reader.txn(table.table().storage_id)) {
+                return None;
+            }
             RunWriter::new(txn, Arc::clone(&table.target), &constraints.locking, &constraints.spill)
         };
-        self.write_ahead().writers.entry(table.oid).or_insert_with(new).as_mut()
+        self.write_ahead().writers.entry(table.oid).or_insert_with(new_writer).as_mut()
     }
 
     /// Runs the steps that follow the write of the current input row.
@@ -255,10 +283,12 @@ impl ModifyTableCall<'_, '_> {
         let write_ahead = self.state.write_ahead.as_mut().expect("a written row was written ahead");
         let writer = write_ahead.writers.get_mut(&table.oid).and_then(Option::as_mut).expect("its table has a writer");
         let mut deleted_row = std::mem::take(&mut write_ahead.deleted_row);
+
         match &update {
             Some(change) => writer.update_entries(change, runtime)?,
             None => {
                 let (key, value) = stored_key_and_value(node, self.execution);
+                // Unless a later step reads the deleted row, only the columns of its index entries are decoded.
                 let is_read = node.returning.is_some() || node.effects.has_triggers || node.effects.queues_events;
                 let columns = (!is_read).then(|| writer.indexed_columns());
                 deleted_row.clear();
@@ -267,10 +297,14 @@ impl ModifyTableCall<'_, '_> {
                 writer.delete_entries(key, &deleted_row, runtime)?;
             }
         }
+
         if writer.is_full() {
             self.spill_buffer()?;
-            self.run_writer(&table).map_or(Ok(()), |writer| backend.wait(writer.make_room())?)?;
+            if let Some(writer) = self.run_writer(&table) {
+                backend.wait(writer.make_room())??;
+            }
         }
+
         let (operation, old, new) = match &update {
             None => (Operation::Delete, &deleted_row[..], None),
             Some(Change { old, row, .. }) => (Operation::Update, &old[..], Some(&row[..])),
@@ -278,17 +312,22 @@ impl ModifyTableCall<'_, '_> {
         self.count_written_row(&table, operation, 0)?;
         self.queue_events(&table, operation, [Some(old), new], false)?;
         self.finish_row(Some(WrittenRow::Old(&table, old)), new.map(|row| WrittenRow::Stored(&table, row)))?;
+
         self.write_ahead().deleted_row = deleted_row;
         Ok(())
     }
 
     /// Writes the index entries that are still waiting.
-    pub(super) fn finish_entries(&mut self) -> SqlResult<()> {
+    pub(super) fn finish_index_entries(&mut self) -> SqlResult<()> {
         if self.state.write_ahead.is_none() || !self.session.reader.main().has_spilled() {
             return Ok(());
         }
+
         self.spill_buffer()?;
         let backend = self.execution.backend;
-        self.write_ahead().writers.values_mut().flatten().try_for_each(|writer| backend.wait(writer.finish())?)
+        for writer in self.write_ahead().writers.values_mut().flatten() {
+            backend.wait(writer.finish())??;
+        }
+        Ok(())
     }
 }

@@ -47,18 +47,20 @@ impl CorrectionMerge {
         if corrections.is_empty() {
             return Ok(None);
         }
+
         let target = Target::of(&node.table);
-        let mut extra = Vec::new();
+        let mut old_versions = Vec::new();
         for row in &corrections.extra {
+            let Some(index_key) = index_key_of(node, &target, &row.key, &row.value, execution)? else { continue };
             let key = if row.is_dead { dead_key(&row.key) } else { row.key.clone() };
-            let place = index_key_of(node, &target, &row.key, &row.value, execution)?;
-            extra.extend(place.map(|place| OrderedRow { index_key: place, key, value: row.value.clone() }));
+            old_versions.push(OrderedRow { index_key, key, value: row.value.clone() });
         }
-        extra.sort_by(|a, b| a.index_key.cmp(&b.index_key));
+        old_versions.sort_by(|a, b| a.index_key.cmp(&b.index_key));
+
         Ok(Some(Box::new(CorrectionMerge {
             corrections,
             target,
-            old_versions: extra,
+            old_versions,
             spans: VecDeque::new(),
             merged_rows: VecDeque::new(),
         })))
@@ -68,17 +70,20 @@ impl CorrectionMerge {
     /// bitmap scan gets all rows of `old_versions`, because its filter rechecks every condition.
     pub(super) fn rescan(&mut self, node: &Scan, execution: &mut Execution) -> SqlResult<()> {
         let mut ranges = match &node.access {
-            Access::Index(scan) => match scan.spans(execution).map_err(|error| execution.whole_error(error))? {
+            Access::Index(scan) => match scan.spans(execution).map_err(|error| execution.subplan_error_or(error))? {
                 Spans::Keys(keys) => {
+                    // Each key becomes the range that holds only that key.
                     keys.iter().map(|key| KeyRange::new(key.clone(), [key, &[0][..]].concat())).collect()
                 }
                 Spans::Ranges(ranges) => ranges,
             },
             Access::KeySet(_) | Access::Nearest(_) => vec![node.table.rows()],
         };
+
         if is_backward(node) {
             ranges.reverse();
         }
+
         let with_rows = |range: KeyRange| {
             let rest = &self.old_versions[self.old_versions.partition_point(|row| row.index_key < range.start)..];
             let rows = rest[..rest.partition_point(|row| range.contains(&row.index_key))].iter().cloned();
@@ -94,19 +99,23 @@ impl CorrectionMerge {
         if self.corrections.hides(key) {
             return Ok(());
         }
+
         let key = Bytes::copy_from_slice(key);
         let value = Bytes::copy_from_slice(value);
-        let place = index_key_of(node, &self.target, &key, &value, execution)?.unwrap_or_default();
+        let index_key = index_key_of(node, &self.target, &key, &value, execution)?.unwrap_or_default();
+
+        // The cursor has passed all ranges before the one with this row, and that range up to the row.
         while let Some((range, rows)) = self.spans.front_mut() {
-            if range.contains(&place) {
-                let count = rows.partition_point(|row| (row.index_key <= place) != is_backward(node));
+            if range.contains(&index_key) {
+                let count = rows.partition_point(|row| (row.index_key <= index_key) != is_backward(node));
                 self.merged_rows.extend(rows.drain(..count));
                 break;
             }
             self.merged_rows.append(rows);
             self.spans.pop_front();
         }
-        self.merged_rows.push_back(OrderedRow { index_key: place, key, value });
+
+        self.merged_rows.push_back(OrderedRow { index_key, key, value });
         Ok(())
     }
 
@@ -137,10 +146,10 @@ fn index_key_of(
     execution: &Execution,
 ) -> SqlResult<Option<Bytes>> {
     let Access::Index(scan) = &node.access else { return Ok(Some(key.clone())) };
-    let stored = match &scan.bounds.index {
+    let stored_key = match &scan.bounds.index {
         Some(index) => index.entry(&target.codec.decode(key, value)?, key, execution.runtime)?.map(|entry| entry.key),
         None => Some(key.clone()),
     };
     let shards = scan.merged_shards();
-    Ok(stored.map(|key| if shards.is_sharded() { shards.unsharded(&key) } else { key }))
+    Ok(stored_key.map(|key| if shards.is_sharded() { shards.unsharded(&key) } else { key }))
 }

@@ -57,10 +57,12 @@ impl SortedRowKeys {
         batch_rows: usize,
         execution: &mut Execution,
     ) -> SqlResult<Self> {
-        let mut counted = Vec::new();
-        count_scans(&node, &spans, &mut counted, execution);
+        let mut counted_indexes = Vec::new();
+        count_scans(&node, &spans, &mut counted_indexes, execution);
+
         let mut sorter = Sorter::new(&execution.state.spill, None);
         visit_row_keys(node, &spans, execution, &mut |key| sorter.push(key, |_| {}).map(|()| true))?;
+
         // At SERIALIZABLE the rows between the keys would count as read, and could cause conflicts.
         let allows_ranges = KeySet::may_read_ranges(&node.table) && !txn_of(node, execution).is_serializable();
         let next_key = sorter.read()?.map(|(key, _)| key.to_vec());
@@ -69,6 +71,7 @@ impl SortedRowKeys {
 
     /// Returns a cursor that fetches the rows for the next batch of collected keys; `None` when no keys are left.
     pub(super) fn next_cursor(&mut self) -> SqlResult<Option<IndexCursor>> {
+        // The keys are split off shared buffers, which saves an allocation for each.
         let mut keys = Vec::new();
         let mut buffer = BytesMut::new();
         while keys.len() < MAX_BATCH_ROWS
@@ -81,6 +84,7 @@ impl SortedRowKeys {
             keys.push(buffer.split().freeze());
             self.advance()?;
         }
+
         let (Some(first), Some(last)) = (keys.first(), keys.last()) else { return Ok(None) };
         let batch_rows = std::mem::replace(&mut self.batch_rows, MAX_BATCH_ROWS);
         let is_range = self.allows_ranges
@@ -91,6 +95,8 @@ impl SortedRowKeys {
             self.range_keys = None;
             return Ok(Some(IndexCursor::of_keys(keys, batch_rows)));
         }
+
+        // The keys lie close together. Extend the range over further keys for as long as it stays dense.
         let mut last = last.to_vec();
         let mut numbers = VecDeque::from_iter(keys.iter().map(|key| last_number(key)));
         while numbers.len() < MAX_RANGE_KEYS
@@ -100,6 +106,7 @@ impl SortedRowKeys {
             numbers.push_back(last_number(key));
             self.advance()?;
         }
+
         self.range_keys = Some((first.len(), numbers));
         Ok(Some(IndexCursor::of_ranges(vec![KeyRange::new(first.clone(), prefix_end(&last))], batch_rows)))
     }
@@ -110,8 +117,10 @@ impl SortedRowKeys {
         if key.len() != *key_len {
             return false;
         }
+
         let number = last_number(key);
-        while numbers.pop_front_if(|wanted| *wanted < number).is_some() {}
+        // The rows arrive in key order, so lower numbers are not needed again.
+        while numbers.pop_front_if(|set_number| *set_number < number).is_some() {}
         numbers.front() == Some(&number)
     }
 
@@ -145,11 +154,11 @@ fn are_dense(first: &[u8], last: &[u8], count: usize) -> bool {
 }
 
 /// Counts one scan of each index used, for the statistics views.
-fn count_scans(node: &Scan, spans: &KeySpans, counted: &mut Vec<Option<u32>>, execution: &Execution) {
+fn count_scans(node: &Scan, spans: &KeySpans, counted_indexes: &mut Vec<Option<u32>>, execution: &Execution) {
     let mut count = |index: Option<&IndexCodec>| {
         let id = index.map(|index| index.descriptor.id);
-        if !counted.contains(&id) {
-            counted.push(id);
+        if !counted_indexes.contains(&id) {
+            counted_indexes.push(id);
             count_scan(node, index, false, execution);
         }
     };
@@ -157,9 +166,11 @@ fn count_scans(node: &Scan, spans: &KeySpans, counted: &mut Vec<Option<u32>>, ex
         KeySpans::Index(index, _) => count(index.as_deref()),
         KeySpans::Cells(index, ..) => count(Some(&**index)),
         KeySpans::Locators(_) => {}
-        KeySpans::AtLeast(_, part) => count_scans(node, part, counted, execution),
+        KeySpans::AtLeast(_, part) => count_scans(node, part, counted_indexes, execution),
         KeySpans::And(parts) | KeySpans::Or(parts) => {
-            parts.iter().for_each(|part| count_scans(node, part, counted, execution))
+            for part in parts {
+                count_scans(node, part, counted_indexes, execution);
+            }
         }
     }
 }
@@ -183,13 +194,20 @@ fn visit_row_keys(
         KeySpans::Or(parts) => try_all(parts, |part| visit_row_keys(node, part, execution, sink)),
         KeySpans::And(parts) => match intersect(node, parts, execution)? {
             Some(keys) => try_all(keys, |key| sink(&key)),
+            // Every search finds many rows. Any one of them will do, because the filter rechecks the others.
             None => try_all(parts.first(), |part| visit_row_keys(node, part, execution, sink)),
         },
     }
 }
 
-fn try_all<T>(items: impl IntoIterator<Item = T>, test: impl FnMut(T) -> SqlResult<bool>) -> SqlResult<bool> {
-    items.into_iter().map(test).find(|result| !matches!(result, Ok(true))).unwrap_or(Ok(true))
+/// Like [`Iterator::all`], for a test that can fail.
+fn try_all<T>(items: impl IntoIterator<Item = T>, mut test: impl FnMut(T) -> SqlResult<bool>) -> SqlResult<bool> {
+    for item in items {
+        if !test(item)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Passes the row keys that occur at least `count` times in `part` to `sink`.
@@ -202,22 +220,25 @@ fn visit_repeated(
 ) -> SqlResult<bool> {
     let mut sorter = Sorter::new(&execution.state.spill, None);
     visit_row_keys(node, part, execution, &mut |key| sorter.push(key, |_| {}).map(|()| true))?;
-    let mut last = Vec::new();
-    let mut seen = 0;
+
+    let mut last_key = Vec::new();
+    let mut occurrences = 0;
     while let Some((key, _)) = sorter.read()? {
         execution.tick()?;
-        if *key != *last {
-            key.clone_into(&mut last);
-            seen = 0;
+        if *key != *last_key {
+            key.clone_into(&mut last_key);
+            occurrences = 0;
         }
-        seen += 1;
-        if seen == count && !sink(key)? {
+        occurrences += 1;
+        if occurrences == count && !sink(key)? {
             return Ok(false);
         }
     }
     Ok(true)
 }
 
+/// Passes to `sink` the row key of each entry in `spans` of `index`, or of the primary key if that is `None`. With
+/// `area`, the entries of a spatial index that it does not admit are skipped.
 fn visit_index(
     node: NodeRef<Scan>,
     index: Option<&IndexCodec>,
@@ -238,6 +259,7 @@ fn visit_index(
                 {
                     continue;
                 }
+
                 row_key.clear();
                 match index {
                     Some(index) => index.append_row_key(key, value, &mut row_key)?,
@@ -266,18 +288,23 @@ fn visit_locators(
     sink: KeySink<'_>,
 ) -> SqlResult<bool> {
     let table = &node.table;
-    let mut unknown = BTreeSet::new();
+    let mut unknown_locators = BTreeSet::new();
     for locator in locators {
         let keys = execution.state.locator_keys().get(*locator, &table.rows().start)?;
-        unknown.extend(keys.is_empty().then_some(*locator));
+        if keys.is_empty() {
+            unknown_locators.insert(*locator);
+        }
         if !try_all(keys, |key| sink(&key))? {
             return Ok(false);
         }
     }
-    let searches = execution.state.locator_keys().searches.get(&table.storage_id).copied().unwrap_or(0);
-    if unknown.is_empty() || searches > 1 {
+
+    let full_scans = execution.state.locator_keys().searches.get(&table.storage_id).copied().unwrap_or(0);
+    // After two full scans every row's `ctid` is cached, so an unknown one matches no row.
+    if unknown_locators.is_empty() || full_scans > 1 {
         return Ok(true);
     }
+
     let codec = TableCodec::new(table);
     let mut cursor = [IndexCursor::of_ranges(vec![table.rows()], FIRST_BATCH_ROWS)];
     let mut row_bytes = 0;
@@ -286,10 +313,10 @@ fn visit_locators(
         match cursor[0].step() {
             Step::Row(key, value) => {
                 let locator = Locator::of(table, &codec, key, value)?;
-                if searches == 1 && !locator.is_exact(table) {
+                if full_scans == 1 && !locator.is_exact(table) {
                     execution.state.locator_keys().insert(locator, key)?;
                 }
-                if unknown.contains(&locator) && !sink(key)? {
+                if unknown_locators.contains(&locator) && !sink(key)? {
                     return Ok(false);
                 }
             }
@@ -300,7 +327,8 @@ fn visit_locators(
             Step::End => break,
         }
     }
-    execution.state.locator_keys().searches.insert(table.storage_id, searches + 1);
+
+    execution.state.locator_keys().searches.insert(table.storage_id, full_scans + 1);
     Ok(true)
 }
 
@@ -311,7 +339,8 @@ fn intersect(
     parts: &[KeySpans],
     execution: &mut Execution,
 ) -> SqlResult<Option<BTreeSet<Vec<u8>>>> {
-    let mut read = |part: &KeySpans, mut limit: usize, among: Option<&BTreeSet<Vec<u8>>>| -> SqlResult<_> {
+    // Returns the keys of `part`, only those in `among` if that is given; `None` if `part` has `limit` keys or more.
+    let mut read_keys = |part: &KeySpans, mut limit: usize, among: Option<&BTreeSet<Vec<u8>>>| -> SqlResult<_> {
         let mut keys = BTreeSet::new();
         let has_ended = visit_row_keys(node, part, execution, &mut |key| {
             if among.is_none_or(|among| among.contains(key)) {
@@ -322,13 +351,16 @@ fn intersect(
         })?;
         Ok(has_ended.then_some(keys))
     };
+
     for limit in INTERSECTION_LIMITS {
-        for (at, part) in parts.iter().enumerate() {
-            let Some(mut keys) = read(part, limit, None)? else { continue };
-            for other in parts[at + 1..].iter().chain(&parts[..at]) {
+        for (index, part) in parts.iter().enumerate() {
+            let Some(mut keys) = read_keys(part, limit, None)? else { continue };
+
+            // Another search is read only as long as that is cheaper than fetching the rows that it could rule out.
+            for other_part in parts[index + 1..].iter().chain(&parts[..index]) {
                 if keys.len() > ENTRIES_PER_ROW {
-                    keys =
-                        read(other, FIRST_BATCH_ROWS.max(keys.len() * ENTRIES_PER_ROW), Some(&keys))?.unwrap_or(keys);
+                    let max_entries = FIRST_BATCH_ROWS.max(keys.len() * ENTRIES_PER_ROW);
+                    keys = read_keys(other_part, max_entries, Some(&keys))?.unwrap_or(keys);
                 }
             }
             return Ok(Some(keys));

@@ -17,7 +17,7 @@ use catalog::{
     error::{SqlError, SqlResult},
     oids,
 };
-use planner::plan::{Access, IndexScan, NearestIndex, Scan, Spans};
+use planner::plan::{Access, IndexScan, KeySet, NearestIndex, NearestScan, Scan, Spans};
 use smallvec::SmallVec;
 use table::{
     codec::IndexCodec,
@@ -33,7 +33,7 @@ use crate::execution::{Demand, Execution, LockingRead, NodeRef, Operator};
 
 /// The maximum number of future rescans that `prefetch` queues. It exceeds a lookup join's batch size, so it only
 /// matters if the join never runs the rescans that it announced.
-const MAX_ANNOUNCEMENTS: usize = 2048;
+const MAX_PREFETCH_HINTS: usize = 2048;
 
 /// A future rescan that a lookup join has announced through `prefetch`.
 struct PrefetchHint {
@@ -74,62 +74,26 @@ impl Operator for ScanState {
     type Node = Scan;
 
     fn rescan(&mut self, node: NodeRef<Scan>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
-        let rows = first_batch_rows(&node, demand);
+        // The corrections are loaded once, by the first run. A search by distance loads its own.
         if self.output.is_none() && !matches!(node.access, Access::Nearest(_)) {
             self.corrections = CorrectionMerge::new(&node, execution)?;
         }
-        self.output.get_or_insert_with(|| ScanProjection::new(&node, self.corrections.is_some())).restart();
+        let output = self.output.get_or_insert_with(|| ScanProjection::new(&node, self.corrections.is_some()));
+        output.restart();
         if let Some(merge) = &mut self.corrections {
             merge.rescan(&node, execution)?;
         }
         if let Some(sample) = &node.sample {
             self.sampler = Some(Sampler::new(sample, self.sampler, execution)?);
         }
+
         self.row_keys = None;
         self.scan_counter = None;
+        let batch_rows = first_batch_rows(&node, demand);
         self.cursor = match &node.access {
-            Access::Index(scan) => {
-                count_scan(&node, scan.bounds.index.as_deref(), scan.is_unbounded(), execution);
-                if scan.bounds.index.is_none() && scan.is_unbounded() {
-                    self.scan_counter = execution.state.reader.scan_counter(oids::of(node.table.id));
-                }
-                let cursor = self
-                    .take_prefetched_cursor(node, execution)
-                    .unwrap_or_else(|| open_cursor(scan, rows, execution))?;
-                let locked = match cursor.single_key().filter(|_| scan.bounds.index.is_none()) {
-                    Some(key) if self.corrections.is_none() => read_with_lock(node, key, execution)?,
-                    _ => None,
-                };
-                locked.unwrap_or(cursor)
-            }
-            Access::Nearest(scan) => {
-                count_scan(&node, Some(&*scan.index), false, execution);
-                match scan.definition {
-                    NearestIndex::Vector(index) => {
-                        self.nearest = Some(Box::new(VectorSearch::new(&node, scan, index, demand, rows, execution)?));
-                    }
-                    NearestIndex::Spatial(place, key) => {
-                        let search = NeighbourSearch::new(node, scan, (place, key), rows, execution)?;
-                        self.neighbours = Some(Box::new(search));
-                    }
-                }
-                IndexCursor::default()
-            }
-            Access::KeySet(set) => {
-                self.skips_last_condition =
-                    node.proves_last_condition(execution).map_err(|error| execution.whole_error(error))?;
-                match set.resolve(&node.table, execution).map_err(|error| execution.whole_error(error))? {
-                    Some(spans) => {
-                        self.row_keys = Some(Box::new(SortedRowKeys::collect(node, spans, rows, execution)?));
-                        IndexCursor::default()
-                    }
-                    None => {
-                        count_scan(&node, None, true, execution);
-                        self.scan_counter = execution.state.reader.scan_counter(oids::of(node.table.id));
-                        IndexCursor::of_ranges(vec![node.table.rows()], rows)
-                    }
-                }
-            }
+            Access::Index(scan) => self.start_index_scan(node, scan, batch_rows, execution)?,
+            Access::Nearest(scan) => self.start_nearest_scan(node, scan, demand, batch_rows, execution)?,
+            Access::KeySet(set) => self.start_key_set_scan(node, set, batch_rows, execution)?,
         };
         Ok(())
     }
@@ -139,12 +103,16 @@ impl Operator for ScanState {
             if self.corrections.is_some() && self.next_merged(&node, execution)? {
                 return Ok(true);
             }
+
             let step = self.cursor.step();
             if let (Step::Row(..), Some(counter)) = (&step, &mut self.scan_counter) {
                 counter.rows += 1;
             }
+
             match step {
+                // A cursor that reads a key set as a range also returns the rows between its keys.
                 Step::Row(key, _) if self.row_keys.as_mut().is_some_and(|keys| !keys.contains(key)) => {}
+                // The merge returns this row later, through `next_merged`.
                 Step::Row(key, value) if let Some(merge) = &mut self.corrections => {
                     merge.push(&node, key, value, execution)?
                 }
@@ -158,9 +126,10 @@ impl Operator for ScanState {
                     {
                         return Ok(true);
                     }
-                    execution.record(node.header, |measured| measured.removed_rows += 1);
+                    execution.record(node.header, |metrics| metrics.removed_rows += 1);
                 }
                 Step::Pending => self.fetch_batch(node, execution)?,
+                // The cursor has ended. A search by distance or a key set may supply another.
                 Step::End if let (Some(nearest), Access::Nearest(scan)) = (&mut self.nearest, &node.access) => {
                     let needs_rows = !self.output.as_ref().is_some_and(ScanProjection::reads_only_key);
                     let Some(cursor) = nearest.next_cursor(node, scan, needs_rows, execution)? else {
@@ -174,6 +143,7 @@ impl Operator for ScanState {
                 }
                 Step::End => match self.row_keys.as_mut().map_or(Ok(None), |keys| keys.next_cursor())? {
                     Some(cursor) => self.cursor = cursor,
+                    // The old row versions that sort after the last stored row are still to be returned.
                     None if self.corrections.as_mut().is_some_and(|merge| merge.finish()) => {}
                     None => {
                         self.scan_counter = None;
@@ -187,17 +157,21 @@ impl Operator for ScanState {
 
     fn prefetch(&mut self, node: NodeRef<Scan>, execution: &mut Execution, demand: Demand) {
         let Access::Index(scan) = &node.access else { return };
+        // A scan that does not depend on the outer row has nothing to batch.
         if scan.is_unbounded() || node.header.outer_columns.is_empty() {
             return;
         }
-        if std::mem::take(&mut self.is_queue_used) || self.prefetched_cursors.len() == MAX_ANNOUNCEMENTS {
+
+        if std::mem::take(&mut self.is_queue_used) || self.prefetched_cursors.len() == MAX_PREFETCH_HINTS {
             self.prefetch_hints.clear();
             self.prefetched_cursors.clear();
         }
+
         let (cursor, error) = match open_cursor(scan, first_batch_rows(&node, demand), execution) {
             Ok(cursor) => (cursor, None),
             Err(error) => (IndexCursor::default(), Some(Box::new(error))),
         };
+
         self.outer_values.clear();
         execution.serialize(&node.header.outer_columns, &mut self.outer_values);
         self.prefetch_hints.push_back(PrefetchHint { outer_values: SmallVec::from_slice(&self.outer_values), error });
@@ -206,6 +180,82 @@ impl Operator for ScanState {
 }
 
 impl ScanState {
+    /// Returns the cursor for a scan of one index, or of the table in primary key order.
+    fn start_index_scan(
+        &mut self,
+        node: NodeRef<Scan>,
+        scan: &IndexScan,
+        batch_rows: usize,
+        execution: &mut Execution,
+    ) -> SqlResult<IndexCursor> {
+        let is_primary_key = scan.bounds.index.is_none();
+        count_scan(&node, scan.bounds.index.as_deref(), scan.is_unbounded(), execution);
+        if is_primary_key && scan.is_unbounded() {
+            self.scan_counter = execution.state.reader.scan_counter(oids::of(node.table.id));
+        }
+
+        let cursor = match self.take_prefetched_cursor(node, execution) {
+            Some(cursor) => cursor?,
+            None => open_cursor(scan, batch_rows, execution)?,
+        };
+
+        // An UPDATE or DELETE of one row may want it locked by the request that reads it.
+        if is_primary_key
+            && self.corrections.is_none()
+            && let Some(key) = cursor.single_key()
+            && let Some(locked_row) = read_with_lock(node, key, execution)?
+        {
+            return Ok(locked_row);
+        }
+        Ok(cursor)
+    }
+
+    /// Starts a search by distance. Returns an empty cursor, at whose end `next` asks the search for the first rows.
+    fn start_nearest_scan(
+        &mut self,
+        node: NodeRef<Scan>,
+        scan: &NearestScan,
+        demand: Demand,
+        batch_rows: usize,
+        execution: &mut Execution,
+    ) -> SqlResult<IndexCursor> {
+        count_scan(&node, Some(&*scan.index), false, execution);
+        match scan.definition {
+            NearestIndex::Vector(index) => {
+                let search = VectorSearch::new(&node, scan, index, demand, batch_rows, execution)?;
+                self.nearest = Some(Box::new(search));
+            }
+            NearestIndex::Spatial(key_position, key) => {
+                let search = NeighbourSearch::new(node, scan, (key_position, key), batch_rows, execution)?;
+                self.neighbours = Some(Box::new(search));
+            }
+        }
+        Ok(IndexCursor::default())
+    }
+
+    /// Collects the row keys of a bitmap scan, and returns an empty cursor, at whose end `next` fetches their rows. If
+    /// the indexes cannot narrow down the rows, returns a cursor over the whole table instead.
+    fn start_key_set_scan(
+        &mut self,
+        node: NodeRef<Scan>,
+        set: &KeySet,
+        batch_rows: usize,
+        execution: &mut Execution,
+    ) -> SqlResult<IndexCursor> {
+        self.skips_last_condition =
+            node.proves_last_condition(execution).map_err(|error| execution.subplan_error_or(error))?;
+
+        let spans = set.resolve(&node.table, execution).map_err(|error| execution.subplan_error_or(error))?;
+        if let Some(spans) = spans {
+            self.row_keys = Some(Box::new(SortedRowKeys::collect(node, spans, batch_rows, execution)?));
+            return Ok(IndexCursor::default());
+        }
+
+        count_scan(&node, None, true, execution);
+        self.scan_counter = execution.state.reader.scan_counter(oids::of(node.table.id));
+        Ok(IndexCursor::of_ranges(vec![node.table.rows()], batch_rows))
+    }
+
     /// Loads the next row that passes the filter, for a scan that merges old row versions (`corrections`) into the
     /// index's rows. Returns `false` if more rows must first be read from the index.
     #[cold]
@@ -224,20 +274,27 @@ impl ScanState {
     /// Returns the cursor that `prefetch` queued for the rescan that is now starting; `None` if it queued none. Cursors
     /// queued before that one are dropped, because the join has skipped those rescans.
     fn take_prefetched_cursor(&mut self, node: NodeRef<Scan>, execution: &Execution) -> Option<SqlResult<IndexCursor>> {
-        self.prefetch_hints.front()?;
+        if self.prefetch_hints.is_empty() {
+            return None;
+        }
         self.is_queue_used = true;
+
         self.outer_values.clear();
         execution.serialize(&node.header.outer_columns, &mut self.outer_values);
-        for _ in
-            0..self.prefetch_hints.iter().position(|announcement| *announcement.outer_values == *self.outer_values)?
-        {
+        let skipped_rescans = self.prefetch_hints.iter().position(|hint| *hint.outer_values == *self.outer_values)?;
+        for _ in 0..skipped_rescans {
             self.prefetch_hints.pop_front();
             self.prefetched_cursors.pop_front();
         }
-        let (announcement, cursor) = self.prefetch_hints.pop_front().zip(self.prefetched_cursors.pop_front())?;
-        Some(announcement.error.map_or(Ok(cursor), |error| Err(*error)))
+
+        let (hint, cursor) = self.prefetch_hints.pop_front().zip(self.prefetched_cursors.pop_front())?;
+        match hint.error {
+            Some(error) => Some(Err(*error)),
+            None => Some(Ok(cursor)),
+        }
     }
 
+    /// Reads the next rows for `cursor` from storage, and in the same request those of the prefetched cursors.
     #[inline(never)]
     fn fetch_batch(&mut self, node: NodeRef<Scan>, execution: &mut Execution) -> SqlResult<()> {
         let is_index_only = self.output.as_ref().is_some_and(ScanProjection::is_index_only);
@@ -245,6 +302,7 @@ impl ScanState {
             Access::Index(scan) => (scan.bounds.index.as_deref().filter(|_| !is_index_only), scan.is_backward),
             Access::KeySet(_) | Access::Nearest(_) => (None, false),
         };
+
         let txn = txn_of(node, execution);
         let read = IndexRead { txn: &txn, rows_of, reverse };
         if self.prefetched_cursors.is_empty() {
@@ -253,6 +311,8 @@ impl ScanState {
             }
             return execution.wait(read.fill(std::slice::from_mut(&mut self.cursor), &mut self.row_bytes));
         }
+
+        // The current cursor joins the queue for the request, because `fill` takes one slice.
         self.prefetched_cursors.push_front(std::mem::take(&mut self.cursor));
         let result = execution.wait(read.fill(self.prefetched_cursors.make_contiguous(), &mut self.row_bytes));
         self.cursor = self.prefetched_cursors.pop_front().unwrap_or_default();
@@ -265,7 +325,7 @@ impl ScanState {
 fn txn_of<'a>(node: NodeRef<Scan>, execution: &'a Execution) -> std::borrow::Cow<'a, kv::Txn> {
     let txn = execution.state.reader.txn(node.table.storage_id);
     match execution.state.instrumentation.get(node.header.id) {
-        Some(measured) => std::borrow::Cow::Owned(txn.counting(&measured.round_trips)),
+        Some(metrics) => std::borrow::Cow::Owned(txn.counting(&metrics.round_trips)),
         None => std::borrow::Cow::Borrowed(txn),
     }
 }
@@ -277,26 +337,32 @@ fn read_with_lock(node: NodeRef<Scan>, key: &Bytes, execution: &mut Execution) -
     if id != node.header.id || execution.state.reader.is_unpublished(node.table.storage_id) {
         return Ok(None);
     }
+
     let session = execution.write_session()?;
     let txn = txn_of(node, execution);
     let Some(value) = execution.wait(session.constraints.locking.lock_and_read(&txn, key, mode))? else {
         return Ok(None);
     };
+
     execution.state.writes.locking_read = LockingRead::Granted(mode);
     Ok(Some(IndexCursor::of_row(key.clone(), value)))
 }
 
+/// Evaluates the bounds of an index scan, and returns a cursor that fetches `rows` rows in its first request.
 fn open_cursor(scan: &IndexScan, rows: usize, execution: &mut Execution) -> SqlResult<IndexCursor> {
-    let mut spans = scan.spans(execution).map_err(|error| execution.whole_error(error))?;
-    let filters = scan.key_filters(execution).map_err(|error| execution.whole_error(error))?;
+    let mut spans = scan.spans(execution).map_err(|error| execution.subplan_error_or(error))?;
+    let filters = scan.key_filters(execution).map_err(|error| execution.subplan_error_or(error))?;
+
     if let (Spans::Ranges(ranges), Some(filter)) = (&mut spans, filters.first()) {
         *ranges = scan.skip(std::mem::take(ranges), filter);
     }
-    match &mut spans {
-        _ if !scan.is_backward => {}
-        Spans::Keys(keys) => keys.reverse(),
-        Spans::Ranges(ranges) => ranges.reverse(),
+    if scan.is_backward {
+        match &mut spans {
+            Spans::Keys(keys) => keys.reverse(),
+            Spans::Ranges(ranges) => ranges.reverse(),
+        }
     }
+
     if filters.is_empty() {
         return Ok(cursor_of(spans, rows).merging(scan.merged_shards()));
     }

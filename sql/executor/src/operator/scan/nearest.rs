@@ -52,11 +52,12 @@ impl Distance {
     const SIGN: u64 = 1 << 63;
 
     pub(super) fn from_f64(number: f64) -> Self {
-        match number.to_bits() {
-            _ if number.is_nan() => Distance::NAN,
-            bits if number.is_sign_negative() => Distance(!bits),
-            bits => Distance(bits | Distance::SIGN),
+        if number.is_nan() {
+            return Distance::NAN;
         }
+        // Inverting a negative number, and setting the sign bit of any other, makes the bits sort like the numbers.
+        let bits = number.to_bits();
+        if number.is_sign_negative() { Distance(!bits) } else { Distance(bits | Distance::SIGN) }
     }
 
     fn value(self) -> Value {
@@ -114,16 +115,19 @@ impl VectorSearch {
         } else {
             RowCorrections::default()
         };
+
         let can_search =
             corrections.is_empty() && query.as_ref().is_some_and(|query| definition.coordinates(query).is_some());
         let breadth = definition.search_breadth(execution.runtime).filter(|_| can_search);
         let phase = breadth.map_or(Phase::Sort, |breadth| {
             let count = match demand {
+                // Without a filter, the first round needs no more entries than the LIMIT.
                 Demand::AtMost(rows) if node.filter.is_empty() => rows.max(1),
                 _ => demand.rows().unwrap_or(0).max(breadth.into()),
             };
             Phase::Search { count: usize::try_from(count).unwrap_or(usize::MAX), breadth }
         });
+
         let batch_rows =
             if demand.rows().is_some() { batch_rows } else { breadth.map_or(batch_rows, |rows| rows as usize) };
         Ok(VectorSearch {
@@ -139,8 +143,13 @@ impl VectorSearch {
 
     /// Returns the distance of the row that the current cursor has returned under `key`.
     pub(super) fn distance_of(&mut self, key: &[u8]) -> Value {
-        let found = std::iter::from_fn(|| self.batch.pop_front()).find(|(_, candidate)| **candidate == *key);
-        found.map_or(Value::Null, |(distance, _)| distance.value())
+        // The cursor skips keys that have no row, so their distances are dropped.
+        while let Some((distance, candidate)) = self.batch.pop_front() {
+            if *candidate == *key {
+                return distance.value();
+            }
+        }
+        Value::Null
     }
 
     /// Returns a cursor over the next rows; `None` when all have been returned. Without `needs_rows`, the cursor may
@@ -159,8 +168,8 @@ impl VectorSearch {
                 Phase::Sort => self.phase = Phase::Sorted(Box::new(self.sort_remaining_rows(node, scan, execution)?)),
                 Phase::Sorted(sorter) => {
                     // A corrected row needs a cursor of its own, so rows are then taken one by one.
-                    let most = if self.corrections.is_empty() { CURSOR_KEYS } else { 1 };
-                    while self.batch.len() < most {
+                    let max_keys = if self.corrections.is_empty() { CURSOR_KEYS } else { 1 };
+                    while self.batch.len() < max_keys {
                         let record = sorter.read()?.and_then(|(key, row)| Some((key.split_first_chunk::<8>()?, row)));
                         let Some(((distance, key), row)) = record else { break };
                         let key = Bytes::copy_from_slice(key);
@@ -169,18 +178,20 @@ impl VectorSearch {
                             return Ok(Some(IndexCursor::of_row(key, Bytes::copy_from_slice(row))));
                         }
                     }
-                    if self.batch.len() < most {
+                    if self.batch.len() < max_keys {
                         self.phase = Phase::Ended;
                     }
                 }
                 Phase::Ended => return Ok(None),
             }
         }
+
         let keys = self.batch.iter().map(|(_, key)| key.clone()).collect();
         // An index that calls a user's function may have entries without rows.
         if !needs_rows && !scan.index.calls_users() {
             return Ok(Some(IndexCursor::of_bare_keys(keys)));
         }
+
         let batch_rows = self.batch_rows;
         self.batch_rows = CURSOR_KEYS.min(batch_rows * GROWTH);
         Ok(Some(IndexCursor::of_keys(keys, batch_rows)))
@@ -206,33 +217,45 @@ impl VectorSearch {
         breadth: u32,
         execution: &mut Execution,
     ) -> SqlResult<()> {
+        // Sorting comes next, unless this round finds a reason for another search or for the end.
         self.phase = Phase::Sort;
         let query = self.query.clone().unwrap_or_default();
         if count > MAX_COUNT || (count * query.len()) as u64 > PAGE_BYTES / 8 * 7 {
             return Ok(());
         }
+
         let search = NearestSearch { index: self.definition.encode().into(), query, count: count as u32, breadth };
         let txn = txn_of(node, execution);
-        let mut found = Vec::new();
+        let mut nearest_entries = Vec::new();
         let regions = execution.wait(txn.client().regions(&scan.index.form().range()))?;
         for regions in regions.chunks(PARALLEL_REGIONS) {
             let scans = regions.iter().map(|region| scan_entries(&txn, region.part.clone()).nearest(search.clone()));
             let searches = scans.map(|entries| self.nearest_of(scan, entries, count));
-            found.extend(execution.wait(futures::future::try_join_all(searches))?.into_iter().flatten());
-            keep_nearest(&mut found, count);
+            nearest_entries.extend(execution.wait(futures::future::try_join_all(searches))?.into_iter().flatten());
+            keep_nearest(&mut nearest_entries, count);
         }
-        let mut within = 0;
-        while within < found.len() && is_within_bounds(scan, found[within].0, execution)? {
-            within += 1;
+
+        let mut count_within_bounds = 0;
+        while count_within_bounds < nearest_entries.len()
+            && is_within_bounds(scan, nearest_entries[count_within_bounds].0, execution)?
+        {
+            count_within_bounds += 1;
         }
-        if within < found.len() {
-            found.truncate(within);
+        if count_within_bounds < nearest_entries.len() {
+            // The round has passed the bound. One exhaustive search makes sure that no row within it is missed.
+            nearest_entries.truncate(count_within_bounds);
             self.phase =
                 if breadth == EXHAUSTIVE { Phase::Ended } else { Phase::Search { count, breadth: EXHAUSTIVE } };
-        } else if within == count {
+        } else if count_within_bounds == count {
             self.phase = Phase::Search { count: count * GROWTH, breadth };
         }
-        self.batch.extend(found.into_iter().filter(|(_, key)| self.returned_keys.insert(key.clone())));
+
+        for (distance, key) in nearest_entries {
+            let is_new = self.returned_keys.insert(key.clone());
+            if is_new {
+                self.batch.push_back((distance, key));
+            }
+        }
         Ok(())
     }
 
@@ -243,16 +266,17 @@ impl VectorSearch {
         mut entries: kv::Scan,
         count: usize,
     ) -> SqlResult<Vec<(Distance, Bytes)>> {
-        let mut found = Vec::new();
+        let mut nearest_entries = Vec::new();
         while let Some(page) = entries.next_page().await? {
             for (key, value) in &page.rows {
-                found.extend(
-                    Some(self.entry_distance(scan, key, value)?).filter(|(distance, _)| *distance < Distance::NAN),
-                );
+                let (distance, row_key) = self.entry_distance(scan, key, value)?;
+                if distance < Distance::NAN {
+                    nearest_entries.push((distance, row_key));
+                }
             }
-            keep_nearest(&mut found, count);
+            keep_nearest(&mut nearest_entries, count);
         }
-        Ok(found)
+        Ok(nearest_entries)
     }
 
     /// Sorts the rows that no search has returned. A corrected row has its stored value as the record's payload.
@@ -266,15 +290,18 @@ impl VectorSearch {
         let mut push = |distance: Distance, key: &[u8], row: &[u8]| {
             sorter.push(&[&distance.0.to_be_bytes()[..], key].concat(), |payload| payload.extend_from_slice(row))
         };
+
         for row in &self.corrections.extra {
             let values = Target::of(&node.table).codec.decode(&row.key, &row.value)?;
             if let Some(entry) = scan.index.entry(&values, &row.key, execution.runtime)? {
                 let key = if row.is_dead { dead_key(&row.key) } else { row.key.clone() };
-                push(self.entry_distance(scan, &entry.key, &entry.value)?.0, &key, &row.value)?;
+                let (distance, _) = self.entry_distance(scan, &entry.key, &entry.value)?;
+                push(distance, &key, &row.value)?;
             }
         }
-        let mut all = scan_entries(&txn_of(node, execution), scan.index.form().range());
-        while let Some(page) = execution.wait(all.next_page())? {
+
+        let mut entries = scan_entries(&txn_of(node, execution), scan.index.form().range());
+        while let Some(page) = execution.wait(entries.next_page())? {
             for (key, value) in &page.rows {
                 let (distance, key) = self.entry_distance(scan, key, value)?;
                 if !self.returned_keys.contains(&key)
@@ -301,7 +328,7 @@ fn is_within_bounds(scan: &NearestScan, distance: Distance, execution: &mut Exec
     execution.passes(&scan.bounds)
 }
 
-fn keep_nearest(found: &mut Vec<(Distance, Bytes)>, count: usize) {
-    found.sort_unstable();
-    found.truncate(count);
+fn keep_nearest(entries: &mut Vec<(Distance, Bytes)>, count: usize) {
+    entries.sort_unstable();
+    entries.truncate(count);
 }

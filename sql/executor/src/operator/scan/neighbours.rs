@@ -60,7 +60,8 @@ struct Run {
 /// Items by ascending distance.
 type Queue<T> = BinaryHeap<Reverse<(Distance, T)>>;
 
-fn least<T: Ord>(queue: &Queue<T>) -> Distance {
+/// Returns the smallest distance in `queue`. An empty queue gives NULL, which sorts after every distance.
+fn least_distance_in<T: Ord>(queue: &Queue<T>) -> Distance {
     queue.peek().map_or(Distance::NULL, |Reverse((distance, _))| *distance)
 }
 
@@ -108,11 +109,13 @@ impl NeighbourSearch {
             returned_keys: HashSet::new(),
             sorter: None,
         };
+
         let corrections = if execution.state.reader.needs_corrections() {
             execution.wait(Box::pin(RowCorrections::load(&execution.state.reader, &node.table)))?
         } else {
             RowCorrections::default()
         };
+        // The index does not reflect corrected rows, so with any of them the table is sorted at once.
         match search.first_radius(node, scan, execution)?.filter(|_| corrections.is_empty()) {
             Some(radius) => search.begin_round(scan, radius)?,
             None => search.sort_remaining_rows(node, scan, &corrections, execution)?,
@@ -133,19 +136,23 @@ impl NeighbourSearch {
                 return Ok(record
                     .map(|(key, row)| IndexCursor::of_row(Bytes::copy_from_slice(key), Bytes::copy_from_slice(row))));
             }
+
+            // The nearest row can be returned once no entry, run or cell beyond the radius can hold a nearer one.
             let radius = Distance::from_f64(self.radius);
-            let unread = least(&self.runs).min(radius);
-            if least(&self.rows) <= least(&self.entries).min(unread)
+            let least_unread = least_distance_in(&self.runs).min(radius);
+            if least_distance_in(&self.rows) <= least_distance_in(&self.entries).min(least_unread)
                 && let Some(Reverse((_, (key, row)))) = self.rows.pop()
             {
                 self.returned_keys.insert(key.clone());
                 return Ok(Some(IndexCursor::of_row(key, row)));
             }
+
+            // Otherwise advance the stage that may hold the nearest row.
             if self.read_bytes > MAX_BYTES || self.rounds > MAX_ROUNDS {
                 self.sort_remaining_rows(node, scan, &RowCorrections::default(), execution)?;
-            } else if least(&self.entries) <= unread {
+            } else if least_distance_in(&self.entries) <= least_unread {
                 self.fetch_rows(node, scan, execution)?;
-            } else if least(&self.runs) <= radius {
+            } else if least_distance_in(&self.runs) <= radius {
                 self.read_runs(node, scan, execution)?;
             } else {
                 self.begin_round(scan, self.radius * GROWTH)?;
@@ -157,31 +164,42 @@ impl NeighbourSearch {
     /// Returns a distance within which the wanted rows probably lie; `None` if the index has too few entries.
     fn first_radius(&self, node: NodeRef<Scan>, scan: &NearestScan, execution: &Execution) -> SqlResult<Option<f64>> {
         let Some(query) = &self.query else { return Ok(None) };
+
+        // Sample the entries on both sides of the query's own term.
         let txn = txn_of(node, execution);
-        let own = query.own_term();
-        let after = [scan.index.term_range(self.key, &own, &LAST_TERM)?];
-        let before = [scan.index.term_range(self.key, &[], &own)?];
+        let query_term = query.own_term();
+        let after = [scan.index.term_range(self.key, &query_term, &LAST_TERM)?];
+        let before = [scan.index.term_range(self.key, &[], &query_term)?];
         let options = |reverse: bool| SpanOptions { limit: self.batch_rows, reverse };
-        let both =
+        let both_scans =
             futures::future::try_join(txn.scan_spans(&after, options(false)), txn.scan_spans(&before, options(true)));
-        let (later, earlier) = execution.wait(Box::pin(both))?;
+        let (later, earlier) = execution.wait(Box::pin(both_scans))?;
+
         let mut distances = Vec::new();
         for (key, _) in later.iter().chain(&earlier).flat_map(|page| page.rows.iter()) {
             distances.push(query.likely_distance(cell_of(query, scan, key)?));
         }
         distances.sort_by(f64::total_cmp);
         let has_more = later.iter().chain(&earlier).any(|page| page.rest.is_some());
+        // Take the distance of the last wanted row. With fewer samples the farthest will do, if more entries exist.
         Ok(distances.get(self.batch_rows - 1).or(distances.last().filter(|_| has_more)).copied())
     }
 
+    /// Restarts the search with the cells that cover `radius`. The rows that were already fetched stay queued.
     fn begin_round(&mut self, scan: &NearestScan, radius: f64) -> SqlResult<()> {
         self.radius = radius;
-        self.rounds = self.rounds + 1;
+        self.rounds += 1;
         self.runs.clear();
         self.entries.clear();
-        let (cells, larger) = self.query.as_ref().map(|query| query.covering(radius)).unwrap_or_default();
-        cells.into_iter().try_for_each(|cell| self.push_run(scan, cell, true))?;
-        larger.into_iter().try_for_each(|cell| self.push_run(scan, cell, false))
+
+        let (cells, larger_cells) = self.query.as_ref().map(|query| query.covering(radius)).unwrap_or_default();
+        for cell in cells {
+            self.push_run(scan, cell, true)?;
+        }
+        for cell in larger_cells {
+            self.push_run(scan, cell, false)?;
+        }
+        Ok(())
     }
 
     /// Queues the terms of a cell: with `is_whole` also those of the cells within it.
@@ -200,21 +218,30 @@ impl NeighbourSearch {
         let limit = self.batch_rows + SPLIT_ENTRIES;
         let farthest = Distance::from_f64(self.radius);
         while runs.len() < MAX_RUNS
-            && least(&self.runs) <= farthest
+            && least_distance_in(&self.runs) <= farthest
             && let Some(Reverse(run)) = self.runs.pop()
         {
             runs.push(run);
         }
+
         let ranges = Vec::from_iter(runs.iter().map(|(_, run)| KeyRange::new(run.start.clone(), run.end.clone())));
         let txn = txn_of(node, execution);
         let pages = execution.wait(Box::pin(txn.scan_spans(&ranges, SpanOptions { limit, reverse: false })))?;
+
         for ((distance, run), page) in runs.into_iter().zip(pages) {
-            let children = run.cell.filter(|_| page.rest.is_some() && page.rows.len() >= limit).map(Cell::children);
-            if let Some((cell, children)) = run.cell.zip(children).filter(|(_, children)| !children.is_empty()) {
-                self.push_run(scan, cell, false)?;
-                children.into_iter().try_for_each(|child| self.push_run(scan, child, true))?;
-                continue;
+            // A crowded cell is split, so that its nearer children are read first.
+            let is_crowded = page.rest.is_some() && page.rows.len() >= limit;
+            if is_crowded && let Some(cell) = run.cell {
+                let children = cell.children();
+                if !children.is_empty() {
+                    self.push_run(scan, cell, false)?;
+                    for child in children {
+                        self.push_run(scan, child, true)?;
+                    }
+                    continue;
+                }
             }
+
             let Some(query) = &self.query else { break };
             for (key, value) in page.rows.iter() {
                 let bound = Distance::from_f64(query.least_distance(cell_of(query, scan, key)?));
@@ -224,6 +251,7 @@ impl NeighbourSearch {
                 }
                 self.read_bytes += key.len();
             }
+
             if let Some(rest) = page.rest {
                 self.runs.push(Reverse((distance, Run { start: rest.start, end: rest.end, cell: run.cell })));
             }
@@ -233,6 +261,7 @@ impl NeighbourSearch {
 
     /// Fetches the rows of the nearest entries, and computes their distances.
     fn fetch_rows(&mut self, node: NodeRef<Scan>, scan: &NearestScan, execution: &Execution) -> SqlResult<()> {
+        // Batches grow with the number of rows fetched so far, to save round trips in a long search.
         let mut keys = Vec::new();
         let count = self.batch_rows.max(self.fetched_keys.len()).min(MAX_BATCH_ROWS) + 1;
         while keys.len() < count
@@ -245,6 +274,7 @@ impl NeighbourSearch {
         if keys.is_empty() {
             return Ok(());
         }
+
         let txn = txn_of(node, execution);
         let rows = execution.wait(Box::pin(txn.get_many(&keys)))?;
         for (key, row) in keys.into_iter().zip(rows) {
@@ -257,6 +287,7 @@ impl NeighbourSearch {
         Ok(())
     }
 
+    /// Computes the exact distance of a stored row.
     fn row_distance(
         &self,
         node: &Scan,
@@ -278,17 +309,22 @@ impl NeighbourSearch {
         corrections: &RowCorrections,
         execution: &mut Execution,
     ) -> SqlResult<()> {
-        (self.runs, self.entries, self.rows) = Default::default();
+        self.runs = Queue::new();
+        self.entries = Queue::new();
+        self.rows = Queue::new();
+
         let mut sorter = Sorter::new(&execution.state.spill, None);
         let mut push = |distance: Distance, key: &[u8], row: &[u8]| {
             sorter.push(&[&distance.0.to_be_bytes()[..], key].concat(), |payload| payload.extend_from_slice(row))
         };
+
         for row in &corrections.extra {
             let key = if row.is_dead { dead_key(&row.key) } else { row.key.clone() };
             push(self.row_distance(&node, scan, (&row.key, &row.value), execution)?, &key, &row.value)?;
         }
-        let mut all = scan_entries(&txn_of(node, execution), node.table.rows());
-        while let Some(page) = execution.wait(all.next_page())? {
+
+        let mut table_rows = scan_entries(&txn_of(node, execution), node.table.rows());
+        while let Some(page) = execution.wait(table_rows.next_page())? {
             for (key, row) in &page.rows {
                 if !self.returned_keys.contains(key) && !corrections.hides(key) {
                     push(self.row_distance(&node, scan, (key, row), execution)?, key, row)?;
@@ -296,6 +332,7 @@ impl NeighbourSearch {
                 execution.tick()?;
             }
         }
+
         self.sorter = Some(sorter);
         Ok(())
     }

@@ -41,11 +41,12 @@ struct CtidState {
 /// Returns the table columns that the scan outputs, as pairs of column position and register (value slot) index.
 fn stored_columns(node: &Scan) -> impl Iterator<Item = (usize, usize)> {
     node.columns.iter().filter_map(|(register, column)| match column {
-        ScanColumn::Column(at) => Some((*at, register.index())),
+        ScanColumn::Column(position) => Some((*position, register.index())),
         _ => None,
     })
 }
 
+/// Returns the index that an index-only scan reads.
 fn covering_index(node: &Scan) -> Option<&IndexCodec> {
     let Access::Index(scan) = &node.access else { return None };
     scan.bounds.index.as_deref().filter(|_| scan.is_index_only)
@@ -63,6 +64,7 @@ impl ScanProjection {
             }
             None => (RowDecoder::new(&node.table, stored_columns(node)), None),
         };
+
         let has_system_columns = stored_columns(node).count() < node.columns.len();
         ScanProjection {
             early_decoder: early,
@@ -88,7 +90,9 @@ impl ScanProjection {
 
     /// Resets the state for a new run of the scan.
     pub(super) fn restart(&mut self) {
-        self.ctid_state.iter_mut().for_each(|locators| locators.returned_ctids = None);
+        if let Some(ctid_state) = &mut self.ctid_state {
+            ctid_state.returned_ctids = None;
+        }
     }
 
     /// Decodes a row into the registers (value slots), and returns whether it passes the filter. Fails with 54000 if
@@ -106,6 +110,8 @@ impl ScanProjection {
         if self.row_count.is_multiple_of(LONG_SCAN_ROWS) && self.index_entry.is_none() {
             self.update_decoders(node, value)?;
         }
+
+        // An index entry has its columns in its own key, and those of the primary key in the row key.
         let (key, value) = match &mut self.index_entry {
             Some((decoder, row_key)) if let Some(index) = covering_index(node) => {
                 decoder.decode(key, &mut execution.state.registers)?;
@@ -115,29 +121,39 @@ impl ScanProjection {
             }
             _ => (key, value),
         };
+
         self.early_decoder.decode(key, value, &mut execution.state.registers)?;
         if self.has_system_columns && !self.are_system_columns_late {
             assign_system_columns(node, key, value, &mut self.ctid_state, &mut execution.state.registers)?;
         }
-        if !execution.passes(&node.filter[..node.filter.len() - usize::from(skips_last_condition)])? {
+
+        let conditions = &node.filter[..node.filter.len() - usize::from(skips_last_condition)];
+        if !execution.passes(conditions)? {
             return Ok(false);
         }
-        if let Some(late) = &self.late_decoder {
-            late.decode(key, value, &mut execution.state.registers)?;
+
+        if let Some(late_decoder) = &self.late_decoder {
+            late_decoder.decode(key, value, &mut execution.state.registers)?;
         }
         if self.are_system_columns_late {
             assign_system_columns(node, key, value, &mut self.ctid_state, &mut execution.state.registers)?;
         }
-        if let Some(locators) = self.ctid_state.as_mut().filter(|locators| !locators.current.is_exact(&node.table)) {
-            execution.state.locator_keys().insert(locators.current, key)?;
-            let assigned = locators.returned_ctids.get_or_insert_with(|| KeySet::new(&execution.state.spill));
-            if !assigned.insert(&locators.current.to_bytes())? {
+
+        // A hashed `ctid` is recorded with its key, so that the statement can find the row by it. It must be unique.
+        if let Some(ctid_state) = &mut self.ctid_state
+            && !ctid_state.current.is_exact(&node.table)
+        {
+            execution.state.locator_keys().insert(ctid_state.current, key)?;
+            let returned_ctids = ctid_state.returned_ctids.get_or_insert_with(|| KeySet::new(&execution.state.spill));
+            let is_new = returned_ctids.insert(&ctid_state.current.to_bytes())?;
+            if !is_new {
                 return Err(locator::ambiguous());
             }
         }
         Ok(true)
     }
 
+    /// Tunes the decoders of a long scan; see [`LONG_SCAN_ROWS`]. `value` is the current row's stored value.
     #[cold]
     fn update_decoders(&mut self, node: &Scan, value: &[u8]) -> SqlResult<()> {
         if self.row_count == LONG_SCAN_ROWS && !node.filter.is_empty() {
@@ -149,11 +165,11 @@ impl ScanProjection {
             self.are_system_columns_late =
                 self.has_system_columns && !system_columns.any(|(register, _)| filter_reads(node, register.index()));
         }
-        self.late_decoder
-            .as_deref_mut()
-            .into_iter()
-            .chain([&mut self.early_decoder])
-            .try_for_each(|decoder| decoder.learn_labels(value))
+
+        if let Some(late_decoder) = &mut self.late_decoder {
+            late_decoder.learn_labels(value)?;
+        }
+        self.early_decoder.learn_labels(value)
     }
 }
 
@@ -170,16 +186,18 @@ fn filter_reads(node: &Scan, register: usize) -> bool {
     })
 }
 
+/// Sets the registers of the scan's system columns, such as `ctid` and `tableoid`, for a stored row.
 fn assign_system_columns(
     node: &Scan,
     key: &[u8],
     value: &[u8],
-    locators: &mut Option<Box<CtidState>>,
+    ctid_state: &mut Option<Box<CtidState>>,
     registers: &mut [Value],
 ) -> SqlResult<()> {
     for (register, column) in &node.columns {
         match (column, &mut registers[register.index()]) {
             (ScanColumn::Column(_), _) => {}
+            // The previous row's buffer is reused, which saves an allocation.
             (ScanColumn::RowKey, Value::Bytea(old)) => key.clone_into(old),
             (ScanColumn::RowValue, Value::Bytea(old)) => value.clone_into(old),
             (ScanColumn::RowKey, out) => *out = Value::Bytea(key.to_vec()),
@@ -187,15 +205,15 @@ fn assign_system_columns(
             (ScanColumn::TableOid, out) => *out = Value::Oid(oids::of(node.table.id)),
             (ScanColumn::Xmin, out) => *out = table::codec::Xmin::of_row(value)?.value(),
             (ScanColumn::Ctid, out) => {
-                let locators = locators.get_or_insert_with(|| {
+                let ctid_state = ctid_state.get_or_insert_with(|| {
                     Box::new(CtidState {
                         codec: TableCodec::new(&node.table),
                         current: Locator::default(),
                         returned_ctids: None,
                     })
                 });
-                locators.current = Locator::of(&node.table, &locators.codec, key, value)?;
-                *out = locators.current.value();
+                ctid_state.current = Locator::of(&node.table, &ctid_state.codec, key, value)?;
+                *out = ctid_state.current.value();
             }
         }
     }

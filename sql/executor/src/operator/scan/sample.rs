@@ -26,7 +26,9 @@ impl Sampler {
         let Value::Float4(percentage) = execution.eval(&sample.percentage)? else {
             return Err(SqlError::new(INVALID_ARGUMENT, "TABLESAMPLE parameter cannot be null"));
         };
+
         let seed = match (sample.seed.as_ref().map(|seed| execution.eval(seed)).transpose()?, earlier) {
+            // Adding 0.0 turns -0.0 into 0.0, so that both give the same sample.
             (Some(Value::Float8(seed)), _) => (seed + 0.0).to_bits(),
             (Some(_), _) => {
                 return Err(SqlError::new(INVALID_REPEAT, "TABLESAMPLE REPEATABLE parameter cannot be null"));
@@ -34,6 +36,7 @@ impl Sampler {
             (None, Some(earlier)) => earlier.seed,
             (None, None) => execution.state.reader.main().start_ts().0 ^ execution.backend.elapsed().as_nanos() as u64,
         };
+
         if !(0.0..=100.0).contains(&percentage) {
             return Err(SqlError::new(INVALID_ARGUMENT, "sample percentage must be between 0 and 100"));
         }

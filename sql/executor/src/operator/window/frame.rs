@@ -21,6 +21,7 @@ pub(super) struct Frame {
     /// The position at which the last search found the end of the peer group. That end only moves forward, so the next
     /// search starts here.
     peers_end: usize,
+    /// The frame's start and end as last located. Both only move forward, so the next search starts there.
     positions: [usize; 2],
 }
 
@@ -30,22 +31,26 @@ impl Frame {
         if row == 0 {
             *self = Frame { edges: std::mem::take(&mut self.edges), ..Frame::default() };
         }
+
         self.current = row;
         if rows.group_of(row)? != Some(self.group) {
-            self.group = self.group + 1;
+            self.group += 1;
             self.first_peer = row;
         }
         Ok(())
     }
 
+    /// Returns the positions of the current row's peer group.
     pub fn peers(&mut self, rows: &mut PartitionReader) -> SqlResult<Range<usize>> {
         self.peers_end = rows.find_group(self.group + 1, self.peers_end)?;
         Ok(self.first_peer..self.peers_end)
     }
 
+    /// Returns the positions of the rows in the current row's frame.
     pub fn rows(&mut self, rows: &mut PartitionReader) -> SqlResult<FrameRows> {
         self.positions = [self.locate(false, rows)?, self.locate(true, rows)?];
         let [start, end] = self.positions;
+
         let current = self.current..self.current + 1;
         let (excluded, retained) = match rows.node.frame.frame().exclusion {
             FrameExclusion::NoOthers => return Ok([start..end.max(start), 0..0, 0..0]),
@@ -53,8 +58,10 @@ impl Frame {
             FrameExclusion::Group => (self.peers(rows)?, 0..0),
             FrameExclusion::Ties => (self.peers(rows)?, current),
         };
-        let inside = |position: usize| position.min(end).max(start);
-        Ok([start..excluded.start, retained, excluded.end..end].map(|part| inside(part.start)..inside(part.end)))
+
+        let clamp_to_frame = |position: usize| position.min(end).max(start);
+        let parts = [start..excluded.start, retained, excluded.end..end];
+        Ok(parts.map(|part| clamp_to_frame(part.start)..clamp_to_frame(part.end)))
     }
 
     /// Returns the position of the frame's row number `skipped` (from 0), or of its last row if `skipped` is `None`.
@@ -66,8 +73,9 @@ impl Frame {
         if rows.node.frame.frame().exclusion == FrameExclusion::Ties && parts[0].end < parts[2].start {
             parts[1] = self.current..self.current + 1;
         }
-        let mut all = parts.into_iter().flatten();
-        let row = if let Some(skipped) = skipped { all.nth(skipped) } else { all.next_back() };
+
+        let mut frame_rows = parts.into_iter().flatten();
+        let row = if let Some(skipped) = skipped { frame_rows.nth(skipped) } else { frame_rows.next_back() };
         Ok(row.filter(|row| (self.positions[0]..self.positions[1]).contains(row)))
     }
 

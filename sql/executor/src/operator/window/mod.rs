@@ -33,12 +33,14 @@ impl Operator for WindowState {
     type Node = Window;
 
     fn rescan(&mut self, node: NodeRef<Window>, execution: &mut Execution, demand: Demand) -> SqlResult<()> {
+        // The ranking functions look only at the current row, so with just those no row is buffered.
         let mut needs_other_rows = false;
         for (_, call) in &node.calls {
             let function = call.function(&node.frame, execution.runtime)?;
             needs_other_rows |=
                 !matches!(function, WindowFunction::RowNumber | WindowFunction::Rank | WindowFunction::DenseRank);
         }
+
         self.frame.edges = node.frame.edges(execution).map_err(|error| execution.error(error))?;
         self.partition.rescan(demand.loose(), needs_other_rows.then_some(&execution.state.spill));
         self.position = 0;
@@ -53,15 +55,19 @@ impl Operator for WindowState {
             }
             self.position = 0;
         }
+
         if self.position == 0 {
             self.calls.clear();
             self.calls.resize_with(node.calls.len(), CallState::default);
         }
+
         self.frame.move_to(self.position, &mut rows)?;
         for ((column, call), state) in node.calls.iter().zip(&mut self.calls) {
             let value = state.value(call.function(&node.frame, rows.execution.runtime)?, &mut self.frame, &mut rows)?;
             rows.execution.set(*column, value);
         }
+
+        // The functions may have loaded other rows. The output needs the columns of the current one.
         rows.load(self.position)?;
         self.position += 1;
         Ok(true)
@@ -87,12 +93,15 @@ struct CallState {
 }
 
 impl CallState {
+    /// Computes the function's value for the frame's current row.
     fn value(&mut self, function: &WindowFunction, frame: &mut Frame, rows: &mut PartitionReader) -> SqlResult<Value> {
         let current = frame.current;
-        let mut count = |argument: &Option<Scalar>| match argument {
+        // Evaluates the offset of `lead` and `lag`, or the row number of `nth_value`. The default is 1.
+        let mut evaluate_count = |argument: &Option<Scalar>| match argument {
             Some(argument) => rows.eval(argument, current).map(|value| value.as_i64()),
             None => Ok(Some(1)),
         };
+
         Ok(match function {
             WindowFunction::RowNumber => Value::Int8(current as i64 + 1),
             WindowFunction::Rank => Value::Int8(frame.first_peer as i64 + 1),
@@ -101,15 +110,15 @@ impl CallState {
             WindowFunction::CumeDist => Value::Float8(frame.peers(rows)?.end as f64 / rows.count()? as f64),
             WindowFunction::Ntile(buckets) => self.ntile(buckets, current, rows)?,
             WindowFunction::Shift { direction, value, offset, default } => {
-                let Some(offset) = count(offset)? else { return Ok(Value::Null) };
+                let Some(offset) = evaluate_count(offset)? else { return Ok(Value::Null) };
                 match (current.checked_add_signed((direction * offset) as isize), default) {
-                    (Some(other), _) if rows.has(other)? => rows.eval(value, other)?,
+                    (Some(other_row), _) if rows.has(other_row)? => rows.eval(value, other_row)?,
                     (_, Some(default)) => rows.eval(default, current)?,
                     (_, None) => Value::Null,
                 }
             }
             WindowFunction::NthValue(value, number) => {
-                let Some(number) = count(number)? else { return Ok(Value::Null) };
+                let Some(number) = evaluate_count(number)? else { return Ok(Value::Null) };
                 let skipped = require_positive(number, "nth_value", "22016")? - 1;
                 frame.select(Some(skipped), rows)?.map_or(Ok(Value::Null), |row| rows.eval(value, row))?
             }
@@ -129,14 +138,21 @@ impl CallState {
         {
             self.buckets = Some((require_positive(buckets, "ntile", "22014")?, current));
         }
-        let Some((buckets, first)) = self.buckets else { return Ok(Value::Null) };
-        let row = current - first;
-        let size = rows.count()? / buckets;
-        let larger = rows.count()? % buckets;
-        let bucket = if row < larger * (size + 1) { row / (size + 1) } else { (row - larger) / size };
+        let Some((buckets, first_row)) = self.buckets else { return Ok(Value::Null) };
+
+        let row = current - first_row;
+        let bucket_size = rows.count()? / buckets;
+        let larger_buckets = rows.count()? % buckets;
+        let bucket = if row < larger_buckets * (bucket_size + 1) {
+            row / (bucket_size + 1)
+        } else {
+            (row - larger_buckets) / bucket_size
+        };
         Ok(Value::Int4(bucket as i32 + 1))
     }
 
+    /// Computes an aggregate over `frame`, from the previous row's state where possible. `is_moving` says that rows can
+    /// be removed from the state.
     fn aggregate(
         &mut self,
         function: &AggregateFunction,
@@ -144,15 +160,20 @@ impl CallState {
         frame: FrameRows,
         rows: &mut PartitionReader,
     ) -> SqlResult<Value> {
-        if let Some((_, value)) = self.previous_result.as_ref().filter(|(last, _)| *last == frame) {
+        if let Some((_, value)) = self.previous_result.as_ref().filter(|(previous_frame, _)| *previous_frame == frame) {
             return Ok(value.clone());
         }
-        let [first, rest @ ..] = frame.clone();
+
+        // The previous state serves if it has no row beyond the frame's first part, and those before it can be removed.
+        let [first_part, other_parts @ ..] = frame.clone();
+        let overlaps = first_part.start == self.accumulated_rows.start
+            || (is_moving && self.accumulated_rows.contains(&first_part.start));
+        let is_reusable = overlaps && self.accumulated_rows.end <= first_part.end;
+        let mut accumulator = self.accumulator.take().filter(|_| is_reusable);
+
+        // Remove the rows that have left the frame. If the function cannot remove one, start from scratch.
         let runtime = rows.execution.runtime;
-        let overlaps =
-            first.start == self.accumulated_rows.start || (is_moving && self.accumulated_rows.contains(&first.start));
-        let mut accumulator = self.accumulator.take().filter(|_| overlaps && self.accumulated_rows.end <= first.end);
-        for row in self.accumulated_rows.start..first.start {
+        for row in self.accumulated_rows.start..first_part.start {
             let Some(state) = &mut accumulator else { break };
             if let Some(values) = rows.aggregate_input(function, row, &mut self.input)?
                 && !state.retreat(values, runtime)?
@@ -160,22 +181,27 @@ impl CallState {
                 accumulator = None;
             }
         }
-        let missing = if accumulator.is_some() { self.accumulated_rows.end..first.end } else { first.clone() };
+
+        let missing_rows =
+            if accumulator.is_some() { self.accumulated_rows.end..first_part.end } else { first_part.clone() };
         let mut accumulator = accumulator.unwrap_or_else(|| function.start());
-        for row in missing.chain(rest.iter().cloned().flatten()) {
+        for row in missing_rows.chain(other_parts.iter().cloned().flatten()) {
             if let Some(values) = rows.aggregate_input(function, row, &mut self.input)? {
                 function.advance(&mut accumulator, values, runtime)?;
             }
         }
+
         let value = accumulator.result(runtime)?;
-        self.accumulator = rest.iter().all(Range::is_empty).then_some(accumulator);
-        self.accumulated_rows = first;
+        // A state that also has rows from beyond an EXCLUDE gap is no single range, and cannot be reused.
+        self.accumulator = other_parts.iter().all(Range::is_empty).then_some(accumulator);
+        self.accumulated_rows = first_part;
         self.previous_result = Some((frame, value.clone()));
         Ok(value)
     }
 }
 
+/// Fails with the SQLSTATE `code` unless the argument of the window function `function` is above zero.
 fn require_positive(argument: i64, function: &str, code: &str) -> SqlResult<usize> {
-    let refusal = || SqlError::new(sqlstate(code), format!("argument of {function} must be greater than zero"));
-    usize::try_from(argument).ok().filter(|number| *number > 0).ok_or_else(refusal)
+    let not_positive = || SqlError::new(sqlstate(code), format!("argument of {function} must be greater than zero"));
+    usize::try_from(argument).ok().filter(|number| *number > 0).ok_or_else(not_positive)
 }

@@ -70,12 +70,14 @@ impl PartitionReader<'_, '_> {
     /// Starts the next partition, once the current one has been read to its end.
     pub fn next_partition(&mut self) -> SqlResult<bool> {
         if let Some(store) = &mut self.partition.store {
-            self.execution.record(self.node.header, |measured| measured.has_spilled |= store.spilled_bytes() > 0);
+            self.execution.record(self.node.header, |metrics| metrics.has_spilled |= store.spilled_bytes() > 0);
             store.clear();
         }
+
         if self.partition.input_position == InputPosition::End {
             return Ok(false);
         }
+
         self.restore_input_row();
         self.partition.length = 0;
         self.partition.input_position = InputPosition::Inside;
@@ -91,20 +93,24 @@ impl PartitionReader<'_, '_> {
                 partition.input_position = InputPosition::End;
                 break;
             }
+
             self.execution.encode_group(&self.node.partition, &mut partition.key)?;
-            if starts_group(&mut partition.partition_key, &partition.key) && partition.length > 0 {
-                partition.input_position = InputPosition::NextPartition
+            let has_new_key = starts_group(&mut partition.partition_key, &partition.key);
+            if has_new_key && partition.length > 0 {
+                partition.input_position = InputPosition::NextPartition;
             } else {
-                self.append()?
+                self.append()?;
             }
         }
         Ok(self.partition.length.min(count))
     }
 
+    /// Reads the partition to its end, and returns its number of rows.
     pub fn count(&mut self) -> SqlResult<usize> {
         self.read_up_to(usize::MAX)
     }
 
+    /// Returns whether the partition has a row at this position, reading the input as far as needed.
     pub fn has(&mut self, row: usize) -> SqlResult<bool> {
         Ok(self.read_up_to(row + 1)? > row)
     }
@@ -112,16 +118,20 @@ impl PartitionReader<'_, '_> {
     /// Returns the number of the peer group (rows with equal ORDER BY keys) that contains `row`; `None` if the
     /// partition has no such row.
     pub fn group_of(&mut self, row: usize) -> SqlResult<Option<i64>> {
-        Ok(match self.has(row)? {
-            false => None,
-            true if row + 1 == self.partition.length => Some(self.partition.last_group),
-            true => Some(self.partition.record(row)?.0),
-        })
+        if !self.has(row)? {
+            return Ok(None);
+        }
+        // The newest row's group is known even if rows are not buffered.
+        if row + 1 == self.partition.length {
+            return Ok(Some(self.partition.last_group));
+        }
+        let (group, _) = self.partition.record(row)?;
+        Ok(Some(group))
     }
 
     /// Returns the first position at or after `row` whose peer group is at least `group`, or the end of the partition.
     pub fn find_group(&mut self, group: i64, mut row: usize) -> SqlResult<usize> {
-        while self.group_of(row)?.is_some_and(|found| found < group) {
+        while self.group_of(row)?.is_some_and(|row_group| row_group < group) {
             row += 1;
         }
         Ok(row)
@@ -131,12 +141,14 @@ impl PartitionReader<'_, '_> {
     /// slots).
     pub fn load(&mut self, row: usize) -> SqlResult<()> {
         self.execution.tick()?;
+        // The newest row is the one that the input is on, so it need not be decoded.
         if row + 1 == self.partition.length && self.partition.input_position == InputPosition::Inside {
             self.restore_input_row();
             return Ok(());
         }
+
         match self.partition.loaded_row.replace(row) {
-            Some(loaded) if loaded == row => return Ok(()),
+            Some(loaded_row) if loaded_row == row => return Ok(()),
             Some(_) => {}
             None => self.swap_input_row(),
         }
@@ -171,9 +183,10 @@ impl PartitionReader<'_, '_> {
     fn append(&mut self) -> SqlResult<()> {
         let Partition { store, length, last_group, key, order_key, .. } = &mut *self.partition;
         self.execution.encode_group(&self.node.order, key)?;
-        let differs = starts_group(order_key, key);
-        *last_group = if *length == 0 { 0 } else { *last_group + i64::from(differs) };
+        let starts_peer_group = starts_group(order_key, key);
+        *last_group = if *length == 0 { 0 } else { *last_group + i64::from(starts_peer_group) };
         *length += 1;
+
         let Some(store) = store else { return Ok(()) };
         store.push_with(|record| {
             record.extend_from_slice(&last_group.to_le_bytes());
@@ -181,12 +194,14 @@ impl PartitionReader<'_, '_> {
         })
     }
 
+    /// Puts the input's current row back into the registers, if a buffered row has taken its place.
     fn restore_input_row(&mut self) {
         if self.partition.loaded_row.take().is_some() {
             self.swap_input_row();
         }
     }
 
+    /// Exchanges the input's registers with `input_row`.
     fn swap_input_row(&mut self) {
         let columns = &self.node.input.output;
         self.partition.input_row.resize(columns.len(), Value::Null);

@@ -63,6 +63,7 @@ impl IntegerOperator {
             "/" => IntegerOperator::Divide,
             "%" => IntegerOperator::Remainder,
             "=" | "<>" | "<" | "<=" | ">" | ">=" => {
+                // A comparison's name lists the orders for which it is true; `<>` is less or greater.
                 IntegerOperator::Compare(['<', '=', '>'].map(|sign| name.contains(sign)))
             }
             _ => return None,
@@ -79,6 +80,7 @@ impl IntegerOperator {
             IntegerOperator::Remainder => left.checked_rem(right),
             IntegerOperator::And => Some(left & right),
             IntegerOperator::Or => Some(left | right),
+            // `Ordering` is -1, 0 or 1.
             IntegerOperator::Compare(results) => Some(i64::from(results[(left.cmp(&right) as i8 + 1) as usize])),
         }
     }
@@ -91,6 +93,7 @@ impl IntegerExpr {
         if !is_integer(expr.ty) && expr.ty != oid::BOOL {
             return None;
         }
+
         let operation = |operator, left, right| IntegerExpr::Operation(operator, Box::new([left, right]), expr.ty);
         match &expr.kind {
             ExprKind::Const(value) => as_integer(value).map(IntegerExpr::Constant),
@@ -106,6 +109,7 @@ impl IntegerExpr {
                     BoolOp::And => IntegerOperator::And,
                     BoolOp::Or => IntegerOperator::Or,
                     BoolOp::Not => {
+                        // NOT x is 1 - x.
                         return Some(operation(IntegerOperator::Subtract, IntegerExpr::Constant(1), operands.next()?));
                     }
                 };
@@ -115,14 +119,13 @@ impl IntegerExpr {
         }
     }
 
+    /// Translates the read of one element of an array variable.
     fn from_subscript(subscript: &Subscript) -> Option<Self> {
         let ([Some(index)], None, None) = (&subscript.upper[..], &subscript.lower, &subscript.assign) else {
             return None;
         };
-        Some(IntegerExpr::Element(
-            eval::as_column(&subscript.container)?.index(),
-            Box::new(IntegerExpr::from_expr(index)?),
-        ))
+        let variable = eval::as_column(&subscript.container)?.index();
+        Some(IntegerExpr::Element(variable, Box::new(IntegerExpr::from_expr(index)?)))
     }
 
     /// Translates a built-in operator on two integers. A cast between integer types becomes an addition of 0.
@@ -130,6 +133,7 @@ impl IntegerExpr {
         if call.oid >= pg::oids::FIRST_USER || !call.args.iter().all(|argument| is_integer(argument.ty)) {
             return None;
         }
+
         match &call.args[..] {
             [only] if matches!(builtin::function(call.oid)?.name.as_str(), "int2" | "int4" | "int8") => {
                 Some((IntegerOperator::Add, [IntegerExpr::from_expr(only)?, IntegerExpr::Constant(0)]))
@@ -161,6 +165,7 @@ impl IntegerExpr {
             IntegerExpr::Operation(operator, operands, result_type) => {
                 let result =
                     operator.apply(operands[0].evaluate(call, binding)?, operands[1].evaluate(call, binding)?)?;
+                // A result beyond the range of its SQL type is an overflow.
                 match *result_type {
                     oid::INT4 => i32::try_from(result).ok().map(i64::from),
                     oid::INT2 => i16::try_from(result).ok().map(i64::from),
@@ -170,8 +175,8 @@ impl IntegerExpr {
             IntegerExpr::Element(id, index) => {
                 let Value::Array(array) = call.values.get(*id)? else { return None };
                 let [ArrayDim { lower, .. }] = array.dims[..] else { return None };
-                let at = index.evaluate(call, binding)?.checked_sub(i64::from(lower))?;
-                as_integer(array.values.get(usize::try_from(at).ok()?)?.as_ref()?)
+                let offset = index.evaluate(call, binding)?.checked_sub(i64::from(lower))?;
+                as_integer(array.values.get(usize::try_from(offset).ok()?)?.as_ref()?)
             }
             IntegerExpr::Field(position) => as_integer(&binding.argument(*position, call).ok()?),
             IntegerExpr::Constant(_) | IntegerExpr::Variable(_) => self.evaluate(call, binding),

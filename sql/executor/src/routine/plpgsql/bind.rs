@@ -52,25 +52,29 @@ impl VariableBinding {
     /// if its record has lost it, and with 42804 if its type has changed since the analysis.
     #[inline]
     pub(super) fn argument(&self, position: usize, call: &FunctionCall<'_, '_>) -> Result<Value> {
-        let VariableParameter { variable, field, oid: analysed, .. } = &self.parameters[position];
-        let Some((at, name)) = field else { return Ok(call.values[*variable].clone()) };
-        let shape = call.shapes[*variable]
+        let VariableParameter { variable, field, oid: analysed_oid, .. } = &self.parameters[position];
+        let Some((field_index, name)) = field else { return Ok(call.values[*variable].clone()) };
+
+        // The field is usually where it was at the analysis. Otherwise it is looked up by name.
+        let unchanged_shape = call.shapes[*variable]
             .as_ref()
-            .filter(|candidate| candidate.fields.get(*at).is_some_and(|field| field.name == *name));
-        let (shape, at) = match shape {
-            Some(shape) => (shape, *at),
-            None if *at == SYSTEM_FIELD => return call.system_column(*variable, name),
+            .filter(|candidate| candidate.fields.get(*field_index).is_some_and(|field| field.name == *name));
+        let (shape, field_index) = match unchanged_shape {
+            Some(shape) => (shape, *field_index),
+            None if *field_index == SYSTEM_FIELD => return call.system_column(*variable, name),
             None => call.field(*variable, name)?,
         };
-        if shape.fields[at].oid != *analysed {
-            let [now, before] = [shape.fields[at].oid, *analysed].map(data_type::name);
+
+        if shape.fields[field_index].oid != *analysed_oid {
+            let [now, before] = [shape.fields[field_index].oid, *analysed_oid].map(data_type::name);
             let number = position + 1;
             let message =
                 format!("type of parameter {number} ({now}) does not match that when preparing the plan ({before})");
             return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
         }
+
         Ok(match &call.values[*variable] {
-            Value::Record(row) => row.values.get(at).cloned().unwrap_or(Value::Null),
+            Value::Record(row) => row.values.get(field_index).cloned().unwrap_or(Value::Null),
             _ => Value::Null,
         })
     }
@@ -97,14 +101,16 @@ impl<'c, 'a, 'b> Binder<'c, 'a, 'b> {
     fn reference(&self, parameter: VariableParameter) -> Expr {
         let mut binding = self.binding.borrow_mut();
         let id = parameter.variable;
+        // The analysis depends on the shape of a row that is used as a whole, so that is remembered.
         let is_row = self.call.function.program.variables[id].data_type.class != TypeClass::Scalar;
-        if is_row && parameter.field.is_none() && binding.shapes.iter().all(|(other, _)| *other != id) {
+        if is_row && parameter.field.is_none() && binding.shapes.iter().all(|(other_id, _)| *other_id != id) {
             binding.shapes.push((id, self.call.shapes[id].clone()));
         }
-        let at = binding.parameters.iter().position(|other| *other == parameter).unwrap_or(binding.parameters.len());
-        let expr = Expr::new(ExprKind::Param(at + 1), parameter.oid);
+
+        let index = binding.parameters.iter().position(|other| *other == parameter).unwrap_or(binding.parameters.len());
+        let expr = Expr::new(ExprKind::Param(index + 1), parameter.oid);
         let expr = expr.with_typmod(parameter.type_mod).with_collation(parameter.collation);
-        if at == binding.parameters.len() {
+        if index == binding.parameters.len() {
             binding.parameters.push(parameter);
         }
         expr
@@ -122,12 +128,17 @@ impl Variables for Binder<'_, '_, '_> {
 
     fn named(&self, names: &[&str], is_row: bool, is_required: bool) -> Result<Option<Expr>> {
         let parts = Vec::from_iter(names.iter().copied().chain(is_row.then_some("*")));
-        let Some((variable, used)) = self.call.function.program.lookup(self.scope, &parts) else { return Ok(None) };
-        let field = match names.get(used..) {
+        let Some((variable, used_names)) = self.call.function.program.lookup(self.scope, &parts) else {
+            return Ok(None);
+        };
+
+        // What follows the variable's name can only be one field.
+        let field = match names.get(used_names..) {
             Some([]) => None,
             Some([name]) if !is_row => Some(*name),
             _ => return Ok(None),
         };
+
         match self.call.parameter(variable, field) {
             Err(_) if !is_required => Ok(None),
             parameter => Ok(Some(self.reference(parameter?))),
@@ -139,18 +150,26 @@ impl Variables for Binder<'_, '_, '_> {
     }
 
     fn fields(&self, parameter: usize) -> Result<Option<Vec<(String, Expr)>>> {
-        let whole = self.binding.borrow().parameters.get(parameter - 1).filter(|whole| whole.field.is_none()).cloned();
-        let Some(VariableParameter { variable, .. }) = whole else { return Ok(None) };
-        let field = |(at, name): (usize, &String)| {
+        let row_parameter = self
+            .binding
+            .borrow()
+            .parameters
+            .get(parameter - 1)
+            .filter(|row_parameter| row_parameter.field.is_none())
+            .cloned();
+        let Some(VariableParameter { variable, .. }) = row_parameter else { return Ok(None) };
+
+        let field_reference = |(field_index, name): (usize, &String)| {
             let shape = self.call.shape_of(variable)?;
-            let field = Some((at, name.clone()));
-            let oid = shape.fields[at].oid;
-            let type_mod = shape.fields[at].type_mod;
-            let collation = shape.collation(at);
+            let field = Some((field_index, name.clone()));
+            let oid = shape.fields[field_index].oid;
+            let type_mod = shape.fields[field_index].type_mod;
+            let collation = shape.collation(field_index);
             Ok((name.clone(), self.reference(VariableParameter { variable, field, oid, type_mod, collation })))
         };
+
         let names = self.call.shape_of(variable)?.fields.iter().map(|field| &field.name);
-        names.enumerate().map(field).collect::<Result<_>>().map(Some)
+        names.enumerate().map(field_reference).collect::<Result<_>>().map(Some)
     }
 
     fn parameter_types(&self) -> Vec<u32> {
@@ -173,20 +192,23 @@ impl FunctionCall<'_, '_> {
             let collation = self.function.collation_of(variable);
             return Ok(VariableParameter { variable, field: None, oid, type_mod, collation });
         };
-        let (shape, at) = match self.field(variable, name) {
+
+        let (shape, field_index) = match self.field(variable, name) {
+            // Only NEW and OLD of a trigger have system columns.
             Err(error) if error.state() == SqlState::UNDEFINED_COLUMN && SYSTEM_COLUMNS.contains(&name) => {
                 let column_type = SystemColumns::type_of(name).filter(|_| variable < self.system_columns.len());
                 let oid = column_type.ok_or_else(|| not_yet(&format!("{name} as a field of a record")))?;
                 let field = Some((SYSTEM_FIELD, name.to_owned()));
                 return Ok(VariableParameter { variable, field, oid, type_mod: -1, collation: 0 });
             }
-            found => found?,
+            result => result?,
         };
-        let field = &shape.fields[at];
-        let collation = shape.collation(at);
+
+        let field = &shape.fields[field_index];
+        let collation = shape.collation(field_index);
         Ok(VariableParameter {
             variable,
-            field: Some((at, name.to_owned())),
+            field: Some((field_index, name.to_owned())),
             oid: field.oid,
             type_mod: field.type_mod,
             collation,

@@ -61,9 +61,9 @@ pub(super) struct CompiledFunction {
     /// The name with the argument types, for the CONTEXT of errors.
     pub name: Rc<str>,
     /// The type of the result, or of each row of a set.
-    pub gives: u32,
+    pub result_type: u32,
     /// That type is a composite type, or a domain over one.
-    pub gives_composite: bool,
+    pub returns_composite: bool,
     pub is_set: bool,
     /// The variables of the input parameters.
     pub inputs: Vec<VariableId>,
@@ -82,24 +82,26 @@ pub(super) struct CompiledFunction {
     /// The row type of a trigger's table.
     trigger_row_shape: RefCell<Option<Rc<RowShape>>>,
     /// The last argument of [`CompiledFunction::domain_and_element_type`], with its result.
-    last_structure: Cell<(u32, (bool, u32))>,
+    last_type_properties: Cell<(u32, (bool, u32))>,
 }
 
 /// Returns the value of one of PL/pgSQL's boolean settings.
-pub(super) fn is_on(name: &str, default: bool, runtime: &Runtime<'_>) -> bool {
+pub(super) fn boolean_setting(name: &str, default: bool, runtime: &Runtime<'_>) -> bool {
     runtime.setting(name).and_then(|value| runtime.input(oid::BOOL, &value, -1).ok()?.as_bool()).unwrap_or(default)
 }
 
+/// Returns the parser options that the session's settings choose.
 fn options(runtime: &Runtime<'_>) -> Options {
     let conflict = runtime.setting("plpgsql.variable_conflict").unwrap_or_default().to_ascii_lowercase();
     Options {
         variable_conflict: VariableConflict::named(&conflict).unwrap_or_default(),
-        prints_strict_parameters: is_on("plpgsql.print_strict_params", false, runtime),
+        prints_strict_parameters: boolean_setting("plpgsql.print_strict_params", false, runtime),
     }
 }
 
+/// Returns whether two definitions agree in everything that parsing depends on.
 fn is_same_definition(one: &Arc<Function>, other: &Arc<Function>) -> bool {
-    fn essence(function: &Function) -> impl PartialEq {
+    fn parser_inputs(function: &Function) -> impl PartialEq {
         let arguments = function.arguments.iter().map(|argument| (&argument.name, argument.ty, argument.mode));
         (
             &function.source,
@@ -110,7 +112,8 @@ fn is_same_definition(one: &Arc<Function>, other: &Arc<Function>) -> bool {
             Vec::from_iter(arguments),
         )
     }
-    Arc::ptr_eq(one, other) || essence(one) == essence(other)
+
+    Arc::ptr_eq(one, other) || parser_inputs(one) == parser_inputs(other)
 }
 
 impl CompiledFunction {
@@ -125,33 +128,36 @@ impl CompiledFunction {
         trigger: Option<u32>,
     ) -> Result<Rc<Self>> {
         let runtime = frame.runtime();
-        let session = runtime.host().statements().map(|_| runtime.session_snapshot.pid);
-        let is_form = |function: &CompiledFunction| {
-            (function.variant.session_pid, function.variant.collation, function.variant.trigger_oid, function.gives)
-                == (session, collation, trigger, result_type)
-                && function.variant.argument_types == arguments
+        let session_pid = runtime.host().statements().map(|_| runtime.session_snapshot.pid);
+        let is_same_variant = |compiled: &CompiledFunction| {
+            let variant = &compiled.variant;
+            variant.session_pid == session_pid
+                && variant.collation == collation
+                && variant.trigger_oid == trigger
+                && variant.argument_types == arguments
+                && compiled.result_type == result_type
         };
-        let cached =
-            FUNCTIONS.with_borrow(|all| all.get(&function.oid)?.iter().find(|compiled| is_form(compiled)).cloned());
+
+        let cached = FUNCTIONS.with_borrow(|functions| {
+            functions.get(&function.oid)?.iter().find(|compiled| is_same_variant(compiled)).cloned()
+        });
         if let Some(cached) = cached
             && cached.definition.as_ref().is_some_and(|definition| is_same_definition(definition, function))
             && cached.has_same_types(frame)
         {
             return Ok(cached);
         }
-        let form = FunctionVariant {
-            session_pid: session,
-            argument_types: arguments.to_vec(),
-            collation,
-            trigger_oid: trigger,
-        };
-        let compiled = Rc::new(CompiledFunction::compile_function(frame, function, form, result_type)?);
-        FUNCTIONS.with_borrow_mut(|all| {
-            if all.len() >= MAX_FUNCTIONS {
-                all.clear();
+
+        let variant =
+            FunctionVariant { session_pid, argument_types: arguments.to_vec(), collation, trigger_oid: trigger };
+        let compiled = Rc::new(CompiledFunction::compile_function(frame, function, variant, result_type)?);
+
+        FUNCTIONS.with_borrow_mut(|functions| {
+            if functions.len() >= MAX_FUNCTIONS {
+                functions.clear();
             }
-            let forms = all.entry(function.oid).or_default();
-            forms.retain(|candidate| !is_form(candidate));
+            let forms = functions.entry(function.oid).or_default();
+            forms.retain(|candidate| !is_same_variant(candidate));
             forms.truncate(MAX_FORMS - 1);
             forms.insert(0, Rc::clone(&compiled));
         });
@@ -172,11 +178,12 @@ impl CompiledFunction {
         let runtime = frame.runtime();
         runtime.activate();
         let parsed = parser::parse_body(source, signature, runtime.catalog(), &frame.session_snapshot(), checks_syntax);
-        let (program, declared) = parsed.map_err(|error| with_internal_query(error, source))?;
+        let (program, declared_types) = parsed.map_err(|error| with_internal_query(error, source))?;
+
         Ok(CompiledFunction {
             name: signature.name.as_str().into(),
-            gives: oid::VOID,
-            gives_composite: false,
+            result_type: oid::VOID,
+            returns_composite: false,
             is_set: signature.is_set,
             inputs: Vec::new(),
             outputs: Vec::new(),
@@ -184,10 +191,10 @@ impl CompiledFunction {
             queries: (0..program.sql_count).map(|_| RefCell::default()).collect(),
             variant: FunctionVariant::default(),
             definition: None,
-            declared_types: declared,
+            declared_types,
             checked_generations: RefCell::new([frame.generation()].into()),
             trigger_row_shape: RefCell::default(),
-            last_structure: Cell::default(),
+            last_type_properties: Cell::default(),
             program,
         })
     }
@@ -195,48 +202,56 @@ impl CompiledFunction {
     fn compile_function(
         frame: &CallFrame<'_>,
         function: &Arc<Function>,
-        form: FunctionVariant,
+        variant: FunctionVariant,
         result_type: u32,
     ) -> Result<Self> {
         if function.language != PLPGSQL {
             return Err(not_yet("a function in this language"));
         }
-        if matches!(function.result, oid::TRIGGER | oid::EVENT_TRIGGER) && form.trigger_oid.is_none() {
+        if matches!(function.result, oid::TRIGGER | oid::EVENT_TRIGGER) && variant.trigger_oid.is_none() {
             let error = Error::new(SqlState::FEATURE_NOT_SUPPORTED, "trigger functions can only be called as triggers");
             return Err(
                 error.with_context(format!("compilation of PL/pgSQL function \"{}\" near line 1", function.name))
             );
         }
-        if form.argument_types.contains(&oid::ANYARRAY) {
+        if variant.argument_types.contains(&oid::ANYARRAY) {
             let error = Error::new(SqlState::FEATURE_NOT_SUPPORTED, "PL/pgSQL functions cannot accept type anyarray");
             return Err(
                 error.with_context(format!("compilation of PL/pgSQL function \"{}\" near line 1", function.name))
             );
         }
+
         let runtime = frame.runtime();
         let view = frame.view();
         let session = frame.session_snapshot();
-        let columns = frame.analyzer(&view, &session).resolve_outputs(function, &form.argument_types)?;
-        let mut parameters = Vec::from_iter(function.arguments.iter().map(|argument| argument.ty));
-        let inputs = Vec::from_iter((0..parameters.len()).filter(|at| function.arguments[*at].mode.is_input()));
-        let outputs = Vec::from_iter((0..parameters.len()).filter(|at| function.arguments[*at].mode.is_output()));
-        let resolved =
-            outputs.iter().zip(columns.iter().map(|(_, oid)| oid)).chain(inputs.iter().zip(&form.argument_types));
-        for (at, actual) in resolved.filter(|(at, _)| is_polymorphic(function.arguments[**at].ty)) {
-            parameters[*at] = *actual;
+        let columns = frame.analyzer(&view, &session).resolve_outputs(function, &variant.argument_types)?;
+
+        // Replace the polymorphic parameter types by those of this call.
+        let mut parameter_types = Vec::from_iter(function.arguments.iter().map(|argument| argument.ty));
+        let inputs =
+            Vec::from_iter((0..parameter_types.len()).filter(|index| function.arguments[*index].mode.is_input()));
+        let outputs =
+            Vec::from_iter((0..parameter_types.len()).filter(|index| function.arguments[*index].mode.is_output()));
+        let actual_types =
+            outputs.iter().zip(columns.iter().map(|(_, oid)| oid)).chain(inputs.iter().zip(&variant.argument_types));
+        for (index, actual_type) in actual_types.filter(|(index, _)| is_polymorphic(function.arguments[**index].ty)) {
+            parameter_types[*index] = *actual_type;
         }
+
+        // The output parameters form a row if there are several. A procedure returns a row even for one.
         let fields = Vec::from_iter(columns.into_iter().map(|(name, oid)| ResultColumn { name, oid, type_mod: -1 }));
-        let has_row = fields.len() > 1 || (function.kind == FunctionKind::Procedure && !fields.is_empty());
-        let signature = parser::signature(function, &parameters, result_type, options(&runtime));
+        let has_output_row = fields.len() > 1 || (function.kind == FunctionKind::Procedure && !fields.is_empty());
+        let signature = parser::signature(function, &parameter_types, result_type, options(&runtime));
         let parsed = CompiledFunction::parse(frame, &function.source, &signature, false)?;
+
         Ok(CompiledFunction {
             name: runtime.output(oid::REGPROCEDURE, &Value::Oid(function.oid))?.into(),
-            gives: result_type,
-            gives_composite: data_type::is_complex(data_type::base(result_type)),
+            result_type,
+            returns_composite: data_type::is_complex(data_type::base(result_type)),
             inputs,
             outputs,
-            output_row: has_row.then(|| RowShape::new(oid::RECORD, fields)),
-            variant: form,
+            output_row: has_output_row.then(|| RowShape::new(oid::RECORD, fields)),
+            variant,
             definition: Some(Arc::clone(function)),
             ..parsed
         })
@@ -248,6 +263,7 @@ impl CompiledFunction {
         if self.declared_types.is_empty() || self.checked_generations.borrow().contains(&generation) {
             return true;
         }
+
         let runtime = frame.runtime();
         runtime.activate();
         let view = frame.view();
@@ -258,10 +274,11 @@ impl CompiledFunction {
                 Ok(Some(now)) => *before == Some(now),
                 _ => before.is_none_or(|before| view.catalog.type_of(before.oid).is_some()),
             });
+
         if is_same {
-            let mut checked = self.checked_generations.borrow_mut();
-            checked.truncate(MAX_CHECKED_VIEWS - 1);
-            checked.push_front(generation);
+            let mut checked_generations = self.checked_generations.borrow_mut();
+            checked_generations.truncate(MAX_CHECKED_VIEWS - 1);
+            checked_generations.push_front(generation);
         }
         is_same
     }
@@ -277,10 +294,15 @@ impl CompiledFunction {
     /// Returns whether a type is a domain, and the oid of its elements if it is an array, or else 0. Neither can change
     /// while the type exists.
     pub(super) fn domain_and_element_type(&self, type_oid: u32) -> (bool, u32) {
-        if self.last_structure.get().0 != type_oid {
-            self.last_structure.set((type_oid, (data_type::base(type_oid) != type_oid, data_type::element(type_oid))));
+        let (cached_oid, cached_properties) = self.last_type_properties.get();
+        if cached_oid == type_oid {
+            return cached_properties;
         }
-        self.last_structure.get().1
+
+        let is_domain = data_type::base(type_oid) != type_oid;
+        let properties = (is_domain, data_type::element(type_oid));
+        self.last_type_properties.set((type_oid, properties));
+        properties
     }
 
     /// Returns the row type of a trigger's table.
@@ -292,6 +314,7 @@ impl CompiledFunction {
                     field.name == *name && (field.oid, field.type_mod) == (column_type, type_mod)
                 })
         };
+
         let mut cached = self.trigger_row_shape.borrow_mut();
         let shape = cached.take().filter(is_current).unwrap_or_else(|| RowShape::of_relation(table));
         Rc::clone(cached.insert(shape))

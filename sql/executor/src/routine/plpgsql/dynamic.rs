@@ -42,9 +42,10 @@ pub(in crate::routine) struct DynamicQueries(RefCell<Vec<DynamicQuery>>);
 
 impl DynamicQueries {
     fn get(&self, text: &str, values: &[TypedValue]) -> Option<Rc<AnalysedQuery>> {
-        let all = self.0.borrow();
+        let queries = self.0.borrow();
         let types = || values.iter().map(|typed| &typed.oid);
-        all.iter()
+        queries
+            .iter()
             .find(|(cached_text, cached_types, _)| **cached_text == *text && cached_types.iter().eq(types()))
             .map(|(.., query)| Rc::clone(query))
     }
@@ -54,9 +55,9 @@ impl DynamicQueries {
         let is_stable = text.len() <= MAX_DYNAMIC_BYTES
             && !query.statements().any(|statement| statement.calls_users() || has_time_constant(statement));
         if is_stable {
-            let mut all = self.0.borrow_mut();
-            all.truncate(MAX_DYNAMIC_QUERIES - 1);
-            all.insert(0, (Rc::clone(text), values.iter().map(|typed| typed.oid).collect(), Rc::clone(query)));
+            let mut queries = self.0.borrow_mut();
+            queries.truncate(MAX_DYNAMIC_QUERIES - 1);
+            queries.insert(0, (Rc::clone(text), values.iter().map(|typed| typed.oid).collect(), Rc::clone(query)));
         }
     }
 }
@@ -77,28 +78,32 @@ pub(super) fn execute(
     purpose: RowConsumer,
 ) -> Result<RowSource> {
     // The name of a transition table means something else in each trigger.
-    let is_shared = frame.runtime().call_scope().transition_tables.is_empty();
-    if is_shared && let Some(query) = frame.view().dynamic_queries.get(text, values) {
+    let is_cacheable = frame.runtime().call_scope().transition_tables.is_empty();
+    if is_cacheable && let Some(query) = frame.view().dynamic_queries.get(text, values) {
         purpose.check(&query, text)?;
         if with_sql_context(SqlMode::Statement, text, || query.lock(frame))? {
             return Ok(source_of(query, values));
         }
     }
+
     let statements = with_sql_context(SqlMode::Statement, text, || parse(text))?;
-    match purpose {
-        _ if statements.len() == 1 => {}
-        RowConsumer::Execute => {}
-        RowConsumer::Cursor => {
-            return Err(Error::new(SqlState::INVALID_CURSOR_DEFINITION, "cannot open multi-query plan as cursor"));
+    if statements.len() != 1 {
+        match purpose {
+            RowConsumer::Execute => {}
+            RowConsumer::Cursor => {
+                return Err(Error::new(SqlState::INVALID_CURSOR_DEFINITION, "cannot open multi-query plan as cursor"));
+            }
+            RowConsumer::ReturnQuery => return Err(not_yet("RETURN QUERY EXECUTE of other than one statement")),
         }
-        RowConsumer::ReturnQuery => return Err(not_yet("RETURN QUERY EXECUTE of other than one statement")),
     }
     if purpose == RowConsumer::Execute && statements.last().is_some_and(|last| last.select_into().is_some()) {
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "EXECUTE of SELECT ... INTO is not implemented")
             .with_hint("You might want to use EXECUTE ... INTO or EXECUTE CREATE TABLE ... AS instead."));
     }
+
     let mut source = RowSource::Count(0);
     for parsed in &statements {
+        // The previous statement runs before this one is analysed, because it may create what this one needs.
         with_sql_context(SqlMode::Statement, text, || source.run(frame, None, &mut |_| Ok(())))?;
         source = if parsed.kind() == Kind::Rows {
             with_sql_context(SqlMode::Statement, text, || analyse_and_lock(frame, parsed, values))?
@@ -108,7 +113,7 @@ pub(super) fn execute(
         };
         if let RowSource::Query(query, _) = &source {
             purpose.check(query, text)?;
-            if is_shared && statements.len() == 1 && parsed.kind() == Kind::Rows {
+            if is_cacheable && statements.len() == 1 && parsed.kind() == Kind::Rows {
                 frame.view().dynamic_queries.insert(text, values, query);
             }
         }
@@ -127,15 +132,16 @@ pub(super) fn analyse_and_lock(
         let session = frame.session_snapshot();
         let analyzer = frame.analyzer(&view, &session).with_parameters(parameters_for(values));
         let query = AnalysedQuery::new(frame, parsed, analyzer, true)?;
+        // If the catalog has changed during the wait for the locks, the query is analysed again.
         if query.lock(frame)? {
             return Ok(source_of(Rc::new(query), values));
         }
     }
 }
 
-/// Fails for a utility statement that a function cannot run, or that has no rows for `purpose`. `transactions` is the
-/// message for a transaction command.
-fn check_utility(parsed: &ParsedStatement, purpose: RowConsumer, transactions: &str) -> Result<()> {
+/// Fails for a utility statement that a function cannot run, or that has no rows for `purpose`. `transaction_message`
+/// is the message for a transaction command.
+fn check_utility(parsed: &ParsedStatement, purpose: RowConsumer, transaction_message: &str) -> Result<()> {
     match parsed.node() {
         Node::ExplainStmt(_) | Node::VariableShowStmt(_) | Node::ExecuteStmt(_) => Ok(()),
         Node::FetchStmt(fetch) if !fetch.ismove => Ok(()),
@@ -143,7 +149,7 @@ fn check_utility(parsed: &ParsedStatement, purpose: RowConsumer, transactions: &
         _ if purpose != RowConsumer::Execute => {
             purpose.check_rows_not_needed(&command_name(parsed.text()), parsed.text())
         }
-        Node::TransactionStmt(_) => Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, transactions)),
+        Node::TransactionStmt(_) => Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, transaction_message)),
         Node::CopyStmt(copy) if copy.filename.is_none() => {
             Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot COPY to/from client in PL/pgSQL"))
         }
@@ -173,6 +179,7 @@ fn execute_utility(
             explain(frame, statement, &inline_parameters(frame, parsed, values)?)
         }
         Node::VariableShowStmt(show) => {
+            // SHOW runs as the equivalent query.
             check_writes("SHOW")?;
             let text = match show.name.as_deref().unwrap_or_default() {
                 "all" => "SELECT name, setting, short_desc AS description FROM pg_catalog.pg_settings".to_owned(),
@@ -193,6 +200,7 @@ fn execute_utility(
                 // As in PostgreSQL, EXECUTE of a MOVE sets ROW_COUNT to 0.
                 return Ok(RowSource::Count(0));
             }
+
             let mut values = values.into_iter();
             let rows = (0..count).map(|_| values.by_ref().take(shape.fields.len()).collect()).collect();
             Ok(RowSource::Rows(shape, rows))
@@ -209,15 +217,18 @@ fn execute_utility(
 fn inline_parameters(frame: &CallFrame<'_>, parsed: &ParsedStatement, values: &[TypedValue]) -> Result<String> {
     let explains_in_trigger =
         matches!(parsed.node(), Node::ExplainStmt(_)) && !frame.runtime().call_scope().transition_tables.is_empty();
+
     if values.is_empty() && !explains_in_trigger {
         return Ok(parsed.text().to_owned());
     }
+
     utility::with_values(frame, parsed, |analyzer, node| {
         let mut query = analyzer.with_parameters(parameters_for(values)).statement(node)?;
         let mut reads_transition = false;
         tree::each_relation(&mut query, &mut |relation| {
             reads_transition |= relation.cte.as_ref().is_some_and(|cte| cte.transition)
         });
+
         if explains_in_trigger && reads_transition {
             return Err(not_yet("EXPLAIN of a query over a transition table"));
         }
@@ -227,15 +238,18 @@ fn inline_parameters(frame: &CallFrame<'_>, parsed: &ParsedStatement, values: &[
 
 /// Runs EXPLAIN, whose text is `text`.
 fn explain(frame: &CallFrame<'_>, statement: &ExplainStmt, text: &str) -> Result<RowSource> {
+    // The last FORMAT option decides the type of the result's column.
     let format = statement.options.iter().flatten().rev().find_map(|option| match option {
         Node::DefElem(option) if option.defname.as_deref() == Some("format") => option.arg.as_ref(),
         _ => None,
     });
+
     let oid = match format {
         Some(Node::String(name)) if &**name == "json" => oid::JSON,
         Some(Node::String(name)) if &**name == "xml" => oid::XML,
         _ => oid::TEXT,
     };
+
     let rows = frame.session()?.explain(text)?.into_iter().map(|row| vec![Value::Text(row)]).collect();
     let column = ResultColumn { name: "QUERY PLAN".to_owned(), oid, type_mod: -1 };
     frame.refresh().map(|()| RowSource::Rows(RowShape::new(oid::RECORD, vec![column]), rows))
@@ -251,30 +265,37 @@ fn prepared_statement(frame: &CallFrame<'_>, statement: &ExecuteStmt) -> Result<
         let detail = format!("Expected {} parameters but got {}.", types.len(), statement.params.len());
         return Err(Error::new(SqlState::SYNTAX_ERROR, message).with_detail(detail));
     }
+
     let parsed = parse_one(&source)?;
     if parsed.kind() != Kind::Rows {
         return Err(not_yet("EXECUTE of a statement that is no query or change"));
     }
+
     let runtime = frame.runtime();
     let view = frame.view();
     let session = frame.session_snapshot();
     let mut analyzer = frame.analyzer(&view, &session);
+
+    // Evaluate the arguments, cast to the declared types of the parameters.
     let mut values = Vec::new();
-    for (node, declared) in statement.params.iter().flatten().zip(types) {
+    for (node, declared_type) in statement.params.iter().flatten().zip(types) {
         let argument = analyzer.standalone(node, Place::ExecuteParameter, ExpressionScope::Empty, None)?;
-        let found = argument.ty;
-        let Some(argument) = analyzer.coerce(argument, declared, -1, Coercion::Assignment, None)? else {
+        let actual_type = argument.ty;
+        let Some(argument) = analyzer.coerce(argument, declared_type, -1, Coercion::Assignment, None)? else {
             let number = values.len() + 1;
-            let found = analyzer.type_text(found);
-            let declared = analyzer.type_text(declared);
-            let message =
-                format!("parameter ${number} of type {found} cannot be coerced to the expected type {declared}");
+            let actual_type = analyzer.type_text(actual_type);
+            let declared_type = analyzer.type_text(declared_type);
+            let message = format!(
+                "parameter ${number} of type {actual_type} cannot be coerced to the expected type {declared_type}"
+            );
             let hint = "You will need to rewrite or cast the expression.";
             return Err(Error::new(SqlState::DATATYPE_MISMATCH, message).with_hint(hint));
         };
+
         let argument = Scalar::new(analyzer.finish_expression(argument)?);
-        values.push(TypedValue::new(argument.eval(&mut RowEnvironment::new(&[], &[], &runtime))?, declared));
+        values.push(TypedValue::new(argument.eval(&mut RowEnvironment::new(&[], &[], &runtime))?, declared_type));
     }
+
     analyse_and_lock(frame, &parsed, &values)
 }
 
@@ -293,6 +314,7 @@ impl FunctionCall<'_, '_> {
                 parse_one(&text).map_err(|error| error.with_position(None))
             }
         })?;
+
         check_utility(&parsed, purpose, "unsupported transaction command in PL/pgSQL")?;
         with_sql_context(sql.mode, &sql.text, || execute_utility(self.frame, &parsed, &[], true))
     }

@@ -5,7 +5,7 @@ use plpgsql::{Command, Constant, Destination, Direction, ExtraCheck, Host, Outco
 
 use super::{
     FunctionCall,
-    compiled::is_on,
+    compiled::boolean_setting,
     rows::LoopRows,
     syntax::{condition_states, error_to_report, extra_check_level, report_to_error},
     types::{TypedValue, cast},
@@ -52,12 +52,15 @@ impl Host for FunctionCall<'_, '_> {
         pg::dialect::is_postgres15()
     }
     fn checks_assertions(&self) -> bool {
-        is_on("plpgsql.check_asserts", true, &self.frame.runtime())
+        boolean_setting("plpgsql.check_asserts", true, &self.frame.runtime())
     }
     fn extra_check(&self, name: &str) -> Option<ExtraCheck> {
         let runtime = self.frame.runtime();
-        let now = runtime.host().value_settings();
-        extra_check_level(name, now.as_ref().map_or(&runtime.session_snapshot.extensions, |now| &now.extensions))
+        let current_settings = runtime.host().value_settings();
+        extra_check_level(
+            name,
+            current_settings.as_ref().map_or(&runtime.session_snapshot.extensions, |settings| &settings.extensions),
+        )
     }
     fn notify(&self, level: plpgsql::Level, report: Report) -> Result<()> {
         let level = match level {
@@ -67,9 +70,12 @@ impl Host for FunctionCall<'_, '_> {
             plpgsql::Level::Notice => Level::Notice,
             plpgsql::Level::Warning => Level::Warning,
         };
+
         let host = self.frame.runtime().host();
         let notice = report_to_error(report).with_level(level);
-        host.check_notice(&notice).map(|()| host.notice(notice))
+        host.check_notice(&notice)?;
+        host.notice(notice);
+        Ok(())
     }
 
     fn read(&self, variable: VariableId) -> TypedValue {
@@ -106,9 +112,13 @@ impl Host for FunctionCall<'_, '_> {
         if let (Value::Text(text), oid::TEXT | oid::REFCURSOR) = (&typed.value, typed.oid) {
             return Ok(Some(text.clone()));
         }
+
         let runtime = self.frame.runtime();
         runtime.activate();
-        (!typed.value.is_null()).then(|| runtime.output(typed.oid, &typed.value)).transpose()
+        if typed.value.is_null() {
+            return Ok(None);
+        }
+        runtime.output(typed.oid, &typed.value).map(Some)
     }
     fn elements(&self, array: TypedValue, slice: usize, destination: &Destination) -> Result<Vec<TypedValue>> {
         self.split_array(array, slice, destination)
@@ -166,6 +176,7 @@ impl Host for FunctionCall<'_, '_> {
         self.add_query_rows(command)
     }
     fn finish(&mut self, value: Option<TypedValue>) -> Result<()> {
+        // The final RETURN of a set-returning function adds no value.
         if self.function.is_set { Ok(()) } else { self.add_result(value) }
     }
 
@@ -174,8 +185,9 @@ impl Host for FunctionCall<'_, '_> {
         self.frame.runtime().host().statements().map_or(Ok(0), |session| session.begin_subtransaction())
     }
     fn end_subtransaction(&mut self, handle: usize, keeps: bool) -> Result<()> {
-        let session = self.frame.runtime().host().statements();
-        session.map_or(Ok(()), |session| session.end_subtransaction(handle, keeps))?;
+        if let Some(session) = self.frame.runtime().host().statements() {
+            session.end_subtransaction(handle, keeps)?;
+        }
         self.frame.refresh()
     }
     fn end_transaction(&mut self, commits: bool, chains: bool) -> Result<()> {
@@ -186,6 +198,7 @@ impl Host for FunctionCall<'_, '_> {
             let message = "cannot perform transaction commands inside a cursor loop that is not read-only";
             return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
         }
+
         self.frame.session()?.end_transaction(commits, chains)?;
         self.frame.refresh()
     }

@@ -97,10 +97,12 @@ pub(super) fn run_function(
     arguments: &[Value],
 ) -> Result<ResultSet> {
     let types = form.argument_types;
-    let list = form.columns.map(<[_]>::to_vec);
+    let column_definitions = form.columns.map(<[_]>::to_vec);
     let collation = Some(form.collation).filter(|oid| *oid != 0);
     let function = CompiledFunction::get_or_compile(frame, form.function, types, form.result, collation, None)?;
-    let mut call = FunctionCall::new(frame, &function, CallResult::for_function(frame, &function, list)?);
+    let mut call = FunctionCall::new(frame, &function, CallResult::for_function(frame, &function, column_definitions)?);
+
+    // Output parameters start as NULL. The inputs come second, so that an INOUT parameter gets its argument.
     let outputs = function.outputs.iter().map(|id| (*id, Value::Null, oid::RECORD));
     let inputs = function
         .inputs
@@ -116,6 +118,7 @@ pub(super) fn run_function(
             TypeClass::Record | TypeClass::Any => call.store(id, TypedValue::new(value, value_type))?,
         }
     }
+
     call.run()
 }
 
@@ -128,20 +131,26 @@ pub(super) fn run_inline(frame: &CallFrame<'_>, code: &str, checks_syntax: bool)
 /// Runs a trigger function. Returns its row, or `None` for NULL.
 pub(super) fn run_trigger(
     frame: &CallFrame<'_>,
-    known_function: &Arc<Function>,
+    definition: &Arc<Function>,
     event: TriggerCall<'_>,
 ) -> Result<Option<Vec<Value>>> {
     let TriggerCall { trigger, when, level, op, table, schema, mut new, old, system_columns } = event;
     // Generated columns are not computed yet, whatever an earlier trigger has assigned to them.
     if let ("BEFORE", Some(row)) = (when, &mut new) {
         let is_reset = |column: &Attribute| column.generated.is_some() && (column.is_virtual || op == "UPDATE");
-        let generated = row.iter_mut().zip(&table.columns).filter(|(_, column)| is_reset(column));
-        generated.for_each(|(value, _)| *value = Value::Null);
+        for (value, column) in row.iter_mut().zip(&table.columns) {
+            if is_reset(column) {
+                *value = Value::Null;
+            }
+        }
     }
-    let function = CompiledFunction::get_or_compile(frame, known_function, &[], oid::TRIGGER, None, Some(trigger.oid))?;
+
+    let function = CompiledFunction::get_or_compile(frame, definition, &[], oid::TRIGGER, None, Some(trigger.oid))?;
     let shape = function.table_shape(table);
     let mut call = FunctionCall::new(frame, &function, CallResult::for_trigger(Rc::clone(&shape)));
     call.system_columns = &system_columns;
+
+    // Set the trigger's variables, in the order of `TRIGGER_VARIABLES`.
     let [new, old] = [new, old].map(|row| row.map_or(Value::Null, |row| shape.make_row(row)));
     let arguments = Vec::from_iter(trigger.arguments.iter().map(|argument| Some(Value::Text(argument.clone()))));
     let values: [Value; parse::TRIGGER_VARIABLES.len()] = [
@@ -158,8 +167,15 @@ pub(super) fn run_trigger(
         Value::Int4(arguments.len() as i32),
         if arguments.is_empty() { Value::Null } else { Value::Array(Box::new(Array::vector(arguments))) },
     ];
-    call.values.iter_mut().zip(values).for_each(|(variable, value)| *variable = value);
-    call.shapes.iter_mut().take(2).for_each(|row| *row = Some(Rc::clone(&shape)));
+
+    for (variable, value) in call.values.iter_mut().zip(values) {
+        *variable = value;
+    }
+    // NEW and OLD have the table's shape even while they are NULL.
+    for variable_shape in call.shapes.iter_mut().take(2) {
+        *variable_shape = Some(Rc::clone(&shape));
+    }
+
     Ok(match call.run()?.into_values()?.pop() {
         Some(Value::Record(row)) => Some(row.values),
         _ => None,
@@ -167,13 +183,11 @@ pub(super) fn run_trigger(
 }
 
 /// Runs the function of an event trigger. `variables` are the values of `TG_EVENT` and `TG_TAG`.
-pub(super) fn run_event_trigger(
-    frame: &CallFrame<'_>,
-    known_function: &Arc<Function>,
-    variables: [&str; 2],
-) -> Result<()> {
-    let function = CompiledFunction::get_or_compile(frame, known_function, &[], oid::VOID, None, Some(0))?;
+pub(super) fn run_event_trigger(frame: &CallFrame<'_>, definition: &Arc<Function>, variables: [&str; 2]) -> Result<()> {
+    let function = CompiledFunction::get_or_compile(frame, definition, &[], oid::VOID, None, Some(0))?;
     let mut call = FunctionCall::new(frame, &function, CallResult::for_function(frame, &function, None)?);
-    call.values.iter_mut().zip(variables).for_each(|(variable, value)| *variable = Value::text(value));
+    for (variable, value) in call.values.iter_mut().zip(variables) {
+        *variable = Value::text(value);
+    }
     call.run().map(drop)
 }

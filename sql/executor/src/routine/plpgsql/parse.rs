@@ -56,6 +56,7 @@ fn column_type(parts: &[&str], analyzer: &Analyzer<'_>) -> Result<Option<Type>> 
         let message = format!("column \"{column}\" of relation \"{}\" does not exist", table.name);
         return Err(Error::new(SqlState::UNDEFINED_COLUMN, message));
     };
+
     let collation = if column.collation == pg::collation::DEFAULT { 0 } else { column.collation };
     Ok(Some(Type { collation, ..variable_type(column.ty, column.typmod) }))
 }
@@ -80,6 +81,7 @@ pub(super) fn declared_type(name: &TypeName, analyzer: &mut Analyzer<'_>) -> Res
     }
 }
 
+/// Answers the parser's questions about types and names from the catalog, and records the types that it looked up.
 struct CatalogResolver<'a> {
     analyzer: RefCell<Analyzer<'a>>,
     checks_syntax: bool,
@@ -88,16 +90,19 @@ struct CatalogResolver<'a> {
 
 impl Resolver for CatalogResolver<'_> {
     fn data_type(&self, name: &TypeName) -> Result<Option<Type>, Report> {
-        let found = declared_type(name, &mut self.analyzer.borrow_mut()).map_err(|error| error_to_report(&error))?;
-        self.declared_types.borrow_mut().push((name.clone(), found));
-        Ok(found)
+        let data_type =
+            declared_type(name, &mut self.analyzer.borrow_mut()).map_err(|error| error_to_report(&error))?;
+        self.declared_types.borrow_mut().push((name.clone(), data_type));
+        Ok(data_type)
     }
 
     fn array_type(&self, element: Type) -> Result<Type, Report> {
+        // An array of arrays has the same type.
         let base = pg::catalog::type_of(data_type::base(element.oid));
         if base.is_some_and(|row| row.category == b'A' && row.array == 0) {
             return Ok(element);
         }
+
         match self.analyzer.borrow().array_type(element.oid).unwrap_or(0) {
             0 => {
                 let message = format!("could not find array type for data type {}", data_type::name(element.oid));
@@ -121,6 +126,7 @@ impl Resolver for CatalogResolver<'_> {
         {
             return Ok(());
         }
+
         let message = format!("variable \"{name}\" has pseudo-type {}", data_type::name(data_type.oid));
         Err(error_to_report(&Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)))
     }
@@ -131,6 +137,7 @@ impl Resolver for CatalogResolver<'_> {
         if analyzer.type_collation(data_type.oid) != 0 {
             return Ok(collation);
         }
+
         let message = format!("collations are not supported by type {}", analyzer.type_text(data_type.oid));
         Err(error_to_report(&Error::new(SqlState::DATATYPE_MISMATCH, message)))
     }
@@ -154,6 +161,7 @@ pub(super) fn parse_body(
 ) -> Result<(Program, DeclaredTypes)> {
     let analyzer = RefCell::new(Analyzer::new(catalog, session));
     let resolver = CatalogResolver { analyzer, checks_syntax, declared_types: RefCell::default() };
+
     let tokens = tokenize(source)?;
     let program = pg::catalog::with_current(catalog, || plpgsql::parse(source, tokens, signature, &resolver))
         .map_err(report_to_error)?;
@@ -163,11 +171,13 @@ pub(super) fn parse_body(
 /// Returns the signature of a function for these types of all its parameters, and this type of its result.
 pub(super) fn signature(function: &Function, parameters: &[u32], result_type: u32, options: Options) -> Signature {
     let variable = |names: Vec<String>, type_oid: u32| Parameter { names, data_type: variable_type(type_oid, -1) };
-    let mut variables = Vec::from_iter(parameters.iter().enumerate().map(|(at, type_oid)| {
-        let name = function.arguments.get(at).map(|argument| argument.name.clone()).filter(|name| !name.is_empty());
-        variable(std::iter::once(format!("${}", at + 1)).chain(name).collect(), *type_oid)
+    // Each parameter is known as `$n`, and by its name if it has one.
+    let mut variables = Vec::from_iter(parameters.iter().enumerate().map(|(index, type_oid)| {
+        let name = function.arguments.get(index).map(|argument| argument.name.clone()).filter(|name| !name.is_empty());
+        variable(std::iter::once(format!("${}", index + 1)).chain(name).collect(), *type_oid)
     }));
-    let (returns, special): (Returns, &[(&str, u32)]) = match function.result {
+
+    let (returns, special_variables): (Returns, &[(&str, u32)]) = match function.result {
         oid::TRIGGER => (Returns::Trigger, &TRIGGER_VARIABLES),
         oid::EVENT_TRIGGER => (Returns::Void, &EVENT_TRIGGER_VARIABLES),
         _ if function.outputs().next().is_some() => (Returns::Outputs, &[]),
@@ -175,20 +185,32 @@ pub(super) fn signature(function: &Function, parameters: &[u32], result_type: u3
         oid::VOID => (Returns::Void, &[]),
         _ => (Returns::Value, &[]),
     };
-    variables.extend(special.iter().map(|(name, type_oid)| variable(vec![(*name).to_owned()], *type_oid)));
+    variables.extend(special_variables.iter().map(|(name, type_oid)| variable(vec![(*name).to_owned()], *type_oid)));
+    // With a polymorphic result, `$0` is a variable of the actual result type.
     if returns == Returns::Value && is_polymorphic(function.result) {
         variables.push(variable(vec!["$0".to_owned()], result_type));
     }
-    let name = function.name.clone();
-    let is_set = function.returns_set;
-    Signature { name, parameters: variables, returns, is_set, is_validated: false, options }
+
+    Signature {
+        name: function.name.clone(),
+        parameters: variables,
+        returns,
+        is_set: function.returns_set,
+        is_validated: false,
+        options,
+    }
 }
 
 /// Returns the signature of the code of DO.
 pub(super) fn inline_signature(options: Options) -> Signature {
-    let name = INLINE_NAME.to_owned();
-    let returns = Returns::Void;
-    Signature { name, parameters: Vec::new(), returns, is_set: false, is_validated: true, options }
+    Signature {
+        name: INLINE_NAME.to_owned(),
+        parameters: Vec::new(),
+        returns: Returns::Void,
+        is_set: false,
+        is_validated: true,
+        options,
+    }
 }
 
 /// Checks the body of a new function: its syntax, that of its SQL, and the types that it declares. Integers stand in
@@ -204,6 +226,7 @@ pub fn validate(
     if !session.check_bodies {
         return Ok(Vec::new());
     }
+
     if function.result == oid::TRIGGER && !function.input_types.is_empty() {
         let hint = "The arguments of the trigger can be accessed through TG_NARGS and TG_ARGV instead.";
         let line = format!("compilation of PL/pgSQL function \"{}\" near line 1", function.name);
@@ -216,18 +239,20 @@ pub fn validate(
         let message = "event trigger functions cannot have declared arguments";
         return Err(Error::new(SqlState::INVALID_FUNCTION_DEFINITION, message).with_context(line));
     }
-    let example = |type_oid: u32| match type_oid {
+
+    let stand_in_for = |type_oid: u32| match type_oid {
         oid::ANYARRAY | oid::ANYCOMPATIBLEARRAY => oid::INT4_ARRAY,
         oid::ANYRANGE | oid::ANYCOMPATIBLERANGE => INT4_RANGE,
         oid::ANYMULTIRANGE | oid::ANYCOMPATIBLEMULTIRANGE => INT4_MULTIRANGE,
         _ if is_polymorphic(type_oid) => oid::INT4,
         _ => type_oid,
     };
-    let parameters = Vec::from_iter(function.arguments.iter().map(|argument| example(argument.ty)));
-    let signature = signature(function, &parameters, example(function.result), Options::default());
+    let parameters = Vec::from_iter(function.arguments.iter().map(|argument| stand_in_for(argument.ty)));
+    let signature = signature(function, &parameters, stand_in_for(function.result), Options::default());
     let locate = |error: Error| locate_in_statement(error, &function.source, statement);
     let signature = Signature { is_validated: true, ..signature };
     let (program, _) = parse_body(&function.source, &signature, catalog, session, true).map_err(locate)?;
+
     let mut shadowing = program.shadowing.into_iter().map(report_to_error).map(locate);
     match extra_check_level("shadowed_variables", &session.extensions) {
         Some(ExtraCheck::Error) => shadowing.next().map_or(Ok(Vec::new()), Err),

@@ -90,16 +90,19 @@ impl AnalysedQuery {
             }
             node => (analyzer.statement(node)?, Vec::new()),
         };
-        let number = |argument: &Expr| if let ExprKind::Param(number) = argument.kind { number } else { 0 };
-        let call_outputs = Vec::from_iter(outputs.into_iter().map(|(name, argument)| (name, number(&argument))));
+        let parameter_number = |argument: &Expr| if let ExprKind::Param(number) = argument.kind { number } else { 0 };
+        let call_outputs =
+            Vec::from_iter(outputs.into_iter().map(|(name, argument)| (name, parameter_number(&argument))));
+
         let analyzer::Analysis { statements, main, .. } = frame.report(analyzer.compile(query))?;
-        let columns = main.map(|at| &statements[at]).and_then(|statement| {
+        let columns = main.map(|index| &statements[index]).and_then(|statement| {
             let has_rows = match &statement.query().write {
                 Some(write) => write.returning.is_some(),
                 None => !parsed.is_call() || !call_outputs.is_empty(),
             };
             has_rows.then(|| RowShape::of_result(statement))
         });
+
         let (kind, tag) = match parsed.write_kind() {
             Some(WriteKind::Insert) => (CommandKind::Write, "INSERT"),
             Some(WriteKind::Update) => (CommandKind::Write, "UPDATE"),
@@ -108,6 +111,7 @@ impl AnalysedQuery {
             None if parsed.is_call() => (CommandKind::Utility, "CALL"),
             None => (CommandKind::Query, "SELECT"),
         };
+
         let prepare = |statement: Statement| {
             PreparedStatement::prepare(statement, is_dynamic, &frame.runtime())
                 .map_err(|error| error.with_position(None))
@@ -147,8 +151,8 @@ impl AnalysedQuery {
         sink: &mut RowSink<'_>,
     ) -> Result<u64> {
         let mut count = 0;
-        for (at, part) in self.parts.iter().enumerate() {
-            if self.main_part == Some(at) {
+        for (index, part) in self.parts.iter().enumerate() {
+            if self.main_part == Some(index) {
                 count = frame.run_into(part, parameters, limit, sink)?;
             } else {
                 frame.run_into(part, parameters, None, &mut |_| Ok(()))?;
@@ -183,31 +187,32 @@ pub(super) struct BoundQuery {
 impl BoundQuery {
     fn new(frame: &CallFrame<'_>, query: AnalysedQuery, binding: VariableBinding, mode: SqlMode) -> Result<Self> {
         let runtime = frame.runtime();
-        let simple = match query.single_statement().and_then(|only| only.expressions.as_deref()) {
+        // An expression is simple if its query is a select list of one column and nothing else.
+        let simple_expr = match query.single_statement().and_then(|only| only.expressions.as_deref()) {
             Some([only]) if mode != SqlMode::Statement => Some(params_to_variables(only.expr().clone(), &binding)),
             _ => None,
         };
-        let append = simple.as_ref().and_then(|expr| match &expr.kind {
-            ExprKind::Func(call) if overrides::original_oid(call.oid) == ARRAY_APPEND => {
-                let [array, element] = &call.args[..] else { return None };
-                let is_exact = array.ty == expr.ty && element.ty == data_type::element(expr.ty);
-                Some((eval::as_column(array).filter(|_| is_exact)?.index(), Scalar::new(element.clone())))
-            }
-            _ => None,
-        });
+
+        let append = simple_expr.as_ref().and_then(as_array_append);
+
         let looks_up_objects = query.reads_catalog || query.statements().any(looks_up_objects);
-        let arithmetic = simple.as_ref().and_then(IntegerExpr::from_expr);
+        let integer_expr = simple_expr.as_ref().and_then(IntegerExpr::from_expr);
         let column = query.columns.as_ref().and_then(|columns| columns.fields.first());
-        let simple = simple.zip(column).map(|(expr, column)| (Scalar::new(expr), column.oid, column.type_mod));
+        let simple_expr =
+            simple_expr.zip(column).map(|(expr, column)| (Scalar::new(expr), column.oid, column.type_mod));
+
         if let Some(session) = runtime.host().statements() {
             // The first check ties a statement to the catalog that it was analysed with.
-            query.parts.iter().try_for_each(|part| session.is_valid(&part.nested, false).map(drop))?;
+            for part in &query.parts {
+                session.is_valid(&part.nested, false)?;
+            }
         }
+
         Ok(BoundQuery {
             query: Rc::new(query),
             binding,
-            simple_expr: simple,
-            integer_expr: arithmetic,
+            simple_expr,
+            integer_expr,
             literal: None,
             append,
             checked_generation: Cell::new(frame.generation()),
@@ -217,9 +222,11 @@ impl BoundQuery {
         })
     }
 
+    /// Returns whether the analysis still holds for the frame's current catalog, user and search path.
     fn is_valid(&self, frame: &CallFrame<'_>) -> Result<bool> {
         let runtime = frame.runtime();
         let has_same_catalog = self.catalog_generation == frame.view().catalog.generation();
+
         let Some(session) = runtime.host().statements() else {
             return Ok(has_same_catalog && self.search_path == runtime.schemas());
         };
@@ -231,6 +238,21 @@ impl BoundQuery {
         // If rules have left nothing of the statement, only the catalog tells whether they still exist.
         Ok(has_same_catalog || !self.query.parts.is_empty())
     }
+}
+
+/// If `expr` appends an element to the array in a variable, returns that variable and the element.
+fn as_array_append(expr: &Expr) -> Option<(VariableId, Scalar)> {
+    let ExprKind::Func(call) = &expr.kind else { return None };
+    if overrides::original_oid(call.oid) != ARRAY_APPEND {
+        return None;
+    }
+
+    let [array, element] = &call.args[..] else { return None };
+    let has_exact_types = array.ty == expr.ty && element.ty == data_type::element(expr.ty);
+    if !has_exact_types {
+        return None;
+    }
+    Some((eval::as_column(array)?.index(), Scalar::new(element.clone())))
 }
 
 /// Makes an expression read the variables themselves instead of its parameters.
@@ -294,18 +316,25 @@ fn looks_up_objects(statement: &Statement) -> bool {
         }
         None => true,
     };
-    let mut found = statement.function_oids().iter().any(is_lookup) || statement.parameters().contains(&oid::RECORD);
-    tree::visit_exprs(statement.query(), &mut |expr| found = found || is_object_id_type(expr.ty));
-    found
+
+    let mut has_lookup =
+        statement.function_oids().iter().any(is_lookup) || statement.parameters().contains(&oid::RECORD);
+    tree::visit_exprs(statement.query(), &mut |expr| has_lookup = has_lookup || is_object_id_type(expr.ty));
+    has_lookup
 }
 
 /// Runs `work` for an SQL text. An error gets that text as its query if it has a position, and else as its context.
 pub(super) fn with_sql_context<T>(mode: SqlMode, text: &Rc<str>, work: impl FnOnce() -> Result<T>) -> Result<T> {
     let _entry = StackEntry::sql(mode, text);
-    work().map_err(|error| match (error.position(), error.internal_query().is_some() && error.context().is_none()) {
-        (Some(_), _) => with_internal_query(error, text),
-        (None, true) => error,
-        (None, false) => error.with_context(mode.describe(text)),
+    work().map_err(|error| {
+        if error.position().is_some() {
+            with_internal_query(error, text)
+        } else if error.internal_query().is_some() && error.context().is_none() {
+            // The error already shows its query.
+            error
+        } else {
+            error.with_context(mode.describe(text))
+        }
     })
 }
 
@@ -320,12 +349,11 @@ pub(super) fn text_of<'c>(command: &'c Command<'_, TypedValue>) -> (SqlMode, &'c
 /// Calls `work` with the statement that runs `sql`, and moves the position of an error into the text of `sql`.
 pub(super) fn with_statement<T>(sql: &Sql, work: impl FnOnce(&ParsedStatement) -> Result<T>) -> Result<T> {
     with_sql_context(sql.mode, &sql.text, || {
-        parse_one(&sql.statement()).and_then(|parsed| work(&parsed).map_err(|error| parsed.locate(error))).map_err(
-            |error| {
-                let position = error.position().map(|offset| sql.offset_in_text(offset));
-                error.with_position(position)
-            },
-        )
+        let result = parse_one(&sql.statement()).and_then(|parsed| work(&parsed).map_err(|error| parsed.locate(error)));
+        result.map_err(|error| {
+            let position = error.position().map(|offset| sql.offset_in_text(offset));
+            error.with_position(position)
+        })
     })
 }
 
@@ -354,6 +382,7 @@ impl RowConsumer {
         }
     }
 
+    /// Fails if the caller needs rows and `query` returns none.
     pub(super) fn check(self, query: &AnalysedQuery, text: &str) -> Result<()> {
         if query.columns.is_some() { Ok(()) } else { self.check_rows_not_needed(query.tag, text) }
     }
@@ -408,32 +437,37 @@ impl FunctionCall<'_, '_> {
         let is_current = |query: &&Rc<BoundQuery>| {
             query.checked_generation.get() == self.frame.generation() && query.binding.matches_variable_types(self)
         };
-        let last = self.function.queries[sql.id].borrow().first().filter(is_current).cloned();
-        if last.is_some() { Ok(last) } else { self.revalidate_query(sql) }
+        let latest_form = self.function.queries[sql.id].borrow().first().filter(is_current).cloned();
+        if latest_form.is_some() { Ok(latest_form) } else { self.revalidate_query(sql) }
     }
 
+    /// The slow path of [`Self::bound_query`]: finds a cached form that is still valid, or analyses the text again.
     #[cold]
     fn revalidate_query(&self, sql: &Sql) -> Result<Option<Rc<BoundQuery>>> {
         let frame = self.frame;
         let slot = &self.function.queries[sql.id];
         frame.refresh()?;
+
+        // The list is copied, so that the slot is not borrowed during an analysis, which may run user functions.
         let mut forms = slot.borrow().clone();
-        let mut found = None;
-        for (at, form) in forms.iter().enumerate() {
+        let mut valid_index = None;
+        for (index, form) in forms.iter().enumerate() {
             if form.binding.matches_variable_types(self)
                 && (form.checked_generation.get() == frame.generation() || form.is_valid(frame)?)
             {
-                found = Some(at);
+                valid_index = Some(index);
                 break;
             }
         }
-        let bound = match found {
-            Some(at) => forms.remove(at),
+
+        let bound = match valid_index {
+            Some(index) => forms.remove(index),
             None => match with_statement(sql, |parsed| self.analyse_sql(sql, parsed))? {
                 Some(bound) => Rc::new(bound),
                 None => return Ok(None),
             },
         };
+
         bound.checked_generation.set(frame.generation());
         forms.truncate(MAX_FORMS - 1);
         forms.insert(0, Rc::clone(&bound));
@@ -441,20 +475,24 @@ impl FunctionCall<'_, '_> {
         Ok(Some(bound))
     }
 
+    /// Analyses an SQL text with the variables in its scope as parameters; `None` for a utility statement.
     fn analyse_sql(&self, sql: &Sql, parsed: &ParsedStatement) -> Result<Option<BoundQuery>> {
         if parsed.kind() != Kind::Rows {
             return Ok(None);
         }
+
         let view = self.frame.view();
         let session = self.frame.session_snapshot();
         let binder = Binder::new(self, sql.scope);
         let analyzer = self.frame.analyzer(&view, &session).with_variables(&binder);
         let query = AnalysedQuery::new(self.frame, parsed, analyzer, false)?;
         let bound = BoundQuery::new(self.frame, query, binder.binding.take(), sql.mode)?;
+
         let literal = only_literal(parsed).filter(|_| sql.mode == SqlMode::Assignment && bound.simple_expr.is_some());
         Ok(Some(BoundQuery { literal: literal.map(|text| (text, OnceCell::new())), ..bound }))
     }
 
+    /// Like [`Self::bound_query`], for an expression. Only an INTO clause can make that a utility statement.
     #[inline]
     pub(super) fn bound_expression(&self, sql: &Sql) -> Result<Rc<BoundQuery>> {
         self.bound_query(sql)?.ok_or_else(|| Error::new(SqlState::SYNTAX_ERROR, "syntax error at or near \"INTO\""))
@@ -467,6 +505,7 @@ impl FunctionCall<'_, '_> {
         bound.query.statements().for_each(register_types);
         let value =
             expression.eval(&mut ExpressionInputs { call: self, binding: &bound.binding, runtime: &runtime })?;
+
         if bound.query.has_effects {
             self.frame.refresh()?;
         }
@@ -476,9 +515,9 @@ impl FunctionCall<'_, '_> {
     /// Computes an expression as the integer type `type_oid`, if the shortcut for integers can.
     #[inline]
     pub(super) fn eval_integer(&self, bound: &BoundQuery, type_oid: u32) -> Option<Value> {
-        let arithmetic =
+        let integer_expr =
             bound.integer_expr.as_ref().filter(|_| !matches!(bound.simple_expr, Some((_, oid::BOOL, _))))?;
-        eval::integer_value(arithmetic.evaluate(self, &bound.binding)?, type_oid)
+        eval::integer_value(integer_expr.evaluate(self, &bound.binding)?, type_oid)
     }
 
     /// Evaluates a condition. NULL counts as false.
@@ -488,8 +527,8 @@ impl FunctionCall<'_, '_> {
             Some(id) => self.value_of(id),
             None => {
                 let bound = self.bound_expression(sql)?;
-                if let (Some(arithmetic), Some((_, oid::BOOL, _))) = (&bound.integer_expr, &bound.simple_expr)
-                    && let Some(truth) = arithmetic.evaluate(self, &bound.binding)
+                if let (Some(integer_expr), Some((_, oid::BOOL, _))) = (&bound.integer_expr, &bound.simple_expr)
+                    && let Some(truth) = integer_expr.evaluate(self, &bound.binding)
                 {
                     return Ok(truth != 0);
                 }
@@ -518,22 +557,24 @@ impl FunctionCall<'_, '_> {
         }
     }
 
+    /// Evaluates an expression that is not simple by running its query, which must give one column and at most one row.
     #[inline(never)]
     fn value_from_executor(&self, sql: &Sql) -> Result<TypedValue> {
         let Outcome { count, first, .. } = self.run_for_first_row(&Command::Static(sql), Some(2))?;
         let Row { shape, values } = first.ok_or_else(|| Error::internal("an expression without a result"))?;
+
         let width = shape.fields.len();
-        let line = || format!("query: {}", sql.text);
+        let context_line = || format!("query: {}", sql.text);
         let error = match (width, count) {
             (1, 0 | 1) => return Ok(shape.typed_values(values).next().unwrap_or(TypedValue::NULL)),
-            (1, _) => {
-                Error::new(SqlState::CARDINALITY_VIOLATION, "query returned more than one row").with_context(line())
-            }
+            (1, _) => Error::new(SqlState::CARDINALITY_VIOLATION, "query returned more than one row")
+                .with_context(context_line()),
             _ if sql.mode == SqlMode::Assignment => {
                 Error::new(SqlState::SYNTAX_ERROR, format!("assignment source returned {width} columns"))
                     .with_context(sql.mode.describe(&sql.text))
             }
-            _ => Error::new(SqlState::SYNTAX_ERROR, format!("query returned {width} columns")).with_context(line()),
+            _ => Error::new(SqlState::SYNTAX_ERROR, format!("query returned {width} columns"))
+                .with_context(context_line()),
         };
         Err(error)
     }
@@ -549,6 +590,7 @@ impl FunctionCall<'_, '_> {
         }
     }
 
+    /// Pairs a bound query with the current values of its parameters.
     fn source_of(&self, sql: &Sql, bound: &BoundQuery) -> Result<RowSource> {
         let arguments = bound.binding.arguments(self).map_err(|error| error.with_context(sql.mode.describe(&sql.text)));
         Ok(RowSource::Query(Rc::clone(&bound.query), arguments?))
@@ -578,6 +620,7 @@ impl FunctionCall<'_, '_> {
         self.first_row(self.prepare_row_source(command, RowConsumer::Execute)?, text_of(command), limit)
     }
 
+    /// Runs `source`, and returns its row count and its first row. That is all NULL if a query has returned no row.
     fn first_row(
         &self,
         source: RowSource,
@@ -585,6 +628,7 @@ impl FunctionCall<'_, '_> {
         limit: Option<u64>,
     ) -> Result<Outcome<Row>> {
         let kind = if let RowSource::Query(query, _) = &source { query.kind } else { CommandKind::Utility };
+
         let columns = source.columns();
         let mut values = None;
         let mut keep_first = |row: Vec<Value>| -> Result<()> {
@@ -600,6 +644,8 @@ impl FunctionCall<'_, '_> {
     pub(super) fn call_procedure(&mut self, sql: &Sql) -> Result<()> {
         let bound =
             self.bind_and_lock(sql, RowConsumer::Execute)?.ok_or_else(|| Error::internal("CALL is no query"))?;
+
+        // Each output parameter is assigned to the variable or field that was passed for it.
         let mut targets = Vec::new();
         for (name, number) in &bound.query.call_outputs {
             let Some(parameter) = bound.binding.parameters.get(number.wrapping_sub(1)) else {
@@ -613,6 +659,7 @@ impl FunctionCall<'_, '_> {
             let path = Vec::from_iter(parameter.field.iter().map(|(_, name)| Step::Field(name.clone())));
             targets.push(Target { variable, path });
         }
+
         match self.first_row(self.source_of(sql, &bound)?, (sql.mode, &sql.text), None)?.first {
             Some(row) => self.store_row(&Destination::List(targets), &row.shape, row.values),
             None => Ok(()),
@@ -621,7 +668,7 @@ impl FunctionCall<'_, '_> {
 
     /// Lists the parameters of a statement with their values, for `#print_strict_params`.
     pub(super) fn list_parameters(&self, command: &Command<'_, TypedValue>) -> Result<Option<String>> {
-        let named: Vec<(String, TypedValue)> = match command {
+        let parameters: Vec<(String, TypedValue)> = match command {
             Command::Static(sql) => {
                 let Some(bound) = self.bound_query(sql)? else { return Ok(None) };
                 let mut ids = Vec::from_iter(bound.binding.parameters.iter().map(|parameter| parameter.variable));
@@ -633,12 +680,14 @@ impl FunctionCall<'_, '_> {
             }
             Command::Dynamic(_, values) => (1_usize..).map(|n| format!("${n}")).zip(values.iter().cloned()).collect(),
         };
+
         let mut items = Vec::new();
-        for (name, typed) in named {
-            items.push(match typed.value {
+        for (name, typed) in parameters {
+            let item = match typed.value {
                 Value::Null => format!("{name} = NULL"),
                 value => format!("{name} = '{}'", self.frame.runtime().output(typed.oid, &value)?.replace('\'', "''")),
-            });
+            };
+            items.push(item);
         }
         Ok((!items.is_empty()).then(|| items.join(", ")))
     }

@@ -65,11 +65,11 @@ impl ResultSet {
 }
 
 impl ValueStream for ResultSet {
-    fn next(&mut self, most: usize, _: &Runtime<'_>) -> Result<Vec<Value>> {
-        if self.buffered.len() >= most {
-            return Ok(self.buffered.drain(..most).collect());
+    fn next(&mut self, max_values: usize, _: &Runtime<'_>) -> Result<Vec<Value>> {
+        if self.buffered.len() >= max_values {
+            return Ok(self.buffered.drain(..max_values).collect());
         }
-        std::iter::from_fn(|| self.pop().transpose()).take(most).collect()
+        std::iter::from_fn(|| self.pop().transpose()).take(max_values).collect()
     }
 
     fn is_complete(&self) -> bool {
@@ -81,25 +81,33 @@ impl ValueStream for ResultSet {
 #[derive(Default)]
 pub(super) struct CallResult {
     pub values: ResultSet,
+    /// Whether the function returns rows rather than scalars.
     is_row: bool,
     /// The fields that those rows must have; `None` if any will do.
     expected_shape: Option<Rc<RowShape>>,
 }
 
 impl CallResult {
-    /// `list` is the column definition list of a call in FROM.
+    /// `listed_columns` is the column definition list of a call in FROM.
     pub(super) fn for_function(
         frame: &CallFrame<'_>,
         function: &CompiledFunction,
-        list: Option<Vec<ResultColumn>>,
+        listed_columns: Option<Vec<ResultColumn>>,
     ) -> Result<Self> {
-        let expected = match function.gives {
-            oid::RECORD => function.output_row.clone().or_else(|| list.map(|list| RowShape::new(oid::RECORD, list))),
-            result_type if function.gives_composite => Some(RowShape::of_type(frame, result_type)?),
+        let expected = match function.result_type {
+            oid::RECORD => function
+                .output_row
+                .clone()
+                .or_else(|| listed_columns.map(|columns| RowShape::new(oid::RECORD, columns))),
+            result_type if function.returns_composite => Some(RowShape::of_type(frame, result_type)?),
             _ => None,
         };
         let values = if function.is_set { ResultSet::with_spill(frame) } else { ResultSet::default() };
-        Ok(CallResult { values, is_row: expected.is_some() || function.gives == oid::RECORD, expected_shape: expected })
+        Ok(CallResult {
+            values,
+            is_row: expected.is_some() || function.result_type == oid::RECORD,
+            expected_shape: expected,
+        })
     }
 
     pub(super) fn for_trigger(table: Rc<RowShape>) -> Self {
@@ -113,12 +121,12 @@ fn check_types(returned: &[u32], expected: &[ResultColumn], message: &str) -> Re
         let count = returned.len();
         let expected = expected.len();
         format!("Number of returned columns ({count}) does not match expected column count ({expected}).")
-    } else if let Some(at) = column_definitions::first_mismatch(returned, expected) {
-        let [actual, wanted] = [returned[at], expected[at].oid].map(data_type::name);
-        let column = &expected[at].name;
+    } else if let Some(index) = column_definitions::first_mismatch(returned, expected) {
+        let [from, to] = [returned[index], expected[index].oid].map(data_type::name);
+        let column = &expected[index].name;
         format!(
-            "Returned type {actual} does not match expected type {wanted} in column \"{column}\" (position {}).",
-            at + 1
+            "Returned type {from} does not match expected type {to} in column \"{column}\" (position {}).",
+            index + 1
         )
     } else {
         return Ok(());
@@ -127,6 +135,7 @@ fn check_types(returned: &[u32], expected: &[ResultColumn], message: &str) -> Re
 }
 
 impl FunctionCall<'_, '_> {
+    /// Fails with 42804 if the function returns rows and `typed` is neither a row nor NULL.
     pub(super) fn check_is_row(&self, typed: &TypedValue) -> Result<()> {
         if !self.results.is_row || matches!(typed.value, Value::Null | Value::Record(_)) {
             return Ok(());
@@ -138,16 +147,19 @@ impl FunctionCall<'_, '_> {
     /// Evaluates the expression of RETURN NEXT. Fails with 55000 for a record variable that has no value.
     pub(super) fn eval_return_next(&self, expression: &Sql) -> Result<TypedValue> {
         let is_record = |id: &usize| self.function.program.variables[*id].data_type.class == TypeClass::Record;
-        expression.variable.filter(is_record).map(|id| self.shape_of(id)).transpose()?;
+        if let Some(id) = expression.variable.filter(is_record) {
+            self.shape_of(id)?;
+        }
         self.value_of_expression(expression)
     }
 
     /// Returns the current values of the output parameters, as one value.
     fn output_parameters(&self) -> TypedValue {
         match (&self.function.output_row, &self.function.outputs[..]) {
-            (Some(shape), all) => {
-                TypedValue::new(shape.make_row(all.iter().map(|id| self.values[*id].clone()).collect()), oid::RECORD)
-            }
+            (Some(shape), outputs) => TypedValue::new(
+                shape.make_row(outputs.iter().map(|id| self.values[*id].clone()).collect()),
+                oid::RECORD,
+            ),
             (None, [only]) => self.value_of(*only),
             (None, _) => TypedValue::new(Value::Text(String::new()), oid::VOID),
         }
@@ -156,8 +168,9 @@ impl FunctionCall<'_, '_> {
     /// Converts a value to the type of the result. The fields of a row must have exactly the expected types.
     fn cast_to_result_type(&self, typed: TypedValue) -> Result<Value> {
         let frame = self.frame;
-        let result_type = self.function.gives;
+        let result_type = self.function.result_type;
         self.check_is_row(&typed)?;
+
         match (typed, &self.results.expected_shape) {
             (TypedValue { value: Value::Record(row), oid: row_type, .. }, Some(expected)) => {
                 let message = match result_type {
@@ -165,11 +178,13 @@ impl FunctionCall<'_, '_> {
                     _ => "returned record type does not match expected record type",
                 };
                 check_types(&row.types, &expected.fields, message)?;
+
                 let row = if row_type == expected.oid && row_type != oid::RECORD {
                     Value::Record(row)
                 } else {
                     expected.cast_row(frame, TypedValue::fields(*row))?
                 };
+                // The last cast checks the constraints of a domain over the row type.
                 if result_type == oid::TRIGGER {
                     Ok(row)
                 } else {
@@ -186,7 +201,7 @@ impl FunctionCall<'_, '_> {
     #[inline]
     pub(super) fn add_result(&mut self, typed: Option<TypedValue>) -> Result<()> {
         match typed {
-            Some(typed) if !self.results.is_row && typed.oid == self.function.gives && typed.oid != oid::VOID => {
+            Some(typed) if !self.results.is_row && typed.oid == self.function.result_type && typed.oid != oid::VOID => {
                 self.results.values.push(typed.value)
             }
             typed => self.cast_and_add_result(typed),
@@ -195,10 +210,9 @@ impl FunctionCall<'_, '_> {
 
     #[inline(never)]
     fn cast_and_add_result(&mut self, typed: Option<TypedValue>) -> Result<()> {
-        let value = match (
-            self.cast_to_result_type(typed.unwrap_or_else(|| self.output_parameters()))?,
-            &self.results.expected_shape,
-        ) {
+        let typed = typed.unwrap_or_else(|| self.output_parameters());
+        let value = match (self.cast_to_result_type(typed)?, &self.results.expected_shape) {
+            // In a set of rows, NULL stands for a row of NULLs.
             (Value::Null, Some(expected)) if self.function.is_set => expected.make_row(expected.null_values()),
             (value, _) => value,
         };
@@ -210,29 +224,35 @@ impl FunctionCall<'_, '_> {
         let source = self.prepare_row_source(command, RowConsumer::ReturnQuery)?;
         let (mode, text) = text_of(command);
         let frame = self.frame;
-        let result_type = self.function.gives;
+        let result_type = self.function.result_type;
         let is_row = self.results.is_row;
-        let returned = source.columns().ok_or_else(|| Error::internal("RETURN QUERY without rows"))?;
-        let expected = match &self.results.expected_shape {
-            Some(expected) => Rc::clone(expected),
-            None if is_row => Rc::clone(&returned),
+
+        let returned_shape = source.columns().ok_or_else(|| Error::internal("RETURN QUERY without rows"))?;
+        let expected_shape = match &self.results.expected_shape {
+            Some(expected_shape) => Rc::clone(expected_shape),
+            None if is_row => Rc::clone(&returned_shape),
             None => {
                 RowShape::new(result_type, vec![ResultColumn { name: String::new(), oid: result_type, type_mod: -1 }])
             }
         };
+
         with_sql_context(mode, text, || {
-            let types = Vec::from_iter(returned.fields.iter().map(|field| field.oid));
-            check_types(&types, &expected.fields, "structure of query does not match function result type")?;
-            let mut pairs = returned.fields.iter().zip(&expected.fields);
-            if expected.oid == result_type && pairs.all(|(from, to)| to.type_mod < 0 || to.type_mod == from.type_mod) {
+            let types = Vec::from_iter(returned_shape.fields.iter().map(|field| field.oid));
+            check_types(&types, &expected_shape.fields, "structure of query does not match function result type")?;
+
+            let mut field_pairs = returned_shape.fields.iter().zip(&expected_shape.fields);
+            let needs_no_cast = expected_shape.oid == result_type
+                && field_pairs.all(|(from, to)| to.type_mod < 0 || to.type_mod == from.type_mod);
+            if needs_no_cast {
                 let values = &mut self.results.values;
                 return source.run(frame, None, &mut |mut row: Vec<Value>| {
-                    values.push(if is_row { expected.make_row(row) } else { row.pop().unwrap_or(Value::Null) })
+                    values.push(if is_row { expected_shape.make_row(row) } else { row.pop().unwrap_or(Value::Null) })
                 });
             }
+
             // A cast may call a function, which the session cannot run while it hands out rows.
             let mut rows = ResultSet::with_spill(frame);
-            let count = source.run(frame, None, &mut |row| rows.push(returned.make_row(row)))?;
+            let count = source.run(frame, None, &mut |row| rows.push(returned_shape.make_row(row)))?;
             while let Some(row) = rows.pop()? {
                 self.add_result(Some(TypedValue::new(row, oid::RECORD)))?;
             }

@@ -47,6 +47,7 @@ pub(super) struct LoopRows {
     /// The error to raise at the end of `batch`.
     error: Option<Error>,
     has_started: bool,
+    /// Whether the loop's statement writes, which rules out COMMIT and ROLLBACK in its body.
     writes: bool,
 }
 
@@ -71,13 +72,17 @@ impl LoopRows {
     /// to the batch in which PostgreSQL reads that row.
     #[inline(never)]
     fn refill(&mut self, frame: &CallFrame<'_>) -> Result<()> {
-        if let (Some(cursor), true) = (&self.cursor, self.has_more) {
-            let is_ahead = self.reads_singly || self.batch_sizes[0] > VISIBLE_BATCH;
-            self.rows_before_batch = self.rows_before_batch + self.batch.count;
+        if let Some(cursor) = &self.cursor
+            && self.has_more
+        {
+            let defers_errors = self.reads_singly || self.batch_sizes[0] > VISIBLE_BATCH;
+            self.rows_before_batch += self.batch.count;
             self.batch.count = 0;
             self.batch_position = 0;
+
             match frame.session()?.read_cursor(cursor, self.batch_sizes[0], &mut self.batch) {
-                Err(error) if is_ahead && is_about_row(error.state().as_str()) => {
+                Err(error) if defers_errors && is_about_row(error.state().as_str()) => {
+                    // PostgreSQL loses the whole batch with the failing row, so the loop must not see its other rows.
                     if !self.reads_singly {
                         self.batch.count = rows_in_whole_batches(self.rows_before_batch + self.batch.count)
                             .saturating_sub(self.rows_before_batch);
@@ -85,11 +90,14 @@ impl LoopRows {
                     self.error = Some(error);
                     self.has_more = false;
                 }
-                other => self.has_more = other?,
+                result => self.has_more = result?,
             }
+
             self.batch_sizes[0] = self.batch_sizes[1];
             frame.refresh()?;
         }
+
+        // A deferred error is due once no row before it is left.
         self.error.take_if(|_| self.batch_position as u64 == self.batch.count).map_or(Ok(()), Err)
     }
 }
@@ -104,10 +112,12 @@ fn query_over(frame: &CallFrame<'_>, shape: &RowShape, rows: Rows) -> Result<Row
     let runtime = frame.runtime();
     let types =
         shape.fields.iter().map(|field| format_type(&**runtime.catalog(), &[], field.oid, Some(field.type_mod)));
-    let definitions = Vec::from_iter(types.enumerate().map(|(at, name)| format!("c{at} {name}"))).join(", ");
-    let outputs = shape.fields.iter().enumerate().map(|(at, field)| format!("c{at} AS {}", quoted(&field.name)));
+    let definitions = Vec::from_iter(types.enumerate().map(|(index, name)| format!("c{index} {name}"))).join(", ");
+    let outputs = shape.fields.iter().enumerate().map(|(index, field)| format!("c{index} AS {}", quoted(&field.name)));
+
     let text =
         format!("SELECT {} FROM pg_catalog.unnest($1) AS given ({definitions})", Vec::from_iter(outputs).join(", "));
+
     let array = Array::one(rows.into_iter().map(|row| Some(shape.make_row(row))).collect());
     dynamic::analyse_and_lock(
         frame,
@@ -126,9 +136,11 @@ impl FunctionCall<'_, '_> {
         let source = self.prepare_row_source(command, RowConsumer::Cursor)?;
         let (mode, text) = text_of(command);
         let shape = columns(&source)?;
+
         let runtime = frame.runtime();
         let writes = matches!(&source, RowSource::Query(query, _) if query.kind == CommandKind::Write);
         // A system table shows the catalog of the moment when it is read, which the loop's body may change.
+        // So such a query runs to its end now, as does anything else that the session cannot open as a cursor.
         let rows = if let (RowSource::Query(query, parameters), Some(session)) = (&source, runtime.host().statements())
             && let Some(prepared) =
                 query.single_statement().filter(|statement| statement.expressions.is_none() && !query.reads_catalog)
@@ -136,17 +148,21 @@ impl FunctionCall<'_, '_> {
             let name =
                 with_sql_context(mode, text, || session.open_loop(&prepared.nested, parameters, runtime.call_scope()))?;
             frame.refresh()?;
+
             // Where COMMIT is possible, PostgreSQL reads one row at a time.
             let reads_singly = !runtime.call_scope().is_atomic;
-            let sizes = match query.has_effects {
-                true if reads_singly => [1, 1],
-                true => [FIRST_BATCH, VISIBLE_BATCH],
-                false => LARGE_BATCHES,
+            let batch_sizes = if !query.has_effects {
+                LARGE_BATCHES
+            } else if reads_singly {
+                [1, 1]
+            } else {
+                [FIRST_BATCH, VISIBLE_BATCH]
             };
-            LoopRows { batch_sizes: sizes, reads_singly, ..LoopRows::new(shape, Rows::new(), Some(name)) }
+            LoopRows { batch_sizes, reads_singly, ..LoopRows::new(shape, Rows::new(), Some(name)) }
         } else {
             LoopRows::new(shape, with_sql_context(mode, text, || source.collect(frame))?, None)
         };
+
         self.writing_loops += usize::from(writes);
         Ok(LoopRows { writes, ..rows })
     }
@@ -159,15 +175,21 @@ impl FunctionCall<'_, '_> {
         Ok(LoopRows::new(shape, Rows::new(), Some(name.to_owned())))
     }
 
+    /// Assigns the loop's next row to `destination`. Returns `false` at the end.
     pub(super) fn advance_loop(&mut self, rows: &mut LoopRows, destination: &Destination) -> Result<bool> {
         if rows.batch_position as u64 == rows.batch.count {
             rows.refill(self.frame)?;
         }
+
         let is_first = !std::mem::replace(&mut rows.has_started, true);
         if rows.batch_position as u64 == rows.batch.count {
-            let stored = is_first.then(|| self.store_row(destination, &rows.shape, rows.shape.null_values()));
-            return stored.transpose().map(|_| false);
+            // As in PostgreSQL, a query without rows sets the loop's variables to NULL.
+            if is_first {
+                self.store_row(destination, &rows.shape, rows.shape.null_values())?;
+            }
+            return Ok(false);
         }
+
         let width = rows.shape.fields.len();
         let row = &mut rows.batch.values[rows.batch_position * width..][..width];
         rows.batch_position += 1;
@@ -184,6 +206,7 @@ impl FunctionCall<'_, '_> {
         }
     }
 
+    /// Runs OPEN. Returns the cursor's name, which is generated if `name` is `None`.
     pub(super) fn open_named_cursor(
         &self,
         name: Option<String>,
@@ -194,10 +217,12 @@ impl FunctionCall<'_, '_> {
         let mut source = self.prepare_row_source(command, RowConsumer::Cursor)?;
         let (mode, text) = text_of(command);
         with_sql_context(mode, text, || {
+            // A cursor needs a single query. Anything else runs now, and the cursor reads its stored rows.
             if !matches!(&source, RowSource::Query(query, _) if query.single_statement().is_some()) {
                 let shape = columns(&source)?;
                 source = query_over(frame, &shape, source.collect(frame)?)?;
             }
+
             match &source {
                 RowSource::Query(query, parameters) if let Some(prepared) = query.single_statement() => {
                     let session = frame.session()?;
@@ -210,6 +235,7 @@ impl FunctionCall<'_, '_> {
         })
     }
 
+    /// Runs FETCH, or MOVE if there is no `destination`. Returns the row count.
     pub(super) fn move_cursor(
         &mut self,
         name: &str,
@@ -222,16 +248,19 @@ impl FunctionCall<'_, '_> {
             Direction::Absolute => CursorMotion::To(distance),
             Direction::Relative => CursorMotion::ToRelative(distance),
         };
+
         let session = self.frame.session()?;
         let RowBatch { values, count } = session.fetch_cursor(name, motion, destination.is_some())?;
         self.frame.refresh()?;
+
         if let Some(destination) = destination {
             let statement = session.cursor_statement(name)?;
             let shape = match self.last_fetched_statement.take() {
                 Some((cached, shape)) if Arc::ptr_eq(&cached, &statement) => shape,
                 _ => RowShape::of_result((*statement).as_ref()),
             };
-            self.store_row(destination, &shape, if count == 0 { shape.null_values() } else { values })?;
+            let values = if count == 0 { shape.null_values() } else { values };
+            self.store_row(destination, &shape, values)?;
             self.last_fetched_statement = Some((statement, shape));
         }
         Ok(count)

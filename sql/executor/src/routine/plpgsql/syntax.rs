@@ -31,8 +31,12 @@ pub(in crate::routine) fn report_to_error(report: Report) -> Error {
     if let Some(stack) = report.get(Item::Stack) {
         error = error.with_context(stack);
     }
-    let names = OBJECTS.into_iter().filter_map(|(item, object)| Some((object, report.get(item)?)));
-    names.fold(error, |error, (object, name)| error.with_object(object, name))
+    for (item, object) in OBJECTS {
+        if let Some(name) = report.get(item) {
+            error = error.with_object(object, name);
+        }
+    }
+    error
 }
 
 /// The inverse of [`report_to_error`].
@@ -69,20 +73,22 @@ pub(in crate::routine) fn tokenize(source: &str) -> Result<Vec<Token>> {
     let mut lexer = Lexer::new(source);
     let mut tokens = Vec::new();
     loop {
-        let next = lexer.next_token().map_err(|error| {
-            let at = error.location;
-            Error::from(error).with_position(at)
+        let lexeme = lexer.next_token().map_err(|error| {
+            let position = error.location;
+            Error::from(error).with_position(position)
         })?;
-        let written = source.get(next.start..next.end).unwrap_or_default();
-        let (kind, text) = match (next.kind, &next.value) {
+
+        let source_text = source.get(lexeme.start..lexeme.end).unwrap_or_default();
+        let (kind, text) = match (lexeme.kind, &lexeme.value) {
+            // Token 0 is the end of the input.
             (0, _) => return Ok(tokens),
-            (token::IDENT | token::UIDENT, _) if written.ends_with('"') => (TokenKind::QuotedName, next.text()),
-            (token::IDENT | token::PARAM, _) | (_, TokenValue::Keyword(_)) => (TokenKind::Word, next.text()),
-            (token::SCONST | token::USCONST, _) => (TokenKind::String, next.text()),
+            (token::IDENT | token::UIDENT, _) if source_text.ends_with('"') => (TokenKind::QuotedName, lexeme.text()),
+            (token::IDENT | token::PARAM, _) | (_, TokenValue::Keyword(_)) => (TokenKind::Word, lexeme.text()),
+            (token::SCONST | token::USCONST, _) => (TokenKind::String, lexeme.text()),
             _ => (TokenKind::Symbol, None),
         };
-        let text = text.map_or_else(|| written.to_ascii_lowercase(), str::to_owned);
-        tokens.push(Token { kind, text, span: next.start..next.end });
+        let text = text.map_or_else(|| source_text.to_ascii_lowercase(), str::to_owned);
+        tokens.push(Token { kind, text, span: lexeme.start..lexeme.end });
     }
 }
 
@@ -99,6 +105,7 @@ pub(in crate::routine) fn inline_code(statement: &DoStmt) -> Result<&str> {
             return Err(error.with_position(usize::try_from(option.location).ok()));
         }
     }
+
     let (state, message) = match (code, language) {
         (None, _) => (SqlState::SYNTAX_ERROR, "no inline code specified".to_owned()),
         (Some(code), None | Some("plpgsql")) => return Ok(code),
@@ -113,7 +120,7 @@ pub(in crate::routine) fn inline_code(statement: &DoStmt) -> Result<&str> {
 /// Makes `source`, a text that the client did not send, the internal query of an error that has a position in it.
 pub(in crate::routine) fn with_internal_query(error: Error, source: &str) -> Error {
     match error.position() {
-        Some(at) => error.with_position(None).with_internal(source, Some(at)),
+        Some(position) => error.with_position(None).with_internal(source, Some(position)),
         None => error,
     }
 }

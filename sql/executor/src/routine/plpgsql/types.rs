@@ -61,7 +61,7 @@ impl RowShape {
         let field = |column: Column| ResultColumn { name: column.name, oid: column.oid, type_mod: column.type_mod };
         let fields = Vec::from_iter(statement.columns().into_iter().map(field));
         let collations =
-            (0..fields.len()).map(|at| statement.collation(at).map_or(0, |collation| collation.oid)).collect();
+            (0..fields.len()).map(|index| statement.collation(index).map_or(0, |collation| collation.oid)).collect();
         RowShape::with_collations(oid::RECORD, fields, collations)
     }
 
@@ -74,8 +74,8 @@ impl RowShape {
     }
 
     /// Returns the oid of the collation of the field at this position, or 0 for that of its type.
-    pub(super) fn collation(&self, at: usize) -> u32 {
-        self.collations.get(at).copied().unwrap_or(0)
+    pub(super) fn collation(&self, position: usize) -> u32 {
+        self.collations.get(position).copied().unwrap_or(0)
     }
 
     /// Returns the shape of a row of the type `type_oid`. Fields without a name are `f1`, `f2` and so on.
@@ -84,8 +84,13 @@ impl RowShape {
         if let Some(named_shape) = named_shape.filter(|named_shape| named_shape.fields.len() == row.values.len()) {
             return Ok(named_shape);
         }
-        let field = |(at, field_type): (usize, &u32)| ResultColumn {
-            name: row.names.as_ref().and_then(|names| names.get(at).cloned()).unwrap_or_else(|| format!("f{}", at + 1)),
+
+        let field = |(index, field_type): (usize, &u32)| ResultColumn {
+            name: row
+                .names
+                .as_ref()
+                .and_then(|names| names.get(index).cloned())
+                .unwrap_or_else(|| format!("f{}", index + 1)),
             oid: if *field_type == oid::UNKNOWN { oid::TEXT } else { *field_type },
             type_mod: -1,
         };
@@ -98,8 +103,10 @@ impl RowShape {
         if let Some(cached) = view.types.shapes.borrow().get(&type_oid) {
             return Ok(Rc::clone(cached));
         }
-        let unknown = || Error::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {type_oid} does not exist"));
-        let shape = RowShape::of_relation(&*view.catalog.fields(type_oid).ok_or_else(unknown)?);
+
+        let unknown_type =
+            || Error::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {type_oid} does not exist"));
+        let shape = RowShape::of_relation(&*view.catalog.fields(type_oid).ok_or_else(unknown_type)?);
         view.types.shapes.borrow_mut().insert(type_oid, Rc::clone(&shape));
         Ok(shape)
     }
@@ -126,9 +133,9 @@ impl RowShape {
         frame: &CallFrame<'_>,
         mut values: impl Iterator<Item = TypedValue>,
     ) -> Result<Value> {
-        let field =
+        let cast_field =
             |field: &ResultColumn| cast(frame, values.next().unwrap_or(TypedValue::NULL), field.oid, field.type_mod);
-        Ok(self.make_row(self.fields.iter().map(field).collect::<Result<_>>()?))
+        Ok(self.make_row(self.fields.iter().map(cast_field).collect::<Result<_>>()?))
     }
 }
 
@@ -151,6 +158,7 @@ pub(super) fn cast(frame: &CallFrame<'_>, typed: TypedValue, to: u32, type_mod: 
         return Ok(typed.value);
     }
     match typed.value {
+        // A built-in type is no domain, so no constraint can reject NULL.
         Value::Null if to < FIRST_INITDB_OID => Ok(Value::Null),
         Value::Int2(_) | Value::Int4(_) | Value::Int8(_)
             if matches!(typed.oid, oid::INT2 | oid::INT4 | oid::INT8)
@@ -167,7 +175,9 @@ pub(super) fn cast(frame: &CallFrame<'_>, typed: TypedValue, to: u32, type_mod: 
 pub(super) fn read_literal(frame: &CallFrame<'_>, text: &str, (to, type_mod): (u32, i32)) -> Result<TypedValue> {
     let runtime = frame.runtime();
     runtime.activate();
+
     let (base, type_mod) = data_type::base_typmod(to, type_mod);
+    // As in PostgreSQL, only `interval` needs its modifier for input. The cast below applies that of other types.
     let value = runtime.input(base, text, if base == oid::INTERVAL { type_mod } else { -1 });
     let value = value.map_err(|error| error.at(0))?;
     Ok(TypedValue { value: cast(frame, TypedValue::new(value, base), base, type_mod)?, oid: base, type_mod })
@@ -176,6 +186,7 @@ pub(super) fn read_literal(frame: &CallFrame<'_>, text: &str, (to, type_mod): (u
 fn cast_slow_path(frame: &CallFrame<'_>, typed: TypedValue, to: u32, type_mod: i32) -> Result<Value> {
     let runtime = frame.runtime();
     runtime.activate();
+
     let from = if typed.oid == oid::UNKNOWN { oid::TEXT } else { typed.oid };
     let base = data_type::base(to);
     let value = match typed.value {
@@ -184,26 +195,28 @@ fn cast_slow_path(frame: &CallFrame<'_>, typed: TypedValue, to: u32, type_mod: i
             let shape = RowShape::of_row(frame, from, &row)?;
             return Ok(RowShape::new(oid::RECORD, shape.fields.clone()).make_row(row.values));
         }
+        // A row of another type is cast field by field, and then to the domain, if there is one.
         Value::Record(row) if data_type::is_complex(base) && data_type::base(from) != base => {
             let row = RowShape::of_type(frame, base)?.cast_row(frame, TypedValue::fields(*row))?;
             return cast(frame, TypedValue::new(row, base), to, type_mod);
         }
         value => value,
     };
-    [from, to].into_iter().for_each(kernel::register_type);
-    cast_expression(frame, (from, to, type_mod))?.eval(&mut RowEnvironment::new(
-        &[],
-        std::slice::from_ref(&value),
-        &runtime,
-    ))
+
+    kernel::register_type(from);
+    kernel::register_type(to);
+    let expression = cast_expression(frame, (from, to, type_mod))?;
+    expression.eval(&mut RowEnvironment::new(&[], std::slice::from_ref(&value), &runtime))
 }
 
+/// Returns the expression that casts `$1` as `key` says, from the cache if it is there.
 fn cast_expression(frame: &CallFrame<'_>, key: CastKey) -> Result<Scalar> {
     let view = frame.view();
     let (from, to, type_mod) = key;
     if let Some(cast) = view.types.casts.borrow().get(&key) {
         return Ok(cast.clone());
     }
+
     let session = frame.session_snapshot();
     let cast = Scalar::new(frame.analyzer(&view, &session).procedural_cast(from, to, type_mod)?);
     view.types.casts.borrow_mut().insert(key, cast.clone());

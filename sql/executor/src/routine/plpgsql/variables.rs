@@ -20,7 +20,7 @@ use super::{
 };
 use crate::routine::data_type;
 
-const NO_ROW: &str = "cannot assign non-composite value to a record variable";
+const NOT_A_ROW_MESSAGE: &str = "cannot assign non-composite value to a record variable";
 
 fn is_hstore(type_oid: u32) -> bool {
     pg::types::is_of_extension(type_oid) && pg::catalog::type_of(type_oid).is_some_and(|row| row.name == "hstore")
@@ -36,6 +36,7 @@ fn type_mismatch_error(message: impl Into<String>) -> Error {
     Error::new(SqlState::DATATYPE_MISMATCH, message)
 }
 
+/// Converts a value to an array element, where NULL is `None`.
 fn as_element(value: Value) -> Option<Value> {
     Some(value).filter(|value| !value.is_null())
 }
@@ -81,7 +82,7 @@ impl FunctionCall<'_, '_> {
         let variable = &self.function.program.variables[id].name;
         let shape = self.shape_of(id)?;
         match shape.fields.iter().position(|field| field.name == name) {
-            Some(at) => Ok((shape, at)),
+            Some(position) => Ok((shape, position)),
             None => {
                 Err(Error::new(SqlState::UNDEFINED_COLUMN, format!("record \"{variable}\" has no field \"{name}\"")))
             }
@@ -107,6 +108,7 @@ impl FunctionCall<'_, '_> {
         let function = self.function;
         let variable = &function.program.variables[id];
         let declared = variable.data_type;
+
         let (value, shape) = match (declared.class, typed.value) {
             (TypeClass::Scalar, value) => {
                 (cast(frame, TypedValue { value, ..typed }, declared.oid, declared.modifier)?, None)
@@ -116,6 +118,7 @@ impl FunctionCall<'_, '_> {
                 (cast(frame, TypedValue { value, ..typed }, declared.oid, -1)?, Some(shape))
             }
             (TypeClass::Any, value) => {
+                // Such a variable takes any value. Its shape only records the value's type.
                 let current_shape = self.shapes[id].clone().filter(|shape| shape.oid == typed.oid);
                 (value, current_shape.or_else(|| Some(RowShape::new(typed.oid, Vec::new()))))
             }
@@ -124,17 +127,20 @@ impl FunctionCall<'_, '_> {
                 let shape = RowShape::of_row(frame, typed.oid, &row)?;
                 (shape.make_row(row.values), Some(shape))
             }
+            // A record that holds a named row type can take another value by a cast to that type.
             (TypeClass::Record, value)
                 if let Some(shape) = self.shapes[id].clone().filter(|candidate| candidate.oid != oid::RECORD) =>
             {
                 (cast(frame, TypedValue { value, ..typed }, shape.oid, -1)?, Some(shape))
             }
-            (TypeClass::Record, _) => return Err(type_mismatch_error(NO_ROW)),
+            (TypeClass::Record, _) => return Err(type_mismatch_error(NOT_A_ROW_MESSAGE)),
         };
+
         if variable.is_not_null && value.is_null() {
             let message = format!("null value cannot be assigned to variable \"{}\" declared NOT NULL", variable.name);
             return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message));
         }
+
         self.values[id] = value;
         self.shapes[id] = shape;
         Ok(())
@@ -151,16 +157,18 @@ impl FunctionCall<'_, '_> {
     fn store_part(&mut self, target: &Target, new: TypedValue) -> Result<()> {
         let id = target.variable;
         let (variable_type, type_mod) = self.type_of(target.variable);
-        let (is_domain, element) = self.function.domain_and_element_type(variable_type);
+        let (is_domain, element_type) = self.function.domain_and_element_type(variable_type);
+
         match &target.path[..] {
             [Step::Field(name)] if !is_domain && self.function.program.variables[id].data_type.is_row() => {
-                let (shape, at) = self.field(id, name).map(|(shape, at)| (Rc::clone(shape), at))?;
-                let value = cast(self.frame, new, shape.fields[at].oid, shape.fields[at].type_mod)?;
+                let (shape, position) = self.field(id, name).map(|(shape, position)| (Rc::clone(shape), position))?;
+                let value = cast(self.frame, new, shape.fields[position].oid, shape.fields[position].type_mod)?;
+                // Assigning a field of a NULL row first makes it a row of NULLs.
                 if self.values[id].is_null() {
                     self.values[id] = shape.make_row(shape.null_values());
                 }
                 if let Value::Record(row) = &mut self.values[id]
-                    && let Some(field) = row.values.get_mut(at)
+                    && let Some(field) = row.values.get_mut(position)
                 {
                     *field = value;
                 }
@@ -168,16 +176,17 @@ impl FunctionCall<'_, '_> {
             }
             [Step::Subscripts(subscripts)]
                 if !is_domain
-                    && element != 0
+                    && element_type != 0
                     && let [Subscript { upper: Some(index), is_slice: false, .. }] = &subscripts[..] =>
             {
                 let index = self.eval_subscript(index)?;
-                let value = cast(self.frame, new, element, type_mod)?;
+                let value = cast(self.frame, new, element_type, type_mod)?;
                 self.store_element(id, index, value)
             }
             path => {
-                if let (Some(Step::Field(name)), true) =
-                    (path.first(), self.shapes[id].is_some() || variable_type == oid::RECORD)
+                // An unassigned record or an unknown field is reported with the variable's name.
+                if let Some(Step::Field(name)) = path.first()
+                    && (self.shapes[id].is_some() || variable_type == oid::RECORD)
                 {
                     self.field(id, name)?;
                 }
@@ -188,20 +197,23 @@ impl FunctionCall<'_, '_> {
         }
     }
 
+    /// Assigns the element `index` of the array in a variable. That happens in place for an existing element of a
+    /// one-dimensional array, and for the one just after its end.
     fn store_element(&mut self, id: VariableId, index: i32, mut value: Value) -> Result<()> {
         if let Value::Array(array) = &mut self.values[id]
             && let [ArrayDim { len, lower }] = array.dims[..]
-            && let Ok(at) = usize::try_from(i64::from(index) - i64::from(lower))
+            && let Ok(offset) = usize::try_from(i64::from(index) - i64::from(lower))
         {
-            if let Some(element) = array.values.get_mut(at) {
+            if let Some(element) = array.values.get_mut(offset) {
                 *element = as_element(value);
                 return Ok(());
             }
-            if at == len as usize {
-                let Some(refused) = append_element(array, value) else { return Ok(()) };
-                value = refused;
+            if offset == len as usize {
+                let Some(unappended_value) = append_element(array, value) else { return Ok(()) };
+                value = unappended_value;
             }
         }
+
         let array = if let Value::Array(array) = &self.values[id] { Array::clone(array) } else { Array::empty() };
         self.values[id] = Value::Array(Box::new(array.set_element(&[index], as_element(value))?));
         Ok(())
@@ -211,20 +223,27 @@ impl FunctionCall<'_, '_> {
     pub(super) fn store_expression(&mut self, target: &Target, expression: &Sql) -> Result<()> {
         let id = target.variable;
         let declared = self.function.program.variables[target.variable].data_type;
-        if let (Some(Step::Field(name)), true) = (target.path.first(), declared.is_row()) {
+        // A wrong field is reported before the expression runs.
+        if let Some(Step::Field(name)) = target.path.first()
+            && declared.is_row()
+        {
             self.field(id, name).map_err(|error| error.with_context(expression.mode.describe(&expression.text)))?;
         }
+
         if declared.class == TypeClass::Composite && expression.mode != SqlMode::Assignment {
             // Only an assignment statement casts other values to a row, and a declaration does not.
             return match self.value_of_expression(expression)? {
                 row @ TypedValue { value: Value::Null | Value::Record(_), .. } => self.store(id, row),
-                _ => Err(type_mismatch_error(NO_ROW)),
+                _ => Err(type_mismatch_error(NOT_A_ROW_MESSAGE)),
             };
         }
+
         if let Some(source) = expression.variable {
             return self.store_target(target, self.value_of(source));
         }
+
         let bound = self.bound_expression(expression)?;
+        // The shortcut for integer arithmetic.
         if target.path.is_empty()
             && declared.class == TypeClass::Scalar
             && let Some(value) = self.eval_integer(&bound, declared.oid)
@@ -232,8 +251,10 @@ impl FunctionCall<'_, '_> {
             overwrite(&mut self.values[id], value);
             return Ok(());
         }
-        if let Some((extended, element)) = &bound.append
-            && *extended == id
+
+        // The shortcut for appending to the assigned array itself.
+        if let Some((array_variable, element)) = &bound.append
+            && *array_variable == id
             && target.path.is_empty()
             && declared.modifier < 0
             && let Value::Array(array) = &self.values[id]
@@ -243,6 +264,7 @@ impl FunctionCall<'_, '_> {
             let element = self.eval_simple(element, &bound)?;
             return self.store_element(id, index, element);
         }
+
         let value = match bound.literal {
             Some(_) => self.value_of_literal(target, expression, &bound)?,
             None => self.value_of_query(expression, &bound)?,
@@ -257,17 +279,20 @@ impl FunctionCall<'_, '_> {
         let declared = self.function.program.variables[target.variable].data_type;
         let target_type = match &target.path[..] {
             [] if declared.class == TypeClass::Scalar => Some((declared.oid, declared.modifier)),
-            [Step::Field(name)] if declared.is_row() => self
-                .field(target.variable, name)
-                .map(|(shape, at)| Some((shape.fields[at].oid, shape.fields[at].type_mod)))?,
+            [Step::Field(name)] if declared.is_row() => {
+                let (shape, position) = self.field(target.variable, name)?;
+                Some((shape.fields[position].oid, shape.fields[position].type_mod))
+            }
             _ => None,
         };
-        let Some(((text, literal_type), target_type)) = bound.literal.as_ref().zip(target_type) else {
+
+        let Some(((text, cached_value), target_type)) = bound.literal.as_ref().zip(target_type) else {
             return self.value_of_query(sql, bound);
         };
-        if let Some(value) = literal_type.get() {
+        if let Some(value) = cached_value.get() {
             return Ok(value.clone());
         }
+
         let locate = |error: Error| {
             let position = error.position().map(|_| sql.offset_in_text(0));
             error.with_position(position)
@@ -275,7 +300,7 @@ impl FunctionCall<'_, '_> {
         let value =
             with_sql_context(sql.mode, &sql.text, || read_literal(self.frame, text, target_type).map_err(locate))?;
         // The name of an object is read each time, because the object may be dropped and created again.
-        Ok(if is_object_id_type(target_type.0) { value } else { literal_type.get_or_init(|| value).clone() })
+        Ok(if is_object_id_type(target_type.0) { value } else { cached_value.get_or_init(|| value).clone() })
     }
 
     fn eval_subscript(&self, expression: &Sql) -> Result<i32> {
@@ -296,6 +321,7 @@ impl FunctionCall<'_, '_> {
         let TypedValue { value, oid: old_type, type_mod } = old;
         let Some((step, rest)) = path.split_first() else { return cast(self.frame, new, old_type, type_mod) };
         let (base, base_mod) = data_type::base_typmod(old_type, type_mod);
+
         let value = match step {
             Step::Field(name) => {
                 let refuse = |reason: &str| format!("cannot assign to field \"{name}\" because {reason}");
@@ -309,15 +335,17 @@ impl FunctionCall<'_, '_> {
                         ))));
                     }
                 };
-                let Some(at) = shape.fields.iter().position(|field| field.name == *name) else {
+                let Some(position) = shape.fields.iter().position(|field| field.name == *name) else {
                     let reason = format!("there is no such column in data type {}", data_type::name(old_type));
                     return Err(Error::new(SqlState::UNDEFINED_COLUMN, refuse(&reason)));
                 };
+
                 let mut values = if let Value::Record(row) = value { row.values } else { Vec::new() };
                 values.resize(shape.fields.len(), Value::Null);
-                let value = std::mem::replace(&mut values[at], Value::Null);
-                let field = TypedValue { value, oid: shape.fields[at].oid, type_mod: shape.fields[at].type_mod };
-                values[at] = self.replace_part(field, None, rest, new)?;
+                let value = std::mem::replace(&mut values[position], Value::Null);
+                let field =
+                    TypedValue { value, oid: shape.fields[position].oid, type_mod: shape.fields[position].type_mod };
+                values[position] = self.replace_part(field, None, rest, new)?;
                 shape.make_row(values)
             }
             Step::Subscripts(subscripts) if rest.is_empty() && (base == oid::JSONB || is_hstore(base)) => {
@@ -327,9 +355,12 @@ impl FunctionCall<'_, '_> {
                 self.replace_in_array(TypedValue { value, oid: base, type_mod: base_mod }, subscripts, rest, new)?
             }
         };
+
+        // The cast back to the original type checks the constraints of a domain.
         cast(self.frame, TypedValue { value, oid: base, type_mod: base_mod }, old_type, type_mod)
     }
 
+    /// Returns the array `old` with the element or slice at `subscripts` replaced. `rest` is the path within that part.
     fn replace_in_array(
         &self,
         old: TypedValue,
@@ -337,39 +368,44 @@ impl FunctionCall<'_, '_> {
         rest: &[Step],
         new: TypedValue,
     ) -> Result<Value> {
-        let element = pg::catalog::type_of(old.oid).map_or(0, |row| row.element);
-        if element == 0 {
+        let element_type = pg::catalog::type_of(old.oid).map_or(0, |row| row.element);
+        if element_type == 0 {
             let name = data_type::name(old.oid);
             return Err(type_mismatch_error(format!(
                 "cannot subscript type {name} because it does not support subscripting"
             )));
         }
+
         let constant = |value: Value, type_oid: u32| Expr::new(ExprKind::Const(value), type_oid);
-        let bound = |bound: &Option<Sql>| -> Result<Option<Expr>> {
+        let eval_bound = |bound: &Option<Sql>| -> Result<Option<Expr>> {
             let index = bound.as_ref().map(|bound| self.eval_subscript(bound)).transpose()?;
             Ok(index.map(|index| constant(Value::Int4(index), oid::INT4)))
         };
         let mut lower = Vec::new();
         let mut upper = Vec::new();
         for subscript in subscripts {
-            lower.push(if subscript.is_slice {
-                bound(&subscript.lower)?
+            // As in PostgreSQL, a plain subscript `n` among slices means `1:n`.
+            if subscript.is_slice {
+                lower.push(eval_bound(&subscript.lower)?);
             } else {
-                Some(constant(Value::Int4(1), oid::INT4))
-            });
-            upper.push(bound(&subscript.upper)?);
+                lower.push(Some(constant(Value::Int4(1), oid::INT4)));
+            }
+            upper.push(eval_bound(&subscript.upper)?);
         }
+
         let is_slice = subscripts.iter().any(|subscript| subscript.is_slice);
         let container = constant(old.value, old.oid);
-        let part = if is_slice { old.oid } else { element };
+        let part_type = if is_slice { old.oid } else { element_type };
         let mut access = tree::Subscript { container, upper, lower: is_slice.then_some(lower), assign: None };
         let evaluate = |access: tree::Subscript, type_oid: u32| {
             let expression = Scalar::new(Expr::new(ExprKind::Subscript(Box::new(access)), type_oid));
             expression.eval(&mut RowEnvironment::new(&[], &[], &self.frame.runtime()))
         };
-        let value = if rest.is_empty() { Value::Null } else { evaluate(access.clone(), part)? };
-        let value = self.replace_part(TypedValue { value, oid: part, type_mod: old.type_mod }, None, rest, new)?;
-        access.assign = Some(constant(value, part));
+
+        // The old part is needed only if the path goes on inside of it.
+        let value = if rest.is_empty() { Value::Null } else { evaluate(access.clone(), part_type)? };
+        let value = self.replace_part(TypedValue { value, oid: part_type, type_mod: old.type_mod }, None, rest, new)?;
+        access.assign = Some(constant(value, part_type));
         evaluate(access, old.oid)
     }
 
@@ -379,6 +415,7 @@ impl FunctionCall<'_, '_> {
         if !is_json && !matches!(subscripts, [Subscript { is_slice: false, .. }]) {
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "hstore allows only one subscript"));
         }
+
         let constant = |value, type_oid| Expr::constant(value, type_oid, -1, None);
         let mut upper = Vec::new();
         for subscript in subscripts {
@@ -389,6 +426,7 @@ impl FunctionCall<'_, '_> {
             let key_type = if is_json && key.value.as_i64().is_some() { oid::INT4 } else { oid::TEXT };
             upper.push(Some(constant(cast(self.frame, key, key_type, -1)?, key_type)));
         }
+
         let part_type = if is_json { oid::JSONB } else { oid::TEXT };
         let assign = Some(constant(cast(self.frame, new, part_type, -1)?, part_type));
         let access = tree::Subscript { container: constant(old, container), upper, lower: None, assign };
@@ -410,11 +448,13 @@ impl FunctionCall<'_, '_> {
             }
             Destination::Row(id) => *id,
         };
+
         let declared = self.function.program.variables[id].data_type;
         if declared.class == TypeClass::Composite {
             let declared_shape = RowShape::of_type(self.frame, declared.oid)?;
             self.check_multi_assignment(shape.fields.len(), declared_shape.fields.len())?;
             let row = declared_shape.cast_row(self.frame, shape.typed_values(values))?;
+            // The variable's type is a domain, whose constraints `store` checks.
             if declared_shape.oid != declared.oid {
                 return self.store(id, TypedValue::new(row, declared_shape.oid));
             }
@@ -422,12 +462,16 @@ impl FunctionCall<'_, '_> {
             self.shapes[id] = Some(declared_shape);
             return Ok(());
         }
+
+        // A record takes the row's shape. If it has that shape already, as in a loop, its row is reused.
         match &mut self.values[id] {
             Value::Record(row) if self.shapes[id].as_ref() == Some(shape) => {
-                row.values.iter_mut().zip(values).for_each(|(field, value)| overwrite(field, value));
+                for (field, value) in row.values.iter_mut().zip(values) {
+                    overwrite(field, value);
+                }
             }
-            other => {
-                *other = shape.make_row(values.into_iter().collect());
+            variable => {
+                *variable = shape.make_row(values.into_iter().collect());
                 self.shapes[id] = Some(Rc::clone(shape));
             }
         }
@@ -437,7 +481,11 @@ impl FunctionCall<'_, '_> {
     /// Applies the extra check `strict_multi_assignment` to an assignment of `columns` values to `targets` variables.
     fn check_multi_assignment(&self, columns: usize, targets: usize) -> Result<()> {
         const CHECK: &str = "strict_multi_assignment";
-        let Some(check) = (columns != targets).then(|| self.extra_check(CHECK)).flatten() else { return Ok(()) };
+        if columns == targets {
+            return Ok(());
+        }
+        let Some(check) = self.extra_check(CHECK) else { return Ok(()) };
+
         let setting = if check == ExtraCheck::Error { "extra_errors" } else { "extra_warnings" };
         let message = "number of source and target fields in assignment does not match";
         let report = Report::new(SqlState::DATATYPE_MISMATCH.as_str(), message)
@@ -446,13 +494,21 @@ impl FunctionCall<'_, '_> {
         if check == ExtraCheck::Error {
             return Err(report_to_error(report));
         }
+
         let report = report.with(Item::Stack, plpgsql::call_stack());
-        (0..targets.saturating_sub(columns).max(1)).try_for_each(|_| self.notify(Level::Warning, report.clone()))?;
+        // As in PostgreSQL, there is a warning for each target without a value, or one for all surplus values.
+        for _ in 0..targets.saturating_sub(columns).max(1) {
+            self.notify(Level::Warning, report.clone())?;
+        }
         Ok(())
     }
 
+    /// Assigns `values` to `targets` in order. Missing values are NULL, and extra ones are ignored.
     fn store_list(&mut self, targets: &[Target], mut values: impl Iterator<Item = TypedValue>) -> Result<()> {
-        targets.iter().try_for_each(|target| self.store_target(target, values.next().unwrap_or(TypedValue::NULL)))
+        for target in targets {
+            self.store_target(target, values.next().unwrap_or(TypedValue::NULL))?;
+        }
+        Ok(())
     }
 
     /// Assigns the loop variables of FOREACH.
@@ -490,21 +546,27 @@ impl FunctionCall<'_, '_> {
                 )));
             }
         };
-        let Some(outer) = array.dims.len().checked_sub(slice) else {
+
+        let Some(outer_dimensions) = array.dims.len().checked_sub(slice) else {
             let message = format!("slice dimension ({slice}) is out of the valid range 0..{}", array.dims.len());
             return Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, message));
         };
-        let variable = match destination {
+
+        let variable_type = match destination {
             Destination::List(targets) => match &targets[..] {
                 [Target { variable, path }] => match path.first() {
-                    Some(Step::Field(name)) => self.field(*variable, name).map(|(shape, at)| shape.fields[at].oid)?,
+                    Some(Step::Field(name)) => {
+                        self.field(*variable, name).map(|(shape, position)| shape.fields[position].oid)?
+                    }
                     _ => self.type_of(*variable).0,
                 },
                 _ => oid::RECORD,
             },
             Destination::Row(_) => oid::RECORD,
         };
-        match (slice, data_type::element(variable)) {
+
+        // An element type of 0 means that the loop variable is no array.
+        match (slice, data_type::element(variable_type)) {
             (0, 0) => {
                 let oid = data_type::element(base_oid);
                 Ok(array
@@ -516,7 +578,7 @@ impl FunctionCall<'_, '_> {
             (0, _) => Err(type_mismatch_error("FOREACH loop variable must not be of an array type")),
             (_, 0) => Err(type_mismatch_error("FOREACH ... SLICE loop variable must be of an array type")),
             _ => {
-                let dims = &array.dims[outer..];
+                let dims = &array.dims[outer_dimensions..];
                 let length = dims.iter().map(|dimension| dimension.len as usize).product::<usize>();
                 let part = |values: &[Option<Value>]| Array { dims: dims.to_vec(), values: values.to_vec() };
                 let parts = array.values.chunks(length.max(1)).map(|values| Value::Array(Box::new(part(values))));

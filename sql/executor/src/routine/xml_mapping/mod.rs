@@ -54,32 +54,35 @@ enum Nesting<'s> {
 
 /// Runs the mapping function with this name.
 pub(super) fn call(runtime: &Runtime<'_>, name: &str, arguments: &[Value]) -> Result<Value> {
+    // The name says what is mapped to what, as in `table_to_xmlschema`. The last three arguments are always the same.
     let ([source @ .., Value::Bool(nulls), Value::Bool(forest), Value::Text(namespace)], Some((kind, result))) =
         (arguments, name.split_once("_to_"))
     else {
         return Ok(Value::Null);
     };
+
     let mapping = XmlMapping { runtime, shows_nulls: *nulls, is_forest: *forest, namespace };
     let has_schema = result != "xml";
     let has_data = result != "xmlschema";
+
     let mut out = String::new();
-    let described = match (kind, source) {
+    let xsd = match (kind, source) {
         ("table", [Value::Oid(oid)]) => {
             let missing = || Error::new(SqlState::UNDEFINED_TABLE, format!("relation with OID {oid} does not exist"));
             let table = mapping.relations(&format!("c.oid = {oid}"))?.pop().ok_or_else(missing)?;
-            let described = has_schema.then(|| schema::table_xsd(&mapping, &table)).transpose()?;
+            let xsd = has_schema.then(|| schema::table_xsd(&mapping, &table)).transpose()?;
             if has_data {
-                mapping.write_table(&table, Nesting::Outermost(described.as_deref()), &mut out)?;
+                mapping.write_table(&table, Nesting::Outermost(xsd.as_deref()), &mut out)?;
             }
-            described
+            xsd
         }
         ("query", [Value::Text(query)]) => mapping.run(query, |runtime, columns, rows| {
-            let described = has_schema.then(|| schema::result_xsd(&mapping, &columns)).transpose()?;
+            let xsd = has_schema.then(|| schema::result_xsd(&mapping, &columns)).transpose()?;
             if has_data {
-                let nesting = Nesting::Outermost(described.as_deref());
+                let nesting = Nesting::Outermost(xsd.as_deref());
                 mapping.write_rows(runtime, &columns, &rows, None, nesting, &mut out)?;
             }
-            Ok(described)
+            Ok(xsd)
         })?,
         ("cursor", [Value::Text(cursor)]) => {
             let statement = mapping.session()?.cursor_statement(cursor)?;
@@ -90,33 +93,35 @@ pub(super) fn call(runtime: &Runtime<'_>, name: &str, arguments: &[Value]) -> Re
         }
         ("schema", [Value::Text(name)]) => {
             let tables = mapping.tables_of(name)?;
-            let described = has_schema.then(|| schema::schema_xsd(&mapping, name, &tables)).transpose()?;
+            let xsd = has_schema.then(|| schema::schema_xsd(&mapping, name, &tables)).transpose()?;
             if has_data {
-                mapping.write_schema(name, &tables, Nesting::Outermost(described.as_deref()), &mut out)?;
+                mapping.write_schema(name, &tables, Nesting::Outermost(xsd.as_deref()), &mut out)?;
             }
-            described
+            xsd
         }
         _ => {
-            let described = has_schema.then(|| schema::database_xsd(&mapping)).transpose()?;
+            let xsd = has_schema.then(|| schema::database_xsd(&mapping)).transpose()?;
             if has_data {
-                mapping.write_database(Nesting::Outermost(described.as_deref()), &mut out)?;
+                mapping.write_database(Nesting::Outermost(xsd.as_deref()), &mut out)?;
             }
-            described
+            xsd
         }
     };
-    Ok(Value::Text(described.filter(|_| !has_data).unwrap_or(out)))
+
+    // A result with data has the XML Schema document embedded already.
+    Ok(Value::Text(xsd.filter(|_| !has_data).unwrap_or(out)))
 }
 
 fn element_name(name: &str) -> String {
     xml_name(name, true, false)
 }
 
-fn text_at(row: &[Value], at: usize) -> String {
-    row.get(at).and_then(Value::as_str).unwrap_or_default().to_owned()
+fn text_at(row: &[Value], index: usize) -> String {
+    row.get(index).and_then(Value::as_str).unwrap_or_default().to_owned()
 }
 
-fn oid_at(row: &[Value], at: usize) -> u32 {
-    row.get(at).and_then(Value::as_oid).unwrap_or_default()
+fn oid_at(row: &[Value], index: usize) -> u32 {
+    row.get(index).and_then(Value::as_oid).unwrap_or_default()
 }
 
 impl XmlMapping<'_, '_> {
@@ -124,25 +129,27 @@ impl XmlMapping<'_, '_> {
         self.runtime.host().statements().ok_or_else(|| not_yet("a cursor in this place"))
     }
 
-    /// Runs read-only statements. Hands the result of the last one to `see`, with a runtime that knows its types.
-    fn run<T>(&self, text: &str, see: impl FnOnce(&Runtime<'_>, Vec<Column>, Rows) -> Result<T>) -> Result<T> {
+    /// Runs read-only statements. Hands the result of the last one to `consume`, with a runtime that knows its types.
+    fn run<T>(&self, text: &str, consume: impl FnOnce(&Runtime<'_>, Vec<Column>, Rows) -> Result<T>) -> Result<T> {
         let in_query = |error: Error| match error.position() {
             Some(position) => error.with_internal(text, Some(position)).with_position(None),
             None => error,
         };
+
         let scope = self.runtime.call_scope().for_function(false, false);
         let result = StackGuard::run(|| {
             let frame = CallFrame::new(self.runtime, &scope)?;
-            let mut last = None;
+            let mut last_result = None;
             for parsed in parse(text).map_err(in_query)? {
                 if parsed.kind() != Kind::Rows {
                     scope.check_writes(&command_name(parsed.text()))?;
                 }
-                last = Some(frame.run_parsed(&parsed).map_err(in_query)?);
+                last_result = Some(frame.run_parsed(&parsed).map_err(in_query)?);
             }
-            let (columns, rows) = last.ok_or_else(|| Error::new(SqlState::DATA_EXCEPTION, "invalid query"))?;
+
+            let (columns, rows) = last_result.ok_or_else(|| Error::new(SqlState::DATA_EXCEPTION, "invalid query"))?;
             let runtime = frame.runtime();
-            see(&runtime, columns, rows)
+            consume(&runtime, columns, rows)
         });
         self.runtime.activate();
         result
@@ -168,6 +175,7 @@ impl XmlMapping<'_, '_> {
     /// without USAGE on it.
     fn tables_of(&self, schema: &str) -> Result<Vec<Relation>> {
         let literal = format!("'{}'", schema.replace('\'', "''"));
+
         let usage = self.select(&format!("SELECT pg_catalog.has_schema_privilege({literal}, 'USAGE')"))?;
         if usage.concat().first() != Some(&Value::Bool(true)) {
             return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, format!("permission denied for schema {schema}")));
@@ -210,7 +218,9 @@ impl XmlMapping<'_, '_> {
             _ = writeln!(out, "{schema}\n");
         }
         content(out)?;
-        out.extend(name.map(|name| format!("</{name}>\n")));
+        if let Some(name) = name {
+            _ = writeln!(out, "</{name}>");
+        }
         Ok(())
     }
 
@@ -226,11 +236,14 @@ impl XmlMapping<'_, '_> {
     ) -> Result<()> {
         let names = Vec::from_iter(columns.iter().map(|column| element_name(&column.name)));
         let row_name = table.filter(|_| self.is_forest).unwrap_or("row");
+        // In a forest no element encloses the rows, so each row declares the namespaces itself.
         let row_nesting = match nesting {
             Nesting::Outermost(_) if self.is_forest => Nesting::Outermost(None),
             _ => Nesting::Inner,
         };
-        self.write_element((!self.is_forest).then(|| table.unwrap_or("table")), nesting, out, |out| {
+
+        let root_name = if self.is_forest { None } else { Some(table.unwrap_or("table")) };
+        self.write_element(root_name, nesting, out, |out| {
             for row in rows {
                 self.runtime.host().interrupted()?;
                 runtime.activate();
@@ -253,9 +266,11 @@ impl XmlMapping<'_, '_> {
         let statement = self.session()?.cursor_statement(name)?;
         let statement = (*statement).as_ref();
         let batch = self.session()?.fetch_cursor(name, CursorMotion::By(count.into()), true)?;
+
         let columns = statement.columns();
         let mut values = batch.values.into_iter();
         let rows = Rows::from_iter((0..batch.count).map(|_| values.by_ref().take(columns.len()).collect()));
+
         let session_snapshot = self.runtime.current_session_snapshot();
         let runtime = Runtime::new(&session_snapshot, statement.catalog(), self.runtime.host());
         self.write_rows(&runtime, &columns, &rows, None, Nesting::Outermost(None), out)

@@ -49,6 +49,7 @@ pub(super) fn result_xsd(mapping: &XmlMapping<'_, '_>, columns: &[Column]) -> Re
 pub(super) fn schema_xsd(mapping: &XmlMapping<'_, '_>, name: &str, tables: &[Relation]) -> Result<String> {
     let columns = columns_of(mapping, &Vec::from_iter(tables.iter().map(|table| table.oid)))?;
     let mut writer = SchemaWriter::new(mapping, &columns)?;
+
     let (group, kind, occurs) =
         if mapping.is_forest { ("sequence", "RowType", REPEATED) } else { ("all", "TableType", "") };
     let member =
@@ -64,6 +65,7 @@ pub(super) fn database_xsd(mapping: &XmlMapping<'_, '_>) -> Result<String> {
     let mut tables = Vec::from_iter(tables.iter().map(|table| table.oid));
     tables.sort_unstable();
     let mut writer = SchemaWriter::new(mapping, &columns_of(mapping, &tables)?)?;
+
     let member = |schema: &String| element_declaration(schema, &type_name(mapping, "SchemaType", &[schema]), "");
     let catalog_type = type_name(mapping, "CatalogType", &[]);
     writer.write_complex_type(&catalog_type, "all", mapping.schemas()?.iter().map(member));
@@ -84,11 +86,11 @@ fn columns_of(mapping: &XmlMapping<'_, '_>, tables: &[u32]) -> Result<Vec<(Strin
 /// Returns the name of an object's XML type: `kind`, the database and the object's `names`, separated by periods.
 fn type_name(mapping: &XmlMapping<'_, '_>, kind: &str, names: &[&str]) -> String {
     let parts = std::iter::once(mapping.runtime.session_snapshot.database.as_str()).chain(names.iter().copied());
-    parts.fold(kind.to_owned(), |whole, part| format!("{whole}.{}", xml_name(part, true, true)))
+    parts.fold(kind.to_owned(), |prefix, part| format!("{prefix}.{}", xml_name(part, true, true)))
 }
 
-fn element_declaration(name: &str, of: &str, attributes: &str) -> String {
-    format!("<xsd:element name=\"{}\" type=\"{of}\"{attributes}/>", element_name(name))
+fn element_declaration(name: &str, type_name: &str, attributes: &str) -> String {
+    format!("<xsd:element name=\"{}\" type=\"{type_name}\"{attributes}/>", element_name(name))
 }
 
 /// Returns the XML Schema type that a built-in type restricts, and the facets. `None` for a type without one.
@@ -130,17 +132,20 @@ impl<'m> SchemaWriter<'m> {
             };
             (oid_at(row, 0), SqlType { schema: text_at(row, 1), name: text_at(row, 2), base })
         };
+
         let mut out = "<xsd:schema\n    xmlns:xsd=\"http://www.w3.org/2001/XMLSchema\"".to_owned();
         if !mapping.namespace.is_empty() {
             _ = write!(out, "\n    targetNamespace=\"{}\"\n    elementFormDefault=\"qualified\"", mapping.namespace);
         }
         let mut writer = SchemaWriter { mapping, types: rows.iter().map(sql_type).collect(), out: out + ">\n\n" };
+
+        // Each type is defined once: those of the columns, and then those below their domains.
         let column_types = Vec::from_iter(columns.iter().map(|(_, type_oid)| *type_oid));
         let bases = Vec::from_iter(column_types.iter().filter_map(|type_oid| Some(writer.base_of(*type_oid)?.0)));
-        let mut defined = Vec::new();
+        let mut defined_types = Vec::new();
         for type_oid in column_types.into_iter().chain(bases) {
-            if !defined.contains(&type_oid) {
-                defined.push(type_oid);
+            if !defined_types.contains(&type_oid) {
+                defined_types.push(type_oid);
                 writer.write_simple_type(type_oid)?;
             }
         }
@@ -181,8 +186,10 @@ impl<'m> SchemaWriter<'m> {
                 return Ok(type_name(self.mapping, kind, &[&row.schema, &row.name]));
             }
         };
+
+        // A modifier of -1 means that the type has no parameters.
         let parameters = parameters.into_iter().filter(|_| modifier >= 0);
-        Ok(parameters.fold(name.to_owned(), |whole, parameter| format!("{whole}_{parameter}")))
+        Ok(parameters.fold(name.to_owned(), |prefix, parameter| format!("{prefix}_{parameter}")))
     }
 
     fn write_simple_type(&mut self, type_oid: u32) -> Result<()> {
@@ -190,6 +197,7 @@ impl<'m> SchemaWriter<'m> {
             _ = writeln!(self.out, "{ANY_CONTENT}");
             return Ok(());
         }
+
         let shows_hex = self.mapping.runtime.setting("xmlbinary").as_deref() == Some("hex");
         let content = match (restriction(type_oid, shows_hex), self.base_of(type_oid)) {
             (Some((base, facets)), _) => format!("  <xsd:restriction base=\"xsd:{base}\">{facets}</xsd:restriction>\n"),
@@ -214,14 +222,16 @@ impl<'m> SchemaWriter<'m> {
         let [row_type, table_type] = ["RowType", "TableType"].map(|kind| {
             table.map_or_else(|| kind.to_owned(), |table| type_name(mapping, kind, &[&table.schema, &table.name]))
         });
+
         let nulls = if mapping.shows_nulls { "nillable=\"true\"" } else { "minOccurs=\"0\"" };
         let mut members = Vec::new();
         for (name, type_oid) in columns {
             let name = element_name(name);
-            let type_oid = self.name_of(*type_oid, -1)?;
-            members.push(format!("<xsd:element name=\"{name}\" type=\"{type_oid}\" {nulls}></xsd:element>"));
+            let column_type = self.name_of(*type_oid, -1)?;
+            members.push(format!("<xsd:element name=\"{name}\" type=\"{column_type}\" {nulls}></xsd:element>"));
         }
         self.write_complex_type(&row_type, "sequence", members);
+
         let name = table.map(|table| table.name.as_str());
         if mapping.is_forest {
             return Ok(self.finish(name.unwrap_or("row"), &row_type));
@@ -231,7 +241,7 @@ impl<'m> SchemaWriter<'m> {
     }
 
     /// Ends the document with the declaration of the outermost element.
-    fn finish(self, name: &str, of: &str) -> String {
-        format!("{}{}\n\n</xsd:schema>", self.out, element_declaration(name, of, ""))
+    fn finish(self, name: &str, root_type: &str) -> String {
+        format!("{}{}\n\n</xsd:schema>", self.out, element_declaration(name, root_type, ""))
     }
 }
