@@ -244,7 +244,7 @@ impl<'a> DataCursor<'a> {
         Ok(())
     }
 
-    /// Moves to the first record from `target` on, unless the cursor is already past it. Tries `steps` steps before a
+    /// Moves to the first record from `target` on, unless the cursor is already past it. Tries `max_steps` steps before a
     /// seek.
     fn advance(&mut self, target: &[u8], max_steps: usize) -> Result<(), MvccError> {
         let mut steps = 0;

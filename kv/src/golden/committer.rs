@@ -33,6 +33,7 @@ impl super::Script for Script {
             self.committer = Some(Committer::new(mutations, true, reads));
             return self.step(Event::Start);
         }
+
         let event = match name {
             // Script command: `split ID RUN…`, where each run is a range of mutations, written FROM-TO.
             "split" => Event::Split(next(args, "id")?, runs(args)?),
@@ -94,29 +95,30 @@ fn error(name: &str) -> Result<Error, Box<dyn std::error::Error>> {
 }
 
 fn show(effect: &Effect) -> String {
-    let again = |repeat: &RetryState| match repeat.count {
+    let repetition = |repeat: &RetryState| match repeat.count {
         0 => String::new(),
         n => format!(" (repetition {n} after {} ms)", repeat.least.as_millis()),
     };
     let list =
         |runs: &[MutationRange]| runs.iter().map(|r| format!("{}-{}", r.start, r.end)).collect::<Vec<_>>().join(" ");
+
     match effect {
         Effect::Prewrite { id, run, protocol, validated, repeat } => {
-            let how = match protocol {
+            let protocol_text = match protocol {
                 Protocol::OnePc => " in one round",
                 Protocol::Async => " async",
                 Protocol::TwoPc => "",
             };
             let at = validated.map_or(String::new(), |ts| format!(" at {}", ts.0));
-            format!("#{id} prewrite {}{how}{at}{}", list(std::slice::from_ref(run)), again(repeat))
+            format!("#{id} prewrite {}{protocol_text}{at}{}", list(std::slice::from_ref(run)), repetition(repeat))
         }
         Effect::Validate => "take a timestamp and look at the reads".into(),
         Effect::ClearLock { id, lock } => format!("#{id} clear the lock of {}", lock.start_ts),
         Effect::TakeTimestamp => "take a timestamp".into(),
         Effect::CommitPrimary { id, run, commit_ts, repeat } => {
-            format!("#{id} commit {} at {}{}", list(std::slice::from_ref(run)), commit_ts.0, again(repeat))
+            format!("#{id} commit {} at {}{}", list(std::slice::from_ref(run)), commit_ts.0, repetition(repeat))
         }
-        Effect::AskPrimary { repeat } => format!("ask the primary{}", again(repeat)),
+        Effect::AskPrimary { repeat } => format!("ask the primary{}", repetition(repeat)),
         Effect::CommitRest { runs, commit_ts } => format!("background: commit {} at {}", list(runs), commit_ts.0),
         Effect::Rollback { runs } => format!("background: roll back {}", list(runs)),
         Effect::Finish(Ok(ts)) => format!("finish: committed at {}", ts.0),

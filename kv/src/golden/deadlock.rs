@@ -44,8 +44,9 @@ impl super::Script for Script {
                     })
                 };
                 let waits = rest(args).into_iter().map(wait).collect::<Result<Vec<_>, _>>()?;
-                let found = self.detector.report(store, waits, self.now);
-                let lines: Vec<String> = found
+
+                let deadlocks = self.detector.report(store, waits, self.now);
+                let lines: Vec<String> = deadlocks
                     .iter()
                     .map(|deadlock| {
                         let cycle: Vec<String> =

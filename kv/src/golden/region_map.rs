@@ -93,10 +93,8 @@ impl super::Script for Script {
             "show" => {
                 let line = |(region, leader, term): (&std::sync::Arc<Region>, Option<StoreId>, Term)| {
                     let leader = leader.map_or("nobody".into(), |s| s.to_string());
-                    let start = &region.range.start;
-                    let end = &region.range.end;
-                    let start = String::from_utf8_lossy(start);
-                    let end = String::from_utf8_lossy(end);
+                    let start = String::from_utf8_lossy(&region.range.start);
+                    let end = String::from_utf8_lossy(&region.range.end);
                     format!("{}@{} [{start}, {end}) led by {leader} in {term}", region.id, region.epoch)
                 };
                 Ok(self.map.iter().map(line).collect::<Vec<_>>().join("\n"))

@@ -29,7 +29,7 @@ fn mode(args: &mut ArgumentConsumer<'_>) -> Result<RowLockMode, Box<dyn std::err
     }
 }
 
-fn place(args: &mut ArgumentConsumer<'_>) -> Result<LockScope, Box<dyn std::error::Error>> {
+fn parse_scope(args: &mut ArgumentConsumer<'_>) -> Result<LockScope, Box<dyn std::error::Error>> {
     let or = |value: u64, default: u64| if value == 0 { default } else { value };
     Ok(LockScope { region: RegionId(or(key(args, "region")?, 2)), term: Term(or(key(args, "term")?, 5)) })
 }
@@ -44,6 +44,7 @@ impl Script {
         let wait = |wait: crate::row_locks::WaitEdge| {
             format!("{} waits for {} at {}", wait.waiter.0, wait.holder.0, String::from_utf8_lossy(&wait.key))
         };
+
         // Script command: `reported [TRANSACTION…]` prints the waits for the deadlock detector. The listed transactions
         // count as having no active request.
         let silent: Vec<Timestamp> =
@@ -56,17 +57,19 @@ impl Script {
 
 impl super::Script for Script {
     fn command(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Outcome {
-        let place = place(args)?;
+        let scope = parse_scope(args)?;
         if name == "pass" {
             // Script command: `pass MS` advances the clock.
             self.now = self.now + Duration::from_millis(next(args, "milliseconds")?);
             return Ok(String::new());
         }
+
         let twin = Timestamp(key(args, "twin")?);
         let downgrades = key(args, "downgrades")?;
         if name == "waits" || name == "reported" {
             return self.waits(name, args);
         }
+
         let owner = Timestamp(next(args, "transaction")?);
         let until = self.now + Duration::from_millis(10);
         let lines = match name {
@@ -76,8 +79,8 @@ impl super::Script for Script {
                 let key = Bytes::from(next::<String>(args, "key")?);
                 let claim = LockRequest { owner, mode, until, label: Bytes::new(), twin, downgrades };
                 let mut grants = Vec::new();
-                let claimed = self.locks.claim(&key, place, claim, self.now, &mut grants);
-                let outcome_text = match claimed {
+                let outcome = self.locks.claim(&key, scope, claim, self.now, &mut grants);
+                let outcome_text = match outcome {
                     AcquireOutcome::Held => "held",
                     AcquireOutcome::Waits => "waits",
                     AcquireOutcome::Full => "full",
@@ -104,8 +107,8 @@ impl super::Script for Script {
                 let holds = self.locks.begin_txn_wait(owner, &key, others, Waiter { label: Bytes::new(), twin });
                 vec![if holds { String::new() } else { "does not hold it".to_string() }]
             }
-            // Script command: `end_txn_wait TRANSACTION` ends the wait that `behind` began.
-            "end_txn_wait" => {
+            // Script command: `go_on TRANSACTION` ends the wait that `behind` began.
+            "go_on" => {
                 self.locks.end_txn_wait(owner);
                 Vec::new()
             }
@@ -115,15 +118,15 @@ impl super::Script for Script {
             "write" => {
                 let mode = mode(args)?;
                 let key: String = next(args, "key")?;
-                let blocker = self.locks.blocker(key.as_bytes(), owner, mode, place, self.now);
+                let blocker = self.locks.blocker(key.as_bytes(), owner, mode, scope, self.now);
                 vec![blocker.map_or("passes".to_string(), |other| format!("{} is in the way", other.0))]
             }
             // Script command: `check TRANSACTION KEY` prints whether the lock is held, and whether it was held
             // continuously.
             "check" => {
                 let key: String = next(args, "key")?;
-                let excludes = self.locks.holds_now(key.as_bytes(), owner, place, self.now);
-                let holds = self.locks.holds(key.as_bytes(), owner, place, self.now);
+                let excludes = self.locks.holds_now(key.as_bytes(), owner, scope, self.now);
+                let holds = self.locks.holds(key.as_bytes(), owner, scope, self.now);
                 vec![format!("excludes {excludes}, without a gap {holds}")]
             }
             _ => return Err(format!("unknown command {name}").into()),

@@ -38,8 +38,8 @@ pub(super) struct Script {
 
 impl super::Script for Script {
     fn command(&mut self, name: &str, args: &mut ArgumentConsumer<'_>) -> Outcome {
-        let view = self.engine.snapshot();
-        let reader = Reader::new(view.as_ref());
+        let snapshot = self.engine.snapshot();
+        let reader = Reader::new(snapshot.as_ref());
         let (mut batch, answer) = match name {
             "prewrite" => prewrite(&reader, args)?,
             "spill" => spill(&reader, args)?,
@@ -54,10 +54,11 @@ impl super::Script for Script {
             "load" => load(&reader, args)?,
             "validate" => return validate(&reader, args),
             "get" => return get(&reader, args),
-            "scan" => return scan(view.as_ref(), args),
-            "dump" => return dump(view.as_ref()),
+            "scan" => return scan(snapshot.as_ref(), args),
+            "dump" => return dump(snapshot.as_ref()),
             _ => return Err(format!("unknown command {name}").into()),
         };
+
         txn::dissolve_runs(&reader, &mut batch)?;
         let mut lines: Vec<String> = batch.ops.iter().map(|op| show_op(op.kind.as_ref())).collect();
         local::apply(&self.engine, batch)?;
@@ -90,12 +91,15 @@ fn prewrite(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     let async_ts: u64 = key(args, "async")?;
     request.try_one_pc = one_pc != 0;
     request.async_commit = async_ts != 0;
+
     // The option `exact=TS` requires the commit timestamp TS. If the `one_pc` or `async` timestamp is higher, fall back
     // to two-phase locks, as a leader would.
     request.validated_ts = key(args, "exact")?;
     let too_low = request.validated_ts != 0 && one_pc.max(async_ts) > request.validated_ts;
+
     let others: String = key(args, "others")?;
     request.secondaries = others.split(',').filter(|key| !key.is_empty()).map(|key| key.to_string().into()).collect();
+
     let seen_ts: u64 = key(args, "seen")?;
     let blocked_by: u64 = key(args, "row_lock")?;
     while let Some((change, value)) = args.next_key() {
@@ -107,6 +111,7 @@ fn prewrite(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     if request.primary.is_empty() {
         request.primary = request.mutations[0].key.clone();
     }
+
     let mode = match (one_pc, async_ts) {
         _ if too_low => PrewriteMode::Locks,
         (0, 0) => PrewriteMode::Locks,
@@ -115,6 +120,7 @@ fn prewrite(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     };
     let (batch, response) =
         txn::prewrite(reader, &request, mode, &|_| (blocked_by > 0).then_some(Timestamp(blocked_by)))?;
+
     let answer = match (response.errors.first(), response.one_pc_commit_ts) {
         (Some(error), _) => show_error(error),
         (None, 0) if response.undecided && request.async_commit => {
@@ -139,6 +145,7 @@ fn spill(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     };
     let marks: String = key(args, "marks")?;
     request.marks = marks.split(',').filter(|mark| !mark.is_empty()).map(str::parse).collect::<Result<_, _>>()?;
+
     while let Some((change, value)) = args.next_key() {
         let (kind, user_key) = parse_change(change)?;
         let (value, generation) = value.split_once('_').ok_or("a value is value_generation")?;
@@ -150,6 +157,7 @@ fn spill(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     if request.primary.is_empty() {
         request.primary = request.mutations[0].key.clone();
     }
+
     let (batch, response) = txn::spill(reader, &request, &|_| None)?;
     Ok((batch, response.errors.first().map_or_else(|| "spilled".into(), show_error)))
 }
@@ -178,14 +186,16 @@ fn sorted(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     let generation = key(args, "generation")?;
     let running_txns = vec![key(args, "running")?];
     let writes = SortedWrites { seen_ts: start_ts, generation, running_txns, ..Default::default() };
+
     let mut rows = crate::SortedRunBuilder::default();
     while let Some((change, value)) = args.next_key() {
         let (kind, user_key) = parse_change(change)?;
         rows.push(user_key.as_bytes(), SortedWrite { kind, tag: 0, value: value.as_bytes() }.encode(&mut Vec::new()));
     }
     let rows = rows.sort()?;
+
     let (batch, response) = txn::write_sorted(reader, &request, (&writes, &rows), &|key, _| text(key) == locked_row)?;
-    let skipped_rows = response.skipped.iter().filter_map(|at| rows.rows().nth(*at as usize));
+    let skipped_rows = response.skipped.iter().filter_map(|position| rows.rows().nth(*position as usize));
     let answer = format!("skipped [{}]", Vec::from_iter(skipped_rows.map(|(key, _)| text(key))).join(" "));
     Ok((batch, response.errors.first().map_or(answer, show_error)))
 }
@@ -214,13 +224,15 @@ fn commit(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
 fn load(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
     let ts = Timestamp(next(args, "ts")?);
     let distinct = key(args, "distinct")?;
+
     let mut rows = crate::SortedRunBuilder::default();
     while let Some((key, value)) = args.next_key() {
         rows.push(key.as_bytes(), value.as_bytes());
     }
     let run = rows.sort()?;
+
     match txn::load::check_distinct(reader, &run, ts)?.filter(|_| distinct) {
-        Some(refused) => Ok((Default::default(), show_error(&refused))),
+        Some(refusal) => Ok((Default::default(), show_error(&refusal))),
         None => Ok((txn::load::puts(&run, ts), "loaded".into())),
     }
 }
@@ -260,6 +272,7 @@ fn check(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Evaluated {
         rollback_if_absent: key::<String>(args, "absent")? == "rollback",
         pass_ts: key(args, "pass")?,
     };
+
     let (batch, response) = txn::check_txn(reader, &request)?;
     let answer = match (&response.error, response.outcome) {
         (Some(error), _) => show_error(error),
@@ -309,7 +322,7 @@ fn validate(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Outcome {
 
 /// Parses the read options `[own=START] [upto=GENERATION] [passed=START]`, which name the transactions whose locks do
 /// not block the read.
-fn seen(args: &mut ArgumentConsumer<'_>) -> Result<BypassedLocks, Box<dyn std::error::Error>> {
+fn parse_bypassed_locks(args: &mut ArgumentConsumer<'_>) -> Result<BypassedLocks, Box<dyn std::error::Error>> {
     let own_ts: u64 = key(args, "own")?;
     let upto: u64 = key(args, "upto")?;
     let passed: u64 = key(args, "passed")?;
@@ -322,10 +335,10 @@ fn seen(args: &mut ArgumentConsumer<'_>) -> Result<BypassedLocks, Box<dyn std::e
 /// do not block the read.
 fn get(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Outcome {
     let ts = Timestamp(next(args, "timestamp")?);
-    let seen = seen(args)?;
+    let bypass = parse_bypassed_locks(args)?;
     let mut lines = Vec::new();
     for key in keys(args) {
-        lines.push(match reader.read(&key, ts, &seen)? {
+        lines.push(match reader.read(&key, ts, &bypass)? {
             Err(lock) => show_lock(&lock),
             Ok(Some(value)) => format!("{} = {}", text(&key), text(&value)),
             Ok(None) => format!("{} has no value", text(&key)),
@@ -336,16 +349,17 @@ fn get(reader: &Reader<'_>, args: &mut ArgumentConsumer<'_>) -> Outcome {
 
 /// Runs the script command `scan TS [from=] [to=] [limit=] [bytes=] [reverse=true] [own=] [upto=] [passed=]`. The last
 /// three options name locks that do not block the scan.
-fn scan(view: &dyn Snapshot, args: &mut ArgumentConsumer<'_>) -> Outcome {
+fn scan(snapshot: &dyn Snapshot, args: &mut ArgumentConsumer<'_>) -> Outcome {
     let read_ts = Timestamp(next(args, "timestamp")?);
     let range = KeyRange::new(key::<String>(args, "from")?, key::<String>(args, "to")?);
     let or_all = |n: u64| if n == 0 { u64::MAX } else { n };
     let limit = or_all(key(args, "limit")?);
     let max_bytes = or_all(key(args, "bytes")?);
-    let seen = seen(args)?;
+    let bypass = parse_bypassed_locks(args)?;
     let spec = ScanSpec { read_ts, limit, max_bytes, reverse: key(args, "reverse")?, changed_after: None };
+
     let mut lines = Vec::new();
-    let (end, _) = scan_page(view, &range, spec, &seen, |key, value| {
+    let (end, _) = scan_page(snapshot, &range, spec, &bypass, |key, value| {
         lines.push(format!("{} = {}", text(key), text(value)));
         Ok(())
     })?;
@@ -358,10 +372,10 @@ fn scan(view: &dyn Snapshot, args: &mut ArgumentConsumer<'_>) -> Outcome {
 }
 
 /// Prints all records in the engine.
-fn dump(view: &dyn Snapshot) -> Outcome {
+fn dump(snapshot: &dyn Snapshot) -> Outcome {
     let mut lines = Vec::new();
     for cf in [Cf::Lock, Cf::Data] {
-        let mut cursor = view.cursor(cf, b"", b"");
+        let mut cursor = snapshot.cursor(cf, b"", b"");
         let mut is_valid = cursor.seek_to_first()?;
         while is_valid {
             lines.push(show_pair(cf, cursor.key(), cursor.value()));
@@ -401,10 +415,11 @@ fn show_pair(cf: Cf, key: &[u8], record: &[u8]) -> String {
     let Some(run) = Run::parse(&Bytes::copy_from_slice(key), &Bytes::copy_from_slice(record)) else {
         return format!("{} {}", show_key(cf, key), show_record(cf, record));
     };
+
     let mut lines = vec![show_key(cf, key)];
     let mut lock = Vec::new();
-    for (at, entry_key) in run.keys().enumerate() {
-        run.value_into(at, &mut lock);
+    for (position, entry_key) in run.keys().enumerate() {
+        run.value_into(position, &mut lock);
         lines.push(format!("  {} {}", text(&entry_key), show_record(cf, &lock)));
     }
     lines.join("\n")
@@ -419,6 +434,7 @@ fn show_key(cf: Cf, key: &[u8]) -> String {
             u128::from_be_bytes(*id) as u64
         );
     }
+
     let name = if cf == Cf::Lock { "lock" } else { "data" };
     // The scripts' keys are shorter than a timestamp, so a longer key must have a timestamp suffix.
     match codec::split_versioned(key) {
@@ -436,17 +452,17 @@ fn show_record(cf: Cf, record: &[u8]) -> String {
     }
     match lock::decode(b"", record) {
         Ok(LockCfRecord::Rollback) => "[rollback]".into(),
-        Ok(LockCfRecord::Lock(l)) => {
-            let kind = show_kind(l.kind);
-            let value = text(&l.value);
-            let start = l.start_ts.0;
-            let min = l.min_commit_ts.0;
-            let primary = text(&l.primary);
-            let how = match &l.secondaries {
+        Ok(LockCfRecord::Lock(lock)) => {
+            let kind = show_kind(lock.kind);
+            let value = text(&lock.value);
+            let start = lock.start_ts.0;
+            let min = lock.min_commit_ts.0;
+            let primary = text(&lock.primary);
+            let details = match &lock.secondaries {
                 Some(keys) => format!(" async [{}]", keys.iter().map(|k| text(k)).collect::<Vec<_>>().join(" ")),
-                None => l.spilled.as_ref().map_or_else(String::new, show_spilled),
+                None => lock.spilled.as_ref().map_or_else(String::new, show_spilled),
             };
-            format!("[{kind} start {start} min {min} ttl {} primary {primary}{how} {value}]", l.ttl_ms)
+            format!("[{kind} start {start} min {min} ttl {} primary {primary}{details} {value}]", lock.ttl_ms)
         }
         Err(fault) => fault.to_string(),
     }

@@ -87,11 +87,12 @@ async fn transfer(client: &Client, wire: &FaultyRpc, receipt: Bytes) -> Result<(
     let from = wire.random_below(ACCOUNTS);
     let to = wire.random_below(ACCOUNTS);
     let amount = wire.random_below(5) as i64;
-    let have = parse_balance(txn.get(&account(from)).await?);
-    let other = parse_balance(txn.get(&account(to)).await?);
+
+    let from_balance = parse_balance(txn.get(&account(from)).await?);
+    let to_balance = parse_balance(txn.get(&account(to)).await?);
     if from != to {
-        txn.put(account(from), (have - amount).to_string())?;
-        txn.put(account(to), (other + amount).to_string())?;
+        txn.put(account(from), (from_balance - amount).to_string())?;
+        txn.put(account(to), (to_balance + amount).to_string())?;
     }
     txn.insert(receipt, "done")?;
     txn.commit(CommitOptions::default()).await.map(|_| ())
@@ -114,8 +115,11 @@ async fn run_bank_workload(seed: u64, plant: PlantedSlot) {
     let wire = Arc::new(FaultyRpc { service, clock, state: AtomicU64::new(seed), lost_messages: AtomicU32::new(0) });
     let config = ClientConfig { seed, lock_ttl: Duration::from_millis(40), plant, ..ClientConfig::default() };
     let client = Client::with_config(wire.clone(), local.pd.clone(), local.clock.clone(), local.spawn.clone(), config);
+
     let setup = local.client.begin().await.unwrap();
-    (0..ACCOUNTS).for_each(|n| setup.put(account(n), START.to_string()).unwrap());
+    for n in 0..ACCOUNTS {
+        setup.put(account(n), START.to_string()).unwrap();
+    }
     setup.commit(CommitOptions::default()).await.unwrap();
 
     let worker = |worker: u64| {
@@ -133,19 +137,20 @@ async fn run_bank_workload(seed: u64, plant: PlantedSlot) {
         }
     };
     let workers = (0..WORKERS).map(|n| tokio::runtime::Handle::current().spawn(worker(n)));
+
     let mut committed = 0;
     for outcomes in workers.collect::<Vec<_>>() {
         for (receipt, outcome) in outcomes.await.unwrap() {
-            let there = local.client.get_latest(&receipt).await.unwrap().is_some();
+            let has_receipt = local.client.get_latest(&receipt).await.unwrap().is_some();
             match outcome {
-                Ok(()) => assert!(there, "seed {seed}: an acknowledged transfer is lost"),
+                Ok(()) => assert!(has_receipt, "seed {seed}: an acknowledged transfer is lost"),
                 Err(Error::CommitUnknown(_)) => {}
                 Err(error) => {
-                    assert!(!there, "seed {seed}: a transfer that failed ({error}) was committed");
+                    assert!(!has_receipt, "seed {seed}: a transfer that failed ({error}) was committed");
                     assert!(error.is_retryable(), "seed {seed}: {error}");
                 }
             }
-            committed += u32::from(there);
+            committed += u32::from(has_receipt);
         }
     }
     assert!(committed > 10 && wire.lost_messages.load(Ordering::Relaxed) > 100, "seed {seed} tested too little");
@@ -200,9 +205,12 @@ async fn of_two_commits_that_wait_for_each_other_the_older_gives_way() {
             ClientConfig::default(),
         );
         let txn = client.begin().await.unwrap();
-        [primary, "h", "t"].into_iter().for_each(|key| txn.put(Bytes::from(key), "written").unwrap());
+        for key in [primary, "h", "t"] {
+            txn.put(Bytes::from(key), "written").unwrap();
+        }
         both.push(txn);
     }
+
     let outcomes = futures::future::join_all(both.iter().map(|txn| txn.commit(CommitOptions::default()))).await;
     assert!(matches!(outcomes[..], [Err(Error::Conflict { .. }), Ok(_)]), "{outcomes:?}");
 }
@@ -212,7 +220,7 @@ async fn of_two_commits_that_wait_for_each_other_the_older_gives_way() {
 async fn planted_bugs_of_the_client_are_found() {
     use crate::planted::Planted;
     for bug in [Planted::DropSecondaryCommit, Planted::LostIsRefused] {
-        let found = tokio::runtime::Handle::current().spawn(run_bank_workload(1, PlantedSlot::of(bug))).await;
-        assert!(found.is_err_and(|e| e.is_panic()), "{bug:?} was not found");
+        let outcome = tokio::runtime::Handle::current().spawn(run_bank_workload(1, PlantedSlot::of(bug))).await;
+        assert!(outcome.is_err_and(|e| e.is_panic()), "{bug:?} was not found");
     }
 }

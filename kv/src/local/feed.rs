@@ -66,6 +66,7 @@ async fn the_index_and_the_catch_up_scan_give_the_same_changes() {
         if is_followed {
             assert_eq!(changes_since(&local, Timestamp::ZERO).await, "a:>0 k:>0");
         }
+
         let start = now(&local).await.max(first);
         commit(&local, &[("a", "1"), ("b", "1")]).await;
         let locker = begin(&local, &[("x", "")]).await;
@@ -73,8 +74,10 @@ async fn the_index_and_the_catch_up_scan_give_the_same_changes() {
         locker.commit(CommitOptions::default()).await.unwrap();
         let middle = commit(&local, &[("a", "2"), ("k", "")]).await;
         commit(&local, &[("a", "3"), ("k", "3")]).await;
+
         assert_eq!(changes_since(&local, start).await, "a:0>1 b:>1 x:> a:1>2 k:0> a:2>3 k:>3");
         assert_eq!(changes_since(&local, middle).await, "a:2>3 k:>3");
+
         let ranges = vec![KeyRange::new("j", "l"), KeyRange::new("a", "b")];
         let some = FeedOptions { ranges, since: start, until: middle, old_values: false };
         assert_eq!(read_step(&local, some).await.unwrap(), "a:>1 a:>2 k:>");
@@ -106,6 +109,7 @@ async fn a_step_waits_for_a_lock_and_finishes_its_commit() {
     let local = start_store(FeedLimits::default());
     let start_ts = now(&local).await;
     assert_eq!(changes_since(&local, start_ts).await, "");
+
     for key in ["a", "k"] {
         let mutations = vec![proto::wire::Mutation { key: key.into(), value: "1".into(), ..Default::default() }];
         let primary = "a".into();
@@ -113,9 +117,11 @@ async fn a_step_waits_for_a_lock_and_finishes_its_commit() {
         let prewrite = PrewriteRequest { mutations, primary, start_ts, ttl_ms: 60_000, ..Default::default() };
         call(&local, key.as_bytes(), Body::Prewrite(prewrite)).await;
     }
+
     let commit_ts = now(&local).await.0;
     let mut changes = changes_since(&local, start_ts).boxed();
     assert!(tokio::time::timeout(Duration::from_millis(100), &mut changes).await.is_err());
+
     let primary = CommitRequest {
         keys: vec!["a".into()],
         start_ts: start_ts.0,

@@ -91,12 +91,9 @@ impl LocalKv {
                 time.send_modify(|now| *now = *now + Duration::from_millis(1));
             }
         }));
-        Self::start_on(
-            Arc::new(LocalClock { virtual_time: Some(virtual_time), ..LocalClock::default() }),
-            borders,
-            None,
-            config,
-        )
+
+        let clock = LocalClock { virtual_time: Some(virtual_time), ..LocalClock::default() };
+        Self::start_on(Arc::new(clock), borders, None, config)
     }
 
     fn start_on(
@@ -118,6 +115,7 @@ impl LocalKv {
             refuse_one_in: AtomicU64::new(0),
             proposal_count: AtomicU64::new(0),
         });
+
         let service = Service::new(store.clone(), pd.clone(), clock.clone(), spawn.clone(), scan).plant(config.plant);
         let rpc = Arc::new(LocalRpc { service: service.clone(), sorted_requests: AtomicU64::new(0) });
         let client = Client::with_config(rpc.clone(), pd.clone(), clock.clone(), spawn.clone(), config);
@@ -146,9 +144,9 @@ impl LocalKv {
 fn regions_split_at(borders: &[Bytes]) -> Vec<Arc<Region>> {
     let starts = std::iter::once(Bytes::new()).chain(borders.iter().cloned());
     let ends = borders.iter().cloned().chain(std::iter::once(Bytes::new()));
-    let region = |(at, (start, end))| {
+    let region = |(position, (start, end))| {
         // Start at 2: region 1 is reserved for PD.
-        let id = RegionId(at as u64 + 2);
+        let id = RegionId(position as u64 + 2);
         let peer = Peer { id: PeerId(id.0), store: STORE, role: PeerRole::Voter };
         let epoch = Epoch { conf_ver: 1, version: 1 };
         Arc::new(Region { id, range: KeyRange { start, end }, epoch, peers: vec![peer] })
@@ -172,7 +170,7 @@ struct LocalStore {
 
 impl LocalStore {
     fn find(&self, target: &Target) -> Result<Arc<Region>, RegionError> {
-        let region = self.regions.iter().find(|r| r.id == target.region);
+        let region = self.regions.iter().find(|region| region.id == target.region);
         let region = region.ok_or_else(|| RegionError::region_not_found(target.region))?;
         if region.epoch != target.epoch {
             return Err(RegionError::epoch_mismatch(&[region]));
@@ -183,30 +181,32 @@ impl LocalStore {
 
 /// Applies a proposal's batch to an engine. Must not be called concurrently.
 pub(crate) fn apply(engine: &MemoryEngine, batch: Batch) -> Result<(), EngineError> {
-    let view = engine.snapshot();
+    let snapshot = engine.snapshot();
     let mut ops = Vec::with_capacity(batch.ops.len());
     for op in batch.ops {
         match op.kind {
             Some(Kind::Put(put)) => ops.push(WriteOp::Put(put.cf(), put.key, put.value)),
             Some(Kind::Delete(delete)) => ops.push(WriteOp::Delete(delete.cf(), delete.key)),
-            Some(Kind::DeleteRange(r)) => ops.push(WriteOp::DeleteRange(r.cf(), r.start_key, r.end_key)),
-            Some(Kind::Move(m)) => {
-                let from: Cf = m.from_cf();
-                let moved = view.get(from, &m.from_key)?.filter(|v| v.len() as u64 >= m.offset);
-                let moved = moved.ok_or_else(|| EngineError::Corrupt("a move without its source".into()))?;
-                let value = [&m.prefix[..], &moved[m.offset as usize..]].concat();
-                ops.push(WriteOp::Put(m.to_cf(), m.to_key, value.into()));
-                ops.push(WriteOp::Delete(from, m.from_key));
+            Some(Kind::DeleteRange(delete)) => {
+                ops.push(WriteOp::DeleteRange(delete.cf(), delete.start_key, delete.end_key))
+            }
+            Some(Kind::Move(op)) => {
+                let from_cf: Cf = op.from_cf();
+                let source = snapshot.get(from_cf, &op.from_key)?.filter(|source| source.len() as u64 >= op.offset);
+                let source = source.ok_or_else(|| EngineError::Corrupt("a move without its source".into()))?;
+                let value = [&op.prefix[..], &source[op.offset as usize..]].concat();
+                ops.push(WriteOp::Put(op.to_cf(), op.to_key, value.into()));
+                ops.push(WriteOp::Delete(from_cf, op.from_key));
             }
             Some(Kind::Ingest(ingest)) => {
                 engine.ingest_file(ingest.cf(), ingest.file.clone())?;
                 engine.observer().ingested(&ingest);
             }
             Some(Kind::Unpack(unpack)) => {
-                ops.extend(Run::read(&*view, &unpack.key)?.iter().flat_map(|run| run.unpack(&unpack)))
+                ops.extend(Run::read(&*snapshot, &unpack.key)?.iter().flat_map(|run| run.unpack(&unpack)))
             }
             Some(Kind::DissolveRun(op)) => {
-                ops.extend(Run::read(&*view, &op.key)?.iter().flat_map(|run| run.dissolve(&op.omitted_keys)))
+                ops.extend(Run::read(&*snapshot, &op.key)?.iter().flat_map(|run| run.dissolve(&op.omitted_keys)))
             }
             // Skip consistency checks: there are no other replicas to compare with.
             Some(Kind::Mark(_)) => {}
@@ -284,13 +284,15 @@ impl RegionStore for LocalStore {
         if self.replication_gate.try_read().is_err() {
             drop(self.replication_gate.read().await);
         }
+
         let region = self.find(target)?;
-        let refusing = self.refuse_one_in.load(Ordering::SeqCst);
-        let nth = self.proposal_count.fetch_add(1, Ordering::SeqCst);
-        if refusing > 0 && nth.is_multiple_of(refusing) {
+        let refuse_one_in = self.refuse_one_in.load(Ordering::SeqCst);
+        let proposal_number = self.proposal_count.fetch_add(1, Ordering::SeqCst);
+        if refuse_one_in > 0 && proposal_number.is_multiple_of(refuse_one_in) {
             return Err(RegionError::epoch_mismatch(&[&region]).into());
         }
-        let _writing = self.write_mutex.lock();
+
+        let _write_guard = self.write_mutex.lock();
         apply(&self.engine, batch).map_err(|e| ProposeError::Unknown(e.to_string()))
     }
 
@@ -475,13 +477,13 @@ impl Pd for LocalPd {
     }
 
     async fn region_of(&self, key: &[u8]) -> Result<RegionStatus, PdError> {
-        let region = self.regions.iter().find(|r| r.range.contains(key)).expect("the regions cover all keys");
+        let region = self.regions.iter().find(|region| region.range.contains(key)).expect("the regions cover all keys");
         Ok(Self::status(region))
     }
 
     async fn regions(&self, range: &KeyRange, limit: u32) -> Result<Vec<RegionStatus>, PdError> {
-        let inside = self.regions.iter().filter(|r| r.range.intersect(range).is_some());
-        Ok(inside.take(limit as usize).map(|r| Self::status(r)).collect())
+        let inside = self.regions.iter().filter(|region| region.range.intersect(range).is_some());
+        Ok(inside.take(limit as usize).map(|region| Self::status(region)).collect())
     }
 
     async fn stores(&self) -> Result<Vec<StoreStatus>, PdError> {
@@ -495,12 +497,11 @@ impl Pd for LocalPd {
     }
 
     async fn split_at(&self, keys: Vec<Bytes>) -> Result<Vec<u64>, PdError> {
-        let is_border = |key: &Bytes| self.regions.iter().any(|r| r.range.start == *key);
-        if keys.iter().all(is_border) {
-            Ok(vec![])
-        } else {
-            Err(PdError::Refused("regions of a local store stay as they are".into()))
+        let is_border = |key: &Bytes| self.regions.iter().any(|region| region.range.start == *key);
+        if !keys.iter().all(is_border) {
+            return Err(PdError::Refused("regions of a local store stay as they are".into()));
         }
+        Ok(vec![])
     }
 
     /// Ignores the rules: local regions always have one replica.
@@ -526,8 +527,10 @@ impl Pd for LocalPd {
         let expires = || Timestamp::new(self.now().physical_ms() + LEASE.as_millis() as u64, 0);
         self.catalog.lock().gateways.insert(gateway, (acknowledged, expires()));
         self.version_acked.notify_waiters();
+
         let newer = published.wait_for(|&version| version > acknowledged).map(|_| ());
         futures::future::select(Box::pin(newer), self.clock.sleep(wait)).await;
+
         let expires = expires();
         let mut catalog = self.catalog.lock();
         catalog.gateways.insert(gateway, (acknowledged, expires));
@@ -551,6 +554,7 @@ impl Pd for LocalPd {
         let mut services = self.service_safe_points.lock();
         let mut answer = proto::wire::ServiceSafePointsResponse::default();
         services.retain(|_, point| point.expires_ms > now_ms);
+
         match request.change {
             None => answer.points = services.values().cloned().collect(),
             Some(Change::Set(claim)) if claim.ts < safe_point => answer.obstacle = Some(safe_point),
@@ -585,12 +589,18 @@ impl Pd for LocalPd {
         self.catalog.lock().published_version = version;
         self.published_version.send_replace(version);
         loop {
-            let acknowledged = self.version_acked.notified();
+            // Listen before the check, so that an acknowledgement in between is not missed.
+            let acknowledgement = self.version_acked.notified();
             let now = self.now();
-            let behind = |&(has, expires): &(u64, Timestamp)| (has < version && expires > now).then_some(expires);
-            let Some(last) = self.catalog.lock().gateways.values().filter_map(behind).max() else { return Ok(()) };
-            let left = Duration::from_millis(last.physical_ms().saturating_sub(now.physical_ms()) + 1);
-            futures::future::select(Box::pin(acknowledged), self.clock.sleep(left)).await;
+            let lagging_lease_end = |&(acked_version, expires): &(u64, Timestamp)| {
+                (acked_version < version && expires > now).then_some(expires)
+            };
+            let Some(lease_end) = self.catalog.lock().gateways.values().filter_map(lagging_lease_end).max() else {
+                return Ok(());
+            };
+
+            let remaining = Duration::from_millis(lease_end.physical_ms().saturating_sub(now.physical_ms()) + 1);
+            futures::future::select(Box::pin(acknowledgement), self.clock.sleep(remaining)).await;
         }
     }
 }

@@ -36,15 +36,17 @@ async fn new_txn_sees_all_prior_commits() {
             txn.put(b(&format!("b{n}")), b(&round.to_string())).unwrap();
             waiting.push(txn);
         }
+
         // Commit like autocommit statements, which do not ask PD for another timestamp.
         let options = CommitOptions { floor: CommitTsFloor::StartTs, ..CommitOptions::default() };
         for txn in &waiting {
             txn.commit(options.clone()).await.unwrap();
         }
+
         let next = local.client.begin().await.unwrap();
         for n in (0..9).rev() {
-            let found = next.get(format!("b{n}").as_bytes()).await.unwrap();
-            assert_eq!(found, Some(b(&round.to_string())), "b{n} was acknowledged");
+            let value = next.get(format!("b{n}").as_bytes()).await.unwrap();
+            assert_eq!(value, Some(b(&round.to_string())), "b{n} was acknowledged");
         }
     }
 }
@@ -66,27 +68,30 @@ async fn run_overtaken_1pc(looked_at: bool, exact: bool) -> (Timestamp, wire::Pr
     // These writes make both leaders sync `max_ts` with PD.
     write(&local.client, "a", "old").await;
     write(&local.client, "e", "old").await;
+
     let newest_reads: Option<NewestReads> =
         call(&local, Body::Get(GetRequest { keys: vec![b("e")], ..Default::default() })).await.newest_reads;
     let start_ts = local.client.timestamp().await.unwrap().0;
-    let early = local.client.timestamp().await.unwrap().0;
-    let ended = write(&local.client, "a", "new").await;
+    let early_ts = local.client.timestamp().await.unwrap().0;
+    let other_commit_ts = write(&local.client, "a", "new").await;
     if looked_at {
         assert_eq!(local.client.get_latest(b"e").await.unwrap(), Some(b("old")));
     }
+
     let request = PrewriteRequest {
         mutations: vec![Mutation { key: b("e"), value: b("new"), ..Default::default() }],
         primary: b("e"),
         start_ts,
-        min_commit_ts: if exact { 0 } else { early },
-        validated_ts: if exact { early } else { 0 },
+        min_commit_ts: if exact { 0 } else { early_ts },
+        validated_ts: if exact { early_ts } else { 0 },
         try_one_pc: true,
         ttl_ms: 60_000,
         newest_reads,
         ..Default::default()
     };
+
     match call(&local, Body::Prewrite(request)).await.body {
-        Some(wire::kv_response::Body::Prewrite(response)) => (ended, response),
+        Some(wire::kv_response::Body::Prewrite(response)) => (other_commit_ts, response),
         other => panic!("{other:?}"),
     }
 }
@@ -112,17 +117,20 @@ async fn a_span_from_the_row_cache_is_read_at_its_timestamp() {
     write(&local.client, "e", "old").await;
     let writer = local.client.begin().await.unwrap();
     let locker = local.client.timestamp().await.unwrap();
+
     let rows = async |txn: &crate::Txn| {
         txn.scan_spans(&[KeyRange::new("e", "h")], Default::default()).await.unwrap().remove(0).rows
     };
     rows(&writer).await;
     assert!(local.service.row_cache_bytes() > 0);
+
     // A read from the row cache must raise `max_ts` too: `writer` started earlier, but must commit above the read.
     let reader = local.client.begin().await.unwrap();
     let before = rows(&reader).await;
     writer.put(b("f"), b("new")).unwrap();
     writer.commit(CommitOptions { floor: CommitTsFloor::StartTs, ..CommitOptions::default() }).await.unwrap();
     assert_eq!((before.len(), rows(&reader).await), (1, before));
+
     // A lock blocks the read even if its key has no version yet, because the lock's transaction may have committed.
     let mutations = vec![Mutation { key: b("g"), ..Default::default() }];
     let request =

@@ -90,18 +90,20 @@ async fn a_write_commits_above_all_that_had_ended_during_the_lease() {
     for is_exact in [false, true] {
         let (local, _) = start(PlantedSlot::default()).await;
         let start_ts = local.pd.now().0;
-        let early = local.pd.now().0;
+        let early_ts = local.pd.now().0;
         let other_commit = write(&local, TABLE + 1).await;
+
         let request = PrewriteRequest {
             mutations: vec![Mutation { key: key(TABLE), ..Default::default() }],
             primary: key(TABLE),
             start_ts,
-            validated_ts: if is_exact { early } else { 0 },
+            validated_ts: if is_exact { early_ts } else { 0 },
             try_one_pc: true,
             ttl_ms: 60_000,
             ..Default::default()
         };
         let body = call(&local, Body::Prewrite(request)).await.body;
+
         let Some(kv_response::Body::Prewrite(response)) = body else { panic!("{body:?}") };
         let commit_ts = response.one_pc_commit_ts;
         assert!(response.errors.is_empty() && if is_exact { commit_ts == 0 } else { commit_ts > other_commit.0 });

@@ -195,17 +195,20 @@ async fn stale_waiter_hides_no_deadlock() {
     let first = begin().await;
     let second = begin().await;
     let third = begin().await;
+
     update(&first, &["a"]).await.unwrap();
     update(&second, &["c"]).await.unwrap();
     update(&third, &["b", "e"]).await.unwrap();
+
     // Leave an abandoned entry in the lock queue, as a waiter does at the old leader after a leader change.
     assert!(call_store(&local, lock_request("c", third.start_ts())).now_or_never().is_none());
     let crossed = async {
-        let failed = update(&third, &["a"]).await;
+        let outcome = update(&third, &["a"]).await;
         third.rollback();
-        failed
+        outcome
     };
     let (older, also, youngest) = futures::join!(update(&first, &["b"]), update(&second, &["e"]), crossed);
+
     assert_eq!((older, also), (Ok(single_value("3")), Ok(single_value("4"))));
     let Err(Error::Deadlock(deadlock)) = youngest else { panic!("{youngest:?}") };
     assert_eq!(deadlock.cycle[0].key, "a");
@@ -216,6 +219,7 @@ async fn locks_without_a_write_are_proven_at_commit() {
     let local = start_store();
     write(&local.client, &[("a", "1"), ("e", "2")]).await;
     let share = |txn: Txn| async move { txn.lock_rows(&[b("a")], &lock(RowLockMode::Share)).await.map(|_| ()) };
+
     let first = local.client.begin().await.unwrap();
     let second = local.client.begin().await.unwrap();
     share(first.clone()).await.unwrap();
@@ -224,6 +228,7 @@ async fn locks_without_a_write_are_proven_at_commit() {
     commit(&first).await.unwrap();
     commit(&second).await.unwrap();
     write(&local.client, &[("a", "2")]).await;
+
     // The commit fails if the store has dropped the lock.
     for writes in [false, true] {
         let third = local.client.begin().await.unwrap();
@@ -237,6 +242,7 @@ async fn locks_without_a_write_are_proven_at_commit() {
         }
         assert!(matches!(commit(&third).await, Err(Error::Conflict { .. })));
     }
+
     assert_eq!(local.client.get_latest(b"e").await.unwrap(), Some(b("3")));
 }
 
@@ -278,6 +284,7 @@ async fn run_lost_lock_scenario(plant: PlantedSlot) -> Option<Bytes> {
         check_reached: Notify::new(),
         gate: Semaphore::const_new(0),
     });
+
     let writer = Client::with_config(gate.clone(), local.pd.clone(), local.clock.clone(), local.spawn.clone(), config);
     let txn = writer.begin().await.unwrap();
     txn.lock_rows(&[b("a")], &lock(RowLockMode::Share)).await.unwrap();
@@ -285,6 +292,7 @@ async fn run_lost_lock_scenario(plant: PlantedSlot) -> Option<Bytes> {
     txn.give_up_rows(&[b("a")]).await;
     txn.lock_rows(&[b("a")], &lock(RowLockMode::Share)).await.unwrap();
     txn.put(b("e"), b("3")).unwrap();
+
     let next = async {
         gate.check_reached.notified().await;
         local.client.release_rows_in_background(txn.start_ts(), [(STORE, vec![b("a")])]);
@@ -293,9 +301,10 @@ async fn run_lost_lock_scenario(plant: PlantedSlot) -> Option<Bytes> {
         gate.gate.close();
         next.get(b"e").await.unwrap()
     };
-    let (committed, seen) = futures::join!(commit(&txn), next);
+
+    let (committed, value) = futures::join!(commit(&txn), next);
     committed.unwrap();
-    seen
+    value
 }
 
 #[tokio::test]
@@ -354,15 +363,18 @@ async fn lock_prewritten_row(committed: bool) -> wire::LockRowsResponse {
     use proto::wire::{CommitRequest, Mutation, PrewriteRequest, kv_request::Body, kv_response};
     let local = start_store();
     write(&local.client, &[("a", "old")]).await;
+
     let call = async |body| {
         let reply = call_store(&local, body).await;
         assert_eq!(reply.response.region_error, None);
         reply.response.body.unwrap()
     };
+
     let start_ts = local.client.timestamp().await.unwrap().0;
     let mutations = vec![Mutation { key: b("a"), value: b("new"), ..Default::default() }];
     let prewrite = PrewriteRequest { mutations, primary: b("a"), start_ts, ttl_ms: 60_000, ..Default::default() };
     call(Body::Prewrite(prewrite)).await;
+
     let waiter = local.client.timestamp().await.unwrap();
     let commit = async {
         let waits = |(_, status): &(StoreId, wire::RowLockStatus)| status.owner == waiter.0 && !status.granted;
@@ -375,6 +387,7 @@ async fn lock_prewritten_row(committed: bool) -> wire::LockRowsResponse {
             call(Body::Commit(commit)).await;
         }
     };
+
     match futures::join!(call(lock_request("a", waiter)), commit).0 {
         kv_response::Body::LockRows(response) => response,
         other => panic!("{other:?}"),
@@ -399,6 +412,7 @@ async fn is_commit_visible_before_replication(plant: PlantedSlot, is_decided: bo
     use proto::wire::{CommitRequest, Mutation, PrewriteRequest, kv_request::Body};
     let local = LocalKv::start_with(&[b("d")], None, ClientConfig { plant, ..ClientConfig::default() });
     write(&local.client, &[("a", "old")]).await;
+
     let writer = local.client.begin().await.unwrap();
     update(&writer, &["a"]).await.unwrap();
     let start_ts = writer.start_ts().0;
@@ -408,15 +422,18 @@ async fn is_commit_visible_before_replication(plant: PlantedSlot, is_decided: bo
         Body::Prewrite(PrewriteRequest { mutations, primary: b("a"), start_ts, ttl_ms: 60_000, ..Default::default() }),
     )
     .await;
+
     let earlier_reader = local.client.begin().await.unwrap();
     let commit_ts = local.client.timestamp().await.unwrap().0;
     let gate = local.store.replication_gate.write().await;
     let request = CommitRequest { keys: vec![b("a")], start_ts, commit_ts, primary: b("a"), is_decided };
     assert!(call_store(&local, Body::Commit(request)).now_or_never().is_none());
+
     let next = local.client.begin().await.unwrap();
     let patience = Duration::from_millis(100);
     let read = tokio::time::timeout(patience, next.get(b"a")).await == Ok(Ok(Some(b("new"))));
     let lock = tokio::time::timeout(patience, update(&next, &["a"])).await == Ok(Ok(single_value("new")));
+
     if is_decided {
         assert_eq!(earlier_reader.get(b"a").await, Ok(Some(b("old"))));
         next.put(b("a"), b("newer")).unwrap();

@@ -107,21 +107,28 @@ async fn a_late_run_changes_nothing(local: LocalKv) -> bool {
     let txn = local.client.begin().await.unwrap();
     let mut rows = SortedRunBuilder::default();
     let write = SortedWrite { kind: MutationKind::Put, tag: 0, value: b"late" };
-    KEYS.into_iter().for_each(|key| rows.push(key.as_bytes(), write.encode(&mut Vec::new())));
+    for key in KEYS {
+        rows.push(key.as_bytes(), write.encode(&mut Vec::new()));
+    }
     let rows = rows.sort().unwrap();
     let writes = SortedWrites { rows: rows.bytes().clone(), seen_ts: txn.start_ts().0, ..Default::default() };
     let request = PrewriteRequest { spill: 2, sorted: Some(Box::new(writes)), ..prewrite_request(txn.start_ts()) };
     let repeat = || call(&local, b"k", Body::Prewrite(request.clone()));
+
     txn.put(PRIMARY, "new").unwrap();
     let part = txn.send_sorted(rows, txn.start_ts(), crate::LockOrder::Any).await.unwrap();
     assert_eq!(txn.finish_sorted(&part).await.unwrap().first_key(), None);
     assert!(matches!(repeat().await, kv_response::Body::Prewrite(response) if response.skipped.is_empty()));
-    KEYS.into_iter().for_each(|key| txn.put(key, "new").unwrap());
+
+    for key in KEYS {
+        txn.put(key, "new").unwrap();
+    }
     txn.spill().await.unwrap();
     repeat().await;
     if txn.get(b"l").await.unwrap().unwrap() != "new" {
         return false;
     }
+
     txn.commit(CommitOptions::default()).await.unwrap();
     assert_eq!(read(&local).await, "new");
     repeat().await;

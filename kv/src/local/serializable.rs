@@ -64,6 +64,7 @@ async fn write_skew_commits_only_one() {
     for (one, two, more) in [("a", "b", None), ("a", "e", None), ("a", "e", Some("z"))] {
         let local = start_store();
         write(&local.client, &[(one, "1"), (two, "1")]).await;
+
         let first = begin(&local).await;
         let second = begin(&local).await;
         first.get(two.as_bytes()).await.unwrap();
@@ -74,6 +75,7 @@ async fn write_skew_commits_only_one() {
             first.put(b(more), b("1")).unwrap();
             second.put(b("y"), b("2")).unwrap();
         }
+
         assert_eq!((commit(&first).await, commit(&second).await), (Ok(()), conflict(one)));
         let after = local.client.begin().await.unwrap();
         assert_eq!(after.get(two.as_bytes()).await.unwrap(), Some(b("1")));
@@ -106,6 +108,7 @@ async fn rows_that_were_locked_and_let_go_were_read() {
     let local = start_store();
     write(&local.client, &[("a", "1"), ("b", "1")]).await;
     let lock = RowLock { mode: RowLockMode::Update, on_locked: Default::default(), absent: false, label: b("") };
+
     for savepoint in [true, false] {
         let txn = begin(&local).await;
         let back = txn.savepoint();
@@ -116,12 +119,14 @@ async fn rows_that_were_locked_and_let_go_were_read() {
         } else {
             txn.unlock_rows(&[b("a")], place);
         }
+
         txn.put(b("d"), b("1")).unwrap();
         let key = if savepoint { "a" } else { "c" };
         while commit_put(&local, key).await.is_err() {
             tokio::task::yield_now().await;
         }
         commit_reader(&local, &["d"]).await;
+
         assert_eq!(commit(&txn).await, conflict(key));
     }
 }
@@ -137,9 +142,11 @@ async fn commit_put(local: &LocalKv, key: &str) -> Result<(), Error> {
 async fn no_false_conflicts() {
     let local = start_store();
     write(&local.client, &[("a", "1"), ("e", "1"), ("z", "1")]).await;
+
     // A read-only transaction always commits.
     let reader = begin(&local).await;
     assert_eq!(count(&reader, "", "").await, 3);
+
     // Two transactions that read and write disjoint keys both commit.
     let one = begin(&local).await;
     let two = begin(&local).await;
@@ -151,6 +158,7 @@ async fn no_false_conflicts() {
     }
     assert_eq!((commit(&one).await, commit(&two).await), (Ok(()), Ok(())));
     assert_eq!(commit(&reader).await, Ok(()));
+
     // If both write the same key, the first committer wins.
     let one = begin(&local).await;
     let two = begin(&local).await;
@@ -164,6 +172,7 @@ async fn no_false_conflicts() {
 async fn later_reads_of_others_are_no_conflict() {
     let local = start_store();
     write(&local.client, &[("a", "0"), ("e", "0"), ("z", "0")]).await;
+
     let stop = Arc::new(AtomicBool::new(false));
     let client = local.client.clone();
     let stopped = stop.clone();
@@ -174,6 +183,7 @@ async fn later_reads_of_others_are_no_conflict() {
             tokio::task::yield_now().await;
         }
     });
+
     for round in 1..=300 {
         let txn = begin(&local).await;
         assert_eq!(txn.get(b"a").await.unwrap(), Some(b(&(round - 1).to_string())));
@@ -186,6 +196,7 @@ async fn later_reads_of_others_are_no_conflict() {
         }
         assert_eq!(commit(&txn).await, Ok(()), "round {round}");
     }
+
     stop.store(true, Ordering::Relaxed);
     reading.await.unwrap();
 }
@@ -205,13 +216,15 @@ async fn of_two_at_the_same_time_exactly_one_commits() {
                     txn.put(b(&format!("z{written}")), b(&round.to_string())).unwrap();
                 }
             }
+
             let handle = tokio::runtime::Handle::current();
             let both = [first, second].map(|txn| handle.spawn(async move { commit(&txn).await }));
-            let mut failed = Vec::new();
+            let mut errors = Vec::new();
             for one in both {
-                failed.extend(one.await.unwrap().err());
+                errors.extend(one.await.unwrap().err());
             }
-            assert!(matches!(&failed[..], [Error::ReadConflict { .. }]), "round {round}: {failed:?}");
+
+            assert!(matches!(&errors[..], [Error::ReadConflict { .. }]), "round {round}: {errors:?}");
         }
     }
 }
@@ -226,11 +239,14 @@ async fn a_reordered_write_fails_only_the_transactions_that_cannot_come_before_i
         let older_writer = begin(&local).await;
         let txn = txn_with_stale_read(&local, keys).await;
         let between = begin(&local).await;
+
         local.elect_again();
         assert_eq!(commit(&txn).await, Ok(()));
+
         assert_eq!(between.get(b"a").await, Ok(Some(b("new"))));
         assert_eq!(between.get(key.as_bytes()).await.map(drop), conflict(key));
         assert_eq!((older.get(key.as_bytes()).await, commit(&older).await), (Ok(None), Ok(())));
+
         older_writer.get(key.as_bytes()).await.unwrap();
         older_writer.put(b("c"), b("1")).unwrap();
         assert_eq!(commit(&older_writer).await, conflict(key));

@@ -47,25 +47,26 @@ impl Rpc for LockCheckCounter {
 async fn start(plant: PlantedSlot) -> (LocalKv, Client, Arc<LockCheckCounter>) {
     let local =
         LocalKv::start_in_virtual_time(&["d".into(), "m".into()], ClientConfig { plant, ..ClientConfig::default() });
-    let proofs = Arc::new(LockCheckCounter {
+    let lock_checks = Arc::new(LockCheckCounter {
         service: local.service.clone(),
         count: 0.into(),
         clock: local.clock.clone(),
         prewrite_delay: Mutex::default(),
     });
     let client = Client::with_config(
-        proofs.clone(),
+        lock_checks.clone(),
         local.pd.clone(),
         local.clock.clone(),
         local.spawn.clone(),
         ClientConfig::default(),
     );
+
     for key in [PARENT, "f".into(), "y".into()] {
         let txn = client.begin().await.unwrap();
         txn.put(key, "1").unwrap();
         commit(&txn, CommitTsFloor::StartTs).await.unwrap();
     }
-    (local, client, proofs)
+    (local, client, lock_checks)
 }
 
 async fn commit(txn: &Txn, floor: CommitTsFloor) -> Result<Timestamp, Error> {
@@ -93,13 +94,13 @@ async fn lose_lock(txn: &Txn) {
 #[tokio::test]
 async fn a_child_commits_without_a_check_while_its_lease_is_young() {
     for (count, age, checks) in [(1, Duration::ZERO, 0), (2, Duration::ZERO, 0), (2, LOCK_LEASE, 1)] {
-        let (local, client, proofs) = start(PlantedSlot::default()).await;
+        let (local, client, lock_checks) = start(PlantedSlot::default()).await;
         let child = add_children(&client, count).await;
         local.clock.sleep(age).await;
         let reader = client.begin().await.unwrap();
         assert_eq!(reader.get(CHILDREN[0]).await.unwrap(), None);
         assert!(commit(&child, CommitTsFloor::StartTs).await.unwrap() > reader.start_ts());
-        assert_eq!(proofs.count.load(Ordering::Relaxed), checks);
+        assert_eq!(lock_checks.count.load(Ordering::Relaxed), checks);
     }
 }
 
@@ -173,18 +174,20 @@ async fn a_handover_shortens_only_the_next_terms_grace_period_and_only_to_the_la
 #[tokio::test]
 async fn a_guarded_parent_goes_in_one_round_and_only_under_its_lock() {
     for (is_lost, is_reelected) in [(false, false), (true, false), (false, true)] {
-        let (local, client, proofs) = start(PlantedSlot::default()).await;
+        let (local, client, lock_checks) = start(PlantedSlot::default()).await;
         let parent = lock_parent(&client, RowLockMode::KeyWrite).await;
         parent.delete(PARENT).unwrap();
         parent.guard_rows([PARENT]);
+
         if is_lost {
             lose_lock(&parent).await;
         }
         if is_reelected {
             local.elect_again();
         }
+
         let refusal = commit(&parent, CommitTsFloor::StartTs).await.err();
         assert_eq!(refusal, (is_lost || is_reelected).then_some(Error::Conflict { key: PARENT }));
-        assert_eq!(proofs.count.load(Ordering::Relaxed), 0);
+        assert_eq!(lock_checks.count.load(Ordering::Relaxed), 0);
     }
 }

@@ -53,45 +53,47 @@ async fn run(local: &LocalKv, mut seed: u64) {
     let txn = local.client.begin().await.unwrap();
     let stored = scan_rows(&txn, false).await;
     let mut model = stored.clone();
-    let mut places: Vec<(Savepoint, Rows)> = Vec::new();
+    let mut savepoints: Vec<(Savepoint, Rows)> = Vec::new();
+
     for step in 0..60 {
-        let at = key(random_below(&mut seed, 10));
+        let row_key = key(random_below(&mut seed, 10));
         match random_below(&mut seed, 12) {
             0..=3 => {
-                txn.put(at.clone(), value(step)).unwrap();
-                model.insert(at, value(step));
+                txn.put(row_key.clone(), value(step)).unwrap();
+                model.insert(row_key, value(step));
             }
-            4 if !model.contains_key(&at) => {
-                txn.insert(at.clone(), value(step)).unwrap();
-                model.insert(at, value(step));
+            4 if !model.contains_key(&row_key) => {
+                txn.insert(row_key.clone(), value(step)).unwrap();
+                model.insert(row_key, value(step));
             }
             4 | 5 => {
-                txn.delete(at.clone()).unwrap();
-                model.remove(&at);
+                txn.delete(row_key.clone()).unwrap();
+                model.remove(&row_key);
             }
-            6 => places.push((txn.savepoint(), model.clone())),
+            6 => savepoints.push((txn.savepoint(), model.clone())),
             7 => {
-                let keep = random_below(&mut seed, places.len() as u64 + 1) as usize;
-                places.truncate(keep);
+                let keep = random_below(&mut seed, savepoints.len() as u64 + 1) as usize;
+                savepoints.truncate(keep);
             }
-            8 if !places.is_empty() => {
-                let to = random_below(&mut seed, places.len() as u64) as usize;
-                places.truncate(to + 1);
-                txn.roll_back_to(&places[to].0).await.unwrap();
-                model = places[to].1.clone();
+            8 if !savepoints.is_empty() => {
+                let to = random_below(&mut seed, savepoints.len() as u64) as usize;
+                savepoints.truncate(to + 1);
+                txn.roll_back_to(&savepoints[to].0).await.unwrap();
+                model = savepoints[to].1.clone();
             }
             9 => assert_eq!(scan_rows(&txn, random_below(&mut seed, 2) == 0).await, model),
-            10 => assert_eq!(txn.get(&at).await.unwrap().as_ref(), model.get(&at)),
+            10 => assert_eq!(txn.get(&row_key).await.unwrap().as_ref(), model.get(&row_key)),
             11 => {
                 let many: Vec<Bytes> = (0..10).map(key).collect();
-                let found = txn.get_many(&many).await.unwrap();
-                assert!(many.iter().zip(&found).all(|(key, value)| model.get(key) == value.as_ref()));
+                let values = txn.get_many(&many).await.unwrap();
+                assert!(many.iter().zip(&values).all(|(key, value)| model.get(key) == value.as_ref()));
             }
             _ => {}
         }
         txn.make_room().await.unwrap();
         assert_eq!(committed_rows(&local.client).await, stored, "nobody else sees any of it");
     }
+
     match random_below(&mut seed, 3) {
         0 => txn.rollback(),
         1 => drop(txn),
@@ -101,7 +103,7 @@ async fn run(local: &LocalKv, mut seed: u64) {
             return;
         }
     }
-    drop(places);
+    drop(savepoints);
     assert_eq!(committed_rows(&local.client).await, stored);
 }
 
@@ -141,17 +143,22 @@ async fn a_part_in_the_background_has_duplicates_and_fails_the_commit() {
 async fn a_statement_does_not_see_what_it_writes() {
     let local = start_store();
     let txn = local.client.begin().await.unwrap();
-    (0..10).for_each(|n| txn.put(key(n), value(n)).unwrap());
+    for n in 0..10 {
+        txn.put(key(n), value(n)).unwrap();
+    }
+
     let reading = txn.as_statement();
     let before = scan_rows(&reading, false).await;
     let mut early = reading.scan(ScanOptions { page_bytes: 1, ..ScanOptions::default() });
     let first = early.next_page().await.unwrap().unwrap().rows;
+
     for n in 0..20 {
         txn.put(key(n % 10), value(100 + n)).unwrap();
         assert_eq!(scan_rows(&reading, false).await, before);
         txn.make_room().await.unwrap();
         assert_eq!(reading.get_alone(&key(n % 10)).await.unwrap(), Some(value(n % 10)));
     }
+
     assert_eq!(scan_rows(&reading, true).await, before);
     assert_eq!(reading.get(&key(7)).await.unwrap(), Some(value(7)));
     let mut rest: Rows = first.into_iter().collect();
@@ -159,6 +166,7 @@ async fn a_statement_does_not_see_what_it_writes() {
         rest.extend(page.rows);
     }
     assert_eq!(rest, before);
+
     let after = scan_rows(&txn, false).await;
     assert_eq!(after.get(&key(9)), Some(&value(119)));
     txn.commit(CommitOptions::default()).await.unwrap();
@@ -190,22 +198,31 @@ async fn what_exists_is_not_inserted_and_a_part_that_fails_leaves_nothing() {
     let first = local.client.begin().await.unwrap();
     first.put(key(5), value(5)).unwrap();
     first.commit(CommitOptions::default()).await.unwrap();
+
     let txn = local.client.begin().await.unwrap();
-    (0..10).for_each(|n| txn.insert(key(n), value(n)).unwrap());
+    for n in 0..10 {
+        txn.insert(key(n), value(n)).unwrap();
+    }
     assert_eq!(txn.make_room().await, Err(Error::AlreadyExists { key: key(5) }));
     assert_eq!(txn.put(key(1), value(1)), Err(Error::Aborted));
+
     // The failed transaction's locks are removed in the background, so retry.
     let inserted = async || {
         let other = local.client.begin().await.unwrap();
-        (0..5).for_each(|n| other.insert(key(n), value(n)).unwrap());
+        for n in 0..5 {
+            other.insert(key(n), value(n)).unwrap();
+        }
         other.commit(CommitOptions::default()).await
     };
     while let Err(error) = inserted().await {
         assert!(error.is_retryable(), "{error}");
     }
+
     // Inserting a key twice fails even if the first insert has already been spilled to the store.
     let twice = local.client.begin().await.unwrap();
-    (6..10).for_each(|n| twice.insert(key(n), value(n)).unwrap());
+    for n in 6..10 {
+        twice.insert(key(n), value(n)).unwrap();
+    }
     twice.make_room().await.unwrap();
     twice.insert(key(7), value(7)).unwrap();
     assert_eq!(twice.commit(CommitOptions::default()).await, Err(Error::AlreadyExists { key: key(7) }));
@@ -216,8 +233,11 @@ async fn spill_lock_wakeup_and_deadlock() {
     let local = start_store();
     let lock = |on_locked| RowLock { mode: RowLockMode::Update, on_locked, absent: true, label: Bytes::new() };
     let large = local.client.begin().await.unwrap();
-    (0..8).for_each(|n| large.put(key(n), value(n)).unwrap());
+    for n in 0..8 {
+        large.put(key(n), value(n)).unwrap();
+    }
     large.make_room().await.unwrap();
+
     let other = local.client.begin().await.unwrap();
     other.lock_rows(&[key(9)], &lock(OnLocked::Wait)).await.unwrap();
     assert_eq!(
@@ -230,6 +250,7 @@ async fn spill_lock_wakeup_and_deadlock() {
         let lock = lock(OnLocked::Wait);
         tokio::runtime::Handle::current().spawn(async move { other.lock_rows(&[key(1)], &lock).await })
     };
+
     // The two transactions deadlock, and the younger one is aborted.
     large.lock_rows(&[key(1)], &lock(OnLocked::Wait)).await.unwrap();
     let circle = {
@@ -240,6 +261,7 @@ async fn spill_lock_wakeup_and_deadlock() {
     assert!(matches!(waiting.await.unwrap(), Err(Error::Deadlock(_))));
     other.rollback();
     circle.await.unwrap().unwrap();
+
     // Without a deadlock, a waiter gets the row when the transaction ends.
     let third = local.client.begin().await.unwrap();
     let waiting =
@@ -253,13 +275,17 @@ async fn many_row_locks_are_spilled() {
     let local = start_store();
     let rows: Vec<Bytes> = (0..10).map(key).collect();
     let filling = local.client.begin().await.unwrap();
-    rows.iter().for_each(|key| filling.put(key.clone(), value(1)).unwrap());
+    for key in &rows {
+        filling.put(key.clone(), value(1)).unwrap();
+    }
     filling.commit(CommitOptions::default()).await.unwrap();
+
     let lock = |mode, on_locked| RowLock { mode, on_locked, absent: false, label: Bytes::new() };
     let txn = local.client.begin().await.unwrap();
     let locked = txn.lock_rows(&rows, &lock(RowLockMode::Update, OnLocked::Wait)).await.unwrap();
     assert!(locked.iter().all(|row| row.value == Some(value(1))));
     assert!(local.client.row_locks().await.unwrap().len() <= 4);
+
     // The row locks have been moved to storage. They still block other transactions, but not their owner.
     let other = local.client.begin().await.unwrap();
     let waiting =
@@ -270,6 +296,7 @@ async fn many_row_locks_are_spilled() {
     txn.put(key(1), value(2)).unwrap();
     txn.commit(CommitOptions::default()).await.unwrap();
     assert_eq!(committed_rows(&local.client).await.get(&key(1)), Some(&value(2)));
+
     let shared = local.client.begin().await.unwrap();
     shared.lock_rows(&rows, &lock(RowLockMode::Share, OnLocked::Wait)).await.unwrap();
     assert!(local.client.row_locks().await.unwrap().len() <= 4);
@@ -302,13 +329,16 @@ async fn many_shared_locks_keep_their_mode_and_their_rows() {
     let local = start_with_ten_rows().await;
     let large = lock_in_new_txn(&local, &[0, 1, 2, 3, 5, 6].map(key), RowLockMode::KeyShare).await.unwrap();
     assert_eq!(local.client.row_locks().await.unwrap().len(), 1);
+
     assert_eq!(
         lock_in_new_txn(&local, &[key(1)], RowLockMode::Update).await.err(),
         Some(Error::RowLocked { key: key(1) })
     );
+
     let updater = lock_in_new_txn(&local, &[key(2)], RowLockMode::NoKeyWrite).await.unwrap();
     updater.put(key(2), value(20)).unwrap();
     updater.commit(CommitOptions::default()).await.unwrap();
+
     let other = lock_in_new_txn(&local, &[key(4)], RowLockMode::Update).await.unwrap();
     let lock = RowLock { mode: RowLockMode::Update, on_locked: OnLocked::Wait, absent: false, label: Bytes::new() };
     let younger = async {
@@ -316,6 +346,7 @@ async fn many_shared_locks_keep_their_mode_and_their_rows() {
         other.rollback();
     };
     futures::future::join(large.lock_rows(&[key(4), key(5)], &lock), younger).await.0.unwrap();
+
     large.commit(CommitOptions::default()).await.unwrap();
     lock_in_new_txn(&local, &[key(1)], RowLockMode::Update).await.unwrap();
 }
@@ -386,9 +417,11 @@ async fn read_around_commit(plant: PlantedSlot) -> [Option<Bytes>; 2] {
         gate: Semaphore::const_new(0),
     });
     let writer = Client::with_config(gate.clone(), local.pd.clone(), local.clock.clone(), local.spawn.clone(), config);
+
     let txn = writer.begin().await.unwrap();
     txn.put(key(1), value(1)).unwrap();
     txn.make_room().await.unwrap();
+
     let reading = async {
         gate.commit_reached.notified().await;
         let reader = local.client.begin().await.unwrap();
@@ -396,6 +429,7 @@ async fn read_around_commit(plant: PlantedSlot) -> [Option<Bytes>; 2] {
         gate.gate.close();
         (reader, before)
     };
+
     let (committed, (reader, before)) = futures::future::join(txn.commit(CommitOptions::default()), reading).await;
     committed.unwrap();
     assert_eq!(local.client.get_latest(&key(1)).await.unwrap(), Some(value(1)));

@@ -35,6 +35,7 @@ async fn assert_spans_equal_gets(txn: &Txn) {
     let spans = [(12, 25), (0, 32), (5, 5), (3, 10), (21, 22), (10, 21), (1, 7)];
     let mut spans = Vec::from(spans.map(|(start, end)| KeyRange::new(key(start), key(end))));
     spans.push(KeyRange::default());
+
     for (limit, reverse) in [(2, true), (1, false), (1, true), (3, false), (0, true), (0, false)] {
         let options = SpanOptions { limit, reverse };
         for (span, mut page) in spans.iter().zip(txn.scan_spans(&spans, options).await.unwrap()) {
@@ -48,10 +49,12 @@ async fn assert_spans_equal_gets(txn: &Txn) {
             if reverse {
                 rows.reverse();
             }
-            let found = keys.iter().zip(txn.get_many(&keys).await.unwrap()).filter(|(key, _)| span.contains(key));
+
+            let expected_rows =
+                keys.iter().zip(txn.get_many(&keys).await.unwrap()).filter(|(key, _)| span.contains(key));
             assert_eq!(
                 rows,
-                Vec::from_iter(found.filter_map(|(key, value)| Some((key.clone(), value?)))),
+                Vec::from_iter(expected_rows.filter_map(|(key, value)| Some((key.clone(), value?)))),
                 "{span:?} {options:?}"
             );
         }
@@ -106,20 +109,29 @@ async fn a_row_is_followed_through_its_moves_and_not_taken_for_its_successor() {
     let local = start_filled_store().await;
     let waiter = local.client.begin().await.unwrap();
     let first = local.client.begin().await.unwrap();
-    [(2, 3), (0, 2), (3, 25), (4, 5)].into_iter().for_each(|(from, to)| move_row(&first, from, to));
-    [5, 6].into_iter().for_each(|number| first.delete(key(number)).unwrap());
-    [5, 6].into_iter().for_each(|number| first.insert(key(number), "another").unwrap());
+    for (from, to) in [(2, 3), (0, 2), (3, 25), (4, 5)] {
+        move_row(&first, from, to);
+    }
+    for number in [5, 6] {
+        first.delete(key(number)).unwrap();
+    }
+    for number in [5, 6] {
+        first.insert(key(number), "another").unwrap();
+    }
+
     let savepoint = first.savepoint();
     move_row(&first, 8, 9);
     first.roll_back_to(&savepoint).await.unwrap();
     first.put(key(8), "updated").unwrap();
     commit(first).await;
+
     let second = local.client.begin().await.unwrap();
     move_row(&second, 25, 27);
     commit(second).await;
+
     for (old, new) in [(0, Some(2)), (2, Some(27)), (4, None), (6, None), (8, Some(8))] {
-        let (found, row) = waiter.follow_row(key(old), lock(&waiter, old).await, &LOCK).await.unwrap();
-        assert_eq!(row.value.map(|_| found), new.map(key));
+        let (final_key, row) = waiter.follow_row(key(old), lock(&waiter, old).await, &LOCK).await.unwrap();
+        assert_eq!(row.value.map(|_| final_key), new.map(key));
     }
 }
 
@@ -155,10 +167,13 @@ async fn a_covered_write_passes_later_versions_and_a_late_lock_finds_duplicates(
         }
         commit(txn).await;
     }
+
     let txn = local.client.begin().await.unwrap();
     txn.delete(key(22)).unwrap();
     let keys = [22, 2, 1].map(key);
-    keys.iter().for_each(|key| txn.insert(key.clone(), "new").unwrap());
+    for key in &keys {
+        txn.insert(key.clone(), "new").unwrap();
+    }
     let rows =
         txn.lock_written(&keys, &RowLock { absent: true, on_locked: OnLocked::Skip, ..LOCK }, &[]).await.unwrap();
     assert_eq!(Vec::from_iter(rows.into_iter().map(|row| row.value)), [None, Some(key(2)), None]);

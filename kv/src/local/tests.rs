@@ -59,10 +59,12 @@ async fn scans_cross_regions_in_pages_and_see_own_writes() {
     let keys: Vec<String> = ["a", "b", "d", "e", "m", "n"].iter().map(|k| k.to_string()).collect();
     let pairs: Vec<(&str, &str)> = keys.iter().map(|k| (k.as_str(), "1")).collect();
     write(&local.client, &pairs).await;
+
     let txn = local.client.begin().await.unwrap();
     txn.delete(b("b")).unwrap();
     txn.put(b("c"), b("own")).unwrap();
     txn.put(b("z"), b("own")).unwrap();
+
     let all = KeyRange::default();
     let plain = ScanOptions { range: all.clone(), ..ScanOptions::default() };
     assert_eq!(scan(&txn, plain.clone()).await, "a=1 c=own d=1 e=1 m=1 n=1 z=own");
@@ -74,6 +76,7 @@ async fn scans_cross_regions_in_pages_and_see_own_writes() {
     assert_eq!(scan(&txn, ScanOptions { limit: 2, ..plain.clone() }).await, "a=1 c=own");
     let some = ScanOptions { range: KeyRange::new("b", "e"), keys_only: true, ..plain };
     assert_eq!(scan(&txn, some).await, "c= d=");
+
     assert!(txn.has_writes_in(&KeyRange::new("c", "d")) && !txn.has_writes_in(&KeyRange::new("d", "e")));
     assert!(txn.may_have_written(&KeyRange::new("c", "d")) && !txn.may_have_written(&KeyRange::new("d", "e")));
 }
@@ -82,12 +85,14 @@ async fn scans_cross_regions_in_pages_and_see_own_writes() {
 async fn changed_keys_are_found_with_deletions_and_round_trips_are_counted() {
     let local = local();
     write(&local.client, &[("a", "1"), ("b", "1"), ("c", "1"), ("n", "1")]).await;
+
     let earlier = local.client.begin().await.unwrap();
     let txn = local.client.begin().await.unwrap();
     txn.delete(b("b")).unwrap();
     txn.lock(b("c")).unwrap();
     txn.commit(CommitOptions::default()).await.unwrap();
     write(&local.client, &[("n", "2"), ("z", "1")]).await;
+
     let now = local.client.begin().await.unwrap();
     let trips = crate::RoundTrips::default();
     write(&local.client, &[("a", "too late")]).await;
@@ -97,6 +102,7 @@ async fn changed_keys_are_found_with_deletions_and_round_trips_are_counted() {
         keys.extend(page.rows.into_iter().map(|(key, _)| key));
     }
     assert_eq!(keys, [b("b"), b("n"), b("z")]);
+
     for key in ["a", "b", "z"] {
         read(&now.counting(&trips), key).await;
     }
@@ -108,6 +114,7 @@ async fn changed_keys_are_found_with_deletions_and_round_trips_are_counted() {
 async fn lost_update_is_refused_and_write_skew_is_allowed() {
     let local = local();
     write(&local.client, &[("a", "1"), ("e", "1")]).await;
+
     let one = local.client.begin().await.unwrap();
     let two = local.client.begin().await.unwrap();
     assert_eq!((read(&one, "a").await, read(&two, "a").await), (Some("1".into()), Some("1".into())));
@@ -184,6 +191,7 @@ async fn locks_of_a_dead_coordinator_are_resolved_after_their_ttl() {
     let local = local();
     write(&local.client, &[("a", "old")]).await;
     write(&local.client, &[("e", "old")]).await;
+
     let start_ts = local.client.timestamp().await.unwrap().0;
     for (region, key) in [(2, "a"), (3, "e")] {
         let mutations = vec![Mutation { key: b(key), value: b("new"), ..Mutation::default() }];
@@ -193,6 +201,7 @@ async fn locks_of_a_dead_coordinator_are_resolved_after_their_ttl() {
         let reply = local.service.call(KvRequest { header, body: Some(Body::Prewrite(prewrite)) }).await;
         assert!(matches!(&reply.response.body, Some(kv_response::Body::Prewrite(r)) if r.errors.is_empty()));
     }
+
     let txn = local.client.begin().await.unwrap();
     assert_eq!(read(&txn, "e").await.as_deref(), Some("old"));
     let now = local.client.timestamp().await.unwrap().physical_ms();
@@ -253,6 +262,7 @@ async fn a_row_that_a_leader_grants_anew_was_not_held_all_the_time() {
     };
     let local = local();
     write(&local.client, &[("a", "1")]).await;
+
     let send = |body: kv_request::Body| {
         let epoch = Some(Epoch { conf_ver: 1, version: 1 }.into());
         let header = Some(RequestHeader { region_id: 2, epoch, deadline_ms: 200, ..Default::default() });
@@ -278,6 +288,7 @@ async fn a_row_that_a_leader_grants_anew_was_not_held_all_the_time() {
         let answer = send(kv_request::Body::RowLocks(request));
         async move { matches!(answer.await, Some(kv_response::Body::RowLocks(answer)) if answer.held) }
     };
+
     let holder = local.client.begin().await.unwrap();
     let lock = crate::RowLock {
         mode: RowLockMode::Update,
@@ -286,6 +297,7 @@ async fn a_row_that_a_leader_grants_anew_was_not_held_all_the_time() {
         label: Bytes::new(),
     };
     holder.lock_rows(&[b("a")], &lock).await.unwrap();
+
     // Transaction `queued` starts to wait in Raft term 1, and gets the row lock in term 3. A check that claims a grant
     // in term 2, when another store was the leader, must fail.
     let queued = local.client.timestamp().await.unwrap();
@@ -294,6 +306,7 @@ async fn a_row_that_a_leader_grants_anew_was_not_held_all_the_time() {
     local.clock.sleep(crate::row_locks::GRACE_PERIOD).await;
     let later = local.client.timestamp().await.unwrap();
     assert!(waits(send(kv_request::Body::LockRows(claim(later))).await));
+
     assert!(!holds_locks(queued, 2).await, "others may have had it since");
     assert!(holds_locks(queued, 3).await);
     assert!(matches!(holder.commit(CommitOptions::default()).await, Err(Error::Conflict { .. })));
@@ -305,12 +318,14 @@ async fn what_was_committed_outlives_the_range_of_its_primary() {
     let local = local();
     write(&local.client, &[("e", "old")]).await;
     write(&local.client, &[("z", "old")]).await;
+
     let start_ts = local.client.timestamp().await.unwrap().0;
     let prewrite = |key| {
         let mutations = vec![Mutation { key: b(key), value: b("new"), ..Mutation::default() }];
         Body::Prewrite(PrewriteRequest { mutations, primary: b("a"), start_ts, ttl_ms: 50, ..Default::default() })
     };
     let bodies = [(2, prewrite("a")), (3, prewrite("e")), (4, prewrite("z"))];
+
     // The coordinator dies right after the commit of the primary.
     let commit_ts = local.client.timestamp().await.unwrap().0;
     let commit = CommitRequest { keys: vec![b("a")], start_ts, commit_ts, primary: b("a"), is_decided: false };
@@ -320,10 +335,12 @@ async fn what_was_committed_outlives_the_range_of_its_primary() {
         let reply = local.service.call(KvRequest { header, body: Some(body) }).await;
         assert_eq!(reply.response.region_error, None);
     }
+
     let dropped = KeyRange::new("a", "c");
     let job = local.client.jobs().start(crate::JobKind::DroppedData, Bytes::new(), 1);
     local.client.finish_transactions(std::slice::from_ref(&dropped), &KeyRange::new("", ""), &job).await;
     local.client.delete_range_unsafe(&dropped, &job).await;
+
     let txn = local.client.begin().await.unwrap();
     assert_eq!(scan(&txn, ScanOptions::default()).await, "e=new z=new");
 }
@@ -334,19 +351,22 @@ async fn transfers_keep_the_sum() {
     let local = local();
     let account = |n: u64| b(&format!("{}account", ["a", "b", "e", "f", "n", "o"][n as usize]));
     let setup = local.client.begin().await.unwrap();
-    (0..ACCOUNTS).for_each(|n| setup.put(account(n), b("100")).unwrap());
+    for n in 0..ACCOUNTS {
+        setup.put(account(n), b("100")).unwrap();
+    }
     setup.commit(CommitOptions::default()).await.unwrap();
+
     let value = |v: Option<Bytes>| -> i64 { String::from_utf8_lossy(&v.unwrap()).parse().unwrap() };
     let transfer = |client: Client, n: u64| async move {
         let from = account(n % ACCOUNTS);
         let to = account((n * 7 + 1) % ACCOUNTS);
         loop {
             let txn = client.begin().await.unwrap();
-            let have = value(txn.get(&from).await.unwrap());
-            let get = value(txn.get(&to).await.unwrap());
+            let from_balance = value(txn.get(&from).await.unwrap());
+            let to_balance = value(txn.get(&to).await.unwrap());
             if from != to {
-                txn.put(from.clone(), b(&(have - 1).to_string())).unwrap();
-                txn.put(to.clone(), b(&(get + 1).to_string())).unwrap();
+                txn.put(from.clone(), b(&(from_balance - 1).to_string())).unwrap();
+                txn.put(to.clone(), b(&(to_balance + 1).to_string())).unwrap();
             }
             match txn.commit(CommitOptions::default()).await {
                 Ok(_) => return,
@@ -354,6 +374,7 @@ async fn transfers_keep_the_sum() {
             }
         }
     };
+
     let handle = tokio::runtime::Handle::current();
     let tasks: Vec<_> = (0..60).map(|n| handle.spawn(transfer(local.client.clone(), n))).collect();
     for task in tasks {
@@ -375,6 +396,7 @@ async fn malformed_requests_are_refused_and_do_no_harm() {
     };
     let local = local();
     write(&local.client, &[("a", "1")]).await;
+
     let now = local.client.timestamp().await.unwrap().0;
     let range = || Some((&KeyRange::new("c", "a")).into());
     let twice = vec![Mutation { key: b("a"), ..Default::default() }; 2];
@@ -404,6 +426,7 @@ async fn malformed_requests_are_refused_and_do_no_harm() {
         Body::FindLocks(FindLocksRequest { range: range(), ..Default::default() }),
         Body::FindLocks(FindLocksRequest { primaries: range(), ..Default::default() }),
     ];
+
     for region_id in [0, 1, 2, 99] {
         for body in bodies.iter().cloned().map(Some).chain([None]) {
             let epoch = Some(Epoch { conf_ver: 1, version: 1 }.into());
@@ -411,6 +434,7 @@ async fn malformed_requests_are_refused_and_do_no_harm() {
             local.service.call(KvRequest { header, body }).await;
         }
     }
+
     assert_eq!(local.client.get_latest(b"a").await.unwrap(), Some(b("1")));
 }
 
@@ -442,21 +466,27 @@ async fn a_range_is_filled_without_transactions() {
     let txn = client.begin().await.unwrap();
     let rows = |pairs: &[(&str, &str)]| {
         let mut rows = crate::SortedRunBuilder::default();
-        pairs.iter().for_each(|(key, value)| rows.push(key.as_bytes(), value.as_bytes()));
+        for (key, value) in pairs {
+            rows.push(key.as_bytes(), value.as_bytes());
+        }
         rows
     };
+
     client.load(txn.start_ts(), rows(&[("n", "5"), ("b", "1"), ("e", "3")]).sort().unwrap(), true).await.unwrap();
     assert_eq!(scan(&txn, ScanOptions::default()).await, "b=1 e=3 n=5");
+
     // Refuse every second proposal, as if regions were splitting during the load.
     local.refuse_one_of(2);
     client.load_in_background(rows(&[("z", "6"), ("c", "2"), ("f", "4")]), true).await.unwrap();
     local.refuse_one_of(0);
+
     let all = "b=1 c=2 e=3 f=4 n=5 z=6";
     for twice in [&[("b", "1"), ("g", "8")][..], &[("h", "1"), ("g", "1"), ("h", "2")]] {
-        let refused = client.load_in_background(rows(twice), true).await.unwrap_err();
-        assert!(matches!(refused, Error::AlreadyExists { .. }), "{refused}");
+        let error = client.load_in_background(rows(twice), true).await.unwrap_err();
+        assert!(matches!(error, Error::AlreadyExists { .. }), "{error}");
     }
     assert_eq!(scan(&client.begin().await.unwrap(), ScanOptions::default()).await, all);
+
     let early = client.load(Timestamp::MAX, rows(&[("a", "1")]).sort().unwrap(), false).await.unwrap_err();
     assert!(matches!(early, Error::BadTimestamp(_)), "{early}");
 }

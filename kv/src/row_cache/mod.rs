@@ -198,7 +198,7 @@ impl RowCache {
         keys.chunks(PREFETCH_KEYS).flat_map(move |keys| {
             let mut group = SmallVec::<[(&'k Bytes, Option<&Segment>); PREFETCH_KEYS]>::new();
             for key in keys {
-                if !last_segment.is_some_and(|segment| segment.range.contains(key)) {
+                if last_segment.is_none_or(|segment| !segment.range.contains(key)) {
                     last_segment = self.segment_containing(key);
                 }
                 group.push((key, last_segment));

@@ -57,17 +57,14 @@ fn ops(step: &Step, now: u64) -> Vec<WriteOp> {
             vec![WriteOp::Put(Cf::Data, versioned(number, now), version::record(kind, at(now - 1), &value))]
         }
         Step::Lock(number) => {
-            let kind = WriteKind::Put;
             let start_ts = at(now);
-            let primary = key(number);
-            let value = Bytes::new();
             let lock = Lock {
-                kind,
+                kind: WriteKind::Put,
                 start_ts,
                 ttl_ms: 1,
                 min_commit_ts: start_ts,
-                primary,
-                value,
+                primary: key(number),
+                value: Bytes::new(),
                 secondaries: None,
                 is_run_entry: false,
                 row_end: None,
@@ -95,9 +92,11 @@ fn assert_mirrors(cache: &RowCache, reader: &Reader<'_>, ts: Timestamp) {
             Some(latest) => assert!(is_free && latest == stored, "{key:?}"),
             None => assert!(!is_free || stored.value.is_none(), "{key:?}"),
         }
+
         let value_at = |ts| cache.values_at(std::slice::from_ref(&key), ts).next().unwrap();
         assert_eq!(value_at(Timestamp::MAX), is_free.then_some(stored.value), "{key:?}");
         assert!(value_at(ts).is_none_or(|value| value == reader.get(&key, ts).unwrap()), "{key:?}");
+
         let range = KeyRange::new(key.clone(), self::key(key[6] + 5));
         for reverse in [false, true] {
             let mut rest = range.clone();
@@ -112,6 +111,7 @@ fn assert_mirrors(cache: &RowCache, reader: &Reader<'_>, ts: Timestamp) {
             }
         }
     }
+
     assert_eq!(cache.bytes(), cache.segments.values().map(Segment::bytes).sum::<usize>());
     assert!(cache.bytes() <= cache.limits.memory_bytes);
 }
@@ -177,17 +177,19 @@ fn finished_jobs_shrink_to_one_segment_that_older_reads_do_not_use() {
     let jobs = (0..KEYS).flat_map(|number| ops(&Step::Version(number, WriteKind::Put), 2));
     let finished = (0..last).flat_map(|number| ops(&Step::Version(number, WriteKind::Delete), 5));
     engine.write(WriteBatch { ops: jobs.chain(finished).collect() }).unwrap();
+
     while let Some(start) = cache.first_missing(&key(0), &key(last)) {
         let (watch, gap) = cache.watch(start);
         cache.offer(watch, Segment::read(&*engine.snapshot(), &gap, 4).unwrap(), at(5));
     }
     assert_eq!(cache.segments.len(), usize::from(KEYS) / 4, "young tombstones stay");
+
     let queue = KeyRange::new(key(0), Bytes::new());
-    let mut found = Vec::new();
+    let mut keys = Vec::new();
     let mut rest = queue.clone();
     loop {
         let accept = |key: &[u8], _: &[u8]| {
-            found.push(key.to_vec());
+            keys.push(key.to_vec());
             true
         };
         match cache.scan(&mut rest, at(9), false, accept) {
@@ -196,7 +198,8 @@ fn finished_jobs_shrink_to_one_segment_that_older_reads_do_not_use() {
             stop => break assert_eq!(stop, ScanStop::End),
         }
     }
-    assert_eq!((found, cache.segments.len()), (vec![key(last).to_vec()], 1));
+    assert_eq!((keys, cache.segments.len()), (vec![key(last).to_vec()], 1));
+
     assert_eq!(cache.scan(&mut queue.clone(), at(4), false, |_, _| true), ScanStop::Gap);
     let all = KeyRange::default();
     assert_eq!(cache.scan(&mut all.clone(), at(9), false, |_, _| true), ScanStop::Gap);

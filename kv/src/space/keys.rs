@@ -44,14 +44,14 @@ pub struct Namespace {
 
 /// Validates a namespace's name. The error says what is wrong.
 pub fn check_name(name: &str) -> Result<(), String> {
-    let fine = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'_' | b'-' | b'.');
-    if !name.is_empty() && name.len() <= NAME_BYTES_MAX && name.bytes().all(fine) {
-        Ok(())
-    } else {
-        Err(format!(
+    let is_allowed =
+        |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'_' | b'-' | b'.');
+    if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.bytes().all(is_allowed) {
+        return Err(format!(
             "namespace {name:?}: a name has 1 to {NAME_BYTES_MAX} of the characters a-z, 0-9, '_', '-' and '.'"
-        ))
+        ));
     }
+    Ok(())
 }
 
 fn escape(bytes: &[u8], out: &mut BytesMut) {
@@ -175,11 +175,13 @@ impl Token {
         out.put_slice(&self.border);
         out.freeze()
     }
+
     /// Decodes a client's token. Returns `None` if it is malformed.
     pub fn decode(mut token: Bytes) -> Option<Token> {
         if token.len() < 14 || token.get_u8() != VERSION {
             return None;
         }
+
         let keyspace = token.get_u32();
         let read_ts = Timestamp(token.get_u64());
         let reverse = match token.get_u8() {
@@ -210,7 +212,8 @@ mod tests {
     proptest! {
         #[test]
         fn keys_order_as_the_clients_do_and_none_is_a_prefix(a: Vec<u8>, b: Vec<u8>) {
-            let (ka, kb) = (encode(7, &a), encode(7, &b));
+            let ka = encode(7, &a);
+            let kb = encode(7, &b);
             prop_assert_eq!(ka.cmp(&kb), a.cmp(&b));
             prop_assert_eq!(decode(&ka), Some(Bytes::from(a.clone())));
             prop_assert!(a == b || !kb.starts_with(&ka));

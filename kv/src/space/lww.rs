@@ -12,7 +12,7 @@ use proto::StoreId;
 
 use super::keys::VERSION;
 
-const HEAD: usize = 22;
+const HEADER_LEN: usize = 22;
 
 /// When and where a write was accepted. Stamps are unique: a store numbers its writes within each millisecond.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,7 +52,7 @@ impl StampedWrite {
     /// Encodes the write for storage.
     pub fn encode(&self) -> Bytes {
         let value = self.value.as_deref().unwrap_or_default();
-        let mut out = BytesMut::with_capacity(HEAD + value.len());
+        let mut out = BytesMut::with_capacity(HEADER_LEN + value.len());
         out.put_u8(VERSION);
         out.put_u64(self.stamp.wall_ms);
         out.put_u32(self.stamp.count);
@@ -64,7 +64,7 @@ impl StampedWrite {
 
     /// Decodes a record from [`StampedWrite::encode`]. Returns `None` if it is malformed or has another format version.
     pub fn decode(mut record: Bytes) -> Option<StampedWrite> {
-        if record.len() < HEAD || record.get_u8() != VERSION {
+        if record.len() < HEADER_LEN || record.get_u8() != VERSION {
             return None;
         }
         let stamp = Stamp { wall_ms: record.get_u64(), count: record.get_u32(), store: StoreId(record.get_u64()) };
@@ -75,9 +75,9 @@ impl StampedWrite {
         }
     }
 
-    /// Returns whether this write replaces the stored one, `there`.
-    pub fn beats(&self, there: Option<&StampedWrite>) -> bool {
-        there.is_none_or(|there| self.stamp > there.stamp)
+    /// Returns whether this write replaces the one that is stored for its key.
+    pub fn beats(&self, stored_write: Option<&StampedWrite>) -> bool {
+        stored_write.is_none_or(|stored_write| self.stamp > stored_write.stamp)
     }
 }
 
@@ -106,13 +106,13 @@ mod tests {
             let rotate = seed as usize % writes.len();
             writes.rotate_left(rotate);
             writes.extend(writes.clone());
-            let mut there: Option<StampedWrite> = None;
+            let mut stored_write: Option<StampedWrite> = None;
             for write in writes {
-                if write.beats(there.as_ref()) {
-                    there = Some(write);
+                if write.beats(stored_write.as_ref()) {
+                    stored_write = Some(write);
                 }
             }
-            prop_assert_eq!(there, winner);
+            prop_assert_eq!(stored_write, winner);
         }
 
         #[test]

@@ -108,13 +108,17 @@ fn corrupt(description: &str) -> SpaceError {
     SpaceError::Kv(Error::Corrupt(format!("{description} of the public KV service does not decode")))
 }
 
+/// Decodes the record of a key in a strong namespace, if it has one.
+fn decode_value(record: Option<Bytes>) -> Result<Option<Bytes>> {
+    record.map(|record| keys::decode_value(record).ok_or_else(|| corrupt("a value"))).transpose()
+}
+
 /// Checks that a key's length is within the limits.
 pub fn check_key(key: &[u8]) -> Result<()> {
-    if (1..=KEY_BYTES_MAX).contains(&key.len()) {
-        Ok(())
-    } else {
-        Err(SpaceError::Bad(format!("a key has 1 to {KEY_BYTES_MAX} bytes, this one has {}", key.len())))
+    if !(1..=KEY_BYTES_MAX).contains(&key.len()) {
+        return Err(SpaceError::Bad(format!("a key has 1 to {KEY_BYTES_MAX} bytes, this one has {}", key.len())));
     }
+    Ok(())
 }
 
 /// Checks that `changes` are within the limits of one request, and name no key twice.
@@ -123,27 +127,27 @@ pub fn check_changes(changes: &[Change]) -> Result<()> {
         let count = changes.len();
         return Err(SpaceError::Bad(format!("a write changes 1 to {BATCH_KEYS_MAX} keys, this one {count}")));
     }
+
     let mut bytes = 0;
     for (key, value) in changes {
         check_key(key)?;
         let length = value.as_ref().map_or(0, Bytes::len);
         if length > VALUE_BYTES_MAX {
-            let most = VALUE_BYTES_MAX;
-            return Err(SpaceError::Bad(format!("a value has up to {most} bytes, this one has {length}")));
+            return Err(SpaceError::Bad(format!("a value has up to {VALUE_BYTES_MAX} bytes, this one has {length}")));
         }
         bytes += key.len() + length;
     }
     if bytes > BATCH_BYTES_MAX {
-        let most = BATCH_BYTES_MAX;
-        return Err(SpaceError::Bad(format!("a write has up to {most} bytes of keys and values, this one {bytes}")));
+        let message = format!("a write has up to {BATCH_BYTES_MAX} bytes of keys and values, this one {bytes}");
+        return Err(SpaceError::Bad(message));
     }
+
     let mut changed_keys: Vec<_> = changes.iter().map(|(key, _)| key).collect();
     changed_keys.sort_unstable();
-    if changed_keys.windows(2).any(|w| w[0] == w[1]) {
-        Err(SpaceError::Bad("a write names a key twice".into()))
-    } else {
-        Ok(())
+    if changed_keys.windows(2).any(|pair| pair[0] == pair[1]) {
+        return Err(SpaceError::Bad("a write names a key twice".into()));
     }
+    Ok(())
 }
 
 /// Checks that `keys` are within the limits of one read request.
@@ -166,7 +170,7 @@ impl Namespaces {
         let mut retry = self.client.retry();
         loop {
             match self.try_create(name, mode).await {
-                Err(SpaceError::Kv(e)) if e.is_retryable() => retry.pause(e).await?,
+                Err(SpaceError::Kv(error)) if error.is_retryable() => retry.pause(error).await?,
                 other => return other,
             }
         }
@@ -176,17 +180,19 @@ impl Namespaces {
         let txn = self.client.begin().await?;
         let key = keys::registry_key(name);
         if let Some(record) = txn.get(&key).await? {
-            let (found, keyspace) = keys::decode_namespace(&record).ok_or_else(|| corrupt("a namespace"))?;
-            let namespace = self.cache_namespace(Namespace { name: name.into(), mode: found, keyspace });
-            return if found == mode { Ok(namespace) } else { Err(SpaceError::OtherMode(name.into())) };
+            let (existing_mode, keyspace) = keys::decode_namespace(&record).ok_or_else(|| corrupt("a namespace"))?;
+            let namespace = self.cache_namespace(Namespace { name: name.into(), mode: existing_mode, keyspace });
+            return if existing_mode == mode { Ok(namespace) } else { Err(SpaceError::OtherMode(name.into())) };
         }
+
         let id = self.client.pd().alloc_ids(1).await.map_err(Error::from)?;
         let keyspace = u32::try_from(id).ok().filter(|id| *id > NAMESPACES_KEYSPACE);
         let keyspace = keyspace.ok_or_else(|| Error::TooLarge("the ids of namespaces are used up".into()))?;
+
         txn.insert(key, keys::encode_namespace(mode, keyspace))?;
         // Another client may have just created this namespace. Make that error retryable: the next attempt finds it.
-        let again = |e| if matches!(e, Error::AlreadyExists { .. }) { Error::Aborted } else { e };
-        txn.commit(OWN_START).await.map_err(again)?;
+        let make_retryable = |error| if matches!(error, Error::AlreadyExists { .. }) { Error::Aborted } else { error };
+        txn.commit(OWN_START).await.map_err(make_retryable)?;
         Ok(self.cache_namespace(Namespace { name: name.into(), mode, keyspace }))
     }
 
@@ -200,6 +206,7 @@ impl Namespaces {
         if let Some(cached) = self.cache.read().get(name) {
             return Ok(cached.clone());
         }
+
         keys::check_name(name).map_err(SpaceError::Bad)?;
         let record = self.client.get_latest(&keys::registry_key(name)).await?;
         let record = record.ok_or_else(|| SpaceError::NoNamespace(name.into()))?;
@@ -211,33 +218,32 @@ impl Namespaces {
     pub async fn list(&self) -> Result<Vec<Namespace>> {
         let txn = self.client.begin().await?;
         let mut scan = txn.scan(ScanOptions { range: keys::registry(), ..ScanOptions::default() });
-        let mut found = Vec::new();
+        let mut namespaces = Vec::new();
         while let Some(page) = scan.next_page().await? {
             for (key, record) in page.rows {
                 let name = keys::decode(&key).and_then(|name| String::from_utf8(name.to_vec()).ok());
                 let namespace = name.zip(keys::decode_namespace(&record));
                 let (name, (mode, keyspace)) = namespace.ok_or_else(|| corrupt("a namespace"))?;
-                found.push(Namespace { name, mode, keyspace });
+                namespaces.push(Namespace { name, mode, keyspace });
             }
         }
-        Ok(found)
+        Ok(namespaces)
     }
 
     /// Returns the values of the keys at one instant, in the requested order.
     pub async fn get(&self, namespace: &Namespace, requested_keys: &[Bytes]) -> Result<Vec<Option<Bytes>>> {
         check_keys(requested_keys)?;
         let records = self.stored(namespace, requested_keys).await?;
-        let value =
-            |record: Option<Bytes>| record.map(|r| keys::decode_value(r).ok_or_else(|| corrupt("a value"))).transpose();
-        records.into_iter().map(value).collect()
+        records.into_iter().map(decode_value).collect()
     }
 
     /// Like `get`, but returns the stored records without decoding them, so that it works for both namespace modes.
     pub async fn stored(&self, namespace: &Namespace, requested_keys: &[Bytes]) -> Result<Vec<Option<Bytes>>> {
-        let encoded: Vec<_> = requested_keys.iter().map(|key| keys::encode(namespace.keyspace, key)).collect();
-        match &encoded[..] {
-            [one] => Ok(vec![self.client.get_latest(one).await?]),
-            many => Ok(self.client.begin().await?.get_many(many).await?),
+        let stored_keys: Vec<_> = requested_keys.iter().map(|key| keys::encode(namespace.keyspace, key)).collect();
+        match &stored_keys[..] {
+            // One key needs no snapshot, which saves the timestamp from PD.
+            [key] => Ok(vec![self.client.get_latest(key).await?]),
+            _ => Ok(self.client.begin().await?.get_many(&stored_keys).await?),
         }
     }
 
@@ -247,7 +253,7 @@ impl Namespaces {
         let mut retry = self.client.retry();
         loop {
             match self.try_write(namespace, changes).await {
-                Err(e) if e.is_retryable() => retry.pause(e).await?,
+                Err(error) if error.is_retryable() => retry.pause(error).await?,
                 other => return Ok(other?),
             }
         }
@@ -275,7 +281,7 @@ impl Namespaces {
         let mut retry = self.client.retry();
         loop {
             match self.try_compare_and_swap(&key, expected, value).await {
-                Err(SpaceError::Kv(e)) if e.is_retryable() => retry.pause(e).await?,
+                Err(SpaceError::Kv(error)) if error.is_retryable() => retry.pause(error).await?,
                 other => return other,
             }
         }
@@ -288,13 +294,13 @@ impl Namespaces {
         value: Option<&Bytes>,
     ) -> Result<std::result::Result<(), Option<Bytes>>> {
         let txn = self.client.begin().await?;
-        let there = txn.get(key).await?;
-        let there = there.map(|r| keys::decode_value(r).ok_or_else(|| corrupt("a value"))).transpose()?;
-        if there.as_ref() != expected {
-            return Ok(Err(there));
+        let actual = decode_value(txn.get(key).await?)?;
+        if actual.as_ref() != expected {
+            return Ok(Err(actual));
         }
+
         let txn = if self.client.has_planted_bug(Planted::SwapUnchecked) { self.client.begin().await? } else { txn };
-        put_or_delete(&txn, key.clone(), value.map(|v| &v[..]))?;
+        put_or_delete(&txn, key.clone(), value.map(|value| &value[..]))?;
         txn.commit(OWN_START).await?;
         Ok(Ok(()))
     }
@@ -316,6 +322,7 @@ impl Namespaces {
         if range.is_empty() {
             return Ok(SpacePage::default());
         }
+
         let limit = if query.limit == 0 { PAGE_ROWS_MAX } else { query.limit.min(PAGE_ROWS_MAX) };
         let options = ScanOptions {
             range: range.clone(),
@@ -325,18 +332,20 @@ impl Namespaces {
             ..ScanOptions::default()
         };
         let mut scan = self.client.begin_at(read_ts).scan(options);
+
         let mut page = SpacePage::default();
         let mut bytes = 0;
         while let Some(rows) = scan.next_page().await? {
             for (key, value) in rows.rows {
                 bytes += key.len() + value.len();
                 if query.reverse {
-                    range.end = key.clone()
+                    range.end = key.clone();
                 } else {
-                    range.start = after(&key)
+                    range.start = after(&key);
                 }
                 page.rows.push((keys::decode(&key).ok_or_else(|| corrupt("a key"))?, value));
             }
+
             if page.rows.len() >= limit || bytes >= PAGE_BYTES_ABOUT {
                 let border = if query.reverse { range.end } else { range.start };
                 let token = Token { keyspace: namespace.keyspace, read_ts, reverse: query.reverse, border };
@@ -358,22 +367,26 @@ impl Namespaces {
                 return Err(SpaceError::Bad(format!("a border of a scan has up to {KEY_BYTES_MAX} bytes")));
             }
         }
+
         let mut range = keys::range(namespace.keyspace, &query.start, &query.end);
         if query.token.is_empty() {
             return Ok((range, self.client.timestamp().await?));
         }
+
+        // The token comes from the client, and must not lead outside the requested range.
         let token = Token::decode(query.token.clone());
-        let is_own_token = |t: &Token| {
-            let inside = t.border >= range.start && t.border <= range.end;
-            t.keyspace == namespace.keyspace && t.reverse == query.reverse && inside
+        let is_own_token = |token: &Token| {
+            let is_inside = token.border >= range.start && token.border <= range.end;
+            token.keyspace == namespace.keyspace && token.reverse == query.reverse && is_inside
         };
         let Some(token) = token.filter(is_own_token) else {
             return Err(SpaceError::Bad("the token is not from a page of this scan".into()));
         };
+
         if token.reverse {
-            range.end = token.border
+            range.end = token.border;
         } else {
-            range.start = token.border
+            range.start = token.border;
         }
         Ok((range, token.read_ts))
     }
@@ -384,20 +397,21 @@ impl Namespaces {
         let mut retry = self.client.retry();
         loop {
             match self.try_merge(keyspace, writes).await {
-                Err(SpaceError::Kv(e)) if e.is_retryable() => retry.pause(e).await?,
+                Err(SpaceError::Kv(error)) if error.is_retryable() => retry.pause(error).await?,
                 other => return other,
             }
         }
     }
 
     async fn try_merge(&self, keyspace: u32, writes: &[(Bytes, StampedWrite)]) -> Result<()> {
-        let encoded: Vec<_> = writes.iter().map(|(key, _)| keys::encode(keyspace, key)).collect();
+        let stored_keys: Vec<_> = writes.iter().map(|(key, _)| keys::encode(keyspace, key)).collect();
         let txn = self.client.begin().await?;
-        let there = txn.get_many(&encoded).await?;
-        for ((key, there), (_, write)) in encoded.into_iter().zip(there).zip(writes) {
-            let there =
-                there.map(|r| StampedWrite::decode(r).ok_or_else(|| corrupt("an eventual value"))).transpose()?;
-            if write.beats(there.as_ref()) {
+        let records = txn.get_many(&stored_keys).await?;
+
+        for ((key, record), (_, write)) in stored_keys.into_iter().zip(records).zip(writes) {
+            let decode = |record| StampedWrite::decode(record).ok_or_else(|| corrupt("an eventual value"));
+            let stored_write = record.map(decode).transpose()?;
+            if write.beats(stored_write.as_ref()) {
                 txn.put(key, write.encode())?;
             }
         }

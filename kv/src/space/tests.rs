@@ -60,16 +60,17 @@ async fn pages_are_of_one_snapshot_in_both_directions() {
     let space = strong(&spaces).await;
     let changes: Vec<_> = (0..8).map(|i| (b(&format!("k{i}")), Some(b("v")))).collect();
     spaces.write(&space, &changes).await.unwrap();
+
     let mut query = ScanQuery { start: b("k1"), end: b("k7"), limit: 2, ..ScanQuery::default() };
     for (reverse, all) in [(false, ["k1", "k2", "k3", "k4", "k5", "k6"]), (true, ["k6", "k5", "k4", "k3", "k2", "k1"])]
     {
         query.reverse = reverse;
         query.token = Bytes::new();
-        let mut seen = Vec::new();
+        let mut keys = Vec::new();
         loop {
             let page = spaces.scan(&space, &query).await.unwrap();
             assert!(page.rows.len() <= 2);
-            seen.extend(page.rows.into_iter().map(|(key, _)| key));
+            keys.extend(page.rows.into_iter().map(|(key, _)| key));
             // The running scan must not see this write.
             spaces.write(&space, &[(b("k35"), Some(b("late")))]).await.unwrap();
             query.token = page.token;
@@ -77,9 +78,10 @@ async fn pages_are_of_one_snapshot_in_both_directions() {
                 break;
             }
         }
-        assert_eq!(seen, all.map(b));
+        assert_eq!(keys, all.map(b));
         spaces.write(&space, &[(b("k35"), None)]).await.unwrap();
     }
+
     let whole = spaces.scan(&space, &ScanQuery { keys_only: true, ..ScanQuery::default() }).await.unwrap();
     assert_eq!((whole.rows.len(), whole.token.is_empty(), whole.rows[0].1.is_empty()), (8, true, true));
     let nothing = ScanQuery { start: b("x"), end: b("a"), ..ScanQuery::default() };
@@ -105,19 +107,21 @@ async fn swaps_under_contention_count_exactly() {
     let (_local, spaces) = local();
     let space = strong(&spaces).await;
     let key = b("counter");
+
     let one = async || {
         for _ in 0..25 {
-            let mut there = None;
+            let mut expected = None;
             loop {
-                let count: u64 = there.as_ref().map_or(0, |v: &Bytes| String::from_utf8_lossy(v).parse().unwrap());
+                let count: u64 = expected.as_ref().map_or(0, |v: &Bytes| String::from_utf8_lossy(v).parse().unwrap());
                 let next = b(&(count + 1).to_string());
-                match spaces.compare_and_swap(&space, &key, there.as_ref(), Some(&next)).await.unwrap() {
+                match spaces.compare_and_swap(&space, &key, expected.as_ref(), Some(&next)).await.unwrap() {
                     Ok(()) => break,
-                    Err(found) => there = found,
+                    Err(actual) => expected = actual,
                 }
             }
         }
     };
+
     join_all((0..4).map(|_| one())).await;
     assert_eq!(spaces.get(&space, &[key]).await.unwrap(), [Some(b("100"))]);
 }
@@ -144,6 +148,7 @@ async fn bad_requests_are_refused() {
         other => panic!("{other}"),
     };
     let write = async |changes: &[Change]| bad(spaces.write(&space, changes).await.unwrap_err());
+
     assert!(write(&[]).await.contains("1 to 1000 keys"));
     assert!(write(&[(b(""), None)]).await.contains("1 to 2048 bytes"));
     assert!(write(&[(Bytes::from(vec![0; KEY_BYTES_MAX + 1]), None)]).await.contains("2049"));
@@ -151,12 +156,14 @@ async fn bad_requests_are_refused() {
     assert!(write(&[(b("a"), None), (b("a"), None)]).await.contains("twice"));
     let big = |i: u8| (Bytes::from(vec![i]), Some(Bytes::from(vec![0; VALUE_BYTES_MAX])));
     assert!(write(&(0..9).map(big).collect::<Vec<_>>()).await.contains("8388608 bytes"));
+
     assert!(bad(spaces.get(&space, &[]).await.unwrap_err()).contains("1 to 1000 keys"));
     let scan = async |query: ScanQuery| bad(spaces.scan(&space, &query).await.unwrap_err());
     assert!(scan(ScanQuery { token: b("junk"), ..ScanQuery::default() }).await.contains("token"));
     assert!(scan(ScanQuery { start: Bytes::from(vec![1; 3000]), ..ScanQuery::default() }).await.contains("border"));
     let other = Token { keyspace: 7, read_ts: Timestamp(1), reverse: false, border: keys::encode(7, b"a") };
     assert!(scan(ScanQuery { token: other.encode(), ..ScanQuery::default() }).await.contains("token"));
+
     // The longest key of zero bytes, which doubles in length when escaped, is accepted.
     spaces.write(&space, &[(Bytes::from(vec![0; KEY_BYTES_MAX]), Some(b("v")))]).await.unwrap();
 }
