@@ -144,8 +144,8 @@ impl BlockCache {
     }
 
     /// Adds a newly built block to the cache if there is memory for it, and removes the blocks that it overlaps. Two
-    /// sets of keys are marked as outdated in the block: `outdated_keys`, and those written during the build, as recorded
-    /// under the id `watch`.
+    /// sets of keys are marked as outdated in the block: `outdated_keys`, and those written during the build, as
+    /// recorded under the id `watch`.
     pub fn offer(&mut self, watch: u64, block: &Arc<Block>, outdated_keys: &[Bytes], now: Instant) {
         let Some(written_keys) = self.take_watched_keys(watch, block) else { return };
         self.remove_in(&block.range);

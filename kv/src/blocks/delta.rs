@@ -78,7 +78,8 @@ impl DeltaLayer {
         let reader = Reader::for_keys(read.snapshot, &outdated_keys);
         let mut bytes_read = 0;
         for key in outdated_keys {
-            // A key is settled if it has no lock and the scan sees its newest version. Only then can later scans use the row.
+            // A key is settled if it has no lock and the scan sees its newest version. Only then can later scans use
+            // the row.
             let is_locked = reader.lock(&key)?.is_some();
             let newest = if is_locked { None } else { Some(reader.newest_value(&key)?) };
             let row = match newest {

@@ -57,8 +57,8 @@ impl PrefixCompressedKeys {
         &self.suffixes[start..self.ends[row] as usize]
     }
 
-    /// Shrinks the list's memory: strips the first `prefix_len` bytes, which all keys must have in common, and frees spare
-    /// capacity.
+    /// Shrinks the list's memory: strips the first `prefix_len` bytes, which all keys must have in common, and frees
+    /// spare capacity.
     pub(super) fn into_compressed(mut self, prefix_len: usize) -> PrefixCompressedKeys {
         if prefix_len > self.prefix_len {
             let mut shorter = PrefixCompressedKeys::new(prefix_len);

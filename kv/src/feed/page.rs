@@ -244,8 +244,8 @@ impl<'a> DataCursor<'a> {
         Ok(())
     }
 
-    /// Moves to the first record from `target` on, unless the cursor is already past it. Tries `max_steps` steps before a
-    /// seek.
+    /// Moves to the first record from `target` on, unless the cursor is already past it. Tries `max_steps` steps before
+    /// a seek.
     fn advance(&mut self, target: &[u8], max_steps: usize) -> Result<(), MvccError> {
         let mut steps = 0;
         while self.key().is_some_and(|key| key < target) {

@@ -78,8 +78,8 @@ impl LocalKv {
         Self::start_on(Arc::default(), borders, scan, config)
     }
 
-    /// Like `start_with`, on a clock that advances by a millisecond for every few turns of a single-threaded runtime. The
-    /// order of events then does not depend on the machine's load.
+    /// Like `start_with`, on a clock that advances by a millisecond for every few turns of a single-threaded runtime.
+    /// The order of events then does not depend on the machine's load.
     #[cfg(test)]
     fn start_in_virtual_time(borders: &[Bytes], config: ClientConfig) -> Self {
         let (time, virtual_time) = tokio::sync::watch::channel(Instant::default());

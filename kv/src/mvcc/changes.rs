@@ -28,8 +28,8 @@ pub enum Changes {
 }
 
 impl Reader<'_> {
-    /// Returns the first lock in `range` that blocks a read at `ts`, ignoring those of transaction `own_start_ts` and of
-    /// the transactions `passed`. A spilled write counts even if a reader has pushed it above `ts`.
+    /// Returns the first lock in `range` that blocks a read at `ts`, ignoring those of transaction `own_start_ts` and
+    /// of the transactions `passed`. A spilled write counts even if a reader has pushed it above `ts`.
     pub fn blocking_lock(
         &self,
         range: &KeyRange,

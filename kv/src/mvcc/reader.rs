@@ -354,8 +354,8 @@ impl<'a> Reader<'a> {
         Ok((keys, is_valid.then(|| Bytes::copy_from_slice(cursor.key()))))
     }
 
-    /// Returns the locks in `range` for which `is_wanted` is true. Examines at most `max_visits` lock records. Also returns
-    /// the key to resume at, if it stopped early.
+    /// Returns the locks in `range` for which `is_wanted` is true. Examines at most `max_visits` lock records. Also
+    /// returns the key to resume at, if it stopped early.
     pub fn locks_where(
         &self,
         range: &KeyRange,

@@ -163,7 +163,9 @@ fn a_segment_that_nobody_reads_is_evicted_only_inside_the_range() {
         cache.evict_unread(&inside);
         assert_eq!(cache.value_at(&key(2), at(1)), Some(None), "a new or read segment stays");
     }
-    [&outside, &outside, &inside].into_iter().for_each(|range| cache.evict_unread(range));
+    for range in [&outside, &outside, &inside] {
+        cache.evict_unread(range);
+    }
     assert_eq!(cache.segments.len(), 1);
     cache.evict_unread(&inside);
     assert_eq!((cache.segments.len(), cache.bytes()), (0, 0));

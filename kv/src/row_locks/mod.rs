@@ -214,7 +214,8 @@ pub fn conflicts(held_mode: RowLockMode, requested_mode: RowLockMode) -> bool {
     }
 }
 
-/// Returns whether a lock in `mode` is granted with a lease. A lock for a write needs none: its prewrite checks the row.
+/// Returns whether a lock in `mode` is granted with a lease. A lock for a write needs none: its prewrite checks the
+/// row.
 pub(crate) fn comes_with_lease(mode: RowLockMode) -> bool {
     !matches!(mode, RowLockMode::NoKeyWrite | RowLockMode::KeyWrite | RowLockMode::Probe)
 }
@@ -463,8 +464,9 @@ impl RowLocks {
         self.splits.push_back((parent, child));
     }
 
-    /// Returns whether row locks are still valid in `current_scope`, a region and term, if they were granted in `grant_scope`.
-    /// They are if the two are equal, or if `current_scope` descends from `grant_scope` only through splits on this store.
+    /// Returns whether row locks are still valid in `current_scope`, a region and term, if they were granted in
+    /// `grant_scope`. They are if the two are equal, or if `current_scope` descends from `grant_scope` only through
+    /// splits on this store.
     pub fn continues(&self, grant_scope: LockScope, mut current_scope: LockScope) -> bool {
         let mut splits = self.splits.iter().rev();
         while current_scope != grant_scope {
@@ -561,8 +563,8 @@ impl RowLocks {
         }
     }
 
-    /// Removes the locks of all expired transactions, at most once per `SWEEP_INTERVAL`. Otherwise a lock on a row that is never
-    /// requested again would stay forever, for example after the store has lost the region's leadership.
+    /// Removes the locks of all expired transactions, at most once per `SWEEP_INTERVAL`. Otherwise a lock on a row that
+    /// is never requested again would stay forever, for example after the store has lost the region's leadership.
     pub fn sweep(&mut self, now: Instant) {
         if now.since(self.last_sweep) < SWEEP_INTERVAL {
             return;

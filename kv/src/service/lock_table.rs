@@ -178,8 +178,8 @@ impl RowLockTable {
         self.state.lock().draining_regions.remove(&region);
     }
 
-    /// Transfers the in-memory row lock from `claimant` to the owner of `stored_lock`, a lock that turns out to be stored
-    /// for the row. The transferred lock expires after `patience`.
+    /// Transfers the in-memory row lock from `claimant` to the owner of `stored_lock`, a lock that turns out to be
+    /// stored for the row. The transferred lock expires after `patience`.
     pub(super) fn transfer_lock_to(&self, stored_lock: &Lock, key: &Bytes, claimant: Timestamp, patience: Duration) {
         let holder = (stored_lock.start_ts, stored_lock.row_lock_mode().unwrap_or(RowLockMode::KeyWrite));
         let until = self.clock.now() + patience;
@@ -250,8 +250,8 @@ impl RowLockTable {
         has_locks.then(|| ReleaseOnApply { table: self.clone(), owner, keys: keys.to_vec() })
     }
 
-    /// Starts a lease on the owner's locks. Call it before the snapshot that confirms the leadership, so that a handover
-    /// of the region cannot miss the lease.
+    /// Starts a lease on the owner's locks. Call it before the snapshot that confirms the leadership, so that a
+    /// handover of the region cannot miss the lease.
     pub(super) fn start_lease(&self, owner: Timestamp) {
         self.state.lock().locks.start_lease(owner, self.clock.now());
     }
@@ -376,8 +376,8 @@ impl RowLockTable {
     /// Resolves a deadlock, normally by ending the victim's wait with an error.
     ///
     /// If reordering a lock queue is enough, the victim jumps the queue instead. If the cycle passes through a row's
-    /// holder that is only waiting for other transactions to end (`register_txn_wait`), the holder gets the error and can
-    /// release the row.
+    /// holder that is only waiting for other transactions to end (`register_txn_wait`), the holder gets the error and
+    /// can release the row.
     fn resolve_deadlock(&self, deadlock: crate::deadlock::Deadlock) {
         let Some(wait) = deadlock.cycle.first() else { return };
         let is_soft = wait.soft;

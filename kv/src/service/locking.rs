@@ -490,8 +490,9 @@ impl RequestContext<'_> {
         Ok(Ok(LockRowsResponse { rows, region_id: region.0, term: term.0, ..Default::default() }))
     }
 
-    /// Gives the row lock of `key` to the transaction that has prewritten the row, so that the request queues behind it.
-    /// The caller must hold the key's latch. The writer then cannot commit meanwhile, so its commit will wake the request.
+    /// Gives the row lock of `key` to the transaction that has prewritten the row, so that the request queues behind
+    /// it. The caller must hold the key's latch. The writer then cannot commit meanwhile, so its commit will wake the
+    /// request.
     fn yield_to_writer(&self, request: &LockRowsRequest, key: &Bytes, lock: &Lock) {
         let owner = Timestamp(request.start_ts);
         match (&lock.spilled, request.policy()) {
@@ -506,8 +507,8 @@ impl RequestContext<'_> {
         }
     }
 
-    /// Releases the locks that the request has taken only to read `rows`: those of a probe, and those of absent rows that
-    /// it did not ask to lock. Locks that the transaction had before stay.
+    /// Releases the locks that the request has taken only to read `rows`: those of a probe, and those of absent rows
+    /// that it did not ask to lock. Locks that the transaction had before stay.
     fn release_unwanted_locks(&self, request: &LockRowsRequest, rows: &[LockedRow]) {
         let is_unwanted = |(key, row): &(&Bytes, &LockedRow)| {
             let is_wanted = request.mode() != RowLockMode::Probe && (row.exists || request.absent);
@@ -554,8 +555,7 @@ impl RequestContext<'_> {
                 self.inner.row_locks.extend_ttl(&request.transactions, self.inner.clock.now() + ttl);
             }
             RowLocksAction::Check => {
-                // The lease begins before the check, so that no moment lies between the two in which a lock could be
-                // lost.
+                // The lease begins before the snapshot, so that a handover of the region cannot miss it.
                 self.inner.row_locks.start_lease(owner);
                 let snapshot = self.snapshot().await?;
                 check_keys(&snapshot.region, request.keys.iter().map(|key| key.as_ref()))?;

@@ -22,8 +22,8 @@ pub(super) struct Proposal {
 }
 
 impl Proposal {
-    /// Proposes `batch`. Once the outcome is known, `on_outcome` is called with whether the batch was applied. The closure
-    /// should own the latches and other guards that must be held until then.
+    /// Proposes `batch`. Once the outcome is known, `on_outcome` is called with whether the batch was applied. The
+    /// closure should own the latches and other guards that must be held until then.
     pub(super) fn start(
         store: Arc<dyn RegionStore>,
         spawn: Arc<dyn Spawn>,

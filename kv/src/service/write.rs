@@ -157,8 +157,8 @@ impl RequestContext<'_> {
         self.sync_max_ts(snapshot).await?;
         let floor = Timestamp(request.start_ts.max(request.min_commit_ts));
 
-        // Publish the locks before looking at `max_ts`: a concurrent read then either finds them and waits, or has raised
-        // `max_ts` already.
+        // Publish the locks before looking at `max_ts`: a concurrent read then either finds them and waits, or has
+        // raised `max_ts` already.
         let memory_locks = self.inner.concurrency.publish(keys, Timestamp(request.start_ts));
 
         // Reads that were validated beforehand are known to be unchanged only at that very timestamp.
@@ -371,9 +371,9 @@ impl RequestContext<'_> {
         Ok(reply(Body::UnsafeDeleteRange(UnsafeDeleteRangeResponse {})))
     }
 
-    /// Runs a write command: takes the latches of `keys`, calls `evaluate`, and proposes the resulting batch. If `ending_txn`
-    /// names a transaction, its row locks on `keys` are released once the batch is applied. `refuse` turns a key error
-    /// into the command's response.
+    /// Runs a write command: takes the latches of `keys`, calls `evaluate`, and proposes the resulting batch. If
+    /// `ending_txn` names a transaction, its row locks on `keys` are released once the batch is applied. `refuse` turns
+    /// a key error into the command's response.
     pub(super) async fn run_write_command<R>(
         &self,
         keys: &[Bytes],
@@ -460,8 +460,8 @@ impl RequestContext<'_> {
         self.propose(&snapshot, batch, on_outcome).await
     }
 
-    /// Replicates a batch through Raft and applies it. Once the outcome is known, calls `on_outcome` with whether the batch
-    /// was applied. The closure should own the latches and other guards that must be held until then.
+    /// Replicates a batch through Raft and applies it. Once the outcome is known, calls `on_outcome` with whether the
+    /// batch was applied. The closure should own the latches and other guards that must be held until then.
     pub(super) async fn propose(
         &self,
         snapshot: &RegionSnapshot,

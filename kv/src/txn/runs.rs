@@ -178,8 +178,8 @@ fn positions_of_entries(run: &Run, keys: &[Bytes], scratch: &mut Vec<u8>) -> Opt
     Some(positions)
 }
 
-/// Completes a command's batch: dissolves the run of each lock that it replaces or deletes. The keys of those locks must
-/// ascend.
+/// Completes a command's batch: dissolves the run of each lock that it replaces or deletes. The keys of those locks
+/// must ascend.
 pub fn dissolve_runs(reader: &Reader<'_>, batch: &mut Batch) -> Result<(), MvccError> {
     if reader.runs().is_empty() {
         return Ok(());

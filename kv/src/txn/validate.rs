@@ -83,8 +83,8 @@ fn first_change(
     Ok(response)
 }
 
-/// Checks whether the reads of `spans` (sorted, disjoint) by transaction `start_ts` are unchanged at `commit_ts`. They were
-/// made at the later of `snapshot_ts` and `start_ts`. The locks of the transactions `passed` are ignored.
+/// Checks whether the reads of `spans` (sorted, disjoint) by transaction `start_ts` are unchanged at `commit_ts`. They
+/// were made at the later of `snapshot_ts` and `start_ts`. The locks of the transactions `passed` are ignored.
 pub fn reads_hold(
     reader: &Reader<'_>,
     spans: &[KeyRange],

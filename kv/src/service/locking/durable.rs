@@ -88,8 +88,8 @@ impl RequestContext<'_> {
         Ok(None)
     }
 
-    /// Returns the owner of a durable row lock on `row` that conflicts with `mode`. If the engine fails the read, returns
-    /// timestamp zero, an unknown transaction.
+    /// Returns the owner of a durable row lock on `row` that conflicts with `mode`. If the engine fails the read,
+    /// returns timestamp zero, an unknown transaction.
     pub(in crate::service) fn durable_blocker(&self, row: &[u8], mode: RowLockMode) -> Option<Timestamp> {
         if !self.inner.row_locks.durable.contains(self.target.region) {
             return None;

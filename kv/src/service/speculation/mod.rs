@@ -98,8 +98,8 @@ impl<'a> RequestContext<'a> {
     /// Returns `None` if the request is refused before it has taken a lock.
     async fn lock_and_validate(&self, caller: StoreId, request: SpeculationRequest) -> Option<SpeculationResponse> {
         let SpeculationRequest { locks, reads, reads_follow_locks, max_commit_ts } = request;
-        // A write that the statement has missed must not commit before one that it has seen. A commit timestamp may be one
-        // above what PD has issued, and `max_ts` may not.
+        // A write that the statement has missed must not commit before one that it has seen. A commit timestamp may be
+        // one above what PD has issued, and `max_ts` may not.
         if max_commit_ts > 1 {
             self.prepare_read(Timestamp(max_commit_ts - 1), |_, _| None).await.ok()?.ok()?;
         }
