@@ -1,1 +1,1 @@
-"""Python code shared by benchmarks, fault tests and compatibility suites. `./dev` runs each of them with `python3 -m`."""
+"""Python code shared by benchmarks, fault tests and compatibility suites. `./dev` runs those with `python3 -m`."""

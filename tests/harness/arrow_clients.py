@@ -4,6 +4,7 @@ import os
 import subprocess
 import sys
 import venv
+from typing import Self
 
 from tests.harness.duckdb_process import CACHE
 from tests.harness.servers import FlareDB, SecuredFlareDB, free_ports
@@ -18,25 +19,28 @@ PACKAGES = [
 ]
 
 
-def restart_with_packages():
-    """Runs this program again with a Python that has PACKAGES, unless it is that Python. It is kept in the cache folder."""
+def restart_with_packages() -> None:
+    """Runs this program again with the cached Python that has PACKAGES, unless it is that Python."""
     environment = CACHE / "arrow"
     if sys.prefix == str(environment):
         return
+
     if not (environment / "bin/pip").exists():
         venv.create(environment, with_pip=True)
-    subprocess.run([environment / "bin/python", "-m", "pip", "install", "--quiet", *PACKAGES], check=True)
-    os.execv(environment / "bin/python", [environment / "bin/python", *sys.orig_argv[1:]])
+    python = str(environment / "bin/python")
+    subprocess.run([python, "-m", "pip", "install", "--quiet", *PACKAGES], check=True)
+
+    os.execv(python, [python, *sys.orig_argv[1:]])
 
 
 class FlightCluster(FlareDB):
     """A cluster whose nodes serve Flight SQL on the ports in `flight`."""
 
-    def __enter__(self):
+    def __enter__(self) -> Self:
         self.flight = free_ports(self.count)
         return super().__enter__()
 
-    def advertised(self, n):
+    def advertised(self, n: int) -> list[str]:
         return ["--flight-listen", f"127.0.0.1:{self.flight[n]}"]
 
 

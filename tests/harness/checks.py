@@ -1,60 +1,68 @@
 """Prints PASS or MISSED for each check, and remembers the missed ones."""
 
 import contextlib
+import math
 import threading
 import time
+from collections.abc import Callable, Iterable, Iterator
+from typing import TypeVar
+
+T = TypeVar("T")
 
 
 class Checks:
-    def __init__(self):
-        self.missed = []
+    def __init__(self) -> None:
+        self.missed: list[str] = []
 
-    def say(self, text):
+    def say(self, text: str) -> None:
         print(f"  {text}", flush=True)
 
-    def at_most(self, name, value, most, unit, beside=""):
+    def at_most(self, name: str, value: float, most: float, unit: str, beside: str = "") -> None:
         """Checks that `value` is at most `most`. `beside` is a note, usually the baseline of the same run."""
-        held = value <= most
-        if not held:
-            self.missed.append(name)
-        beside = f" ({beside})" if beside else ""
-        self.say(f"{'PASS  ' if held else 'MISSED'} {name}: {value:,.4g} {unit}, at most {most:,.4g}{beside}")
+        note = f" ({beside})" if beside else ""
+        self.holds(name, value <= most, f"{value:,.4g} {unit}, at most {most:,.4g}{note}")
 
-    def ratio(self, name, value, quiet, most, unit, beside=""):
+    def ratio(self, name: str, value: float, quiet: float, most: float, unit: str, beside: str = "") -> None:
         """Checks that `value` is at most `most` times `quiet`, the same figure measured without the disturbance."""
-        figures = f"{value:,.4g} against {quiet:,.4g} {unit}"
-        self.at_most(
-            name,
-            value / quiet if quiet else float("inf"),
-            most,
-            "times the quiet figure",
-            f"{figures}; {beside}" if beside else figures,
-        )
+        note = f"{value:,.4g} against {quiet:,.4g} {unit}"
+        if beside:
+            note += f"; {beside}"
 
-    def holds(self, name, held, detail=""):
-        if not held:
+        ratio = value / quiet if quiet else float("inf")
+        self.at_most(name, ratio, most, "times the quiet figure", note)
+
+    def holds(self, name: str, is_true: object, detail: object = "") -> None:
+        """Checks that `is_true` is a true value."""
+        if not is_true:
             self.missed.append(name)
-        self.say(f"{'PASS  ' if held else 'MISSED'} {name}{': ' if detail else ''}{detail}")
 
-    def end(self):
+        verdict = "PASS  " if is_true else "MISSED"
+        self.say(f"{verdict} {name}{': ' if detail else ''}{detail}")
+
+    def end(self) -> None:
         """Fails when a check was missed."""
         if self.missed:
             raise SystemExit(f"{len(self.missed)} missed: {'; '.join(self.missed)}")
         print("all held")
 
 
-def percentile(values, part):
+def percentile(values: Iterable[float], part: int) -> float:
     """The nearest-rank percentile of `values`; `part` is from 0 to 100."""
     ordered = sorted(values)
-    return ordered[max(0, min(len(ordered) - 1, -(-len(ordered) * part // 100) - 1))]
+    rank = math.ceil(len(ordered) * part / 100)
+    return ordered[max(0, min(len(ordered), rank) - 1)]
 
 
 @contextlib.contextmanager
-def in_background(action, every):
-    """Calls `action` in a thread, with pauses of `every` seconds, during a `with` block. Its exception is raised at the end of the block."""
-    stop, errors = threading.Event(), []
+def in_background(action: Callable[[], object], every: float) -> Iterator[None]:
+    """Calls `action` in a thread, with pauses of `every` seconds, during a `with` block.
 
-    def repeat():
+    An exception of `action` is raised at the end of the block.
+    """
+    stop = threading.Event()
+    errors: list[BaseException] = []
+
+    def repeat() -> None:
         try:
             while not stop.wait(every):
                 action()
@@ -67,18 +75,21 @@ def in_background(action, every):
         yield
     finally:
         stop.set()
+
     thread.join()
     if errors:
         raise errors[0]
 
 
-def wait_for(what, seconds, condition, every=0.1):
+def wait_for(what: str, seconds: float, condition: Callable[[], T], every: float = 0.1) -> tuple[T, float]:
     """Polls `condition` until it returns a true value. Returns that value and the elapsed seconds."""
     started = time.monotonic()
     while True:
-        found = condition()
-        if found:
-            return found, time.monotonic() - started
-        if time.monotonic() - started > seconds:
+        value = condition()
+        elapsed = time.monotonic() - started
+        if value:
+            return value, elapsed
+
+        if elapsed > seconds:
             raise SystemExit(f"not within {seconds} s: {what}")
         time.sleep(every)

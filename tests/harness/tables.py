@@ -1,17 +1,20 @@
 """Creates tables that are split into a given number of regions."""
 
 import time
+from collections.abc import Iterable, Sequence
 
 import psycopg
+
+from tests.harness.servers import FlareDB, Json
 
 # The number of split keys in one SPLIT statement.
 REGIONS_A_STATEMENT = 400
 STARTING_SECONDS = 30
 # How often a temporarily refused SPLIT is retried.
-AGAIN_MAX = 30
+RETRIES_MAX = 30
 
 
-def connect(cluster, node):
+def connect(cluster: FlareDB, node: int) -> psycopg.Connection:
     """Opens a session. Retries while the node is starting up."""
     end = time.monotonic() + STARTING_SECONDS
     while True:
@@ -25,26 +28,26 @@ def connect(cluster, node):
             time.sleep(0.02)
 
 
-def create(session, name, rows, regions=1):
+def create(session: psycopg.Connection, name: str, rows: int, regions: int = 1) -> None:
     """Creates a table with ids 1 to `rows` and n = 0, split into `regions` regions."""
     session.execute(f"CREATE TABLE {name} (id bigint PRIMARY KEY, n bigint) SPLIT INTO 1")
     cut(session, name, borders(rows, regions))
     fill(session, name, ((row, 0) for row in range(1, rows + 1)))
 
 
-def fill(session, name, rows):
+def fill(session: psycopg.Connection, name: str, rows: Iterable[Sequence[object]]) -> None:
     with session.cursor().copy(f"COPY {name} FROM STDIN") as copy:
         for row in rows:
             copy.write_row(row)
 
 
-def borders(rows, regions):
+def borders(rows: int, regions: int) -> list[int]:
     return [1 + rows * n // regions for n in range(1, regions)]
 
 
-def cut(session, name, keys):
+def cut(session: psycopg.Connection, name: str, keys: Sequence[int]) -> int:
     """Splits the table at the ids in `keys`. Returns the number of retried statements."""
-    again = 0
+    retries = 0
     for begin in range(0, len(keys), REGIONS_A_STATEMENT):
         values = ", ".join(f"({key})" for key in keys[begin : begin + REGIONS_A_STATEMENT])
         while True:
@@ -53,22 +56,23 @@ def cut(session, name, keys):
                 break
             # The split is temporarily refused (57P03) or only partly done (55000).
             except (psycopg.errors.CannotConnectNow, psycopg.errors.ObjectNotInPrerequisiteState):
-                again += 1
-                if again > AGAIN_MAX:
+                retries += 1
+                if retries > RETRIES_MAX:
                     raise
                 time.sleep(1)
-    return again
+    return retries
 
 
-def spread_leaders(cluster, session, names):
-    """Has the regions of these tables, in the order of their keys, led by their first, second and third replica in turn."""
-    wanted = session.execute(
-        "SELECT region_id FROM flaredb.regions WHERE string_to_array(table_names, ',') && %s::text[]", [list(names)]
-    ).fetchall()
-    for at, region in enumerate(region for region in cluster.ctl("region", "list") if (region["id"],) in wanted):
+def spread_leaders(cluster: FlareDB, session: psycopg.Connection, names: Iterable[str]) -> None:
+    """Has the regions of these tables, in key order, led by their first, second and third replica in turn."""
+    query = "SELECT region_id FROM flaredb.regions WHERE string_to_array(table_names, ',') && %s::text[]"
+    region_ids = {region_id for (region_id,) in session.execute(query, [list(names)])}
+    regions = [region for region in cluster.ctl("region", "list") if region["id"] in region_ids]
+
+    for at, region in enumerate(regions):
         stores = sorted(int(peer.split("@s")[1]) for peer in region["peers"] if " " not in peer)
         cluster.lead(region["id"], stores[at % len(stores)])
 
 
-def regions_of(cluster, table):
+def regions_of(cluster: FlareDB, table: str) -> list[Json]:
     return cluster.ctl("region", "list", "--table", table)
