@@ -65,6 +65,7 @@
             shellcheck
             ruff
             actionlint
+            cargo-deny
           ];
         };
       });
