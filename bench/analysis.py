@@ -55,7 +55,10 @@ def run_script(system, texts, database="postgres"):
 
 
 def unseen(statement):
-    """A statement with random values, and with a comment that no other has. Comments are part of the key of FlareDB's plan cache."""
+    """A statement with random values, and with a comment that no other has.
+
+    Comments are part of the key of FlareDB's plan cache.
+    """
     limits = {"o": ORDERS, "c": ORDERS // 10, "p": ORDERS // 20, "k": 1000}
     values = {name: str(random.randint(1, limit)) for name, limit in limits.items()}
     text = re.sub(r"(?<!:):([ocpk])\b", lambda found: values[found[1]], statement)

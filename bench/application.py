@@ -1,10 +1,13 @@
-"""An application's statements (workloads/shop, or another folder there): three nodes beside PostgreSQL with two synchronous standbys.
+"""An application's statements (workloads/shop, or another folder there): three nodes beside PostgreSQL with two
+synchronous standbys.
 
-    ./dev bench application [short] [large] [growth] [memory] [--orders 200000] [--only REGEX] [--baseline BINARY] [--workload tracker]
+    ./dev bench application [short] [large] [growth] [memory] [--orders 200000] [--only REGEX] [--baseline BINARY]
+        [--workload tracker]
 
 short    short statements through pgbench, for each protocol and number of clients
 large    statements over whole tables, once each; their answers must be PostgreSQL's
-growth   the time of each short statement at ten times the orders, divided by its time at --orders; after one second of each
+growth   the time of each short statement at ten times the orders, divided by its time at --orders; after one second of
+         each
 memory   the large statements at ten times the orders with --memory 1GiB, and the peak of each process
 
 Each part starts with newly loaded servers; growth and memory share theirs. The command fails when a limit is missed.
@@ -30,7 +33,8 @@ GROWTH_WALL = 2
 # PostgreSQL's time counts as flat up to this growth.
 FLAT_GROWTH = 1.5
 PEAK_WALL_GIB = 1.1
-# The PL/pgSQL interpreter holds all rows of a FOR loop in memory. This statement is measured, but no limit applies to it.
+# The PL/pgSQL interpreter holds all rows of a FOR loop in memory.
+# This statement is measured, but no limit applies to it.
 INTERPRETED = "loop of PL/pgSQL over a table"
 # Concurrent clients deadlock in some statements, on any server.
 MAX_TRIES = 10

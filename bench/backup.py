@@ -2,9 +2,10 @@
 
     ./dev bench backup [--scale 100] [--rounds 3] [--dir FOLDER]
 
-Three nodes get pgbench's tables; scale 100 has 10 million rows. pgbench runs alternately with and without a backup. The last backup is
-restored into five new nodes, and a node is killed during both the backup and the restore. Then a backup and a restore without load are
-timed against one PostgreSQL without standbys. Fails when a limit is missed, a checksum differs, or pgbench's sums disagree.
+Three nodes get pgbench's tables; scale 100 has 10 million rows. pgbench runs alternately with and without a backup. The
+last backup is restored into five new nodes, and a node is killed during both the backup and the restore. Then a backup
+and a restore without load are timed against one PostgreSQL without standbys. Fails when a limit is missed, a checksum
+differs, or pgbench's sums disagree.
 """
 
 import argparse

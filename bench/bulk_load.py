@@ -1,10 +1,11 @@
 """COPY, CREATE INDEX and scans: three nodes, compared with PostgreSQL with two synchronous standbys.
 
-    ./dev bench bulk-load [--rows 1000000[,10000000]] [--rounds 5[,1]] [--memory 2GiB] [--baseline BINARY] [--dir FOLDER]
+    ./dev bench bulk-load [--rows 1000000[,10000000]] [--rounds 5[,1]] [--memory 2GiB] [--baseline BINARY]
+        [--dir FOLDER]
 
-Prints median seconds, FlareDB's speed as a multiple of PostgreSQL's, the size of the table, and the peak memory of each node.
-Fails when answers differ, a speed is below its limit, or the table is larger than PostgreSQL's.
-With several sizes it also fails when a step loses more than 20 % of its speed at the first size.
+Prints median seconds, FlareDB's speed as a multiple of PostgreSQL's, the size of the table, and the peak memory of each
+node. Fails when answers differ, a speed is below its limit, or the table is larger than PostgreSQL's. With several
+sizes it also fails when a step loses more than 20 % of its speed at the first size.
 """
 
 import argparse

@@ -2,8 +2,8 @@
 
     ./dev bench console [--regions 10000] [--page overview]
 
-Runs with and without the console take turns. The console is a client that sends the requests of a page at the page's intervals.
-No browser runs, because an operator's browser does not use the cores of the database.
+Runs with and without the console take turns. The console is a client that sends the requests of a page at the page's
+intervals. No browser runs, because an operator's browser does not use the cores of the database.
 """
 
 import argparse
@@ -21,7 +21,8 @@ from tests.harness.servers import FlareDB
 
 COST_MAX = 0.05
 ALL_CHARTS = "throughput,latency,errors,sessions,cpu,memory,disk_writes,disk_space"
-# The requests of each page with their intervals in seconds, as in server/console/assets. All pages also poll the cluster and the session.
+# The requests of each page with their intervals in seconds, as in server/console/assets.
+# All pages also poll the cluster and the session.
 PAGES = {
     "overview": {"charts?names=throughput,latency&window_ms=300000&width=450": 5, "attention": 5},
     "heat": {"heat_map": 10},

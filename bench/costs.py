@@ -2,7 +2,8 @@
 
     ./dev bench costs [--seconds 2] [--clients 1] [--rows 1000000]
 
-Socket writes include the answers to the client. A round trip between two nodes is two of them. Seeks and gets are calls of RocksDB.
+Socket writes include the answers to the client. A round trip between two nodes is two of them. Seeks and gets are calls
+of RocksDB.
 """
 
 import argparse

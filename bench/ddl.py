@@ -3,8 +3,8 @@
     ./dev bench ddl [--tables 1000] [--rounds 3] [--scale 100] [--baseline BINARY] [--dir FOLDER]
 
 Each round makes tables with two indexes in a new database: statement by statement, and in transactions of 100 tables.
-Then columns are added to pgbench's largest table under load. Scale 100 has 10 million rows; scale 0 leaves this part out.
-Fails when a speed is below half of PostgreSQL's, ADD COLUMN takes more than a second, or a client sees an error.
+Then columns are added to pgbench's largest table under load. Scale 100 has 10 million rows; scale 0 leaves this part
+out. Fails when a speed is below half of PostgreSQL's, ADD COLUMN takes more than a second, or a client sees an error.
 """
 
 import argparse

@@ -2,7 +2,8 @@
 
     ./dev bench flight [--rows 5000000] [--rounds 5] [--dir FOLDER]
 
-Prints the median seconds of each, after one round that is not counted. Fails when the rows differ, or FlareDB is less than twice as fast.
+Prints the median seconds of each, after one round that is not counted. Fails when the rows differ, or FlareDB is less
+than twice as fast.
 """
 
 import argparse

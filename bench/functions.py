@@ -2,8 +2,8 @@
 
     ./dev bench functions [--rows 200000] [--rounds 9] [--nodes 3] [--only WORD] [--baseline BINARY] [--dir FOLDER]
 
-Prints median milliseconds, and FlareDB's speed as a multiple of PostgreSQL's. A statement is stopped after 10 s. Fails when answers
-differ, when FlareDB's statement is stopped, or when the geometric mean of the speeds is below 0.5.
+Prints median milliseconds, and FlareDB's speed as a multiple of PostgreSQL's. A statement is stopped after 10 s. Fails
+when answers differ, when FlareDB's statement is stopped, or when the geometric mean of the speeds is below 0.5.
 """
 
 import argparse

@@ -2,7 +2,8 @@
 
     ./dev bench htap [--seconds 2] [--rounds 7] [--clients 8] [--dir FOLDER]
 
-Three nodes are compared with PostgreSQL with two synchronous standbys. Fails when tpcb-like keeps less than 85 % of its speed.
+Three nodes are compared with PostgreSQL with two synchronous standbys. Fails when tpcb-like keeps less than 85 % of its
+speed.
 """
 
 import concurrent.futures

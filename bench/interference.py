@@ -1,11 +1,12 @@
-"""Single-row writes during a large DELETE of another table: three nodes beside PostgreSQL with two synchronous standbys.
+"""Single-row writes during a large DELETE of another table: three nodes beside PostgreSQL with two synchronous
+standbys.
 
     ./dev bench interference [--rows 1000000] [--seconds 5] [--rate 200] [--only flaredb]
 
-The writes come at a fixed rate, and their latency counts from the time at which they were due. The DELETE's table has two indexes.
-Its background work has ended when no run locks are left, and the servers use about as little CPU as before.
-Garbage collection and VACUUM come later, and are not included.
-Fails when FlareDB's p99 until then is more than 3 times the quiet one.
+The writes come at a fixed rate, and their latency counts from the time at which they were due. The DELETE's table has
+two indexes. Its background work has ended when no run locks are left, and the servers use about as little CPU as
+before. Garbage collection and VACUUM come later, and are not included. Fails when FlareDB's p99 until then is more than
+3 times the quiet one.
 """
 
 import argparse

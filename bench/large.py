@@ -2,12 +2,12 @@
 
     ./dev bench large [--rows 10000000,100000000] [--steps read,delete,...] [--dir FOLDER]
 
-Each size gets a new cluster and the load; --steps chooses the other steps, and their order. Each is timed until its answer and until the nodes are idle.
-Its cost is in seconds for a million rows of the table; that of `read` and `update` is for a million statements,
-and that of `add-node` for a million rows that have moved.
-`restore` replaces the cluster with a new one, which `check` then examines.
-Fails when a cost grows by more than half from the first size, a node exceeds 1.1 GiB, regions do not keep their size,
-the Raft log is not truncated, the disk space of deleted rows does not come back, or the rows are wrong.
+Each size gets a new cluster and the load; --steps chooses the other steps, and their order. Each is timed until its
+answer and until the nodes are idle. Its cost is in seconds for a million rows of the table; that of `read` and `update`
+is for a million statements, and that of `add-node` for a million rows that have moved. `restore` replaces the cluster
+with a new one, which `check` then examines. Fails when a cost grows by more than half from the first size, a node
+exceeds 1.1 GiB, regions do not keep their size, the Raft log is not truncated, the disk space of deleted rows does not
+come back, or the rows are wrong.
 """
 
 import argparse
@@ -34,7 +34,8 @@ GROWTH_LIMIT, PEAK_LIMIT_GIB = 1.5, 1.1
 DISK_SHARE_LIMIT = 0.95
 # A node's Raft log must not grow with the table. Its files are purged from 512 MiB on.
 LOG_LIMIT_MIB = 1024
-# Three replicas, and the sort files, the fourth node or the backup. The reserve is for logs, and for what PD keeps free.
+# Three replicas, and the sort files, the fourth node or the backup.
+# The reserve is for logs, and for what PD keeps free.
 DISK_BYTES_PER_ROW, DISK_RESERVE_BYTES = 400, 6 << 30
 GC_RETENTION_SECONDS, DEADLINE_SECONDS = 10, 3600
 BLOCK_ROWS, CLIENTS_PER_NODE = 10_000, 3
@@ -45,7 +46,10 @@ SCHEMA = """
 
 
 def blocks(rows):
-    """COPY data with ids from 0, ascending times and scattered accounts. A block is a template with its number and its minute filled in."""
+    """COPY data with ids from 0, ascending times and scattered accounts.
+
+    A block is a template with its number and its minute filled in.
+    """
     rng, start = random.Random(0), datetime.datetime(2026, 1, 1)
     lines = (
         f"#{n:04}\t{rng.randrange(10**4)}#\t@:00.{n:04}\t{rng.randrange(1000)}\tnote {rng.randrange(10**6)}\n"
@@ -135,7 +139,8 @@ class Run:
 
     def time_random_rows(self, name, statement):
         script = f"\\set id random(0, {self.rows - 1})\n{statement} WHERE id = :id"
-        # Clients use all nodes, so that the share of remote leaders is the same at each size. The first run fills the caches.
+        # Clients use all nodes, so that the share of remote leaders is the same at each size.
+        # The first run fills the caches.
         run = lambda port: pgbench.run(
             self.cluster, {script: 1}, "prepared", CLIENTS_PER_NODE, self.options.seconds, port=port
         ).tps
@@ -175,7 +180,10 @@ class Run:
         )
 
     def add_node(self):
-        """Ends when the new node has half of the data, give or take a region, and PD moves nothing. PD does not even out small differences."""
+        """Ends when the new node has half of the data, give or take a region, and PD moves nothing.
+
+        PD does not even out small differences.
+        """
 
         def size(*flags):
             return sum(region["bytes"] for region in self.cluster.ctl("region", "list", *flags))

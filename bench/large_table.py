@@ -57,7 +57,10 @@ def one_round(system, pieces):
 
 
 def compare(systems, table, rows, rounds):
-    """Adds a line for each step to `table`. Fails when answers differ. Returns FlareDB's speed in the steps that have a limit."""
+    """Adds a line for each step to `table`.
+
+    Fails when answers differ. Returns FlareDB's speed in the steps that have a limit.
+    """
     pieces, seconds, answers = pieces_of(rows), collections.defaultdict(lambda: collections.defaultdict(list)), {}
     for system in systems * rounds:
         for name, limit, took, answer in one_round(system, pieces):

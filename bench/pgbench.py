@@ -1,10 +1,11 @@
 """pgbench on FlareDB and on PostgreSQL with two synchronous standbys, in alternating rounds on one machine.
 
-    ./dev bench pgbench [--scale 10] [--seconds 3] [--rounds 5] [--clients 1,8,32] [--mode prepared] [--only NAME,…] [--baseline BINARY]
+    ./dev bench pgbench [--scale 10] [--seconds 3] [--rounds 5] [--clients 1,8,32] [--mode prepared] [--only NAME,…]
+        [--baseline BINARY]
 
-FlareDB runs with default placement: PD places the leaders, and clients connect to the first node. The column `pinned` is a second
-cluster, whose first node leads all regions. Prints medians, FlareDB's speed as a multiple of PostgreSQL's, and the servers' CPU time
-per transaction. Fails when a speed is below its limit.
+FlareDB runs with default placement: PD places the leaders, and clients connect to the first node. The column `pinned`
+is a second cluster, whose first node leads all regions. Prints medians, FlareDB's speed as a multiple of PostgreSQL's,
+and the servers' CPU time per transaction. Fails when a speed is below its limit.
 """
 
 import argparse
@@ -148,7 +149,9 @@ def latency(systems, folder):
 
 
 def two_regions(flaredb):
-    """The latency of a two-row transaction: in one region, in two regions of one store, in regions of two stores, and in one remote region."""
+    """The latency of a two-row transaction: in one region, in two regions of one store, in regions of two stores, and
+    in one remote region.
+    """
     pgbench.execute(
         flaredb,
         "DROP TABLE IF EXISTS bench_pair",

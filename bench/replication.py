@@ -1,11 +1,12 @@
-"""Logical replication beside PostgreSQL: changes a second as publisher and as subscriber, the cost to pgbench, and a large transaction.
+"""Logical replication beside PostgreSQL: changes a second as publisher and as subscriber, the cost to pgbench, and a
+large transaction.
 
     ./dev bench replication [--only publisher,subscriber,cost,large] [--rounds 3] [--changes 100000] [--baseline BINARY]
 
-Publishers and subscribers work off a backlog, so that no writer competes for the cores. There are two backlogs: pgbench's transactions
-of four changes each, and UPDATEs of 1,000 rows. Both subscribers read the same changes from a third PostgreSQL.
-`cost` runs pgbench alternately with and without a streaming slot and a backup schedule. With `--baseline`, it also compares a cluster
-that has neither with another build. Fails when a figure misses its limit.
+Publishers and subscribers work off a backlog, so that no writer competes for the cores. There are two backlogs:
+pgbench's transactions of four changes each, and UPDATEs of 1,000 rows. Both subscribers read the same changes from a
+third PostgreSQL. `cost` runs pgbench alternately with and without a streaming slot and a backup schedule. With
+`--baseline`, it also compares a cluster that has neither with another build. Fails when a figure misses its limit.
 """
 
 import argparse
@@ -143,7 +144,10 @@ def publishers(systems, table, options):
 
 
 def apply_seconds(system, source, marker):
-    """Lets a disabled subscription catch up. The time counts from its connection, because launchers start workers at intervals."""
+    """Lets a disabled subscription catch up.
+
+    The time counts from its connection, because launchers start workers at intervals.
+    """
     name = system.name.lower()
     with pgbench.connect(source) as publisher, pgbench.connect(system) as subscriber:
         is_active = lambda: publisher.execute(

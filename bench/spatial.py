@@ -2,9 +2,10 @@
 
     ./dev bench spatial [--rows 1000000] [--seconds 3] [--dir FOLDER]
 
-Prints the queries a second of one client for ST_DWithin, which finds about 20 rows, and for the ten nearest neighbours, each as geometry
-and as geography. Both systems get the same 500 places in turn, as prepared statements, and the median of three rounds counts.
-Fails when the answers differ, or FlareDB has less than 0.5 of PostGIS's speed in one of them. The aim is 1.5.
+Prints the queries a second of one client for ST_DWithin, which finds about 20 rows, and for the ten nearest neighbours,
+each as geometry and as geography. Both systems get the same 500 places in turn, as prepared statements, and the median
+of three rounds counts. Fails when the answers differ, or FlareDB has less than 0.5 of PostGIS's speed in one of them.
+The aim is 1.5.
 """
 
 import argparse

@@ -1,21 +1,27 @@
-"""The 22 queries of TPC-H on one FlareDB node and one PostgreSQL, in alternating rounds. This is not an official TPC result.
+"""The 22 queries of TPC-H on one FlareDB node and one PostgreSQL, in alternating rounds.
+
+This is not an official TPC result.
 
     ./dev bench tpch [--scale 0.1] [--rounds 3] [--queries N ...] [--baseline BINARY] [--python PYTHON] [--load-only]
     ./dev bench tpch --cluster --scale 1 [--keep FOLDER] [--parts rest changes gateway]
     ./dev bench tpch --cluster --scale 5 --memory 1GiB --timeout 600
 
-DuckDB's extension `tpch` supplies the data and the queries; pip installs it into the cache folder unless --python has it.
-Prints median seconds. Fails when an answer differs from PostgreSQL's, or a query fails or exceeds --timeout.
-From scale 1 on it also fails when FlareDB takes more than 0.7 of PostgreSQL's time.
+DuckDB's extension `tpch` supplies the data and the queries; pip installs it into the cache folder unless --python has
+it. Prints median seconds. Fails when an answer differs from PostgreSQL's, or a query fails or exceeds --timeout. From
+scale 1 on it also fails when FlareDB takes more than 0.7 of PostgreSQL's time.
 
---load-only runs no queries. It times COPY into tables that have their foreign keys, on three nodes and on PostgreSQL with two synchronous standbys.
-It fails when the speed is below 0.7 of PostgreSQL's, the row counts differ, or regions do not keep their size.
+--load-only runs no queries. It times COPY into tables that have their foreign keys, on three nodes and on PostgreSQL
+with two synchronous standbys. It fails when the speed is below 0.7 of PostgreSQL's, the row counts differ, or regions
+do not keep their size.
 
---cluster compares three nodes with DuckDB on the same cores, and checks each answer against DuckDB's. Its parts have these limits from scale 1 on:
+--cluster compares three nodes with DuckDB on the same cores, and checks each answer against DuckDB's. Its parts have
+these limits from scale 1 on:
   rest     the geometric mean of the speeds is at least 0.35 of DuckDB's, and the slowest query has 0.1
   changes  while 1 % of lineitem changes each minute, the geometric mean is at least 0.6 of that at rest
-  gateway  in a join of orders and lineitem, the client's node takes at most 0.5 of the cluster's CPU time, whichever node that is
-With --memory the speeds have no limits. Instead no node may pass 1.1 times that size, also during the load unless --keep has spared it.
+  gateway  in a join of orders and lineitem, the client's node takes at most 0.5 of the cluster's CPU time, whichever
+           node that is
+With --memory the speeds have no limits. Instead no node may pass 1.1 times that size, also during the load unless
+--keep has spared it.
 """
 
 import argparse
@@ -63,7 +69,8 @@ FOREIGN_KEYS = {
 }
 # Without this index PostgreSQL needs hours for queries 17 and 20.
 INDEX = "CREATE INDEX ON lineitem (l_partkey, l_suppkey)"
-# The limits of --cluster: speeds as multiples of DuckDB's, the speed under changes as a multiple of that at rest, and shares.
+# The limits of --cluster: speeds as multiples of DuckDB's, the speed under changes as a multiple of that at rest, and
+# shares.
 MEAN_SPEED_LIMIT, SLOWEST_SPEED_LIMIT, CHANGED_SPEED_LIMIT, GATEWAY_SHARE_LIMIT, PEAK_MEMORY_LIMIT = (
     0.35,
     0.1,
@@ -80,7 +87,10 @@ JOIN_SECONDS = 3
 
 
 def generate(folder, options):
-    """Writes DuckDB's database and the tables' files into `folder`. Returns each table's CREATE TABLE, and the queries with their numbers."""
+    """Writes DuckDB's database and the tables' files into `folder`.
+
+    Returns each table's CREATE TABLE, and the queries with their numbers.
+    """
     with DuckDB(folder / "tpch.duckdb", ["tpch"], options.python) as generator:
         generator.rows(f"CALL dbgen(sf = {options.scale})")
         return generator.export(folder), generator.rows("FROM tpch_queries()")
@@ -146,7 +156,10 @@ def load(system, folder, tables, has_index=True):
 
 
 def compare(sessions, query, rounds):
-    """The median seconds of each session, NaN after an error or a wrong answer. The first session's answer is the right one."""
+    """The median seconds of each session, NaN after an error or a wrong answer.
+
+    The first session's answer is the right one.
+    """
     times, wanted = [[] for _ in sessions], None
     for session, seconds in list(zip(sessions, times)) * rounds:
         if math.nan in seconds:
@@ -192,7 +205,10 @@ def compare_with_postgres(folder, tables, queries, options):
 
 
 def equals_duckdb(rows, wanted):
-    """Whether two answers have the same rows, in any order. DuckDB's quotients are doubles, so those may differ from the tenth digit on."""
+    """Whether two answers have the same rows, in any order.
+
+    DuckDB's quotients are doubles, so those may differ from the tenth digit on.
+    """
     key = lambda row: [(value is None, value) for value in row]
     same = (
         lambda ours, theirs: math.isclose(ours, theirs, rel_tol=1e-9)
@@ -231,7 +247,10 @@ class ClusterRun:
         return math.nan
 
     def check(self, name, figure, held):
-        """Prints a figure. Its limit counts only for the whole benchmark: all queries, from scale 1 on, without a memory limit."""
+        """Prints a figure.
+
+        Its limit counts only for the whole benchmark: all queries, from scale 1 on, without a memory limit.
+        """
         if self.options.scale >= 1 and not self.options.memory and not self.options.queries:
             self.checks.holds(name, held, figure)
         else:
@@ -270,7 +289,10 @@ class ClusterRun:
         return ours, theirs
 
     def speeds(self, when, seconds, reference):
-        """Checks that no query has failed. Returns the speeds of those that have a time in both `seconds` and `reference`."""
+        """Checks that no query has failed.
+
+        Returns the speeds of those that have a time in both `seconds` and `reference`.
+        """
         failed = [number for number in seconds if math.isnan(seconds[number])]
         self.checks.holds(f"all answers {when} equal DuckDB's", not failed, f"not those of {failed}" if failed else "")
         return {number: speed for number in seconds if not math.isnan(speed := reference[number] / seconds[number])}
@@ -278,8 +300,8 @@ class ClusterRun:
     def under_changes(self, at_rest, peer_at_rest):
         """Runs the queries while a client of another node updates the lines of random orders, at an even pace.
 
-        A shared machine's speed drifts between the two phases. So each query is again compared with DuckDB, while the writer pauses.
-        The cluster's background work may slow DuckDB then, so the limit also holds for the times alone.
+        A shared machine's speed drifts between the two phases. So each query is again compared with DuckDB, while the
+        writer pauses. The cluster's background work may slow DuckDB then, so the limit also holds for the times alone.
         """
         [(rows,)] = self.peer.rows("SELECT count(*) FROM lineitem")
         orders = [key for (key,) in self.peer.rows("SELECT o_orderkey FROM orders USING SAMPLE 200000 ROWS")]
@@ -332,7 +354,9 @@ class ClusterRun:
             )
 
     def gateway_share(self):
-        """Runs the large join through each node in turn, and checks the largest share that a gateway has of the cluster's CPU time."""
+        """Runs the large join through each node in turn, and checks the largest share that a gateway has of the
+        cluster's CPU time.
+        """
         used = lambda: [cpu_seconds({process.pid}) for process in self.cluster.processes]
         shares, times = [], []
         for node in range(self.cluster.count):

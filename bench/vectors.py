@@ -2,8 +2,9 @@
 
     ./dev bench vectors [--rows 100000] [--dimensions 384] [--seconds 5] [--dir FOLDER]
 
-Each system gets the lowest hnsw.ef_search that finds 95 % of the ten nearest rows. Prints the build time and the queries a second of one client.
-Fails when FlareDB has less than 0.7 of pgvector's speed in either. pgvector runs in the PostgreSQL 18 of `./dev compat`.
+Each system gets the lowest hnsw.ef_search that finds 95 % of the ten nearest rows. Prints the build time and the
+queries a second of one client. Fails when FlareDB has less than 0.7 of pgvector's speed in either. pgvector runs in the
+PostgreSQL 18 of `./dev compat`.
 """
 
 import argparse

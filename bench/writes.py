@@ -3,8 +3,8 @@
     ./dev bench writes [--rows 300000] [--rounds 1] [--only REGEX] [--baseline BINARY]
 
 Each write is timed twice: until its answer, and until the servers are idle again. Idle means that FlareDB has turned
-its locks into versions and compacted its files, and that PostgreSQL's standbys have replayed the write. VACUUM is not included.
-Fails when the tables differ from PostgreSQL's at the end, or a limit is missed.
+its locks into versions and compacted its files, and that PostgreSQL's standbys have replayed the write. VACUUM is not
+included. Fails when the tables differ from PostgreSQL's at the end, or a limit is missed.
 """
 
 import argparse
@@ -41,7 +41,7 @@ def has_run_locks(system):
 
 
 def wait_until_idle(system, seconds=IDLE_DEADLINE_SECONDS, load_share=0):
-    """Returns the time at which the servers became idle, apart from a steady load that takes `load_share` of one core."""
+    """Returns when the servers became idle, apart from a steady load that takes `load_share` of one core."""
     deadline = time.monotonic() + seconds
     while (now := time.monotonic()) < deadline:
         before = system.cpu_seconds()

@@ -2,9 +2,10 @@
 
     ./dev bench zones [--only billing,shop,tracker,tpcc] [--statements REGEX] [--round-trip 80] [--spread]
 
-Relays delay the links between the nodes, but not the clients. So a statement's latency ÷ that delay counts its round trips.
-Node 1 leads PD, node 2 the catalog and the sequences, and node 3 the tables. The rows of a table are one region, and its
-indexes another. PD's schedulers are off. The figure is that of the worst node, and the command fails when one misses its limit.
+Relays delay the links between the nodes, but not the clients. So a statement's latency ÷ that delay counts its round
+trips. Node 1 leads PD, node 2 the catalog and the sequences, and node 3 the tables. The rows of a table are one region,
+and its indexes another. PD's schedulers are off. The figure is that of the worst node, and the command fails when one
+misses its limit.
 """
 
 import argparse

@@ -5,7 +5,8 @@
     overload    a light session beside 16 heavy ones on one node with 1 GiB, also beside busy loops
     truncates   a node after a large INSERT and 400 TRUNCATEs, also beside busy loops
     clients     throughput with 512 clients ÷ the best with fewer
-    queue       the rate of a job queue or a counter with many dead rows ÷ its initial rate, also beside an open snapshot
+    queue       the rate of a job queue or a counter with many dead rows ÷ its initial rate, also beside an open
+                snapshot
     gateways    clients on all three nodes ÷ PostgreSQL with two standbys
     tpcc        TPC-C through three nodes ÷ PostgreSQL with two standbys, and the latency of each statement
     scale       the CPU time of a TPC-C transaction on 9 nodes ÷ on 3, and the busiest node's share of it

@@ -22,7 +22,10 @@ JOBS_PER_UPDATE = 10
 
 @dataclasses.dataclass
 class JobQueue:
-    """Jobs are taken in the order of their ids. Without an index a finished job is deleted; with one it stays, in another state."""
+    """Jobs are taken in the order of their ids.
+
+    Without an index a finished job is deleted; with one it stays, in another state.
+    """
 
     index: str = ""
 

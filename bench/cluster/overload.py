@@ -1,4 +1,6 @@
-"""The benchmarks `overload` and `truncates`: whether one node keeps serving beside heavy statements and background work."""
+"""The benchmarks `overload` and `truncates`: whether one node keeps serving beside heavy statements and background
+work.
+"""
 
 import collections
 import itertools
@@ -12,7 +14,8 @@ from tests.harness.checks import percentile
 from tests.harness.systems import HealthMonitor, busy_loops, error_kind, flaredb, systems
 
 HEAVY_SESSIONS = 16
-# `{seat}` is the number of the session, so no two sessions write the same rows. Kinds that write come last: they leave dead rows behind.
+# `{seat}` is the number of the session, so no two sessions write the same rows.
+# Kinds that write come last: they leave dead rows behind.
 HEAVY = {
     "group": ["SELECT count(*) FROM (SELECT pad, count(*) FROM big GROUP BY pad) x"],
     "json": ["SELECT length(json_agg(big)::text) FROM big WHERE id <= {rows} * 2 / 5"],
@@ -42,7 +45,10 @@ ANSWER_SECONDS = 10
 
 
 class Client(threading.Thread):
-    """A session that runs one list of statements after the other until `stop` is set. It keeps the seconds that each list took."""
+    """A session that runs one list of statements after the other until `stop` is set.
+
+    It keeps the seconds that each list took.
+    """
 
     def __init__(self, system, rounds, stop, pause=0, reconnects=False):
         super().__init__(daemon=True)
@@ -86,7 +92,10 @@ class Client(threading.Thread):
 
 
 def finish(system, light, heavy=()):
-    """Cancels the heavy clients, lets the light one end its round, and closes all sessions. Returns the seconds that it took."""
+    """Cancels the heavy clients, lets the light one end its round, and closes all sessions.
+
+    Returns the seconds that it took.
+    """
     began = time.monotonic()
     cancels = [threading.Thread(target=client.cancel, daemon=True) for client in heavy]
     for thread in cancels:

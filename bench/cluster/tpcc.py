@@ -12,7 +12,8 @@ from tests.harness.systems import flaredb, systems
 from tests.harness.tpcc import check, load, run_verb, workload_command
 
 SCALE_NODES = (3, 9)
-# PD counts as settled after this long without an operator: longer than it needs to find the gateway of a rarely used region.
+# PD counts as settled after this long without an operator: longer than it needs to find the gateway of a rarely used
+# region.
 REST_SECONDS = 15
 REST_DEADLINE_SECONDS = 300
 # The time that PD needs before it moves a rarely used region towards its gateway.
@@ -139,7 +140,10 @@ def wait_for_rest(cluster):
 
 
 def settle_under_load(cluster, sessions):
-    """Runs the load until PD has placed replicas and leaders for it. The seconds that took; None if PD does not come to rest."""
+    """Runs the load until PD has placed replicas and leaders for it.
+
+    The seconds that took; None if PD does not come to rest.
+    """
     began = time.monotonic()
     command = workload_command(
         cluster, "tpcc", "run", "--sessions", sessions, "--duration", f"{REST_DEADLINE_SECONDS + AFFINITY_SECONDS}s"
@@ -153,7 +157,9 @@ def settle_under_load(cluster, sessions):
 
 
 def scale(options, report):
-    """The tables are cut by warehouse: data that fits on one machine is too small for PD to cut it into enough regions by size."""
+    """The tables are cut by warehouse: data that fits on one machine is too small for PD to cut it into enough regions
+    by size.
+    """
     warehouses, sessions = options.warehouses or 9, options.sessions or 18
     with contextlib.ExitStack() as stack:
         report.head(f"scale, {warehouses} warehouses, {sessions} terminals")

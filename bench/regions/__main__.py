@@ -2,9 +2,9 @@
 
     ./dev bench regions [--only split,transfer,move,failover,idle,scale-out,drain] [--dir DIR]
 
-Each section starts its own cluster; drain continues with that of scale-out. Each check prints PASS or MISSED, and a missed check
-fails the command. Limits of latency and CPU are ratios to quiet windows of the same run; those of failover, restart, moves and
-memory are absolute. All sections together take about 15 minutes.
+Each section starts its own cluster; drain continues with that of scale-out. Each check prints PASS or MISSED, and a
+missed check fails the command. Limits of latency and CPU are ratios to quiet windows of the same run; those of
+failover, restart, moves and memory are absolute. All sections together take about 15 minutes.
 """
 
 import argparse
@@ -60,7 +60,10 @@ def main():
 
 
 def section(folder, checks, names, measures, cluster):
-    """Runs the named measurements on one cluster. One that raises counts as missed, and the ends of the nodes' logs are printed."""
+    """Runs the named measurements on one cluster.
+
+    One that raises counts as missed, and the ends of the nodes' logs are printed.
+    """
     if not names:
         return
     with contextlib.ExitStack() as stack:

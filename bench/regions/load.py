@@ -110,7 +110,8 @@ class Load:
         for node in self.nodes:
             last = 0.0
             for log in self.folder.glob(f"log{node}.*"):
-                # Fields: client, number, latency in µs, script, end (s), end (µs), lag in µs. The last line may be incomplete.
+                # Fields: client, number, latency in µs, script, end (s), end (µs), lag in µs.
+                # The last line may be incomplete.
                 for line in log.read_text().splitlines()[:-1]:
                     fields = line.split()
                     last = int(fields[4]) + int(fields[5]) / 1e6

@@ -22,14 +22,18 @@ IDLE_SECONDS = 20
 PATIENCE_SECONDS = 300
 # The CPU limit with idle regions, as a multiple of the CPU use of the same cluster without them.
 IDLE_CPU_RATIO = 4
-# Timers set this limit: a region sleeps after two election timeouts, and garbage collection wakes regions for five seconds more.
+# Timers set this limit: a region sleeps after two election timeouts, and garbage collection wakes regions for five
+# seconds more.
 REST_SECONDS = 20
 PAGE = os.sysconf("SC_PAGE_SIZE")
 TICKS = os.sysconf("SC_CLK_TCK")
 
 
 def sweep(cluster, nodes, table, ids, deadline_seconds=PATIENCE_SECONDS):
-    """Writes one row of every region through `nodes`. Returns the sorted seconds after which the writes were acknowledged."""
+    """Writes one row of every region through `nodes`.
+
+    Returns the sorted seconds after which the writes were acknowledged.
+    """
     started, acknowledged, failed = time.monotonic(), [], []
 
     def write(seat):
@@ -138,7 +142,10 @@ def percents(values):
 
 
 def idle(cluster, checks):
-    """Measures three stores with 1,000 and then 10,000 idle regions, all led by the first. Then restarts one store, and all three."""
+    """Measures three stores with 1,000 and then 10,000 idle regions, all led by the first.
+
+    Then restarts one store, and all three.
+    """
     session = tables.connect(cluster, 0)
     base_cpu, base_memory = rest(cluster)
     checks.say(f"       base line: {percents(base_cpu)} % of a core, {percents([m / 2**20 for m in base_memory])} MiB")

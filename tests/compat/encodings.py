@@ -1,4 +1,5 @@
-"""Converts every code of each client encoding on FlareDB and on PostgreSQL, in both directions, and compares the results.
+"""Converts every code of each client encoding on FlareDB and on PostgreSQL, in both directions, and compares the
+results.
 
     ./dev compat encodings [NAME …]
 
@@ -42,7 +43,10 @@ def codes_of(name):
 
 
 def compare(sessions, codes, source, target):
-    """Prints the codes that the servers convert differently. Returns their number, and PostgreSQL's results as bytes."""
+    """Prints the codes that the servers convert differently.
+
+    Returns their number, and PostgreSQL's results as bytes.
+    """
     query = "SELECT converted(code, %s, %s) FROM unnest(%s::bytea[]) WITH ORDINALITY AS listed (code, n) ORDER BY n"
     ours, theirs = ([row[0] for row in session.execute(query, (source, target, codes))] for session in sessions)
     different = [(code, own, other) for code, own, other in zip(codes, ours, theirs, strict=True) if own != other]

@@ -2,10 +2,11 @@
 
     ./dev compat isolation [SPEC …] [--permutations N] [--jobs N] [--sources FOLDER] [--differences FILE]
 
-The specs come from Debian's source package of PostgreSQL 18; without names, all of its isolation_schedule run. A permutation agrees when each
-step has the same SQLSTATE, command tags, rows and notices on both servers, and waits for a lock on both or on neither. Rows may come in another
-order where the step asks for none, and plans of EXPLAIN are not compared. The first difference of any other permutation must have a line in
-tests/compat/isolation_differences.txt, or the command fails. The specs and PostgreSQL's answers are kept in the folder `isolation-18` of FlareDB's cache.
+The specs come from Debian's source package of PostgreSQL 18; without names, all of its isolation_schedule run. A
+permutation agrees when each step has the same SQLSTATE, command tags, rows and notices on both servers, and waits for a
+lock on both or on neither. Rows may come in another order where the step asks for none, and plans of EXPLAIN are not
+compared. The first difference of any other permutation must have a line in tests/compat/isolation_differences.txt, or
+the command fails. The specs and PostgreSQL's answers are kept in the folder `isolation-18` of FlareDB's cache.
 """
 
 import argparse

@@ -155,7 +155,10 @@ def blocked_in_flaredb(monitor):
 
 
 class Runner:
-    """Runs the permutations of one spec in a database of their own. `blocked` lists the process ids that wait for a lock."""
+    """Runs the permutations of one spec in a database of their own.
+
+    `blocked` lists the process ids that wait for a lock.
+    """
 
     def __init__(self, spec, port, blocked):
         self.spec, self.port, self.blocked, self.monitor = spec, port, blocked, Connection(port, "postgres")
@@ -179,7 +182,10 @@ class Runner:
         self.monitor.close()
 
     def run(self, permutation, expected=None):
-        """The outcomes of setup, steps and teardown, as far as the run has come. `expected` are those of another server."""
+        """The outcomes of setup, steps and teardown, as far as the run has come.
+
+        `expected` are those of another server.
+        """
         if self.failed_setup:
             return self.failed_setup
         if not self.sessions:

@@ -2,8 +2,9 @@
 
     ./dev compat matrix
 
-Runs tests/psql/expressions/expression_matrix.sql on FlareDB and on PostgreSQL 18. Then pg_dump dumps each server's database, and each dump is
-restored on both servers. Fails if a restore has an error, or if a cell's answer differs from PostgreSQL's first one.
+Runs tests/psql/expressions/expression_matrix.sql on FlareDB and on PostgreSQL 18. Then pg_dump dumps each server's
+database, and each dump is restored on both servers. Fails if a restore has an error, or if a cell's answer differs from
+PostgreSQL's first one.
 """
 
 import argparse
@@ -18,7 +19,8 @@ from tests.harness import pgbench
 from tests.harness.servers import FlareDB, Postgres, reference_bin
 
 SCRIPT = pathlib.Path(__file__).parent.parent / "psql" / "expressions" / "expression_matrix.sql"
-# pg_dump 18.6 writes domains before casts, so PostgreSQL itself cannot restore these cells (findings/postgres_dump_domain_cast.sh).
+# pg_dump 18.6 writes domains before casts, so PostgreSQL itself cannot restore these cells
+# (findings/postgres_dump_domain_cast.sh).
 WITHOUT_DOMAINS_OVER_CASTS = r"""
 DELETE FROM cells WHERE place = 'domain' AND kind LIKE 'user cast%' RETURNING format('DROP DOMAIN cell_%s_%s', p, k) \gexec
 """

@@ -2,12 +2,14 @@
 
     ./dev compat pg_regress [FILE … | all] [--sources FOLDER] [--differences FOLDER] [--reasons N]
 
-The default is PostgreSQL's schedule without the files in pg_regress_omitted.txt; `all` runs those too. Each server runs test_setup
-and then the files in one database, so a file that needs another's objects must be named after it. Prints how many statements agree,
-and how the others differ. Row order is ignored without ORDER BY. EXPLAIN, C functions and psql's own commands run but are not compared.
-Fails if a statement's rows differ and pg_regress_explained.txt does not say why, or if less than 95 % of the default schedule agrees.
+The default is PostgreSQL's schedule without the files in pg_regress_omitted.txt; `all` runs those too. Each server runs
+test_setup and then the files in one database, so a file that needs another's objects must be named after it. Prints how
+many statements agree, and how the others differ. Row order is ignored without ORDER BY. EXPLAIN, C functions and psql's
+own commands run but are not compared. Fails if a statement's rows differ and pg_regress_explained.txt does not say why,
+or if less than 95 % of the default schedule agrees.
 
-The files come from Debian's source package of PostgreSQL 18, or from --sources. The sources and PostgreSQL's answers are cached.
+The files come from Debian's source package of PostgreSQL 18, or from --sources. The sources and PostgreSQL's answers
+are cached.
 """
 
 import argparse
@@ -103,7 +105,8 @@ def run(server, scripts, folder):
     """Yields the answers of each script, from a server that it starts."""
     with server:
         psql = ["psql", "-Xq", "-h", "127.0.0.1", "-p", str(server.sql_port()), "-U", "postgres"]
-        # PostgreSQL runs with this login rule too. Without it, the first password of a role would make FlareDB ask for passwords.
+        # PostgreSQL runs with this login rule too.
+        # Without it, the first password of a role would make FlareDB ask for passwords.
         trust = ["-c", "ALTER SYSTEM SET hba = 'host all all all trust'"] if isinstance(server, FlareDB) else []
         subprocess.run([*psql, *trust, "-c", f"CREATE DATABASE {DATABASE}"], check=True)
         for script in scripts:
@@ -111,7 +114,10 @@ def run(server, scripts, folder):
 
 
 def expected(scripts, folder):
-    """Returns PostgreSQL's answers to each script. They depend on the earlier scripts, so the cache has one entry for the whole list."""
+    """Returns PostgreSQL's answers to each script.
+
+    They depend on the earlier scripts, so the cache has one entry for the whole list.
+    """
     digest = hashlib.sha256(
         subprocess.run([reference_bin() / "psql", "--version"], check=True, capture_output=True).stdout
     )
@@ -138,7 +144,10 @@ def kind(statement, ours, theirs):
 
 
 def compare(script, ours, theirs, explained):
-    """Returns how many statements were compared, and the number and kind of each one that differs. The rows of those in `explained` may."""
+    """Returns how many statements were compared, and the number and kind of each one that differs.
+
+    The rows of those in `explained` may.
+    """
     counted = [
         (at, statement) for at, statement in enumerate(script.statements) if statement is not None and at in theirs
     ]
@@ -176,7 +185,10 @@ def line(name, total, kinds, seconds):
 
 
 def report(names, scripts, results, options):
-    """Prints a line for each file as its pair of answers arrives in `results`, and then the sums. Returns whether the run passes."""
+    """Prints a line for each file as its pair of answers arrives in `results`, and then the sums.
+
+    Returns whether the run passes.
+    """
     explained = collections.defaultdict(set)
     for name, numbers, *_ in listed("pg_regress_explained.txt"):
         explained[name].update(map(int, numbers.split()))

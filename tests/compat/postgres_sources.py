@@ -22,7 +22,9 @@ def source_packages():
 
 
 def fetch(folder, part):
-    """Unpacks the directory `part` of the newest version that the archive still has, and returns the root of the sources."""
+    """Unpacks the directory `part` of the newest version that the archive still has, and returns the root of the
+    sources.
+    """
     lists = folder / "lists"
     (lists / "partial").mkdir(parents=True)
     sources = folder / "sources.list"

@@ -11,7 +11,8 @@ from tests.harness.servers import reference_bin
 STATEMENT_SECONDS = 20
 FILE_SECONDS = 900
 MARK = re.compile(r"^\\echo ~~(\d+)~~ :SQLSTATE\n~~\1~~ (\S+)\n", re.MULTILINE)
-# FlareDB accepts some of PostgreSQL's parameters without using them, and says so. That is not a difference in the answer.
+# FlareDB accepts some of PostgreSQL's parameters without using them, and says so.
+# That is not a difference in the answer.
 NO_EFFECT = re.compile(r'^(?:psql:.*?: )?NOTICE:  parameter "[^"]*" has no effect in FlareDB\n', re.MULTILINE)
 
 
@@ -26,7 +27,10 @@ class Answer(typing.NamedTuple):
 
 
 class Script:
-    """A SQL file with an echoed marker after each statement. The markers split psql's output into one answer per statement."""
+    """A SQL file with an echoed marker after each statement.
+
+    The markers split psql's output into one answer per statement.
+    """
 
     WORD = re.compile(r"[A-Za-z_\x80-\xff][\w$\x80-\xff]*")
     DOLLAR = re.compile(r"\$(?:[A-Za-z_\x80-\xff][\w\x80-\xff]*)?\$")
@@ -109,7 +113,10 @@ class Script:
             self.mark(False)
 
     def end(self):
-        """Ends a statement at its semicolon. Takes the inline rows of a COPY, and inlines the data of a COPY from a server-side file."""
+        """Ends a statement at its semicolon.
+
+        Takes the inline rows of a COPY, and inlines the data of a COPY from a server-side file.
+        """
         body = self.text[self.begun : self.at]
         counted = not re.search(
             r"\blanguage\s+'?(c|internal)\b|^\s*explain\b|:'?\w*lib", body, re.IGNORECASE | re.MULTILINE
@@ -184,7 +191,9 @@ def agrees(statement, ours, theirs):
 
 
 def reason(ours, theirs):
-    """Summarises the difference of two `Answer`s without object names or numbers, so that similar differences are counted together."""
+    """Summarises the difference of two `Answer`s without object names or numbers, so that similar differences are
+    counted together.
+    """
     if ours is None:
         return "no answer"
     error = re.search(r"^(?:psql:.*?: )?(ERROR|FATAL): +(.*)$", ours.text, re.MULTILINE)

@@ -2,11 +2,11 @@
 
     ./dev compat reports [--scale 0.02] [--queries ds14 pv3 ...] [--python PYTHON]
 
-DuckDB's extension `tpcds` supplies TPC-DS's data and queries; pip installs it into the cache folder unless --python has it.
-Each table with some thousand rows is cut into three regions, which different nodes lead. Each query runs with the default settings,
-and with columnar and distributed plans forced. Names, types and values are compared as text. Where ORDER BY leaves ties, any legal order
-and any legal choice at a LIMIT is accepted. The suite fails on a difference, on an internal error of the columnar engine,
-and when PostgreSQL gives no answer to compare with.
+DuckDB's extension `tpcds` supplies TPC-DS's data and queries; pip installs it into the cache folder unless --python has
+it. Each table with some thousand rows is cut into three regions, which different nodes lead. Each query runs with the
+default settings, and with columnar and distributed plans forced. Names, types and values are compared as text. Where
+ORDER BY leaves ties, any legal order and any legal choice at a LIMIT is accepted. The suite fails on a difference, on
+an internal error of the columnar engine, and when PostgreSQL gives no answer to compare with.
 """
 
 import argparse
@@ -42,7 +42,8 @@ PAGE_VIEWS_AT_SCALE_1, SPLIT_ROWS = 3_000_000, 1_000
 LAST_LIMIT = re.compile(r"\s+LIMIT\s+\d+$", re.IGNORECASE)
 REASON_LETTERS = 100
 DIVISION_BY_ZERO, SYNTAX_ERROR = "22012", "42601"
-# `columns` has the name and the type's oid of each column, and `rows` has tuples of texts. `error` is a psycopg.Error or None.
+# `columns` has the name and the type's oid of each column, and `rows` has tuples of texts.
+# `error` is a psycopg.Error or None.
 Answer = collections.namedtuple("Answer", "columns rows error")
 
 
@@ -68,9 +69,12 @@ def ask(session, query):
 
 
 def first_misplaced_row(reference, query, wanted, rows):
-    """The position of the first of `rows` that `query` cannot have there, or None. `wanted` is one legal answer, of the same length.
+    """The position of the first of `rows` that `query` cannot have there, or None.
 
-    Where the two differ, PostgreSQL returns all rows up to the end of that position's ties. Those are the legal choices.
+    `wanted` is one legal answer, of the same length.
+
+    Where the two differ, PostgreSQL returns all rows up to the end of that position's ties. Those are the legal
+    choices.
     """
     end = 0
     while (at := next((at for at in range(end, len(rows)) if rows[at] != wanted[at]), None)) is not None:
@@ -168,7 +172,10 @@ class Mode:
 
 
 def generate(folder, options):
-    """Writes the files of the tables. Returns their CREATE TABLE and their primary key by their names, and the queries by theirs."""
+    """Writes the files of the tables.
+
+    Returns their CREATE TABLE and their primary key by their names, and the queries by theirs.
+    """
     script = pathlib.Path(__file__).with_name("reports_page_views.sql").read_text()
     table, *page_view_queries = (
         part.strip() for part in re.sub(r"(?m)^--.*\n", "", script).split(";\n") if part.strip()

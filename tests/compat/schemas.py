@@ -3,8 +3,8 @@
     ./dev compat schemas [NAME …] [--dir FOLDER] [--differences FILE]
 
 apt downloads the applications' packages of Debian 12 into a temporary folder, or into --dir. Nothing is installed.
-Each schema runs in a new database. Then pg_dump dumps that schema from both servers, and the lines that differ are counted.
-Fails when FlareDB takes less than 99 % of the statements that PostgreSQL takes, in any schema.
+Each schema runs in a new database. Then pg_dump dumps that schema from both servers, and the lines that differ are
+counted. Fails when FlareDB takes less than 99 % of the statements that PostgreSQL takes, in any schema.
 """
 
 import argparse

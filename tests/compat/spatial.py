@@ -2,9 +2,10 @@
 
     ./dev compat spatial [--calls 20000] [--rows 2000] [--seed 1] [--only TEXT]
 
-Booleans, texts and errors must be equal. A number may differ by 1e-9 of its size, or of 1 if that is more. A computed shape
-must have the same type and SRID, lie within 1e-9 of PostGIS's (Hausdorff distance), and cover the same area. Calls with another
-tolerance state it below. Calls that FlareDB refuses with 0A000 are counted apart. Any difference fails the command.
+Booleans, texts and errors must be equal. A number may differ by 1e-9 of its size, or of 1 if that is more. A computed
+shape must have the same type and SRID, lie within 1e-9 of PostGIS's (Hausdorff distance), and cover the same area.
+Calls with another tolerance state it below. Calls that FlareDB refuses with 0A000 are counted apart. Any difference
+fails the command.
 """
 
 import argparse
@@ -22,7 +23,8 @@ from tests.harness import pgbench
 from tests.harness.servers import FlareDB, PostGIS
 
 TOLERANCE = 1e-9
-# The inputs: planar shapes a and b of any kind, a line l, a point p, and shapes g and h near each other on the globe; r is from 0 to 1.
+# The inputs: planar shapes a and b of any kind, a line l, a point p, and shapes g and h near each other on the globe; r
+# is from 0 to 1.
 CALLS = [
     *(
         f"{name}(a)"

@@ -1,9 +1,11 @@
 """Runs SQLite's sqllogictest corpus on FlareDB. Only records that PostgreSQL 18 passes count.
 
-    ./dev compat sqllogictest [FILE …] [--repository URL] [--sources FOLDER] [--share 0.01] [--seed N] [--differences FILE]
+    ./dev compat sqllogictest [FILE …] [--repository URL] [--sources FOLDER] [--share 0.01] [--seed N]
+        [--differences FILE]
 
-The corpus (1.1 GB, 7 million records) is cloned into a temporary folder, unless --sources names a checkout. --share runs a random
-fraction of the queries; statements always run. FILE is any part of a file's path. Fails when FlareDB fails a record that counts.
+The corpus (1.1 GB, 7 million records) is cloned into a temporary folder, unless --sources names a checkout. --share
+runs a random fraction of the queries; statements always run. FILE is any part of a file's path. Fails when FlareDB
+fails a record that counts.
 """
 
 import argparse
@@ -129,7 +131,10 @@ def connected(server):
 
 
 def compare(path, ours, theirs, drawn, differences):
-    """Runs one file. Counts the records that FlareDB passes, those that only PostgreSQL passes, and those that neither passes."""
+    """Runs one file.
+
+    Counts the records that FlareDB passes, those that only PostgreSQL passes, and those that neither passes.
+    """
     counts = collections.Counter(passed=0, differ=0, neither=0)
     for connection in (ours, theirs):
         connection.pgconn.exec_(

@@ -2,7 +2,8 @@
 
     ./dev compat sqlsmith [--minutes 30] [--seed N] [--log FILE]
 
-Fails when the node panics, answers XX000 or loses a session, or a transaction of pgbench fails. `--log` keeps sqlsmith's statements.
+Fails when the node panics, answers XX000 or loses a session, or a transaction of pgbench fails. `--log` keeps
+sqlsmith's statements.
 """
 
 import argparse

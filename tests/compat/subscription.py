@@ -1,9 +1,10 @@
 """A subscription in FlareDB follows PostgreSQL or another FlareDB through each feature of logical replication.
 
-    ./dev compat subscription [--publisher postgresql|postgresql-18|flaredb] [--subscriber flaredb|postgresql] [--only CASE]
+    ./dev compat subscription [--publisher postgresql|postgresql-18|flaredb] [--subscriber flaredb|postgresql]
+        [--only CASE]
 
-The cases run at once, each in a database of its own. `--subscriber postgresql` shows that they are fair, and leaves out those in which
-PostgreSQL loses data silently.
+The cases run at once, each in a database of its own. `--subscriber postgresql` shows that they are fair, and leaves out
+those in which PostgreSQL loses data silently.
 """
 
 import argparse
@@ -77,7 +78,9 @@ def rows(session, query):
 
 
 class Pair:
-    """A database on the publisher and one on the subscriber, with a publication and a subscription that have their name."""
+    """A database on the publisher and one on the subscriber, with a publication and a subscription that have their
+    name.
+    """
 
     def __init__(self, name, publisher, subscriber):
         self.name, self.publisher, self.is_flaredb = name, publisher, isinstance(subscriber, FlareDB)
@@ -324,7 +327,10 @@ def conflict_in_the_copy(pair):
 
 @flaredb_case
 def missing_long_value(pair):
-    """A row filter turns an update into an insert. PostgreSQL does not send its unchanged long value, which must not become NULL."""
+    """A row filter turns an update into an insert.
+
+    PostgreSQL does not send its unchanged long value, which must not become NULL.
+    """
     pair.both("CREATE TABLE t (id int PRIMARY KEY, long text)")
     pair.source.execute(f"INSERT INTO t VALUES (20, {LONG})")
     pair.subscribe("TABLE t WHERE (id < 10)")

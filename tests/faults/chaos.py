@@ -1,11 +1,13 @@
 """Workloads with history checks under kill -9, pauses, partitions, failed links and disk faults.
 
-    ./dev faults chaos [--seconds 300] [--faults kill,pause,isolate,mute,part,one_way,slow_link,lossy_link,kill_all,slow,stall,fill]
-                       [--only bank,register,append,glance,write-skew,unique,sequence] [--isolation LEVEL] [--round-trip MS] [--seed N] [--dir DIR]
+    ./dev faults chaos [--seconds 300]
+        [--faults kill,pause,isolate,mute,part,one_way,slow_link,lossy_link,kill_all,slow,stall,fill]
+        [--only bank,register,append,glance,write-skew,unique,sequence] [--isolation LEVEL] [--round-trip MS] [--seed N]
+        [--dir DIR]
 
-All workloads run at once against all three nodes, while faults are injected one at a time. Some outlast every timeout, and
-the throughput must then keep a floor from their 10th second on. Each check prints PASS or MISSED,
-and a missed check fails the command. Invalid histories are kept, and their paths are printed.
+All workloads run at once against all three nodes, while faults are injected one at a time. Some outlast every timeout,
+and the throughput must then keep a floor from their 10th second on. Each check prints PASS or MISSED, and a missed
+check fails the command. Invalid histories are kept, and their paths are printed.
 """
 
 import argparse
@@ -33,7 +35,8 @@ QUIET = (2, 8)
 LASTS = (0.5, 9)
 # A long fault outlasts every timeout. The throughput before it is measured for BASELINE_SECONDS.
 LONG_SECONDS, BASELINE_SECONDS = 30, 5
-# The faults that may be long, and the part of the throughput that must be left. A faulty node holds up its own sessions.
+# The faults that may be long, and the part of the throughput that must be left.
+# A faulty node holds up its own sessions.
 FLOORS = dict.fromkeys(["part", "one_way", "slow_link", "lossy_link"], 0.5) | dict.fromkeys(
     ["kill", "pause", "isolate", "mute", "slow"], 0.25
 )
@@ -243,7 +246,9 @@ def fill(cluster, chance, seconds):
 
 
 def on_a_disk(kind, cluster, chance, harm):
-    """Applies `harm` to the disk of PD's leader or of a random node, and records the longest write pause seen through another node."""
+    """Applies `harm` to the disk of PD's leader or of a random node, and records the longest write pause seen through
+    another node.
+    """
     n = chance.choice([cluster.pd_leader(), chance.randrange(3)])
     with WriteProbe(cluster, (n + 1) % 3) as pulse:
         harm(n)

@@ -2,7 +2,8 @@
 
     ./dev faults churn [--minutes 10] [--dir DIR]
 
-Fails when the bank's total changes, a client sees an error, more than 1 % of the operators fail, or replicas differ at the end.
+Fails when the bank's total changes, a client sees an error, more than 1 % of the operators fail, or replicas differ at
+the end.
 """
 
 import argparse
@@ -99,7 +100,8 @@ class Changers:
     def __init__(self, cluster, stores):
         self.cluster, self.stores, self.stop = cluster, stores, threading.Event()
         self.lock, self.busy = threading.Lock(), set()
-        # `failed` holds operators that failed. `refused` holds commands that PD rejected because it had just started its own operator.
+        # `failed` holds operators that failed.
+        # `refused` holds commands that PD rejected because it had just started its own operator.
         self.done, self.failed, self.refused = collections.Counter(), [], []
         # The table's key prefix, taken from a region boundary. The last 16 hex digits of a key are the row id.
         border = next(r["start"] for r in tables.regions_of(cluster, TABLE)[1:])

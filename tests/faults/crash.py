@@ -2,9 +2,9 @@
 
     ./dev faults crash [--scale 10] [--seconds 30] [--clients 8] [--skip-pgbench]
 
-First pgbench runs its three scripts in its three query modes. No transaction may fail, and the sums of the four tables must agree.
-Then PD's leader, another node, and all three nodes are killed and restarted under a write load.
-Prints the longest pause of the writes, and fails when an acknowledged write is lost.
+First pgbench runs its three scripts in its three query modes. No transaction may fail, and the sums of the four tables
+must agree. Then PD's leader, another node, and all three nodes are killed and restarted under a write load. Prints the
+longest pause of the writes, and fails when an acknowledged write is lost.
 """
 
 import argparse

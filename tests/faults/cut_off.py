@@ -2,8 +2,9 @@
 
     ./dev faults cut-off [--dir DIR]
 
-PostgreSQL subscribes to three nodes, and the sending node is cut off. Then the cluster subscribes to PostgreSQL, and the worker's
-node is cut off. Each happens to PD's node and to another. The subscriber must never be more than 10 s behind.
+PostgreSQL subscribes to three nodes, and the sending node is cut off. Then the cluster subscribes to PostgreSQL, and
+the worker's node is cut off. Each happens to PD's node and to another. The subscriber must never be more than 10 s
+behind.
 """
 
 import argparse

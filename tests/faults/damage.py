@@ -2,9 +2,9 @@
 
     ./dev faults damage [--runs 300] [--clusters 1] [--seed 1]
 
-Each run writes rows, stops a node, damages one of its files and starts it again. In every other run a second node misses the rows,
-and the third, which then has the only good copy, returns last.
-No acknowledged row may be lost, no read may be wrong, and the cluster must return to three equal replicas by itself.
+Each run writes rows, stops a node, damages one of its files and starts it again. In every other run a second node
+misses the rows, and the third, which then has the only good copy, returns last. No acknowledged row may be lost, no
+read may be wrong, and the cluster must return to three equal replicas by itself.
 """
 
 import argparse

@@ -12,7 +12,8 @@ from tests.faults.network import ProxiedCluster
 
 SHIM = pathlib.Path(__file__).parents[2] / "tests/shim/disk.c"
 DISK_BYTES = 16 << 30
-# Free space on a "full" disk: below a store's reserve (512 MiB), but above the part of the reserve kept for final writes.
+# Free space on a "full" disk: below a store's reserve (512 MiB), but above the part of the reserve kept for final
+# writes.
 LEFT_BYTES = 300 << 20
 # The pause before a session reconnects.
 AGAIN_SECONDS = 0.01
@@ -74,7 +75,10 @@ class FaultyDiskCluster(ProxiedCluster):
 
 
 class WriteProbe:
-    """Writes continuously through one node during a `with` block. `longest` is then the longest gap between writes, in seconds."""
+    """Writes continuously through one node during a `with` block.
+
+    `longest` is then the longest gap between writes, in seconds.
+    """
 
     def __init__(self, cluster, node):
         self.at = {

@@ -1,4 +1,6 @@
-"""The checks after a fault test: valid histories, no leftover locks, equal replicas, and indexes that agree with their rows."""
+"""The checks after a fault test: valid histories, no leftover locks, equal replicas, and indexes that agree with their
+rows.
+"""
 
 import contextlib
 import pathlib

@@ -2,8 +2,8 @@
 
     ./dev faults keepalive [--defaults] [--postgres]
 
-Each client gets short keepalive settings in another way, and vanishes in another state. Fails unless each lock is free within the
-set time. A client that only reads slowly must keep its lock.
+Each client gets short keepalive settings in another way, and vanishes in another state. Fails unless each lock is free
+within the set time. A client that only reads slowly must keep its lock.
 """
 
 import argparse

@@ -2,10 +2,11 @@
 
     ./dev faults large-writes [--seconds 300] [--rows 60000] [--kinds delete,copy,...] [--restores 3] [--seed N]
 
-Each round runs one large write on three nodes, while its regions split and another client updates single rows of its tables.
-Its gateway or a leader of its table is killed before the answer or shortly after. Then the tables are compared with a model.
-PostgreSQL subscribes to one pair of tables; the other pair is unpublished, because its loads take another path.
-Finally the cluster is restored to some seconds between rounds. Every kind runs at least once, even if that exceeds --seconds.
+Each round runs one large write on three nodes, while its regions split and another client updates single rows of its
+tables. Its gateway or a leader of its table is killed before the answer or shortly after. Then the tables are compared
+with a model. PostgreSQL subscribes to one pair of tables; the other pair is unpublished, because its loads take another
+path. Finally the cluster is restored to some seconds between rounds. Every kind runs at least once, even if that
+exceeds --seconds.
 """
 
 import argparse
@@ -43,7 +44,10 @@ LOGICAL_BITS = 18
 
 
 def attempt(cluster, node, action):
-    """Calls `action` with a new session. Returns "ok" or the SQLSTATE, and raises the errors that a kill does not explain."""
+    """Calls `action` with a new session.
+
+    Returns "ok" or the SQLSTATE, and raises the errors that a kill does not explain.
+    """
     try:
         with contextlib.closing(connect(cluster, node)) as session:
             action(session)
@@ -99,7 +103,10 @@ class Run:
         attempt(self.cluster, random.randrange(3), increment)
 
     def split(self, table, ids, turns):
-        """Splits the table or its index at a random key. A split by `ctl` takes no table lock, and so also reaches schema changes."""
+        """Splits the table or its index at a random key.
+
+        A split by `ctl` takes no table lock, and so also reaches schema changes.
+        """
         if next(turns) >= SPLITS_PER_ROUND:
             return
         node = random.randrange(3)
@@ -117,7 +124,10 @@ class Run:
             self.progress["splits"] += 1
 
     def execute_with_kill(self, model, kind, table, count):
-        """Runs the model's queue, and kills and restarts a node. Returns the client's outcome and a description of the kill."""
+        """Runs the model's queue, and kills and restarts a node.
+
+        Returns the client's outcome and a description of the kill.
+        """
         rng, cluster = self.rng, self.cluster
         leaders = lambda: [
             region["leader_store"]
@@ -159,7 +169,8 @@ class Run:
         after = before.clone()
         after.write(kind, table, count)
         ids, turns = {name: list(before.rows[name] | after.rows[name]) for name in before.tables}, itertools.count()
-        # A session that uses an empty table can keep a load off the bulk path, so the small writer often leaves it alone.
+        # A session that uses an empty table can keep a load off the bulk path, so the small writer often leaves it
+        # alone.
         targets = {name: ids[name] for name in ids if before.rows[name] or self.rng.random() < 0.5}
         with (
             in_background(lambda: self.write_small(targets), every=0.01),
@@ -175,7 +186,10 @@ class Run:
         self.models[pair] = self.verify(node, allowed, f"{kind} of {count} rows in {table}; {kill}; {outcome}")
 
     def verify(self, node, allowed, title):
-        """Returns the model in `allowed` that the tables equal. Any fault ends the run, because later rounds build on this one."""
+        """Returns the model in `allowed` that the tables equal.
+
+        Any fault ends the run, because later rounds build on this one.
+        """
         with connect(self.cluster, node) as session:
             contents = next(iter(allowed.values())).read(session)
             differences = {name: model.differences(session, contents) for name, model in allowed.items()}
@@ -203,7 +217,10 @@ class Run:
         return model
 
     def restore_point(self):
-        """Lets a full second pass without writes, and returns it with the contents. After a failover PD's time may be ahead of the clock."""
+        """Lets a full second pass without writes, and returns it with the contents.
+
+        After a failover PD's time may be ahead of the clock.
+        """
         second = (
             int(max(time.time(), (self.cluster.ctl("cluster", "status")["last_timestamp"] >> LOGICAL_BITS) / 1000)) + 1
         )

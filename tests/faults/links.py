@@ -2,8 +2,8 @@
 
     ./dev faults links [--nodes 3] [--seconds 60] [--links 1-2,2-3] [--faults one-way,both-ways,slow,lossy] [--dir DIR]
 
-From the 10th second of a fault, the cluster must keep half of its throughput, and commit through every node. /readyz must name
-a cut link until it has healed, and the history must be valid. `one-way` cuts each direction in turn.
+From the 10th second of a fault, the cluster must keep half of its throughput, and commit through every node. /readyz
+must name a cut link until it has healed, and the history must be valid. `one-way` cuts each direction in turn.
 """
 
 import argparse

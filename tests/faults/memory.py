@@ -2,11 +2,12 @@
 
     ./dev faults memory [--databases 2000] [--temporary-tables 50000] [--nodes 3] [--user-types] [--dir FOLDER]
 
-All statements go through the first node. After the first tenth and at the end, the cluster is left idle, and each node's
-resident memory is read from its metrics, less its caches and memtables. Fails if that has grown by more than a fifth.
+All statements go through the first node. After the first tenth and at the end, the cluster is left idle, and each
+node's resident memory is read from its metrics, less its caches and memtables. Fails if that has grown by more than a
+fifth.
 
-With --user-types each database also has an enum, a function and a view. rupg keeps the rows of each of them until the process ends,
-about 2 KiB for one database, so a run of the full size is expected to fail then.
+With --user-types each database also has an enum, a function and a view. rupg keeps the rows of each of them until the
+process ends, about 2 KiB for one database, so a run of the full size is expected to fail then.
 """
 
 import argparse

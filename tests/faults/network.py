@@ -12,12 +12,16 @@ from tests.harness.servers import FlareDB, free_ports
 CHUNK_BYTES = 1 << 16
 # The delay of a slow link in each direction.
 SLOW_SECONDS = 0.05
-# A lossy link drops this part of its packets. TCP sends each again after its shortest timeout, and holds back what follows.
+# A lossy link drops this part of its packets.
+# TCP sends each again after its shortest timeout, and holds back what follows.
 LOSS, RETRANSMISSION_SECONDS = 0.1, 0.2
 
 
 class ProxiedCluster(FlareDB):
-    """A cluster with network faults. A link is (sender, receiver); a proxy identifies the connecting node by the owner of its socket."""
+    """A cluster with network faults.
+
+    A link is (sender, receiver); a proxy identifies the connecting node by the owner of its socket.
+    """
 
     def reached_at(self):
         self.proxies = free_ports(len(self.grpc))
@@ -51,7 +55,10 @@ class ProxiedCluster(FlareDB):
         self.loop.call_soon_threadsafe(self.loop.stop)
 
     def add_latency(self, round_trip_ms):
-        """Lengthens each round trip between nodes for good, without limiting throughput. Timers add up to 1 ms each way."""
+        """Lengthens each round trip between nodes for good, without limiting throughput.
+
+        Timers add up to 1 ms each way.
+        """
         self.latency += round_trip_ms / 2000
 
     def cut(self, *links):

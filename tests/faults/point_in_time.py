@@ -2,9 +2,9 @@
 
     ./dev faults point-in-time [--seconds 120] [--restores 20] [--seed N]
 
-Three nodes write encrypted backups and their change log on a schedule. Meanwhile clients move money and change the schema,
-and nodes are killed, every other time the one that writes the log. Right after each second, the whole database is read
-AS OF SYSTEM TIME that second. Each restore goes into a new cluster, and must equal what was read then.
+Three nodes write encrypted backups and their change log on a schedule. Meanwhile clients move money and change the
+schema, and nodes are killed, every other time the one that writes the log. Right after each second, the whole database
+is read AS OF SYSTEM TIME that second. Each restore goes into a new cluster, and must equal what was read then.
 """
 
 import argparse
@@ -147,7 +147,10 @@ class Run:
         self.stop.wait(rng.uniform(0.3, 2.5))
 
     def sample(self, session, _):
-        """Reads the next second. AS OF SYSTEM TIME uses today's definitions, so the sample counts only if none has changed."""
+        """Reads the next second.
+
+        AS OF SYSTEM TIME uses today's definitions, so the sample counts only if none has changed.
+        """
         time.sleep((0.7 - time.time()) % 1)
         was_known, relations = self.is_schema_known, session.execute(RELATIONS).fetchall()
         second = int(time.time()) + 1
@@ -171,7 +174,10 @@ def schedule(cluster, *verb):
 
 
 def kill_nodes(cluster, run, options, rng):
-    """Kills and restarts a node at intervals, until the time is up and enough seconds were read. Returns the number of kills."""
+    """Kills and restarts a node at intervals, until the time is up and enough seconds were read.
+
+    Returns the number of kills.
+    """
     start, stores = time.monotonic(), [cluster.store(node) for node in range(3)]
     for kills in itertools.count():
         time.sleep(KILL_EVERY_SECONDS - DOWN_SECONDS)

@@ -1,4 +1,5 @@
-"""Distributed sums and joins over a bank workload, while nodes are killed and paused, links are cut, and regions split, merge and move.
+"""Distributed sums and joins over a bank workload, while nodes are killed and paused, links are cut, and regions split,
+merge and move.
 
     ./dev faults reports [--seconds 300] [--seed N] [--dir DIR]
 
@@ -92,7 +93,9 @@ def is_distributed(session, name):
 
 
 def check_stop(cluster, checks, cause):
-    """Ends a long query by `cause`, "cancel" or "timeout", and checks that the other nodes have worked on it and then stop."""
+    """Ends a long query by `cause`, "cancel" or "timeout", and checks that the other nodes have worked on it and then
+    stop.
+    """
     everyone, workers = (
         {process.pid for process in processes} for processes in (cluster.processes, cluster.processes[1:])
     )

@@ -148,7 +148,10 @@ class SchemaChanges(SqlLoad):
 
 
 class RegionChanges:
-    """Splits, merges, moves and leadership transfers of random regions. PD may refuse any of them, and a kill may end it."""
+    """Splits, merges, moves and leadership transfers of random regions.
+
+    PD may refuse any of them, and a kill may end it.
+    """
 
     def __init__(self, cluster, stop, seed):
         self.cluster, self.stop, self.chance = cluster, stop, random.Random(seed)

@@ -1,9 +1,11 @@
-"""A cluster of three nodes subscribes to a bank workload, while the node of its worker is killed or paused and the publisher fails.
+"""A cluster of three nodes subscribes to a bank workload, while the node of its worker is killed or paused and the
+publisher fails.
 
     ./dev faults subscription [--publisher postgresql|flaredb] [--changes 200000] [--rounds 12]
 
-The rounds take turns: kill -9 of the worker's node, a pause of that node until another has taken over, and a crash of the publisher or
-one of its nodes. Fails if a transfer is lost or doubled, a balance differs, or a reader ever sees a wrong sum.
+The rounds take turns: kill -9 of the worker's node, a pause of that node until another has taken over, and a crash of
+the publisher or one of its nodes. Fails if a transfer is lost or doubled, a balance differs, or a reader ever sees a
+wrong sum.
 """
 
 import argparse
@@ -50,7 +52,10 @@ class Auditor(threading.Thread):
 
 
 def await_worker(ports, other_than=None):
-    """Waits until a worker streams, on another store than `other_than`. Returns its store id and the elapsed seconds."""
+    """Waits until a worker streams, on another store than `other_than`.
+
+    Returns its store id and the elapsed seconds.
+    """
     query = f"SELECT max(pid >> {PID_BITS}) FROM flaredb.subscriptions WHERE state = 'streaming' AND pid >> {PID_BITS} <> {other_than or 0}"
     return wait_for("a worker streams", PATIENCE_SECONDS, lambda: ask(ports, query), every=0.3)
 
@@ -73,7 +78,10 @@ def paused(cluster, n):
 
 
 def disturb(publisher, cluster, load, options):
-    """Lets the load run round by round, with a fault in the middle of each. Returns the seconds that each takeover took."""
+    """Lets the load run round by round, with a fault in the middle of each.
+
+    Returns the seconds that each takeover took.
+    """
     nodes, share, takeovers = {cluster.store(n): n for n in range(cluster.count)}, options.changes / options.rounds, []
     for number in range(options.rounds):
         store, _ = await_worker(cluster.sql)

@@ -9,7 +9,9 @@ RECOVERY_SECONDS = 10
 
 
 class Throughput:
-    """Counts the transactions that commit in the histories at `paths`, each run with `sessions` sessions on `nodes` nodes."""
+    """Counts the transactions that commit in the histories at `paths`, each run with `sessions` sessions on `nodes`
+    nodes.
+    """
 
     def __init__(self, paths, sessions, nodes):
         self.offsets, self.sessions, self.nodes = dict.fromkeys(paths, 0), sessions, nodes

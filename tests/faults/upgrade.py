@@ -2,10 +2,10 @@
 
     ./dev faults upgrade --old BINARY [--seconds 240] [--dir DIR]
 
-The nodes go from BINARY to the current build, back, and forward again, one at a time. BINARY must be a build of cluster version 2 or 3.
-The bank workload and a retrying writer use all nodes meanwhile. Features of the new cluster version must be refused until the upgrade
-is finalized, and finalizing must be refused while an old node runs. Large writes run through a new node before and after finalizing.
-Fails when a check is missed.
+The nodes go from BINARY to the current build, back, and forward again, one at a time. BINARY must be a build of cluster
+version 2 or 3. The bank workload and a retrying writer use all nodes meanwhile. Features of the new cluster version
+must be refused until the upgrade is finalized, and finalizing must be refused while an old node runs. Large writes run
+through a new node before and after finalizing. Fails when a check is missed.
 """
 
 import argparse
@@ -171,7 +171,7 @@ def write_large(cluster, checks, model, step, gateway):
 
 
 def roll(cluster, checks, model, name, binary):
-    """Replaces the binary of one node after another, and checks after each that the new version is still unavailable."""
+    """Replaces each node's binary in turn, and checks after each that the new version is still unavailable."""
     for n in range(NODES):
         began = time.monotonic()
         cluster.replace(n, binary)

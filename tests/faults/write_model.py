@@ -62,7 +62,10 @@ class Model:
         }
 
     def differences(self, session, contents):
-        """Describes how the server's definitions and `contents`, a result of `read`, differ from the model. Empty if they agree."""
+        """Describes how the server's definitions and `contents`, a result of `read`, differ from the model.
+
+        Empty if they agree.
+        """
         found = []
         for table, rows in contents.items():
             actual, wanted = [(row[0], row[1:3]) for row in rows], list(self.rows[table].items())

@@ -2,8 +2,8 @@
 
     ./dev compat apps [--only NAME,…] [--postgres] [--dir FOLDER]
 
-The packages are installed into a temporary folder, or into --dir for reuse. Each application gets its own server and log.
-The last lines list the results. Fails when an application does not work.
+The packages are installed into a temporary folder, or into --dir for reuse. Each application gets its own server and
+log. The last lines list the results. Fails when an application does not work.
 """
 
 import argparse

@@ -1,6 +1,7 @@
 """The applications: their packages, and the commands that migrate an empty database and then do something with it.
 
-Each runs in a folder that begins as a copy of the one here with its name, if there is one. The commands may use the functions of `checks.sh`.
+Each runs in a folder that begins as a copy of the one here with its name, if there is one. The commands may use the
+functions of `checks.sh`.
 """
 
 import dataclasses
@@ -69,7 +70,8 @@ APPLICATIONS = [
     """,
         "DJANGO_SETTINGS_MODULE=settings python action.py",
     ),
-    # Plain's preflight check refuses a PostgreSQL before 16. With --check, sync fails if the catalogs differ from the models.
+    # Plain's preflight check refuses a PostgreSQL before 16.
+    # With --check, sync fails if the catalogs differ from the models.
     Application(
         "plain",
         PyPI(f"{PLAIN} {PSYCOPG3}", python="3.13"),
@@ -86,7 +88,8 @@ APPLICATIONS = [
         answers 'SELECT key, value FROM plaincache_cacheditem' 'words|5'
     """,
     ),
-    # TaskQ asks for the SET option of a role, which came with PostgreSQL 16. Its migrations stop halfway, until the database is bound to an environment.
+    # TaskQ asks for the SET option of a role, which came with PostgreSQL 16.
+    # Its migrations stop halfway, until the database is bound to an environment.
     Application(
         "taskq",
         PyPI("outlabs-taskq==0.1.0a41", python="3.13"),

@@ -2,8 +2,9 @@
 
     ./dev compat arrow [-k PATTERN] [-v]
 
-Every type makes the round trip with its extreme values. The other tests cover damaged files, privileges, transactions, TLS, and
-an export to a bucket by three nodes. That one needs rclone 1.65 or newer. The arguments are those of Python's unittest.
+Every type makes the round trip with its extreme values. The other tests cover damaged files, privileges, transactions,
+TLS, and an export to a bucket by three nodes. That one needs rclone 1.65 or newer. The arguments are those of Python's
+unittest.
 """
 
 import sys

@@ -134,7 +134,8 @@ class Buckets(Case):
         self.assertEqual(self.export("(SELECT id FROM t ORDER BY id DESC)", "ordered"), 1)
         self.assertEqual(self.export("(SELECT id FROM t WHERE v = 'none')", "empty"), 1)
 
-        # The engine gives up at a NaN, after other partitions have written parts. The row executor then writes all rows.
+        # The engine gives up at a NaN, after other partitions have written parts.
+        # The row executor then writes all rows.
         self.sql.execute("UPDATE t SET amount = 'NaN' WHERE id = 11999")
         self.export("(SELECT id, amount::text FROM t)", "fallback")
         self.assertEqual(

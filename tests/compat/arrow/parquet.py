@@ -157,7 +157,10 @@ class Loads(Case):
         self.assertEqual(self.rows("TABLE t"), [(1,)])
 
     def test_damaged_files(self):
-        """With checksums, a changed byte gives an error or the same rows. Without them, it at least gives no internal error."""
+        """With checksums, a changed byte gives an error or the same rows.
+
+        Without them, it at least gives no internal error.
+        """
         self.sql.execute("CREATE TABLE t (id int, v text, l int[])")
         query = "SELECT n AS id, 'v' || n % 7 AS v, ARRAY[n, NULL] AS l FROM generate_series(1, 50) n"
         own, wanted, draws = self.copy_out(f"({query})"), self.rows(query), random.Random(1)

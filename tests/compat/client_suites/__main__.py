@@ -1,10 +1,11 @@
 """The test suites of public clients on PostgreSQL 18 and on FlareDB.
 
-    ./dev compat client-suites [--only SUITE,…] [--apps APP,…] [--app-seconds N] [--differences FILE] [--dir FOLDER] [--mirror BASE]
+    ./dev compat client-suites [--only SUITE,…] [--apps APP,…] [--app-seconds N] [--differences FILE] [--dir FOLDER]
+        [--mirror BASE]
 
-Clients and suites, of pinned versions, are installed into a temporary folder (or into --dir, which is used again). Only tests that pass on
-PostgreSQL count. Each test has a time limit; what a failed one leaves in the server is dropped. It takes about half an hour
-without Django.
+Clients and suites, of pinned versions, are installed into a temporary folder (or into --dir, which is used again). Only
+tests that pass on PostgreSQL count. Each test has a time limit; what a failed one leaves in the server is dropped. It
+takes about half an hour without Django.
 """
 
 import argparse

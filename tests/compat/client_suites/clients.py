@@ -48,7 +48,10 @@ def cloned(folder, mirror, repository, tag):
 
 
 class Suite:
-    """`tests` is the folder in which `commands` run. Each has `seconds` to end: many times what it takes on PostgreSQL."""
+    """`tests` is the folder in which `commands` run.
+
+    Each has `seconds` to end: many times what it takes on PostgreSQL.
+    """
 
     seconds = 3600
 

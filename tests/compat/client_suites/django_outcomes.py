@@ -1,4 +1,7 @@
-"""A runner for Django's suite that writes the lines of outcomes.py. Tests whose app or class can't be set up fail with that reason."""
+"""A runner for Django's suite that writes the lines of outcomes.py.
+
+Tests whose app or class can't be set up fail with that reason.
+"""
 
 import unittest
 
@@ -24,7 +27,10 @@ def note_statements(connection, **_):
 
 
 def spare_set_up():
-    """A migration of postgres_tests makes the extension bloom. Without that step only the tests of bloom fail, and not the whole app."""
+    """A migration of postgres_tests makes the extension bloom.
+
+    Without that step only the tests of bloom fail, and not the whole app.
+    """
     create = CreateExtension.database_forwards
     CreateExtension.database_forwards = lambda self, *rest: None if self.name == "bloom" else create(self, *rest)
 

@@ -1,4 +1,6 @@
-"""A plugin of pytest for SQLAlchemy's suite, which begins with extensions (citext, hstore) that no test for dialects uses."""
+"""A plugin of pytest for SQLAlchemy's suite, which begins with extensions (citext, hstore) that no test for dialects
+uses.
+"""
 
 import pytest
 

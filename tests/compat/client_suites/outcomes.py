@@ -1,7 +1,7 @@
 """A plugin of pytest that writes a line for each test: its name, how it ended, and why.
 
-A test is begun with the outcome "begun", so that one whose process dies has a line, too. Tests that the file has are not run again.
-After a failed test, what it left in the server is dropped.
+A test is begun with the outcome "begun", so that one whose process dies has a line, too. Tests that the file has are
+not run again. After a failed test, what it left in the server is dropped.
 """
 
 import json
@@ -22,7 +22,10 @@ OUT_OF_TIME = 99
 
 
 class State:
-    """`kept` lists the objects of shared fixtures. None means that a new shared fixture ran, and the next test refreshes the list."""
+    """`kept` lists the objects of shared fixtures.
+
+    None means that a new shared fixture ran, and the next test refreshes the list.
+    """
 
     kept, failed, timer = None, False, None
 

@@ -2,9 +2,10 @@
 
     ./dev compat clients [--only CLIENT,…] [--postgres | --tls postgres|direct] [--dir FOLDER]
 
-pip, npm and cargo install the clients into a temporary folder, or into --dir for reuse; JDBC and psqlODBC come from Debian.
-Each client runs its steps in a new database of a three-node cluster. --postgres runs them on PostgreSQL too, which shows whether the
-client or FlareDB is at fault. Fails when a step fails. A client with a missing prerequisite is reported as skipped.
+pip, npm and cargo install the clients into a temporary folder, or into --dir for reuse; JDBC and psqlODBC come from
+Debian. Each client runs its steps in a new database of a three-node cluster. --postgres runs them on PostgreSQL too,
+which shows whether the client or FlareDB is at fault. Fails when a step fails. A client with a missing prerequisite is
+reported as skipped.
 """
 
 import argparse
@@ -75,7 +76,10 @@ def main():
 
 
 def steps(name, port, installed):
-    """How many steps passed, of how many, and what went wrong. A program prints "STEPS count", then "PASSED name" or "FAILED name: why"."""
+    """How many steps passed, of how many, and what went wrong.
+
+    A program prints "STEPS count", then "PASSED name" or "FAILED name: why".
+    """
     command = ["timeout", str(CLIENT_SECONDS), *installs.command(installed, name), port]
     dump.new(port, "client", "")
     environment = {**os.environ, "NODE_PATH": str(installed / "node_modules"), "RUST_BACKTRACE": "0"}

@@ -1,4 +1,7 @@
-"""Dumps a database with every kind of object, restores it into both systems and dumps it again. All dumps must be equal."""
+"""Dumps a database with every kind of object, restores it into both systems and dumps it again.
+
+All dumps must be equal.
+"""
 
 import difflib
 import os
@@ -155,8 +158,8 @@ SELECT id FROM place WHERE id > 0 ORDER BY h <=> '[1,2,0.25]' LIMIT 1;
 HAS_VECTOR = "SELECT 'is available' FROM pg_available_extensions WHERE name = 'vector';"
 ROLE = "DO $$BEGIN CREATE ROLE dump_reader; EXCEPTION WHEN duplicate_object THEN NULL; END$$;"
 WHERE = ["-h", "127.0.0.1", "-U", "postgres"]
-# The only lines that may differ; they are left out before a dump is compared or restored. The server's version, and a word that is new
-# in each dump.
+# The only lines that may differ; they are left out before a dump is compared or restored.
+# The server's version, and a word that is new in each dump.
 OF_ONE_DUMP = re.compile(r"^(-- Dumped from database version|\\(un)?restrict) .*\n", re.MULTILINE)
 PG_DUMP = os.path.join(os.environ.get("FLAREDB_POSTGRES_BIN", ""), "pg_dump")
 
@@ -214,7 +217,10 @@ def go_round(first, servers, objects=OBJECTS, questions=QUESTIONS):
 
 
 def steps(port, postgres):
-    """Runs the round trips between the server at `port` and PostgreSQL. Returns the number passed, the total, and the failures."""
+    """Runs the round trips between the server at `port` and PostgreSQL.
+
+    Returns the number passed, the total, and the failures.
+    """
     rounds, problems = {"from this server": port, "from PostgreSQL": postgres}, []
     for name, first in rounds.items():
         try:

@@ -1,4 +1,7 @@
-"""psqlODBC, called through pyodbc: the catalog functions of ODBC, parameters, escapes and transactions. The port is argv[1]."""
+"""psqlODBC, called through pyodbc: the catalog functions of ODBC, parameters, escapes and transactions.
+
+The port is argv[1].
+"""
 
 import contextlib
 import datetime

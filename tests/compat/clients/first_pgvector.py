@@ -1,4 +1,7 @@
-"""pgvector-python with psycopg, asyncpg, SQLAlchemy and Django; LangChain; pg_dump. Searches must use their indexes. The port is argv[1]."""
+"""pgvector-python with psycopg, asyncpg, SQLAlchemy and Django; LangChain; pg_dump.
+
+Searches must use their indexes. The port is argv[1].
+"""
 
 import asyncio
 import sys

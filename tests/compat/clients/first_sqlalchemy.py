@@ -1,4 +1,7 @@
-"""SQLAlchemy with psycopg 3: create_all, insert, select, reflection, and Alembic's comparison and operations. The port is argv[1]."""
+"""SQLAlchemy with psycopg 3: create_all, insert, select, reflection, and Alembic's comparison and operations.
+
+The port is argv[1].
+"""
 
 import datetime
 import decimal

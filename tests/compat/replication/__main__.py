@@ -1,11 +1,12 @@
-"""Real consumers follow a bank workload by logical replication, while nodes and the consumers are killed and regions move.
+"""Real consumers follow a bank workload by logical replication, while nodes and the consumers are killed and regions
+move.
 
     ./dev compat replication [--consumers postgresql,postgresql-18,debezium,pg_recvlogical,psycopg2] [--changes 200000]
                              [--rounds 12] [--publisher flaredb|postgresql] [--dir FOLDER]
 
-Each round has one fault: kill -9 of the first, second or third node, or of all consumers. A fourth node receives moved regions.
-Fails if a consumer ends with other rows than the publisher, a subscriber applies a transaction twice, another consumer gets
-something else when a transaction is sent again, or the bank's sum is wrong after a commit.
+Each round has one fault: kill -9 of the first, second or third node, or of all consumers. A fourth node receives moved
+regions. Fails if a consumer ends with other rows than the publisher, a subscriber applies a transaction twice, another
+consumer gets something else when a transaction is sent again, or the bank's sum is wrong after a commit.
 """
 
 import argparse

@@ -42,7 +42,10 @@ def create(ports):
 
 
 def close(ports):
-    """Writes two last transfers, and returns the tables' rows. Debezium confirms a transaction only when it gets the next one."""
+    """Writes two last transfers, and returns the tables' rows.
+
+    Debezium confirms a transaction only when it gets the next one.
+    """
     with connect(ports) as session:
         transfer(session, [(LAST_ID - 1, 1, 2)])
         session.execute("INSERT INTO transfers VALUES (%s, 1, 1, %s)", (LAST_ID, LAST_NOTE))
@@ -50,7 +53,10 @@ def close(ports):
 
 
 class Load:
-    """Threads that transfer money for the duration of a `with` block. Beyond `allowed` changes they slow to a trickle."""
+    """Threads that transfer money for the duration of a `with` block.
+
+    Beyond `allowed` changes they slow to a trickle.
+    """
 
     def __init__(self, ports):
         self.ports, self.stop, self.lock = ports, threading.Event(), threading.Lock()
@@ -102,7 +108,9 @@ def transfer(session, transfers):
 
 
 class Replica:
-    """The balances by account and the ids of the transfers, with what went wrong while transactions were applied to them."""
+    """The balances by account and the ids of the transfers, with what went wrong while transactions were applied to
+    them.
+    """
 
     def __init__(self, balances, transfers):
         self.balances, self.transfers, self.total = (

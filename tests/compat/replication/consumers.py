@@ -1,4 +1,7 @@
-"""The consumers. Each follows the publication for the duration of a `with` block, and begins with a copy of the tables."""
+"""The consumers.
+
+Each follows the publication for the duration of a `with` block, and begins with a copy of the tables.
+"""
 
 import contextlib
 import itertools
@@ -129,7 +132,10 @@ class Program:
 
 
 class MessageWriter(Program):
-    """A consumer of plain pgoutput messages. Its copy of the tables is read through a second node, at the slot's exported snapshot."""
+    """A consumer of plain pgoutput messages.
+
+    Its copy of the tables is read through a second node, at the slot's exported snapshot.
+    """
 
     def __enter__(self):
         with psycopg.connect(bank.conninfo(self.ports), replication="database", autocommit=True) as creator:
@@ -214,7 +220,10 @@ class Debezium(Program):
         return [*java, str(port), self.slot, bank.PUBLICATION, self.folder / "offsets", file]
 
     def has_copy(self):
-        """Whether the slot has moved past the copy. Killed before that, Debezium would copy again, at another snapshot than the slot's."""
+        """Whether the slot has moved past the copy.
+
+        Killed before that, Debezium would copy again, at another snapshot than the slot's.
+        """
         offsets = self.folder / "offsets"
         return offsets.exists() and b"lsn_commit" in offsets.read_bytes()
 

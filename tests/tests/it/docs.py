@@ -3,9 +3,9 @@
     docs.py links                        every relative link and anchor in the Markdown files resolves
     docs.py run FILES [PORT=ACTUAL ...]  runs the marked blocks of comma-separated files with the binary in FLAREDB_BIN
 
-The line `<!-- tested -->` marks a fenced block. All marked blocks of FILES run in one shell, in an empty folder. An `sql` block goes to
-psql on port 5433, and a `python` block to Python.
-The lines of a block after `<!-- output -->` must be the last lines that the tested block before it prints.
+The line `<!-- tested -->` marks a fenced block. All marked blocks of FILES run in one shell, in an empty folder. An
+`sql` block goes to psql on port 5433, and a `python` block to Python. The lines of a block after `<!-- output -->` must
+be the last lines that the tested block before it prints.
 """
 
 import contextlib

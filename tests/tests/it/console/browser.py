@@ -67,7 +67,10 @@ class Console:
         self.click("Log in")
 
     def check_log(self):
-        """Fails after an exception in a script or a violation of the content security policy. Refused requests are expected."""
+        """Fails after an exception in a script or a violation of the content security policy.
+
+        Refused requests are expected.
+        """
         errors = [entry for entry in self.driver.get_log("browser") if entry["source"] != "network"]
         assert not errors, errors
 
