@@ -29,7 +29,7 @@ impl ApplyBatch<'_> {
         }
 
         // Every replica must hash the state after exactly this entry, so the pending writes go to the engine first.
-        if !self.marks_early {
+        if !self.planted_early_checksum {
             self.write_apply_state(region, position);
             self.flush()?;
         }

@@ -68,10 +68,10 @@ pub struct Applier {
     /// The set is never pruned, because it grows by only one id per merge.
     merged_sources: Mutex<BTreeSet<RegionId>>,
     planted_torn_apply: bool,
-    trusts_any_epoch: bool,
-    syncs_births: bool,
-    marks_early: bool,
-    cuts_runs: bool,
+    planted_stale_epoch: bool,
+    planted_split_unsynced: bool,
+    planted_early_checksum: bool,
+    planted_uncut_run: bool,
 }
 
 impl Applier {
@@ -84,10 +84,10 @@ impl Applier {
             hash_tasks: Mutex::default(),
             merged_sources: Mutex::default(),
             planted_torn_apply: config.has_planted_bug(Planted::TornApply),
-            trusts_any_epoch: config.has_planted_bug(Planted::StaleEpoch),
-            syncs_births: !config.has_planted_bug(Planted::SplitUnsynced),
-            marks_early: config.has_planted_bug(Planted::EarlyChecksum),
-            cuts_runs: !config.has_planted_bug(Planted::UncutRun),
+            planted_stale_epoch: config.has_planted_bug(Planted::StaleEpoch),
+            planted_split_unsynced: config.has_planted_bug(Planted::SplitUnsynced),
+            planted_early_checksum: config.has_planted_bug(Planted::EarlyChecksum),
+            planted_uncut_run: config.has_planted_bug(Planted::UncutRun),
         }
     }
 
@@ -118,7 +118,9 @@ impl Applier {
         // along with the votes and acknowledgements that it has given.
         let needs_sync = |result: &ApplyResult| match result {
             ApplyResult::Destroyed(_) => true,
-            ApplyResult::Entries { outcomes, .. } => self.syncs_births && outcomes.iter().any(creates_replica),
+            ApplyResult::Entries { outcomes, .. } => {
+                !self.planted_split_unsynced && outcomes.iter().any(creates_replica)
+            }
         };
         if results.iter().any(needs_sync) {
             self.engine.sync()?;
@@ -137,9 +139,9 @@ struct ApplyBatch<'a> {
     store: StoreId,
     pending_regions: &'a Mutex<PendingRegionStates>,
     merged_sources: &'a Mutex<BTreeSet<RegionId>>,
-    trusts_any_epoch: bool,
-    marks_early: bool,
-    cuts_runs: bool,
+    planted_stale_epoch: bool,
+    planted_early_checksum: bool,
+    planted_uncut_run: bool,
     /// An engine snapshot, taken on first use. It does not include this apply batch's pending operations (`ops`).
     base_snapshot: OnceLock<Arc<dyn Snapshot>>,
     ops: Vec<WriteOp>,
@@ -169,9 +171,9 @@ impl<'a> ApplyBatch<'a> {
             store: applier.store,
             pending_regions: &applier.pending_regions,
             merged_sources: &applier.merged_sources,
-            trusts_any_epoch: applier.trusts_any_epoch,
-            marks_early: applier.marks_early,
-            cuts_runs: applier.cuts_runs,
+            planted_stale_epoch: applier.planted_stale_epoch,
+            planted_early_checksum: applier.planted_early_checksum,
+            planted_uncut_run: applier.planted_uncut_run,
             base_snapshot: OnceLock::new(),
             ops: Vec::new(),
             pending: HashMap::new(),
@@ -304,7 +306,7 @@ impl<'a> ApplyBatch<'a> {
         proposal: &wire::Proposal,
     ) -> Result<(), RegionError> {
         self.check_term_and_epoch(region, position, proposal.epoch, proposal.term)?;
-        if self.trusts_any_epoch {
+        if self.planted_stale_epoch {
             return Ok(());
         }
         check_keys(region, &proposal.ops)
@@ -321,7 +323,7 @@ impl<'a> ApplyBatch<'a> {
         if term != position.term.0 {
             return Err(RegionError::stale_command());
         }
-        if epoch.map(Epoch::from) != Some(region.epoch) && !self.trusts_any_epoch {
+        if epoch.map(Epoch::from) != Some(region.epoch) && !self.planted_stale_epoch {
             return Err(RegionError::epoch_mismatch(&[region]));
         }
         Ok(())

@@ -53,13 +53,13 @@ pub struct ApplyRouter {
     background: VecDeque<(RegionId, usize)>,
     regions: BTreeMap<RegionId, RegionBacklog>,
     backlog_bytes: usize,
-    ignores_order: bool,
+    planted_out_of_order: bool,
 }
 
 impl ApplyRouter {
     /// A router without tasks.
     pub fn new(config: &StoreConfig) -> Self {
-        ApplyRouter { ignores_order: config.has_planted_bug(Planted::ApplyOutOfOrder), ..ApplyRouter::default() }
+        ApplyRouter { planted_out_of_order: config.has_planted_bug(Planted::ApplyOutOfOrder), ..ApplyRouter::default() }
     }
 
     /// Takes tasks in the order in which the store has issued them. `is_heavy` must be true for a split and false for
@@ -84,7 +84,9 @@ impl ApplyRouter {
                 let part = ApplyTask { region: task.region.clone(), work: ApplyWork::Entries(entries.to_vec()) };
                 if is_heavy(&entries[0]) {
                     self.route_heavy(part, &mut routed);
-                } else if let Some(backlog) = self.regions.get_mut(&part.region.id).filter(|_| !self.ignores_order) {
+                } else if let Some(backlog) =
+                    self.regions.get_mut(&part.region.id).filter(|_| !self.planted_out_of_order)
+                {
                     self.backlog_bytes += task_bytes(&part);
                     backlog.waiting_tasks.push(part);
                 } else {

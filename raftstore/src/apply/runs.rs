@@ -31,7 +31,7 @@ impl ApplyBatch<'_> {
         for key in BTreeSet::from_iter(old_keys.chain(new_keys)) {
             // The index may differ between replicas, so only the run itself decides.
             let crosses = |run: &Run| borders.iter().any(|border| run.first_key() < border && *border <= run.key);
-            if let Some(run) = self.read_run(&key)?.filter(|run| self.cuts_runs && crosses(run)) {
+            if let Some(run) = self.read_run(&key)?.filter(|run| !self.planted_uncut_run && crosses(run)) {
                 self.ops.push(WriteOp::Delete(Cf::Lock, key));
                 self.ops.extend(run.cut(borders).into_iter().map(|run| WriteOp::Put(Cf::Lock, run.key, run.record)));
             }

@@ -26,21 +26,25 @@ struct ApplyContext {
 
 impl ApplyContext {
     fn apply(&self, tasks: Vec<ApplyTask>) -> Result<Event, String> {
-        let begun = self.clock.now();
+        let started_at = self.clock.now();
         let results = self.applier.run(tasks).map_err(|error| {
             if matches!(error, EngineError::Corrupt(_)) {
                 self.handle.damage().block_apply();
             }
             format!("applying failed: {error}")
         })?;
+
         let counters = self.handle.counters();
-        counters.apply_seconds.observe(self.clock.now().since(begun).as_secs_f64());
+        counters.apply_seconds.observe(self.clock.now().since(started_at).as_secs_f64());
         for result in &results {
             if let ApplyResult::Entries { region, outcomes, .. } = result {
                 counters.count_applied(*region, outcomes.len());
             }
         }
-        self.applier.take_marked().into_iter().for_each(|marked| self.hasher.push(marked));
+
+        for hash_task in self.applier.take_marked() {
+            self.hasher.push(hash_task);
+        }
         Ok(Event::Applied(results))
     }
 
@@ -65,8 +69,10 @@ struct JoinGuard(Option<JoinHandle<()>>);
 
 impl Drop for JoinGuard {
     fn drop(&mut self) {
-        // Ignore a panic: the thread has already printed it.
-        let _ = self.0.take().map(JoinHandle::join);
+        if let Some(thread) = self.0.take() {
+            // Ignore a panic: the thread has already printed it.
+            let _ = thread.join();
+        }
     }
 }
 
@@ -92,6 +98,7 @@ impl ApplyDriver {
         let context = Arc::new(ApplyContext { applier, handle, clock: drivers.clock.clone(), hasher });
         let (tasks, task_receiver) = mpsc::channel();
         let (result_sender, results) = mpsc::channel();
+
         let thread_context = context.clone();
         let run = move || thread_context.run_thread(&task_receiver, &result_sender);
         let thread = std::thread::Builder::new().name("store-apply".into()).spawn(run)?;
@@ -102,6 +109,7 @@ impl ApplyDriver {
     /// next `collect_results`.
     pub(super) fn apply(&mut self, tasks: Vec<ApplyTask>) -> Result<Vec<Event>, String> {
         let routed = self.router.route(tasks, is_heavy);
+        // The inline tasks come first, because a region's background task may follow them in its log.
         let events = if routed.inline.is_empty() { Vec::new() } else { vec![self.context.apply(routed.inline)?] };
         for task in routed.background {
             // If the thread has ended, its error is among the results.
@@ -122,9 +130,9 @@ impl ApplyDriver {
         events: &mut Vec<Event>,
         unrouted_tasks: &mut Vec<ApplyTask>,
     ) -> Result<(), String> {
-        while !self.router.is_idle()
-            && let Some(result) = if self.is_full() { self.results.recv().ok() } else { self.results.try_recv().ok() }
-        {
+        while !self.router.is_idle() {
+            let result = if self.is_full() { self.results.recv().ok() } else { self.results.try_recv().ok() };
+            let Some(result) = result else { break };
             events.push(result?);
             self.router.finish_oldest(unrouted_tasks);
         }

@@ -25,24 +25,26 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    pub(super) fn push(&self, marked: HashTask) {
-        match self.sender.try_send(marked) {
+    pub(super) fn push(&self, task: HashTask) {
+        match self.sender.try_send(task) {
             Ok(()) => {}
-            Err(TrySendError::Full(marked)) => {
-                self.handle.keep_verified(marked.refuse("the store hashes other regions: ask again later"));
+            Err(TrySendError::Full(task)) => {
+                self.handle.keep_verified(task.refuse("the store hashes other regions: ask again later"));
             }
-            Err(TrySendError::Disconnected(marked)) => self.handle.keep_verified(marked.refuse("the store stops")),
+            Err(TrySendError::Disconnected(task)) => self.handle.keep_verified(task.refuse("the store stops")),
         }
     }
 }
 
 impl HashWorker {
     pub(super) fn start(handle: StoreHandle) -> std::io::Result<HashWorker> {
-        let (sender, marks) = mpsc::sync_channel::<HashTask>(WAITING_AT_MOST);
+        let (sender, tasks) = mpsc::sync_channel::<HashTask>(WAITING_AT_MOST);
         let thread_handle = handle.clone();
         let run = move || {
             super::time_slice::become_bulk_thread();
-            marks.iter().for_each(|marked| thread_handle.keep_verified(marked.hash()));
+            for task in tasks {
+                thread_handle.keep_verified(task.hash());
+            }
         };
         let thread = std::thread::Builder::new().name("store-verify".into()).spawn(run)?;
         Ok(HashWorker { thread: Some(thread), queue: Some(Queue { sender, handle }) })
@@ -55,6 +57,7 @@ impl HashWorker {
 
 impl Drop for HashWorker {
     fn drop(&mut self) {
+        // Closing the queue ends the thread's loop.
         self.queue = None;
         if let Some(thread) = self.thread.take() {
             // Ignore a panic: the thread has already printed it.

@@ -30,14 +30,14 @@ pub(super) struct MaintenanceThread {
 pub(super) struct MaintenanceTrigger(SyncSender<MaintenanceCommand>);
 
 enum MaintenanceCommand {
-    Round,
+    SyncAndPurge,
     End,
 }
 
 impl MaintenanceTrigger {
     /// Requests a sync and purge. The channel is never full, because the store requests only one at a time.
     pub(super) fn request_sync(&self) {
-        if self.0.try_send(MaintenanceCommand::Round).is_err() {
+        if self.0.try_send(MaintenanceCommand::SyncAndPurge).is_err() {
             debug!("the upkeep thread has ended");
         }
     }
@@ -45,12 +45,13 @@ impl MaintenanceTrigger {
 
 impl MaintenanceThread {
     pub(super) fn start(drivers: &Drivers, handle: StoreHandle) -> std::io::Result<MaintenanceThread> {
-        // The channel needs room for only two commands: one `Round` and the final `End`.
-        let (sender, orders) = mpsc::sync_channel(2);
+        // The channel needs room for only two commands: one `SyncAndPurge` and the final `End`.
+        let (sender, commands) = mpsc::sync_channel(2);
         let engine = drivers.engine.clone();
         let log = drivers.log.clone();
         let failed = drivers.failed.clone();
         let free_bytes = drivers.free_bytes.clone();
+
         let run = move || -> Result<(), String> {
             let mut is_damaged = false;
             let mut checks = 0_u64;
@@ -61,9 +62,11 @@ impl MaintenanceThread {
                     handle.mark_damaged();
                     engine.pause_compactions().map_err(|e| format!("pausing the compactions failed: {e}"))?;
                 }
+
                 let debt =
                     engine.compaction_debt().map_err(|e| format!("reading the state's properties failed: {e}"))?;
                 handle.counters().compaction_debt.set(debt.into());
+
                 checks += 1;
                 // A compaction needs space before it frees any.
                 let may_compact = !is_damaged && debt == 0 && handle.disk_room() == DiskRoom::Enough;
@@ -73,8 +76,9 @@ impl MaintenanceThread {
                 {
                     debug!(%error, "the space of deleted records was not reclaimed");
                 }
-                match orders.recv_timeout(DISK_EVERY) {
-                    Ok(MaintenanceCommand::Round) => {
+
+                match commands.recv_timeout(DISK_EVERY) {
+                    Ok(MaintenanceCommand::SyncAndPurge) => {
                         engine.sync().map_err(|e| format!("syncing the state failed: {e}"))?;
                         log.purge().map_err(|e| format!("purging the Raft log failed: {e}"))?;
                         handle.complete(Event::MaintenanceDone);
@@ -87,9 +91,10 @@ impl MaintenanceThread {
                 }
             }
         };
+
         let thread = std::thread::Builder::new().name("store-upkeep".into()).spawn(move || {
-            let end = std::panic::catch_unwind(AssertUnwindSafe(run));
-            let reason = match end {
+            let result = std::panic::catch_unwind(AssertUnwindSafe(run));
+            let reason = match result {
                 Ok(Ok(())) => return,
                 Ok(Err(reason)) => reason,
                 Err(panic) => super::panic_message(&*panic),

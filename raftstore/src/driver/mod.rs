@@ -115,6 +115,7 @@ impl RunningStore {
         let maintenance = maintenance::MaintenanceThread::start(&drivers, handle.clone())?;
         let snapshots = snapshots::SnapshotWorkers::start(&drivers, handle.clone())?;
         let hasher = hasher::HashWorker::start(handle.clone())?;
+
         let failed = drivers.failed.clone();
         let store = handle.store().0;
         let store_loop = StoreLoop {
@@ -131,6 +132,7 @@ impl RunningStore {
             applies: Vec::new(),
             workers: WorkerTurnState::default(),
         };
+
         let shared = Arc::new(Mutex::new(Some(store_loop)));
         let thread_shared = shared.clone();
         let is_stopping = stopping.clone();
@@ -142,13 +144,16 @@ impl RunningStore {
                 failed(reason);
             }
         })?;
-        let parked = thread.thread().clone();
+
+        // A worker handles its event itself if the store loop sleeps. Otherwise, or if work remains, it wakes the loop.
+        let loop_thread = thread.thread().clone();
         handle.set_waker(move || {
-            let store_loop = IS_WORKER.get().then(|| shared.try_lock()).flatten();
-            if !store_loop.is_some_and(|mut store_loop| store_loop.as_mut().is_some_and(StoreLoop::turn_on_worker)) {
-                parked.unpark();
+            let is_handled = IS_WORKER.get() && try_turn_on_worker(&shared);
+            if !is_handled {
+                loop_thread.unpark();
             }
         });
+
         Ok(RunningStore {
             stopping,
             store_loop: Some(thread),
@@ -166,6 +171,8 @@ impl RunningStore {
             // Ignore a panic: the store loop has already reported it.
             let _ = thread.join();
         }
+
+        // These threads serve the store loop, so they end after it. Maintenance is last, because it syncs the engine.
         drop(self.snapshots.take());
         drop(self.hasher.take());
         drop(self.maintenance.take());
@@ -188,6 +195,13 @@ fn catch_panic<T>(work: impl FnOnce() -> Result<T, String>) -> Result<T, String>
     std::panic::catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| Err(panic_message(&*panic)))
 }
 
+/// Processes the store's events on the calling worker thread, if the store loop sleeps and no other worker does so.
+/// Returns whether no work remains.
+fn try_turn_on_worker(shared: &Mutex<Option<StoreLoop>>) -> bool {
+    let Some(mut sleeping_loop) = shared.try_lock() else { return false };
+    sleeping_loop.as_mut().is_some_and(StoreLoop::turn_on_worker)
+}
+
 /// Runs the store's event loop on its dedicated thread. Before the thread sleeps, it puts the `StoreLoop` into
 /// `shared`, so that worker threads can process events meanwhile. At all other times `shared` is empty.
 fn run(
@@ -201,11 +215,15 @@ fn run(
     loop {
         *held_loop = shared.lock().take();
         let Some(store_loop) = held_loop else { return Ok(()) };
-        store_loop.workers.failure.take().map_or(Ok(()), Err)?;
+        if let Some(reason) = store_loop.workers.failure.take() {
+            return Err(reason);
+        }
+
         let pause = loop {
             if stopping.load(Ordering::Acquire) {
                 return Ok(());
             }
+
             let events = store_loop.handle.take_events();
             let now = store_loop.clock.now();
             let next_turn = store_loop.core.next_turn();
@@ -213,6 +231,7 @@ fn run(
                 let completed = store_loop.process_and_apply(events)?;
                 store_loop.run_until_idle(completed)?;
             } else if !store_loop.is_idle() {
+                // A worker or an earlier iteration has left disk work behind.
                 let completed = if store_loop.writes.is_empty() { store_loop.apply()? } else { Vec::new() };
                 store_loop.run_until_idle(completed)?;
             } else {
@@ -220,6 +239,7 @@ fn run(
                 break next_turn.since(now);
             }
         };
+
         *shared.lock() = held_loop.take();
         // An event that arrived since the inbox was checked has already called `unpark`, so this returns at once.
         std::thread::park_timeout(pause);
@@ -263,11 +283,12 @@ impl StoreLoop {
     /// Processes the store's queued events on the calling worker thread, while the store loop's own thread sleeps.
     /// Returns `false` if work remains, so that the caller must wake that thread.
     fn turn_on_worker(&mut self) -> bool {
-        let begun = self.clock.now();
-        let may_be_slow = Some(begun) < self.workers.not_before || self.applier.is_full();
+        let started_at = self.clock.now();
+        let may_be_slow = Some(started_at) < self.workers.not_before || self.applier.is_full();
         if self.workers.loop_wakes_at.is_none() || !self.is_idle() || may_be_slow {
             return false;
         }
+
         let turns = || {
             let mut events = self.handle.take_events();
             while self.process_events(events)? && is_one_small_write(&self.applies) {
@@ -276,10 +297,12 @@ impl StoreLoop {
             Ok(())
         };
         self.workers.failure = catch_panic(turns).err();
+
         let now = self.clock.now();
-        if now.since(begun) > SLOW_TURN {
+        if now.since(started_at) > SLOW_TURN {
             self.workers.not_before = Some(now + AFTER_SLOW_TURN);
         }
+        // The loop must also wake if its timer is now set too late.
         self.is_idle() && self.workers.loop_wakes_at <= Some(self.core.next_turn())
     }
 
@@ -303,9 +326,13 @@ impl StoreLoop {
     /// the pending log write. Returns the events that report the applied entries.
     fn process_and_apply(&mut self, events: Vec<Event>) -> Result<Vec<Event>, String> {
         // Followers write their log before they apply, because the leader's commit waits only for the log write.
-        let was_put_off = !self.applies.is_empty();
-        let may_wait = !self.process_events(events)? && !was_put_off && !self.writes.is_empty();
-        if may_wait || self.applies.is_empty() { Ok(Vec::new()) } else { self.apply() }
+        let has_deferred_applies = !self.applies.is_empty();
+        let is_apply_urgent = self.process_events(events)?;
+        let defers_apply = !is_apply_urgent && !has_deferred_applies && !self.writes.is_empty();
+        if defers_apply || self.applies.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.apply()
     }
 
     /// Passes events to `StoreCore`, then sends the resulting answers and messages, and queues the disk work. Returns
@@ -314,16 +341,21 @@ impl StoreLoop {
         let task_count = self.applies.len();
         self.applier.collect_results(&mut events, &mut self.applies)?;
         let has_late_tasks = self.applies.len() > task_count;
+
         let mut effects: Effects = self.core.turn(self.clock.now(), events);
+        // Publish before sending: readers must stop using a lease before TimeoutNow leaves.
         self.handle.answer(&mut effects);
         for (store, messages) in effects.sends {
             send_in_batches(messages, |frame| self.transport.send(store, frame));
         }
+
         self.writes.extend(effects.log);
         if effects.maintenance {
             self.maintenance.request_sync();
         }
-        effects.snapshots.into_iter().for_each(|task| self.snapshots.push(task));
+        for task in effects.snapshots {
+            self.snapshots.push(task);
+        }
         self.applies.extend(effects.apply);
         Ok(effects.leader_applies || has_late_tasks)
     }
@@ -334,25 +366,28 @@ impl StoreLoop {
 
     /// Performs all pending log writes, with at most one sync.
     fn flush_log_writes(&mut self) -> Result<Option<Event>, String> {
-        let Some(last) = self.writes.last().map(|w| w.sequence) else { return Ok(None) };
-        let sync = self.writes.iter().any(|w| w.sync);
-        let begun = self.clock.now();
+        let Some(last) = self.writes.last().map(|write| write.sequence) else { return Ok(None) };
+        let sync = self.writes.iter().any(|write| write.sync);
+
+        let started_at = self.clock.now();
         self.count_log_write();
         let _spans = self.handle.counters().traced.record_log_write(sync, |region| {
             let mut regions = self.writes.iter().flat_map(|write| &write.batch.regions);
             regions.any(|(id, log)| *id == region && !log.entries.is_empty())
         });
+
+        // A sync of the last write makes the earlier ones durable too.
         let mut writes = self.writes.drain(..).map(|w| w.batch).peekable();
         while let Some(batch) = writes.next() {
             let sync = sync && writes.peek().is_none();
             write(&*self.log, batch, sync)?;
         }
-        self.handle.counters().log_seconds.observe(self.clock.now().since(begun).as_secs_f64());
+        self.handle.counters().log_seconds.observe(self.clock.now().since(started_at).as_secs_f64());
         Ok(Some(Event::LogWritten(last)))
     }
 
     fn count_log_write(&self) {
-        let regions = || self.writes.iter().flat_map(|w| &w.batch.regions);
+        let regions = || self.writes.iter().flat_map(|write| &write.batch.regions);
         let bytes: usize = regions().flat_map(|(_, log)| &log.entries).map(|entry| entry.data.len()).sum();
         self.handle.counters().log_regions.observe(regions().count() as f64);
         self.handle.counters().log_bytes.observe(bytes as f64);

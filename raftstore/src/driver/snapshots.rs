@@ -45,9 +45,9 @@ impl SnapshotWorkers {
         let Drivers { engine, log, transport, .. } = drivers;
         let driver = Arc::new(SnapshotDriver::new(engine.clone(), log.clone(), transport.clone(), handle));
         let mut snapshots = SnapshotWorkers { threads: Vec::new(), queues: None };
-        let giving = snapshots.spawn_worker("store-snap-out", driver.clone(), drivers)?;
-        let taking = snapshots.spawn_worker("store-snap-in", driver, drivers)?;
-        snapshots.queues = Some(Queues { outgoing: giving, incoming: taking });
+        let outgoing = snapshots.spawn_worker("store-snap-out", driver.clone(), drivers)?;
+        let incoming = snapshots.spawn_worker("store-snap-in", driver, drivers)?;
+        snapshots.queues = Some(Queues { outgoing, incoming });
         Ok(snapshots)
     }
 
@@ -60,6 +60,7 @@ impl SnapshotWorkers {
         let (sender, tasks) = mpsc::channel();
         let failed = drivers.failed.clone();
         let run = move || tasks.iter().try_for_each(|task| driver.run(task));
+
         let thread = std::thread::Builder::new().name(name.into()).spawn(move || {
             let reason = match std::panic::catch_unwind(AssertUnwindSafe(run)) {
                 Ok(Ok(())) => return,
@@ -69,6 +70,7 @@ impl SnapshotWorkers {
             error!(reason, "the store stops");
             failed(reason);
         })?;
+
         self.threads.push(thread);
         Ok(sender)
     }

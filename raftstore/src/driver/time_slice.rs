@@ -57,17 +57,18 @@ fn set_attributes(slice_ns: u64, added_niceness: i32) {
 
     let mut attributes = SchedAttr::default();
     // SAFETY: the kernel writes at most SIZE bytes to a struct of that size and layout; 0 is the calling thread.
-    let got = unsafe { libc::syscall(libc::SYS_sched_getattr, 0, &raw mut attributes, SIZE, 0) };
-    if got != 0 || attributes.policy != libc::SCHED_OTHER as u32 {
+    let status = unsafe { libc::syscall(libc::SYS_sched_getattr, 0, &raw mut attributes, SIZE, 0) };
+    if status != 0 || attributes.policy != libc::SCHED_OTHER as u32 {
         debug!(policy = attributes.policy, "the thread keeps the time slices it has");
         return;
     }
+
     attributes.size = SIZE;
     attributes.runtime = slice_ns;
     attributes.nice += added_niceness;
     // SAFETY: the kernel reads SIZE bytes of a struct of that size and layout; 0 is the calling thread.
-    let set = unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) };
-    if set != 0 {
+    let status = unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) };
+    if status != 0 {
         debug!(error = %std::io::Error::last_os_error(), "the kernel knows no time slices of a thread's own");
     }
 }

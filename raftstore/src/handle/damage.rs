@@ -34,12 +34,15 @@ impl StoreHandle {
         if view.role != Role::Leader {
             return true;
         }
+
         let now = self.shared.clock.now();
         let first_term = {
             let mut failures = self.shared.failed_reads.lock();
             failures.retain(|_, (_, time)| now.since(*time) < RETURN_WITHIN);
             failures.entry(region).or_insert((view.term, now)).0
         };
+
+        // A later term means that the leadership has come back, so the other voters have failed too.
         let may_retry = first_term == view.term && has_other_voter(&view.region);
         if may_retry {
             self.complete(Event::Unreadable(region));

@@ -14,7 +14,7 @@ type Waker = Arc<dyn Fn() + Send + Sync>;
 thread_local! {
     /// The store wake-ups that this thread has deferred until the enclosing [`together`] call ends; `None` outside such
     /// a call.
-    static LATER: RefCell<Option<Vec<Waker>>> = const { RefCell::new(None) };
+    static DEFERRED_WAKERS: RefCell<Option<Vec<Waker>>> = const { RefCell::new(None) };
 }
 
 /// Runs the closure `send`, and postpones waking any store loop until it returns. The requests that it queues for
@@ -24,23 +24,31 @@ pub fn together<T>(send: impl FnOnce() -> T) -> T {
     struct WakeGuard;
     impl Drop for WakeGuard {
         fn drop(&mut self) {
-            let wakers = LATER.with_borrow_mut(Option::take);
-            wakers.into_iter().flatten().for_each(|wake| wake());
+            for wake in DEFERRED_WAKERS.with_borrow_mut(Option::take).unwrap_or_default() {
+                wake();
+            }
         }
     }
-    let outermost = LATER.with_borrow_mut(|later| {
-        let outermost = later.is_none();
-        later.get_or_insert_default();
-        outermost
-    });
-    let _wake = if outermost { Some(WakeGuard) } else { None };
+
+    // Calls may nest. Only the outermost one wakes.
+    let is_outermost = DEFERRED_WAKERS.with_borrow(Option::is_none);
+    let _wake_guard = if is_outermost {
+        DEFERRED_WAKERS.set(Some(Vec::new()));
+        Some(WakeGuard)
+    } else {
+        None
+    };
     send()
 }
 
 /// Calls `wake` at once, or, if this thread is inside a call of [`together`], when that call ends.
 pub fn wake_together(wake: &Arc<dyn Fn() + Send + Sync>) {
-    let is_put_off = LATER.with_borrow_mut(|later| later.as_mut().map(|later| later.push(wake.clone())).is_some());
-    if !is_put_off {
+    let is_deferred = DEFERRED_WAKERS.with_borrow_mut(|deferred| {
+        let Some(wakers) = deferred else { return false };
+        wakers.push(wake.clone());
+        true
+    });
+    if !is_deferred {
         wake();
     }
 }
@@ -82,7 +90,9 @@ impl Inbox {
     }
 
     fn wake(&self) {
-        self.waker.get().into_iter().for_each(wake_together);
+        if let Some(waker) = self.waker.get() {
+            wake_together(waker);
+        }
     }
 
     /// Queues an event for the store loop. Requests and Raft messages are rejected when their limit is reached. Other
@@ -92,6 +102,7 @@ impl Inbox {
         if queue.closed {
             return Err(InboxRejection::Closed);
         }
+
         match &event {
             Event::Propose(_) | Event::Read(..) | Event::Admin(_) => {
                 if queue.requests >= self.limits.inbox_requests {
@@ -107,8 +118,10 @@ impl Inbox {
             }
             _ => {}
         }
+
         let was_empty = queue.events.is_empty();
         queue.events.push(event);
+        // The waker may drain the inbox on this thread, so it must run without the lock.
         drop(queue);
         if was_empty {
             self.wake();

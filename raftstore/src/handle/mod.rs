@@ -87,11 +87,10 @@ impl StoreHandle {
     /// Takes a current snapshot under the leader lease. `None` without a lease; [`StoreHandle::snapshot`] then asks a
     /// quorum.
     pub fn try_snapshot(&self, target: &Target) -> Option<Result<RegionSnapshot, RegionError>> {
-        let inspect = |replica: &ReplicaShared| self.snapshot_under_lease(replica, target);
-        self.shared
-            .replicas
-            .with(target.region, inspect)
-            .unwrap_or_else(|| Some(Err(self.no_replica_error(target.region))))
+        match self.shared.replicas.with(target.region, |replica| self.snapshot_under_lease(replica, target)) {
+            Some(snapshot) => snapshot,
+            None => Some(Err(self.no_replica_error(target.region))),
+        }
     }
 
     fn snapshot_under_lease(
@@ -106,8 +105,11 @@ impl StoreHandle {
         if !self.lease_holds(&before) {
             return None;
         }
+
+        // The applied index is read first, so that the snapshot contains at least the entries up to it.
         let applied = replica.applied();
         let engine = self.shared.engine.snapshot();
+
         // Check the lease again. If it was valid before and after taking the snapshot, in the same term, the snapshot
         // contains every write acknowledged before this call.
         let after = replica.view();
@@ -136,8 +138,8 @@ impl StoreHandle {
     pub fn leased(&self, target: &Target) -> Option<Arc<Region>> {
         let inspect = |replica: &ReplicaShared| {
             let view = replica.view();
-            (check_leader(&self.shared.config, &view, target).is_ok() && self.lease_holds(&view))
-                .then(|| view.region.clone())
+            let has_lease = check_leader(&self.shared.config, &view, target).is_ok() && self.lease_holds(&view);
+            has_lease.then(|| view.region.clone())
         };
         self.shared.replicas.with(target.region, inspect)?
     }
@@ -157,10 +159,12 @@ impl StoreHandle {
         if let Some(answer) = self.try_snapshot(target) {
             return answer;
         }
+
+        // The term is fixed, so that the confirmation and the snapshot belong to the same leadership.
         let replica = self.shared.replicas.get(target.region).ok_or_else(|| self.no_replica_error(target.region))?;
         let term = replica.view().term;
-        let pinned = Target { term: Some(term), ..*target };
-        let answer = match self.shared.submit_request(|ticket| Event::Read(ticket, pinned)) {
+        let target_in_term = Target { term: Some(term), ..*target };
+        let answer = match self.shared.submit_request(|ticket| Event::Read(ticket, target_in_term)) {
             Ok(answer) => answer.await,
             Err(reason) => return Err(rejection_error(reason, target.region)),
         };
@@ -169,14 +173,16 @@ impl StoreHandle {
             Ok(RequestOutcome::Readable(Err(e))) => return Err(e),
             Ok(_) | Err(_) => return Err(self.no_replica_error(target.region)),
         }
+
         let applied = replica.applied();
         let engine = self.shared.engine.snapshot();
+
         // Check that the replica was not destroyed while this call waited. A destroyed replica's last published state
         // could still pass the checks below.
-        let here = self.shared.replicas.get(target.region).is_some_and(|now| Arc::ptr_eq(&now, &replica));
+        let still_exists = self.shared.replicas.is_current(target.region, &replica);
         let view = replica.view();
-        check_leader(&self.shared.config, &view, &pinned)?;
-        if !here {
+        check_leader(&self.shared.config, &view, &target_in_term)?;
+        if !still_exists {
             return Err(self.no_replica_error(target.region));
         }
         Ok(RegionSnapshot { engine, region: view.region.clone(), term, applied })
@@ -204,10 +210,10 @@ impl StoreHandle {
         let _ = self.shared.inbox.push(Event::SendCommitIndex(store, regions));
     }
 
-    /// Returns an engine snapshot for a follower read at the timestamp `at`. It has every write that is visible at
-    /// `at`, but may lack later ones. Returns `None` unless the replica is known to have caught up to `at`.
-    pub fn past_snapshot(&self, target: &Target, at: Timestamp) -> Option<RegionSnapshot> {
-        self.replica_snapshot(target, |replica| has_resolved(&self.shared.config, replica, at))
+    /// Returns an engine snapshot for a follower read at the timestamp `ts`. It has every write that is visible at
+    /// `ts`, but may lack later ones. Returns `None` unless the replica is known to have caught up to `ts`.
+    pub fn past_snapshot(&self, target: &Target, ts: Timestamp) -> Option<RegionSnapshot> {
+        self.replica_snapshot(target, |replica| has_resolved(&self.shared.config, replica, ts))
     }
 
     /// Returns an engine snapshot of the local replica, which need not lead, if it has applied `index`.
@@ -226,15 +232,19 @@ impl StoreHandle {
         if !is_readable(config, &before, target) || !has_caught_up(&replica) {
             return None;
         }
+
         let applied = replica.applied();
         let engine = self.shared.engine.snapshot();
+
         // Check that the replica was not removed or overwritten by a Raft snapshot while the engine snapshot was taken.
         // Both show in the replica's published state before they change any data.
-        let here = self.shared.replicas.get(target.region).is_some_and(|now| Arc::ptr_eq(&now, &replica));
+        let still_exists = self.shared.replicas.is_current(target.region, &replica);
         let after = replica.view();
-        let unchanged = after.restorations == before.restorations || config.has_planted_bug(Planted::ReadRestoring);
-        let stood = here && is_readable(config, &after, target) && unchanged;
-        stood.then(|| RegionSnapshot { engine, region: before.region.clone(), term: before.term, applied })
+        let is_unchanged = after.restorations == before.restorations || config.has_planted_bug(Planted::ReadRestoring);
+        if !still_exists || !is_readable(config, &after, target) || !is_unchanged {
+            return None;
+        }
+        Some(RegionSnapshot { engine, region: before.region.clone(), term: before.term, applied })
     }
 
     /// Returns the local replica's state and applied index, unless it has another epoch, is being merged or installs a
@@ -270,29 +280,28 @@ impl StoreHandle {
     /// Replicates a batch of writes through Raft, and waits until it is applied on this store. After a
     /// `ProposeError::Region` error, the batch will never be applied on any replica.
     pub async fn propose(&self, target: &Target, batch: Batch) -> Result<(), ProposeError> {
-        let inspect = |replica: &ReplicaShared| check_leader(&self.shared.config, &replica.view(), target);
-        self.shared
-            .replicas
-            .with(target.region, inspect)
-            .unwrap_or_else(|| Err(self.no_replica_error(target.region)))?;
+        self.check_published_leader(target)?;
+
         let bytes = batch.ops.iter().map(Message::encoded_len).sum();
         let target = *target;
         let ops = batch.ops;
         let counts = self.shared.metrics.proposals(target.region);
-        let begun = self.shared.clock.now();
+        let started_at = self.shared.clock.now();
         let _span = self.shared.metrics.traced.start(target.region, bytes);
+
         let answer = self.shared.submit_request(|ticket| Event::Propose(ProposeRequest { ticket, target, ops, bytes }));
-        let result = match answer.map_err(|reason| rejection_error(reason, target.region)) {
-            Err(error) => Err(error.into()),
+        let result = match answer {
+            Err(reason) => Err(rejection_error(reason, target.region).into()),
             Ok(answer) => match answer.await {
                 Ok(RequestOutcome::Proposed(result)) => result,
                 Ok(_) | Err(_) => Err(ProposeError::Unknown("the store stopped".into())),
             },
         };
+
         match &result {
             Ok(()) => {
                 counts.applied.inc();
-                counts.seconds.observe(self.shared.clock.now().since(begun).as_secs_f64());
+                counts.seconds.observe(self.shared.clock.now().since(started_at).as_secs_f64());
             }
             Err(ProposeError::Region(_)) => counts.refused.inc(),
             Err(ProposeError::Unknown(_)) => counts.unknown.inc(),
@@ -300,13 +309,13 @@ impl StoreHandle {
         result
     }
 
-    /// Splits a region that this store leads; `at` must be in key order. Once the split is applied locally, returns all
+    /// Splits a region that this store leads; `new_regions` must be in key order. Once the split is applied locally, returns all
     /// resulting regions in key order. The parent keeps its id and the leftmost part, and all get the same new epoch.
-    pub async fn split(&self, target: &Target, at: Vec<NewRegion>) -> Result<Vec<Region>, AdminError> {
+    pub async fn split(&self, target: &Target, new_regions: Vec<NewRegion>) -> Result<Vec<Region>, AdminError> {
         if target.region == PD_REGION {
             return Err(AdminError::Refused(format!("{PD_REGION} is PD's own and is never split")));
         }
-        self.request_admin_change(target, AdminChange::Split(at)).await
+        self.request_admin_change(target, AdminChange::Split(new_regions)).await
     }
 
     /// Changes the peers of a region that this store leads. Voter changes go through one joint state, which the leader
@@ -333,12 +342,15 @@ impl StoreHandle {
         regions.pop().ok_or_else(|| AdminError::Unknown("the answer names no region".into()))
     }
 
+    /// Refuses a request early, by the replica's published state. The store loop checks it again.
+    fn check_published_leader(&self, target: &Target) -> Result<(), RegionError> {
+        let check = |replica: &ReplicaShared| check_leader(&self.shared.config, &replica.view(), target);
+        self.shared.replicas.with(target.region, check).unwrap_or_else(|| Err(self.no_replica_error(target.region)))
+    }
+
     async fn request_admin_change(&self, target: &Target, change: AdminChange) -> Result<Vec<Region>, AdminError> {
-        let inspect = |replica: &ReplicaShared| check_leader(&self.shared.config, &replica.view(), target);
-        self.shared
-            .replicas
-            .with(target.region, inspect)
-            .unwrap_or_else(|| Err(self.no_replica_error(target.region)))?;
+        self.check_published_leader(target)?;
+
         let target = *target;
         let reply = self.shared.submit_request(|ticket| Event::Admin(AdminRequest { ticket, target, change }));
         match reply.map_err(|reason| rejection_error(reason, target.region))?.await {
@@ -356,31 +368,34 @@ impl StoreHandle {
     /// Starts receiving a snapshot from another store, or returns why it is refused. The caller then passes the blocks
     /// and calls [`SnapshotReceiver::finish`].
     pub fn receive_snapshot(&self, message: wire::RaftMessage) -> Result<SnapshotReceiver, String> {
-        let (_, content) = message::decode_snapshot(&message).map_err(|refused| refused.to_string())?;
+        let (_, meta) = message::decode_snapshot(&message).map_err(|reason| reason.to_string())?;
         if self.disk_room() != DiskRoom::Enough {
             return Err("the disk is below its reserve: no snapshot is taken".into());
         }
+
         let replicas = self.statuses();
-        if let Err(reason) = receive::precheck_snapshot(&content, self.shared.config.store, &replicas) {
-            if receive::is_already_applied(&content, &replicas) {
+        if let Err(reason) = receive::precheck_snapshot(&meta, self.shared.config.store, &replicas) {
+            if receive::is_already_applied(&meta, &replicas) {
                 // The replica already has the snapshot's state, but the leader does not know that. Pass the message on,
                 // so that Raft's response tells the leader.
                 let _ = self.shared.inbox.push(Event::Received(vec![message]));
             }
             return Err(reason);
         }
-        let taken = self.shared.receiving.fetch_add(1, Ordering::AcqRel);
-        let receiving = if taken < RECEIVING_AT_MOST {
+
+        // The receiver gives its slot back when it is dropped. If none is created, that is done below.
+        let used_slots = self.shared.receiving.fetch_add(1, Ordering::AcqRel);
+        let receiver = if used_slots < RECEIVING_AT_MOST {
             let number = self.shared.next_ticket.fetch_add(1, Ordering::Relaxed);
-            let folder = format!("received-{}-{number}", content.region.id.0);
-            SnapshotReceiver::begin(self.shared.clone(), message, content, folder)
+            let folder = format!("received-{}-{number}", meta.region.id.0);
+            SnapshotReceiver::begin(self.shared.clone(), message, meta, folder)
         } else {
             Err(format!("the store takes {RECEIVING_AT_MOST} snapshots already"))
         };
-        if receiving.is_err() {
+        if receiver.is_err() {
             self.shared.receiving.fetch_sub(1, Ordering::AcqRel);
         }
-        receiving
+        receiver
     }
 
     /// Proposes a log entry (a mark) at which every replica hashes the region, for comparison. This store must lead the
@@ -405,13 +420,14 @@ impl StoreHandle {
 
     /// Returns the store's metrics, after updating the gauges.
     pub fn metrics(&self) -> &Metrics {
-        let counted = |r: &ReplicaStatus| ReplicaSample {
-            region: r.view.region.id,
-            is_leader: r.view.role == Role::Leader,
-            hibernating: r.view.asleep,
-            unapplied: r.committed.0.saturating_sub(r.applied.0),
+        let sample = |status: &ReplicaStatus| ReplicaSample {
+            region: status.view.region.id,
+            is_leader: status.view.role == Role::Leader,
+            hibernating: status.view.asleep,
+            unapplied: status.committed.0.saturating_sub(status.applied.0),
         };
-        let replicas: Vec<_> = self.statuses().iter().map(counted).collect();
+        let replicas: Vec<_> = self.statuses().iter().map(sample).collect();
+
         let (requests, messages) = self.shared.inbox.lengths();
         let queues = [("requests", requests), ("messages", messages), ("unanswered", self.shared.pending_count())];
         self.shared.metrics.update_gauges(&replicas, &queues);
@@ -572,15 +588,25 @@ impl StoreHandle {
     /// Call it before sending the Raft messages in `effects`. In a leader transfer, readers must stop using the old
     /// lease before TimeoutNow lets another peer take over.
     pub fn answer(&self, effects: &mut Effects) {
-        for seen in effects.seen.drain(..) {
-            self.shared.replicas.publish(seen, &*self.shared.clock);
+        for observation in effects.seen.drain(..) {
+            self.shared.replicas.publish(observation, &*self.shared.clock);
         }
+
         // Record merges before removals, so that callers are redirected to the target instead of getting
         // RegionNotFound.
-        effects.merged.drain(..).for_each(|(source, target)| self.shared.replicas.record_merge(source, target));
-        effects.gone.drain(..).for_each(|region| self.shared.replicas.remove(region));
-        effects.resolved.drain(..).for_each(|(region, mark)| self.shared.replicas.record_resolved_ts(region, mark));
+        for (source, target) in effects.merged.drain(..) {
+            self.shared.replicas.record_merge(source, target);
+        }
+        for region in effects.gone.drain(..) {
+            self.shared.replicas.remove(region);
+        }
+        for (region, mark) in effects.resolved.drain(..) {
+            self.shared.replicas.record_resolved_ts(region, mark);
+        }
+
+        // Replies come after the states, so that a caller who gets one sees its effect.
         self.shared.deliver_replies(std::mem::take(&mut effects.replies));
+
         if let Some(score) = effects.slow_score {
             self.shared.metrics.slow_score.set(score.into());
         }
@@ -595,7 +621,7 @@ impl StoreHandle {
     /// the error points the client to that region. Otherwise it is RegionNotFound.
     fn no_replica_error(&self, region: RegionId) -> RegionError {
         match self.shared.replicas.surviving_replica(region) {
-            Some(heir) => heir.view().epoch_mismatch(),
+            Some(merge_target) => merge_target.view().epoch_mismatch(),
             None => RegionError::region_not_found(region),
         }
     }
@@ -624,11 +650,11 @@ fn is_readable(config: &StoreConfig, view: &ReplicaView, target: &Target) -> boo
         && (view.restorations.is_multiple_of(2) || config.has_planted_bug(Planted::ReadRestoring))
 }
 
-/// Returns whether a replica is known to have applied every write that is visible at `at`.
-fn has_resolved(config: &StoreConfig, replica: &ReplicaShared, at: Timestamp) -> bool {
-    let (reached, latest) = replica.resolved();
-    let up_to = if config.has_planted_bug(Planted::ReadUnapplied) { latest } else { reached };
-    up_to.is_some_and(|up_to| at <= up_to)
+/// Returns whether a replica is known to have applied every write that is visible at `ts`.
+fn has_resolved(config: &StoreConfig, replica: &ReplicaShared, ts: Timestamp) -> bool {
+    let (readable, latest) = replica.resolved();
+    let up_to = if config.has_planted_bug(Planted::ReadUnapplied) { latest } else { readable };
+    up_to.is_some_and(|up_to| ts <= up_to)
 }
 
 /// Checks that this replica leads the target region in the expected term and epoch, and is not being merged.
@@ -642,6 +668,7 @@ fn check_leader(config: &StoreConfig, view: &ReplicaView, target: &Target) -> Re
         let leader = view.leader.filter(|leader| leader.id != view.peer.id);
         return Err(RegionError::not_leader(view.region.id, leader, view.term));
     }
+
     if target.epoch != view.region.epoch && !config.has_planted_bug(Planted::StaleEpoch) {
         return Err(view.epoch_mismatch());
     }

@@ -64,23 +64,30 @@ pub struct Tenure {
 
 impl Tenure {
     fn update(&mut self, before: Option<&ReplicaView>, view: &ReplicaView, clock: &dyn MonotonicClock) {
-        if view.role == Role::Leader && before.is_none_or(|before| (before.role, before.term) != (view.role, view.term))
-        {
+        let is_newly_elected = view.role == Role::Leader
+            && before.is_none_or(|before| (before.role, before.term) != (view.role, view.term));
+        if is_newly_elected {
             let is_founder = view.term.0 == crate::keys::INITIAL.term.0 + 1 && view.region.epoch.version <= 1;
             self.elected_at = (!is_founder).then(|| clock.now());
         }
-        if let Some(old) = before.map(|before| &before.region.range).filter(|old| !old.covers(&view.region.range)) {
-            let now = clock.now();
-            let mut keys = view.region.range.clone();
-            if self.last_merge.as_ref().is_none_or(|(at, _)| now.since(*at).as_secs() >= 1) {
-                if keys.start == old.start {
-                    keys.start = old.end.clone();
-                } else if keys.end == old.end {
-                    keys.end = old.start.clone();
-                }
-            }
-            self.last_merge = Some((now, keys));
+
+        // Only a merge lets the range grow.
+        let Some(old_range) = before.map(|before| &before.region.range) else { return };
+        if old_range.covers(&view.region.range) {
+            return;
         }
+
+        // After another merge in the last second, the whole range counts as added, which covers the keys of both.
+        let now = clock.now();
+        let mut added_keys = view.region.range.clone();
+        if self.last_merge.as_ref().is_none_or(|(merged_at, _)| now.since(*merged_at).as_secs() >= 1) {
+            if added_keys.start == old_range.start {
+                added_keys.start = old_range.end.clone();
+            } else if added_keys.end == old_range.end {
+                added_keys.end = old_range.start.clone();
+            }
+        }
+        self.last_merge = Some((now, added_keys));
     }
 }
 
@@ -108,14 +115,14 @@ impl ReplicaShared {
         Arc::clone(&self.view.read())
     }
 
-    fn new(seen: ReplicaObservation) -> Self {
+    fn new(observation: ReplicaObservation) -> Self {
         ReplicaShared {
-            view: Arc::new(seen.view).into(),
+            view: Arc::new(observation.view).into(),
             leadership: OnceLock::new(),
             changed: Notify::new(),
-            applied: AtomicU64::new(seen.applied.0),
-            committed: AtomicU64::new(seen.committed.0),
-            progress: Mutex::new(seen.progress),
+            applied: AtomicU64::new(observation.applied.0),
+            committed: AtomicU64::new(observation.committed.0),
+            progress: Mutex::new(observation.progress),
             tenure: Mutex::default(),
             resolved: Mutex::default(),
         }
@@ -148,41 +155,45 @@ impl ReplicaShared {
     /// Publishes the replica's state after a batch of events, before the resulting messages are sent. Returns whether
     /// anything other than the lease changed.
     fn publish(&self, ReplicaObservation { view, applied, committed, progress }: ReplicaObservation) -> bool {
-        let applies = self.applied.swap(applied.0, Ordering::AcqRel) != applied.0;
-        let moved = self.committed.swap(committed.0, Ordering::AcqRel) != committed.0 || applies;
-        let followed = {
-            let mut known_progress = self.progress.lock();
-            let differs = *known_progress != progress;
-            *known_progress = progress;
+        let applied_changed = self.applied.swap(applied.0, Ordering::AcqRel) != applied.0;
+        let committed_changed = self.committed.swap(committed.0, Ordering::AcqRel) != committed.0;
+        let progress_changed = {
+            let mut published_progress = self.progress.lock();
+            let differs = *published_progress != progress;
+            *published_progress = progress;
             differs
         };
+        let log_changed = applied_changed || committed_changed || progress_changed;
+
         let before = self.view();
         if *before == view {
-            if applies {
+            if applied_changed {
                 self.changed.notify_waiters();
             }
-            return moved || followed;
+            return log_changed;
         }
+
         let view = Arc::new(view);
         *self.view.write() = view.clone();
         self.changed.notify_waiters();
-        if let Some(watched) = self.leadership.get() {
-            self.notify_watchers(watched);
+        if let Some(sender) = self.leadership.get() {
+            self.notify_watchers(sender);
         }
-        moved || followed || ReplicaView { lease_until: before.lease_until, ..ReplicaView::clone(&view) } != *before
+
+        log_changed || ReplicaView { lease_until: before.lease_until, ..ReplicaView::clone(&view) } != *before
     }
 
     /// Sends the replica's current leadership to its watchers. The state is read while the channel is locked, so that
     /// concurrent calls cannot leave an older value in the channel.
-    fn notify_watchers(&self, watched: &watch::Sender<Leadership>) {
-        send_leadership(watched, || Leadership::from(&*self.view()));
+    fn notify_watchers(&self, sender: &watch::Sender<Leadership>) {
+        send_leadership(sender, || Leadership::from(&*self.view()));
     }
 }
 
-fn send_leadership(watched: &watch::Sender<Leadership>, leadership: impl Fn() -> Leadership) {
-    watched.send_if_modified(|now| {
+fn send_leadership(sender: &watch::Sender<Leadership>, leadership: impl Fn() -> Leadership) {
+    sender.send_if_modified(|current| {
         let leadership = leadership();
-        std::mem::replace(now, leadership) != leadership
+        std::mem::replace(current, leadership) != leadership
     });
 }
 
@@ -207,14 +218,17 @@ pub(crate) struct ReplicaRegistry {
 }
 
 impl ReplicaRegistry {
-    fn new(seen: Vec<ReplicaObservation>) -> Self {
+    fn new(observations: Vec<ReplicaObservation>) -> Self {
         let mut shards: [Shard; SHARDS] = std::array::from_fn(|_| Shard::new());
         let mut led_awake = BTreeSet::new();
-        for seen in seen {
-            let id = seen.view.region.id;
-            led_awake.extend(is_awake_leader(&seen.view).then_some(id));
-            shards[shard(id)].insert(id, Arc::new(ReplicaShared::new(seen)));
+        for observation in observations {
+            let id = observation.view.region.id;
+            if is_awake_leader(&observation.view) {
+                led_awake.insert(id);
+            }
+            shards[shard(id)].insert(id, Arc::new(ReplicaShared::new(observation)));
         }
+
         ReplicaRegistry {
             shards: shards.map(ArcSwap::from_pointee),
             leadership_watches: Mutex::default(),
@@ -232,7 +246,7 @@ impl ReplicaRegistry {
 
     /// Records a resolved timestamp that the region's leader has announced.
     pub(crate) fn record_resolved_ts(&self, region: RegionId, mark: ResolvedTsMark) {
-        self.with(region, |replica| replica.resolved.lock().told(mark, replica.applied()));
+        self.with(region, |replica| replica.resolved.lock().record(mark, replica.applied()));
     }
 
     /// Calls `inspect` on the region's replica; `None` if the store has none.
@@ -245,10 +259,17 @@ impl ReplicaRegistry {
         self.shards[shard(region)].load().get(&region).cloned()
     }
 
+    /// Returns whether `replica` is still the region's replica, and has been neither removed nor replaced.
+    pub(crate) fn is_current(&self, region: RegionId, replica: &Arc<ReplicaShared>) -> bool {
+        self.get(region).is_some_and(|current| Arc::ptr_eq(&current, replica))
+    }
+
     /// Returns all replicas, sorted by region id.
     pub(crate) fn all(&self) -> Vec<Arc<ReplicaShared>> {
         let mut all = Vec::new();
-        self.shards.iter().for_each(|shard| all.extend(shard.load().iter().map(|(id, r)| (*id, r.clone()))));
+        for shard in &self.shards {
+            all.extend(shard.load().iter().map(|(id, replica)| (*id, replica.clone())));
+        }
         all.sort_unstable_by_key(|(id, _)| *id);
         all.into_iter().map(|(_, replica)| replica).collect()
     }
@@ -263,34 +284,44 @@ impl ReplicaRegistry {
     }
 
     /// Publishes a replica's state after a batch of events, adding the replica if it is new.
-    pub(crate) fn publish(&self, seen: ReplicaObservation, clock: &dyn MonotonicClock) {
-        let region = seen.view.region.id;
-        let awake = is_awake_leader(&seen.view);
-        if let Some(existing) = self.get(region) {
-            let before = existing.view();
-            existing.tenure.lock().update(Some(&before), &seen.view, clock);
-            if is_awake_leader(&before) != awake {
-                let mut led_regions = self.led_awake.lock();
-                if awake {
-                    led_regions.insert(region)
-                } else {
-                    led_regions.remove(&region)
-                };
+    pub(crate) fn publish(&self, observation: ReplicaObservation, clock: &dyn MonotonicClock) {
+        let region = observation.view.region.id;
+        let Some(replica) = self.get(region) else { return self.add(observation, clock) };
+
+        // The tenure comes first, so that no reader sees a new leader with its old tenure.
+        let before = replica.view();
+        replica.tenure.lock().update(Some(&before), &observation.view, clock);
+
+        let is_led_awake = is_awake_leader(&observation.view);
+        if is_led_awake != is_awake_leader(&before) {
+            let mut led_awake = self.led_awake.lock();
+            if is_led_awake {
+                led_awake.insert(region);
+            } else {
+                led_awake.remove(&region);
             }
-            // Background tasks rescan all replicas whenever the change counter advances. PD's region changes
-            // constantly, so it must not advance the counter.
-            if existing.publish(seen) && region != PD_REGION {
-                self.bump_change_count();
-            }
-            return;
         }
-        if awake {
+
+        // Background tasks rescan all replicas whenever the change counter advances. PD's region changes constantly, so
+        // it must not advance the counter.
+        let has_changed = replica.publish(observation);
+        if has_changed && region != PD_REGION {
+            self.bump_change_count();
+        }
+    }
+
+    /// Publishes the first state of a new replica.
+    fn add(&self, observation: ReplicaObservation, clock: &dyn MonotonicClock) {
+        let region = observation.view.region.id;
+        if is_awake_leader(&observation.view) {
             self.led_awake.lock().insert(region);
         }
-        let watched = self.leadership_watches.lock();
-        let replica = ReplicaShared::new(seen);
+
+        // The lock is held until the replica is in its shard, so that a concurrent `watch` cannot miss it.
+        let watches = self.leadership_watches.lock();
+        let replica = ReplicaShared::new(observation);
         replica.tenure.lock().update(None, &replica.view(), clock);
-        if let Some(sender) = watched.get(&region) {
+        if let Some(sender) = watches.get(&region) {
             replica.notify_watchers(replica.leadership.get_or_init(|| sender.clone()));
         }
         self.update_shard(region, |shard| shard.insert(region, Arc::new(replica)));
@@ -303,9 +334,9 @@ impl ReplicaRegistry {
 
     /// Returns the local replica of the region that `region` was merged into, following chains of merges.
     pub(crate) fn surviving_replica(&self, mut region: RegionId) -> Option<Arc<ReplicaShared>> {
-        let heirs = self.merged_into.lock();
-        while let Some(heir) = heirs.get(&region) {
-            region = *heir;
+        let merged_into = self.merged_into.lock();
+        while let Some(target) = merged_into.get(&region) {
+            region = *target;
             if let Some(replica) = self.get(region) {
                 return Some(replica);
             }
@@ -316,10 +347,12 @@ impl ReplicaRegistry {
     /// Waits until the local replica's view and applied index satisfy `condition`, or until it is removed.
     pub(crate) async fn wait_until(&self, region: RegionId, condition: impl Fn(&ReplicaView, LogIndex) -> bool) {
         while let Some(replica) = self.get(region) {
+            // Register before the check, so that a change in between is not missed.
             let mut changed = pin!(replica.changed.notified());
             changed.as_mut().enable();
-            let here = self.get(region).is_some_and(|now| Arc::ptr_eq(&now, &replica));
-            if condition(&replica.view(), replica.applied()) || !here {
+
+            let still_exists = self.is_current(region, &replica);
+            if condition(&replica.view(), replica.applied()) || !still_exists {
                 return;
             }
             changed.await;
@@ -329,31 +362,34 @@ impl ReplicaRegistry {
     /// Removes a replica's published state, and notifies the callers that wait on or watch it.
     pub(crate) fn remove(&self, region: RegionId) {
         self.led_awake.lock().remove(&region);
-        let watched = self.leadership_watches.lock();
+        let watches = self.leadership_watches.lock();
         let removed = self.get(region);
         self.update_shard(region, |shard| shard.remove(&region));
-        removed.iter().for_each(|replica| replica.changed.notify_waiters());
-        if let Some(sender) = watched.get(&region) {
+
+        if let Some(replica) = &removed {
+            replica.changed.notify_waiters();
+        }
+        if let Some(sender) = watches.get(&region) {
             send_leadership(sender, || Leadership::NONE);
         }
     }
 
     fn update_shard(&self, region: RegionId, change: impl FnOnce(&mut Shard) -> Option<Arc<ReplicaShared>>) {
-        let place = &self.shards[shard(region)];
-        let mut copy = Shard::clone(&place.load());
+        let slot = &self.shards[shard(region)];
+        let mut copy = Shard::clone(&slot.load());
         change(&mut copy);
-        place.store(Arc::new(copy));
+        slot.store(Arc::new(copy));
         self.bump_change_count();
     }
 
     /// Subscribes to a region's leadership as its local replica sees it, even if that replica does not exist yet.
     pub(crate) fn watch(&self, region: RegionId) -> watch::Receiver<Leadership> {
-        let mut watched = self.leadership_watches.lock();
+        let mut watches = self.leadership_watches.lock();
         let replica = self.get(region);
-        let now = replica.as_ref().map_or(Leadership::NONE, |r| Leadership::from(&*r.view()));
-        let sender = watched.entry(region).or_insert_with(|| watch::Sender::new(now));
+        let current = replica.as_ref().map_or(Leadership::NONE, |replica| Leadership::from(&*replica.view()));
+        let sender = watches.entry(region).or_insert_with(|| watch::Sender::new(current));
         if let Some(replica) = replica {
-            // Publish the leadership once more, in case it changed after `now` was read and before the replica had the
+            // Publish the leadership once more, in case it changed after `current` was read and before the replica had the
             // sender.
             replica.notify_watchers(replica.leadership.get_or_init(|| sender.clone()));
         }
@@ -416,6 +452,7 @@ impl Shared {
     ) -> Result<oneshot::Receiver<RequestOutcome>, InboxRejection> {
         let ticket = RequestId(self.next_ticket.fetch_add(1, Ordering::Relaxed));
         let (sender, receiver) = oneshot::channel();
+        // The answer may come before `push` returns, so its sender is registered first.
         self.pending_requests.lock().insert(ticket, sender);
         if let Err(reason) = self.inbox.push(event(ticket)) {
             self.pending_requests.lock().remove(&ticket);
@@ -434,6 +471,8 @@ impl Shared {
         if replies.is_empty() {
             return;
         }
+
+        // The callers are woken after the lock is released.
         let senders: Vec<_> = {
             let mut waiting = self.pending_requests.lock();
             replies.into_iter().filter_map(|(ticket, answer)| Some((waiting.remove(&ticket)?, answer))).collect()

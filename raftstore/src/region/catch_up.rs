@@ -48,7 +48,7 @@ impl Replica {
 
         let replaces_older = self.snapshots.request_build(self.applied.index, &mut out.snapshots);
         if replaces_older {
-            self.node.mut_store().offer(None);
+            self.node.mut_store().offer_snapshot(None);
         }
     }
 
@@ -57,9 +57,9 @@ impl Replica {
         let index = result.as_ref().ok().map(|meta| meta.position.index);
         let may_send = self.snapshots.on_build_finished(id, index, &mut out.snapshots);
         match result {
-            Ok(meta) if may_send => self.node.mut_store().offer(Some(meta.to_raft())),
+            Ok(meta) if may_send => self.node.mut_store().offer_snapshot(Some(meta.to_raft())),
             Ok(_) => {}
-            Err(_) => self.node.mut_store().offer(None),
+            Err(_) => self.node.mut_store().offer_snapshot(None),
         }
     }
 
@@ -151,8 +151,8 @@ impl Replica {
     /// installation, once the replica's pending log writes and apply tasks have finished.
     pub(super) fn waits_for_snapshot(&mut self, out: &mut Outbox) -> bool {
         // A write that is still in flight would land on top of the snapshot's state.
-        let has_no_pending_writes = self.applied.index == self.write_progress.applying_index
-            && self.write_progress.held_ready <= self.write_progress.persisted_ready;
+        let has_no_pending_writes = self.applied.index == self.pending_writes.applying_index
+            && self.pending_writes.held_ready <= self.pending_writes.persisted_ready;
 
         let hard_state = self.node.raft.hard_state();
         let own_region = &self.region;
@@ -192,7 +192,7 @@ impl Replica {
 
     /// Returns whether the replica's state is quiescent: no apply task is pending and no snapshot is being installed.
     pub(crate) fn is_quiescent(&self) -> bool {
-        self.applied.index == self.write_progress.applying_index && !self.snapshots.is_installing()
+        self.applied.index == self.pending_writes.applying_index && !self.snapshots.is_installing()
     }
 
     /// Handles raft-rs's `Ready` for the installed snapshot: restarts the log after the snapshot and adopts its
@@ -219,7 +219,7 @@ impl Replica {
     pub(super) fn on_snapshot_persisted(&mut self, number: u64) {
         if let Some(position) = self.snapshots.on_persisted(number) {
             self.applied = position;
-            self.write_progress.applying_index = position.index;
+            self.pending_writes.applying_index = position.index;
             self.node.advance_apply_to(position.index.0);
         }
     }

@@ -33,7 +33,7 @@ const CAUGHT_UP_ENTRIES: u64 = 1024;
 /// A region's split, merge, membership change or leader transfer in progress, and the regions last split off it.
 #[derive(Default)]
 pub(super) struct Changes {
-    under_way: Option<PendingChange>,
+    pending_change: Option<PendingChange>,
     leader_transfer: Option<PendingLeaderTransfer>,
     split_off: Arc<[Arc<Region>]>,
     pub(super) merge_progress: MergeProgress,
@@ -57,7 +57,7 @@ enum PendingChange {
     },
     /// A proposed CommitMerge or AbandonMerge entry, for a merge of another region into this one. No caller waits for
     /// it.
-    Absorb {
+    MergeDecision {
         position: Position,
     },
 }
@@ -68,14 +68,14 @@ impl PendingChange {
             PendingChange::Split { ticket, .. }
             | PendingChange::Peers { ticket, .. }
             | PendingChange::Merge { ticket, .. } => Some(*ticket),
-            PendingChange::Absorb { .. } => None,
+            PendingChange::MergeDecision { .. } => None,
         }
     }
 
     /// Returns the position of the log entry that this split or merge waits to see applied; `None` if there is none.
     fn position(&self) -> Option<Position> {
         match self {
-            PendingChange::Split { position, .. } | PendingChange::Absorb { position } => Some(*position),
+            PendingChange::Split { position, .. } | PendingChange::MergeDecision { position } => Some(*position),
             PendingChange::Merge { position, .. } => *position,
             PendingChange::Peers { .. } => None,
         }
@@ -98,7 +98,7 @@ impl Changes {
     /// Returns whether a split or PrepareMerge is committed but not applied. The lease must not be renewed then,
     /// because another store may soon lead some of the region's keys.
     pub(super) fn has_unapplied_range_change(&self, applied: LogIndex, committed: LogIndex) -> bool {
-        let position = match &self.under_way {
+        let position = match &self.pending_change {
             Some(PendingChange::Split { position, .. }) => Some(*position),
             Some(PendingChange::Merge { position, .. }) => *position,
             _ => None,
@@ -107,45 +107,45 @@ impl Changes {
     }
 
     pub(super) fn set_pending_merge(&mut self, ticket: RequestId, into: Box<Region>) {
-        debug_assert!(self.under_way.is_none(), "a region has one change at a time");
-        self.under_way = Some(PendingChange::Merge { ticket, into, position: None });
+        debug_assert!(self.pending_change.is_none(), "a region has one change at a time");
+        self.pending_change = Some(PendingChange::Merge { ticket, into, position: None });
     }
 
     /// Returns the target region of a requested merge whose PrepareMerge entry is not proposed yet.
     pub(super) fn unproposed_merge_target(&self) -> Option<&Region> {
-        match &self.under_way {
+        match &self.pending_change {
             Some(PendingChange::Merge { into, position: None, .. }) => Some(into),
             _ => None,
         }
     }
 
     pub(super) fn mark_merge_proposed(&mut self, entry_position: Position) {
-        if let Some(PendingChange::Merge { position, .. }) = &mut self.under_way {
+        if let Some(PendingChange::Merge { position, .. }) = &mut self.pending_change {
             *position = Some(entry_position);
         }
     }
 
     /// Answers the caller that waits for this region's merge, if there is one.
     pub(super) fn finish_merge(&mut self, result: Result<Vec<Region>, AdminError>, out: &mut Outbox) {
-        if let Some(PendingChange::Merge { ticket, .. }) = self.under_way {
-            self.under_way = None;
+        if let Some(PendingChange::Merge { ticket, .. }) = self.pending_change {
+            self.pending_change = None;
             answer(&mut out.replies, ticket, result);
         }
     }
 
     pub(super) fn set_pending_commit_merge(&mut self, position: Position) {
-        debug_assert!(self.under_way.is_none(), "a region has one change at a time");
-        self.under_way = Some(PendingChange::Absorb { position });
+        debug_assert!(self.pending_change.is_none(), "a region has one change at a time");
+        self.pending_change = Some(PendingChange::MergeDecision { position });
     }
 
     /// Returns whether a CommitMerge or AbandonMerge of this region is proposed and not yet applied.
     pub(super) fn is_committing_merge(&self) -> bool {
-        matches!(self.under_way, Some(PendingChange::Absorb { .. }))
+        matches!(self.pending_change, Some(PendingChange::MergeDecision { .. }))
     }
 
     /// Handles the loss of leadership. A pending change fails with an unknown outcome, since it may still commit.
     pub(super) fn on_leadership_lost(&mut self, doubt_ticks: u32, replies: &mut Replies) {
-        if let Some(ticket) = self.under_way.take().and_then(|change| change.ticket()) {
+        if let Some(ticket) = self.pending_change.take().and_then(|change| change.ticket()) {
             answer(replies, ticket, Err(AdminError::Unknown("leadership was lost on the way".into())));
         }
 
@@ -157,7 +157,7 @@ impl Changes {
 
     /// Fails all pending changes, because the replica is being removed.
     pub(super) fn fail_all(&mut self, error: &RegionError, unknown_reason: &str, replies: &mut Replies) {
-        if let Some(ticket) = self.under_way.take().and_then(|change| change.ticket()) {
+        if let Some(ticket) = self.pending_change.take().and_then(|change| change.ticket()) {
             answer(replies, ticket, Err(AdminError::Unknown(unknown_reason.into())));
         }
         if let Some(leader_transfer) = self.leader_transfer.take() {
@@ -166,11 +166,11 @@ impl Changes {
     }
 
     pub(super) fn has_region_change(&self) -> bool {
-        self.under_way.is_some()
+        self.pending_change.is_some()
     }
 
     pub(super) fn has_pending(&self) -> bool {
-        self.under_way.is_some() || self.leader_transfer.is_some() || self.merge_progress.is_active()
+        self.pending_change.is_some() || self.leader_transfer.is_some() || self.merge_progress.is_active()
     }
 }
 
@@ -215,7 +215,7 @@ impl Replica {
         if self.changes.leader_transfer.is_some() || raft.lead_transferee.is_some() {
             return Err(refused(format!("the leadership of {id} is being handed over")));
         }
-        if self.changes.under_way.is_some() || raft.has_pending_conf() || membership::is_joint(&self.region) {
+        if self.changes.pending_change.is_some() || raft.has_pending_conf() || membership::is_joint(&self.region) {
             return Err(refused(format!("another change of {id} is under way")));
         }
         Ok(())
@@ -240,7 +240,7 @@ impl Replica {
             parts = new_regions.len() + 1,
             "a split is proposed"
         );
-        self.changes.under_way = Some(PendingChange::Split { ticket, position });
+        self.changes.pending_change = Some(PendingChange::Split { ticket, position });
 
         // Broadcast the commit at once, because the new regions have no quorum until followers apply the split.
         self.node.skip_bcast_commit(false);
@@ -265,7 +265,7 @@ impl Replica {
         }
 
         info!(region = self.region.id.0, epoch = %self.region.epoch, ?changes, "a change of the membership begins");
-        self.changes.under_way = Some(PendingChange::Peers { ticket, steps });
+        self.changes.pending_change = Some(PendingChange::Peers { ticket, steps });
         Ok(())
     }
 
@@ -332,7 +332,7 @@ impl Replica {
             return;
         }
 
-        let Some(PendingChange::Peers { steps, .. }) = &self.changes.under_way else { return };
+        let Some(PendingChange::Peers { steps, .. }) = &self.changes.pending_change else { return };
         let Some(step) = steps.front().cloned() else {
             return self.end_membership(Ok(vec![Region::clone(&self.region)]), out);
         };
@@ -350,7 +350,7 @@ impl Replica {
         }
 
         if self.propose_membership(step.peers_after(&self.region), step.conf_change())
-            && let Some(PendingChange::Peers { steps, .. }) = &mut self.changes.under_way
+            && let Some(PendingChange::Peers { steps, .. }) = &mut self.changes.pending_change
         {
             steps.pop_front();
         }
@@ -374,8 +374,8 @@ impl Replica {
     }
 
     fn end_membership(&mut self, result: Result<Vec<Region>, AdminError>, out: &mut Outbox) {
-        if let Some(PendingChange::Peers { ticket, .. }) = self.changes.under_way {
-            self.changes.under_way = None;
+        if let Some(PendingChange::Peers { ticket, .. }) = self.changes.pending_change {
+            self.changes.pending_change = None;
             answer(&mut out.replies, ticket, result);
         }
     }
@@ -398,7 +398,7 @@ impl Replica {
             Ok(RegionChange::Peers { region, change }) => self.on_membership_applied(region, &change, out),
             Err(error) => {
                 self.answer_change(position, Err(error.clone().into()), out);
-                if let Some(PendingChange::Peers { steps, .. }) = &self.changes.under_way
+                if let Some(PendingChange::Peers { steps, .. }) = &self.changes.pending_change
                     && !membership::is_joint(&self.region)
                 {
                     debug!(region = self.region.id.0, steps = steps.len(), %error, "a change of the membership was refused");
@@ -428,7 +428,7 @@ impl Replica {
     /// Called when the entry at `applied` is applied. If the pending split or merge was proposed at that index, answers
     /// its caller.
     fn answer_change(&mut self, applied: Position, result: Result<Vec<Region>, AdminError>, out: &mut Outbox) {
-        let Some(position) = self.changes.under_way.as_ref().and_then(PendingChange::position) else { return };
+        let Some(position) = self.changes.pending_change.as_ref().and_then(PendingChange::position) else { return };
         if position.index != applied.index {
             return;
         }
@@ -436,7 +436,7 @@ impl Replica {
         self.node.skip_bcast_commit(true);
         // Another term at the same index means that another leader's entry has replaced the proposed one.
         let result = if position.term == applied.term { result } else { Err(RegionError::stale_command().into()) };
-        if let Some(ticket) = self.changes.under_way.take().and_then(|change| change.ticket()) {
+        if let Some(ticket) = self.changes.pending_change.take().and_then(|change| change.ticket()) {
             answer(&mut out.replies, ticket, result);
         }
     }
@@ -481,7 +481,7 @@ impl Replica {
         }
         if region.epoch.version != self.region.epoch.version {
             self.snapshots.mark_outdated();
-            self.node.mut_store().offer(None);
+            self.node.mut_store().offer_snapshot(None);
         }
         self.region = region;
     }

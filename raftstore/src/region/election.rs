@@ -37,9 +37,9 @@ pub(super) struct Election {
     /// The state of a seeded random generator, so that runs are repeatable.
     rng_state: u64,
     timeout: usize,
-    drawn_for: Option<(ElectionState, Epoch)>,
+    timeout_inputs: Option<(ElectionState, Epoch)>,
     /// The remaining ticks during which the replica neither votes nor campaigns.
-    silent_ticks: u32,
+    vote_delay_ticks: u32,
     /// Whether this replica campaigns at every tick, without waiting for a timeout. Set only in a new cluster, for the
     /// first peer of each region.
     campaign_eagerly: bool,
@@ -56,14 +56,14 @@ impl Election {
     /// replica does not vote during its first timeout. Before a restart it may have acknowledged a heartbeat on which a
     /// leader's lease still rests.
     pub(super) fn new(ticks: u32, seed: u64, fresh: bool, eager: bool) -> Self {
-        let silent_ticks = if fresh { 0 } else { ticks };
+        let vote_delay_ticks = if fresh { 0 } else { ticks };
         let leadership = (false, Term::default());
         Election {
             election_ticks: ticks,
             rng_state: seed,
             timeout: 0,
-            drawn_for: None,
-            silent_ticks,
+            timeout_inputs: None,
+            vote_delay_ticks,
             campaign_eagerly: eager,
             postponed_ticks: 0,
             last_leadership: leadership,
@@ -73,18 +73,18 @@ impl Election {
 
     /// Starts the period without votes again, as after a restart.
     pub(super) fn withhold_votes(&mut self) {
-        self.silent_ticks = self.election_ticks;
+        self.vote_delay_ticks = self.election_ticks;
     }
 
     /// Counts down the period after a restart in which the replica must not vote.
     pub(super) fn tick(&mut self) {
-        self.silent_ticks = self.silent_ticks.saturating_sub(1);
+        self.vote_delay_ticks = self.vote_delay_ticks.saturating_sub(1);
     }
 
     /// Returns whether the replica restarted less than an election timeout ago. It must not vote then, because before
     /// the crash it may have acknowledged the heartbeat that a leader's lease rests on.
     pub(super) fn is_in_restart_vote_delay(&self) -> bool {
-        self.silent_ticks > 0
+        self.vote_delay_ticks > 0
     }
 
     /// Returns whether to campaign at once, without waiting for an election timeout. In a new cluster, the designated
@@ -105,8 +105,8 @@ impl Election {
     /// Returns the ticks until the replica campaigns: one election timeout plus an offset that differs between voters.
     /// This replaces raft-rs's own random timeout, which would cause split votes and make runs unrepeatable.
     pub(super) fn timeout(&mut self, region: &Region, own_peer_id: PeerId, state: ElectionState) -> usize {
-        if self.drawn_for != Some((state, region.epoch)) {
-            self.drawn_for = Some((state, region.epoch));
+        if self.timeout_inputs != Some((state, region.epoch)) {
+            self.timeout_inputs = Some((state, region.epoch));
             self.rng_state = mix(self.rng_state.wrapping_add(state.term.0));
             let delay = campaign_delay(region, own_peer_id, state, self.election_ticks, self.rng_state);
             // raft-rs requires the randomized election timeout to be less than twice the configured one.

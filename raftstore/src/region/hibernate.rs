@@ -105,7 +105,7 @@ impl Replica {
         let applied = self.applied.index.0;
         let is_log_settled = log.committed == last
             && applied == last
-            && self.write_progress.held_ready <= self.write_progress.persisted_ready;
+            && self.pending_writes.held_ready <= self.pending_writes.persisted_ready;
         let has_requests = self.proposals.has_pending() || self.reads.len() > 0 || self.changes.has_pending();
         let is_changing = membership::is_joint(&self.region) || self.node.raft.lead_transferee.is_some();
 

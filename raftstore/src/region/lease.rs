@@ -23,11 +23,11 @@ use proto::{PeerId, PeerRole, Region, Term};
 use crate::clock::Instant;
 
 /// The length of the send time at the start of a heartbeat's context.
-const STAMP_LEN: usize = 8;
+const SEND_TIME_BYTES: usize = 8;
 
 /// Prepends the send time to a heartbeat's context.
 pub(super) fn prepend_send_time(sent: Instant, context: &[u8]) -> Bytes {
-    let mut stamped = BytesMut::with_capacity(STAMP_LEN + context.len());
+    let mut stamped = BytesMut::with_capacity(SEND_TIME_BYTES + context.len());
     // The conversion overflows only after 584 years of uptime.
     stamped.put_u64(u64::try_from(sent.0.as_nanos()).unwrap_or(u64::MAX));
     stamped.put_slice(context);
@@ -36,7 +36,7 @@ pub(super) fn prepend_send_time(sent: Instant, context: &[u8]) -> Bytes {
 
 /// Splits the send time off a response's context; `None` if it has none.
 pub(super) fn split_send_time(mut context: Bytes) -> Option<(Instant, Bytes)> {
-    if context.len() < STAMP_LEN {
+    if context.len() < SEND_TIME_BYTES {
         return None;
     }
     let sent = Instant(Duration::from_nanos(context.get_u64()));

@@ -92,7 +92,7 @@ impl LogStorage {
     }
 
     /// Sets or withdraws the snapshot that raft-rs gets when it asks for one to send to a peer.
-    pub(crate) fn offer(&mut self, snapshot: Option<Snapshot>) {
+    pub(crate) fn offer_snapshot(&mut self, snapshot: Option<Snapshot>) {
         self.offered = snapshot;
     }
 

@@ -42,7 +42,7 @@ use crate::{
 
 /// The timeout of a merge, in election timeouts. It is short because the source region serves no requests during a
 /// merge.
-const PATIENCE_ELECTIONS: u32 = 2;
+const MERGE_TIMEOUT_ELECTIONS: u32 = 2;
 /// A merge starts only if no peer lags by more than this many log entries, which is about one round trip's worth.
 const LAG_ENTRIES: u64 = 128;
 /// The Raft entry context that identifies a CommitMerge. Other commands have no context.
@@ -122,9 +122,9 @@ struct DeferredEntries {
 #[derive(Debug, PartialEq)]
 pub(crate) enum CommitMergeWait {
     /// The CommitMerge entry waits for earlier entries of the target's log to be applied.
-    Closed,
+    EarlierEntries,
     /// The CommitMerge entry waits for nothing, because it is invalid or will be refused when it is applied.
-    Open,
+    Nothing,
     /// The CommitMerge entry waits for the local replica of the region being merged in to apply its PrepareMerge entry.
     /// The fields are that region's id, the entry's position, and the epoch that the region must then have.
     Source(RegionId, Position, Epoch),
@@ -365,7 +365,7 @@ impl Replica {
         // The target never fetches the source's log, so every peer must have PrepareMerge before the merge commits.
         let is_replicated_to_all = self.node.raft.prs().iter().all(|(_, p)| p.matched >= prepared.at.index.0);
         let progress = &mut self.changes.merge_progress;
-        let abandon = progress.ticks >= PATIENCE_ELECTIONS * self.config.election_ticks;
+        let abandon = progress.ticks >= MERGE_TIMEOUT_ELECTIONS * self.config.election_ticks;
         if (is_replicated_to_all || abandon) && progress.retry_ticks == 0 {
             progress.retry_ticks = 1;
             self.send_merge_request(&prepared, abandon, out);
@@ -486,7 +486,7 @@ impl Replica {
         let first = &deferred.entries[0];
 
         if self.applied.index.0 + 1 < first.index {
-            return Some(CommitMergeWait::Closed);
+            return Some(CommitMergeWait::EarlierEntries);
         }
 
         // These are the checks of apply. An entry that fails them is refused there, and needs no source.
@@ -496,7 +496,7 @@ impl Replica {
         let prepare_position = Position { index: LogIndex(deferred.commit.index), term: Term(deferred.commit.term) };
         match source {
             Some(source) if will_apply => Some(CommitMergeWait::Source(source.id, prepare_position, source.epoch)),
-            _ => Some(CommitMergeWait::Open),
+            _ => Some(CommitMergeWait::Nothing),
         }
     }
 

@@ -100,7 +100,7 @@ pub(crate) struct Replica {
     snapshots: ReplicaSnapshots,
     applied: Position,
     hibernation: Hibernation,
-    write_progress: PendingWrites,
+    pending_writes: PendingWrites,
 }
 
 /// The replica's log writes and apply tasks in flight.
@@ -172,7 +172,7 @@ impl Replica {
             snapshots: ReplicaSnapshots::new(region.id, config.election_ticks * SNAPSHOT_LINGERS_ELECTIONS),
             applied,
             hibernation: Hibernation::default(),
-            write_progress: PendingWrites { applying_index: applied.index, ..PendingWrites::default() },
+            pending_writes: PendingWrites { applying_index: applied.index, ..PendingWrites::default() },
             config,
             region,
             peer,
@@ -259,7 +259,7 @@ impl Replica {
         self.election.tick();
         if self.snapshots.tick(&mut out.snapshots) {
             // The outgoing snapshot was discarded, so raft-rs must not send it.
-            self.node.mut_store().offer(None);
+            self.node.mut_store().offer_snapshot(None);
         }
 
         if !self.can_campaign() {
@@ -525,7 +525,7 @@ impl Replica {
 
     /// Records that the log writes up to the raft-rs `Ready` with this number are complete.
     pub(crate) fn on_persisted(&mut self, number: u64) {
-        self.write_progress.persisted_ready = self.write_progress.persisted_ready.max(number);
+        self.pending_writes.persisted_ready = self.pending_writes.persisted_ready.max(number);
         self.node.on_persist_ready(number);
         self.on_snapshot_persisted(number);
     }
@@ -694,7 +694,7 @@ impl Replica {
         // A leader may send appends while it is still writing its own log, but not before its new term is on disk.
         // Otherwise a sole voter could crash, be elected in the same term again, and send different entries for the
         // same indexes.
-        if self.write_progress.vote_ready > self.write_progress.persisted_ready {
+        if self.pending_writes.vote_ready > self.pending_writes.persisted_ready {
             promises.splice(..0, messages);
         } else {
             out.messages.extend(self.wrap_messages(messages, now));
@@ -712,17 +712,17 @@ impl Replica {
 
         let committed = ready.take_committed_entries();
         if let Some(last) = committed.last() {
-            self.write_progress.applying_index = LogIndex(last.index);
+            self.pending_writes.applying_index = LogIndex(last.index);
         }
         let committed = self.defer_commit_merge(committed, out);
         out.queue_apply(&self.region, committed);
 
         // A `Ready` that writes nothing still waits behind an earlier write, because its messages may acknowledge the
         // entries of that write.
-        let waits_for_log = ready.must_sync() || self.write_progress.held_ready > self.write_progress.persisted_ready;
+        let waits_for_log = ready.must_sync() || self.pending_writes.held_ready > self.pending_writes.persisted_ready;
         self.node.advance_append_async(ready);
         if waits_for_log {
-            self.write_progress.held_ready = number;
+            self.pending_writes.held_ready = number;
             out.hold_until_persisted(self.region.id, number, promises);
         } else {
             out.messages.extend(promises);
@@ -750,7 +750,7 @@ impl Replica {
         if let Some(hard_state) = ready.hs() {
             let previous = storage.hard_state();
             if (hard_state.term, hard_state.vote) != (previous.term, previous.vote) {
-                self.write_progress.vote_ready = ready.number();
+                self.pending_writes.vote_ready = ready.number();
             }
             storage.set_hard_state(hard_state.clone());
         }

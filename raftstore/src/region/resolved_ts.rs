@@ -40,7 +40,7 @@ pub struct ResolvedTsState {
 
 impl ResolvedTsState {
     /// Records a resolved timestamp from the leader. `applied` is this replica's applied index.
-    pub fn told(&mut self, mark: ResolvedTsMark, applied: LogIndex) {
+    pub fn record(&mut self, mark: ResolvedTsMark, applied: LogIndex) {
         self.advance(applied);
 
         let is_newer_than =
@@ -92,31 +92,31 @@ mod tests {
         let mut state = ResolvedTsState::default();
         let readable =
             |state: &mut ResolvedTsState, applied| state.readable(epoch(1), LogIndex(applied)).map(|ts| ts.0);
-        state.told(mark(1, 100, 7), LogIndex(7));
-        state.told(mark(1, 200, 9), LogIndex(7));
+        state.record(mark(1, 100, 7), LogIndex(7));
+        state.record(mark(1, 200, 9), LogIndex(7));
         assert_eq!((readable(&mut state, 8), state.latest()), (Some(100), Some(Timestamp(200))));
 
         // A newer resolved timestamp (300) must not replace the pending one (200). Otherwise a replica that always lags
         // would never reach any of them.
-        state.told(mark(1, 300, 11), LogIndex(8));
+        state.record(mark(1, 300, 11), LogIndex(8));
         assert_eq!(readable(&mut state, 9), Some(200));
 
         // A delayed, older resolved timestamp is ignored.
-        state.told(mark(1, 150, 8), LogIndex(9));
+        state.record(mark(1, 150, 8), LogIndex(9));
         assert_eq!(readable(&mut state, 9), Some(200));
     }
 
     #[test]
     fn a_mark_does_not_outlive_its_epoch() {
         let mut state = ResolvedTsState::default();
-        state.told(mark(1, 100, 7), LogIndex(7));
+        state.record(mark(1, 100, 7), LogIndex(7));
         assert_eq!(state.readable(epoch(2), LogIndex(8)), None);
 
-        state.told(mark(1, 200, 20), LogIndex(8));
-        state.told(mark(2, 150, 9), LogIndex(8));
+        state.record(mark(1, 200, 20), LogIndex(8));
+        state.record(mark(2, 150, 9), LogIndex(8));
         assert_eq!(state.readable(epoch(2), LogIndex(9)), Some(Timestamp(150)));
 
-        state.told(mark(1, 500, 9), LogIndex(9));
+        state.record(mark(1, 500, 9), LogIndex(9));
         assert_eq!(state.readable(epoch(2), LogIndex(9)), Some(Timestamp(150)));
     }
 }

@@ -80,9 +80,9 @@ enum IncomingSnapshotState {
     /// raft-rs has accepted the snapshot. Its installation waits for the replica's pending log writes and apply tasks.
     Accepted(SnapshotMeta, String, Vec<ReplicaToDestroy>),
     /// The snapshot is being written to the state engine in the background.
-    Taking(SnapshotMeta, Vec<RegionId>),
+    Installing(SnapshotMeta, Vec<RegionId>),
     /// The snapshot is installed in the state engine, but raft-rs's `Ready` for it has not been handled yet.
-    Taken(SnapshotMeta),
+    Installed(SnapshotMeta),
     /// The snapshot is installed, and the log write for its raft-rs `Ready` is still in flight. The fields are that
     /// `Ready`'s number and the snapshot's log position.
     Persisting(u64, Position),
@@ -114,11 +114,11 @@ impl ReplicaSnapshots {
     /// Starts building a snapshot for a lagging peer, unless one is already being built or sent. It will include at
     /// least the entries up to `applied`. Returns `true` if it replaces an older snapshot, which raft-rs must then no
     /// longer send.
-    pub(super) fn request_build(&mut self, applied: LogIndex, orders: &mut SnapshotTaskBatch) -> bool {
+    pub(super) fn request_build(&mut self, applied: LogIndex, batch: &mut SnapshotTaskBatch) -> bool {
         let replaces_older = match &self.retained {
             Some(retained) if !retained.offered || !retained.sending.is_empty() => return false,
             Some(retained) => {
-                orders.discard(retained.id);
+                batch.discard(retained.id);
                 true
             }
             None => false,
@@ -132,7 +132,7 @@ impl ReplicaSnapshots {
             sending: BTreeSet::new(),
             ticks_left: self.linger_ticks,
         };
-        self.retained = orders.request_build(self.region).map(new_retained);
+        self.retained = batch.request_build(self.region).map(new_retained);
         replaces_older
     }
 
@@ -149,7 +149,7 @@ impl ReplicaSnapshots {
         &mut self,
         id: SnapshotId,
         snapshot_index: Option<LogIndex>,
-        orders: &mut SnapshotTaskBatch,
+        batch: &mut SnapshotTaskBatch,
     ) -> bool {
         match (&mut self.retained, snapshot_index) {
             (Some(retained), Some(index)) if retained.id == id && !retained.outdated => {
@@ -159,7 +159,7 @@ impl ReplicaSnapshots {
                 true
             }
             (Some(retained), _) if retained.id == id => {
-                orders.discard(id);
+                batch.discard(id);
                 self.retained = None;
                 false
             }
@@ -173,13 +173,13 @@ impl ReplicaSnapshots {
         peer: PeerId,
         to: StoreId,
         message: wire::RaftMessage,
-        orders: &mut SnapshotTaskBatch,
+        batch: &mut SnapshotTaskBatch,
     ) -> bool {
         let Some(retained) = self.retained.as_mut().filter(|retained| retained.offered && !retained.outdated) else {
             return false;
         };
         retained.sending.insert(peer);
-        orders.tasks.push(SnapshotTask::Send(Box::new(SendTask { id: retained.id, to, peer, message })));
+        batch.tasks.push(SnapshotTask::Send(Box::new(SendTask { id: retained.id, to, peer, message })));
         true
     }
 
@@ -193,7 +193,7 @@ impl ReplicaSnapshots {
 
     /// Discards the outgoing snapshot if it is not being sent, and has expired or is outdated. Returns whether it did
     /// so; the caller must then stop offering the snapshot to raft-rs.
-    pub(super) fn tick(&mut self, orders: &mut SnapshotTaskBatch) -> bool {
+    pub(super) fn tick(&mut self, batch: &mut SnapshotTaskBatch) -> bool {
         let Some(retained) = self.retained.as_mut().filter(|retained| retained.offered && retained.sending.is_empty())
         else {
             return false;
@@ -202,7 +202,7 @@ impl ReplicaSnapshots {
         retained.ticks_left = retained.ticks_left.saturating_sub(1);
         let has_expired = retained.outdated || retained.ticks_left == 0;
         if has_expired {
-            orders.discard(retained.id);
+            batch.discard(retained.id);
             self.retained = None;
         }
         has_expired
@@ -234,8 +234,8 @@ impl ReplicaSnapshots {
         match &self.incoming {
             Some(
                 IncomingSnapshotState::Accepted(meta, ..)
-                | IncomingSnapshotState::Taking(meta, _)
-                | IncomingSnapshotState::Taken(meta),
+                | IncomingSnapshotState::Installing(meta, _)
+                | IncomingSnapshotState::Installed(meta),
             ) => Some(&meta.region),
             Some(IncomingSnapshotState::Persisting(..)) | None => None,
         }
@@ -271,24 +271,26 @@ impl ReplicaSnapshots {
         &mut self,
         has_no_pending_writes: bool,
         task: impl FnOnce(SnapshotMeta, String, &[ReplicaToDestroy]) -> InstallTask,
-        orders: &mut SnapshotTaskBatch,
+        batch: &mut SnapshotTaskBatch,
     ) -> bool {
         match self.incoming.take() {
             Some(IncomingSnapshotState::Accepted(meta, folder, sources)) if has_no_pending_writes => {
-                orders.tasks.push(SnapshotTask::Take(Box::new(task(meta.clone(), folder, &sources))));
-                self.incoming =
-                    Some(IncomingSnapshotState::Taking(meta, sources.iter().map(|source| source.region.id).collect()));
+                batch.tasks.push(SnapshotTask::Take(Box::new(task(meta.clone(), folder, &sources))));
+                self.incoming = Some(IncomingSnapshotState::Installing(
+                    meta,
+                    sources.iter().map(|source| source.region.id).collect(),
+                ));
             }
             other => self.incoming = other,
         }
-        matches!(self.incoming, Some(IncomingSnapshotState::Accepted(..) | IncomingSnapshotState::Taking(..)))
+        matches!(self.incoming, Some(IncomingSnapshotState::Accepted(..) | IncomingSnapshotState::Installing(..)))
     }
 
     /// Records that the snapshot has been installed. Returns the merged-away regions destroyed with it.
     pub(super) fn on_installed(&mut self) -> Vec<RegionId> {
         match self.incoming.take() {
-            Some(IncomingSnapshotState::Taking(meta, destroyed_regions)) => {
-                self.incoming = Some(IncomingSnapshotState::Taken(meta));
+            Some(IncomingSnapshotState::Installing(meta, destroyed_regions)) => {
+                self.incoming = Some(IncomingSnapshotState::Installed(meta));
                 destroyed_regions
             }
             other => {
@@ -300,7 +302,7 @@ impl ReplicaSnapshots {
 
     /// Records the number of raft-rs's `Ready` for the installed snapshot, and returns the snapshot's metadata.
     pub(super) fn record_ready_number(&mut self, number: u64) -> SnapshotMeta {
-        let Some(IncomingSnapshotState::Taken(meta)) = self.incoming.take() else {
+        let Some(IncomingSnapshotState::Installed(meta)) = self.incoming.take() else {
             panic!("{}: a snapshot in a ready that was never taken", self.region);
         };
         self.incoming = Some(IncomingSnapshotState::Persisting(number, meta.position));
@@ -322,18 +324,18 @@ impl ReplicaSnapshots {
 
     /// Discards the outgoing and incoming snapshots when the replica is removed. A running installation cannot be
     /// stopped; see [`ReplicaSnapshots::is_install_running`].
-    pub(super) fn close(&mut self, orders: &mut SnapshotTaskBatch) {
+    pub(super) fn close(&mut self, batch: &mut SnapshotTaskBatch) {
         if let Some(retained) = self.retained.take() {
-            orders.discard(retained.id);
+            batch.discard(retained.id);
         }
         if let Some(IncomingSnapshotState::Accepted(_, folder, _)) = self.incoming.take() {
-            orders.discard_received(folder);
+            batch.discard_received(folder);
         }
     }
 
     /// Returns whether a background task is installing a snapshot.
     pub(super) fn is_install_running(&self) -> bool {
-        matches!(self.incoming, Some(IncomingSnapshotState::Taking(..)))
+        matches!(self.incoming, Some(IncomingSnapshotState::Installing(..)))
     }
 }
 
@@ -352,35 +354,35 @@ mod tests {
     #[test]
     fn one_is_made_offered_sent_and_discarded() {
         let mut snapshots = ReplicaSnapshots::new(REGION, 3);
-        let mut orders = SnapshotTaskBatch::default();
-        assert!(!snapshots.request_build(LogIndex(20), &mut orders));
-        assert!(!snapshots.request_build(LogIndex(21), &mut orders), "it is being made");
-        assert_eq!((orders.free_slots, snapshots.log_needed_from()), (KEPT_AT_MOST - 1, Some(LogIndex(20))));
+        let mut batch = SnapshotTaskBatch::default();
+        assert!(!snapshots.request_build(LogIndex(20), &mut batch));
+        assert!(!snapshots.request_build(LogIndex(21), &mut batch), "it is being made");
+        assert_eq!((batch.free_slots, snapshots.log_needed_from()), (KEPT_AT_MOST - 1, Some(LogIndex(20))));
         let id = SnapshotId { region: REGION, number: 1 };
-        assert_eq!(orders.tasks, [SnapshotTask::Make(id)]);
+        assert_eq!(batch.tasks, [SnapshotTask::Make(id)]);
 
-        assert!(snapshots.on_build_finished(id, Some(LogIndex(25)), &mut orders));
-        assert!(snapshots.send(PeerId(2), StoreId(2), wire::RaftMessage::default(), &mut orders));
+        assert!(snapshots.on_build_finished(id, Some(LogIndex(25)), &mut batch));
+        assert!(snapshots.send(PeerId(2), StoreId(2), wire::RaftMessage::default(), &mut batch));
         for _ in 0..9 {
-            assert!(!snapshots.tick(&mut orders), "it is on its way");
+            assert!(!snapshots.tick(&mut batch), "it is on its way");
         }
-        assert!(!snapshots.request_build(LogIndex(30), &mut orders));
+        assert!(!snapshots.request_build(LogIndex(30), &mut batch));
 
         snapshots.on_transfer_finished(id, PeerId(2));
         assert_eq!(snapshots.log_needed_from(), Some(LogIndex(25)), "it lingers");
-        assert!(!snapshots.tick(&mut orders) && !snapshots.tick(&mut orders));
-        assert!(snapshots.tick(&mut orders));
-        assert_eq!((orders.free_slots, snapshots.log_needed_from()), (KEPT_AT_MOST, None));
-        assert_eq!(orders.tasks.last(), Some(&SnapshotTask::Discard(id)));
+        assert!(!snapshots.tick(&mut batch) && !snapshots.tick(&mut batch));
+        assert!(snapshots.tick(&mut batch));
+        assert_eq!((batch.free_slots, snapshots.log_needed_from()), (KEPT_AT_MOST, None));
+        assert_eq!(batch.tasks.last(), Some(&SnapshotTask::Discard(id)));
     }
 
     #[test]
     fn one_of_other_borders_is_sent_no_more() {
         let mut snapshots = ReplicaSnapshots::new(REGION, 3);
-        let mut orders = SnapshotTaskBatch::default();
-        snapshots.request_build(LogIndex(20), &mut orders);
+        let mut batch = SnapshotTaskBatch::default();
+        snapshots.request_build(LogIndex(20), &mut batch);
         let id = SnapshotId { region: REGION, number: 1 };
-        assert!(snapshots.on_build_finished(id, Some(LogIndex(25)), &mut orders));
+        assert!(snapshots.on_build_finished(id, Some(LogIndex(25)), &mut batch));
         let send = |snapshots: &mut ReplicaSnapshots, peer| {
             snapshots.send(PeerId(peer), StoreId(peer), wire::RaftMessage::default(), &mut SnapshotTaskBatch::default())
         };
@@ -388,36 +390,36 @@ mod tests {
 
         snapshots.mark_outdated();
         assert!(!send(&mut snapshots, 3));
-        assert!(!snapshots.tick(&mut orders), "it is on its way to another");
+        assert!(!snapshots.tick(&mut batch), "it is on its way to another");
         snapshots.on_transfer_finished(id, PeerId(2));
-        assert!(snapshots.tick(&mut orders), "nobody waits for it to linger");
+        assert!(snapshots.tick(&mut batch), "nobody waits for it to linger");
 
-        snapshots.request_build(LogIndex(30), &mut orders);
+        snapshots.request_build(LogIndex(30), &mut batch);
         snapshots.mark_outdated();
         let second = SnapshotId { region: REGION, number: 2 };
         assert!(
-            !snapshots.on_build_finished(second, Some(LogIndex(30)), &mut orders),
+            !snapshots.on_build_finished(second, Some(LogIndex(30)), &mut batch),
             "the borders moved while it was made"
         );
-        assert_eq!((orders.free_slots, snapshots.log_needed_from()), (KEPT_AT_MOST, None));
+        assert_eq!((batch.free_slots, snapshots.log_needed_from()), (KEPT_AT_MOST, None));
     }
 
     #[test]
     fn a_stale_one_is_replaced_and_a_full_store_waits() {
         let mut snapshots = ReplicaSnapshots::new(REGION, 3);
-        let mut orders = SnapshotTaskBatch::default();
-        snapshots.request_build(LogIndex(20), &mut orders);
+        let mut batch = SnapshotTaskBatch::default();
+        snapshots.request_build(LogIndex(20), &mut batch);
         let first = SnapshotId { region: REGION, number: 1 };
-        snapshots.on_build_finished(first, Some(LogIndex(20)), &mut orders);
+        snapshots.on_build_finished(first, Some(LogIndex(20)), &mut batch);
 
-        assert!(snapshots.request_build(LogIndex(90), &mut orders), "the old offer is taken back");
+        assert!(snapshots.request_build(LogIndex(90), &mut batch), "the old offer is taken back");
         assert_eq!(snapshots.log_needed_from(), Some(LogIndex(90)));
-        assert!(!snapshots.on_build_finished(first, Some(LogIndex(20)), &mut orders), "a late answer");
-        assert!(!snapshots.on_build_finished(SnapshotId { number: 2, ..first }, None, &mut orders), "it failed");
-        assert_eq!(orders.free_slots, KEPT_AT_MOST);
+        assert!(!snapshots.on_build_finished(first, Some(LogIndex(20)), &mut batch), "a late answer");
+        assert!(!snapshots.on_build_finished(SnapshotId { number: 2, ..first }, None, &mut batch), "it failed");
+        assert_eq!(batch.free_slots, KEPT_AT_MOST);
 
-        orders.free_slots = 0;
-        snapshots.request_build(LogIndex(90), &mut orders);
+        batch.free_slots = 0;
+        snapshots.request_build(LogIndex(90), &mut batch);
         assert_eq!(snapshots.log_needed_from(), None);
     }
 }

@@ -31,7 +31,7 @@ use super::{
 
 /// The maximum number of peers that a replica remembers although they are not in its copy of the membership yet. Such a
 /// peer has sent it Raft messages, and may need a response.
-const REMEMBERED: usize = 16;
+const UNKNOWN_PEERS_AT_MOST: usize = 16;
 /// After this many election timeouts without a leader, a replica asks whether it is still a member.
 const ASKS_AFTER_TIMEOUTS: u32 = 5;
 
@@ -40,7 +40,7 @@ const ASKS_AFTER_TIMEOUTS: u32 = 5;
 #[derive(Default)]
 pub(super) struct UnknownPeers {
     peers: VecDeque<Peer>,
-    lonely_ticks: u32,
+    leaderless_ticks: u32,
 }
 
 impl UnknownPeers {
@@ -51,7 +51,7 @@ impl UnknownPeers {
     fn remember(&mut self, peer: Peer) {
         self.peers.retain(|p| p.id != peer.id);
         self.peers.push_back(peer);
-        if self.peers.len() > REMEMBERED {
+        if self.peers.len() > UNKNOWN_PEERS_AT_MOST {
             self.peers.pop_front();
         }
     }
@@ -143,16 +143,16 @@ impl Replica {
         let is_timer_fresh = raft.election_elapsed < self.config.election_ticks as usize;
         let hears_leader = raft.state == StateRole::Follower && raft.leader_id != raft::INVALID_ID && is_timer_fresh;
         if raft.state == StateRole::Leader || hears_leader {
-            self.unknown_peers.lonely_ticks = 0;
+            self.unknown_peers.leaderless_ticks = 0;
             return;
         }
 
-        self.unknown_peers.lonely_ticks += 1;
-        if self.unknown_peers.lonely_ticks < ASKS_AFTER_TIMEOUTS * self.config.election_ticks {
+        self.unknown_peers.leaderless_ticks += 1;
+        if self.unknown_peers.leaderless_ticks < ASKS_AFTER_TIMEOUTS * self.config.election_ticks {
             return;
         }
 
-        self.unknown_peers.lonely_ticks = 0;
+        self.unknown_peers.leaderless_ticks = 0;
         for &peer in self.region.peers.iter().chain(&self.unknown_peers.peers).filter(|peer| peer.id != self.peer.id) {
             let question = wire::RaftMessage {
                 region_id: self.region.id.0,

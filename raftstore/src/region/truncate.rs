@@ -24,7 +24,7 @@ use crate::{config::LogBounds, log::Position};
 pub(super) const CATCHING_UP_TIMES: u64 = 4;
 /// How often the Raft log's size is sampled: once per 1/64 of its byte limit. The samples tell at which index to
 /// truncate in order to drop half of the log's bytes. Dropping the entries up to a sample is worth a truncation.
-const MILESTONES: u64 = 64;
+const SIZE_SAMPLES: u64 = 64;
 
 /// Tracks the size of a Raft log: the total bytes ever appended, and samples of that total at some log indexes.
 #[derive(Debug, Default)]
@@ -85,7 +85,7 @@ impl Truncation {
         self.size.total += entries.iter().map(|e| (e.data.len() + e.context.len()) as u64).sum::<u64>();
 
         let last_sample = self.size.samples.back().map_or(self.size.truncated_bytes, |(_, total)| *total);
-        if self.size.total - last_sample >= self.bounds.bytes / MILESTONES {
+        if self.size.total - last_sample >= self.bounds.bytes / SIZE_SAMPLES {
             self.size.samples.push_back((LogIndex(last.index), self.size.total));
         }
     }

@@ -53,11 +53,12 @@ pub(super) fn from_wire(content: wire::SnapshotContent) -> Result<(Region, Merge
     if content.parts.len() > PARTS_AT_MOST {
         return Err(format!("{} parts are more than {PARTS_AT_MOST}", content.parts.len()));
     }
+
     let region = content.region.ok_or("it names no region")?;
     let region = Region::try_from(region).map_err(|e| e.to_string())?;
-    let part = |p: wire::SnapshotPart| match Cf::try_from(p.cf) {
-        Ok(cf) if PART_FAMILIES.contains(&cf) => Ok(Part { cf, bytes: p.bytes, checksum: p.checksum }),
-        _ => Err(format!("column family {} does not travel", p.cf)),
+    let part = |part: wire::SnapshotPart| match Cf::try_from(part.cf) {
+        Ok(cf) if PART_FAMILIES.contains(&cf) => Ok(Part { cf, bytes: part.bytes, checksum: part.checksum }),
+        _ => Err(format!("column family {} does not travel", part.cf)),
     };
     let merges = MergeState::from_wire(content.merges.unwrap_or_default())?;
     Ok((region, merges, content.parts.into_iter().map(part).collect::<Result<_, _>>()?))
@@ -79,20 +80,21 @@ impl SnapshotMeta {
     pub(crate) fn from_raft(snapshot: &Snapshot) -> Result<SnapshotMeta, String> {
         let content = wire::SnapshotContent::decode(snapshot.data.clone()).map_err(|e| e.to_string())?;
         let (region, merges, parts) = from_wire(content)?;
+
         let metadata = snapshot.get_metadata();
-        let (ids, stores): (BTreeSet<_>, BTreeSet<_>) = region.peers.iter().map(|p| (p.id, p.store)).unzip();
+        let (ids, stores): (BTreeSet<_>, BTreeSet<_>) = region.peers.iter().map(|peer| (peer.id, peer.store)).unzip();
+        let has_distinct_peers = ids.len() == region.peers.len() && stores.len() == region.peers.len();
         let expected_state = conf_state(&region);
-        let clean = ids.len() == region.peers.len() && stores.len() == region.peers.len();
-        if !clean
-            || expected_state.voters.is_empty()
-            || !is_same_conf_state(&expected_state, metadata.get_conf_state())
-            || region.range.is_empty()
-        {
+        let is_membership_valid = has_distinct_peers
+            && !expected_state.voters.is_empty()
+            && is_same_conf_state(&expected_state, metadata.get_conf_state());
+        if !is_membership_valid || region.range.is_empty() {
             return Err("its region and its membership do not fit".into());
         }
         if metadata.index == 0 || metadata.term == 0 {
             return Err("it has no place in a log".into());
         }
+
         let position = Position { index: LogIndex(metadata.index), term: Term(metadata.term) };
         Ok(SnapshotMeta { position, region, merges, parts })
     }
@@ -155,6 +157,7 @@ mod tests {
         refused(&|s| s.mut_metadata().mut_conf_state().voters.push(77));
         refused(&|s| s.mut_metadata().index = 0);
         refused(&|s| s.set_data("garbage".into()));
+
         let with = |change: &dyn Fn(&mut SnapshotMeta)| {
             let mut bad = content();
             change(&mut bad);

@@ -24,8 +24,8 @@ pub(super) struct GeneratedSnapshot {
 }
 
 impl GeneratedSnapshot {
-    pub(super) fn read(&self, file: &str, offset: u64, most: usize) -> Result<Bytes, EngineError> {
-        self.engine.files().read(&self.folder, file, offset, most)
+    pub(super) fn read(&self, file: &str, offset: u64, max_bytes: usize) -> Result<Bytes, EngineError> {
+        self.engine.files().read(&self.folder, file, offset, max_bytes)
     }
 }
 
@@ -63,9 +63,9 @@ impl SnapshotDriver {
 
     /// Runs a task to completion. An error means that the store must stop.
     pub fn run(&self, task: SnapshotTask) -> Result<(), InstallError> {
-        let Some(mut taking) = self.start(task) else { return Ok(()) };
-        while !taking.step()? {}
-        self.taken(&taking);
+        let Some(mut installer) = self.start(task) else { return Ok(()) };
+        while !installer.step()? {}
+        self.taken(&installer);
         Ok(())
     }
 
@@ -77,23 +77,7 @@ impl SnapshotDriver {
                 let generated = self.build(id);
                 self.handle.complete(Event::SnapshotMade(id, generated));
             }
-            SnapshotTask::Send(task) => {
-                let SendTask { id, to, peer, message } = *task;
-                let generated = self.intact_snapshot(id);
-                let handle = self.handle.clone();
-                let bytes = generated.as_ref().map_or(0, |generated| generated.content.bytes());
-                handle.counters().sent.begin();
-                let report_outcome = move |outcome: Outcome| {
-                    handle.counters().sent.end(outcome.is_ok().then_some(bytes));
-                    handle.complete(Event::SnapshotSent { id, peer, outcome });
-                };
-                match generated {
-                    Some(generated) => {
-                        self.transport.send_snapshot(OutgoingSnapshot::new(to, message, generated, report_outcome))
-                    }
-                    None => report_outcome(Err("it was removed".into())),
-                }
-            }
+            SnapshotTask::Send(task) => self.send(*task),
             SnapshotTask::Discard(id) => drop(self.generated.lock().remove(&id)),
             SnapshotTask::Refuse(folder) => remove(&*self.engine, &folder),
             SnapshotTask::Take(task) => {
@@ -105,8 +89,28 @@ impl SnapshotDriver {
     }
 
     /// Reports to the store that a snapshot installation has finished its last step.
-    pub fn taken(&self, taking: &SnapshotInstaller) {
-        self.handle.complete(Event::SnapshotTaken(taking.region()));
+    pub fn taken(&self, installer: &SnapshotInstaller) {
+        self.handle.complete(Event::SnapshotTaken(installer.region()));
+    }
+
+    /// Hands a built snapshot to the transport, which reports the transfer's outcome to the store.
+    fn send(&self, SendTask { id, to, peer, message }: SendTask) {
+        let generated = self.intact_snapshot(id);
+        let bytes = generated.as_ref().map_or(0, |generated| generated.content.bytes());
+
+        let handle = self.handle.clone();
+        handle.counters().sent.begin();
+        let report_outcome = move |outcome: Outcome| {
+            handle.counters().sent.end(outcome.is_ok().then_some(bytes));
+            handle.complete(Event::SnapshotSent { id, peer, outcome });
+        };
+
+        match generated {
+            Some(generated) => {
+                self.transport.send_snapshot(OutgoingSnapshot::new(to, message, generated, report_outcome))
+            }
+            None => report_outcome(Err("it was removed".into())),
+        }
     }
 
     /// Returns a built snapshot, unless it was removed or its files were damaged since. The region then builds another.
@@ -121,9 +125,14 @@ impl SnapshotDriver {
     }
 
     fn build(&self, id: SnapshotId) -> Result<SnapshotMeta, String> {
-        let exported = self.export(id.region, &format!("made-{}-{}", id.region.0, id.number));
-        let exported =
-            exported.inspect_err(|reason| warn!(region = id.region.0, reason, "a snapshot could not be made"))?;
+        let exported = match self.export(id.region, &format!("made-{}-{}", id.region.0, id.number)) {
+            Ok(exported) => exported,
+            Err(reason) => {
+                warn!(region = id.region.0, reason, "a snapshot could not be made");
+                return Err(reason);
+            }
+        };
+
         let content = exported.content.clone();
         let index = content.position.index.0;
         let bytes = content.bytes();
@@ -135,12 +144,13 @@ impl SnapshotDriver {
     fn export(&self, region: RegionId, folder: &str) -> Result<GeneratedSnapshot, String> {
         let snapshot = self.engine.snapshot();
         let (region, position, merges) = install::read_region_state(&*snapshot, region)?;
-        let parts = Vec::new();
+
         // Create `GeneratedSnapshot` before exporting, so that its `Drop` deletes the folder if the export fails.
-        let content = SnapshotMeta { position, region, merges, parts };
+        let content = SnapshotMeta { position, region, merges, parts: Vec::new() };
         let mut generated = GeneratedSnapshot { engine: self.engine.clone(), folder: folder.into(), content };
         let parts = self.engine.export(&*snapshot, &generated.content.region.range, folder);
         if matches!(parts, Err(EngineError::Corrupt(_))) {
+            // Another replica may have a good copy, so hand the leadership over.
             self.handle.read_failed(generated.content.region.id);
         }
         generated.content.parts = parts.map_err(|e| e.to_string())?;

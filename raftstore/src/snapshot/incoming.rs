@@ -47,22 +47,24 @@ impl SnapshotReceiver {
     pub fn block(&mut self, block: &wire::SnapshotBlock) -> Result<(), String> {
         let part = self.content.parts.get(self.part).ok_or("there are more blocks than parts")?;
         let end = self.offset + block.data.len() as u64;
-        if block.part as usize != self.part || block.offset != self.offset || block.data.is_empty() || end > part.bytes
-        {
-            let at = block.part;
-            let offset = block.offset;
-            return Err(format!("a block of part {at} at {offset} instead of part {} at {}", self.part, self.offset));
+        let is_next_block = block.part as usize == self.part && block.offset == self.offset;
+        if !is_next_block || block.data.is_empty() || end > part.bytes {
+            return Err(format!(
+                "a block of part {} at {} instead of part {} at {}",
+                block.part, block.offset, self.part, self.offset
+            ));
         }
-        let written = self.engine.files().append(&self.folder, &part_name(self.part), &block.data);
-        written.map_err(|e| e.to_string())?;
+
+        self.engine.files().append(&self.folder, &part_name(self.part), &block.data).map_err(|e| e.to_string())?;
         self.hasher.update(&block.data);
         self.offset = end;
+
         if self.offset == part.bytes {
-            let found = std::mem::take(&mut self.hasher).finalize();
-            if found != part.checksum {
-                return Err(format!("part {} has checksum {found:08x}, not {:08x}", self.part, part.checksum));
+            let checksum = std::mem::take(&mut self.hasher).finalize();
+            if checksum != part.checksum {
+                return Err(format!("part {} has checksum {checksum:08x}, not {:08x}", self.part, part.checksum));
             }
-            self.part = self.part + 1;
+            self.part += 1;
             self.offset = 0;
         }
         Ok(())
@@ -73,6 +75,8 @@ impl SnapshotReceiver {
         if self.part < self.content.parts.len() {
             return Err(format!("it ends in part {} of {}", self.part, self.content.parts.len()));
         }
+
+        // An installation resumes from these files after a crash, so they must be durable before it can start.
         self.engine.files().sync(&self.folder).map_err(|e| e.to_string())?;
         let arrived = ArrivedSnapshot { message: self.message.clone(), folder: self.folder.clone() };
         self.shared.inbox.push(Event::SnapshotArrived(Box::new(arrived))).map_err(|_| "the store stops")?;

@@ -90,29 +90,30 @@ fn encode_marker(task: &InstallTask) -> Bytes {
         cleared: task.cleared.iter().map(Into::into).collect(),
         merged_away: task.merged_away.iter().map(encode_merged_away).collect(),
     };
+
     let mut value = BytesMut::with_capacity(1 + marker.encoded_len());
     value.put_u8(keys::VERSION);
     marker.encode(&mut value).expect("a buffer grows");
     value.freeze()
 }
 
-fn encode_merged_away(away: &MergedSource) -> wire::MergedAway {
-    let (target, version) = away.tombstone.merged.unwrap_or_default();
+fn encode_merged_away(source: &MergedSource) -> wire::MergedAway {
+    let (target, version) = source.tombstone.merged.unwrap_or_default();
     wire::MergedAway {
-        region_id: away.region.0,
-        peer_id: away.tombstone.peer.0,
-        epoch: Some(away.tombstone.epoch.into()),
+        region_id: source.region.0,
+        peer_id: source.tombstone.peer.0,
+        epoch: Some(source.tombstone.epoch.into()),
         target_id: target.0,
         target_version: version,
     }
 }
 
-fn decode_merged_away(away: wire::MergedAway) -> MergedSource {
-    let epoch = away.epoch.map(Epoch::from).unwrap_or_default();
-    let merged = Some((RegionId(away.target_id), away.target_version));
+fn decode_merged_away(source: wire::MergedAway) -> MergedSource {
+    let epoch = source.epoch.map(Epoch::from).unwrap_or_default();
+    let merged = Some((RegionId(source.target_id), source.target_version));
     MergedSource {
-        region: RegionId(away.region_id),
-        tombstone: Tombstone { peer: PeerId(away.peer_id), epoch, merged },
+        region: RegionId(source.region_id),
+        tombstone: Tombstone { peer: PeerId(source.peer_id), epoch, merged },
     }
 }
 
@@ -121,6 +122,7 @@ fn decode_marker(value: &[u8]) -> Result<InstallTask, EngineError> {
     let Some((&keys::VERSION, body)) = value.split_first() else {
         return Err(corrupt(format!("version {:?}, this program knows {}", value.first(), keys::VERSION)));
     };
+
     let marker = wire::SnapshotMarker::decode(body).map_err(|e| corrupt(e.to_string()))?;
     let (region, merges, parts) = from_wire(marker.content.unwrap_or_default()).map_err(corrupt)?;
     let hard_state = HardState::parse_from_bytes(&marker.hard_state).map_err(|e| corrupt(e.to_string()))?;
@@ -178,16 +180,9 @@ impl SnapshotInstaller {
                 self.reset_log()?;
                 InstallStep::Replace(0)
             }
-            InstallStep::Replace(at) => {
-                let cf = PART_FAMILIES[at];
-                let clear = |r: &KeyRange| WriteOp::DeleteRange(cf, r.start.clone(), r.end.clone());
-                self.write(self.task.cleared.iter().map(clear).collect())?;
-                self.engine.ingest(&self.task.folder, &self.task.content.parts, cf)?;
-                if cf == Cf::Lock {
-                    self.engine.run_tracker().load(&*self.engine.snapshot(), &self.task.content.region.range)?;
-                }
-                self.engine.observer().after_snapshot_ingest(&self.task.content.region.range);
-                if at + 1 < PART_FAMILIES.len() { InstallStep::Replace(at + 1) } else { InstallStep::Settle }
+            InstallStep::Replace(index) => {
+                self.replace_records(PART_FAMILIES[index])?;
+                if index + 1 < PART_FAMILIES.len() { InstallStep::Replace(index + 1) } else { InstallStep::Settle }
             }
             InstallStep::Settle => {
                 self.write_region_state()?;
@@ -203,6 +198,21 @@ impl SnapshotInstaller {
 
     fn write(&self, ops: Vec<WriteOp>) -> Result<(), EngineError> {
         self.engine.write(WriteBatch { ops })
+    }
+
+    /// Replaces the old records of one column family by those of the snapshot.
+    fn replace_records(&self, cf: Cf) -> Result<(), EngineError> {
+        let clear = |range: &KeyRange| WriteOp::DeleteRange(cf, range.start.clone(), range.end.clone());
+        self.write(self.task.cleared.iter().map(clear).collect())?;
+        self.engine.ingest(&self.task.folder, &self.task.content.parts, cf)?;
+
+        // Ingested records bypass the write path, so the index of runs and the observer have not seen them.
+        let range = &self.task.content.region.range;
+        if cf == Cf::Lock {
+            self.engine.run_tracker().load(&*self.engine.snapshot(), range)?;
+        }
+        self.engine.observer().after_snapshot_ingest(range);
+        Ok(())
     }
 
     fn reset_log(&self) -> Result<(), LogError> {
@@ -225,15 +235,17 @@ impl SnapshotInstaller {
         } else {
             WriteOp::Put(Cf::Meta, keys::merges_key(region.id), keys::encode_merges(merges))
         };
+
         let mut ops = vec![
             merges,
             WriteOp::Put(Cf::Meta, keys::region_key(region.id), keys::encode_region(region)),
             WriteOp::Put(Cf::Meta, keys::apply_key(region.id), keys::encode_apply(apply)),
             WriteOp::Delete(Cf::Meta, keys::snapshot_key(region.id)),
         ];
-        for away in &self.task.merged_away {
-            ops.extend(tombstone_writes(away.region, away.tombstone));
+        for source in &self.task.merged_away {
+            ops.extend(tombstone_writes(source.region, source.tombstone));
         }
+
         self.write(ops)?;
         self.engine.sync()
     }
@@ -244,22 +256,25 @@ pub(crate) fn recover(engine: &Arc<dyn Engine>, log: &Arc<dyn LogEngine>) -> Res
     let snapshot = engine.snapshot();
     let (first, end) = keys::snapshot_keys();
     let mut cursor = snapshot.cursor(Cf::Meta, &first, &end);
-    let mut on = cursor.seek_to_first()?;
-    while on {
+    let mut has_marker = cursor.seek_to_first()?;
+    while has_marker {
         let task = decode_marker(cursor.value())?;
         let SnapshotMeta { position, region, .. } = &task.content;
         info!(region = region.id.0, index = position.index.0, "a snapshot is taken again after a restart");
+
         // The replica's old state may be gone already, so it cannot do without these files.
         check_parts(engine.files(), &task.folder, &task.content.parts).map_err(|error| {
             EngineError::Corrupt(format!("the snapshot of region {} is lost: {error}", region.id.0))
         })?;
-        let mut taking = SnapshotInstaller {
+
+        let mut installer = SnapshotInstaller {
             next: InstallStep::Cut,
             ..SnapshotInstaller::new(engine.clone(), log.clone(), task, false)
         };
-        while !taking.step()? {}
-        on = cursor.next()?;
+        while !installer.step()? {}
+        has_marker = cursor.next()?;
     }
+
     for folder in engine.files().folders()? {
         info!(folder, "files of a snapshot that came to nothing are removed");
         engine.files().remove(&folder)?;
@@ -276,9 +291,9 @@ pub(super) fn read_region_state(
         let value = snapshot.get(Cf::Meta, &key).map_err(|e| e.to_string())?;
         value.ok_or_else(|| format!("{region} is not here"))
     };
-    let state = keys::decode_region(&get(keys::region_key(region))?).map_err(|e| e.to_string())?;
+    let metadata = keys::decode_region(&get(keys::region_key(region))?).map_err(|e| e.to_string())?;
     let apply = keys::decode_apply(&get(keys::apply_key(region))?).map_err(|e| e.to_string())?;
     let merges = snapshot.get(Cf::Meta, &keys::merges_key(region)).map_err(|e| e.to_string())?;
     let merges = merges.map(|m| keys::decode_merges(&m)).transpose().map_err(|e| e.to_string())?;
-    Ok((state, apply.applied, merges.unwrap_or_default()))
+    Ok((metadata, apply.applied, merges.unwrap_or_default()))
 }

@@ -63,11 +63,12 @@ impl OutgoingSnapshot {
         if data.is_empty() {
             return Err(EngineError::Io(format!("part {} ends at {}", self.part, self.offset)));
         }
+
         let block = wire::SnapshotBlock { part: self.part as u32, offset: self.offset, data };
         self.offset += block.data.len() as u64;
         self.sent_bytes += block.data.len() as u64;
         if self.offset >= part.bytes {
-            self.part = self.part + 1;
+            self.part += 1;
             self.offset = 0;
         }
         Ok(Some(block))
@@ -85,14 +86,14 @@ impl OutgoingSnapshot {
 
     /// Transfers the whole snapshot to a store in the same process, without the rate limit.
     pub fn carry(mut self, begin: impl FnOnce(wire::RaftMessage) -> Result<SnapshotReceiver, String>) {
-        let carry = |snapshot: &mut OutgoingSnapshot| {
-            let mut receiving = begin(snapshot.message.clone())?;
+        let transfer = |snapshot: &mut OutgoingSnapshot| {
+            let mut receiver = begin(snapshot.message.clone())?;
             while let Some(block) = snapshot.next_block().map_err(|e| e.to_string())? {
-                receiving.block(&block)?;
+                receiver.block(&block)?;
             }
-            receiving.finish()
+            receiver.finish()
         };
-        let outcome = carry(&mut self);
+        let outcome = transfer(&mut self);
         self.finish(outcome);
     }
 

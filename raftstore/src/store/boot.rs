@@ -56,33 +56,37 @@ pub fn bootstrap(
     regions: &[Region],
 ) -> Result<(), BootError> {
     let snapshot = engine.snapshot();
-    let mut state = WriteBatch::default();
-    let mut first = LogBatch::default();
-    for region in regions.iter().filter(|r| r.peer_on(store).is_some()) {
+    let mut state_batch = WriteBatch::default();
+    let mut log_batch = LogBatch::default();
+    for region in regions.iter().filter(|region| region.peer_on(store).is_some()) {
         // Skip a region that exists, was destroyed, or is installing a snapshot.
         let has_record = |key: Bytes| Ok::<_, EngineError>(snapshot.get(Cf::Meta, &key)?.is_some());
-        let here = has_record(keys::region_key(region.id))?;
-        let destroyed = has_record(keys::tombstone_key(region.id))?;
-        if here || destroyed || has_record(keys::snapshot_key(region.id))? {
+        let exists = has_record(keys::region_key(region.id))?;
+        let is_destroyed = has_record(keys::tombstone_key(region.id))?;
+        if exists || is_destroyed || has_record(keys::snapshot_key(region.id))? {
             continue;
         }
+
         match log.load(region.id)? {
-            Some(found) if found.last != INITIAL => {
+            Some(log_state) if log_state.last != INITIAL => {
                 return Err(BootError::Damaged { region: region.id, why: "it has a log but no state".into() });
             }
             Some(_) => {}
-            None => first.regions.push((region.id, initial_log_write(None))),
+            None => log_batch.regions.push((region.id, initial_log_write(None))),
         }
+
         let apply = ApplyState { applied: INITIAL, commit: INITIAL.index };
-        state.ops.push(WriteOp::Put(Cf::Meta, keys::region_key(region.id), keys::encode_region(region)));
-        state.ops.push(WriteOp::Put(Cf::Meta, keys::apply_key(region.id), keys::encode_apply(apply)));
+        state_batch.ops.push(WriteOp::Put(Cf::Meta, keys::region_key(region.id), keys::encode_region(region)));
+        state_batch.ops.push(WriteOp::Put(Cf::Meta, keys::apply_key(region.id), keys::encode_apply(apply)));
     }
-    if !first.is_empty() {
-        log.write(first, true)?;
+
+    // The logs are written first. A log without a state is accepted above, so a crash in between is harmless.
+    if !log_batch.is_empty() {
+        log.write(log_batch, true)?;
     }
-    if !state.ops.is_empty() {
-        info!(store = store.0, regions = state.ops.len() / 2, "the first regions are written");
-        engine.write(state)?;
+    if !state_batch.ops.is_empty() {
+        info!(store = store.0, regions = state_batch.ops.len() / 2, "the first regions are written");
+        engine.write(state_batch)?;
         engine.sync()?;
     }
     Ok(())
@@ -100,15 +104,19 @@ pub(super) fn load_replicas(
         regions.push(keys::decode_region(value)?);
         Ok(())
     })?;
+
     let mut tombstones = BTreeMap::new();
     for_each_record(&*snapshot, keys::tombstone_keys(), |key, value| {
         tombstones.insert(keys::region_of_key(key)?, keys::decode_tombstone(value)?);
         Ok(())
     })?;
-    let (regions, left): (Vec<_>, Vec<_>) = regions.into_iter().partition(|r| r.peer_on(config.store).is_some());
-    destroy_removed(engine, &left, &mut tombstones)?;
+
+    let (regions, removed_regions): (Vec<_>, Vec<_>) =
+        regions.into_iter().partition(|r| r.peer_on(config.store).is_some());
+    destroy_removed(engine, &removed_regions, &mut tombstones)?;
     check_no_overlap(&regions)?;
     repair_logs(&**log, &*snapshot, &regions, &tombstones)?;
+
     let cache_bytes = cache_bytes_per_replica(regions.len());
     let replicas =
         regions.into_iter().map(|region| load_replica(config, &*snapshot, log, Arc::new(region), cache_bytes));
@@ -119,8 +127,10 @@ pub(super) fn load_replicas(
 fn check_no_overlap(regions: &[Region]) -> Result<(), BootError> {
     let mut sorted: Vec<_> = regions.iter().collect();
     sorted.sort_by(|a, b| a.range.start.cmp(&b.range.start));
-    match sorted.windows(2).find(|w| w[0].range.end.is_empty() || w[0].range.end > w[1].range.start) {
-        Some(w) => Err(BootError::Damaged { region: w[1].id, why: format!("{} covers some of its keys", w[0].id) }),
+    match sorted.windows(2).find(|pair| pair[0].range.end.is_empty() || pair[0].range.end > pair[1].range.start) {
+        Some(pair) => {
+            Err(BootError::Damaged { region: pair[1].id, why: format!("{} covers some of its keys", pair[0].id) })
+        }
         None => Ok(()),
     }
 }
@@ -128,13 +138,13 @@ fn check_no_overlap(regions: &[Region]) -> Result<(), BootError> {
 pub(super) fn for_each_record(
     snapshot: &dyn Snapshot,
     (first, end): (Bytes, Bytes),
-    mut take: impl FnMut(&[u8], &[u8]) -> Result<(), BadRecord>,
+    mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), BadRecord>,
 ) -> Result<(), EngineError> {
     let mut cursor = snapshot.cursor(Cf::Meta, &first, &end);
-    let mut on = cursor.seek_to_first()?;
-    while on {
+    let mut has_record = cursor.seek_to_first()?;
+    while has_record {
         take(cursor.key(), cursor.value()).map_err(|e| EngineError::Corrupt(e.to_string()))?;
-        on = cursor.next()?;
+        has_record = cursor.next()?;
     }
     Ok(())
 }
@@ -142,11 +152,11 @@ pub(super) fn for_each_record(
 /// Destroys the replicas that had applied their own removal but were not yet destroyed when the store crashed.
 fn destroy_removed(
     engine: &dyn Engine,
-    left: &[Region],
+    removed_regions: &[Region],
     tombstones: &mut BTreeMap<RegionId, Tombstone>,
 ) -> Result<(), EngineError> {
     let mut batch = WriteBatch::default();
-    for region in left {
+    for region in removed_regions {
         // The tombstone needs the removed peer's id, which the region's metadata no longer has. Use the region's
         // highest peer id instead. A peer that is added later gets a higher id, so the tombstone will not block that
         // peer.
@@ -156,6 +166,7 @@ fn destroy_removed(
         batch.ops.extend(destroy_replica_ops(region, tombstone));
         tombstones.insert(region.id, tombstone);
     }
+
     if batch.ops.is_empty() {
         return Ok(());
     }
@@ -174,17 +185,24 @@ fn repair_logs(
     let mut batch = LogBatch::default();
     let votes = log.hard_states_without_log()?;
     for region in regions {
-        if log.load(region.id)?.is_none() && apply_state(snapshot, region.id)?.is_some_and(|a| a.applied == INITIAL) {
+        let lacks_log = log.load(region.id)?.is_none();
+        if lacks_log && apply_state(snapshot, region.id)?.is_some_and(|state| state.applied == INITIAL) {
             info!(region = region.id.0, "a region that was split off gets its log");
             batch.regions.push((region.id, initial_log_write(votes.get(&region.id))));
         }
     }
-    for region in tombstones.keys().filter(|buried| !regions.iter().any(|r| r.id == **buried)) {
+
+    let is_destroyed = |id: &&RegionId| !regions.iter().any(|region| region.id == **id);
+    for region in tombstones.keys().filter(is_destroyed) {
         if log.load(*region)?.is_some() {
             batch.regions.push((*region, RegionLog { removed: true, ..RegionLog::default() }));
         }
     }
-    if batch.is_empty() { Ok(()) } else { Ok(log.write(batch, true)?) }
+
+    if !batch.is_empty() {
+        log.write(batch, true)?;
+    }
+    Ok(())
 }
 
 pub(super) fn apply_state(snapshot: &dyn Snapshot, region: RegionId) -> Result<Option<ApplyState>, EngineError> {
@@ -203,18 +221,21 @@ fn load_replica(
     let peer =
         region.peer_on(config.store).ok_or_else(|| damaged(format!("store {} has no peer in it", config.store.0)))?;
     let apply = apply_state(snapshot, region.id)?.ok_or_else(|| damaged("it has no apply state".into()))?;
-    let found = log.load(region.id)?.ok_or_else(|| damaged("it has no log".into()))?;
-    let commit = check_log(&found, &apply).map_err(damaged)?;
+    let log_state = log.load(region.id)?.ok_or_else(|| damaged("it has no log".into()))?;
+    let commit = check_log(&log_state, &apply).map_err(damaged)?;
+
     info!(
         region = region.id.0,
         peer = peer.id.0,
-        term = found.hard_state.term,
+        term = log_state.hard_state.term,
         applied = apply.applied.index.0,
         commit = commit.0,
-        last = found.last.index.0,
+        last = log_state.last.index.0,
         "replica found"
     );
-    let storage = LogStorage::new(region.id, log.clone(), found, commit, membership::conf_state(&region), cache_bytes);
+
+    let storage =
+        LogStorage::new(region.id, log.clone(), log_state, commit, membership::conf_state(&region), cache_bytes);
     let mut replica = Replica::new(config.clone(), region.clone(), peer, storage, apply.applied)
         .map_err(|e| damaged(e.to_string()))?;
     if let Some(merges) = snapshot.get(Cf::Meta, &keys::merges_key(region.id))? {
@@ -253,14 +274,16 @@ mod tests {
         let peer = Peer { id: PeerId(1), store: StoreId(1), role: PeerRole::Voter };
         let epoch = Epoch { conf_ver: 1, version: 1 };
         let region = Region { id: RegionId(7), range: KeyRange::default(), epoch, peers: vec![peer] };
-        let found = || bootstrap(&engine, &log, StoreId(1), std::slice::from_ref(&region)).unwrap();
+        let run_bootstrap = || bootstrap(&engine, &log, StoreId(1), std::slice::from_ref(&region)).unwrap();
         let is_there = || engine.snapshot().get(Cf::Meta, &keys::region_key(region.id)).unwrap().is_some();
-        found();
+
+        run_bootstrap();
         assert!(is_there());
+
         engine
             .write(WriteBatch { ops: destroy_replica_ops(&region, Tombstone { peer: peer.id, epoch, merged: None }) })
             .unwrap();
-        found();
+        run_bootstrap();
         assert!(!is_there());
     }
 }

@@ -56,10 +56,12 @@ impl DeferredAppends {
     /// Queues a Raft message for `store`. If `may_wait` is true, it may be delayed for batching. Otherwise the store's
     /// whole queue becomes due at once.
     pub(super) fn push(&mut self, store: StoreId, message: RaftMessage, may_wait: bool) {
-        let lane = self.queues.entry(store).or_default();
-        lane.bytes += message.message.len();
-        lane.messages.push(message);
-        lane.pause_ends = lane.pause_ends.filter(|_| may_wait && lane.bytes <= HELD_BYTES_AT_MOST);
+        let queue = self.queues.entry(store).or_default();
+        queue.bytes += message.message.len();
+        queue.messages.push(message);
+        if !may_wait || queue.bytes > HELD_BYTES_AT_MOST {
+            queue.pause_ends = None;
+        }
     }
 
     /// Makes the messages for `store` due at once, with those that are queued before the next `take_due`.
@@ -70,19 +72,19 @@ impl DeferredAppends {
     /// Takes the queued messages that are due, grouped by destination store. Each of those stores then starts a new
     /// `pause`, during which appends that can wait are batched.
     pub(super) fn take_due(&mut self, now: Instant, pause: Duration) -> BTreeMap<StoreId, Vec<RaftMessage>> {
-        let is_due = |lane: &StoreQueue| !lane.messages.is_empty() && lane.pause_ends.is_none_or(|end| end <= now);
-        let take = |lane: &mut StoreQueue| {
-            std::mem::replace(lane, StoreQueue { pause_ends: Some(now + pause), ..StoreQueue::default() })
-        };
-        self.queues
-            .iter_mut()
-            .filter(|(_, lane)| is_due(lane))
-            .map(|(store, lane)| (*store, take(lane).messages))
-            .collect()
+        let mut due_messages = BTreeMap::new();
+        for (store, queue) in &mut self.queues {
+            if !queue.messages.is_empty() && queue.pause_ends.is_none_or(|end| end <= now) {
+                due_messages.insert(*store, std::mem::take(&mut queue.messages));
+                queue.bytes = 0;
+                queue.pause_ends = Some(now + pause);
+            }
+        }
+        due_messages
     }
 
     /// Returns when the next batch of delayed appends is due to be sent; `None` if none is delayed.
     pub(super) fn next_due(&self) -> Option<Instant> {
-        self.queues.values().filter(|lane| !lane.messages.is_empty()).filter_map(|lane| lane.pause_ends).min()
+        self.queues.values().filter(|queue| !queue.messages.is_empty()).filter_map(|queue| queue.pause_ends).min()
     }
 }

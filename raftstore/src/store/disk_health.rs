@@ -26,22 +26,22 @@ use crate::{clock::Instant, region::membership};
 
 /// The store stops appending to its Raft log when only a quarter of `StoreConfig::disk_reserve` is free. That last part
 /// is needed to flush the memtables.
-const LAST_PART: u64 = 4;
+const FLUSH_RESERVE_DIVISOR: u64 = 4;
 /// A store that was short of disk space counts as recovered only once it is an eighth of its disk reserve above the
 /// threshold. This hysteresis keeps leaders from moving back and forth.
-const RETURN_PART: u64 = 8;
+const HYSTERESIS_DIVISOR: u64 = 8;
 /// The backoff suggested to a client while the leadership moves to another store.
 const BACKOFF_MS: u64 = 20;
 /// The maximum number of leader transfers that a store with a full or hanging disk starts per tick. It may lead
 /// thousands of regions, and each transfer causes an election on another store.
-const HANDED_OVER_A_TICK: usize = 100;
+const TRANSFERS_PER_TICK_AT_MOST: usize = 100;
 
 /// Returns the disk space level for `free` bytes, with hysteresis relative to the level `before`.
 fn space_level(before: DiskRoom, free: u64, reserve: u64) -> DiskRoom {
-    let more = |limit: u64, was_below: bool| limit + if was_below { reserve / RETURN_PART } else { 0 };
-    if free < more(reserve / LAST_PART, before == DiskRoom::None) {
+    let threshold = |limit: u64, was_below: bool| if was_below { limit + reserve / HYSTERESIS_DIVISOR } else { limit };
+    if free < threshold(reserve / FLUSH_RESERVE_DIVISOR, before == DiskRoom::None) {
         DiskRoom::None
-    } else if free < more(reserve, before != DiskRoom::Enough) {
+    } else if free < threshold(reserve, before != DiskRoom::Enough) {
         DiskRoom::Reserve
     } else {
         DiskRoom::Enough
@@ -51,12 +51,14 @@ fn space_level(before: DiskRoom, free: u64, reserve: u64) -> DiskRoom {
 impl StoreCore {
     /// Updates the disk space level from a new measurement of the free bytes.
     pub(super) fn update_disk_space(&mut self, free: u64) {
-        let store = self.config.store.0;
         let reserve = self.config.disk_reserve;
         let room = space_level(self.disk_space, free, reserve);
-        if std::mem::replace(&mut self.disk_space, room) == room {
+        if room == self.disk_space {
             return;
         }
+        self.disk_space = room;
+
+        let store = self.config.store.0;
         let free_mib = free >> 20;
         let reserve_mib = reserve >> 20;
         match room {
@@ -78,14 +80,21 @@ impl StoreCore {
         if self.disk_space == DiskRoom::Enough && self.liveness.all_have_disk_space() {
             return None;
         }
-        let least = if region == PD_REGION { DiskRoom::Reserve } else { DiskRoom::Enough };
+
+        // PD's region may use the reserve. The levels are ordered from `Enough` to `None`.
+        let fullest_allowed = if region == PD_REGION { DiskRoom::Reserve } else { DiskRoom::Enough };
         let peers = &self.replicas.get(&region)?.region().peers;
         let voters = membership::incoming_voters(peers).filter_map(|id| peers.iter().find(|peer| peer.id == id));
         let stores: Vec<_> = voters.map(|peer| peer.store).collect();
-        let full: Vec<_> =
-            stores.iter().filter(|store| self.disk_space_of(**store) > least).map(StoreId::to_string).collect();
-        if full.len() * 2 >= stores.len() {
-            let message = format!("{region}: no room on the disk of {}; free some and writes go on", full.join(", "));
+        let full_stores: Vec<_> = stores
+            .iter()
+            .filter(|store| self.disk_space_of(**store) > fullest_allowed)
+            .map(StoreId::to_string)
+            .collect();
+
+        if full_stores.len() * 2 >= stores.len() {
+            let message =
+                format!("{region}: no room on the disk of {}; free some and writes go on", full_stores.join(", "));
             return Some(RegionError::disk_full(message));
         }
         (self.disk_space == DiskRoom::None).then(|| RegionError::server_busy("the leader's disk", BACKOFF_MS))
@@ -98,8 +107,8 @@ impl StoreCore {
     /// Returns whether this store is fit to lead regions: it reaches PD, and its disk has space and no damage, and does
     /// not hang. A hang is a Raft log sync that has been pending for an election timeout.
     pub(super) fn may_lead(&self, now: Instant) -> bool {
-        let waits = self.writes.oldest_sync_start().map_or(Duration::ZERO, |since| now.since(since));
-        self.leadership_refusal(self.config.store).is_none() && waits < self.config.election_timeout()
+        let sync_wait = self.writes.oldest_sync_start().map_or(Duration::ZERO, |since| now.since(since));
+        self.leadership_refusal(self.config.store).is_none() && sync_wait < self.config.election_timeout()
     }
 
     /// Returns why a store takes no leadership, if that is so.
@@ -124,13 +133,18 @@ impl StoreCore {
     /// the leadership goes to them in the order of their store ids, until it reaches one whose copy is good.
     pub(super) fn evict_unreadable_leader(&mut self, now: Instant, region: RegionId) {
         let Some(replica) = self.replicas.get(&region).filter(|replica| replica.is_leader()) else { return };
+
         let own_store = self.config.store;
         let voters = replica.region().peers.iter().filter(|peer| peer.role == PeerRole::Voter).map(|peer| peer.store);
-        let mut heirs =
+        let mut candidates =
             Vec::from_iter(voters.filter(|store| *store != own_store && self.liveness.is_store_alive(*store)));
-        heirs.sort_by_key(|store| (self.disk_defect(*store).is_some(), *store < own_store, *store));
-        if let Some(replica) = self.touch_replica(region) {
-            heirs.into_iter().find(|heir| replica.resign_leadership(now, |store| store == *heir));
+        candidates.sort_by_key(|store| (self.disk_defect(*store).is_some(), *store < own_store, *store));
+
+        let Some(replica) = self.touch_replica(region) else { return };
+        for candidate in candidates {
+            if replica.resign_leadership(now, |store| store == candidate) {
+                break;
+            }
         }
     }
 
@@ -139,14 +153,22 @@ impl StoreCore {
         if self.may_lead(now) {
             return;
         }
+
         let fit_stores =
             Vec::from_iter(self.liveness.live_stores().filter(|store| self.leadership_refusal(*store).is_none()));
-        let able = |store| fit_stores.contains(&store);
-        let led_replicas = self.replicas.iter_mut().filter(|(_, replica)| replica.is_leader());
+        let is_fit = |store| fit_stores.contains(&store);
+
         // Replicas are visited in order of region id, so PD's region (id 1) is transferred first.
-        let transferred =
-            led_replicas.filter_map(|(region, replica)| replica.resign_leadership(now, able).then_some(*region));
-        self.dirty.extend(transferred.take(HANDED_OVER_A_TICK));
+        let mut transfers = 0;
+        for (region, replica) in &mut self.replicas {
+            if transfers == TRANSFERS_PER_TICK_AT_MOST {
+                break;
+            }
+            if replica.is_leader() && replica.resign_leadership(now, is_fit) {
+                self.dirty.insert(*region);
+                transfers += 1;
+            }
+        }
     }
 }
 
@@ -156,12 +178,12 @@ mod tests {
 
     #[test]
     fn a_store_takes_part_again_with_some_room_to_spare() {
-        let looks = [600, 500, 540, 580, 500, 120, 180, 200, 500, 600];
+        let free_bytes = [600, 500, 540, 580, 500, 120, 180, 200, 500, 600];
         let mut room = DiskRoom::Enough;
-        let seen = looks.map(|free| {
+        let levels = free_bytes.map(|free| {
             room = space_level(room, free, 512);
             room as i32
         });
-        assert_eq!(seen, [0, 1, 1, 0, 1, 2, 2, 1, 1, 0]);
+        assert_eq!(levels, [0, 1, 1, 0, 1, 2, 2, 1, 1, 0]);
     }
 }

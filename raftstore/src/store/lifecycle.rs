@@ -44,7 +44,7 @@ use crate::{
 
 /// The maximum number of buffered vote requests for regions whose split is not applied on this store yet. Further
 /// requests are dropped, and their candidates send them again.
-const WAITING_AT_MOST: usize = 1024;
+const PENDING_VOTES_AT_MOST: usize = 1024;
 
 /// State about replicas that no longer exist on this store, or do not exist yet.
 #[derive(Default)]
@@ -81,7 +81,7 @@ impl AbsentReplicas {
     /// Buffers a vote request for a region that does not exist here yet, replacing the sender's earlier one. It expires
     /// after `ticks`, by which time the candidate asks again.
     fn buffer_vote(&mut self, region: RegionId, from: u64, ticks: u32, envelope: wire::RaftMessage) {
-        if self.pending_votes.len() < WAITING_AT_MOST || self.pending_votes.contains_key(&(region, from)) {
+        if self.pending_votes.len() < PENDING_VOTES_AT_MOST || self.pending_votes.contains_key(&(region, from)) {
             self.pending_votes.insert((region, from), (ticks, envelope));
         }
     }
@@ -104,36 +104,41 @@ impl StoreCore {
         if envelope.merge_ask.is_some() || envelope.merge_verdict.is_some() {
             return self.on_merge_message(&envelope, out);
         }
+
+        // A store with a completely full disk appends nothing. To the leader, that looks like a lost message.
         if self.disk_space == DiskRoom::None && message::carries_entries(&envelope) {
             return;
         }
+
         let region = RegionId(envelope.region_id);
         // Hibernate only if the sender's store sends store-level heartbeats; otherwise its failure would go unnoticed.
         envelope.sleeps &= envelope.from.is_some_and(|from| self.liveness.is_store_alive(StoreId(from.store_id)));
-        let to = envelope.to.and_then(|p| Peer::try_from(p).ok());
+        let to = envelope.to.and_then(|peer| Peer::try_from(peer).ok());
         let Some(replica) = self.replicas.get_mut(&region) else {
             return self.on_message_without_replica(now, region, to, envelope, out);
         };
         self.dirty.insert(region);
+
         let epoch = envelope.epoch.map(Epoch::from).unwrap_or_default();
         let own_id = replica.peer().id;
         // If a newer message is addressed to a different peer id, this store was removed from the region and added
         // again. "Newer" is judged by the epoch. An uninitialised replica has no epoch, so it compares peer ids, which
         // only grow.
-        let newer = if replica.is_initialised() {
+        let is_newer = if replica.is_initialised() {
             epoch.conf_ver > replica.region().epoch.conf_ver
         } else {
             to.is_some_and(|to| to.id > own_id)
         };
-        if newer && to.is_some_and(|to| to.id != own_id) {
+        if is_newer && to.is_some_and(|to| to.id != own_id) {
             let reason = "another peer takes its place on this store";
             return out.pending_removals.push(Removal { region, epoch, reason, merged_into: None });
         }
+
         if let Some(removed_from) = &envelope.gone {
             // Act on a removal notice only if it is for this peer id. The store may have rejoined the region as a new
             // peer since.
-            if let (Ok(removed_from), true) =
-                (Region::try_from(removed_from.clone()), to.is_some_and(|to| to.id == own_id))
+            if to.is_some_and(|to| to.id == own_id)
+                && let Ok(removed_from) = Region::try_from(removed_from.clone())
             {
                 replica.on_removal_notice(removed_from, out);
             }
@@ -150,31 +155,38 @@ impl StoreCore {
         envelope: wire::RaftMessage,
         out: &mut Outbox,
     ) {
-        let for_us = to.filter(|to| to.store == self.config.store);
-        let (Some(to), Some(from)) = (for_us, envelope.from.and_then(|p| Peer::try_from(p).ok())) else { return };
-        let epoch = envelope.epoch.map(Epoch::from).unwrap_or_default();
+        let Some(to) = to.filter(|to| to.store == self.config.store) else { return };
+        let Some(from) = envelope.from.and_then(|peer| Peer::try_from(peer).ok()) else { return };
+        self.notify_merged_peer(region, from, &envelope, out);
+
         // A delayed message must not recreate a destroyed replica. It is dropped if the region was merged away, if it
         // is addressed to the destroyed peer, or if its epoch predates that peer's removal.
-        let late = |buried: &Tombstone| {
-            buried.merged.is_some() || to.id == buried.peer || epoch.conf_ver < buried.epoch.conf_ver
+        let epoch = envelope.epoch.map(Epoch::from).unwrap_or_default();
+        let rules_out = |tombstone: &Tombstone| {
+            tombstone.merged.is_some() || to.id == tombstone.peer || epoch.conf_ver < tombstone.epoch.conf_ver
         };
-        self.notify_merged_peer(region, from, &envelope, out);
-        if self.absent.destroying.contains_key(&region) || self.absent.tombstones.get(&region).is_some_and(late) {
+        if self.absent.destroying.contains_key(&region) || self.absent.tombstones.get(&region).is_some_and(rules_out) {
             return debug!(region = region.0, peer = to.id.0, "a Raft message for a replica that was destroyed");
         }
+
+        // Only a leader's or a candidate's message creates a replica.
         let Ok(message) = message::decode(&envelope) else { return };
         let kind = message.get_msg_type();
         let asks_for_vote = message::asks_for_vote(kind);
         if !asks_for_vote && !matches!(kind, MessageType::MsgAppend | MessageType::MsgHeartbeat) {
             return;
         }
-        let has_room = envelope.range.clone().is_some_and(|range| self.find_overlapping(&range.into(), &[]).is_none());
-        if !has_room || (asks_for_vote && !self.config.votes_without_data) {
+
+        // A local replica that overlaps the range may be about to create this region by a split.
+        let is_range_free =
+            envelope.range.clone().is_some_and(|range| self.find_overlapping(&range.into(), &[]).is_none());
+        if !is_range_free || (asks_for_vote && !self.config.votes_without_data) {
             if asks_for_vote {
                 self.absent.buffer_vote(region, message.from, self.config.election_ticks, envelope);
             }
             return debug!(region = region.0, "a new replica has to wait for room");
         }
+
         info!(store = self.config.store.0, region = region.0, peer = to.id.0, "a replica without data begins");
         self.create_uninitialised(region, to, from);
         if let Some(replica) = self.replicas.get_mut(&region) {
@@ -182,22 +194,25 @@ impl StoreCore {
         }
     }
 
-    /// Returns a region on this store whose keys overlap `range`, ignoring the live replicas listed in `but`. Replicas
+    /// Returns a region on this store whose keys overlap `range`, ignoring the live replicas listed in `ignored`. Replicas
     /// that are still being deleted count too, and so do the ranges of snapshots that are being installed.
-    pub(super) fn find_overlapping(&self, range: &proto::KeyRange, but: &[RegionId]) -> Option<RegionId> {
+    pub(super) fn find_overlapping(&self, range: &proto::KeyRange, ignored: &[RegionId]) -> Option<RegionId> {
         let regions = self.replicas.values().map(|replica| &**replica.region());
-        let arriving = self.replicas.values().filter_map(Replica::installing_region);
-        let alive = regions.chain(arriving).filter(|region| !but.contains(&region.id));
+        let installing = self.replicas.values().filter_map(Replica::installing_region);
+        let live_regions = regions.chain(installing).filter(|region| !ignored.contains(&region.id));
         let overlaps = |region: &&Region| !region.range.is_empty() && region.range.intersect(range).is_some();
-        alive.chain(self.absent.destroying.values().map(|region| &**region)).find(overlaps).map(|region| region.id)
+        live_regions
+            .chain(self.absent.destroying.values().map(|region| &**region))
+            .find(overlaps)
+            .map(|region| region.id)
     }
 
     fn create_uninitialised(&mut self, region: RegionId, to: Peer, from: Peer) {
         let state =
             LogState { hard_state: self.absent.votes.remove(&region).unwrap_or_default(), ..LogState::default() };
         let cache_bytes = cache_bytes_per_replica(self.replicas.len());
-        let nobody = ConfState::default();
-        let storage = LogStorage::new(region, self.log.clone(), state, LogIndex(0), nobody, cache_bytes);
+        let no_members = ConfState::default();
+        let storage = LogStorage::new(region, self.log.clone(), state, LogIndex(0), no_members, cache_bytes);
         let replica = Replica::uninitialised(self.config.clone(), region, to, from, storage);
         self.replicas.insert(region, replica.expect("no membership at all is one for Raft"));
         self.dirty.insert(region);
@@ -211,12 +226,12 @@ impl StoreCore {
         outcomes: &[EntryOutcome],
         out: &mut Outbox,
     ) {
-        let campaigns = self.replicas.get(&parent).is_some_and(|parent| parent.is_leader());
+        let leads_parent = self.replicas.get(&parent).is_some_and(|parent| parent.is_leader());
         for outcome in outcomes {
             match &outcome.change {
                 Some(Ok(RegionChange::Split { regions, born })) => {
-                    for region in regions.iter().filter(|r| born.contains(&r.id)) {
-                        self.create_split_replica(now, region.clone(), campaigns, out);
+                    for region in regions.iter().filter(|region| born.contains(&region.id)) {
+                        self.create_split_replica(now, region.clone(), leads_parent, out);
                     }
                 }
                 Some(Ok(RegionChange::Merge { region, step: MergeStep::Absorbed { source } })) => {
@@ -227,51 +242,62 @@ impl StoreCore {
         }
     }
 
-    fn create_split_replica(&mut self, now: Instant, region: Arc<Region>, campaigns: bool, out: &mut Outbox) {
+    fn create_split_replica(&mut self, now: Instant, region: Arc<Region>, leads_parent: bool, out: &mut Outbox) {
         let id = region.id;
         // An uninitialised replica was removed while the split waited to be applied. That deletes the new state too.
         if self.absent.destroying.contains_key(&id) {
             return;
         }
         let peer = region.peer_on(self.config.store).expect("a region is born where it has a peer");
+
         // An uninitialised replica may have come first, if the region's range has moved since this split.
         let vote = self.replicas.get(&id).map(Replica::hard_state).or_else(|| self.absent.votes.remove(&id));
         let vote = vote.filter(|vote| vote.term > INITIAL.term.0);
         self.writes.drop_messages_of(id);
         out.reset_log(id, initial_log_write(vote.as_ref()));
+
         let log = LogState { hard_state: first_hard_state(None), truncated: INITIAL, last: INITIAL };
         let conf_state = membership::conf_state(&region);
         let cache_bytes = cache_bytes_per_replica(self.replicas.len());
         let storage = LogStorage::new(id, self.log.clone(), log, INITIAL.index, conf_state, cache_bytes);
         let replica = Replica::new(self.config.clone(), region, peer, storage, INITIAL);
         let mut replica = replica.expect("the membership of a region is one for Raft");
-        vote.iter().for_each(|vote| replica.inherit_vote(vote));
+        if let Some(vote) = &vote {
+            replica.inherit_vote(vote);
+        }
+
         for envelope in self.absent.take_pending_votes(id) {
             replica.receive(now, &envelope, out);
         }
         // This campaign overrides leases, so it is safe only in a region that has had no election.
-        if campaigns && vote.is_none() {
+        if leads_parent && vote.is_none() {
             replica.campaign_after_split(now, out);
         }
+
         self.replicas.insert(id, replica);
         self.dirty.insert(id);
     }
 
-    /// Stops the replicas that have been removed from this store (`out.removed`), and schedules the deletion of their
-    /// data.
+    /// Stops the replicas that have been removed from this store (`out.pending_removals`), and schedules the deletion
+    /// of their data.
     pub(super) fn stop_removed_replicas(&mut self, out: &mut Outbox) {
-        for Removal { region, epoch, reason, merged_into: merged } in std::mem::take(&mut out.pending_removals) {
-            if self.replicas.get(&region).is_some_and(Replica::is_installing_snapshot) {
-                self.snapshots.defer(Removal { region, epoch, reason, merged_into: merged });
+        for removal in std::mem::take(&mut out.pending_removals) {
+            // A running installation cannot be stopped, and would write the replica's state again after its deletion.
+            if self.replicas.get(&removal.region).is_some_and(Replica::is_installing_snapshot) {
+                self.snapshots.defer(removal);
                 continue;
             }
+
+            let Removal { region, epoch, reason, merged_into: merged } = removal;
             let Some(mut replica) = self.replicas.remove(&region) else { continue };
             let peer = replica.peer();
             info!(store = self.config.store.0, region = region.0, peer = peer.id.0, reason, "a replica is destroyed");
+
             for ReplicaToDestroy { region, tombstone } in replica.take_replicas_to_destroy() {
                 out.apply_tasks.push(ApplyTask { region, work: ApplyWork::Destroy(tombstone) });
             }
             replica.fail_pending_requests(out);
+
             let tombstone = Tombstone { peer: peer.id, epoch: epoch.max(replica.region().epoch), merged };
             // Drop the removed replica's messages that still wait for a log write. The replica's data is deleted later,
             // after the apply tasks that are already queued.
@@ -293,7 +319,10 @@ impl StoreCore {
 
 /// Returns a new region's hard state. It keeps the term and `vote` of an earlier, uninitialised replica.
 fn first_hard_state(vote: Option<&HardState>) -> HardState {
-    let (term, vote) = vote.filter(|vote| vote.term > INITIAL.term.0).map_or((INITIAL.term.0, 0), |v| (v.term, v.vote));
+    let (term, vote) = match vote {
+        Some(earlier) if earlier.term > INITIAL.term.0 => (earlier.term, earlier.vote),
+        _ => (INITIAL.term.0, 0),
+    };
     HardState { term, vote, commit: INITIAL.index.0, ..HardState::default() }
 }
 

@@ -62,28 +62,28 @@ impl StoreLiveness {
     }
 
     /// Returns whether an idle log should be synced just to check that the disk still responds.
-    pub(super) fn probe_is_due(&self, now: Instant, election: Duration) -> bool {
-        now.since(self.last_sync_at) >= election / 2
+    pub(super) fn probe_is_due(&self, now: Instant, election_timeout: Duration) -> bool {
+        now.since(self.last_sync_at) >= election_timeout / 2
     }
 
     /// Returns whether store-level heartbeats are arriving from the store.
     pub(super) fn is_store_alive(&self, store: StoreId) -> bool {
-        self.remote_stores.get(&store).is_some_and(|neighbour| !neighbour.unresponsive)
+        self.remote_stores.get(&store).is_some_and(|remote| !remote.unresponsive)
     }
 
     /// Returns how much free disk space another store last reported; `Enough` if it has not reported yet.
     pub(super) fn disk_space_of(&self, store: StoreId) -> DiskRoom {
-        self.remote_stores.get(&store).map_or(DiskRoom::Enough, |neighbour| neighbour.disk_space)
+        self.remote_stores.get(&store).map_or(DiskRoom::Enough, |remote| remote.disk_space)
     }
 
     /// Returns the stores from which store-level heartbeats are arriving.
     pub(super) fn live_stores(&self) -> impl Iterator<Item = StoreId> {
-        self.remote_stores.iter().filter(|(_, neighbour)| !neighbour.unresponsive).map(|(store, _)| *store)
+        self.remote_stores.iter().filter(|(_, remote)| !remote.unresponsive).map(|(store, _)| *store)
     }
 
     /// Returns whether another store has last reported that it cannot reach PD.
     pub(super) fn reports_lacking_pd(&self, store: StoreId) -> bool {
-        self.remote_stores.get(&store).is_some_and(|neighbour| neighbour.lacks_pd)
+        self.remote_stores.get(&store).is_some_and(|remote| remote.lacks_pd)
     }
 
     /// Returns whether all other stores have enough disk space. Every proposal calls this, so it must stay cheap.
@@ -114,57 +114,65 @@ impl StoreLiveness {
     fn on_heartbeat(&mut self, now: Instant, beat: wire::StoreBeat) -> bool {
         let store = StoreId(beat.store_id);
         let room = beat.room();
-        let neighbour = RemoteStore {
+        let remote = RemoteStore {
             boot_id: beat.boot_id,
             last_heartbeat: now,
             unresponsive: false,
             disk_space: room,
             lacks_pd: beat.lacks_pd,
         };
-        let before = self.remote_stores.insert(store, neighbour);
+        let before = self.remote_stores.insert(store, remote);
         self.set_damaged(store, beat.damaged);
-        if (room != DiskRoom::Enough) != self.full_stores.contains(&store) {
-            let full = Arc::make_mut(&mut self.full_stores);
-            if room == DiskRoom::Enough {
-                full.remove(&store)
+
+        // The set is shared, so copy it only for a change.
+        let is_full = room != DiskRoom::Enough;
+        if is_full != self.full_stores.contains(&store) {
+            let full_stores = Arc::make_mut(&mut self.full_stores);
+            if is_full {
+                full_stores.insert(store);
             } else {
-                full.insert(store)
-            };
+                full_stores.remove(&store);
+            }
         }
+
         before.is_none_or(|before| before.boot_id != beat.boot_id)
     }
 
     /// Stores that have fallen silent since the last call.
-    fn detect_unresponsive(&mut self, now: Instant, election: Duration) -> Vec<StoreId> {
-        let mut fallen = Vec::new();
-        for (store, neighbour) in &mut self.remote_stores {
-            if !neighbour.unresponsive && now.since(neighbour.last_heartbeat) >= election {
-                neighbour.unresponsive = true;
-                fallen.push(*store);
+    fn detect_unresponsive(&mut self, now: Instant, election_timeout: Duration) -> Vec<StoreId> {
+        let mut silent_stores = Vec::new();
+        for (store, remote) in &mut self.remote_stores {
+            if !remote.unresponsive && now.since(remote.last_heartbeat) >= election_timeout {
+                remote.unresponsive = true;
+                silent_stores.push(*store);
             }
         }
-        fallen
+        silent_stores
     }
 }
 
 impl StoreCore {
     /// Detects silent stores and sends this store's own heartbeats. Call it every tick.
     pub(super) fn tick_heartbeats(&mut self, now: Instant, out: &mut Outbox) {
-        let election = self.config.election_timeout();
-        for store in self.liveness.detect_unresponsive(now, election) {
+        let election_timeout = self.config.election_timeout();
+        for store in self.liveness.detect_unresponsive(now, election_timeout) {
             self.on_store_lost(now, store);
         }
+
+        // A store whose log does not sync falls silent, so that the followers of its hibernating leaders wake up.
         self.liveness.ticks += 1;
-        if !self.liveness.ticks.is_multiple_of(self.config.heartbeat_ticks)
-            || now.since(self.liveness.last_sync_at) >= election
-        {
+        let is_due = self.liveness.ticks.is_multiple_of(self.config.heartbeat_ticks);
+        let is_log_stalled = now.since(self.liveness.last_sync_at) >= election_timeout;
+        if !is_due || is_log_stalled {
             return;
         }
+
         if self.liveness.ticks.is_multiple_of(self.config.election_ticks) || self.liveness.targets.is_empty() {
             let own_store = self.config.store;
             let peers = self.replicas.values().flat_map(|replica| replica.region().peers.iter());
             self.liveness.targets = peers.map(|peer| peer.store).filter(|store| *store != own_store).collect();
         }
+
         let beat = wire::StoreBeat {
             store_id: self.config.store.0,
             boot_id: self.config.boot_id,
@@ -216,15 +224,15 @@ mod tests {
 
     #[test]
     fn silence_and_restarts_are_noticed_once() {
-        let mut beats = StoreLiveness::new(at(0));
+        let mut liveness = StoreLiveness::new(at(0));
         let election = Duration::from_millis(1000);
         let beat = |boot_id| wire::StoreBeat { store_id: 2, boot_id, ..Default::default() };
-        assert!(beats.on_heartbeat(at(0), beat(7)), "it was not known");
-        assert!(!beats.on_heartbeat(at(900), beat(7)) && beats.is_store_alive(StoreId(2)));
-        assert!(beats.detect_unresponsive(at(1800), election).is_empty());
-        assert_eq!(beats.detect_unresponsive(at(1900), election), [StoreId(2)]);
-        assert!(beats.detect_unresponsive(at(2000), election).is_empty() && !beats.is_store_alive(StoreId(2)));
-        assert!(!beats.on_heartbeat(at(2100), beat(7)) && beats.is_store_alive(StoreId(2)));
-        assert!(beats.on_heartbeat(at(2200), beat(8)), "another process");
+        assert!(liveness.on_heartbeat(at(0), beat(7)), "it was not known");
+        assert!(!liveness.on_heartbeat(at(900), beat(7)) && liveness.is_store_alive(StoreId(2)));
+        assert!(liveness.detect_unresponsive(at(1800), election).is_empty());
+        assert_eq!(liveness.detect_unresponsive(at(1900), election), [StoreId(2)]);
+        assert!(liveness.detect_unresponsive(at(2000), election).is_empty() && !liveness.is_store_alive(StoreId(2)));
+        assert!(!liveness.on_heartbeat(at(2100), beat(7)) && liveness.is_store_alive(StoreId(2)));
+        assert!(liveness.on_heartbeat(at(2200), beat(8)), "another process");
     }
 }

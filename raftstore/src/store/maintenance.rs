@@ -7,26 +7,26 @@ use proto::{LogIndex, RegionId};
 use crate::clock::Instant;
 
 /// The state engine is synced early once this many log entries have been applied since its last sync.
-const ENTRIES: u64 = 32 << 10;
+const SYNC_AFTER_ENTRIES: u64 = 32 << 10;
 
 /// The schedule of state engine syncs.
 #[derive(Debug)]
 pub(super) struct MaintenanceState {
     /// The interval between syncs, which keep the replay after a restart short and let the log be truncated.
     interval: Duration,
-    last_at: Instant,
-    entries_since: u64,
+    last_sync_at: Instant,
+    unsynced_entries: u64,
     /// While a state engine sync is running: each region's applied index when it began, which that sync makes durable.
     running_sync: Option<BTreeMap<RegionId, LogIndex>>,
 }
 
 impl MaintenanceState {
     pub(super) fn new(interval: Duration, now: Instant) -> Self {
-        MaintenanceState { interval, last_at: now, entries_since: 0, running_sync: None }
+        MaintenanceState { interval, last_sync_at: now, unsynced_entries: 0, running_sync: None }
     }
 
     pub(super) fn count_applied(&mut self, entries: usize) {
-        self.entries_since += entries as u64;
+        self.unsynced_entries += entries as u64;
     }
 
     /// Returns whether to start a sync of the state engine now. If so, it calls `applied` for the regions' applied
@@ -36,13 +36,15 @@ impl MaintenanceState {
         now: Instant,
         applied: impl FnOnce() -> BTreeMap<RegionId, LogIndex>,
     ) -> bool {
-        let due = self.entries_since >= ENTRIES || (self.entries_since > 0 && now.since(self.last_at) >= self.interval);
-        if self.running_sync.is_some() || !due {
+        let is_overdue = self.unsynced_entries > 0 && now.since(self.last_sync_at) >= self.interval;
+        let is_due = self.unsynced_entries >= SYNC_AFTER_ENTRIES || is_overdue;
+        if self.running_sync.is_some() || !is_due {
             return false;
         }
+
         self.running_sync = Some(applied());
-        self.last_at = now;
-        self.entries_since = 0;
+        self.last_sync_at = now;
+        self.unsynced_entries = 0;
         true
     }
 

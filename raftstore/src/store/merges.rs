@@ -40,30 +40,40 @@ impl StoreCore {
     /// Lets each deferred CommitMerge entry be applied, once the local replica of the merge's source has caught up.
     pub(super) fn release_deferred_merges(&mut self, out: &mut Outbox) {
         for id in std::mem::take(&mut self.deferred_merges) {
-            let Some(gate) = self.replicas.get(&id).and_then(|target| target.commit_merge_wait()) else { continue };
-            let opens = match gate {
-                CommitMergeWait::Closed => false,
-                CommitMergeWait::Open => true,
-                CommitMergeWait::Source(source, at, epoch) => match self.replicas.get_mut(&source) {
-                    Some(replica) if replica.is_ready_merge_source(at, epoch) => true,
-                    Some(replica) => {
-                        if replica.commit_through(at) {
-                            self.dirty.insert(source);
-                        }
-                        false
-                    }
-                    // A missing source replica means corruption. Release the entry, so that the applier reports the
-                    // error. It would not notice while the apply thread has yet to delete the source's data.
-                    None => !self.absent.destroying.contains_key(&source),
-                },
-            };
-            if opens && let Some(target) = self.replicas.get_mut(&id) {
+            let Some(wait) = self.replicas.get(&id).and_then(|target| target.commit_merge_wait()) else { continue };
+            if self.advance_merge_wait(wait)
+                && let Some(target) = self.replicas.get_mut(&id)
+            {
                 target.release_deferred_entries(out);
                 self.deferred_merges.extend(out.deferred_merges.drain(..));
             } else {
                 self.deferred_merges.insert(id);
             }
         }
+    }
+
+    /// Returns whether a deferred CommitMerge entry may be applied now. If the source's replica lags, tells it that its
+    /// PrepareMerge entry is committed, so that it can catch up without a leader.
+    fn advance_merge_wait(&mut self, wait: CommitMergeWait) -> bool {
+        let (source, prepare_position, epoch) = match wait {
+            CommitMergeWait::EarlierEntries => return false,
+            CommitMergeWait::Nothing => return true,
+            CommitMergeWait::Source(source, position, epoch) => (source, position, epoch),
+        };
+
+        let Some(replica) = self.replicas.get_mut(&source) else {
+            // A missing source replica means corruption. Release the entry, so that the applier reports the error. It
+            // would not notice while the apply thread has yet to delete the source's data.
+            return !self.absent.destroying.contains_key(&source);
+        };
+        if replica.is_ready_merge_source(prepare_position, epoch) {
+            return true;
+        }
+
+        if replica.commit_through(prepare_position) {
+            self.dirty.insert(source);
+        }
+        false
     }
 
     /// Removes the replica of a merge's source, after the target has applied CommitMerge. The source's Raft log is kept
@@ -89,8 +99,11 @@ impl StoreCore {
         let mut replica = self.replicas.remove(&source)?;
         let peer = replica.peer();
         info!(store = self.config.store.0, region = source.0, peer = peer.id.0, into = target.id.0, "merged away");
+
+        // Requests that the merge decides get its answer first. Only the rest fail as after a removal.
         replica.on_merged_into(target, out);
         replica.fail_pending_requests(out);
+
         let merged = replica.merged_into().unwrap_or((target.id, target.epoch.version));
         let tombstone = Tombstone { peer: peer.id, epoch: replica.region().epoch, merged: Some(merged) };
         self.writes.drop_messages_of(source);
@@ -110,17 +123,17 @@ impl StoreCore {
     /// Delivers the outgoing messages that are addressed to this store itself, which happens in merges.
     pub(super) fn deliver_local_messages(&mut self, now: Instant, out: &mut Outbox) {
         let own_store = self.config.store;
-        let (here, away): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut out.messages).into_iter().partition(|m| m.0 == own_store);
-        out.messages = away;
-        for (_, envelope) in here {
+        let (local, remote): (Vec<_>, Vec<_>) =
+            std::mem::take(&mut out.messages).into_iter().partition(|(store, _)| *store == own_store);
+        out.messages = remote;
+        for (_, envelope) in local {
             self.on_raft_message(now, envelope, out);
         }
     }
 
     /// Handles a MergeAsk or a MergeVerdict.
     pub(super) fn on_merge_message(&mut self, envelope: &wire::RaftMessage, out: &mut Outbox) {
-        let peer = |p: Option<wire::Peer>| p.and_then(|p| Peer::try_from(p).ok());
+        let peer = |peer: Option<wire::Peer>| peer.and_then(|peer| Peer::try_from(peer).ok());
         let (Some(from), Some(to)) = (peer(envelope.from), peer(envelope.to)) else { return };
         let region = RegionId(envelope.region_id);
         if let Some(merge_request) = envelope.merge_ask {
@@ -132,38 +145,48 @@ impl StoreCore {
 
     fn on_merge_request(&mut self, target: RegionId, from: Peer, to: Peer, request: wire::MergeAsk, out: &mut Outbox) {
         let source = RegionId(request.source_id);
-        let buried = self.absent.tombstones.get(&source).and_then(|buried| buried.merged);
-        let absorbed = buried.filter(|(into, _)| *into == target);
-        let then = request.target_epoch.map(Epoch::from).unwrap_or_default();
-        let here = self.replicas.get(&target).filter(|replica| replica.peer().id == to.id);
-        let gone_on = here.is_some_and(|replica| is_newer_epoch(replica.region().epoch, then))
-            || (buried.is_none() && self.is_target_merged_away(target, to, then));
-        if gone_on || absorbed.is_some() {
+        let source_merged_into = self.absent.tombstones.get(&source).and_then(|tombstone| tombstone.merged);
+        let absorbed = source_merged_into.filter(|(into, _)| *into == target);
+
+        // Once the target has left the epoch that the merge was prepared for, any of its replicas knows the outcome.
+        let prepared_epoch = request.target_epoch.map(Epoch::from).unwrap_or_default();
+        let local_target = self.replicas.get(&target).filter(|replica| replica.peer().id == to.id);
+        let has_epoch_ended = local_target
+            .is_some_and(|replica| is_newer_epoch(replica.region().epoch, prepared_epoch))
+            || (source_merged_into.is_none() && self.is_target_merged_away(target, to, prepared_epoch));
+        if has_epoch_ended || absorbed.is_some() {
             let verdict = wire::MergeVerdict {
                 source_epoch: request.source_epoch,
                 target_id: target.0,
                 absorbed: absorbed.is_some(),
                 target_version: absorbed.map(|(_, version)| version).unwrap_or_default(),
             };
-            return apply_merge_verdict(source, to, from, verdict, out);
+            return send_merge_verdict(source, to, from, verdict, out);
         }
-        let prepared = self.replicas.get(&source).and_then(|s| Some((s.region().clone(), s.prepared_merge()?.clone())));
+
+        // The outcome is open, and only the target's leader can propose it.
+        let prepared = self
+            .replicas
+            .get(&source)
+            .and_then(|replica| Some((replica.region().clone(), replica.prepared_merge()?.clone())));
         if let Some(replica) = self.touch_replica(target).filter(|replica| replica.peer().id == to.id)
             && replica.is_leader()
-            && replica.region().epoch == then
+            && replica.region().epoch == prepared_epoch
         {
             replica.on_merge_request(request, prepared.as_ref().map(|(region, prepared)| (&**region, prepared)));
         }
     }
 
     /// Returns whether the local tombstone of the merge target shows that its peer `own_peer` moved past the epoch
-    /// `then`, and was later merged into a third region. Unless the source has a tombstone here too, the source's merge
+    /// `prepared_epoch`, and was later merged into a third region. Unless the source has a tombstone here too, the source's merge
     /// can then never commit.
-    fn is_target_merged_away(&self, target: RegionId, own_peer: Peer, then: Epoch) -> bool {
-        let ended = |buried: &Tombstone| {
-            buried.peer == own_peer.id && buried.merged.is_some() && is_newer_epoch(buried.epoch, then)
+    fn is_target_merged_away(&self, target: RegionId, own_peer: Peer, prepared_epoch: Epoch) -> bool {
+        let is_proof = |tombstone: &Tombstone| {
+            tombstone.peer == own_peer.id
+                && tombstone.merged.is_some()
+                && is_newer_epoch(tombstone.epoch, prepared_epoch)
         };
-        self.absent.tombstones.get(&target).is_some_and(ended)
+        self.absent.tombstones.get(&target).is_some_and(is_proof)
     }
 
     fn on_merge_verdict(&mut self, source: RegionId, to: Peer, verdict: wire::MergeVerdict, out: &mut Outbox) {
@@ -172,20 +195,25 @@ impl StoreCore {
         if !verdict.absorbed {
             return replica.on_merge_rejected(epoch);
         }
+        // The verdict is about an earlier epoch of the source.
         if is_newer_epoch(replica.region().epoch, epoch) {
             return;
         }
+
         // If the target's replica on this store has not applied the merge yet, it still needs the source's data. In
         // that case only note that the source is merged away, and keep its replica.
         let target = RegionId(verdict.target_id);
-        let merged = (target, verdict.target_version);
-        let lacks_it = |target: &Replica| target.is_initialised() && target.region().epoch.version < merged.1;
-        if self.replicas.get(&target).is_some_and(lacks_it) {
-            self.replicas.entry(source).and_modify(|replica| replica.mark_merged_away(merged.0, merged.1));
+        let version = verdict.target_version;
+        let lacks_merge = |target: &Replica| target.is_initialised() && target.region().epoch.version < version;
+        if self.replicas.get(&target).is_some_and(lacks_merge) {
+            if let Some(replica) = self.replicas.get_mut(&source) {
+                replica.mark_merged_away(target, version);
+            }
             return;
         }
+
         let reason = "its region was merged into another one";
-        out.pending_removals.push(Removal { region: source, epoch, reason, merged_into: Some(merged) });
+        out.pending_removals.push(Removal { region: source, epoch, reason, merged_into: Some((target, version)) });
     }
 
     /// Answers a peer that does not know yet that its region was merged away. If its message requests a vote or asks
@@ -197,28 +225,27 @@ impl StoreCore {
         envelope: &wire::RaftMessage,
         out: &mut Outbox,
     ) {
-        let Some(buried) = self.absent.tombstones.get(&region) else { return };
-        let (Some((into, version)), Some(own_peer)) = (buried.merged, envelope.to.and_then(|p| Peer::try_from(p).ok()))
-        else {
-            return;
-        };
+        let Some(tombstone) = self.absent.tombstones.get(&region) else { return };
+        let Some((into, version)) = tombstone.merged else { return };
+        let Some(own_peer) = envelope.to.and_then(|peer| Peer::try_from(peer).ok()) else { return };
+
         let is_campaigning = || {
             let kind = message::decode(envelope).map(|m| m.get_msg_type());
             matches!(kind, Ok(MessageType::MsgRequestVote | MessageType::MsgRequestPreVote))
         };
         if envelope.asks || is_campaigning() {
             let verdict = wire::MergeVerdict {
-                source_epoch: Some(buried.epoch.into()),
+                source_epoch: Some(tombstone.epoch.into()),
                 target_id: into.0,
                 absorbed: true,
                 target_version: version,
             };
-            apply_merge_verdict(region, own_peer, from, verdict, out);
+            send_merge_verdict(region, own_peer, from, verdict, out);
         }
     }
 }
 
-fn apply_merge_verdict(source: RegionId, own_peer: Peer, to: Peer, verdict: wire::MergeVerdict, out: &mut Outbox) {
+fn send_merge_verdict(source: RegionId, own_peer: Peer, to: Peer, verdict: wire::MergeVerdict, out: &mut Outbox) {
     let envelope = wire::RaftMessage {
         region_id: source.0,
         from: Some(own_peer.into()),

@@ -96,12 +96,15 @@ impl StoreCore {
     ) -> Result<(StoreCore, StoreHandle), BootError> {
         let config = Arc::new(config);
         let now = clock.now();
+
+        // An interrupted snapshot installation has left its replica's state incomplete, so finish it before loading.
         install::recover(&engine, &log)?;
         let (replicas, tombstones) = boot::load_replicas(&config, &*engine, &log)?;
         let absent = AbsentReplicas::new(tombstones, log.hard_states_without_log()?);
-        let seen = replicas.iter().map(|replica| replica.observation(now)).collect();
-        let (handle, closer) = StoreHandle::new(config.clone(), engine, clock, seen);
-        let replicas: BTreeMap<_, _> = replicas.into_iter().map(|r| (r.id(), r)).collect();
+
+        let observations = replicas.iter().map(|replica| replica.observation(now)).collect();
+        let (handle, closer) = StoreHandle::new(config.clone(), engine, clock, observations);
+        let replicas: BTreeMap<_, _> = replicas.into_iter().map(|replica| (replica.id(), replica)).collect();
         let core = StoreCore {
             maintenance: MaintenanceState::new(config.sync_every, now),
             dirty: replicas.keys().copied().collect(),
@@ -143,11 +146,12 @@ impl StoreCore {
     /// and must not decrease between calls.
     pub fn turn(&mut self, now: Instant, events: Vec<Event>) -> Effects {
         let mut out = Outbox::new(self.snapshots.new_task_batch(self.liveness.full_stores()));
-        let mut slow_score = None;
         for event in events {
             self.handle_event(now, event, &mut out);
             self.stop_removed_replicas(&mut out);
         }
+
+        let mut slow_score = None;
         if now.since(self.last_tick) >= self.config.tick {
             // Run only one tick, even if a stall made the store miss several. A burst of ticks would fire timeouts.
             self.last_tick = now;
@@ -158,6 +162,9 @@ impl StoreCore {
             self.evict_leaders_if_unfit(now);
             slow_score = Some(self.writes.slow_score.update_score(now));
         }
+
+        // One replica's output can give another one work, such as a merge's message or entry. So repeat until none is
+        // dirty.
         self.release_deferred_merges(&mut out);
         while !self.dirty.is_empty() {
             for region in std::mem::take(&mut self.dirty) {
@@ -168,6 +175,7 @@ impl StoreCore {
             self.deliver_local_messages(now, &mut out);
             self.stop_removed_replicas(&mut out);
         }
+
         Effects { slow_score, ..self.build_effects(now, out) }
     }
 
@@ -176,12 +184,15 @@ impl StoreCore {
         // Only the replicas in `awake` tick. Add those that have just left hibernation, which are always in `dirty`.
         self.awake.extend(&self.dirty);
         for region in std::mem::take(&mut self.awake) {
-            let Some(replica) = self.replicas.get_mut(&region).filter(|r| !r.is_hibernating()) else { continue };
+            let Some(replica) = self.replicas.get_mut(&region).filter(|replica| !replica.is_hibernating()) else {
+                continue;
+            };
             self.awake.insert(region);
             if replica.tick(now, may_lead, out) {
                 self.dirty.insert(region);
             }
         }
+
         self.absent.tick();
     }
 
@@ -190,9 +201,11 @@ impl StoreCore {
         let Some(replica) = self.replicas.get_mut(&region) else { return };
         replica.drive_merge(now, target.as_deref(), out);
         replica.collect_output(now, out);
+
         if !replica.is_hibernating() {
             self.awake.insert(region);
         }
+        // An uninitialised replica has only a placeholder for its region, which readers and PD must not see.
         if replica.is_initialised() {
             out.observations.push(replica.observation(now));
         }
@@ -212,6 +225,7 @@ impl StoreCore {
                 let refuse = |error: RegionError, out: &mut Outbox| {
                     propose::answer(&mut out.replies, ticket, Err(error.into()));
                 };
+
                 if let Some(error) = self.disk_full_error(region) {
                     return refuse(error, out);
                 }
@@ -235,9 +249,9 @@ impl StoreCore {
             }
             Event::Unreachable(store) => self.report_unreachable(store),
             Event::LogWritten(sequence) => self.on_log_written(now, sequence, out),
-            Event::Applied(applied) => {
-                for applied in applied {
-                    self.on_applied(now, applied, out);
+            Event::Applied(results) => {
+                for result in results {
+                    self.on_applied(now, result, out);
                     self.stop_removed_replicas(out);
                 }
             }
@@ -249,9 +263,9 @@ impl StoreCore {
                     }
                 }
             }
-            Event::SnapshotMade(id, snapshot_index) => {
+            Event::SnapshotMade(id, result) => {
                 if let Some(replica) = self.touch_replica(id.region) {
-                    replica.on_snapshot_built(id, snapshot_index, out);
+                    replica.on_snapshot_built(id, result, out);
                 }
             }
             Event::SnapshotSent { id, peer, outcome } => {
@@ -286,19 +300,10 @@ impl StoreCore {
     fn handle_admin(&mut self, now: Instant, request: AdminRequest, out: &mut Outbox) {
         let ticket = request.ticket;
         let region = request.target.region;
-        let taken = match &request.change {
-            AdminChange::Split(at) => at.iter().find(|new| self.replicas.contains_key(&new.id)),
-            _ => None,
-        };
-        if let Some(new) = taken {
-            let reason = format!("{} is the id of a region that exists", new.id);
+        if let Some(reason) = self.admin_refusal(&request.change) {
             return out.replies.push((ticket, RequestOutcome::Admin(Err(AdminError::Refused(reason)))));
         }
-        if let AdminChange::Transfer(to) = request.change
-            && let Some(reason) = self.leadership_refusal(to)
-        {
-            return out.replies.push((ticket, RequestOutcome::Admin(Err(AdminError::Refused(reason)))));
-        }
+
         let neighbour = match &request.change {
             AdminChange::Merge(into) => self.replicas.get(&into.id).map(|target| target.region().clone()),
             _ => None,
@@ -309,6 +314,18 @@ impl StoreCore {
                 let error = RegionError::region_not_found(region);
                 out.replies.push((ticket, RequestOutcome::Admin(Err(error.into()))));
             }
+        }
+    }
+
+    /// Returns why the store refuses a change, for the reasons that a single replica cannot see.
+    fn admin_refusal(&self, change: &AdminChange) -> Option<String> {
+        match change {
+            AdminChange::Split(new_regions) => {
+                let duplicate = new_regions.iter().find(|new| self.replicas.contains_key(&new.id))?;
+                Some(format!("{} is the id of a region that exists", duplicate.id))
+            }
+            AdminChange::Transfer(to) => self.leadership_refusal(*to),
+            AdminChange::Peers(_) | AdminChange::Merge(_) => None,
         }
     }
 
@@ -337,11 +354,11 @@ impl StoreCore {
     }
 
     fn on_log_written(&mut self, now: Instant, sequence: u64, out: &mut Outbox) {
-        while let Some(written) = self.writes.complete_oldest(now, sequence) {
-            if written.synced {
+        while let Some(write) = self.writes.complete_oldest(now, sequence) {
+            if write.synced {
                 self.liveness.on_log_synced(now);
             }
-            for messages in written.held_messages {
+            for messages in write.held_messages {
                 if let Some(replica) = self.touch_replica(messages.region) {
                     replica.on_persisted(messages.ready_number);
                 }
@@ -352,22 +369,25 @@ impl StoreCore {
 
     fn build_effects(&mut self, now: Instant, mut out: Outbox) -> Effects {
         let batch = out.take_batch();
-        let Outbox { observations: seen, removed_regions: gone, resolved, replies, apply_tasks: apply, .. } = out;
+        let Outbox { observations, removed_regions, resolved, replies, apply_tasks, .. } = out;
         let leader_applies =
-            apply.iter().any(|task| self.replicas.get(&task.region.id).is_some_and(Replica::is_leader));
+            apply_tasks.iter().any(|task| self.replicas.get(&task.region.id).is_some_and(Replica::is_leader));
         let mut effects = Effects {
-            seen,
-            gone: gone.iter().map(|(region, _)| *region).collect(),
-            merged: gone.iter().filter_map(|(source, target)| Some((*source, (*target)?))).collect(),
+            seen: observations,
+            gone: removed_regions.iter().map(|(region, _)| *region).collect(),
+            merged: removed_regions.iter().filter_map(|(source, target)| Some((*source, (*target)?))).collect(),
             resolved,
             replies,
-            apply,
+            apply: apply_tasks,
             leader_applies,
             room: self.disk_space,
             lost_log: out.lost_log,
             ..Effects::default()
         };
-        out.quorum_stores.into_iter().for_each(|store| self.deferred_appends.rank_first(store));
+
+        for store in out.quorum_stores {
+            self.deferred_appends.rank_first(store);
+        }
         for (store, envelope) in out.messages {
             let is_spare =
                 |replica: &Replica| replica.can_defer_appends(store, |store| self.deferred_appends.rank(store));
@@ -376,11 +396,13 @@ impl StoreCore {
             self.deferred_appends.push(store, envelope, may_wait);
         }
         effects.sends = self.deferred_appends.take_due(now, self.config.spare_pause);
-        let probes = self.config.hibernates
+
+        // The store sends heartbeats only while its log syncs, so an idle log gets an empty sync from time to time.
+        let probes_disk = self.config.hibernates
             && self.writes.is_idle()
             && self.liveness.probe_is_due(now, self.config.election_timeout());
-        if !batch.is_empty() || probes {
-            let sync = out.sync || probes;
+        if !batch.is_empty() || probes_disk {
+            let sync = out.sync || probes_disk;
             let sequence = self.writes.begin(now, out.held_messages, sync);
             effects.log = Some(LogWrite { sequence, batch, sync });
         } else if !out.held_messages.is_empty() {
@@ -388,19 +410,27 @@ impl StoreCore {
             // last one in flight.
             self.writes.hold(out.held_messages);
         }
-        let last = self.writes.last();
-        let first_open = self.writes.oldest_sequence();
-        effects.snapshots = self.snapshots.take_ready_tasks(out.snapshots, last, first_open);
-        let replicas = &self.replicas;
+
+        let last_write = self.writes.last();
+        let oldest_write = self.writes.oldest_sequence();
+        effects.snapshots = self.snapshots.take_ready_tasks(out.snapshots, last_write, oldest_write);
+        effects.maintenance = self.try_start_engine_sync(now);
+        effects
+    }
+
+    /// Returns whether a sync of the state engine must start now. If so, records what that sync will make durable.
+    fn try_start_engine_sync(&mut self, now: Instant) -> bool {
         // Tell the engine sync only about replicas with unsynced changes. Each of them is processed again when the sync
         // completes, and idle replicas can be spared that work.
-        let unsynced = || replicas.iter().filter(|(_, r)| r.wants_engine_sync());
-        effects.maintenance =
-            self.maintenance.try_start_sync(now, || unsynced().map(|(id, r)| (*id, r.applied_index())).collect());
-        if effects.maintenance {
-            self.absent.merged_syncing.append(&mut self.absent.merged_unsynced);
+        let unsynced = self.replicas.iter().filter(|(_, replica)| replica.wants_engine_sync());
+        let applied_indexes = || unsynced.map(|(id, replica)| (*id, replica.applied_index())).collect();
+        if !self.maintenance.try_start_sync(now, applied_indexes) {
+            return false;
         }
-        effects
+
+        // A merge that is applied later may miss this sync, so only these sources' logs may be deleted after it.
+        self.absent.merged_syncing.append(&mut self.absent.merged_unsynced);
+        true
     }
 }
 

@@ -18,7 +18,7 @@ use std::{ops::Range, sync::Arc};
 use bytes::Bytes;
 use prost::Message;
 use proto::{Cf, KeyRange, LogIndex, Peer, PeerRole, Region, RegionId, StoreId, Term, wire};
-use raft::eraftpb::EntryType;
+use raft::eraftpb::{EntryType, HardState};
 use tracing::warn;
 
 use super::{
@@ -30,7 +30,7 @@ use crate::{
     effect::{ApplyTask, ApplyWork},
     engine::{Engine, EngineError, Snapshot, WriteBatch, WriteOp},
     keys::{self, INITIAL},
-    log::{LogBatch, LogEngine, LogState, Position, RegionLog},
+    log::{LogBatch, LogEngine, Position, RegionLog},
 };
 
 /// The maximum bytes of log entries that an unsafe recovery reads and applies in one batch.
@@ -79,16 +79,17 @@ pub fn list_replicas(engine: &dyn Engine, log: &dyn LogEngine) -> Result<Vec<Sur
 
 fn read_replica(snapshot: &dyn Snapshot, log: &dyn LogEngine, region: Region) -> Result<SurvivingReplica, BootError> {
     let taking_snapshot = snapshot.get(Cf::Meta, &keys::snapshot_key(region.id))?.is_some();
-    let applied = apply_state(snapshot, region.id)?.map_or(Position::default(), |a| a.applied);
+    let applied = apply_state(snapshot, region.id)?.map_or(Position::default(), |state| state.applied);
+
     // A region that was split off just before the crash has no log yet.
     let state = log.load(region.id)?;
-    let last = state.as_ref().map_or(INITIAL, |l| l.last);
+    let last = state.as_ref().map_or(INITIAL, |state| state.last);
     let unapplied_memberships = if state.is_some() && !taking_snapshot {
         replay_conf_changes(log, &region, applied.index.0 + 1..last.index.0 + 1)?
     } else {
         Vec::new()
     };
-    let term = Term(state.map_or(INITIAL.term.0, |l| l.hard_state.term));
+    let term = Term(state.map_or(INITIAL.term.0, |state| state.hard_state.term));
     Ok(SurvivingReplica { region, applied, last, term, taking_snapshot, unapplied_memberships })
 }
 
@@ -98,20 +99,20 @@ fn replay_conf_changes(
     region: &Region,
     mut indexes: Range<u64>,
 ) -> Result<Vec<Region>, BootError> {
-    let mut found = Vec::new();
+    let mut memberships = Vec::new();
     while !indexes.is_empty() {
         let mut entries = Vec::new();
         log.entries(region.id, LogIndex(indexes.start), LogIndex(indexes.end), APPLY_BYTES, &mut entries)?;
         indexes.start += entries.len() as u64;
         for entry in entries.iter().filter(|entry| entry.get_entry_type() == EntryType::EntryConfChangeV2) {
-            let changed = wire::Membership::decode(entry.context.clone()).ok().and_then(|change| {
+            let membership = wire::Membership::decode(entry.context.clone()).ok().and_then(|change| {
                 let peers = change.peers.into_iter().map(Peer::try_from).collect::<Result<_, _>>().ok()?;
                 Some(Region { peers, epoch: change.epoch?.into(), ..region.clone() })
             });
-            found.extend(changed);
+            memberships.extend(membership);
         }
     }
-    Ok(found)
+    Ok(memberships)
 }
 
 fn damage_error(region: RegionId, reason: impl Into<String>) -> BootError {
@@ -147,25 +148,29 @@ pub fn go_on_alone(
     floor: RecoveryFloor,
     also: impl FnOnce(&dyn Snapshot) -> Result<Vec<WriteOp>, EngineError>,
 ) -> Result<Region, BootError> {
-    let before = read_region(&**engine, region)?;
-    let peer = before.peer_on(store).ok_or_else(|| damage_error(region, format!("{store} has no peer in it")))?;
-    if before.peers.len() == 1 && before.epoch.conf_ver > floor.conf_ver {
-        return Ok(before);
+    let old_region = read_region(&**engine, region)?;
+    let peer = old_region.peer_on(store).ok_or_else(|| damage_error(region, format!("{store} has no peer in it")))?;
+    // An earlier call has already finished.
+    if old_region.peers.len() == 1 && old_region.epoch.conf_ver > floor.conf_ver {
+        return Ok(old_region);
     }
-    let last = apply_all(engine, log, store, &before)?;
-    let mut now = read_region(&**engine, region)?;
-    now.epoch.conf_ver = now.epoch.conf_ver.max(floor.conf_ver) + 1;
-    now.peers = vec![Peer { role: PeerRole::Voter, ..peer }];
+
+    // The log is applied first, because the new epoch would make apply refuse its entries.
+    let last = apply_all(engine, log, store, &old_region)?;
+    let mut new_region = read_region(&**engine, region)?;
+    new_region.epoch.conf_ver = new_region.epoch.conf_ver.max(floor.conf_ver) + 1;
+    new_region.peers = vec![Peer { role: PeerRole::Voter, ..peer }];
     raise_term(log, region, floor.term, last)?;
+
     let mut ops = also(&*engine.snapshot())?;
     if let Some((range, version)) = floor.keeps {
-        ops.extend(shrink_range(&mut now, &range, version)?);
+        ops.extend(shrink_range(&mut new_region, &range, version)?);
     }
-    ops.push(WriteOp::Put(Cf::Meta, keys::region_key(region), keys::encode_region(&now)));
+    ops.push(WriteOp::Put(Cf::Meta, keys::region_key(region), keys::encode_region(&new_region)));
     engine.write(WriteBatch { ops })?;
     engine.sync()?;
-    warn!(region = region.0, peer = peer.id.0, epoch = %now.epoch, last = last.0, "unsafe recovery: the region goes on with this replica alone");
-    Ok(now)
+    warn!(region = region.0, peer = peer.id.0, epoch = %new_region.epoch, last = last.0, "unsafe recovery: the region goes on with this replica alone");
+    Ok(new_region)
 }
 
 /// Shrinks the region's range to `keeps`. Returns the writes that delete the data outside it, which belongs to newer
@@ -175,6 +180,7 @@ fn shrink_range(region: &mut Region, keeps: &KeyRange, version: u64) -> Result<V
     let Some(range) = old.intersect(keeps) else {
         return Err(damage_error(region.id, "nothing is left of what it should keep of its range"));
     };
+
     let mut ops = Vec::new();
     if range != old {
         let mut clear_range = |start: &Bytes, end: &Bytes| {
@@ -188,6 +194,7 @@ fn shrink_range(region: &mut Region, keeps: &KeyRange, version: u64) -> Result<V
             clear_range(&range.end, &old.end);
         }
     }
+
     region.epoch.version = region.epoch.version.max(version) + 1;
     region.range = range;
     Ok(ops)
@@ -208,37 +215,40 @@ fn apply_all(
             "a snapshot of it is half taken: start the store once, so that it is taken or given up",
         ));
     }
+
     let apply = apply_state(&*snapshot, id)?.ok_or_else(|| damage_error(id, "it has no apply state"))?;
-    let Some(found) = log.load(id)? else { return Ok(apply.applied.index) };
-    check_log(&found, &apply).map_err(|reason| damage_error(id, reason))?;
+    let Some(log_state) = log.load(id)? else { return Ok(apply.applied.index) };
+    check_log(&log_state, &apply).map_err(|reason| damage_error(id, reason))?;
+
     let applier = Applier::new(engine.clone(), &StoreConfig::new(store, 0));
     let mut next = apply.applied.index.0 + 1;
-    while next <= found.last.index.0 {
+    while next <= log_state.last.index.0 {
         let mut entries = Vec::new();
-        log.entries(id, LogIndex(next), LogIndex(found.last.index.0 + 1), APPLY_BYTES, &mut entries)?;
+        log.entries(id, LogIndex(next), LogIndex(log_state.last.index.0 + 1), APPLY_BYTES, &mut entries)?;
         next += entries.len() as u64;
+        // The previous batch may have changed the region.
         let region = Arc::new(read_region(&**engine, id)?);
         applier.run(vec![ApplyTask { region, work: ApplyWork::Entries(entries) }])?;
     }
     engine.sync()?;
-    Ok(found.last.index)
+    Ok(log_state.last.index)
 }
 
 /// Marks the whole log as committed, and raises the term above that of any leader among the lost stores.
 fn raise_term(log: &dyn LogEngine, region: RegionId, floor: Term, last: LogIndex) -> Result<(), BootError> {
-    let raised = |found: &LogState| {
-        let mut state = found.hard_state.clone();
+    let raised = |mut state: HardState| {
         state.term = state.term.max(floor.0) + 1;
         state.vote = 0;
         state.commit = last.0;
         Some(state)
     };
+
     let change = match log.load(region)? {
-        Some(found) => RegionLog { hard_state: raised(&found), ..RegionLog::default() },
+        Some(log_state) => RegionLog { hard_state: raised(log_state.hard_state), ..RegionLog::default() },
+        // A region that was just split off has no log yet.
         None => {
-            let first = initial_log_write(log.hard_states_without_log()?.get(&region));
-            let born = LogState { hard_state: first.hard_state.clone().unwrap_or_default(), ..LogState::default() };
-            RegionLog { hard_state: raised(&born), ..first }
+            let initial = initial_log_write(log.hard_states_without_log()?.get(&region));
+            RegionLog { hard_state: raised(initial.hard_state.clone().unwrap_or_default()), ..initial }
         }
     };
     Ok(log.write(LogBatch { regions: vec![(region, change)] }, true)?)
@@ -247,7 +257,7 @@ fn raise_term(log: &dyn LogEngine, region: RegionId, floor: Term, last: LogIndex
 #[cfg(test)]
 mod tests {
     use proto::{Batch, Epoch, PeerId};
-    use raft::eraftpb::{Entry, HardState};
+    use raft::eraftpb::Entry;
 
     use super::*;
     use crate::{
@@ -337,17 +347,20 @@ mod tests {
         let fixture = Fixture::with(vec![put(6, epoch, "c"), split_at(7, epoch, "g", 7), put(8, after, "d")]);
         let before = list_replicas(&*fixture.engine, &*fixture.log).unwrap();
         assert_eq!((before[0].last.index, before[0].applied), (LogIndex(8), INITIAL));
-        let now = fixture.alone(ID).unwrap();
-        assert_eq!((now.peers, now.epoch), (vec![peer(1)], Epoch { conf_ver: 101, version: 2 }));
+
+        let recovered = fixture.alone(ID).unwrap();
+        assert_eq!((recovered.peers, recovered.epoch), (vec![peer(1)], Epoch { conf_ver: 101, version: 2 }));
         assert!(fixture.has("c") && fixture.has("d"), "the last one was never committed");
         let log = fixture.log.load(ID).unwrap().unwrap();
         assert_eq!((log.hard_state.term, log.hard_state.vote, log.hard_state.commit), (51, 0, 8));
+
         // Applying the log has split off region 7. It has no quorum either, and must be recovered although it has no
         // log yet.
-        let found = list_replicas(&*fixture.engine, &*fixture.log).unwrap();
-        assert_eq!(found.iter().map(|r| r.region.id.0).collect::<Vec<_>>(), [2, 7]);
-        let born = fixture.alone(RegionId(7)).unwrap();
-        assert_eq!((born.range, born.peers.len()), (KeyRange::new("g", "m"), 1));
+        let replicas = list_replicas(&*fixture.engine, &*fixture.log).unwrap();
+        assert_eq!(replicas.iter().map(|r| r.region.id.0).collect::<Vec<_>>(), [2, 7]);
+        let split_off = fixture.alone(RegionId(7)).unwrap();
+        assert_eq!((split_off.range, split_off.peers.len()), (KeyRange::new("g", "m"), 1));
+
         // The store can start with both regions.
         let config = StoreConfig::new(STORE, 1);
         StoreCore::open(config, fixture.engine.clone(), fixture.log.clone(), Arc::new(FrozenClock)).unwrap();
@@ -358,16 +371,16 @@ mod tests {
         let fixture = Fixture::with(vec![put(6, region().epoch, "c"), put(7, region().epoch, "h")]);
         let floor = RecoveryFloor { keeps: Some((KeyRange::new("", "g"), 4)), ..FLOOR };
         let engine: Arc<dyn Engine> = fixture.engine.clone();
-        let now = go_on_alone(&engine, &*fixture.log, STORE, ID, floor, |_| Ok(Vec::new())).unwrap();
-        assert_eq!((now.range, now.epoch.version), (KeyRange::new("b", "g"), 5));
+        let recovered = go_on_alone(&engine, &*fixture.log, STORE, ID, floor, |_| Ok(Vec::new())).unwrap();
+        assert_eq!((recovered.range, recovered.epoch.version), (KeyRange::new("b", "g"), 5));
         assert_eq!((fixture.has("c"), fixture.has("h")), (true, false));
     }
 
     #[test]
     fn a_survivor_that_its_own_log_removes_stays_and_twice_is_once() {
         let fixture = Fixture::with(vec![put(6, region().epoch, "c"), removal_of_the_survivor(7, region().epoch)]);
-        let found = list_replicas(&*fixture.engine, &*fixture.log).unwrap();
-        assert_eq!(found[0].unapplied_memberships, [Region { peers: vec![peer(2), peer(3)], ..region() }]);
+        let replicas = list_replicas(&*fixture.engine, &*fixture.log).unwrap();
+        assert_eq!(replicas[0].unapplied_memberships, [Region { peers: vec![peer(2), peer(3)], ..region() }]);
         let once = fixture.alone(ID).unwrap();
         assert_eq!(once.peers, [peer(1)]);
         assert_eq!(fixture.alone(ID).unwrap(), once);

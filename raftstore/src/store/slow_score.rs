@@ -3,8 +3,7 @@
 //!
 //! ```text
 //!   log writes   ▁▁▁▁▁▁▁▁▁▁▁▁████▁███████████▁▁▁▁▁▁▁▁▁▁▁▁▁▁      █ slow: at least a tenth of an election timeout
-//!   score        0 ────────────╱╱──╱╱╱╱╱╱╱╱──────────╲           +15 per second of slow writes, otherwise -1 per
-//! second
+//!   score        0 ────────────╱╱──╱╱╱╱╱╱╱╱──────────╲           per second: +15 in slow writes, otherwise -1
 //! ```
 //!
 //! The score depends on the time spent in slow writes and not on their number, so idle and busy disks are judged alike.
@@ -21,10 +20,10 @@ const UP_PER_SECOND: f64 = 15.0;
 /// The score's decrease per second without slow writes.
 const DOWN_PER_SECOND: f64 = 1.0;
 /// The maximum score.
-const WORST: f64 = 100.0;
+const SCORE_MAX: f64 = 100.0;
 /// A log write counts as slow if it takes at least the election timeout divided by this value. That is 100 ms by
 /// default, ten times what a busy spinning disk needs.
-const SLOW_PART: u32 = 10;
+const SLOW_WRITE_DIVISOR: u32 = 10;
 /// At most this much time in slow writes is counted per tick. Otherwise a paused process (in a debugger, or suspended)
 /// would be mistaken for a slow disk.
 const STALL_MAX: Duration = Duration::from_secs(3);
@@ -32,7 +31,7 @@ const STALL_MAX: Duration = Duration::from_secs(3);
 /// Rates how slow one disk is, from 0 (healthy) to 100.
 #[derive(Debug)]
 pub(super) struct SlowScore {
-    slow_from: Duration,
+    slow_threshold: Duration,
     score: f64,
     /// When the last log write ended. The next write is timed from here at the earliest, so that queueing is not
     /// counted.
@@ -45,7 +44,7 @@ pub(super) struct SlowScore {
 impl SlowScore {
     pub(super) fn new(now: Instant, election: Duration) -> Self {
         SlowScore {
-            slow_from: election / SLOW_PART,
+            slow_threshold: election / SLOW_WRITE_DIVISOR,
             score: 0.0,
             last_write_at: now,
             updated_at: now,
@@ -53,12 +52,12 @@ impl SlowScore {
         }
     }
 
-    /// Records that a write issued at `begun` is durable. Writes complete in order.
-    pub(super) fn record_write(&mut self, now: Instant, begun: Instant) {
-        let took = now.since(begun.max(self.last_write_at));
+    /// Records that a write issued at `started_at` is durable. Writes complete in order.
+    pub(super) fn record_write(&mut self, now: Instant, started_at: Instant) {
+        let duration = now.since(started_at.max(self.last_write_at));
         self.last_write_at = now;
-        if took >= self.slow_from {
-            self.slow_time += took;
+        if duration >= self.slow_threshold {
+            self.slow_time += duration;
         }
     }
 
@@ -66,9 +65,9 @@ impl SlowScore {
     pub(super) fn update_score(&mut self, now: Instant) -> u32 {
         let elapsed = now.since(std::mem::replace(&mut self.updated_at, now));
         let slow = std::mem::take(&mut self.slow_time).min(STALL_MAX);
-        let well = elapsed.saturating_sub(slow);
-        let change = slow.as_secs_f64() * UP_PER_SECOND - well.as_secs_f64() * DOWN_PER_SECOND;
-        self.score = (self.score + change).clamp(0.0, WORST);
+        let healthy = elapsed.saturating_sub(slow);
+        let change = slow.as_secs_f64() * UP_PER_SECOND - healthy.as_secs_f64() * DOWN_PER_SECOND;
+        self.score = (self.score + change).clamp(0.0, SCORE_MAX);
         self.score.round() as u32
     }
 }
@@ -82,37 +81,37 @@ mod tests {
     }
 
     /// Simulates back-to-back writes of `took` ms for `seconds`, and returns the score afterwards.
-    fn write(pace: &mut SlowScore, from: u64, seconds: u64, took: u64) -> u32 {
+    fn write(slow_score: &mut SlowScore, from: u64, seconds: u64, took: u64) -> u32 {
         let end = from + seconds * 1000;
         let mut now = from;
         let mut score = 0;
         while now < end {
-            pace.record_write(at(now + took), at(now));
+            slow_score.record_write(at(now + took), at(now));
             now += took;
-            score = pace.update_score(at(now));
+            score = slow_score.update_score(at(now));
         }
         score
     }
 
     #[test]
     fn a_slow_disk_is_out_of_office_in_seconds_and_back_in_a_minute() {
-        let mut pace = SlowScore::new(at(0), Duration::from_secs(1));
-        assert_eq!(write(&mut pace, 0, 60, 20), 0, "a spinning disk is no slow one");
-        assert!(write(&mut pace, 60_000, 3, 150) < 50);
-        assert!(write(&mut pace, 63_150, 2, 150) > 50);
-        assert_eq!(write(&mut pace, 65_400, 60, 150), 100);
-        assert!(write(&mut pace, 126_000, 45, 5) > 50);
-        assert_eq!(write(&mut pace, 171_000, 60, 5), 0);
+        let mut slow_score = SlowScore::new(at(0), Duration::from_secs(1));
+        assert_eq!(write(&mut slow_score, 0, 60, 20), 0, "a spinning disk is no slow one");
+        assert!(write(&mut slow_score, 60_000, 3, 150) < 50);
+        assert!(write(&mut slow_score, 63_150, 2, 150) > 50);
+        assert_eq!(write(&mut slow_score, 65_400, 60, 150), 100);
+        assert!(write(&mut slow_score, 126_000, 45, 5) > 50);
+        assert_eq!(write(&mut slow_score, 171_000, 60, 5), 0);
     }
 
     #[test]
     fn one_long_write_is_a_hiccup_and_those_that_wait_for_it_are_not_counted_twice() {
-        let mut pace = SlowScore::new(at(0), Duration::from_secs(1));
+        let mut slow_score = SlowScore::new(at(0), Duration::from_secs(1));
         for n in 0..10 {
-            pace.record_write(at(2_000), at(n * 100));
+            slow_score.record_write(at(2_000), at(n * 100));
         }
-        assert_eq!(pace.update_score(at(2_000)), 30);
-        pace.record_write(at(3_602_000), at(2_000));
-        assert!(pace.update_score(at(3_602_000)) < 50, "the machine was asleep for an hour");
+        assert_eq!(slow_score.update_score(at(2_000)), 30);
+        slow_score.record_write(at(3_602_000), at(2_000));
+        assert!(slow_score.update_score(at(3_602_000)) < 50, "the machine was asleep for an hour");
     }
 }

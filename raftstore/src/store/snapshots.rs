@@ -48,21 +48,24 @@ impl StoreSnapshots {
     }
 
     /// Returns the snapshot tasks that may start now. An installation must wait for the Raft log writes issued before
-    /// it. `last` is the sequence number of the latest log write, and `first_open` that of the oldest unfinished one.
+    /// it. `last_write` is the sequence number of the latest log write, and `oldest_write` that of the oldest unfinished one.
     pub(super) fn take_ready_tasks(
         &mut self,
-        orders: SnapshotTaskBatch,
-        last: u64,
-        first_open: Option<u64>,
+        batch: SnapshotTaskBatch,
+        last_write: u64,
+        oldest_write: Option<u64>,
     ) -> Vec<SnapshotTask> {
-        self.free_slots = Some(orders.free_slots);
-        self.last_number = orders.last_number;
-        let (taking, mut due): (Vec<_>, Vec<_>) =
-            orders.tasks.into_iter().partition(|task| matches!(task, SnapshotTask::Take(_)));
-        self.pending_installs.extend(taking.into_iter().map(|task| (last, task)));
-        let free = |after: u64| first_open.is_none_or(|open| open > after);
-        due.extend(self.pending_installs.extract_if(.., |(after, _)| free(*after)).map(|(_, task)| task));
-        due
+        self.free_slots = Some(batch.free_slots);
+        self.last_number = batch.last_number;
+
+        let (installs, mut ready_tasks): (Vec<_>, Vec<_>) =
+            batch.tasks.into_iter().partition(|task| matches!(task, SnapshotTask::Take(_)));
+        self.pending_installs.extend(installs.into_iter().map(|task| (last_write, task)));
+
+        let is_written = |sequence: u64| oldest_write.is_none_or(|oldest| oldest > sequence);
+        ready_tasks
+            .extend(self.pending_installs.extract_if(.., |(sequence, _)| is_written(*sequence)).map(|(_, task)| task));
+        ready_tasks
     }
 }
 
@@ -72,28 +75,48 @@ impl StoreCore {
     /// obstacle, because the installation destroys it.
     pub(super) fn on_snapshot_received(&mut self, now: Instant, arrived: ArrivedSnapshot, out: &mut Outbox) {
         let id = RegionId(arrived.message.region_id);
-        let content = message::decode_snapshot(&arrived.message).map_err(|refused| refused.to_string());
-        let fits = content.and_then(|(_, content)| Ok((self.replicas_to_replace(&content.region)?, content.region)));
-        let (sources, region) = match (fits, self.replicas.get(&id)) {
-            (Ok(fits), Some(_)) => fits,
-            (fits, _) => {
-                let reason = fits.err().unwrap_or_else(|| "its region is not here".into());
+        let (region, sources) = match self.check_snapshot(id, &arrived) {
+            Ok(region_and_sources) => region_and_sources,
+            Err(reason) => {
                 info!(region = id.0, reason, "a snapshot is not taken");
                 return out.snapshots.discard_received(arrived.folder);
             }
         };
-        if self.touch_replica(id).is_some_and(|replica| replica.on_snapshot_received(now, arrived, out)) {
-            let ending: Vec<_> = sources.into_iter().filter_map(|s| self.stop_merge_source(s, &region, out)).collect();
-            self.absent.destroying.extend(ending.iter().map(|source| (source.region.id, source.region.clone())));
-            self.replicas.entry(id).and_modify(|replica| replica.destroy_on_install(ending));
+
+        let Some(replica) = self.touch_replica(id) else { return };
+        if !replica.on_snapshot_received(now, arrived, out) {
+            return;
         }
+
+        // The merge sources stop now. Their state stays on disk, and their ranges taken, until the installation ends.
+        let mut stopped_sources = Vec::new();
+        for source in sources {
+            if let Some(stopped) = self.stop_merge_source(source, &region, out) {
+                self.absent.destroying.insert(source, stopped.region.clone());
+                stopped_sources.push(stopped);
+            }
+        }
+        if let Some(replica) = self.replicas.get_mut(&id) {
+            replica.destroy_on_install(stopped_sources);
+        }
+    }
+
+    /// Checks that this store can take a snapshot of the region `id`. Returns the region as the snapshot has it, and the
+    /// local replicas that the snapshot replaces.
+    fn check_snapshot(&self, id: RegionId, arrived: &ArrivedSnapshot) -> Result<(Region, Vec<RegionId>), String> {
+        let (_, meta) = message::decode_snapshot(&arrived.message).map_err(|reason| reason.to_string())?;
+        let sources = self.replicas_to_replace(&meta.region)?;
+        if !self.replicas.contains_key(&id) {
+            return Err("its region is not here".into());
+        }
+        Ok((meta.region, sources))
     }
 
     /// Completes a snapshot installation, and resumes any deferred removal of the replica.
     pub(super) fn on_snapshot_installed(&mut self, region: RegionId, out: &mut Outbox) {
         out.pending_removals.extend(self.snapshots.deferred.extract_if(.., |removal| removal.region == region));
-        let ended = self.touch_replica(region).map(Replica::on_snapshot_installed).unwrap_or_default();
-        for source in ended {
+        let destroyed_sources = self.touch_replica(region).map(Replica::on_snapshot_installed).unwrap_or_default();
+        for source in destroyed_sources {
             self.on_destroyed(source, out);
         }
     }
@@ -101,15 +124,16 @@ impl StoreCore {
     /// Returns the local replicas that a snapshot of `region` will replace, because they were merged into that region.
     /// Fails if any other replica overlaps the snapshot, or if one of the merged replicas is still applying entries.
     fn replicas_to_replace(&self, region: &Region) -> Result<Vec<RegionId>, String> {
-        let ends = |other: &&Replica| {
+        let is_replaced = |other: &&Replica| {
             let overlaps = other.id() != region.id && other.region().range.intersect(&region.range).is_some();
             overlaps && other.is_merged_into(region) && other.is_quiescent()
         };
-        let ending: Vec<_> = self.replicas.values().filter(ends).map(Replica::id).collect();
-        let ids: Vec<_> = ending.iter().copied().chain([region.id]).collect();
-        match self.find_overlapping(&region.range, &ids) {
+        let sources: Vec<_> = self.replicas.values().filter(is_replaced).map(Replica::id).collect();
+
+        let ignored: Vec<_> = sources.iter().copied().chain([region.id]).collect();
+        match self.find_overlapping(&region.range, &ignored) {
             Some(other) => Err(format!("{other} of this store covers some of its keys")),
-            None => Ok(ending),
+            None => Ok(sources),
         }
     }
 }

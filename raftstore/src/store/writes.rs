@@ -13,7 +13,7 @@ struct InFlightWrite {
     /// The messages that wait for this write.
     held_messages: Vec<MessagesAfterPersist>,
     synced: bool,
-    begun: Instant,
+    started_at: Instant,
 }
 
 /// All log writes in flight. They complete in the order in which they started.
@@ -31,8 +31,8 @@ pub(super) struct CompletedWrite {
 }
 
 impl InFlightWrites {
-    pub(super) fn new(pace: SlowScore) -> Self {
-        InFlightWrites { queue: VecDeque::new(), last_sequence: 0, slow_score: pace }
+    pub(super) fn new(slow_score: SlowScore) -> Self {
+        InFlightWrites { queue: VecDeque::new(), last_sequence: 0, slow_score }
     }
 
     /// Returns whether no write is in flight.
@@ -47,12 +47,12 @@ impl InFlightWrites {
 
     /// Returns the sequence number of the oldest write in flight.
     pub(super) fn oldest_sequence(&self) -> Option<u64> {
-        self.queue.front().map(|w| w.sequence)
+        self.queue.front().map(|write| write.sequence)
     }
 
     /// Returns when the oldest pending synced write started; `None` if there is none.
     pub(super) fn oldest_sync_start(&self) -> Option<Instant> {
-        self.queue.iter().find(|writing| writing.synced).map(|writing| writing.begun)
+        self.queue.iter().find(|write| write.synced).map(|write| write.started_at)
     }
 
     /// Registers a new write, and returns its sequence number.
@@ -62,7 +62,7 @@ impl InFlightWrites {
             sequence: self.last_sequence,
             held_messages: messages,
             synced,
-            begun: now,
+            started_at: now,
         });
         self.last_sequence
     }
@@ -74,16 +74,17 @@ impl InFlightWrites {
 
     /// Completes the oldest write, if its number is at most `sequence`.
     pub(super) fn complete_oldest(&mut self, now: Instant, sequence: u64) -> Option<CompletedWrite> {
-        let InFlightWrite { held_messages: held, synced, begun, .. } =
-            self.queue.pop_front_if(|w| w.sequence <= sequence)?;
-        if synced {
-            self.slow_score.record_write(now, begun);
+        let write = self.queue.pop_front_if(|write| write.sequence <= sequence)?;
+        if write.synced {
+            self.slow_score.record_write(now, write.started_at);
         }
-        Some(CompletedWrite { held_messages: held, synced })
+        Some(CompletedWrite { held_messages: write.held_messages, synced: write.synced })
     }
 
     /// Drops a removed replica's messages that wait for a log write.
     pub(super) fn drop_messages_of(&mut self, region: RegionId) {
-        self.queue.iter_mut().for_each(|writing| writing.held_messages.retain(|messages| messages.region != region));
+        for write in &mut self.queue {
+            write.held_messages.retain(|messages| messages.region != region);
+        }
     }
 }
