@@ -32,14 +32,14 @@ pub struct PageLimit {
     /// Maximum number of records that one step of the sweep examines.
     pub records: usize,
     /// Maximum number of garbage records that one step returns. The last step of a range may exceed it by one.
-    pub goes: usize,
+    pub garbage: usize,
 }
 
 /// The records that one step of a garbage collection sweep has found, in the order in which they must be deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
     /// The engine keys to delete.
-    pub goes: Vec<(Cf, Bytes)>,
+    pub garbage: Vec<(Cf, Bytes)>,
     /// The number of records that the step has examined.
     pub records: usize,
     /// The engine key to resume at, or `None` if the range is done.
@@ -104,15 +104,15 @@ impl GcSweep {
         let mut cursor = snapshot.cursor(Cf::Data, from, end);
         let mut is_valid = cursor.seek_to_first()?;
         while is_valid {
-            if page.records >= limit.records || page.goes.len() >= limit.goes {
+            if page.records >= limit.records || page.garbage.len() >= limit.garbage {
                 page.resume = Some(Bytes::copy_from_slice(cursor.key()));
                 return Ok(page);
             }
             page.records += 1;
-            self.visit_version(cursor.key(), cursor.value(), &mut page.goes)?;
+            self.visit_version(cursor.key(), cursor.value(), &mut page.garbage)?;
             is_valid = cursor.next()?;
         }
-        self.end_key(&mut page.goes);
+        self.end_key(&mut page.garbage);
         Ok(page)
     }
 
@@ -193,7 +193,7 @@ pub fn rollbacks(
     let mut cursor = snapshot.cursor(Cf::Lock, from, end);
     let mut is_valid = cursor.seek_to_first()?;
     while is_valid {
-        if page.records >= limit.records || page.goes.len() >= limit.goes {
+        if page.records >= limit.records || page.garbage.len() >= limit.garbage {
             page.resume = Some(Bytes::copy_from_slice(cursor.key()));
             break;
         }
@@ -204,7 +204,7 @@ pub fn rollbacks(
                 return Err(MvccError::corrupt(cursor.key(), "too short for a rollback record"));
             };
             if start_ts < safe_point {
-                page.goes.push((Cf::Lock, Bytes::copy_from_slice(cursor.key())))
+                page.garbage.push((Cf::Lock, Bytes::copy_from_slice(cursor.key())))
             } else {
                 oldest_retained_ts = Some(oldest_retained_ts.map_or(start_ts, |earliest| earliest.min(start_ts)))
             }
@@ -280,8 +280,8 @@ mod tests {
         (from..=HORIZON).map(at).collect()
     }
 
-    fn remove(engine: &MemoryEngine, goes: &[(Cf, Bytes)]) {
-        let ops = goes.iter().map(|(cf, key)| WriteOp::Delete(*cf, key.clone())).collect();
+    fn remove(engine: &MemoryEngine, garbage: &[(Cf, Bytes)]) {
+        let ops = garbage.iter().map(|(cf, key)| WriteOp::Delete(*cf, key.clone())).collect();
         engine.write(WriteBatch { ops }).unwrap();
     }
 
@@ -301,9 +301,9 @@ mod tests {
     fn collect(engine: &MemoryEngine, mut sweep: GcSweep, size: usize, check: impl Fn()) -> Option<Timestamp> {
         let mut from = Bytes::new();
         loop {
-            let limit = PageLimit { records: size, goes: size };
+            let limit = PageLimit { records: size, garbage: size };
             let page = sweep.page(&*engine.snapshot(), &from, b"", limit).unwrap();
-            for one in &page.goes {
+            for one in &page.garbage {
                 remove(engine, std::slice::from_ref(one));
                 check();
             }
@@ -381,9 +381,9 @@ mod tests {
         ];
         engine.write(WriteBatch { ops }).unwrap();
 
-        let limit = PageLimit { records: 9, goes: 9 };
+        let limit = PageLimit { records: 9, garbage: 9 };
         let (page, oldest_retained_ts) = rollbacks(&*engine.snapshot(), b"", b"", Timestamp(5), limit).unwrap();
-        assert_eq!(page.goes, [(Cf::Lock, codec::versioned(b"a", Timestamp(4)))]);
+        assert_eq!(page.garbage, [(Cf::Lock, codec::versioned(b"a", Timestamp(4)))]);
         assert_eq!(oldest_retained_ts, Some(Timestamp(5)));
     }
 }

@@ -15,8 +15,8 @@ use crate::{
 pub type IsolationScore = [usize; LABEL_LEVELS];
 
 /// Counts, for each label level (zone, rack, …), the pairs of `stores` that share a value. Lower is better.
-pub fn crowding(survey: &SchedulingView<'_>, stores: impl IntoIterator<Item = StoreId>) -> IsolationScore {
-    isolation_score(&Vec::from_iter(stores.into_iter().filter_map(|store| survey.site(store))))
+pub fn crowding(scheduling_view: &SchedulingView<'_>, stores: impl IntoIterator<Item = StoreId>) -> IsolationScore {
+    isolation_score(&Vec::from_iter(stores.into_iter().filter_map(|store| scheduling_view.site(store))))
 }
 
 fn isolation_score(sites: &[&StoreStats]) -> IsolationScore {
@@ -54,50 +54,55 @@ pub fn least_crowding(open: Vec<&StoreStats>, replicas: usize) -> IsolationScore
 /// If no store in `kept_stores` matches the leader preference, stores that match it come first. Next comes the store
 /// that shares the fewest failure domains with `kept_stores`, and then the one with the least data.
 pub fn best_store(
-    survey: &SchedulingView<'_>,
+    scheduling_view: &SchedulingView<'_>,
     view: &RegionView,
     kept_stores: &[StoreId],
     taken_stores: &[StoreId],
 ) -> Option<StoreId> {
-    let eligibility = survey.eligibility(view);
+    let eligibility = scheduling_view.eligibility(view);
     let has_preferred = eligibility.prefers_any(kept_stores);
-    let kept_sites = Vec::from_iter(kept_stores.iter().filter_map(|store| survey.site(*store)));
-    let fits =
-        |s: &&StoreStats| survey.may_arrive(s) && eligibility.allows(s.store) && !taken_stores.contains(&s.store);
+    let kept_sites = Vec::from_iter(kept_stores.iter().filter_map(|store| scheduling_view.site(*store)));
+    let fits = |s: &&StoreStats| {
+        scheduling_view.may_arrive(s) && eligibility.allows(s.store) && !taken_stores.contains(&s.store)
+    };
     let price = |s: &&StoreStats| {
         let lacks_preferred = !has_preferred && !eligibility.prefers(s.store);
         (lacks_preferred, shared_label_counts(&kept_sites, s), s.weight, s.replicas, s.store)
     };
-    survey.sites().filter(fits).min_by_key(price).map(|s| s.store)
+    scheduling_view.sites().filter(fits).min_by_key(price).map(|s| s.store)
 }
 
 /// Returns the best store for the region's next leader, among its live, caught-up voters outside `leaving`. Stores that
 /// match the policy's leader preference rank first, then those that match its constraints. Ties go to the store with
 /// the fewest leaders.
-pub fn best_leader(survey: &SchedulingView<'_>, view: &RegionView, leaving: &[StoreId]) -> Option<StoreId> {
-    let live = |store| survey.is_live(store);
-    let eligibility = survey.eligibility(view);
-    let fits = |store: &StoreId| survey.site(*store).is_some_and(StoreStats::takes_leaders) && !leaving.contains(store);
+pub fn best_leader(scheduling_view: &SchedulingView<'_>, view: &RegionView, leaving: &[StoreId]) -> Option<StoreId> {
+    let live = |store| scheduling_view.is_live(store);
+    let eligibility = scheduling_view.eligibility(view);
+    let fits = |store: &StoreId| {
+        scheduling_view.site(*store).is_some_and(StoreStats::takes_leaders) && !leaving.contains(store)
+    };
     view.voters()
         .filter(|p| view.is_caught_up(p) && safety::is_live(view, p, &live))
         .map(|p| p.store)
         .filter(fits)
-        .min_by_key(|s| (!eligibility.prefers(*s), !eligibility.allows(*s), survey.site(*s).map(|s| s.leaders), *s))
+        .min_by_key(|s| {
+            (!eligibility.prefers(*s), !eligibility.allows(*s), scheduling_view.site(*s).map(|s| s.leaders), *s)
+        })
 }
 
 /// Returns the steps that replace the peers on `leaving` by peers on `arriving`: add learners, move the leader off a
 /// leaving store, swap the voters in one joint change, remove the old peers. `None` if no peer can take over as leader.
 pub fn replace(
-    survey: &SchedulingView<'_>,
+    scheduling_view: &SchedulingView<'_>,
     view: &RegionView,
     arriving: &[StoreId],
     leaving: &[StoreId],
 ) -> Option<Vec<Step>> {
     let mut steps: Vec<_> = arriving.iter().map(|&store| Step::AddLearner { store, peer: proto::PeerId(0) }).collect();
     if view.leader.is_some_and(|l| leaving.contains(&l.store)) {
-        let eligibility = survey.eligibility(view);
+        let eligibility = scheduling_view.eligibility(view);
         let preferred = arriving.iter().copied().find(|store| eligibility.prefers(*store));
-        match best_leader(survey, view, leaving).filter(|to| eligibility.prefers(*to) || preferred.is_none()) {
+        match best_leader(scheduling_view, view, leaving).filter(|to| eligibility.prefers(*to) || preferred.is_none()) {
             Some(to) => steps.push(Step::TransferLeader { to }),
             // No suitable existing replica can take over as leader. So promote the new replicas to voters first, and
             // then transfer the leadership to one of them.
@@ -126,12 +131,12 @@ pub fn plan(view: &RegionView, kind: Kind, rule: &'static str, steps: Vec<Step>,
 
 /// Returns whether moving the replica from `from` to `to` obeys the placement policy and does not put more replicas
 /// into one failure domain.
-pub(crate) fn may_move(survey: &SchedulingView<'_>, view: &RegionView, from: StoreId, to: StoreId) -> bool {
+pub(crate) fn may_move(scheduling_view: &SchedulingView<'_>, view: &RegionView, from: StoreId, to: StoreId) -> bool {
     if view.is_on(to) {
         return false;
     }
     let stores = SchedulingView::stores_of(&view.region);
     let after = stores.iter().map(|store| if *store == from { to } else { *store });
-    survey.eligibility(view).permits_move(&stores, from, to)
-        && crowding(survey, after) <= crowding(survey, stores.iter().copied())
+    scheduling_view.eligibility(view).permits_move(&stores, from, to)
+        && crowding(scheduling_view, after) <= crowding(scheduling_view, stores.iter().copied())
 }

@@ -70,12 +70,12 @@ impl Round<'_> {
 
 /// Runs one planning round, and returns its plans: first the fixes of single regions (checkers), then the cluster-wide
 /// optimizations (schedulers). Returns no plans until enough stores have reported to this PD.
-pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
-    if !survey.cluster.has_settled(survey.now) {
+pub fn plan(scheduling_view: &SchedulingView<'_>) -> Vec<Plan> {
+    if !scheduling_view.cluster.has_settled(scheduling_view.now) {
         return Vec::new();
     }
-    let mut round = Round { cluster_view: survey.clone(), plans: Vec::new(), busy: BTreeSet::new() };
-    for view in survey.cluster.views() {
+    let mut round = Round { cluster_view: scheduling_view.clone(), plans: Vec::new(), busy: BTreeSet::new() };
+    for view in scheduling_view.cluster.views() {
         if round.is_full() {
             break;
         }
@@ -83,7 +83,7 @@ pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
             round.try_add_plan(plan);
         }
     }
-    for scheduler in SCHEDULERS.iter().filter(|s| survey.rules.has(s)) {
+    for scheduler in SCHEDULERS.iter().filter(|s| scheduling_view.rules.has(s)) {
         if !round.is_full() {
             (scheduler.plan)(&round.cluster_view).into_iter().for_each(|plan| round.try_add_plan(plan));
         }
@@ -93,9 +93,9 @@ pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
 
 /// Runs the checkers on the region, and returns the first plan that one of them makes. Returns `None` if that plan
 /// exceeds the limits on concurrent operators.
-fn run_checkers(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
+fn run_checkers(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     // A repair may preempt a running optimization, such as a balancing move.
-    let running_kind = survey.operators.of_region(view.id()).map(|op| op.plan.kind);
+    let running_kind = scheduling_view.operators.of_region(view.id()).map(|op| op.plan.kind);
     if view.leader.is_none() || view.term.0 == 0 || running_kind >= Some(Kind::Repair) {
         return None;
     }
@@ -103,8 +103,11 @@ fn run_checkers(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> 
     // Ignore an optional plan (`Kind::Improve`) that has recently failed on this region. Otherwise it would hide the
     // plans of the checkers after it.
     let counts = |plan: &Plan| {
-        plan.kind > Kind::Improve || !survey.has_room(plan) || !survey.operators.is_cooling(survey.now, plan)
+        plan.kind > Kind::Improve
+            || !scheduling_view.has_room(plan)
+            || !scheduling_view.operators.is_cooling(scheduling_view.now, plan)
     };
-    let plan = checkers.iter().filter_map(|check| check(survey, view)).find(counts)?;
-    (running_kind.is_none_or(|running_kind| plan.kind > running_kind) && survey.has_room(&plan)).then_some(plan)
+    let plan = checkers.iter().filter_map(|check| check(scheduling_view, view)).find(counts)?;
+    (running_kind.is_none_or(|running_kind| plan.kind > running_kind) && scheduling_view.has_room(&plan))
+        .then_some(plan)
 }

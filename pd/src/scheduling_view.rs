@@ -154,10 +154,10 @@ impl<'a> SchedulingView<'a> {
         };
         let eligibilities = cluster.placement_rules().policies().iter().map(eligibility).collect();
         let groups = Arc::new(LeaderGroups::new(cluster, operators, now));
-        let mut survey =
+        let mut scheduling_view =
             SchedulingView { cluster, operators, rules, now, store_stats: sites, eligibilities, groups, borders: 0 };
-        operators.running().for_each(|op| survey.count(&op.plan));
-        survey
+        operators.running().for_each(|op| scheduling_view.count(&op.plan));
+        scheduling_view
     }
 
     /// Updates the stores' totals as if the plan had been executed.

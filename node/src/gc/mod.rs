@@ -45,10 +45,10 @@ use sweep_plan::SweepPlan;
 const PAUSE: Duration = Duration::from_secs(1);
 /// The limits of one step of a GC sweep: the records read (a few milliseconds of work) and the records deleted. One
 /// step's deletions form one Raft log entry.
-const PAGE: PageLimit = PageLimit { records: 4_096, goes: 1_024 };
+const PAGE: PageLimit = PageLimit { records: 4_096, garbage: 1_024 };
 /// The limits of a step on a store without recent commits. No writer waits behind the deletions there, and the disk
 /// space comes back sooner with fewer log syncs.
-const QUIET_PAGE: PageLimit = PageLimit { records: 32_768, goes: 8_192 };
+const QUIET_PAGE: PageLimit = PageLimit { records: 32_768, garbage: 8_192 };
 /// A store counts as quiet this long after its last commit.
 const QUIET_AFTER: Duration = Duration::from_secs(1);
 /// The limit on the keys of one proposal's deletions, in bytes.
@@ -281,12 +281,13 @@ impl OldVersions {
             }
             let is_quiet = self.is_quiet();
             let limit = if is_quiet { QUIET_PAGE } else { PAGE };
-            let Page { goes, resume, .. } = job.batch(async { page(&*self.engine.snapshot(), &from, limit) }).await?;
+            let Page { garbage, resume, .. } =
+                job.batch(async { page(&*self.engine.snapshot(), &from, limit) }).await?;
             // Normally all these deletions form one Raft proposal. The injected bug `GcMarkerFirst` deletes in the
             // wrong order, and proposes each deletion separately so that a test can observe that order.
-            let longest_key = goes.iter().map(|(_, key)| key.len()).max().unwrap_or(1);
+            let longest_key = garbage.iter().map(|(_, key)| key.len()).max().unwrap_or(1);
             let part = if self.plant.has(Planted::GcMarkerFirst) { 1 } else { PROPOSAL_BYTES.div_ceil(longest_key) };
-            for part in goes.chunks(part) {
+            for part in garbage.chunks(part) {
                 if is_quiet {
                     self.propose_deletes(target, part).await?
                 } else {
@@ -318,11 +319,11 @@ impl OldVersions {
         self.store.status(target.region).is_some_and(|now| now.view.region.epoch.version == target.epoch.version)
     }
 
-    async fn propose_deletes(&self, target: &Target, goes: &[(Cf, Bytes)]) -> Result<(), String> {
+    async fn propose_deletes(&self, target: &Target, garbage: &[(Cf, Bytes)]) -> Result<(), String> {
         let mut batch = Batch::default();
-        goes.iter().for_each(|(cf, key)| batch.delete(*cf, key.clone()));
+        garbage.iter().for_each(|(cf, key)| batch.delete(*cf, key.clone()));
         self.store.propose(target, batch).await.map_err(|e| e.to_string())?;
-        self.counts.records.fetch_add(goes.len() as u64, Ordering::Relaxed);
+        self.counts.records.fetch_add(garbage.len() as u64, Ordering::Relaxed);
         Ok(())
     }
 }

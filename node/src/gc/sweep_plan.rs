@@ -80,10 +80,10 @@ impl SweepPlan {
         let mut garbage_bytes = 0;
         for (start, bytes) in buckets {
             // Versions above the safe point count too. A sample of a hot row has no others.
-            let limit = PageLimit { records: SAMPLE_RECORDS, goes: usize::MAX };
+            let limit = PageLimit { records: SAMPLE_RECORDS, garbage: usize::MAX };
             let page = GcSweep::new(Timestamp::MAX).page(&*snapshot, start, &range.end, limit)?;
             total_bytes += bytes;
-            garbage_bytes += bytes * page.goes.len() as u64 / page.records.max(1) as u64;
+            garbage_bytes += bytes * page.garbage.len() as u64 / page.records.max(1) as u64;
         }
         if garbage_bytes * GARBAGE_PART >= total_bytes {
             self.include(range);

@@ -8,18 +8,18 @@ use crate::{
 };
 
 /// Plans the move of one of the region's voters from a disallowed store to an allowed one.
-pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
-    let eligibility = survey.eligibility(view);
+pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
+    let eligibility = scheduling_view.eligibility(view);
     // Move the leader's replica last. By then an allowed store has a replica that can take over the leadership.
     let misplaced = view.voters().map(|peer| peer.store).filter(|store| !eligibility.allows(*store));
-    let from = misplaced.min_by_key(|store| (survey.is_live(*store), view.is_led_by(*store)))?;
-    if !survey.may_leave(from) {
+    let from = misplaced.min_by_key(|store| (scheduling_view.is_live(*store), view.is_led_by(*store)))?;
+    if !scheduling_view.may_leave(from) {
         return None;
     }
     let stores = SchedulingView::stores_of(&view.region);
     let allowed_stores = Vec::from_iter(stores.iter().copied().filter(|store| eligibility.allows(*store)));
-    let to = placement::best_store(survey, view, &allowed_stores, &stores)?;
-    let steps = placement::replace(survey, view, &[to], &[from])?;
-    let reason = format!("{from} is outside {}; {to} takes its replica", survey.policy(view).constraints);
+    let to = placement::best_store(scheduling_view, view, &allowed_stores, &stores)?;
+    let steps = placement::replace(scheduling_view, view, &[to], &[from])?;
+    let reason = format!("{from} is outside {}; {to} takes its replica", scheduling_view.policy(view).constraints);
     Some(plan(view, Kind::Repair, "constraints", steps, reason))
 }

@@ -21,35 +21,40 @@ const IDLE_PART: u64 = 100;
 const UNDO_SPLIT_AFTER_MS: u64 = 5_000;
 
 /// Plans a merge of the region with its right neighbour. The smaller of the two is merged into the larger.
-pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
-    let rules = survey.rules;
+pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
+    let rules = scheduling_view.rules;
     let parts_bytes = rules.merge_bytes.max(split_ahead_bytes(rules.split_bytes));
     if rules.merge_bytes == 0 || view.approximate_bytes >= parts_bytes {
         return None;
     }
-    let right = survey.cluster.right_of(view)?;
+    let right = scheduling_view.cluster.right_of(view)?;
     if !may_merge(view, right) || is_table_border(&right.region.range) {
         return None;
     }
-    let load = view.load_at(survey.now).plus(&right.load_at(survey.now));
+    let load = view.load_at(scheduling_view.now).plus(&right.load_at(scheduling_view.now));
     // A new leader reports 0 bytes until it has measured its region.
     let has_sizes = view.approximate_bytes > 0 && right.approximate_bytes > 0;
-    let (bytes_max, after_ms, score) = if has_sizes && survey.cluster.size_borders.contains(&right.region.range.start) {
-        // The few large scans that follow a load do not make its regions busy.
-        let requests = Load { read_bytes: 0, ..load };
-        (parts_bytes, rules.merge_after_ms.min(UNDO_SPLIT_AFTER_MS), requests.score())
-    } else {
-        (rules.merge_bytes, rules.merge_after_ms, load.score())
-    };
+    let (bytes_max, after_ms, score) =
+        if has_sizes && scheduling_view.cluster.size_borders.contains(&right.region.range.start) {
+            // The few large scans that follow a load do not make its regions busy.
+            let requests = Load { read_bytes: 0, ..load };
+            (parts_bytes, rules.merge_after_ms.min(UNDO_SPLIT_AFTER_MS), requests.score())
+        } else {
+            (rules.merge_bytes, rules.merge_after_ms, load.score())
+        };
     let small = view.approximate_bytes + right.approximate_bytes < bytes_max;
     let idle = score <= rules.split_load / IDLE_PART;
-    let old = |v: &RegionView| survey.cluster.shaped_for_ms(survey.now, v.id()) >= after_ms;
-    let free = || survey.is_movable(view) && survey.is_movable(right) && survey.policy(view) == survey.policy(right);
+    let old = |v: &RegionView| scheduling_view.cluster.shaped_for_ms(scheduling_view.now, v.id()) >= after_ms;
+    let free = || {
+        scheduling_view.is_movable(view)
+            && scheduling_view.is_movable(right)
+            && scheduling_view.policy(view) == scheduling_view.policy(right)
+    };
     if !(small && idle && old(view) && old(right) && free()) {
         return None;
     }
     let (source, target) = if view.approximate_bytes < right.approximate_bytes { (view, right) } else { (right, view) };
-    let steps = steps(survey, source, target)?;
+    let steps = steps(scheduling_view, source, target)?;
     let reason = format!(
         "{} and {} bytes, together below {}, and idle",
         view.approximate_bytes, right.approximate_bytes, bytes_max
@@ -69,7 +74,7 @@ fn keyspace_of(start: &[u8]) -> Option<u32> {
 }
 
 /// Returns the steps of a merge. The source's replicas first move to the target's stores.
-pub fn steps(survey: &SchedulingView<'_>, source: &RegionView, target: &RegionView) -> Option<Vec<Step>> {
+pub fn steps(scheduling_view: &SchedulingView<'_>, source: &RegionView, target: &RegionView) -> Option<Vec<Step>> {
     let from = SchedulingView::stores_of(&source.region);
     let to = SchedulingView::stores_of(&target.region);
     let not_in = |list: &[StoreId], other: &[StoreId]| -> Vec<StoreId> {
@@ -80,7 +85,7 @@ pub fn steps(survey: &SchedulingView<'_>, source: &RegionView, target: &RegionVi
     let mut steps = if arriving.is_empty() && leaving.is_empty() {
         vec![]
     } else {
-        placement::replace(survey, source, &arriving, &leaving)?
+        placement::replace(scheduling_view, source, &arriving, &leaving)?
     };
     steps.push(Step::Merge { into: target.id() });
     Some(steps)

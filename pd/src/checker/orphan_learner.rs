@@ -9,10 +9,10 @@ use crate::{
 };
 
 /// Plans the promotion or removal of the region's leftover learners.
-pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
-    let learners: Vec<_> = view.learners().filter(|p| !is_lost(survey, p.store)).collect();
+pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
+    let learners: Vec<_> = view.learners().filter(|p| !is_lost(scheduling_view, p.store)).collect();
     let voters = view.voters().count();
-    let missing = wanted(survey, view).saturating_sub(voters);
+    let missing = wanted(scheduling_view, view).saturating_sub(voters);
     let (useful, spare) = learners.split_at(missing.min(learners.len()));
     if let Some(peer) = spare.first() {
         let reason = format!("a learner on {} that nobody waits for: {voters} vote", peer.store);

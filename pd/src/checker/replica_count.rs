@@ -12,45 +12,45 @@ use crate::{
 };
 
 /// How many voters the region should have.
-pub fn wanted(survey: &SchedulingView<'_>, view: &RegionView) -> usize {
+pub fn wanted(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> usize {
     // Count the stores that could hold a voter: those that may receive a new replica, and those that already have one
     // and are neither lost nor draining.
-    let eligibility = survey.eligibility(view);
+    let eligibility = scheduling_view.eligibility(view);
     let may = |s: &crate::scheduling_view::StoreStats| {
         (s.takes_replicas() && eligibility.allows(s.store))
-            || (view.is_on(s.store) && !is_lost(survey, s.store) && s.state != StoreState::Draining)
+            || (view.is_on(s.store) && !is_lost(scheduling_view, s.store) && s.state != StoreState::Draining)
     };
-    let sites = view.region.peers.iter().filter_map(|peer| survey.site(peer.store));
-    let others = survey.sites().filter(|s| !view.is_on(s.store));
+    let sites = view.region.peers.iter().filter_map(|peer| scheduling_view.site(peer.store));
+    let others = scheduling_view.sites().filter(|s| !view.is_on(s.store));
     let most = sites.chain(others).filter(|s| may(s)).take(eligibility.replicas).count().max(1);
     most - usize::from(most % 2 == 0)
 }
 
 /// Plans adding or removing voters if the region has too few or too many.
-pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
+pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     let voters = view.voters().count();
-    let target_count = wanted(survey, view);
+    let target_count = wanted(scheduling_view, view);
     match voters.cmp(&target_count) {
-        std::cmp::Ordering::Less => plan_add_voters(survey, view, target_count - voters),
-        std::cmp::Ordering::Greater => plan_remove_voter(survey, view),
+        std::cmp::Ordering::Less => plan_add_voters(scheduling_view, view, target_count - voters),
+        std::cmp::Ordering::Greater => plan_remove_voter(scheduling_view, view),
         std::cmp::Ordering::Equal => None,
     }
 }
 
-fn plan_add_voters(survey: &SchedulingView<'_>, view: &RegionView, missing: usize) -> Option<Plan> {
+fn plan_add_voters(scheduling_view: &SchedulingView<'_>, view: &RegionView, missing: usize) -> Option<Plan> {
     let here = SchedulingView::stores_of(&view.region);
     let learners: Vec<_> = view.learners().map(|p| p.store).collect();
     let mut remaining = here.clone();
     let mut arriving = Vec::new();
     for _ in learners.len()..missing {
-        let to = placement::best_store(survey, view, &remaining, &remaining)?;
+        let to = placement::best_store(scheduling_view, view, &remaining, &remaining)?;
         remaining.push(to);
         arriving.push(to);
     }
     if arriving.is_empty() {
         return None;
     }
-    let mut steps = placement::replace(survey, view, &arriving, &[])?;
+    let mut steps = placement::replace(scheduling_view, view, &arriving, &[])?;
     if let Some(crate::operator::Step::Joint { promote, .. }) = steps.last_mut() {
         promote.extend(learners);
     }
@@ -67,9 +67,9 @@ fn plan_add_voters(survey: &SchedulingView<'_>, view: &RegionView, missing: usiz
 /// 4. The remaining voters are spread best over failure domains.
 /// 5. It is a follower.
 /// 6. Its store has the most data.
-fn plan_remove_voter(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
-    let target_count = wanted(survey, view);
-    let eligibility = survey.eligibility(view);
+fn plan_remove_voter(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
+    let target_count = wanted(scheduling_view, view);
+    let eligibility = scheduling_view.eligibility(view);
     // Remove voters only down to the policy's count, even if fewer stores are usable at present.
     if target_count < eligibility.replicas {
         return None;
@@ -78,19 +78,19 @@ fn plan_remove_voter(survey: &SchedulingView<'_>, view: &RegionView) -> Option<P
     let without = |store: proto::StoreId| stores.iter().copied().filter(|s| *s != store).collect::<Vec<_>>();
     let leads = |store| view.is_led_by(store);
     let surplus = stores.iter().copied().min_by_key(|&s| {
-        let weight = survey.site(s).map_or(u64::MAX, |site| site.weight);
+        let weight = scheduling_view.site(s).map_or(u64::MAX, |site| site.weight);
         let is_last_preferred = eligibility.prefers(s) && !eligibility.prefers_any(&without(s));
         (
-            survey.is_live(s),
+            scheduling_view.is_live(s),
             eligibility.allows(s),
             is_last_preferred,
-            crowding(survey, without(s)),
+            crowding(scheduling_view, without(s)),
             leads(s),
             std::cmp::Reverse(weight),
             s,
         )
     })?;
-    let steps = placement::replace(survey, view, &[], &[surplus])?;
+    let steps = placement::replace(scheduling_view, view, &[], &[surplus])?;
     let reason = format!("{} voters, {target_count} are enough", stores.len());
     Some(plan(view, Kind::Repair, "replica-count", steps, reason))
 }

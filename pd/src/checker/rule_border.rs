@@ -13,8 +13,8 @@ use crate::{
 const KEYS_MAX: usize = 64;
 
 /// Plans a split at the keys inside the region where the placement policy changes.
-pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
-    let borders = survey.cluster.placement_rules().borders_in(&view.region.range);
+pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
+    let borders = scheduling_view.cluster.placement_rules().borders_in(&view.region.range);
     let keys = Vec::from_iter(borders.take(KEYS_MAX).cloned());
     if keys.is_empty() || view.id() == PD_REGION {
         return None;

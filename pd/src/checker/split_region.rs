@@ -26,13 +26,13 @@ pub fn split_ahead_bytes(split_bytes: u64) -> u64 {
 }
 
 /// Plans a split if the region exceeds the size or load threshold.
-pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
+pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
     if view.id() == PD_REGION || view.is_joint() {
         return None;
     }
     let bytes = view.approximate_bytes;
     let load = view.load.score();
-    let rules = survey.rules;
+    let rules = scheduling_view.rules;
     let is_inside = |key: &&Bytes| view.region.range.contains(key) && **key != view.region.range.start;
     let (by, reason) = if bytes > split_ahead_bytes(rules.split_bytes)
         && let Some(key) = view.append_key.as_ref().filter(is_inside)
@@ -44,7 +44,7 @@ pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
         let parts = (bytes.saturating_add(half / 2) / half).clamp(2, PARTS_MAX);
         let reason = format!("{bytes} bytes, at most {}: {parts} parts", rules.split_bytes);
         (SplitBy::Size(parts as u32), reason)
-    } else if load > rules.split_load && !survey.is_bound(view) {
+    } else if load > rules.split_load && !scheduling_view.is_bound(view) {
         (SplitBy::Load, format!("load {load}, at most {}", rules.split_load))
     } else {
         return None;

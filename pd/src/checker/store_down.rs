@@ -10,21 +10,21 @@ use crate::{
 };
 
 /// Returns whether the store's replicas count as lost: the store is down or unknown, or is removed and not running.
-pub fn is_lost(survey: &SchedulingView<'_>, store: StoreId) -> bool {
-    match survey.site(store) {
+pub fn is_lost(scheduling_view: &SchedulingView<'_>, store: StoreId) -> bool {
+    match scheduling_view.site(store) {
         None => true,
         Some(site) => site.state == StoreState::Down || (site.state == StoreState::Removed && !site.live),
     }
 }
 
 /// Plans the replacement (or, for a learner, the removal) of the region's first replica on a lost store.
-pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
-    let lost = view.region.peers.iter().find(|p| is_lost(survey, p.store)).filter(|_| !view.is_joint())?;
+pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
+    let lost = view.region.peers.iter().find(|p| is_lost(scheduling_view, p.store)).filter(|_| !view.is_joint())?;
     let stores = SchedulingView::stores_of(&view.region);
-    let kept_stores: Vec<_> = stores.iter().copied().filter(|s| !is_lost(survey, *s)).collect();
+    let kept_stores: Vec<_> = stores.iter().copied().filter(|s| !is_lost(scheduling_view, *s)).collect();
     let repair = |steps, reason| Some(plan(view, Kind::Repair, "store-down", steps, reason));
     if !view.voters().any(|p| p.id == lost.id) {
-        let steps = placement::replace(survey, view, &[], &[lost.store])?;
+        let steps = placement::replace(scheduling_view, view, &[], &[lost.store])?;
         return repair(steps, format!("a learner on {}, which is down", lost.store));
     }
     // If the region already has a learner, that learner replaces the lost voter.
@@ -34,8 +34,8 @@ pub fn check(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
         let steps = vec![Step::Joint { promote, demote }, Step::Remove { store: lost.store }];
         return repair(steps, format!("{} is down; the learner on {} takes its place", lost.store, learner.store));
     }
-    let to = placement::best_store(survey, view, &kept_stores, &stores)?;
-    let steps = placement::replace(survey, view, &[to], &[lost.store])?;
+    let to = placement::best_store(scheduling_view, view, &kept_stores, &stores)?;
+    let steps = placement::replace(scheduling_view, view, &[to], &[lost.store])?;
     let left = kept_stores.len();
     let all = stores.len();
     repair(steps, format!("{} is down; {left} of {all} replicas are left, {to} is to have one", lost.store))

@@ -162,11 +162,11 @@ impl PlanScript {
     }
 
     fn spread(&self) -> String {
-        let survey = SchedulingView::new(&self.cluster, &self.operators, &self.rules, self.now);
+        let scheduling_view = SchedulingView::new(&self.cluster, &self.operators, &self.rules, self.now);
         let line = |s: &crate::scheduling_view::StoreStats| {
             format!("{}: {} replicas, {} leaders, load {}\n", s.store, s.replicas, s.leaders, s.load)
         };
-        survey.sites().map(line).collect()
+        scheduling_view.sites().map(line).collect()
     }
 
     fn listing(&self, finished: bool) -> String {
@@ -305,20 +305,19 @@ impl PlanScript {
         let region = RegionId(args.next_pos().ok_or("a region")?.parse()?);
         let other: u64 = args.next_pos().ok_or("a store or region")?.parse()?;
         let from = number(args, "from")?.unwrap_or(0);
-        let survey = SchedulingView::new(&self.cluster, &self.operators, &self.rules, self.now);
-        let view = survey.region(region).ok_or("no such region")?;
+        let scheduling_view = SchedulingView::new(&self.cluster, &self.operators, &self.rules, self.now);
+        let view = scheduling_view.region(region).ok_or("no such region")?;
         let steps = match description.as_str() {
-            "move" => {
-                placement::replace(&survey, view, &[StoreId(other)], &[StoreId(from)]).ok_or("nobody can lead")?
-            }
+            "move" => placement::replace(&scheduling_view, view, &[StoreId(other)], &[StoreId(from)])
+                .ok_or("nobody can lead")?,
             "transfer" => vec![Step::TransferLeader { to: StoreId(other) }],
             "remove" => vec![
                 Step::Joint { promote: vec![], demote: vec![StoreId(other)] },
                 Step::Remove { store: StoreId(other) },
             ],
             "merge" => {
-                let into = survey.region(RegionId(other)).ok_or("no such region")?;
-                crate::checker::merge_regions::steps(&survey, view, into).ok_or("nobody can lead")?
+                let into = scheduling_view.region(RegionId(other)).ok_or("no such region")?;
+                crate::checker::merge_regions::steps(&scheduling_view, view, into).ok_or("nobody can lead")?
             }
             unknown => return Err(format!("unknown wish {unknown}").into()),
         };

@@ -23,59 +23,60 @@ const RULE: &str = "balance-leader";
 type TransferCandidates<'a> = BTreeMap<StoreId, Vec<&'a RegionView>>;
 
 /// Plans leader transfers until the stores' leader counts are even or a limit is reached.
-pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
-    let mut survey = survey.clone();
+pub fn plan(scheduling_view: &SchedulingView<'_>) -> Vec<Plan> {
+    let mut scheduling_view = scheduling_view.clone();
     let mut plans = Vec::new();
     // Cache each store's possible transfers, so that a round scans its regions once however many leaders it moves.
     let mut transfers = BTreeMap::new();
     let mut taken_regions = BTreeSet::new();
-    while let Some(plan) = next_plan(&survey, &mut transfers, &taken_regions) {
-        survey.count(&plan);
+    while let Some(plan) = next_plan(&scheduling_view, &mut transfers, &taken_regions) {
+        scheduling_view.count(&plan);
         taken_regions.insert(plan.region);
         plans.push(plan);
     }
     plans
 }
 
-fn transfer_candidates<'a>(survey: &SchedulingView<'a>, from: StoreId) -> TransferCandidates<'a> {
+fn transfer_candidates<'a>(scheduling_view: &SchedulingView<'a>, from: StoreId) -> TransferCandidates<'a> {
     let mut transfers = TransferCandidates::new();
-    for view in survey.cluster.led_by(from) {
+    for view in scheduling_view.cluster.led_by(from) {
         let followers = view.voters().map(|peer| peer.store).filter(|to| *to != from);
-        let mut heirs = followers.filter(|to| survey.may_lead(view, *to)).peekable();
-        if heirs.peek().is_some() && survey.is_movable(view) && !survey.is_bound(view) {
+        let mut heirs = followers.filter(|to| scheduling_view.may_lead(view, *to)).peekable();
+        if heirs.peek().is_some() && scheduling_view.is_movable(view) && !scheduling_view.is_bound(view) {
             heirs.for_each(|to| transfers.entry(to).or_default().push(view));
         }
     }
     for views in transfers.values_mut() {
-        views.sort_unstable_by_key(|v| std::cmp::Reverse((v.load_at(survey.now).score(), v.id())));
+        views.sort_unstable_by_key(|v| std::cmp::Reverse((v.load_at(scheduling_view.now).score(), v.id())));
     }
     transfers
 }
 
 /// Returns the stores that can take part in another leader transfer, sorted by their leader count.
-fn stores_by_leader_count<'a>(survey: &'a SchedulingView<'_>) -> Vec<&'a StoreStats> {
-    let limit = survey.rules.limits.leaders_per_store;
+fn stores_by_leader_count<'a>(scheduling_view: &'a SchedulingView<'_>) -> Vec<&'a StoreStats> {
+    let limit = scheduling_view.rules.limits.leaders_per_store;
     let mut sites: Vec<&StoreStats> =
-        survey.sites().filter(|s| s.takes_leaders() && s.leaders_moving < limit).collect();
+        scheduling_view.sites().filter(|s| s.takes_leaders() && s.leaders_moving < limit).collect();
     sites.sort_by_key(|s| (s.leaders, s.store));
     sites
 }
 
 fn next_plan<'a>(
-    survey: &SchedulingView<'a>,
+    scheduling_view: &SchedulingView<'a>,
     transfers: &mut BTreeMap<StoreId, TransferCandidates<'a>>,
     taken_regions: &BTreeSet<RegionId>,
 ) -> Option<Plan> {
-    let sites = stores_by_leader_count(survey);
+    let sites = stores_by_leader_count(scheduling_view);
     for from in sites.iter().rev() {
         // With leader counts less than two apart, a transfer would only reverse the imbalance.
         for to in sites.iter().take_while(|to| to.leaders + 2 <= from.leaders) {
             let store_transfers =
-                transfers.entry(from.store).or_insert_with(|| transfer_candidates(survey, from.store));
+                transfers.entry(from.store).or_insert_with(|| transfer_candidates(scheduling_view, from.store));
             let Some(views) = store_transfers.get(&to.store) else { continue };
             // Skip a leader transfer that the `hot_region` scheduler would undo to balance the load.
             let stays = |load: u64| hot_region::improves_balance(load, to.load + load, from.load.saturating_sub(load));
-            let goes = |v: &&&RegionView| !taken_regions.contains(&v.id()) && !stays(v.load_at(survey.now).score());
+            let goes =
+                |v: &&&RegionView| !taken_regions.contains(&v.id()) && !stays(v.load_at(scheduling_view.now).score());
             let Some(view) = views.iter().rfind(goes) else { continue };
             let reason = format!(
                 "{} leads {} regions, {} leads {}; after: {} and {}",

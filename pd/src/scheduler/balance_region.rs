@@ -38,14 +38,14 @@ struct BalanceRound<'a> {
 }
 
 /// Plans replica moves until the stores hold similar amounts of data, or a concurrency limit is reached.
-pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
-    let sites = stores_by_size(survey);
+pub fn plan(scheduling_view: &SchedulingView<'_>) -> Vec<Plan> {
+    let sites = stores_by_size(scheduling_view);
     let mut plans = Vec::new();
-    let lightest = sites.iter().find(|site| survey.may_arrive(site)).map_or(u64::MAX, |site| site.weight);
+    let lightest = sites.iter().find(|site| scheduling_view.may_arrive(site)).map_or(u64::MAX, |site| site.weight);
     let heavy = sites.iter().filter(|site| site.weight.saturating_sub(lightest) >= 2 * EMPTY_REGION_BYTES);
-    let replicas = movable_regions(survey, heavy.map(|site| site.store));
+    let replicas = movable_regions(scheduling_view, heavy.map(|site| site.store));
     let mut balance = BalanceRound {
-        cluster_view: survey.clone(),
+        cluster_view: scheduling_view.clone(),
         replicas,
         taken_regions: BTreeSet::new(),
         exhausted: BTreeSet::new(),
@@ -60,21 +60,25 @@ pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
 
 /// Returns the stores that take part in replica balancing, sorted by data size, smallest first. They are the stores
 /// that can receive replicas, and the live stores with a full disk.
-fn stores_by_size<'a>(survey: &'a SchedulingView<'_>) -> Vec<&'a StoreStats> {
-    let mut sites: Vec<&StoreStats> = survey.sites().filter(|s| s.takes_replicas() || s.live && s.full).collect();
+fn stores_by_size<'a>(scheduling_view: &'a SchedulingView<'_>) -> Vec<&'a StoreStats> {
+    let mut sites: Vec<&StoreStats> =
+        scheduling_view.sites().filter(|s| s.takes_replicas() || s.live && s.full).collect();
     sites.sort_by_key(|s| (s.weight, s.store));
     sites
 }
 
-fn movable_regions<'a>(survey: &SchedulingView<'a>, stores: impl Iterator<Item = StoreId>) -> MovableRegions<'a> {
+fn movable_regions<'a>(
+    scheduling_view: &SchedulingView<'a>,
+    stores: impl Iterator<Item = StoreId>,
+) -> MovableRegions<'a> {
     let mut replicas = MovableRegions::from_iter(stores.map(|store| (store, Vec::new())));
     if replicas.is_empty() {
         return replicas;
     }
-    let mut copysets = Copysets::new(survey);
-    for view in survey.cluster.views().filter(|view| survey.is_movable(view)) {
+    let mut copysets = Copysets::new(scheduling_view);
+    for view in scheduling_view.cluster.views().filter(|view| scheduling_view.is_movable(view)) {
         for peer in &view.region.peers {
-            if !is_pinned(survey, &mut copysets, view, peer.store) {
+            if !is_pinned(scheduling_view, &mut copysets, view, peer.store) {
                 replicas.entry(peer.store).and_modify(|views| views.push(view));
             }
         }
@@ -84,31 +88,31 @@ fn movable_regions<'a>(survey: &SchedulingView<'a>, stores: impl Iterator<Item =
 
 /// Returns whether the region's replica on `store` must stay, to be near the region's users.
 pub(super) fn is_pinned(
-    survey: &SchedulingView<'_>,
+    scheduling_view: &SchedulingView<'_>,
     copysets: &mut Copysets,
     view: &RegionView,
     store: StoreId,
 ) -> bool {
-    survey.site(store).is_some_and(|site| match view.gateway() {
-        Some(_) => copysets.pins_replica(survey, view, site),
-        None => survey.is_grouped_on(view, store) && survey.is_bound(view) && !site.full,
+    scheduling_view.site(store).is_some_and(|site| match view.gateway() {
+        Some(_) => copysets.pins_replica(scheduling_view, view, site),
+        None => scheduling_view.is_grouped_on(view, store) && scheduling_view.is_bound(view) && !site.full,
     })
 }
 
 impl<'a> BalanceRound<'a> {
     fn next_move(&mut self) -> Option<Plan> {
-        let survey = &self.cluster_view;
-        let sites = stores_by_size(survey);
+        let scheduling_view = &self.cluster_view;
+        let sites = stores_by_size(scheduling_view);
         let tries = (TRIES_A_ROUND / sites.len().pow(2).max(1)).max(TRIES_A_PAIR_MIN);
-        for from in sites.iter().rev().filter(|site| survey.may_leave(site.store)) {
+        for from in sites.iter().rev().filter(|site| scheduling_view.may_leave(site.store)) {
             if self.exhausted.contains(&from.store) {
                 continue;
             }
             // Consider only target stores with sufficiently less data than the source. Otherwise moving even an empty
             // region would reverse the imbalance.
             let lighter = sites.iter().take_while(|to| to.weight + 2 * EMPTY_REGION_BYTES <= from.weight);
-            let plans = lighter.filter(|to| survey.may_arrive(to)).map(|to| self.best_move(from, to, tries));
-            match plans.flatten().find(|plan| survey.has_room(plan)) {
+            let plans = lighter.filter(|to| scheduling_view.may_arrive(to)).map(|to| self.best_move(from, to, tries));
+            match plans.flatten().find(|plan| scheduling_view.has_room(plan)) {
                 Some(plan) => return Some(plan),
                 None => self.exhausted.insert(from.store),
             };
@@ -119,19 +123,19 @@ impl<'a> BalanceRound<'a> {
     /// Returns the best plan that moves a replica from store `from` to store `to`. To bound the work, it examines only
     /// `tries` of the source's replicas, and later rounds examine other ones.
     fn best_move(&self, from: &StoreStats, to: &StoreStats, tries: usize) -> Option<Plan> {
-        let survey = &self.cluster_view;
+        let scheduling_view = &self.cluster_view;
         let views = self.replicas.get(&from.store)?;
-        let turn = (survey.now.monotonic_ms / 1_000).wrapping_add(to.store.0) as usize;
+        let turn = (scheduling_view.now.monotonic_ms / 1_000).wrapping_add(to.store.0) as usize;
         let sample: &[&'a RegionView] = views.chunks(tries).nth(turn % views.len().div_ceil(tries).max(1))?;
         let fits = |view: &&&RegionView| {
             weight(view) * 2 <= from.weight - to.weight
                 && !self.taken_regions.contains(&view.id())
-                && may_move(survey, view, from.store, to.store)
+                && may_move(scheduling_view, view, from.store, to.store)
         };
         // Prefer followers, because moving a leader's replica needs a leader transfer too. Then prefer the largest
         // region, so that fewer moves are needed.
         let view = sample.iter().filter(fits).min_by_key(|v| (v.is_led_by(from.store), Reverse(weight(v)), v.id()))?;
-        let steps = placement::replace(survey, view, &[to.store], &[from.store])?;
+        let steps = placement::replace(scheduling_view, view, &[to.store], &[from.store])?;
         let score = |weight: u64| format!("{}M", weight >> 20);
         let reason = format!(
             "{} has {} replicas ({}), {} has {} ({}); after: {} and {}",

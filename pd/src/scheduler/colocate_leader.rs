@@ -20,42 +20,46 @@ pub const RULE: &str = "colocate-leader";
 
 /// Plans leader transfers that move each region's leader to the node whose SQL gateway uses the region most. If there
 /// is no such gateway, the leader moves next to the regions that it is used with.
-pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
-    let mut survey = survey.clone();
+pub fn plan(scheduling_view: &SchedulingView<'_>) -> Vec<Plan> {
+    let mut scheduling_view = scheduling_view.clone();
     let mut plans = Vec::new();
-    let (users, pd): (Vec<_>, Vec<_>) =
-        survey.cluster.views().filter(|view| survey.home(view).is_some()).partition(|view| view.id() != PD_REGION);
+    let (users, pd): (Vec<_>, Vec<_>) = scheduling_view
+        .cluster
+        .views()
+        .filter(|view| scheduling_view.home(view).is_some())
+        .partition(|view| view.id() != PD_REGION);
     for view in users {
-        if let Some(plan) = survey.is_movable(view).then(|| transfer_home(&survey, view)).flatten() {
-            survey.count(&plan);
+        if let Some(plan) = scheduling_view.is_movable(view).then(|| transfer_home(&scheduling_view, view)).flatten() {
+            scheduling_view.count(&plan);
             plans.push(plan);
         }
     }
     // Move PD's own leader only while no region is being changed and all stores are live. A new PD would forget the
     // running operators, and how long a store has been silent.
-    let is_quiet = survey.borders == 0
-        && survey.sites().all(|site| site.arriving + site.leaving + site.leaders_moving == 0)
-        && survey.cluster.member_ids().into_iter().all(|store| survey.is_live(store));
-    let pd = pd.into_iter().filter(|view| is_quiet && view.is_settled() && outweighs_group(&survey, view));
-    plans.extend(pd.filter_map(|view| transfer_home(&survey, view)));
+    let is_quiet = scheduling_view.borders == 0
+        && scheduling_view.sites().all(|site| site.arriving + site.leaving + site.leaders_moving == 0)
+        && scheduling_view.cluster.member_ids().into_iter().all(|store| scheduling_view.is_live(store));
+    let pd = pd.into_iter().filter(|view| is_quiet && view.is_settled() && outweighs_group(&scheduling_view, view));
+    plans.extend(pd.filter_map(|view| transfer_home(&scheduling_view, view)));
     plans
 }
 
 /// Returns whether the regions of the gateway that attracts PD have more load than the group on PD's store, if any.
-fn outweighs_group(survey: &SchedulingView<'_>, pd: &RegionView) -> bool {
-    let load = |view: &RegionView| view.load_at(survey.now).score();
-    let views = || survey.cluster.views().filter(|view| view.id() != PD_REGION);
-    let group = views().filter(|view| pd.leader.is_some_and(|leader| survey.is_grouped_on(view, leader.store)));
+fn outweighs_group(scheduling_view: &SchedulingView<'_>, pd: &RegionView) -> bool {
+    let load = |view: &RegionView| view.load_at(scheduling_view.now).score();
+    let views = || scheduling_view.cluster.views().filter(|view| view.id() != PD_REGION);
+    let group =
+        views().filter(|view| pd.leader.is_some_and(|leader| scheduling_view.is_grouped_on(view, leader.store)));
     let gateway_load = views().filter(|view| view.gateway() == pd.gateway()).map(load).fold(0, u64::saturating_add);
     group.map(load).reduce(u64::saturating_add).is_none_or(|group_load| gateway_load > group_load)
 }
 
-fn transfer_home(survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
-    let to = survey.home(view).filter(|home| !view.is_led_by(*home) && survey.is_bound(view))?;
+fn transfer_home(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
+    let to = scheduling_view.home(view).filter(|home| !view.is_led_by(*home) && scheduling_view.is_bound(view))?;
     let reason = match view.gateway() {
         None => format!("small tables in use gather on {to}"),
         Some(_) => format!("the gateway of {to} sends most of its requests"),
     };
     Some(make(view, Kind::Improve, RULE, vec![Step::TransferLeader { to }], reason))
-        .filter(|plan| survey.has_room(plan))
+        .filter(|plan| scheduling_view.has_room(plan))
 }

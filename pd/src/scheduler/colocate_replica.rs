@@ -42,29 +42,31 @@ pub(super) struct Copysets {
 }
 
 impl Copysets {
-    pub(super) fn new(survey: &SchedulingView<'_>) -> Self {
-        let weights = Vec::from_iter(survey.sites().filter(|site| site.takes_replicas()).map(|site| site.weight));
+    pub(super) fn new(scheduling_view: &SchedulingView<'_>) -> Self {
+        let weights =
+            Vec::from_iter(scheduling_view.sites().filter(|site| site.takes_replicas()).map(|site| site.weight));
         Copysets { cache: BTreeMap::new(), mean_weight: weights.iter().sum::<u64>() / weights.len().max(1) as u64 }
     }
 
     /// Returns the stores that should hold the region's replicas. The first is on the node whose SQL gateway uses the
     /// region most. The list is empty if there is no such gateway, or if that store is unfit to lead the region.
-    fn copyset_for(&mut self, survey: &SchedulingView<'_>, view: &RegionView) -> &[StoreId] {
-        let gateway = view.gateway().and_then(|store| survey.site(store));
-        let eligibility = survey.eligibility(view);
+    fn copyset_for(&mut self, scheduling_view: &SchedulingView<'_>, view: &RegionView) -> &[StoreId] {
+        let gateway = view.gateway().and_then(|store| scheduling_view.site(store));
+        let eligibility = scheduling_view.eligibility(view);
         let may_lead = |site: &&StoreStats| {
             site.takes_replicas()
                 && site.cpu != CpuLevel::Overloaded
                 && eligibility.allows(site.store)
                 && eligibility.prefers(site.store)
         };
-        let Some(gateway) = gateway.filter(may_lead).filter(|_| !survey.rules.disabled.contains(RULE)) else {
+        let Some(gateway) = gateway.filter(may_lead).filter(|_| !scheduling_view.rules.disabled.contains(RULE)) else {
             return &[];
         };
-        let policy = survey.cluster.placement_rules().policy_at(&view.region.range.start);
+        let policy = scheduling_view.cluster.placement_rules().policy_at(&view.region.range.start);
         self.cache.entry((gateway.store, policy)).or_insert_with(|| {
-            let mut ring =
-                Vec::from_iter(survey.sites().filter(|site| site.takes_replicas() && eligibility.allows(site.store)));
+            let mut ring = Vec::from_iter(
+                scheduling_view.sites().filter(|site| site.takes_replicas() && eligibility.allows(site.store)),
+            );
             ring.sort_by_key(|site| (site.store < gateway.store, site.store));
             placement::spread(ring, eligibility.replicas).iter().map(|site| site.store).collect()
         })
@@ -72,8 +74,14 @@ impl Copysets {
 
     /// Returns whether the `balance-region` scheduler must leave the region's replica on `site`, to keep it near the
     /// SQL gateway that uses the region.
-    pub(super) fn pins_replica(&mut self, survey: &SchedulingView<'_>, view: &RegionView, site: &StoreStats) -> bool {
-        site.weight <= self.weight_limit(STAY_PERCENT, view) && self.copyset_for(survey, view).contains(&site.store)
+    pub(super) fn pins_replica(
+        &mut self,
+        scheduling_view: &SchedulingView<'_>,
+        view: &RegionView,
+        site: &StoreStats,
+    ) -> bool {
+        site.weight <= self.weight_limit(STAY_PERCENT, view)
+            && self.copyset_for(scheduling_view, view).contains(&site.store)
     }
 
     fn weight_limit(&self, percent: u64, view: &RegionView) -> u64 {
@@ -81,22 +89,26 @@ impl Copysets {
     }
 
     /// Plans one replica move towards the group of stores that should hold the region (its copyset).
-    fn next_move(&mut self, survey: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
+    fn next_move(&mut self, scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
         let limit = self.weight_limit(ARRIVE_PERCENT, view);
-        let copyset = self.copyset_for(survey, view);
-        let gateway = survey.site(*copyset.first()?).filter(|site| site.cpu == CpuLevel::Spare)?.store;
+        let copyset = self.copyset_for(scheduling_view, view);
+        let gateway = scheduling_view.site(*copyset.first()?).filter(|site| site.cpu == CpuLevel::Spare)?.store;
         let to = *copyset.iter().find(|store| !view.is_on(**store))?;
-        survey.site(to).filter(|site| survey.may_arrive(site) && site.weight + weight(view) <= limit)?;
+        scheduling_view
+            .site(to)
+            .filter(|site| scheduling_view.may_arrive(site) && site.weight + weight(view) <= limit)?;
         let strays = view.region.peers.iter().map(|peer| peer.store).filter(|store| !copyset.contains(store));
-        let from = strays.filter(|from| may_move(survey, view, *from, to)).min_by_key(|from| view.is_led_by(*from))?;
+        let from = strays
+            .filter(|from| may_move(scheduling_view, view, *from, to))
+            .min_by_key(|from| view.is_led_by(*from))?;
         let reason =
             format!("the gateway of {gateway} sends most of its requests, and its regions gather on the same stores");
         // If the replica to move is the leader, plan only a leader transfer for now. A transfer on its own waits until
         // the region's row locks are released, whereas one within a move would abort the transactions that hold them.
         let steps = if view.is_led_by(from) && view.region.peers.len() > 1 {
-            vec![Step::TransferLeader { to: placement::best_leader(survey, view, &[from])? }]
+            vec![Step::TransferLeader { to: placement::best_leader(scheduling_view, view, &[from])? }]
         } else {
-            placement::replace(survey, view, &[to], &[from])?
+            placement::replace(scheduling_view, view, &[to], &[from])?
         };
         Some(make(view, Kind::Improve, RULE, steps, reason))
     }
@@ -104,21 +116,21 @@ impl Copysets {
 
 /// Plans replica moves that put the regions of one SQL gateway on the same group of stores. Only regions that the
 /// gateway uses steadily and often are moved.
-pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
-    let mut survey = survey.clone();
+pub fn plan(scheduling_view: &SchedulingView<'_>) -> Vec<Plan> {
+    let mut scheduling_view = scheduling_view.clone();
     let mut plans = Vec::new();
-    let mut copysets = Copysets::new(&survey);
-    let now = survey.now;
+    let mut copysets = Copysets::new(&scheduling_view);
+    let now = scheduling_view.now;
     let is_worth_it = |view: &&RegionView| {
         view.affinity.is_some()
             && now.monotonic_ms >= view.gateway_since_ms + STEADY_MS
             && view.load_at(now).score() >= weight(view) / BYTES_A_REQUEST
     };
-    for view in survey.cluster.views().filter(is_worth_it) {
-        if survey.is_movable(view)
-            && let Some(plan) = copysets.next_move(&survey, view).filter(|plan| survey.has_room(plan))
+    for view in scheduling_view.cluster.views().filter(is_worth_it) {
+        if scheduling_view.is_movable(view)
+            && let Some(plan) = copysets.next_move(&scheduling_view, view).filter(|plan| scheduling_view.has_room(plan))
         {
-            survey.count(&plan);
+            scheduling_view.count(&plan);
             plans.push(plan);
         }
     }

@@ -11,19 +11,21 @@ use crate::{
 const RULE: &str = "evict-leader";
 
 /// Plans leader transfers off stores that are draining, removed, stopping, slow or full, within the concurrency limits.
-pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
-    let mut survey = survey.clone();
+pub fn plan(scheduling_view: &SchedulingView<'_>) -> Vec<Plan> {
+    let mut scheduling_view = scheduling_view.clone();
     let mut plans = Vec::new();
-    for view in survey.cluster.views() {
-        let Some(site) = view.leader.and_then(|l| survey.site(l.store)) else { continue };
-        let Some(cause) = eviction_reason(site).filter(|_| survey.is_free(view) && !view.is_joint()) else { continue };
+    for view in scheduling_view.cluster.views() {
+        let Some(site) = view.leader.and_then(|l| scheduling_view.site(l.store)) else { continue };
+        let Some(cause) = eviction_reason(site).filter(|_| scheduling_view.is_free(view) && !view.is_joint()) else {
+            continue;
+        };
         let from = site.store;
         let left = site.leaders;
-        let Some(to) = best_leader(&survey, view, &[from]) else { continue };
+        let Some(to) = best_leader(&scheduling_view, view, &[from]) else { continue };
         let reason = format!("{from} {cause} and leads {left} regions; {to} takes this one");
         let plan = make(view, Kind::Repair, RULE, vec![Step::TransferLeader { to }], reason);
-        if survey.has_room(&plan) {
-            survey.count(&plan);
+        if scheduling_view.has_room(&plan) {
+            scheduling_view.count(&plan);
             plans.push(plan);
         }
     }

@@ -16,15 +16,15 @@ const BUSY_FROM: u64 = 1_000;
 const MOVES: usize = 2;
 
 /// Plans leader transfers from the busiest store to less busy ones.
-pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
-    let mut survey = survey.clone();
+pub fn plan(scheduling_view: &SchedulingView<'_>) -> Vec<Plan> {
+    let mut scheduling_view = scheduling_view.clone();
     let mut plans = Vec::<Plan>::new();
     let mut taken_regions = Vec::new();
-    let under_way = survey.operators.running().filter(|op| op.plan.rule == RULE).count();
+    let under_way = scheduling_view.operators.running().filter(|op| op.plan.rule == RULE).count();
     while plans.len() + under_way < MOVES
-        && let Some(plan) = next_plan(&survey, &taken_regions)
+        && let Some(plan) = next_plan(&scheduling_view, &taken_regions)
     {
-        survey.count(&plan);
+        scheduling_view.count(&plan);
         taken_regions.push(plan.region);
         plans.push(plan);
     }
@@ -39,22 +39,23 @@ pub(super) fn improves_balance(load: u64, from: u64, to: u64) -> bool {
     from >= BUSY_FROM && load > 0 && load * 8 >= gap && load * 2 <= gap
 }
 
-fn next_plan(survey: &SchedulingView<'_>, taken_regions: &[proto::RegionId]) -> Option<Plan> {
-    let mut sites: Vec<&StoreStats> = survey.sites().filter(|s| s.takes_leaders()).collect();
+fn next_plan(scheduling_view: &SchedulingView<'_>, taken_regions: &[proto::RegionId]) -> Option<Plan> {
+    let mut sites: Vec<&StoreStats> = scheduling_view.sites().filter(|s| s.takes_leaders()).collect();
     sites.sort_by_key(|s| (s.load, s.store));
     let from = sites.last().filter(|s| s.load >= BUSY_FROM)?;
-    let led_regions = survey.cluster.led_by(from.store).filter(|v| !taken_regions.contains(&v.id()));
-    let views = Vec::from_iter(led_regions.filter(|v| survey.is_movable(v) && !survey.is_bound(v)));
+    let led_regions = scheduling_view.cluster.led_by(from.store).filter(|v| !taken_regions.contains(&v.id()));
+    let views = Vec::from_iter(led_regions.filter(|v| scheduling_view.is_movable(v) && !scheduling_view.is_bound(v)));
     for to in sites.iter().take_while(|to| to.load < from.load) {
         let fits = |v: &&&RegionView| {
-            let load = v.load_at(survey.now).score();
+            let load = v.load_at(scheduling_view.now).score();
             let follows = v.region.peer_on(to.store).is_some_and(|p| v.is_caught_up(&p));
-            follows && improves_balance(load, from.load, to.load) && survey.may_lead(v, to.store)
+            follows && improves_balance(load, from.load, to.load) && scheduling_view.may_lead(v, to.store)
         };
-        let Some(view) = views.iter().filter(fits).max_by_key(|v| (v.load_at(survey.now).score(), v.id())) else {
+        let Some(view) = views.iter().filter(fits).max_by_key(|v| (v.load_at(scheduling_view.now).score(), v.id()))
+        else {
             continue;
         };
-        let load = view.load_at(survey.now).score();
+        let load = view.load_at(scheduling_view.now).score();
         let reason = format!(
             "load of {}: {}, of {}: {}, of the region: {load}; after: {} and {}",
             from.store,
@@ -65,7 +66,7 @@ fn next_plan(survey: &SchedulingView<'_>, taken_regions: &[proto::RegionId]) -> 
             to.load + load
         );
         let plan = make(view, Kind::Improve, RULE, vec![Step::TransferLeader { to: to.store }], reason);
-        if survey.has_room(&plan) {
+        if scheduling_view.has_room(&plan) {
             return Some(plan);
         }
     }

@@ -21,16 +21,19 @@ pub const RULE: &str = "scatter-region";
 const STEP_LIMIT_MS: u64 = 10_000;
 
 /// Plans a move for each region to which a bulk load appends, and which has at most half of the split size.
-pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
-    let mut survey = survey.clone();
+pub fn plan(scheduling_view: &SchedulingView<'_>) -> Vec<Plan> {
+    let mut scheduling_view = scheduling_view.clone();
     let mut plans = Vec::new();
-    let mut copysets = Copysets::new(&survey);
-    let max_bytes = survey.rules.split_bytes / 2;
-    for view in survey.cluster.views().filter(|view| view.append_key.is_some() && view.approximate_bytes <= max_bytes) {
-        if survey.is_movable(view)
-            && let Some(plan) = scatter(&survey, &mut copysets, view).filter(|plan| survey.has_room(plan))
+    let mut copysets = Copysets::new(&scheduling_view);
+    let max_bytes = scheduling_view.rules.split_bytes / 2;
+    for view in
+        scheduling_view.cluster.views().filter(|view| view.append_key.is_some() && view.approximate_bytes <= max_bytes)
+    {
+        if scheduling_view.is_movable(view)
+            && let Some(plan) =
+                scatter(&scheduling_view, &mut copysets, view).filter(|plan| scheduling_view.has_room(plan))
         {
-            survey.count(&plan);
+            scheduling_view.count(&plan);
             plans.push(plan);
         }
     }
@@ -39,17 +42,21 @@ pub fn plan(survey: &SchedulingView<'_>) -> Vec<Plan> {
 
 /// Moves the region's followers, or else hands its leadership to one that has moved. The former leader can then follow.
 /// A transfer on its own waits for the region's row locks, whereas one within a move would abort their transactions.
-fn scatter(survey: &SchedulingView<'_>, copysets: &mut Copysets, view: &RegionView) -> Option<Plan> {
-    let unpinned = view.voters().filter(|peer| !is_pinned(survey, copysets, view, peer.store));
+fn scatter(scheduling_view: &SchedulingView<'_>, copysets: &mut Copysets, view: &RegionView) -> Option<Plan> {
+    let unpinned = view.voters().filter(|peer| !is_pinned(scheduling_view, copysets, view, peer.store));
     let (leader, followers): (Vec<_>, Vec<_>) =
-        unpinned.filter_map(|peer| survey.site(peer.store)).partition(|site| view.is_led_by(site.store));
-    let steps = match replacements(survey, view, followers) {
-        (arriving, leaving) if !arriving.is_empty() => placement::replace(survey, view, &arriving, &leaving)?,
-        _ if survey.is_bound(view) || replacements(survey, view, leader.clone()).0.is_empty() => return None,
+        unpinned.filter_map(|peer| scheduling_view.site(peer.store)).partition(|site| view.is_led_by(site.store));
+    let steps = match replacements(scheduling_view, view, followers) {
+        (arriving, leaving) if !arriving.is_empty() => placement::replace(scheduling_view, view, &arriving, &leaving)?,
+        _ if scheduling_view.is_bound(view) || replacements(scheduling_view, view, leader.clone()).0.is_empty() => {
+            return None;
+        }
         _ => {
-            let sites = view.voters().filter_map(|peer| survey.site(peer.store));
+            let sites = view.voters().filter_map(|peer| scheduling_view.site(peer.store));
             let fits = |to: &&StoreStats| {
-                to.takes_leaders() && survey.may_lead(view, to.store) && is_lighter(survey, view, to, leader[0])
+                to.takes_leaders()
+                    && scheduling_view.may_lead(view, to.store)
+                    && is_lighter(scheduling_view, view, to, leader[0])
             };
             vec![Step::TransferLeader { to: sites.filter(fits).min_by_key(|to| (to.weight, to.store))?.store }]
         }
@@ -59,14 +66,19 @@ fn scatter(survey: &SchedulingView<'_>, copysets: &mut Copysets, view: &RegionVi
 }
 
 /// Returns whether `target` has clearly less data than `source`, even after the region has moved between them.
-fn is_lighter(survey: &SchedulingView<'_>, view: &RegionView, target: &StoreStats, source: &StoreStats) -> bool {
-    target.weight + 2 * weight(view) + survey.rules.split_bytes / 2 <= source.weight
+fn is_lighter(
+    scheduling_view: &SchedulingView<'_>,
+    view: &RegionView,
+    target: &StoreStats,
+    source: &StoreStats,
+) -> bool {
+    target.weight + 2 * weight(view) + scheduling_view.rules.split_bytes / 2 <= source.weight
 }
 
 /// Finds a lighter store for as many of `sources` as the placement policy allows. Returns the stores that get a
 /// replica, and those that lose one.
 fn replacements(
-    survey: &SchedulingView<'_>,
+    scheduling_view: &SchedulingView<'_>,
     view: &RegionView,
     mut sources: Vec<&StoreStats>,
 ) -> (Vec<StoreId>, Vec<StoreId>) {
@@ -78,14 +90,15 @@ fn replacements(
         let replaced_by =
             |to: StoreId| Vec::from_iter(stores.iter().map(|store| if *store == source.store { to } else { *store }));
         let fits = |target: &&StoreStats| {
-            survey.may_arrive(target)
+            scheduling_view.may_arrive(target)
                 && !view.is_on(target.store)
                 && !arriving.contains(&target.store)
-                && is_lighter(survey, view, target, source)
-                && survey.eligibility(view).permits_move(&stores, source.store, target.store)
-                && crowding(survey, replaced_by(target.store)) <= crowding(survey, stores.iter().copied())
+                && is_lighter(scheduling_view, view, target, source)
+                && scheduling_view.eligibility(view).permits_move(&stores, source.store, target.store)
+                && crowding(scheduling_view, replaced_by(target.store))
+                    <= crowding(scheduling_view, stores.iter().copied())
         };
-        if let Some(target) = survey.sites().filter(fits).min_by_key(|target| (target.weight, target.store)) {
+        if let Some(target) = scheduling_view.sites().filter(fits).min_by_key(|target| (target.weight, target.store)) {
             stores = replaced_by(target.store);
             arriving.push(target.store);
             leaving.push(source.store);

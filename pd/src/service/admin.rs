@@ -44,12 +44,12 @@ impl Service {
             if let Some(reason) = not_ready_reason(&state, now, request) {
                 return Err(RequestError::Busy(reason));
             }
-            let survey = SchedulingView::new(&state.cluster, &state.operators, &state.rules, now);
+            let scheduling_view = SchedulingView::new(&state.cluster, &state.operators, &state.rules, now);
             let plans = match &request.kind {
-                Some(Asked::Split(r)) => split(&survey, r),
-                Some(Asked::Merge(r)) => plan_merge(&survey, r),
-                Some(Asked::Move(r)) => plan_move_peer(&survey, r),
-                Some(Asked::TransferLeader(r)) => plan_transfer_leader(&survey, r),
+                Some(Asked::Split(r)) => split(&scheduling_view, r),
+                Some(Asked::Merge(r)) => plan_merge(&scheduling_view, r),
+                Some(Asked::Move(r)) => plan_move_peer(&scheduling_view, r),
+                Some(Asked::TransferLeader(r)) => plan_transfer_leader(&scheduling_view, r),
                 None => Err("the request says nothing that this version of PD knows".into()),
             };
             plans.map_err(RequestError::Refused)?
@@ -194,15 +194,16 @@ fn updated_store_record(
 
 /// Checks that enough other stores can take the replicas of store `id`, before it is drained.
 fn check_drain_capacity(state: &State, now: ClockReading, id: StoreId) -> Result<(), String> {
-    let survey = SchedulingView::new(&state.cluster, &state.operators, &state.rules, now);
+    let scheduling_view = SchedulingView::new(&state.cluster, &state.operators, &state.rules, now);
     let mut left = BTreeMap::new();
     for view in state.cluster.views().filter(|v| v.is_on(id)) {
-        let eligibility = survey.eligibility(view);
+        let eligibility = scheduling_view.eligibility(view);
         let takes = |s: &&StoreStats| s.store != id && s.takes_replicas() && eligibility.allows(s.store);
-        let rest = *left.entry(survey.policy(view)).or_insert_with(|| survey.sites().filter(takes).count());
+        let rest =
+            *left.entry(scheduling_view.policy(view)).or_insert_with(|| scheduling_view.sites().filter(takes).count());
         let most = view.region.peers.len().min(eligibility.replicas);
         if rest < most {
-            let constraints = &survey.policy(view).constraints;
+            let constraints = &scheduling_view.policy(view).constraints;
             let matching = if constraints.is_empty() { String::new() } else { format!(", and match {constraints}") };
             return Err(format!(
                 "{rest} stores would be left for regions of {most} replicas (those that are up and have room{matching})"
@@ -212,16 +213,16 @@ fn check_drain_capacity(state: &State, now: ClockReading, id: StoreId) -> Result
     Ok(())
 }
 
-fn region<'a>(survey: &SchedulingView<'a>, id: u64) -> Result<&'a RegionView, String> {
-    survey.region(RegionId(id)).ok_or_else(|| format!("no region {id}"))
+fn region<'a>(scheduling_view: &SchedulingView<'a>, id: u64) -> Result<&'a RegionView, String> {
+    scheduling_view.region(RegionId(id)).ok_or_else(|| format!("no region {id}"))
 }
 
-fn split(survey: &SchedulingView<'_>, request: &SplitRegionRequest) -> Plans {
+fn split(scheduling_view: &SchedulingView<'_>, request: &SplitRegionRequest) -> Plans {
     if request.keys.len() > SPLIT_KEYS_MAX {
         return Err(format!("{} keys, at most {SPLIT_KEYS_MAX} at a time", request.keys.len()));
     }
     if request.keys.is_empty() {
-        let view = region(survey, request.region_id)?;
+        let view = region(scheduling_view, request.region_id)?;
         check_user_region(view)?;
         return admin_plan(
             view,
@@ -234,9 +235,9 @@ fn split(survey: &SchedulingView<'_>, request: &SplitRegionRequest) -> Plans {
     keys.dedup();
     let mut by_region: Vec<(&RegionView, Vec<Bytes>)> = Vec::new();
     for key in keys {
-        let view = survey.cluster.region_of(&key).ok_or("no leader has reported the region of a key yet")?;
+        let view = scheduling_view.cluster.region_of(&key).ok_or("no leader has reported the region of a key yet")?;
         if request.region_id != 0 && view.id().0 != request.region_id {
-            region(survey, request.region_id)?;
+            region(scheduling_view, request.region_id)?;
             return Err(format!("key {} lies in region {}, not {}", hex(&key), view.id().0, request.region_id));
         }
         check_user_region(view)?;
@@ -262,19 +263,22 @@ fn check_user_region(view: &RegionView) -> Result<(), String> {
     }
 }
 
-fn plan_merge(survey: &SchedulingView<'_>, request: &MergeRegionRequest) -> Plans {
-    let source = region(survey, request.region_id)?;
-    let target = region(survey, request.into_region_id)?;
+fn plan_merge(scheduling_view: &SchedulingView<'_>, request: &MergeRegionRequest) -> Plans {
+    let source = region(scheduling_view, request.region_id)?;
+    let target = region(scheduling_view, request.into_region_id)?;
     check_user_region(source)?;
     check_user_region(target)?;
-    let follows = |a: &RegionView, b: &RegionView| survey.cluster.right_of(a).is_some_and(|r| r.id() == b.id());
+    let follows =
+        |a: &RegionView, b: &RegionView| scheduling_view.cluster.right_of(a).is_some_and(|r| r.id() == b.id());
     if !follows(source, target) && !follows(target, source) {
         return Err(format!("regions {} and {} are not neighbours", source.id().0, target.id().0));
     }
     if !merge_regions::may_merge(source, target) {
         return Err("the two belong to different keyspaces".into());
     }
-    if survey.policy(source) != survey.policy(target) || survey.spans_policies(source) || survey.spans_policies(target)
+    if scheduling_view.policy(source) != scheduling_view.policy(target)
+        || scheduling_view.spans_policies(source)
+        || scheduling_view.spans_policies(target)
     {
         return Err("the two have different placement policies".into());
     }
@@ -283,19 +287,19 @@ fn plan_merge(survey: &SchedulingView<'_>, request: &MergeRegionRequest) -> Plan
             return Err(format!("region {} is in the middle of a membership change", view.id().0));
         }
     }
-    let steps = merge_regions::steps(survey, source, target).ok_or("no replica of it can lead meanwhile")?;
+    let steps = merge_regions::steps(scheduling_view, source, target).ok_or("no replica of it can lead meanwhile")?;
     admin_plan(source, steps, format!("merge into region {} by hand", target.id().0))
 }
 
-fn plan_move_peer(survey: &SchedulingView<'_>, request: &MovePeerRequest) -> Plans {
-    let view = region(survey, request.region_id)?;
+fn plan_move_peer(scheduling_view: &SchedulingView<'_>, request: &MovePeerRequest) -> Plans {
+    let view = region(scheduling_view, request.region_id)?;
     let from = StoreId(request.from_store);
     let to = StoreId(request.to_store);
     if from == to {
         return Err(format!("from store {} to the same store", from.0));
     }
-    let site = survey.site(to).ok_or_else(|| format!("no store {}", to.0))?;
-    survey.site(from).ok_or_else(|| format!("no store {}", from.0))?;
+    let site = scheduling_view.site(to).ok_or_else(|| format!("no store {}", to.0))?;
+    scheduling_view.site(from).ok_or_else(|| format!("no store {}", from.0))?;
     match (view.is_on(from), view.is_on(to)) {
         (true, false) => {}
         (false, true) => return Ok(vec![]),
@@ -307,21 +311,22 @@ fn plan_move_peer(survey: &SchedulingView<'_>, request: &MovePeerRequest) -> Pla
         let full = if site.full { ", and its disk is nearly full" } else { "" };
         return Err(format!("store {} is {state}{full}: it takes no replicas", to.0));
     }
-    if !survey.eligibility(view).allows(to) {
-        let constraints = &survey.policy(view).constraints;
+    if !scheduling_view.eligibility(view).allows(to) {
+        let constraints = &scheduling_view.policy(view).constraints;
         return Err(format!("store {} is outside the constraints of region {}: {constraints}", to.0, view.id().0));
     }
     if view.is_joint() {
         return Err(format!("region {} is in the middle of a membership change", view.id().0));
     }
-    let steps = placement::replace(survey, view, &[to], &[from]).ok_or("no replica of it can lead meanwhile")?;
+    let steps =
+        placement::replace(scheduling_view, view, &[to], &[from]).ok_or("no replica of it can lead meanwhile")?;
     admin_plan(view, steps, format!("move from {from} to {to} by hand"))
 }
 
-fn plan_transfer_leader(survey: &SchedulingView<'_>, request: &MoveLeaderRequest) -> Plans {
-    let view = region(survey, request.region_id)?;
+fn plan_transfer_leader(scheduling_view: &SchedulingView<'_>, request: &MoveLeaderRequest) -> Plans {
+    let view = region(scheduling_view, request.region_id)?;
     let to = StoreId(request.to_store);
-    survey.site(to).ok_or_else(|| format!("no store {}", to.0))?;
+    scheduling_view.site(to).ok_or_else(|| format!("no store {}", to.0))?;
     if view.is_led_by(to) {
         return Ok(vec![]);
     }
