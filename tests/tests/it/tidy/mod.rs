@@ -5,8 +5,10 @@
 mod arrows;
 mod documents;
 mod features;
+mod paths;
 mod purity;
 mod sizes;
+mod style;
 mod targets;
 mod words;
 
