@@ -76,15 +76,18 @@ impl<'a> EarlySteps<'a> {
                 let renamed = columns.map(|(column, field)| Expr::Column(column).alias(field.name())).collect();
                 return Projection::try_new(renamed, Arc::new(input)).map(LogicalPlan::Projection);
             }
+
             // Join filters from above may have changed which input is the smaller.
             let plan = match join_order::put_smaller_input_left(plan)?.data {
                 LogicalPlan::Join(join) => return self.reduce_join(join).await.map(LogicalPlan::Join),
                 other => other,
             };
+
             let mut inputs = Vec::new();
             for input in plan.inputs() {
                 inputs.push(self.reduce(input.clone()).await?);
             }
+
             let mut inputs = inputs.into_iter();
             plan.map_children(|input| Ok(Transformed::yes(inputs.next().unwrap_or(input)))).data()
         }
@@ -94,6 +97,7 @@ impl<'a> EarlySteps<'a> {
     async fn reduce_join(&mut self, join: Join) -> Result<Join> {
         let mut left = self.reduce(LogicalPlan::clone(&join.left)).await?;
         let mut right = LogicalPlan::clone(&join.right);
+
         let estimate = Estimate::of(&left).unwrap_or_default();
         let least_rows = self.runner.threshold(LEAST_FILTERED_ROWS);
         let estimated = |key: &Expr| Arc::new(JoinFilter::estimated(estimate.distinct(key) as u64));
@@ -101,11 +105,13 @@ impl<'a> EarlySteps<'a> {
         keys.retain(|(key, at)| {
             join_filters::attach(right.clone(), *at, &estimated(key), least_rows).is_ok_and(|plan| plan.transformed)
         });
+
         let result = match Subplan::of(&left) {
             _ if keys.is_empty() => None,
             Some(Subplan { source: SubplanSource::Result(result), .. }) => Some(Arc::clone(result)),
             _ => self.run(&left).await?,
         };
+
         if let Some(result) = result {
             for (key, at) in keys {
                 let filter = if self.is_dry_run { estimated(key) } else { filter_of(key, &left, &result.batches)? };
@@ -113,6 +119,7 @@ impl<'a> EarlySteps<'a> {
             }
             left = Subplan::plan(left.schema(), SubplanSource::Result(result));
         }
+
         Ok(Join { left: Arc::new(left), right: Arc::new(self.reduce(right).await?), ..join })
     }
 
@@ -128,17 +135,20 @@ impl<'a> EarlySteps<'a> {
 
     /// Replaces the scalar subqueries in the expressions of `node` by their values.
     async fn run_subqueries(&mut self, node: LogicalPlan) -> Result<LogicalPlan> {
-        let mut found = Vec::new();
+        let mut subqueries = Vec::new();
         node.apply_expressions(|expr| {
             expr.apply(|expr| {
-                found.extend(matches!(expr, Expr::ScalarSubquery(_)).then(|| expr.clone()));
+                if matches!(expr, Expr::ScalarSubquery(_)) {
+                    subqueries.push(expr.clone());
+                }
                 Ok(TreeNodeRecursion::Continue)
             })
         })?;
-        if found.is_empty() {
+        if subqueries.is_empty() {
             return Ok(node);
         }
-        for expr in found {
+
+        for expr in subqueries {
             if let Expr::ScalarSubquery(subquery) = &expr
                 && self.subqueries.iter().all(|(earlier, ..)| *earlier != expr)
             {
@@ -147,6 +157,7 @@ impl<'a> EarlySteps<'a> {
                 self.subqueries.push((expr, value, step));
             }
         }
+
         let names = NamePreserver::new(&node);
         let substitute = |expr: Expr| match self.subqueries.iter().find(|(subquery, ..)| *subquery == expr) {
             Some((_, value, _)) => Ok(Transformed::yes(value.clone())),
@@ -162,11 +173,12 @@ impl<'a> EarlySteps<'a> {
     async fn run_scalar(&self, plan: &LogicalPlan) -> Result<(Expr, Step)> {
         let step = self.runner.plan(plan, Purpose::Subplan).await?;
         let null = ScalarValue::try_from(plan.schema().field(0).data_type())?;
-        let mut value = None;
         if self.is_dry_run {
             return Ok((binder::placeholder(null), step));
         }
+
         let mut batches = self.runner.start(&step, Purpose::Subplan).await?;
+        let mut value = None;
         while let Some(batch) = batches.try_next().await? {
             for row in 0..batch.num_rows() {
                 if value.replace(ScalarValue::try_from_array(batch.column(0), row)?).is_some() {
@@ -174,6 +186,7 @@ impl<'a> EarlySteps<'a> {
                 }
             }
         }
+
         Ok((Expr::Literal(value.unwrap_or(null), None), self.runner.finish(step).await))
     }
 
@@ -184,6 +197,7 @@ impl<'a> EarlySteps<'a> {
         if row_count > MOST_ROWS {
             return Ok(None);
         }
+
         let mut step = self.runner.plan(plan, Purpose::Subplan).await?;
         let mut batches = Vec::new();
         let mut bytes = 0;
@@ -191,7 +205,8 @@ impl<'a> EarlySteps<'a> {
             let mut stream = self.runner.start(&step, Purpose::Subplan).await?;
             row_count = 0.0;
             while let Some(batch) = stream.try_next().await? {
-                (row_count, bytes) = (row_count + batch.num_rows() as f64, bytes + batch_bytes(&batch)?);
+                row_count += batch.num_rows() as f64;
+                bytes += batch_bytes(&batch)?;
                 // The rest of the plan needs memory too.
                 if row_count > MOST_ROWS || bytes > self.runner.space().limit() / 8 || !reservation.try_resize(bytes) {
                     return Ok(None);
@@ -200,6 +215,7 @@ impl<'a> EarlySteps<'a> {
             }
             step = self.runner.finish(step).await;
         }
+
         Ok(Some(Arc::new(SubplanResult { step, batches, row_count, _reservation: reservation })))
     }
 }

@@ -108,10 +108,13 @@ struct BlockPlan {
 impl BlockPlan {
     fn logical_plan(&self, input: &ColumnarInput) -> SqlResult<TypedPlan> {
         let mut arguments = Vec::new();
-        input.arguments.iter().for_each(|value| pg::eval::serialize(value, &mut arguments));
+        for value in &input.arguments {
+            pg::eval::serialize(value, &mut arguments);
+        }
         if let Some((_, plan)) = self.cached_plan.lock().as_ref().filter(|(candidate, _)| *candidate == arguments) {
             return Ok(plan.clone());
         }
+
         let bound = binder::bind(&self.block, &input.arguments, &input.session_snapshot)?;
         let plan = (Arc::new(OptimizedPlan::new(bound.plan).map_err(from_datafusion)?), bound.column_types);
         if !bound.reads_settings {

@@ -95,21 +95,28 @@ fn share(table: &TableDescriptor, statistics: &TableStatistics, conditions: &[&E
             .iter()
             .any(|condition| condition.column_refs().iter().any(|column| column.name == table.columns[*at].name))
     };
-    let read = Vec::from_iter((0..table.columns.len()).filter(is_read));
-    let Some(mut passed) = sample(table, statistics, &read).filter(|sample| sample.num_rows() > 0) else {
+    let positions = Vec::from_iter((0..table.columns.len()).filter(is_read));
+    let Some(mut matches) = sample(table, statistics, &positions).filter(|sample| sample.num_rows() > 0) else {
         return UNKNOWN_SHARE;
     };
-    let drawn = passed.num_rows() as f64;
-    let mut guessed = 1.0;
+
+    let sample_rows = matches.num_rows() as f64;
+    let mut guessed_share = 1.0;
     let mut rarest = 1.0_f64;
     for condition in conditions {
         let guess = equality_selectivity(table, statistics, condition);
-        match filter_sample(&passed, condition) {
-            Some(rest) => (passed, rarest) = (rest, rarest.min(guess.unwrap_or(1.0))),
-            None => guessed *= guess.unwrap_or(UNKNOWN_SHARE),
+        match filter_sample(&matches, condition) {
+            Some(rest) => {
+                matches = rest;
+                rarest = rarest.min(guess.unwrap_or(1.0));
+            }
+            None => guessed_share *= guess.unwrap_or(UNKNOWN_SHARE),
         }
     }
-    guessed * if passed.num_rows() > 0 { passed.num_rows() as f64 / drawn } else { rarest.min(0.5 / drawn) }
+
+    let sampled_share =
+        if matches.num_rows() > 0 { matches.num_rows() as f64 / sample_rows } else { rarest.min(0.5 / sample_rows) };
+    guessed_share * sampled_share
 }
 
 /// Returns the sample's columns at `positions`; `None` if the sample cannot be decoded. Decoded columns are cached.
@@ -119,12 +126,14 @@ fn sample(table: &TableDescriptor, statistics: &TableStatistics, positions: &[us
         if let Some(cached) = statistics.decoded.lock().get(&key) {
             return Some(Arc::clone(cached));
         }
+
         let mut builder = Arc::new(RowShape::new(table, vec![*at])).builder();
         statistics.sample.rows().try_for_each(|(key, value)| builder.push(key, StoredValue::Lent(value))).ok()?;
         let values = Arc::clone(builder.finish().ok()?.column(0));
         statistics.decoded.lock().insert(key, Arc::clone(&values));
         Some(values)
     };
+
     let columns = positions.iter().map(column).collect::<Option<_>>()?;
     let options = RecordBatchOptions::new().with_row_count(Some(statistics.drawn));
     RecordBatch::try_new_with_options(Arc::new(schema_of(table, positions)), columns, &options).ok()
@@ -192,10 +201,10 @@ impl Estimate {
                 let rows = union.inputs.iter().map(|input| Some(Estimate::of(input)?.rows)).sum::<Option<f64>>()?;
                 Estimate { rows, ..Estimate::default() }
             }
-            _ => plan
-                .inputs()
-                .first()
-                .map_or(Some(Estimate { rows: 1.0, ..Estimate::default() }), |input| Estimate::of(input))?,
+            _ => match plan.inputs().first() {
+                Some(input) => Estimate::of(input)?,
+                None => Estimate { rows: 1.0, ..Estimate::default() },
+            },
         })
     }
 
@@ -204,9 +213,11 @@ impl Estimate {
         let Some(source) = RegionTable::of(scan) else {
             return Some(Estimate { rows: UNKNOWN_ROWS, ..Estimate::default() });
         };
+
         let table = source.descriptor();
         let statistics = source.statistics();
         let table_rows = statistics.map_or(UNKNOWN_ROWS, |statistics| statistics.summary.rows.max(1) as f64);
+
         let distinct =
             |at: usize| match statistics.and_then(|statistics| statistics.summary.columns.get(&table.columns[at].id)) {
                 Some(summary) => summary.distinct.max(1.0),
@@ -217,10 +228,12 @@ impl Estimate {
             let filters = source.join_filters.iter().filter(|(column, _)| *column == at);
             filters.fold(distinct(at), |fewest, (_, filter)| fewest.min(filter.key_count.max(1) as f64))
         };
+
         let origin = |column: Column| {
             let at = table.columns.iter().position(|candidate| candidate.name == column.name)?;
             Some((column, SourceColumnStatistics { distinct: filtered_distinct(at), table_rows }))
         };
+
         // Join filters on several columns usually come from one foreign key, so only the strongest counts.
         let key_share =
             source.join_filters.iter().map(|(at, _)| filtered_distinct(*at) / distinct(*at)).fold(1.0, f64::min);
@@ -232,17 +245,17 @@ impl Estimate {
     fn of_join(join: &Join) -> Option<Estimate> {
         let left = Estimate::of(&join.left)?;
         let right = Estimate::of(&join.right)?;
-        let of_left = left.rows;
-        let of_right = right.rows;
+        let left_rows = left.rows;
+        let right_rows = right.rows;
         Some(left.joined(right, &join.on).with_rows(|pairs| match join.join_type {
             JoinType::Inner => pairs,
-            JoinType::Left => pairs.max(of_left),
-            JoinType::Right => pairs.max(of_right),
-            JoinType::Full => pairs.max(of_left + of_right),
-            JoinType::LeftSemi => pairs.min(of_left),
-            JoinType::RightSemi => pairs.min(of_right),
-            JoinType::LeftAnti | JoinType::LeftMark => of_left,
-            JoinType::RightAnti | JoinType::RightMark => of_right,
+            JoinType::Left => pairs.max(left_rows),
+            JoinType::Right => pairs.max(right_rows),
+            JoinType::Full => pairs.max(left_rows + right_rows),
+            JoinType::LeftSemi => pairs.min(left_rows),
+            JoinType::RightSemi => pairs.min(right_rows),
+            JoinType::LeftAnti | JoinType::LeftMark => left_rows,
+            JoinType::RightAnti | JoinType::RightMark => right_rows,
         }))
     }
 
@@ -251,15 +264,15 @@ impl Estimate {
         let mut product = 1.0;
         let mut most = 1.0_f64;
         let mut smallest_table = f64::INFINITY;
-        for (left_key, right_key) in on
-            .iter()
-            .map(|(left_key, right_key)| (self.column_statistics(left_key), right.column_statistics(right_key)))
-        {
+        for (left_key, right_key) in on {
+            let left_key = self.column_statistics(left_key);
+            let right_key = right.column_statistics(right_key);
             let distinct = left_key.distinct.max(right_key.distinct);
-            product = product * distinct;
+            product *= distinct;
             most = most.max(distinct);
             smallest_table = smallest_table.min(left_key.table_rows).min(right_key.table_rows);
         }
+
         // Several join columns usually form one foreign key, and so are not independent. Assume no more distinct
         // combinations than the referenced table has rows.
         (self.rows * right.rows / f64::min(product, smallest_table.max(most))).max(1.0)

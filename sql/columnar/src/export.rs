@@ -132,14 +132,19 @@ impl PartitionExport {
                 self.input = None;
                 break;
             };
+
             let batch = self.encoder.encode_columns(&batch, &self.column_types).map_err(external)?;
             let is_full = self.writer.write(&batch).map_err(external)?;
             let bytes = self.writer.memory_bytes();
-            if is_full || (self.memory.try_resize(bytes).is_err() && bytes > MIN_PART_BYTES && !self.writer.is_empty())
-            {
+            if is_full {
+                break;
+            }
+            let lacks_memory = self.memory.try_resize(bytes).is_err();
+            if lacks_memory && bytes > MIN_PART_BYTES && !self.writer.is_empty() {
                 break;
             }
         }
+
         if self.writer.is_empty() {
             return Ok(None);
         }

@@ -24,6 +24,7 @@ fn to_sql_error(cause: &(dyn Error + 'static)) -> Option<SqlError> {
     if let Some(error) = cause.downcast_ref::<std::io::Error>() {
         return error.get_ref()?.downcast_ref::<SqlError>().cloned();
     }
+
     match (cause.downcast_ref(), cause.downcast_ref()) {
         (Some(DataFusionError::ResourcesExhausted(detail)), _) => {
             Some(SqlError::new(SqlState::OUT_OF_MEMORY, "out of memory").with_detail(detail.clone()))

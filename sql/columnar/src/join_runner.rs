@@ -123,6 +123,7 @@ impl ExecutionPlan for JoinRunner {
                 Arc::new(PartitionJoin { join, task, metrics }).run(left.boxed(), right.boxed(), 0)
             }
         };
+
         let batches = QueryLease::scope(&task, batches).map(move |batch| check().and(batch));
         Ok(Box::pin(cooperative(RecordBatchStreamAdapter::new(self.schema(), batches))))
     }
@@ -149,10 +150,12 @@ impl PartitionJoin {
                     return self.run_divided(left.boxed(), right, level).await;
                 }
             }
+
             // The join runs without a limit, because `memory` stands for its hash table.
             let memory_pool = Arc::new(UnboundedMemoryPool::default());
             let runtime = Arc::new(RuntimeEnv { memory_pool, ..RuntimeEnv::clone(&self.task.runtime_env()) });
             let task = Arc::new(context_of(self.task.session_config().clone(), runtime));
+
             let inputs = vec![
                 plan_of(stream::iter(batches).boxed(), self.join.left().schema())?,
                 plan_of(right, self.join.right().schema())?,
@@ -195,6 +198,7 @@ impl PartitionJoin {
     ) -> Result<Vec<Batches>> {
         let spill = SpillManager::new(self.task.runtime_env(), self.metrics.clone(), schema);
         let mut files = (0..fanout).map(|_| spill.create_in_progress_file("a join")).collect::<Result<Vec<_>>>()?;
+
         let write_buffers = MemoryConsumer::new("JoinRunner").register(self.task.memory_pool());
         write_buffers.grow(fanout * EXTENT_BYTES);
         let mut partitioner = BatchPartitioner::new_hash_partitioner(keys, fanout, Time::new())?;
@@ -202,6 +206,7 @@ impl PartitionJoin {
             partitioner.partition(batch, |number, part| files[number].append_batch(&part).map(drop))?;
             tokio::task::consume_budget().await;
         }
+
         files.iter_mut().map(|file| read(&spill, file.finish()?)).collect()
     }
 }
@@ -218,7 +223,10 @@ fn read(spill: &SpillManager, file: Option<Arc<dyn SpillFile>>) -> Result<Batche
             rows += part.num_rows();
             parts.push(part);
         }
-        Ok(parts.first().map(|part| concat_batches(part.schema_ref(), &parts)).transpose()?.map(|batch| (batch, input)))
+
+        let Some(first) = parts.first() else { return Ok(None) };
+        let batch = concat_batches(first.schema_ref(), &parts)?;
+        Ok(Some((batch, input)))
     };
     Ok(stream::try_unfold(spill.read_spill_as_stream_unbuffered(file, None)?.fuse(), next_batch).boxed())
 }

@@ -31,11 +31,13 @@ pub fn batch_bytes(batch: &RecordBatch) -> Result<usize> {
 /// registers no functions, because a physical plan never looks them up by name.
 pub fn task_context(space: &SpillSpace) -> Result<TaskContext> {
     static ENVIRONMENT: std::sync::LazyLock<RuntimeEnv> = std::sync::LazyLock::new(RuntimeEnv::default);
+
     let mut options = state::options();
-    let mut environment = ENVIRONMENT.clone();
     options.execution.sort_spill_reservation_bytes = MERGE_BYTES.min(space.limit() / 16);
     // Sort the buffered rows as one batch, because merging many batches would double the memory needed.
     options.execution.sort_in_place_threshold_bytes = space.limit();
+
+    let mut environment = ENVIRONMENT.clone();
     environment.memory_pool = Arc::new(SharedPool::new(space.clone()));
     let disk = DiskManagerBuilder::default().with_temp_file_factory(Arc::new(SpillFiles::new(space.clone())));
     environment.disk_manager = Arc::new(disk.build()?);
@@ -100,6 +102,7 @@ impl MemoryPool for SharedPool {
         } else {
             self.fair_pool.try_grow(reservation, bytes)?
         }
+
         if self.space.try_grow(bytes) {
             return Ok(());
         }

@@ -84,9 +84,13 @@ impl ExtensionPlanner for OrderedPlanner {
         _session: &dyn Session,
         _context: &PhysicalPlanningContext,
     ) -> Result<Option<Arc<dyn ExecutionPlan>>> {
-        let (true, [input]) = (node.as_any().is::<OrderedSubquery>(), physical_inputs) else { return Ok(None) };
+        let [input] = physical_inputs else { return Ok(None) };
+        if !node.as_any().is::<OrderedSubquery>() {
+            return Ok(None);
+        }
+
         let order = input.output_ordering().cloned().map(Into::into);
-        let asking = OutputRequirementExec::new(Arc::clone(input), order, Distribution::SinglePartition, None);
-        Ok(Some(Arc::new(asking)))
+        let requirement = OutputRequirementExec::new(Arc::clone(input), order, Distribution::SinglePartition, None);
+        Ok(Some(Arc::new(requirement)))
     }
 }

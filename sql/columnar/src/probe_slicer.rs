@@ -124,10 +124,12 @@ impl SliceStream {
                 tokio::task::yield_now().await;
             }
         }
+
         if self.rest.is_none() {
             self.rest = self.input.try_next().await?;
         }
         let Some(mut batch) = self.rest.take() else { return Ok(None) };
+
         if batch.num_rows() > self.max_rows {
             self.rest = Some(batch.slice(self.max_rows, batch.num_rows() - self.max_rows));
             batch = batch.slice(0, self.max_rows);

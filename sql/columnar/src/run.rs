@@ -71,6 +71,7 @@ impl PlanRun {
         if !self.has_started {
             return Ok(());
         }
+
         let mut stream = self.runner.start(&last_step, Purpose::Result).await?;
         let streams = self.logical.is_infallible();
         while let Some(batch) = stream.try_next().await? {
@@ -108,18 +109,19 @@ impl ColumnarRun for PlanRun {
             self.has_started = true;
             let mut outcome = self.attempt().await;
             while let Err(error) = &outcome {
-                match error.sqlstate == SqlState::OUT_OF_MEMORY {
-                    true if self.runner.stop_broadcasting() => {
-                        tracing::info!(%error, "a query runs again with joins that can spill");
-                    }
-                    false if self.runner.stop_distributing() => {
-                        tracing::info!(%error, "a distributed query runs again on its gateway");
-                    }
-                    _ => break,
+                let is_out_of_memory = error.sqlstate == SqlState::OUT_OF_MEMORY;
+                if is_out_of_memory && self.runner.stop_broadcasting() {
+                    tracing::info!(%error, "a query runs again with joins that can spill");
+                } else if !is_out_of_memory && self.runner.stop_distributing() {
+                    tracing::info!(%error, "a distributed query runs again on its gateway");
+                } else {
+                    break;
                 }
+
                 self.spool = Spool::new(self.runner.space());
                 outcome = self.attempt().await;
             }
+
             match outcome {
                 Err(error) if is_of_engine(&error) => {
                     // The row executor gives the right answer, so only the log shows a defect of this engine.
@@ -146,6 +148,7 @@ impl ColumnarRun for PlanRun {
                 (None, Some(stream)) => stream,
                 (batch, _) => return Ok(batch),
             };
+
             match stream.try_next().await.map_err(from_datafusion) {
                 Ok(None) => self.finish().await,
                 Err(error) if is_of_engine(&error) && self.runner.stop_distributing() => {
@@ -187,14 +190,17 @@ impl Spool {
         if self.on_disk.spilled_bytes() > MAX_SPOOL_BYTES {
             return Err(SqlError::unsupported("so large a result, over columns,"));
         }
+
         let bytes = batch_bytes(&batch).map_err(from_datafusion)?;
         if !self.on_disk.is_empty() || !self.reservation.try_resize(self.bytes + bytes) {
             let rows = batch.num_rows().div_ceil(bytes.div_ceil(SLICE_BYTES)).max(1);
-            return (0..batch.num_rows()).step_by(rows).try_for_each(|start| {
+            for start in (0..batch.num_rows()).step_by(rows) {
                 let slice = batch.slice(start, rows.min(batch.num_rows() - start));
-                self.on_disk.push(&to_ipc(&slice).map_err(from_datafusion)?)
-            });
+                self.on_disk.push(&to_ipc(&slice).map_err(from_datafusion)?)?;
+            }
+            return Ok(());
         }
+
         self.bytes += bytes;
         self.in_memory.push_back((batch, bytes));
         Ok(())

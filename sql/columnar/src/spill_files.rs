@@ -69,12 +69,14 @@ impl execution::SpillFile for TemporaryFile {
         let mut position = 0;
         Ok(Box::pin(futures::stream::poll_fn(move |_| {
             let next = extents.lock().get(position).copied();
-            Poll::Ready(next.map(|(extent, _)| {
-                let mut content = Vec::new();
-                file.lock().read(extent, &mut content).map_err(external)?;
-                position += 1;
-                Ok(Bytes::from(content))
-            }))
+            let Some((extent, _)) = next else { return Poll::Ready(None) };
+
+            let mut content = Vec::new();
+            if let Err(error) = file.lock().read(extent, &mut content) {
+                return Poll::Ready(Some(Err(external(error))));
+            }
+            position += 1;
+            Poll::Ready(Some(Ok(Bytes::from(content))))
         })))
     }
 

@@ -56,7 +56,6 @@ pub static STATES: LazyLock<PlannerStates> = LazyLock::new(PlannerStates::new);
 
 impl PlannerStates {
     fn new() -> Self {
-        let config = SessionConfig::from(options());
         let mut logical = Optimizer::new().rules;
         let mut physical = PhysicalOptimizer::new().rules;
         logical.retain(|rule| !IDLE_RULES.contains(&rule.name()));
@@ -65,16 +64,18 @@ impl PlannerStates {
         if let Some(second) = physical.iter().rposition(|rule| rule.name() == "ProjectionPushdown") {
             physical.remove(second);
         }
+
         // DataFusion's default functions and file formats are not registered, which keeps them out of the binary. The
         // binder calls the functions that it needs directly, not by name.
         let state = SessionStateBuilder::new()
-            .with_config(config)
+            .with_config(SessionConfig::from(options()))
             // DataFusion's optimizer looks up `count` and `sum` by name, so they must be registered.
             .with_aggregate_functions(vec![count_udaf(), sum_udaf()])
             .with_analyzer_rules(Vec::new())
             .with_optimizer_rules(logical)
             .with_physical_optimizer_rules(physical)
             .build();
+
         let series = SessionStateDefaults::default_table_functions()
             .into_iter()
             .find(|function| function.name() == "generate_series")
@@ -92,6 +93,7 @@ pub fn options() -> ConfigOptions {
     // turns, while the reader waits for the first to end, and DataFusion 55 can deadlock.
     options.execution.max_spill_file_size_bytes = ConfigNonZeroUsize::try_new(1).expect("not zero");
     options.execution.time_zone = Some("+00:00".parse().expect("an offset"));
+
     // `OptimizedPlan::new` decides whether further passes are worthwhile.
     options.optimizer.max_passes = 1;
     // All partitions of a join share one hash table, so its larger input need not be repartitioned.
@@ -100,6 +102,7 @@ pub fn options() -> ConfigOptions {
     options.optimizer.enable_dynamic_filter_pushdown = false;
     // Scans are already partitioned by region, and repartitioning the rows of a point lookup costs more than it gains.
     options.optimizer.enable_round_robin_repartition = false;
+
     // DataFusion would check that an aggregate's logical and physical schemas match, including field metadata. That
     // metadata holds the PostgreSQL types, and may differ between the two plans.
     options.execution.skip_physical_aggregate_schema_check = true;

@@ -130,27 +130,34 @@ impl StepRunner {
     pub async fn plan(&self, logical: &LogicalPlan, purpose: Purpose) -> Result<Step> {
         let mut rows_read = 0.0;
         logical.apply(|node| {
-            rows_read += if let LogicalPlan::TableScan(scan) = node { estimate::rows_read(scan) } else { 0.0 };
+            if let LogicalPlan::TableScan(scan) = node {
+                rows_read += estimate::rows_read(scan);
+            }
             Ok(TreeNodeRecursion::Continue)
         })?;
+
         let least_rows = self.threshold(LEAST_DISTRIBUTED_ROWS);
         let is_large = self.input.distribution != ColumnarMode::Off && rows_read >= least_rows;
         let nodes = if is_large { self.workers.nodes().await } else { Arc::default() };
         let partitions = if nodes.len() > 1 { distributed::partitions_per_task() } else { TARGET_PARTITIONS };
+
         let marked = if rows_read >= least_rows || self.broadcast_bytes == 0 {
             join_mode::mark_partitioned(logical.clone(), nodes.len(), least_rows, self.broadcast_bytes)?
         } else {
             logical.clone()
         };
         let mut physical = optimizer::physical_plan(&marked, &self.state(partitions)).await?;
+
         let is_broadcast =
             |join: &HashJoinExec| *join.partition_mode() == PartitionMode::CollectLeft && !join.null_aware;
         if physical.exists(|node| Ok(node.downcast_ref().is_some_and(is_broadcast)))? {
             self.has_broadcast.store(true, Ordering::Relaxed);
         }
+
         if let Some(export) = self.input.export.clone().filter(|_| purpose == Purpose::Result) {
             physical = Arc::new(ParquetExport::new(physical, export, self.column_types.clone())?);
         }
+
         let mut step = Step { logical: logical.clone(), physical, nodes: Vec::new() };
         if nodes.len() > 1 {
             let coordinator = self.coordinator.get_or_init(|| Coordinator::new(&self.workers, &self.input, &self.task));
@@ -168,17 +175,22 @@ impl StepRunner {
     /// Starts a step. The partitions of a plain scan are consecutive key ranges, so they are returned one after the
     /// other, which gives the executor's order. Those of other plans are returned as their batches arrive.
     pub async fn start(&self, step: &Step, purpose: Purpose) -> Result<SendableRecordBatchStream> {
-        let mut plan = Arc::clone(&step.physical);
+        let scans = distributed::scans(&step.physical)?;
+        for scan in &scans {
+            scan.count_start();
+        }
+
         let mut task = Arc::clone(&self.task);
-        let threads = self.threads.clone();
-        let scans = distributed::scans(&plan)?;
-        scans.iter().for_each(RegionScan::count_start);
         if let Some(coordinator) = self.coordinator.get().filter(|_| !step.nodes.is_empty()) {
             task = coordinator.prepare(step, &scans).await?;
         }
+
+        let mut plan = Arc::clone(&step.physical);
         if plan.output_partitioning().partition_count() > 1 && !self.keeps_order(&step.logical, purpose) {
             plan = Arc::new(CoalescePartitionsExec::new(plan));
         }
+
+        let threads = self.threads.clone();
         let schema = plan.schema();
         let count = plan.output_partitioning().partition_count();
         let start = move |partition| {
@@ -186,6 +198,7 @@ impl StepRunner {
             let sender = builder.tx();
             let plan = Arc::clone(&plan);
             let task = Arc::clone(&task);
+
             let forward = async move {
                 let mut batches = plan.execute(partition, task)?;
                 while let Some(batch) = batches.try_next().await?

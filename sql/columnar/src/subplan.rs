@@ -147,6 +147,7 @@ impl ExtensionPlanner for SubplanPlanner {
         let Some(Subplan { schema, source: SubplanSource::Result(result) }) = node.as_any().downcast_ref() else {
             return Ok(None);
         };
+
         let order = EquivalenceProperties::new(schema.inner().clone());
         let partitions = Partitioning::UnknownPartitioning(1);
         let properties = PlanProperties::new(order, partitions, EmissionType::Incremental, Boundedness::Bounded);

@@ -34,18 +34,18 @@ pub(crate) fn is_null(operand: Expr) -> Expr {
 
 /// Returns the attribute numbers of the columns that `query` reads from its relation number `relation`.
 pub(crate) fn attributes_read(query: &Query, relation: usize) -> BTreeSet<i16> {
-    let mut read = BTreeSet::new();
+    let mut attnums = BTreeSet::new();
     for (expr, depth) in query.all_exprs(0) {
         expr.find(depth, &mut |part, depth| {
             if let ExprKind::Var(var) = part.kind
                 && (var.relation, var.levels_up) == (relation, depth)
             {
-                read.insert(var.attnum);
+                attnums.insert(var.attnum);
             }
             None::<()>
         });
     }
-    read
+    attnums
 }
 
 /// Moves an expression out, leaving the constant TRUE as a placeholder for the caller to overwrite.
@@ -87,6 +87,7 @@ pub(crate) fn substitute(expr: &mut Expr, assignments: &[(ColumnId, Expr)]) {
     if assignments.is_empty() {
         return;
     }
+
     expr.each_mut(0, &mut |part, _| {
         let Some(column) = eval::as_column(part) else { return false };
         if let Some(at) = assignments.iter().position(|(assigned, _)| *assigned == column) {

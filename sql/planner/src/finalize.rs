@@ -13,11 +13,15 @@ use crate::{
 pub(crate) fn finalize(state: PlannerState, Branch { node: mut root, columns: output }: Branch) -> Plan {
     resolve_columns(&state, &mut root, &output);
     let PlannerState { columns, sublinks, mut ctes, columnar_refusals, .. } = state;
+
     let subplans = sublinks.iter().map(|_| unused_subplan()).collect();
     let mut numbering = PlanNumberer { sublinks, subplans, node_count: 0 };
     numbering.visit(&mut root);
-    ctes.iter_mut().for_each(|cte| numbering.visit(&mut cte.root));
+    for cte in &mut ctes {
+        numbering.visit(&mut cte.root);
+    }
     let PlanNumberer { subplans, node_count, .. } = numbering;
+
     let plan = Plan {
         root,
         output,
@@ -55,14 +59,17 @@ impl PlanNumberer {
     }
 
     fn visit_expr(&mut self, expr: &Expr) {
-        let mut found = Vec::new();
+        let mut positions = Vec::new();
         expr.find(0, &mut |part, _| {
-            found.extend(as_subplan(part).map(|id| id.index()));
+            positions.extend(as_subplan(part).map(|id| id.index()));
             None::<()>
         });
-        for at in found {
+
+        for at in positions {
             if let SubLink::Planned { mut plan, .. } = std::mem::replace(&mut self.sublinks[at], SubLink::Taken) {
-                plan.kind.scalars().into_iter().for_each(|test| self.visit_expr(test.expr()));
+                for test in plan.kind.scalars() {
+                    self.visit_expr(test.expr());
+                }
                 self.visit(&mut plan.root);
                 self.subplans[at] = plan;
             }
@@ -93,6 +100,7 @@ fn resolve_node_columns(state: &PlannerState, node: &mut Node, needed: &Columns)
     for expr in node.exprs() {
         usage.exprs([expr]).is_volatile |= has_varying_subplan(state, expr);
     }
+
     let is_read = |column: &ColumnId| needed.contains(column) || usage.read.contains(column);
     match &mut *node.kind {
         NodeKind::Scan(scan) => scan.columns.retain(|(column, _)| is_read(column)),
@@ -105,6 +113,7 @@ fn resolve_node_columns(state: &PlannerState, node: &mut Node, needed: &Columns)
         NodeKind::LockRows(_) | NodeKind::ModifyTable(_) => usage.is_volatile = true,
         _ => {}
     }
+
     usage.read.extend(node.key_columns());
     usage.assigned.extend(node.assigned_columns());
     let mut required = needed | &usage.read;
@@ -117,6 +126,7 @@ fn resolve_node_columns(state: &PlannerState, node: &mut Node, needed: &Columns)
         usage.assigned.extend(&input.output);
         usage.is_volatile |= !input.is_repeatable;
     }
+
     node.output = usage.assigned.intersection(needed).copied().collect();
     node.outer_columns = usage.outer_columns();
     node.is_repeatable = !usage.is_volatile;

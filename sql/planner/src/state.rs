@@ -65,17 +65,16 @@ pub(crate) struct PlannerState<'a> {
 
 impl<'a> PlannerState<'a> {
     pub fn new(request: PlanRequest<'a>) -> Self {
-        let (sublinks, derived, derived_paths, ctes, aliases) = Default::default();
         PlannerState {
             request,
             estimator: Estimator::new(request.example_parameters),
             columns: Vec::with_capacity(16),
-            sublinks,
-            derived,
-            derived_paths,
-            ctes,
+            sublinks: Default::default(),
+            derived: Default::default(),
+            derived_paths: Default::default(),
+            ctes: Default::default(),
             columnar_refusals: Default::default(),
-            alias_counts: aliases,
+            alias_counts: Default::default(),
         }
     }
 

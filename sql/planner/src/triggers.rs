@@ -98,10 +98,13 @@ pub fn triggers(catalog: &Arc<dyn Catalog>, event: &Event, timing: Timing) -> Re
     let parent = |member: &Arc<Relation>| catalog.relation(*member.parents.first().filter(|_| member.is_partition)?);
     let levels = if timing as i16 & TriggerRow::ROW == 0 { 1 } else { usize::MAX };
     let owners = Vec::from_iter(std::iter::successors(Some(Arc::clone(&table)), parent).take(levels));
-    owners.iter().try_for_each(|owner| catalog.check_definitions(Key::Relation(PG_TRIGGER, owner.oid)))?;
+    for owner in &owners {
+        catalog.check_definitions(Key::Relation(PG_TRIGGER, owner.oid))?;
+    }
+
     let is_set =
         |name: &String| event.updated.iter().any(|at| table.columns.get(*at).is_some_and(|set| set.name == *name));
-    let mut found = Vec::new();
+    let mut triggers = Vec::new();
     for mut row in owners.iter().flat_map(|owner| catalog.triggers(owner.oid)) {
         let is_inherited = row.relation != table.oid;
         if is_inherited {
@@ -111,6 +114,7 @@ pub fn triggers(catalog: &Arc<dyn Catalog>, event: &Event, timing: Timing) -> Re
                 ..TriggerRow::clone(&row)
             });
         }
+
         let fires = row.enabled != b'D'
             && row.has(event.operation as i16)
             && row.flags & (TriggerRow::BEFORE | TriggerRow::INSTEAD | TriggerRow::ROW) == timing as i16
@@ -118,26 +122,25 @@ pub fn triggers(catalog: &Arc<dyn Catalog>, event: &Event, timing: Timing) -> Re
         if !fires {
             continue;
         }
+
         let condition = row.condition.as_ref().map(|sql| WhenCondition::new(catalog, &table, sql)).transpose()?;
         let mut columns = condition.iter().flat_map(|condition| &condition.columns);
         let reads_versions = columns.any(|(_, attnum)| VERSION_COLUMNS.contains(&system_column(*attnum)))
             || (row.has(TriggerRow::ROW) && may_read_version_columns(&**catalog, row.function));
-        let catalog = Arc::clone(catalog);
-        let table = Arc::clone(&table);
-        let condition = condition.map(Arc::new);
-        found.push(Trigger {
-            catalog,
+        triggers.push(Trigger {
+            catalog: Arc::clone(catalog),
             row,
-            table,
+            table: Arc::clone(&table),
             operation: event.operation,
             timing,
-            condition,
+            condition: condition.map(Arc::new),
             is_inherited,
             reads_versions,
         });
     }
-    found.sort_by(|a, b| a.row.name.cmp(&b.row.name));
-    Ok(found)
+
+    triggers.sort_by(|a, b| a.row.name.cmp(&b.row.name));
+    Ok(triggers)
 }
 
 /// Returns whether the body of a trigger function mentions one of [`VERSION_COLUMNS`].
@@ -154,6 +157,7 @@ impl WhenCondition {
             analyzer.stored(sql, |analyzer| analyzer.standalone(sql.node()?, place, scope, target))
         };
         let mut test = analyze(sql, Place::TriggerWhen, ExpressionScope::OldAndNew(table), None)?;
+
         let mut fields = Vec::new();
         for (attnum, column) in (1..).zip(&table.columns) {
             let var = Var { relation: 0, attnum, levels_up: 0 };
@@ -165,8 +169,10 @@ impl WhenCondition {
                 }
             });
         }
+
         test.each_mut(0, &mut |expr, _| read_fields(expr, &fields));
         let mut test = Analyzer::new(catalog, &session).finish_expression(test)?;
+
         let mut columns = Vec::new();
         test.each_mut(0, &mut |expr, _| {
             if let Some(var) = expr.as_var() {
@@ -187,6 +193,7 @@ fn read_fields(expr: &mut Expr, fields: &[Expr]) -> bool {
         Ok(at) => fields[at].clone(),
         Err(_) => Expr::new(ExprKind::Row(fields.to_vec(), CastForm::Implicit), expr.ty),
     };
+
     expr.each_mut(0, &mut |part, _| {
         if let ExprKind::Var(var) = &mut part.kind {
             var.relation = relation;
@@ -272,16 +279,14 @@ impl Trigger {
         if attnum > 0 {
             return Ok(row.get(attnum as usize - 1).cloned().unwrap_or(Value::Null));
         }
+
         let name = system_column(attnum);
         let version = row.get(self.table.columns.len()..).unwrap_or_default();
-        let mut known = ["tableoid", "xmin", "ctid"].into_iter().zip(self.system_columns(is_new, version));
-        known.find(|(candidate, value)| *candidate == name && !value.is_null()).map(|(_, value)| value).ok_or_else(
-            || {
-                Error::new(
-                    SqlState::FEATURE_NOT_SUPPORTED,
-                    format!("{name} of this row of a trigger is not supported yet"),
-                )
-            },
-        )
+        let mut columns = ["tableoid", "xmin", "ctid"].into_iter().zip(self.system_columns(is_new, version));
+        let Some((_, value)) = columns.find(|(candidate, value)| *candidate == name && !value.is_null()) else {
+            let message = format!("{name} of this row of a trigger is not supported yet");
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        };
+        Ok(value)
     }
 }

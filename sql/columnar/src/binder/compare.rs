@@ -81,9 +81,10 @@ pub(super) fn comparison_operands(left: &BoundExpr, right: &BoundExpr) -> Option
     if a != b {
         return None;
     }
-    let same = (left.expr.clone(), right.expr.clone());
+
+    let unchanged = (left.expr.clone(), right.expr.clone());
     Some(match a {
-        ComparisonClass::Text | ComparisonClass::Own(_) => same,
+        ComparisonClass::Text | ComparisonClass::Own(_) => unchanged,
         ComparisonClass::Integer => {
             let wide = |form: ColumnType| match form.pg_type {
                 PgType::Int2 => 0,
@@ -104,7 +105,7 @@ pub(super) fn comparison_operands(left: &BoundExpr, right: &BoundExpr) -> Option
             _ => (comparison_key(left), comparison_key(right)),
         },
         ComparisonClass::Blanks if left.form.max_characters().is_some() && right.form.max_characters().is_some() => {
-            same
+            unchanged
         }
         ComparisonClass::Blanks | ComparisonClass::Key(_) => (comparison_key(left), comparison_key(right)),
     })
@@ -125,6 +126,7 @@ pub(super) fn equality_operands(left: &BoundExpr, right: &BoundExpr) -> Option<(
 fn unify_numerics(left: &BoundExpr, p: u8, s: u8, right: &BoundExpr, q: u8, t: u8) -> (Df, Df) {
     let scale = s.max(t);
     let form = numeric_type((p - s).max(q - t) + scale, scale);
+
     let is_constant = |encoded: &BoundExpr| matches!(encoded.expr, Df::Literal(..));
     if is_constant(right) && t <= s && q - t <= p - s {
         return (left.expr.clone(), right.in_form(left.form).expr);
@@ -132,6 +134,7 @@ fn unify_numerics(left: &BoundExpr, p: u8, s: u8, right: &BoundExpr, q: u8, t: u
     if is_constant(left) && s <= t && p - s <= q - t {
         return (left.in_form(right.form).expr, right.expr.clone());
     }
+
     (left.in_form(form).expr, right.in_form(form).expr)
 }
 

@@ -64,6 +64,7 @@ impl BoundExpr {
             let digits = decimal.mantissa().unsigned_abs().checked_ilog10().map_or(1, |log| log as u8 + 1);
             form = numeric_type(digits, decimal.scale());
         }
+
         let mut builder = ColumnBuilder::stored(form, 1);
         builder.push(&values::datum(value.clone(), form)?)?;
         let scalar = ScalarValue::try_from_array(&builder.finish(), 0).map_err(from_datafusion)?;
@@ -83,6 +84,7 @@ impl BoundExpr {
             other if !form.is_opaque() => other.plain(),
             _ => form,
         };
+
         if plain(self.form) == plain(form) {
             return BoundExpr { expr: self.expr.clone(), form };
         }
@@ -90,6 +92,7 @@ impl BoundExpr {
             let null = ScalarValue::try_from(&data_type(form)).unwrap_or(ScalarValue::Null);
             return BoundExpr { expr: Df::Literal(null, None), form };
         }
+
         let widens = match (self.form.precision_scale(), form.precision_scale()) {
             (Some((precision, scale)), Some((wider, finer))) => finer >= scale && wider - finer >= precision - scale,
             _ => false,
@@ -97,6 +100,7 @@ impl BoundExpr {
         if widens {
             return BoundExpr { expr: datafusion::logical_expr::cast(self.expr.clone(), data_type(form)), form };
         }
+
         BoundExpr { expr: function::call("convert", Kernel::Convert, vec![self.clone()], form), form }
     }
 }
@@ -115,6 +119,9 @@ pub(super) fn unify_branches(mut branches: Vec<BoundExpr>, oid: u32) -> SqlResul
         None => None,
     };
     let form = form.unwrap_or(plain);
-    branches.iter_mut().for_each(|branch| *branch = branch.in_form(form));
+
+    for branch in &mut branches {
+        *branch = branch.in_form(form);
+    }
     Ok((branches, form))
 }

@@ -88,6 +88,7 @@ impl Binder<'_> {
         if let Some(encoded) = self.computed_column(expr) {
             return Ok(encoded);
         }
+
         let native = match &expr.kind {
             ExprKind::Const(value) => Some(BoundExpr::constant(value, expr.ty)?),
             ExprKind::Var(var) => Some(self.bind_column(*var)?),
@@ -153,6 +154,7 @@ impl Binder<'_> {
             }
             _ => None,
         };
+
         match native {
             Some(encoded) => Ok(encoded),
             None => self.interpret(expr),
@@ -181,6 +183,7 @@ impl Binder<'_> {
         if self.levels.get(at + 1).is_some_and(|inner| inner.in_from) {
             return Err(unsupported_error("LATERAL"));
         }
+
         let place = usize::try_from(var.attnum - 1).map_err(|_| unsupported_error("a whole row or a system column"))?;
         let encoded = if level.grouped {
             // After grouping, only the columns that the aggregation outputs can be read.
@@ -191,6 +194,7 @@ impl Binder<'_> {
             level.relations.get(var.relation).and_then(|columns| columns.get(place)).cloned()
         };
         let encoded = encoded.ok_or_else(|| unsupported_error("this column"))?;
+
         if var.levels_up == 0 {
             return Ok(encoded);
         }
@@ -211,17 +215,19 @@ impl Binder<'_> {
         if has_operand {
             self.case_operands.pop();
         }
+
         let results = case.whens.iter().map(|(_, then)| then).chain([&*case.default]);
         let results = results.map(|result| self.bind_scalar(result)).collect::<SqlResult<Vec<_>>>()?;
         let (mut results, form) = unify_branches(results, oid)?;
         let default = results.pop().ok_or_else(|| unsupported_error("an empty CASE"))?;
+
         let mut branches = conditions?.into_iter().zip(results);
         let (first, then) = branches.next().ok_or_else(|| unsupported_error("an empty CASE"))?;
-        let mut built = when(first.expr, then.expr);
+        let mut builder = when(first.expr, then.expr);
         for (condition, then) in branches {
-            built = built.when(condition.expr, then.expr);
+            builder = builder.when(condition.expr, then.expr);
         }
-        Ok(BoundExpr { expr: built.otherwise(default.expr).map_err(from_datafusion)?, form })
+        Ok(BoundExpr { expr: builder.otherwise(default.expr).map_err(from_datafusion)?, form })
     }
 
     /// Binds `x = ANY (list)` and `x <> ALL (list)`, where the list is an array constructor or a constant.
@@ -231,6 +237,7 @@ impl Binder<'_> {
             (Some(Operator::NotEq), false) => true,
             _ => return Ok(None),
         };
+
         let [value, list] = args else { return Ok(None) };
         let items: Vec<BoundExpr> = match &list.kind {
             ExprKind::Array { elements, multidims: false, .. } => self.bind_scalars(elements)?,
@@ -242,6 +249,7 @@ impl Binder<'_> {
             }
             _ => return Ok(None),
         };
+
         let value = self.bind_scalar(value)?;
         let mut side = None;
         let mut list = Vec::with_capacity(items.len());
@@ -254,11 +262,13 @@ impl Binder<'_> {
             }
             list.push(right);
         }
+
         let Some(side) = side else { return Ok(Some(lit(negated))) };
         // DataFusion takes a list of one subquery for `IN (subquery)`, which differs if that has no row.
         if matches!(list[..], [Df::ScalarSubquery(_)]) {
             return Ok(None);
         }
+
         let has_only_values = list.iter().all(|item| matches!(item, Df::Literal(value, _) if !value.is_null()));
         Ok(Some(self.guard_list(Df::InList(InList { expr: Box::new(side), list, negated }), has_only_values)))
     }
@@ -271,7 +281,10 @@ impl Binder<'_> {
         if !has_only_values || first.is_some_and(|first| *first != test) {
             return function::call("same", Kernel::Same, vec![boolean_expr(test)], PgType::Bool.plain());
         }
-        self.visible_lists.extend(first.is_none().then(|| test.clone()));
+
+        if first.is_none() {
+            self.visible_lists.push(test.clone());
+        }
         test
     }
 
@@ -281,6 +294,7 @@ impl Binder<'_> {
             self.install_catalog();
         }
         let Some(function) = tree::function(call.oid).filter(|function| !function.asks) else { return Ok(None) };
+
         if call.retset {
             return Err(unsupported_error("a set in an expression"));
         }
@@ -291,6 +305,7 @@ impl Binder<'_> {
             let expr = function::call(function.body, Kernel::Distance(distance), self.bind_scalars(&call.args)?, form);
             return Ok(Some(BoundExpr { expr, form }));
         }
+
         // The interpreter compares collated texts without computing their keys.
         if pg::collation::Collator::of_comparison(call).is_some() {
             return Ok(None);
@@ -307,11 +322,13 @@ impl Binder<'_> {
         {
             return self.bind_like(function.body, text, pattern);
         }
+
         let is_cast = matches!(call.form, FuncForm::ExplicitCast | FuncForm::ImplicitCast);
-        if let (true, [inner]) = (is_cast, &call.args[..]) {
+        if is_cast && let [inner] = &call.args[..] {
             let inner = self.bind_scalar(inner)?;
             return Ok(widening_cast(&inner, column_type_of(oid)?));
         }
+
         let FuncForm::Operator(_) = call.form else { return Ok(None) };
         let operator = match tree::operator(call.oid) {
             Some("+") => Operator::Plus,
@@ -321,6 +338,7 @@ impl Binder<'_> {
             Some("%") => Operator::Modulo,
             _ => return Ok(None),
         };
+
         let [a, b] = &call.args[..] else { return Ok(None) };
         let a = self.bind_scalar(a)?;
         let b = self.bind_scalar(b)?;
@@ -331,17 +349,18 @@ impl Binder<'_> {
     /// that ends in the escape character also gives `None`, because Arrow would not raise PostgreSQL's error for it.
     fn bind_like(&mut self, body: &str, text: &Expr, pattern: &Expr) -> SqlResult<Option<BoundExpr>> {
         let Some(Value::Text(pattern_text)) = pattern.as_const() else { return Ok(None) };
-        if pattern_text.chars().rev().take_while(|letter| *letter == '\\').count() % 2 == 1
-            || (body.contains("ic") && !pattern_text.is_ascii())
-        {
+        let ends_in_escape = pattern_text.chars().rev().take_while(|letter| *letter == '\\').count() % 2 == 1;
+        if ends_in_escape || (body.contains("ic") && !pattern_text.is_ascii()) {
             return Ok(None);
         }
+
         let text = self.bind_scalar(text)?;
         // Arrow's LIKE is not used for ILIKE or for char(n). The trailing blanks of char(n) matter to LIKE, but are not
         // stored.
         if text.form.pg_type == PgType::Bpchar || body.contains("ic") {
             return Ok(None);
         }
+
         let like = Like {
             negated: body.contains("nlike"),
             expr: Box::new(text.expr),
@@ -358,11 +377,8 @@ pub(super) fn jsonb_field(expr: &Expr) -> Option<(&'static str, &Expr, &str)> {
     let ExprKind::Func(call) = &expr.kind else { return None };
     let [document, Expr { kind: ExprKind::Const(Value::Text(key)), .. }] = &call.args[..] else { return None };
     let body = tree::function(call.oid).filter(|function| !function.asks)?.body;
-    (matches!(body, "jsonb_object_field" | "jsonb_object_field_text") && jsonb::is_plain_key(key)).then_some((
-        body,
-        document,
-        key.as_str(),
-    ))
+    let is_field = matches!(body, "jsonb_object_field" | "jsonb_object_field_text") && jsonb::is_plain_key(key);
+    is_field.then_some((body, document, key.as_str()))
 }
 
 fn has_coalesce(expr: &Expr) -> bool {
@@ -406,10 +422,9 @@ fn bind_arithmetic(
     b: &BoundExpr,
     result_type: ColumnType,
 ) -> SqlResult<Option<BoundExpr>> {
-    let is = |is_wanted: fn(PgType) -> bool| {
-        is_wanted(a.form.pg_type) && is_wanted(b.form.pg_type) && is_wanted(result_type.pg_type)
-    };
-    let form = if is(PgType::is_integer) || is(|found| matches!(found, PgType::Float4 | PgType::Float8)) {
+    let all_are = |test: fn(PgType) -> bool| test(a.form.pg_type) && test(b.form.pg_type) && test(result_type.pg_type);
+    let is_float = |pg_type| matches!(pg_type, PgType::Float4 | PgType::Float8);
+    let form = if all_are(PgType::is_integer) || all_are(is_float) {
         result_type
     } else {
         let (Some((p, s)), Some((q, t))) = (a.form.precision_scale(), b.form.precision_scale()) else {
@@ -425,6 +440,7 @@ fn bind_arithmetic(
             _ => return Ok(None),
         }
     };
+
     let left = data_type(a.form);
     let right = data_type(b.form);
     let computed =

@@ -46,15 +46,16 @@ pub(super) struct SharedQuery {
 pub(super) fn shared_queries(query: &Query) -> Vec<SharedQuery> {
     let mut references = Vec::<(SharedQuery, usize)>::new();
     tree::visit_queries(query, &mut |query| {
-        for (cte, query) in
-            query.relations.iter().filter_map(|relation| relation.cte.as_ref().zip(relation.subquery.as_deref()))
-        {
+        let ctes =
+            query.relations.iter().filter_map(|relation| relation.cte.as_ref().zip(relation.subquery.as_deref()));
+        for (cte, query) in ctes {
             match references.iter_mut().find(|(shared, _)| shared.name == cte.name && shared.query == *query) {
                 Some((_, count)) => *count += 1,
                 None => references.push((SharedQuery { name: cte.name.clone(), query: query.clone(), plan: None }, 1)),
             }
         }
     });
+
     let is_worthwhile = |query: &Query| {
         let mut aggregates = false;
         tree::visit_queries(query, &mut |query| aggregates |= query.grouping.is_grouped);
@@ -71,6 +72,7 @@ impl Binder<'_> {
     /// Binds the FROM clause, and returns the join of its items.
     pub(super) fn bind_from(&mut self, query: &Query) -> SqlResult<LogicalPlanBuilder> {
         self.level().relations = vec![Vec::new(); query.relations.len()];
+
         let mut plan: Option<LogicalPlanBuilder> = None;
         for item in &query.from {
             let next = self.bind_from_item(query, item)?;
@@ -94,6 +96,7 @@ impl Binder<'_> {
             }
             FromItem::Join(join) => join,
         };
+
         let left = self.bind_from_item(query, &join.left)?;
         let right = self.bind_from_item(query, &join.right)?.build().map_err(from_datafusion)?;
         let kind = match join.kind {
@@ -102,6 +105,7 @@ impl Binder<'_> {
             JoinKind::Right => JoinType::Right,
             JoinKind::Full => JoinType::Full,
         };
+
         let has_subquery =
             |on: &Expr| on.find(0, &mut |expr, _| matches!(expr.kind, ExprKind::SubLink(_)).then_some(())).is_some();
         match &join.on {
@@ -129,11 +133,9 @@ impl Binder<'_> {
             }
             Relation { subquery: Some(subquery), .. } => {
                 let source = self.bind_from_subquery(subquery)?;
-
-                Ok((
-                    if relation.is_barrier { add_pushdown_barrier(source.plan.into())? } else { source.plan.into() },
-                    source.columns,
-                ))
+                let plan =
+                    if relation.is_barrier { add_pushdown_barrier(source.plan.into())? } else { source.plan.into() };
+                Ok((plan, source.columns))
             }
             Relation { values: Some(rows), .. } => self.bind_values(relation, rows),
             Relation { function: Some(function), .. } => self.bind_generate_series(function),
@@ -157,17 +159,17 @@ impl Binder<'_> {
             None => {
                 let source = self.bind_from_subquery(query)?;
                 let (plan, columns) = self.add_projection(source.plan.into(), source.columns)?;
-                let plan = (
-                    Arc::new(plan.build().map_err(from_datafusion)?),
-                    columns.iter().map(|column| column.form).collect(),
-                );
-                self.shared_queries[at].plan.insert(plan).clone()
+                let plan = Arc::new(plan.build().map_err(from_datafusion)?);
+                let forms = columns.iter().map(|column| column.form).collect();
+                self.shared_queries[at].plan.insert((plan, forms)).clone()
             }
         };
+
         let rename = |field: &FieldRef| {
             Field::clone(field).with_nullable(true).with_name(self.unique_name(base_name(field.name())))
         };
         let schema = Schema::new(Vec::from_iter(plan.schema().fields().iter().map(rename)));
+
         let columns = schema
             .fields()
             .iter()
@@ -210,7 +212,9 @@ impl Binder<'_> {
         let provider = RegionTable::new(Arc::clone(&stored.table), &names, stored.statistics.clone());
         // If DataFusion knows the primary key, it can turn a scalar subquery with equalities on the whole key into a
         // join.
-        let plan = scan("t", Arc::new(if self.level().is_correlated_scalar { provider.with_key() } else { provider }))?;
+        let provider = if self.level().is_correlated_scalar { provider.with_key() } else { provider };
+        let plan = scan("t", Arc::new(provider))?;
+
         let scanned = plan.schema().columns();
         let read = |(_, column): (usize, &ColumnDescriptor)| {
             Some(BoundExpr {
@@ -218,10 +222,8 @@ impl Binder<'_> {
                 form: column.column_type,
             })
         };
-        Ok((
-            plan,
-            named_table.visible().map(read).collect::<Option<_>>().ok_or_else(|| unsupported_error("such a table"))?,
-        ))
+        let columns = named_table.visible().map(read).collect::<Option<_>>();
+        Ok((plan, columns.ok_or_else(|| unsupported_error("such a table"))?))
     }
 
     fn bind_values(&mut self, relation: &Relation, rows: &[Vec<Expr>]) -> SqlResult<BoundFromItem> {
@@ -236,6 +238,7 @@ impl Binder<'_> {
             fields.push(field(&name, form));
             columns.push(BoundExpr { expr: column(&name), form });
         }
+
         let batch = RecordBatch::try_new(Arc::new(Schema::new(fields)), arrays).map_err(from_datafusion)?;
         let table = MemTable::try_new(batch.schema(), vec![vec![batch]]).map_err(from_datafusion)?;
         self.add_projection(scan("rows", Arc::new(table))?, columns)
@@ -244,17 +247,19 @@ impl Binder<'_> {
     /// Binds a function in FROM. Only `generate_series` with constant integer arguments is supported; any other
     /// function fails with 0A000.
     fn bind_generate_series(&mut self, function: &FromFunction) -> SqlResult<BoundFromItem> {
-        let other = || unsupported_error("such a function in FROM");
+        let unsupported = || unsupported_error("such a function in FROM");
         let ([(Expr { kind: ExprKind::Func(call), ty, .. }, 1)], false) = (&function.calls[..], function.ordinality)
         else {
-            return Err(other());
+            return Err(unsupported());
         };
+
         let form = column_type_of(*ty)?;
         let is_series =
             tree::function(call.oid).is_some_and(|function| function.name == "generate_series" && !function.asks);
         let constants: Option<Vec<&Value>> = call.args.iter().map(Expr::as_const).collect();
-        let constants = constants.filter(|_| is_series && form.pg_type.is_integer()).ok_or_else(other)?;
+        let constants = constants.filter(|_| is_series && form.pg_type.is_integer()).ok_or_else(unsupported)?;
         let numbers: Option<Vec<Df>> = constants.into_iter().map(|value| value.as_i64().map(lit)).collect();
+
         // If an argument is NULL, the series has no rows, so substitute the empty series from 1 to 0.
         let rows = state::series(&numbers.unwrap_or_else(|| vec![lit(1_i64), lit(0_i64)])).map_err(from_datafusion)?;
         self.add_projection(

@@ -143,6 +143,7 @@ impl PgFunction {
             Kernel::WideDecimal => Arc::new(Field::new("", wide_sum::DECIMAL, true)),
             _ => field("", result_type),
         };
+
         let name = name.to_owned();
         ScalarUDF::new_from_impl(PgFunction { name, kernel, argument_types, result_type, result_field, signature })
     }
@@ -189,16 +190,16 @@ impl ScalarUDFImpl for PgFunction {
         // In a join's condition, a function may run for millions of left rows before the join takes its next right row.
         QueryLease::check_current()?;
 
-        let one = arguments.args.iter().all(|argument| matches!(argument, ColumnarValue::Scalar(_)));
-        let rows = if one { 1 } else { arguments.number_rows };
+        let is_scalar = arguments.args.iter().all(|argument| matches!(argument, ColumnarValue::Scalar(_)));
+        let rows = if is_scalar { 1 } else { arguments.number_rows };
         let arrays =
             arguments.args.into_iter().map(|argument| argument.into_array(rows)).collect::<Result<Vec<_>>>()?;
+
         let result = self.evaluate_rows(&arrays, rows).map_err(external)?;
-        Ok(if one {
-            ColumnarValue::Scalar(ScalarValue::try_from_array(&result, 0)?)
-        } else {
-            ColumnarValue::Array(result)
-        })
+        if is_scalar {
+            return Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(&result, 0)?));
+        }
+        Ok(ColumnarValue::Array(result))
     }
 }
 
@@ -219,8 +220,8 @@ impl PgFunction {
             Kernel::Interpret(interpreter) => interpreter.run(arguments, &self.argument_types, rows, self.result_type),
             Kernel::Distance(distance) => {
                 let pairs = arguments[0].as_binary::<i32>().iter().zip(arguments[1].as_binary::<i32>());
-                let each = pairs.map(|(left, right)| left.zip(right).map(|(left, right)| distance(left, right)));
-                Ok(Arc::new(each.map(Option::transpose).collect::<pg::Result<Float64Array>>()?))
+                let distances = pairs.map(|(left, right)| left.zip(right).map(|(left, right)| distance(left, right)));
+                Ok(Arc::new(distances.map(Option::transpose).collect::<pg::Result<Float64Array>>()?))
             }
             Kernel::JsonbField(key) if self.result_type.pg_type == PgType::Text => {
                 jsonb::field_texts(arguments[0].as_binary(), key)

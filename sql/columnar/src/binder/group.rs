@@ -64,7 +64,7 @@ impl Binder<'_> {
     pub(super) fn bind_grouping(&mut self, query: &Query, plan: LogicalPlanBuilder) -> SqlResult<LogicalPlanBuilder> {
         let mut keys = Vec::new();
         let mut calls = Vec::new();
-        let mut done = Vec::new();
+        let mut computed_exprs = Vec::new();
         for item in &query.grouping.keys {
             let expr = &query.targets[item.target].expr;
             let value = self.bind_scalar(expr)?;
@@ -76,15 +76,16 @@ impl Binder<'_> {
                 keys.push(value.key()?.alias(key));
                 calls.push(first_value(value.expr, Vec::new()).alias(&name));
             }
-            done.push((expr.clone(), BoundExpr { expr: column(&name), form: value.form }));
+            computed_exprs.push((expr.clone(), BoundExpr { expr: column(&name), form: value.form }));
         }
-        let mut found = Vec::new();
+
+        let mut outputs = Vec::new();
         for expr in query.targets.iter().map(|target| &target.expr).chain(&query.grouping.having) {
-            collect_group_outputs(expr, &done, &mut found);
+            collect_group_outputs(expr, &computed_exprs, &mut outputs);
         }
-        for expr in found {
-            let is_done = |(computed, _): &(Expr, BoundExpr)| computed.ty == expr.ty && computed.same(expr);
-            if done.iter().any(is_done) {
+        for expr in outputs {
+            let is_computed = |(computed, _): &(Expr, BoundExpr)| computed.ty == expr.ty && computed.same(expr);
+            if computed_exprs.iter().any(is_computed) {
                 continue;
             }
             let encoded = match &expr.kind {
@@ -102,21 +103,24 @@ impl Binder<'_> {
                     BoundExpr { expr: column(&name), form: value.form }
                 }
             };
-            done.push((expr.clone(), encoded));
+            computed_exprs.push((expr.clone(), encoded));
         }
+
         if keys.is_empty() && calls.is_empty() {
             let name = self.unique_name("count");
             calls.push(expr_fn::count(lit(1_i64)).alias(name));
         }
+
         let level = self.level();
-        level.computed_exprs = done;
+        level.computed_exprs = computed_exprs;
         level.grouped = true;
+
         // Work around a bug in DataFusion: it pushes a condition without columns below an ungrouped aggregate, which
         // then returns its one row even if the condition is false. A limit above the aggregate prevents that.
         let has_conditions = query.grouping.having.is_some() || (self.levels.len() > 1 && !tree::reads_outer(query));
-        let alone = keys.is_empty() && has_conditions;
+        let needs_barrier = keys.is_empty() && has_conditions;
         let plan = plan.aggregate(keys, calls).map_err(from_datafusion)?;
-        if alone { plan.limit(0, Some(1)).map_err(from_datafusion) } else { Ok(plan) }
+        if needs_barrier { plan.limit(0, Some(1)).map_err(from_datafusion) } else { Ok(plan) }
     }
 
     /// Appends an aggregate call to `calls`, and returns its output column.
@@ -167,12 +171,13 @@ impl Binder<'_> {
     }
 
     fn plan_aggregate(&mut self, aggregate: &Aggref, oid: u32) -> SqlResult<Option<AggregatePlan>> {
-        let plain = aggregate.levels_up == 0 && !aggregate.variadic && aggregate.args.len() <= 1;
+        let is_plain = aggregate.levels_up == 0 && !aggregate.variadic && aggregate.args.len() <= 1;
         let name =
             tree::function(aggregate.oid).filter(|candidate| !candidate.asks).map_or("", |function| function.name);
-        if !plain || (!aggregate.distinct.is_empty() && name != "count") {
+        if !is_plain || (!aggregate.distinct.is_empty() && name != "count") {
             return Ok(None);
         }
+
         let filter = aggregate.filter.as_deref().map(|filter| self.bind_condition(filter)).transpose()?;
         let argument = aggregate.args.first().map(|argument| self.bind_scalar(argument)).transpose()?;
         let distinct = !aggregate.distinct.is_empty();
@@ -187,6 +192,7 @@ impl Binder<'_> {
                 None,
             ))
         };
+
         if aggregate.order.is_empty() {
             plan_builtin_aggregate(name, argument, column_type_of(oid)?, distinct, &call)
         } else {
@@ -219,6 +225,7 @@ fn plan_builtin_aggregate(
     let Some(argument) = argument else {
         return Ok((name == "count").then(|| AggregatePlan::Call(call(count_udaf(), lit(1_i64)), result_type)));
     };
+
     let form = argument.form;
     Ok(Some(match name {
         "count" if distinct => match argument.key() {
@@ -260,6 +267,7 @@ fn plan_percentile(
     else {
         return None;
     };
+
     let Value::Float8(fraction @ 0.0..=1.0) = *fraction.as_const()? else { return None };
     let function = Percentile::function(fraction, name == "percentile_cont", tree::descends(order.operator)?);
     match argument.form.pg_type {

@@ -72,6 +72,7 @@ impl Interpreter {
             });
             column_of(chunks, result)
         };
+
         match (self.memo, arguments) {
             (Some(memo), [column]) => {
                 memo.apply(column, &self.session_snapshot.zone, |few| each_row(std::slice::from_ref(&few), few.len()))
@@ -84,10 +85,9 @@ impl Interpreter {
         let mut registers = vec![Value::Null; columns.len()];
         let runtime = Runtime::new(&self.session_snapshot, &self.catalog, &pg::NoHost);
         let values = (0..rows).map(|at| {
-            registers
-                .iter_mut()
-                .zip(&mut columns)
-                .for_each(|(register, column)| std::mem::swap(register, &mut column[at]));
+            for (register, column) in registers.iter_mut().zip(&mut columns) {
+                std::mem::swap(register, &mut column[at]);
+            }
             self.scalar.eval(&mut RowEnvironment::new(&registers, &[], &runtime))
         });
         values.collect()
@@ -112,10 +112,12 @@ impl Binder<'_> {
             return Err(unsupported_error("a function that asks the session"));
         }
         self.reads_settings |= volatility != Volatility::Immutable || has_hidden_call(&tree);
+
         let name = explain_name(&tree);
         let memo = if let [only] = &arguments[..] { memo_key(&tree, only.form) } else { None };
         let is_whole_field = tree.ty == pg::oid::NUMERIC && period_of(&tree).is_some();
         let form = if is_whole_field { numeric_type(FIELD_DIGITS, 0) } else { column_type_of(tree.ty)? };
+
         let names = Arc::clone(&self.block.names);
         let session_snapshot = Arc::clone(self.session_snapshot);
         let interpreter = Interpreter::new(tree, memo, names, session_snapshot);
@@ -127,14 +129,15 @@ impl Binder<'_> {
     fn take_leaves(&mut self, expr: &mut Expr) -> SqlResult<Vec<BoundExpr>> {
         // A `CaseTest` node is a placeholder for the operand of an enclosing `CASE x`, array cast or field assignment.
         // If that construct is inside `expr`, the interpreter fills the placeholder, so it is not an input.
-        let is_own = |kind: &ExprKind| match kind {
+        let fills_placeholder = |kind: &ExprKind| match kind {
             ExprKind::Case(case) => case.arg.is_some(),
             kind => matches!(kind, ExprKind::ArrayCoerce { .. } | ExprKind::FieldStore(_) | ExprKind::JsonCtor(_)),
         };
-        let has_own = expr.find(0, &mut |expr, _| is_own(&expr.kind).then_some(())).is_some();
+        let has_own = expr.find(0, &mut |expr, _| fills_placeholder(&expr.kind).then_some(())).is_some();
         if has_own && !self.case_operands.is_empty() {
             return Err(unsupported_error("such an expression in a CASE"));
         }
+
         let mut leaves: Vec<Expr> = Vec::new();
         expr.each_mut(0, &mut |expr, _| {
             expr.location = None;
@@ -150,17 +153,16 @@ impl Binder<'_> {
                 || is_column_or_its_field(expr)
                 || self.computed_column(expr).is_some();
             if is_leaf {
-                let at = leaves
-                    .iter()
-                    .position(|candidate| candidate.ty == expr.ty && candidate.same(expr))
-                    .unwrap_or_else(|| {
-                        leaves.push(expr.clone());
-                        leaves.len() - 1
-                    });
+                let position = leaves.iter().position(|leaf| leaf.ty == expr.ty && leaf.same(expr));
+                let at = position.unwrap_or(leaves.len());
+                if position.is_none() {
+                    leaves.push(expr.clone());
+                }
                 *expr = eval::column(ColumnId(at as u32), expr.ty, expr.typmod);
             }
             is_leaf
         });
+
         leaves.iter().map(|leaf| self.bind_scalar(leaf)).collect()
     }
 }
@@ -199,6 +201,7 @@ fn memo_key(expr: &Expr, form: ColumnType) -> Option<MemoKey> {
     if is_enum(form) {
         return Some(MemoKey::Bytes);
     }
+
     let of_operands = || {
         let mut keys = expr
             .children()
@@ -215,7 +218,11 @@ fn memo_key(expr: &Expr, form: ColumnType) -> Option<MemoKey> {
 fn period_of(expr: &Expr) -> Option<MemoKey> {
     let ExprKind::Func(call) = &expr.kind else { return None };
     let (time, others) = call.args.split_last()?;
-    eval::as_column(time).filter(|_| [pg::oid::DATE, pg::oid::TIMESTAMP, pg::oid::TIMESTAMPTZ].contains(&time.ty))?;
+    eval::as_column(time)?;
+    if ![pg::oid::DATE, pg::oid::TIMESTAMP, pg::oid::TIMESTAMPTZ].contains(&time.ty) {
+        return None;
+    }
+
     match (tree::function(call.oid)?.name, others) {
         ("date", []) => Some(MemoKey::DAY),
         ("date_trunc" | "date_part" | "extract", [Expr { kind: ExprKind::Const(Value::Text(unit)), .. }]) => {

@@ -73,18 +73,19 @@ pub fn bind(
             false
         });
     });
-    let (levels, names, cases, sub) = Default::default();
+
     let mut binder = Binder {
         block,
         session_snapshot,
-        levels,
-        name_counts: names,
-        case_operands: cases,
-        subquery_columns: sub,
+        levels: Default::default(),
+        name_counts: Default::default(),
+        case_operands: Default::default(),
+        subquery_columns: Default::default(),
         reads_settings: false,
         visible_lists: Vec::new(),
         shared_queries: from::shared_queries(&query),
     };
+
     let BoundQuery { plan, columns } = binder.bind_query(&query)?;
     let (plan, columns) = binder.add_projection(plan.into(), columns)?;
     let column_types = columns.iter().map(|column| column.form).collect();
@@ -188,6 +189,7 @@ impl Binder<'_> {
             columns.push(BoundExpr { expr: column(&name), form: encoded.form });
             aliased.push(encoded.expr.alias(name));
         }
+
         // A projection without columns would lose its rows, so add a dummy column.
         if aliased.is_empty() {
             let name = self.unique_name("row");
@@ -219,6 +221,7 @@ impl Binder<'_> {
         if pg::collation::merges_texts(query) {
             return Err(unsupported_error("grouping under a nondeterministic collation"));
         }
+
         let mut plan = match &query.set_op {
             Some(op) => self.bind_set_query(query, op)?,
             None => self.bind_from(query)?,
@@ -226,28 +229,33 @@ impl Binder<'_> {
         if let Some(filter) = &query.filter {
             plan = plan.filter(self.bind_condition(filter)?).map_err(from_datafusion)?;
         }
+
         if query.grouping.is_grouped {
             plan = self.bind_grouping(query, plan)?;
         }
         if let Some(having) = &query.grouping.having {
             plan = plan.filter(self.bind_condition(having)?).map_err(from_datafusion)?;
         }
+
         let plan = self.bind_windows(query, plan)?;
         let targets =
             query.targets.iter().map(|target| self.bind_scalar(&target.expr)).collect::<SqlResult<Vec<_>>>()?;
         let (mut plan, mut columns) = self.add_projection(plan, targets)?;
+
         if query.distinct_clause.is_on {
             (plan, columns) = self.bind_distinct_on(query, plan, columns)?;
         } else if !query.distinct_clause.keys.is_empty() {
             let is_key = |at| query.distinct_clause.keys.iter().any(|item| item.target == at);
             (plan, columns) = self.group_by_columns(plan, columns, is_key, Vec::new())?;
         }
+
         plan = self.add_sort(query, plan, &columns)?;
         let skip = constant_limit(query.limit_clause.offset.as_ref())?;
         let fetch = constant_limit(query.limit_clause.count.as_ref())?;
         if skip.is_some() || fetch.is_some() {
             plan = plan.limit(skip.unwrap_or(0), fetch).map_err(from_datafusion)?;
         }
+
         let columns = Vec::from_iter(
             query.targets.iter().zip(columns).filter(|(target, _)| !target.junk).map(|(_, column)| column),
         );
@@ -266,6 +274,7 @@ impl Binder<'_> {
         if query.sort.is_empty() {
             return Ok(plan);
         }
+
         let keys = query.sort.iter().map(|item| self.sort_key(query, item, &columns[item.target]));
         let plan = plan.sort(keys.collect::<SqlResult<Vec<_>>>()?).map_err(from_datafusion)?;
         // Preserve the order of a subquery in FROM for the outer query, as PostgreSQL does.
@@ -280,6 +289,7 @@ impl Binder<'_> {
     fn sort_key(&mut self, query: &Query, item: &SortGroup, value: &BoundExpr) -> SqlResult<SortExpr> {
         let descends =
             pg::tree::descends(item.operator).ok_or_else(|| unsupported_error("an order by this operator"))?;
+
         let mut value = value.clone();
         let target = &query.targets[item.target].expr;
         if let Some(collator) = pg::collation::Collator::of_item(item) {

@@ -51,13 +51,13 @@ impl Binder<'_> {
         if op.work.is_some() {
             return Err(unsupported_error("a recursive query"));
         }
+
         let left = self.bind_set_input(query, &op.left)?;
         let right = self.bind_set_input(query, &op.right)?;
         let mut lefts = Vec::new();
         let mut rights = Vec::new();
-        for ((a, b), (oid, _)) in
-            left.columns.into_iter().zip(right.columns).zip(&query.set_op.as_ref().unwrap_or(op).columns)
-        {
+        let column_types = &query.set_op.as_ref().unwrap_or(op).columns;
+        for ((a, b), (oid, _)) in left.columns.into_iter().zip(right.columns).zip(column_types) {
             // Both inputs already have the column types of the outermost set operation.
             let (pair, _) =
                 unify_branches(vec![a.in_form(storage_type(&a, *oid)?), b.in_form(storage_type(&b, *oid)?)], *oid)?;
@@ -65,6 +65,7 @@ impl Binder<'_> {
             lefts.extend(pair.next());
             rights.extend(pair.next());
         }
+
         // Add a boolean column that is false for rows of the left input and true for those of the right.
         let from = |side: bool| BoundExpr { expr: lit(side), form: PgType::Bool.plain() };
         let names: Vec<String> = lefts.iter().map(|encoded| self.name_for(&encoded.expr)).collect();
@@ -76,12 +77,14 @@ impl Binder<'_> {
                 .project(aliased.map(|(encoded, name)| encoded.expr.alias(name)))
                 .map_err(from_datafusion)
         };
+
         let left = side(left.plan, lefts, false)?;
         let right = side(right.plan, rights, true)?;
         let rows = left.union(right.build().map_err(from_datafusion)?).map_err(from_datafusion)?;
         let columns: Vec<BoundExpr> =
             names.iter().zip(forms).map(|(name, form)| BoundExpr { expr: column(name), form }).collect();
         let side = column(&names[columns.len()]);
+
         let (plan, columns) = match (op.kind, op.all) {
             (SetKind::Union, true) => self.add_projection(rows, columns)?,
             (SetKind::Union, false) => self.add_distinct(rows, columns)?,
@@ -112,26 +115,32 @@ impl Binder<'_> {
         columns: Vec<BoundExpr>,
     ) -> SqlResult<(LogicalPlanBuilder, Vec<BoundExpr>)> {
         let mut parts = Vec::new();
-        for item in
-            query.sort.iter().filter(|item| query.distinct_clause.keys.iter().all(|key| key.target != item.target))
-        {
+        let is_distinct_key = |target| query.distinct_clause.keys.iter().any(|key| key.target == target);
+        for item in query.sort.iter().filter(|item| !is_distinct_key(item.target)) {
             let key = self.sort_key(query, item, &columns[item.target])?;
             parts.push((key.expr, SortOptions::new(!key.asc, key.nulls_first)));
         }
-        let places = Vec::from_iter(columns.iter().map(|column| {
-            parts.iter().position(|(candidate, _)| *candidate == column.expr).unwrap_or_else(|| {
+
+        let mut places = Vec::with_capacity(columns.len());
+        for column in &columns {
+            let position = parts.iter().position(|(expr, _)| *expr == column.expr);
+            places.push(position.unwrap_or(parts.len()));
+            if position.is_none() {
                 parts.push((column.expr.clone(), SortOptions::default()));
-                parts.len() - 1
-            })
-        }));
-        let fields = parts.iter().map(|(expr, options)| expr.get_type(plan.schema()).map(|found| (found, *options)));
+            }
+        }
+
+        let fields =
+            parts.iter().map(|(expr, options)| expr.get_type(plan.schema()).map(|data_type| (data_type, *options)));
         let format = function::RowFormat::new(fields.collect::<Result<_, _>>().map_err(from_datafusion)?)?;
         let bytes = |expr| BoundExpr { expr, form: PgType::Bytea.plain() };
         let parts = parts.into_iter().map(|(expr, _)| bytes(expr)).collect();
         let row = function::call("pack", Kernel::Pack(Arc::clone(&format)), parts, PgType::Bytea.plain());
+
         let keys = query.distinct_clause.keys.iter().map(|key| columns[key.target].clone()).collect();
         let first = self.unique_name("first");
         let (plan, keys) = self.group_by_columns(plan, keys, |_| true, vec![min(row).alias(&first)])?;
+
         let unpack = |(at, part): (usize, &BoundExpr)| match query
             .distinct_clause
             .keys
@@ -173,7 +182,7 @@ impl Binder<'_> {
         mut calls: Vec<Df>,
     ) -> SqlResult<(LogicalPlanBuilder, Vec<BoundExpr>)> {
         let mut keys = Vec::new();
-        let mut out = Vec::new();
+        let mut outputs = Vec::new();
         for (at, encoded) in columns.into_iter().enumerate() {
             let name = self.name_for(&encoded.expr);
             if !is_key(at) {
@@ -187,9 +196,10 @@ impl Binder<'_> {
                 keys.push(encoded.key()?.alias(key));
                 calls.push(first_value(encoded.expr, Vec::new()).alias(&name));
             }
-            out.push(BoundExpr { expr: column(&name), form: encoded.form });
+            outputs.push(BoundExpr { expr: column(&name), form: encoded.form });
         }
-        Ok((plan.aggregate(keys, calls).map_err(from_datafusion)?, out))
+
+        Ok((plan.aggregate(keys, calls).map_err(from_datafusion)?, outputs))
     }
 }
 

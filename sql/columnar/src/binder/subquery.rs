@@ -73,16 +73,19 @@ impl Binder<'_> {
         {
             return Ok(None);
         }
+
         let left = self.bind_scalar(left)?;
         // The anti join overlooks NULL if the subquery reads the outer row, or if `x` does not.
         if pg::tree::reads_outer(&link.query) || left.expr.column_refs().is_empty() || left.expr.contains_outer() {
             return Ok(None);
         }
+
         let BoundQuery { plan, columns } = self.bind_query(&link.query)?;
-        let before = std::mem::replace(&mut self.subquery_columns, columns);
+        let outer_columns = std::mem::replace(&mut self.subquery_columns, columns);
         let right = self.bind_scalar(right);
-        self.subquery_columns = before;
+        self.subquery_columns = outer_columns;
         let Some((left, right)) = compare::equality_operands(&left, &right?) else { return Ok(None) };
+
         let name = self.name_for(&right);
         let plan = LogicalPlanBuilder::from(plan).project([right.alias(name)]).and_then(LogicalPlanBuilder::build);
         let subquery = subquery(plan.map_err(from_datafusion)?);
@@ -113,6 +116,7 @@ impl Binder<'_> {
                 let [value] = &source.columns[..] else {
                     return Err(unsupported_error("a subquery of several columns"));
                 };
+
                 let form = value.form;
                 let mut value = BoundExpr { expr: Df::ScalarSubquery(subquery(source.plan.clone())), form };
                 // DataFusion forgets that a subquery without rows is NULL, if its column is or becomes a constant or a

@@ -58,38 +58,41 @@ impl Binder<'_> {
                 None::<()>
             });
         }
+
         let mut window_exprs = Vec::new();
-        let mut done = Vec::new();
+        let mut computed_exprs = Vec::new();
         for expr in calls {
             let ExprKind::Window(call) = &expr.kind else { continue };
             let clause = &query.windows[call.winref - 1];
             let Some((value, form)) = self.bind_window_call(query, clause, call, column_type_of(expr.ty)?)? else {
                 return Err(unsupported_error("this window function"));
             };
-            let called = tree::function(call.oid).map_or("window", |function| function.name);
-            let name = self.unique_name(called);
-            let raw_name = self.unique_name(called);
+
+            let function_name = tree::function(call.oid).map_or("window", |function| function.name);
+            let name = self.unique_name(function_name);
+            let raw_name = self.unique_name(function_name);
             window_exprs.push((value.alias(&raw_name), raw_name, name.clone(), form));
-            done.push((expr.clone(), BoundExpr { expr: column(&name), form }));
+            computed_exprs.push((expr.clone(), BoundExpr { expr: column(&name), form }));
         }
         if window_exprs.is_empty() {
             return Ok(plan);
         }
-        let before: Vec<Df> = plan.schema().columns().into_iter().map(Df::Column).collect();
-        let (exprs, names): (Vec<Df>, Vec<(String, String, ColumnType)>) =
+
+        let input_columns: Vec<Df> = plan.schema().columns().into_iter().map(Df::Column).collect();
+        let (mut exprs, names): (Vec<Df>, Vec<(String, String, ColumnType)>) =
             window_exprs.into_iter().map(|(expr, raw_name, name, form)| (expr, (raw_name, name, form))).unzip();
         // Build one window node per sort order. Within one node, DataFusion uses the first function's order for all.
         let mut plan = plan;
-        let mut exprs = exprs;
         while let Some(keys) = exprs.first().map(sort_keys) {
             let same_order = Vec::from_iter(exprs.extract_if(.., |expr| sort_keys(expr) == keys));
             plan = plan.window(same_order).map_err(from_datafusion)?;
         }
+
         // DataFusion's ranking functions return unsigned integers, so cast to PostgreSQL's types.
         let typed =
             names.into_iter().map(|(raw_name, name, form)| cast(column(&raw_name), data_type(form)).alias(name));
-        let plan = plan.project(before.into_iter().chain(typed)).map_err(from_datafusion)?;
-        self.level().computed_exprs.extend(done);
+        let plan = plan.project(input_columns.into_iter().chain(typed)).map_err(from_datafusion)?;
+        self.level().computed_exprs.extend(computed_exprs);
         Ok(plan)
     }
 
@@ -104,6 +107,7 @@ impl Binder<'_> {
         if call.filter.is_some() {
             return Ok(None);
         }
+
         let arguments = call.args.iter().map(|argument| self.bind_scalar(argument)).collect::<SqlResult<Vec<_>>>()?;
         let name = tree::function(call.oid).filter(|function| !function.asks).map_or("", |function| function.name);
         // `nth_value(x, n)` needs a constant `n` of at least 1. For a smaller `n`, PostgreSQL raises an error, whereas
@@ -111,12 +115,14 @@ impl Binder<'_> {
         if name == "nth_value" && call.args.last().and_then(|place| place.as_const()?.as_i64()) < Some(1) {
             return Ok(None);
         }
+
         // Unless the frame starts at UNBOUNDED PRECEDING, DataFusion updates a sum by subtracting the rows that leave
         // the frame. That is inexact for floats.
         let moves = !matches!(window_frame.start_bound, WindowFrameBound::Preceding(ref bound) if bound.is_null());
         let Some((fun, args, form)) = bind_window_function(name, &arguments, result_type, moves) else {
             return Ok(None);
         };
+
         let partition_by = clause
             .partition
             .iter()
@@ -127,6 +133,7 @@ impl Binder<'_> {
             let value = self.bind_scalar(&query.targets[item.target].expr)?;
             order_by.push(self.sort_key(query, item, &value)?);
         }
+
         let params = WindowFunctionParams {
             args,
             partition_by,
@@ -146,6 +153,7 @@ fn frame(clause: &WindowClause) -> Option<WindowFrame> {
     if frame.exclusion != FrameExclusion::NoOthers {
         return None;
     }
+
     let offset = |expr: &Option<Expr>| {
         let offset = expr.as_ref()?.as_const()?.as_i64()?;
         u64::try_from(offset).ok()
@@ -163,6 +171,7 @@ fn frame(clause: &WindowClause) -> Option<WindowFrame> {
             FrameBound::Following => WindowFrameBound::Following(ScalarValue::UInt64(Some(offset(expr)?))),
         })
     };
+
     let has_offset = frame.start.is_some() || frame.end.is_some();
     let units = match frame.mode {
         FrameMode::Rows => WindowFrameUnits::Rows,
@@ -174,6 +183,7 @@ fn frame(clause: &WindowClause) -> Option<WindowFrame> {
         }
         FrameMode::Range => WindowFrameUnits::Range,
     };
+
     let start = bound(frame.start_bound, &frame.start)?;
     let end = bound(frame.end_bound, &frame.end)?;
     Some(WindowFrame::new_bounds(units, start, end))
@@ -193,6 +203,7 @@ fn bind_window_function(
     let first = arguments.first();
     let is_constant = |encoded: &BoundExpr| matches!(encoded.expr, Df::Literal(..)) && !encoded.is_null();
     let exprs = || arguments.iter().map(|encoded| encoded.expr.clone()).collect::<Vec<_>>();
+
     Some(match (name, first) {
         ("row_number", None) => (window(row_number_udwf()), Vec::new(), result_type),
         ("rank", None) => (window(rank_udwf()), Vec::new(), result_type),

@@ -119,29 +119,34 @@ fn position<T: PartialEq>(list: &[T], value: &T) -> Option<usize> {
 /// Returns the category (`pg_type.typcategory`) of a type or of its elements, if their meaning needs no catalog.
 fn plain_category(oid: u32) -> Option<char> {
     let pg_type = PgType::from_oid(oid).filter(|_| oid < catalog::oids::of(0))?;
-    let row = pg_type.element().unwrap_or(pg_type).row();
-    let is_plain = matches!(row.category, 'B' | 'D' | 'I' | 'S' | 'T' | 'V');
-    let others = [PgType::Bytea, PgType::Uuid, PgType::Json, PgType::Unknown];
     let element = pg_type.element().unwrap_or(pg_type);
-    (is_plain || element.is_number() || others.contains(&element) || element.oid() == pg::oid::JSONB)
-        .then_some(row.category)
+    let category = element.row().category;
+
+    let others = [PgType::Bytea, PgType::Uuid, PgType::Json, PgType::Unknown];
+    let is_plain = matches!(category, 'B' | 'D' | 'I' | 'S' | 'T' | 'V')
+        || element.is_number()
+        || others.contains(&element)
+        || element.oid() == pg::oid::JSONB;
+    is_plain.then_some(category)
 }
 
 /// Returns whether a worker can call the function `oid` in `call`.
 fn is_portable(oid: u32, call: &Expr) -> bool {
+    let Some(function) = tree::function(oid) else { return false };
+    if function.asks || pg::oids::object_of(oid).is_some() {
+        return false;
+    }
+    // A function that is written in SQL has no C symbol, and needs the analyser.
+    if function.body.is_empty() || !function.body.chars().all(|letter| letter.is_alphanumeric() || letter == '_') {
+        return false;
+    }
+
     let is_time = |expr: &Expr| matches!(plain_category(expr.ty), Some('D' | 'T'));
-    tree::function(oid).is_some_and(|function| match function.volatility {
-        _ if function.asks || pg::oids::object_of(oid).is_some() => false,
-        // A function that is written in SQL has no C symbol, and needs the analyser.
-        _ if function.body.is_empty()
-            || !function.body.chars().all(|letter| letter.is_alphanumeric() || letter == '_') =>
-        {
-            false
-        }
+    match function.volatility {
         Volatility::Immutable => true,
         Volatility::Stable => is_time(call) || call.children().into_iter().any(is_time) || is_text_join(function.body),
         Volatility::Volatile => false,
-    })
+    }
 }
 
 /// Returns whether a function is stable only because it writes its arguments as text.
@@ -176,6 +181,7 @@ fn encode_expr(expr: &Expr) -> Option<ExprMessage> {
         }
         _ => return None,
     };
+
     let operands = expr.children().into_iter().map(encode_expr).collect::<Option<_>>()?;
     Some(ExprMessage {
         kind,
@@ -200,7 +206,7 @@ fn decode_expr(ExprMessage { kind, result: (ty, typmod), collations, operands }:
         KindMessage::Case { has_operand } => {
             let default = args.pop()?.into();
             let mut rest = args.into_iter();
-            let arg = has_operand.then(|| rest.next().map(Box::new)).flatten();
+            let arg = if has_operand { rest.next().map(Box::new) } else { None };
             ExprKind::Case(Case { arg, whens: std::iter::from_fn(|| rest.next().zip(rest.next())).collect(), default })
         }
         KindMessage::CaseTest => ExprKind::CaseTest,
@@ -209,6 +215,7 @@ fn decode_expr(ExprMessage { kind, result: (ty, typmod), collations, operands }:
         KindMessage::NullIf { operator, equal } => ExprKind::NullIf { operator, equal, args },
         KindMessage::ScalarArrayOp { operator, func, any } => ExprKind::ScalarArrayOp { operator, func, any, args },
     };
+
     Some(Expr { kind, ty, typmod, collation: collations.0, input_collation: collations.1, location: None })
 }
 
@@ -241,6 +248,7 @@ fn encode_kernel(function: &PgFunction) -> Option<KernelMessage> {
             |(data_type, order): &(_, SortOptions)| (format!("{data_type}"), order.descending, order.nulls_first);
         KernelMessage::Rows(format.fields.iter().map(field).collect(), at)
     };
+
     Some(match &function.kernel {
         Kernel::Interpret(interpreter) => {
             let settings = encode_settings(&interpreter.session_snapshot)?;
@@ -269,7 +277,10 @@ fn decode_kernel(message: KernelMessage, name: &str) -> Option<Kernel> {
                 Some((name.parse().ok()?, SortOptions { descending, nulls_first }))
             };
             let format = RowFormat::new(fields.into_iter().map(field).collect::<Option<_>>()?).ok()?;
-            at.map_or_else(|| Kernel::Pack(Arc::clone(&format)), |at| Kernel::Unpack(Arc::clone(&format), at))
+            match at {
+                Some(at) => Kernel::Unpack(format, at),
+                None => Kernel::Pack(format),
+            }
         }
         KernelMessage::Interpret(expr, memo, settings) => {
             let expr = decode_expr(expr)?;
@@ -291,8 +302,10 @@ pub fn encode_scalar(function: &ScalarUDF) -> Option<Vec<u8>> {
         FunctionMessage::Arithmetic(position(&OPERATORS, &arithmetic.operator())?)
     } else if inner.is::<Summand>() {
         FunctionMessage::Summand
+    } else if *function == *coalesce() {
+        FunctionMessage::Coalesce
     } else {
-        (*function == *coalesce()).then_some(FunctionMessage::Coalesce)?
+        return None;
     };
     serde_json::to_vec(&message).ok()
 }

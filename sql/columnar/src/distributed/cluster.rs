@@ -134,6 +134,7 @@ impl ClusterView {
                 break;
             }
         }
+
         leaders.sort_unstable();
         leaders
     }
@@ -160,6 +161,7 @@ fn workers_among(stores: Vec<StoreStatus>, gateway: Option<StoreId>, release: &s
             url,
         })
     };
+
     let mut nodes = Vec::from_iter(stores.into_iter().filter_map(node));
     nodes.sort_by_key(|node| (Some(node.store) != gateway, node.store));
     if nodes.first().map(|node| node.store) == gateway { nodes.into() } else { Arc::default() }

@@ -144,6 +144,7 @@ impl PlanCodec {
                 join_filter: Some(JoinFilter::clone(filter)),
             })
         });
+
         Ok(ScanMessage {
             spec: spec.clone(),
             column_names: schema.fields().iter().map(|field| field.name().clone()).collect(),
@@ -165,6 +166,7 @@ impl PlanCodec {
         let fields = rows.schema().fields().iter().zip(message.column_names);
         let schema =
             Arc::new(Schema::new(Vec::from_iter(fields.map(|(field, name)| (**field).clone().with_name(name)))));
+
         let mut conditions = Vec::new();
         let mut join_filters = Vec::new();
         for TestMessage { columns, condition, join_filter } in message.tests {
@@ -180,6 +182,7 @@ impl PlanCodec {
                 _ => return Err(malformed_error()),
             }
         }
+
         if message.read_ts == 0 || message.partitions == 0 || message.ranges.len() != message.part_numbers.len() {
             return Err(malformed_error());
         }
@@ -192,6 +195,7 @@ impl PlanCodec {
             limit: message.limit.map(|limit| limit as usize),
             counted_table: message.counted_table,
         };
+
         let parts = message.ranges.into_iter().zip(message.part_numbers);
         let parts = parts.map(|(range, number)| KeyPart::new(range.into(), number)).collect();
         let scan = RegionScan::new(
@@ -220,6 +224,7 @@ impl PhysicalExtensionCodec for PlanCodec {
         });
         let join_can_spill = node.downcast_ref::<JoinRunner>().map(|runner| runner.can_spill);
         let is_probe_slicer = node.is::<ProbeSlicer>();
+
         if scan.is_none()
             && export.is_none()
             && join_can_spill.is_none()
@@ -228,6 +233,7 @@ impl PhysicalExtensionCodec for PlanCodec {
         {
             return not_impl_err!("the operator {} on other nodes", node.name());
         }
+
         let scan = scan.filter(|scan| scan.points().is_none()).map(|scan| self.encode_scan(scan)).transpose()?;
         bytes.extend(OperatorMessage { scan, export, join_can_spill, is_probe_slicer }.encode_to_vec());
         Ok(())

@@ -127,6 +127,7 @@ impl Coordinator {
         for scan in &local_scans {
             scans.push(place(view, scan, nodes, options).await);
         }
+
         let is_forced = options.least_rows == 0.0;
         let spreads =
             is_forced || (options.uses_all_nodes && step.physical.exists(|node| Ok(node.is::<RepartitionExec>()))?);
@@ -138,9 +139,11 @@ impl Coordinator {
         if nodes.len() == 1 {
             return Ok(());
         }
+
         let plan = for_workers(view, &step.physical)
             .inspect_err(|error| tracing::debug!(%error, "a plan stays on the gateway"));
         let Ok(plan) = plan else { return Ok(()) };
+
         let plan = if options.keeps_order {
             // The operators above the scans keep the order, but would lose it to an exchange.
             for scan in &mut scans {
@@ -158,6 +161,7 @@ impl Coordinator {
             let placed = scans.into_iter().map(|scan| scan.map(|scan| Arc::new(scan) as Plan));
             into_stages(replace_scans(&plan, placed.collect())?, &nodes).await?
         };
+
         if plan.exists(|node| Ok(node.is::<DistributedExec>()))? {
             step.physical = plan;
             step.nodes = nodes.iter().map(|node| node.address.clone()).collect();
@@ -173,15 +177,20 @@ impl Coordinator {
                 scan.txn.delegate_scan(&part.range).await.map_err(|error| external(error.into()))?;
             }
         }
+
         let view = self.workers.view()?;
         let mut config = self.task.session_config().clone();
         let urls = step.nodes.iter().map(|address| Node::url_of(address)).collect::<Option<Vec<_>>>();
         let urls = urls.ok_or_else(|| exec_datafusion_err!("a node's address is malformed"))?;
+
         let header = |text: &str| HeaderValue::from_str(text).map_err(|error| exec_datafusion_err!("{error}"));
         let mut headers = HeaderMap::new();
         headers.insert(QUERY_HEADER, header(&self.id)?);
         headers.insert(RELEASE_HEADER, header(&view.cluster.release)?);
-        self.yields.then(|| headers.insert(YIELDS_HEADER, HeaderValue::from(1)));
+        if self.yields {
+            headers.insert(YIELDS_HEADER, HeaderValue::from(1));
+        }
+
         config.set_distributed_option_extension(library_config(urls.len()));
         config.set_distributed_passthrough_headers(headers)?;
         config
@@ -195,11 +204,16 @@ impl Coordinator {
 
     /// Returns a plan that has run, with the metrics of its tasks as far as they arrive.
     pub async fn with_metrics(&self, plan: Plan) -> Plan {
-        let (Ok(view), mut parts) = (self.workers.view(), Vec::new()) else { return plan };
+        let Ok(view) = self.workers.view() else { return plan };
+
+        let mut parts = Vec::new();
         let _ = plan.apply(|node| {
-            parts.extend(node.is::<DistributedExec>().then(|| Arc::clone(node)));
+            if node.is::<DistributedExec>() {
+                parts.push(Arc::clone(node));
+            }
             Ok(TreeNodeRecursion::Continue)
         });
+
         for part in &mut parts {
             let measured =
                 rewrite_distributed_plan_with_metrics(Arc::clone(part), DistributedMetricsFormat::Aggregated);
@@ -207,6 +221,7 @@ impl Coordinator {
                 *part = measured;
             }
         }
+
         let mut parts = parts.into_iter();
         let replace = |node: Plan| {
             if node.is::<DistributedExec>() {
@@ -237,12 +252,14 @@ async fn place(view: &ClusterView, scan: &RegionScan, nodes: &[Node], options: O
     if !scan.txn.can_delegate_scans() || scan.shape.limit.is_some() {
         return None;
     }
+
     let leaders = view.leaders(&KeyForm::primary(&origin.table).range()).await;
     let count_up_to = |key: &[u8]| leaders.partition_point(|(start, _)| **start <= *key);
     let ranges = scan.parts.iter().flat_map(|part| {
         let later = leaders[count_up_to(&part.range.start)..].iter().map(|(start, _)| start);
         part.range.clone().cut_at(later.take_while(|start| part.range.contains(start)))
     });
+
     let parts = ranges.zip(0..).map(|(range, number)| {
         let leader = count_up_to(&range.start).checked_sub(1).and_then(|region| leaders[region].1);
         let worker = leader.filter(|leader| nodes[1..].iter().any(|node| node.store == *leader));
@@ -260,6 +277,7 @@ fn for_workers(view: &ClusterView, plan: &Plan) -> Result<Plan> {
         if node.fetch().max(offset).is_some_and(|rows| rows > i32::MAX as usize) {
             return Err(exec_datafusion_err!("a large limit"));
         }
+
         let Some(shuffle) = node.downcast_ref::<RepartitionExec>() else { return Ok(Transformed::no(node)) };
         match shuffle.partitioning() {
             // The library cannot encode our functions in the keys of a shuffle.
@@ -267,18 +285,20 @@ fn for_workers(view: &ClusterView, plan: &Plan) -> Result<Plan> {
                 Err(exec_datafusion_err!("computed keys"))
             }
             // A shuffle interleaves its producers' batches.
-            keys if shuffle.preserve_order() => Ok(Transformed::yes(Arc::new(RepartitionExec::try_new(
-                Arc::clone(shuffle.input()),
-                keys.clone(),
-            )?) as Plan)),
+            keys if shuffle.preserve_order() => {
+                let unordered = RepartitionExec::try_new(Arc::clone(shuffle.input()), keys.clone())?;
+                Ok(Transformed::yes(Arc::new(unordered) as Plan))
+            }
             _ => Ok(Transformed::no(node)),
         }
     };
+
     let unordered = Arc::clone(plan).transform_up(without_order)?;
     if unordered.transformed {
         // An aggregate can do without the order. This fails if another operator needs it.
         SanityCheckPlan::new().optimize(Arc::clone(&unordered.data), &state::options())?;
     }
+
     PlanCodec(view.cluster.client.clone()).encode_plan(Arc::clone(&unordered.data))?;
     Ok(unordered.data)
 }
@@ -286,9 +306,13 @@ fn for_workers(view: &ClusterView, plan: &Plan) -> Result<Plan> {
 /// Replaces the scans of `plan` by `replacements`, which has one entry for each, from left to right.
 fn replace_scans(plan: &Plan, replacements: Vec<Option<Plan>>) -> Result<Plan> {
     let mut replacements = replacements.into_iter();
-    let replace = |node: Plan| match node.is::<RegionScan>().then(|| replacements.next().flatten()).flatten() {
-        Some(replacement) => Ok(Transformed::yes(replacement)),
-        None => Ok(Transformed::no(node)),
+    let replace = |node: Plan| {
+        if node.is::<RegionScan>()
+            && let Some(replacement) = replacements.next().flatten()
+        {
+            return Ok(Transformed::yes(replacement));
+        }
+        Ok(Transformed::no(node))
     };
     Arc::clone(plan).transform_up(replace).data()
 }
@@ -318,16 +342,18 @@ fn with_single_streams(plan: Plan) -> Result<Plan> {
                 .is_some_and(|join| *join.partition_mode() == PartitionMode::CollectLeft);
         let is_merge = node.is::<SortPreservingMergeExec>();
         let mut inputs = Vec::from_iter(node.children().into_iter().cloned());
-        if !(is_merge
+        let gathers = is_merge
             || node.is::<CoalescePartitionsExec>()
-            || (is_broadcast && !inputs[0].is::<CoalescePartitionsExec>()))
-        {
+            || (is_broadcast && !inputs[0].is::<CoalescePartitionsExec>());
+        if !gathers {
             return Ok(Transformed::no(node));
         }
+
         let input = RepartitionExec::try_new(Arc::clone(&inputs[0]), Partitioning::RoundRobinBatch(1))?;
+        let input = if is_merge { input.with_preserve_order() } else { input };
         // The library would take a repartition at the top of a stage for its own, and remove it.
-        inputs[0] =
-            Arc::new(CooperativeExec::new(Arc::new(if is_merge { input.with_preserve_order() } else { input })));
+        inputs[0] = Arc::new(CooperativeExec::new(Arc::new(input)));
+
         let mut inputs = inputs.into_iter();
         node.map_children(|input| Ok(Transformed::yes(inputs.next().unwrap_or(input))))
     };
@@ -350,11 +376,13 @@ async fn into_stages(mut plan: Plan, nodes: &Arc<[Node]>) -> Result<Plan> {
     if plan.output_partitioning().partition_count() > 1 {
         plan = Arc::new(CoalescePartitionsExec::new(plan));
     }
+
     let mut config = SessionConfig::new();
     let node_count = nodes.len();
     let nodes = Arc::clone(nodes);
     config.options_mut().execution.target_partitions = partitions_per_task();
     config.set_distributed_option_extension(library_config(node_count));
+
     // A leaf for which no handler answers keeps its stage on the gateway.
     config.set_distributed_desired_task_count_handler(move |event: DesiredTaskCountEvent| {
         let scan = event.plan.downcast_ref::<RegionScan>()?;
@@ -362,6 +390,7 @@ async fn into_stages(mut plan: Plan, nodes: &Arc<[Node]>) -> Result<Plan> {
         let can_divide = scan.points().is_none() && scan.shape.limit.is_none();
         can_divide.then(|| Ok(DesiredTaskCountEventResponse::desired(if is_placed { node_count } else { 1 })))
     });
+
     config.set_distributed_scale_up_leaf_node_handler(move |event: ScaleUpLeafNodeEvent| {
         let scan = event.plan.downcast_ref::<RegionScan>().filter(|_| event.task_count > 1)?;
         let task_of =
@@ -373,6 +402,7 @@ async fn into_stages(mut plan: Plan, nodes: &Arc<[Node]>) -> Result<Plan> {
         let leaf = DistributedLeafExec::try_new(Arc::clone(event.plan), (0..event.task_count).map(variant));
         Some(leaf.map(|leaf| ScaleUpLeafNodeEventResponse::new(Arc::new(leaf))))
     });
+
     let planner = Arc::new(FinishedPlan(with_single_streams(plan)?));
     let builder = state::bare_state(config, Arc::clone(STATES.state.runtime_env()));
     let state = builder.with_query_planner(planner).with_distributed_planner().build();
@@ -420,6 +450,7 @@ impl WorkerChannel for GatewayChannel {
         if let MaybeEncoded::Decoded(plan) = &request.plan {
             request.plan = MaybeEncoded::Encoded(self.codec.encode_plan(Arc::clone(plan))?);
         }
+
         let reader = self.reader.clone();
         let count_rows = move |reply: &WorkerToCoordinatorMsg| {
             let WorkerToCoordinatorMsg::TaskMetrics(task) = reply else { return };
@@ -431,12 +462,9 @@ impl WorkerChannel for GatewayChannel {
                 }
             }
         };
-        Ok(self
-            .channel
-            .coordinator_channel(headers, request, messages, metrics, task)
-            .await?
-            .inspect_ok(count_rows)
-            .boxed())
+
+        let replies = self.channel.coordinator_channel(headers, request, messages, metrics, task).await?;
+        Ok(replies.inspect_ok(count_rows).boxed())
     }
 
     async fn execute_task(

@@ -110,18 +110,21 @@ impl Workers {
         let query_ends = Arc::clone(&self.query_ends);
         let clock = Arc::clone(&cluster.clock);
         self.view.get_or_init(|| Arc::new(ClusterView::new(cluster)));
+
         async move {
             loop {
                 query_ends.notified().await;
                 for _ in 0..CLEANUP_CALLS {
                     let Some(worker) = workers.upgrade().map(|workers| workers.worker.clone()) else { return };
+
                     // No such task exists, so the call only waits.
                     let task_key = TaskKey { query_id: uuid::Uuid::nil(), stage_id: 0, task_number: 0 };
-                    let target_partition_start = 0;
-                    let target_partition_end = 0;
-                    let producer_head = ProducerHead::None;
-                    let request =
-                        ExecuteTaskRequest { task_key, target_partition_start, target_partition_end, producer_head };
+                    let request = ExecuteTaskRequest {
+                        task_key,
+                        target_partition_start: 0,
+                        target_partition_end: 0,
+                        producer_head: ProducerHead::None,
+                    };
                     futures::future::select(Box::pin(worker.execute_task(request)), clock.sleep(CLEANUP_INTERVAL))
                         .await;
                 }
@@ -159,9 +162,9 @@ impl Workers {
     pub async fn admit(&self, headers: &HeaderMap) -> Result<Option<Arc<Admission>>> {
         let Some(id) = headers.get(QUERY_HEADER) else { return Ok(None) };
         let admission = self.admission(id.as_bytes())?;
-        let turn = admission.permit.get_or_init(async || Arc::clone(&self.permits).acquire_owned().await.ok());
+        let permit = admission.permit.get_or_init(async || Arc::clone(&self.permits).acquire_owned().await.ok());
         self.view()?
-            .within(ADMISSION_TIMEOUT, turn)
+            .within(ADMISSION_TIMEOUT, permit)
             .await
             .ok_or_else(|| exec_datafusion_err!("a node runs too many queries"))?;
         Ok(Some(admission))
@@ -193,10 +196,12 @@ impl WorkerSessionBuilder for TaskSessions {
         if header(RELEASE_HEADER) != view.cluster.release.as_bytes() {
             return Err(exec_datafusion_err!("a node of release {} cannot run the plan", view.cluster.release));
         }
+
         let task =
             workers.tasks.get_or_insert(header(QUERY_HEADER), || task_context(&view.cluster.space).map(Arc::new))?;
         let admission: Weak<Admission> = Arc::downgrade(&workers.admission(header(QUERY_HEADER))?);
         let lease = Arc::new(QueryLease(admission));
+
         // Only the library's configuration is kept. Its builder would register all of DataFusion's functions for each task.
         let mut config: SessionConfig = query.builder.config().take().unwrap_or_default();
         let options = task.session_config().options();
@@ -204,9 +209,11 @@ impl WorkerSessionBuilder for TaskSessions {
         config.options_mut().optimizer = options.optimizer.clone();
         config.set_distributed_user_codec(PlanCodec(view.cluster.client.clone()));
         config.set_distributed_channel_resolver(Channels(Arc::clone(view)));
+
         let priority =
             query.headers.get(YIELDS_HEADER).map(|value| (http::HeaderName::from_static(YIELDS_HEADER), value.clone()));
         config.set_distributed_passthrough_headers(HeaderMap::from_iter(priority))?;
+
         let environment = task.runtime_env();
         let builder = bare_state(config.with_extension(task).with_extension(lease), environment);
         // Window functions do not reach a codec, but are looked up by name.

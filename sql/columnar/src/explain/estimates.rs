@@ -33,6 +33,7 @@ impl Estimates {
     fn add(&mut self, plan: &LogicalPlan) -> TableIds {
         let mut below = Vec::from_iter(plan.inputs().into_iter().flat_map(|input| self.add(input)));
         below.sort_unstable();
+
         let kind = match plan {
             LogicalPlan::TableScan(scan) => {
                 below.extend(RegionTable::of(scan).map(|table| table.descriptor().id));
@@ -60,6 +61,7 @@ impl Estimates {
         if let Some(subplan) = node.downcast_ref::<SubplanScan>() {
             return Estimate::of(&subplan.result.step.logical).map(|estimate| estimate.rows);
         }
+
         let kind = scan_of(node).map(|_| "Scan").or_else(|| KINDS.into_iter().find(|kind| node.name().contains(kind)));
         let rows = match (kind, &node.children()[..]) {
             (Some(kind), _) => (*self.0.get(&(kind, tables_below(node)))?)?,

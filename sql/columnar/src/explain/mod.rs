@@ -54,6 +54,7 @@ fn describe_operator(
         let operator = describe_operator(input, step, estimates, has_run);
         return ColumnarOperator { detail: operator.detail + &spilled, ..operator };
     }
+
     let scan = scan_of(node);
     let text = displayable(scan.map_or(node.as_ref(), |scan| scan)).one_line().to_string();
     let (name, detail) = text.trim().split_once(": ").unwrap_or((text.trim(), ""));
@@ -69,6 +70,7 @@ fn describe_operator(
         inputs: node.children().into_iter().map(|input| describe_operator(input, step, estimates, has_run)).collect(),
         ..ColumnarOperator::default()
     };
+
     if let Some(stage) = node.as_network_boundary().map(|boundary| boundary.input_stage()) {
         operator.name = node.name().to_owned();
         operator.detail = format!("Stage {}", stage.num());

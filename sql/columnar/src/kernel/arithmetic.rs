@@ -56,6 +56,7 @@ fn operand_types(left: &DataType, right: &DataType) -> (DataType, DataType) {
         D::Int64 => D::Decimal128(19, 0),
         other => other.clone(),
     };
+
     match (left, right) {
         (a, b) if a == b => (a.clone(), b.clone()),
         (D::Float32 | D::Float64, _) | (_, D::Float32 | D::Float64) => (D::Float64, D::Float64),
@@ -97,15 +98,15 @@ impl ScalarUDFImpl for Arithmetic {
         let result_type = arguments.return_field.data_type().clone();
         let [left, right] = <[ColumnarValue; 2]>::try_from(arguments.args)
             .map_err(|_| datafusion::common::DataFusionError::Internal("an operator takes two operands".into()))?;
-        let scalar = matches!((&left, &right), (ColumnarValue::Scalar(_), ColumnarValue::Scalar(_)));
+        let is_scalar = matches!((&left, &right), (ColumnarValue::Scalar(_), ColumnarValue::Scalar(_)));
+
         let left = operand(left)?;
         let right = operand(right)?;
         let result = self.compute(left.as_ref(), right.as_ref(), &result_type)?;
-        Ok(if scalar {
-            ColumnarValue::Scalar(ScalarValue::try_from_array(&result, 0)?)
-        } else {
-            ColumnarValue::Array(result)
-        })
+        if is_scalar {
+            return Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(&result, 0)?));
+        }
+        Ok(ColumnarValue::Array(result))
     }
 }
 
@@ -176,10 +177,12 @@ fn apply_to_floats(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum) 
     let out_of_range = |way: &str| {
         Err(external(SqlError::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, format!("value out of range: {way}"))))
     };
+
     let l = floats(left);
     let r = floats(right);
     let result =
         apply_arrow_kernel(op, left, right).map_err(|error| external(to_sql_error(error, &DataType::Float64)))?;
+
     let wide = arrow::compute::cast(&result, &DataType::Float64)?;
     let values = wide.as_primitive::<Float64Type>().values().iter().enumerate();
     for (row, value) in values.filter(|(_, value)| !value.is_normal()) {
@@ -238,18 +241,20 @@ fn apply_to_decimals(op: Operator, left: &dyn ArrowDatum, right: &dyn ArrowDatum
     if let Some(array) = decimal_fast_path(op, left, right, scale) {
         return Ok(Arc::new(array.with_precision_and_scale(DECIMAL128_MAX_PRECISION, scale)?));
     }
+
     let l = decimals(left);
     let r = decimals(right);
-    let ls = scale_of(left);
-    let rs = scale_of(right);
+    let left_scale = scale_of(left);
+    let right_scale = scale_of(right);
     let len = if l.scalar { r.array.len() } else { l.array.len() };
     let mut values = Vec::with_capacity(len);
     for row in 0..len {
         values.push(match (l.get(row), r.get(row)) {
-            (Some(a), Some(b)) => Some(decimal_value(op, (a, ls), (b, rs), scale).map_err(external)?),
+            (Some(a), Some(b)) => Some(decimal_value(op, (a, left_scale), (b, right_scale), scale).map_err(external)?),
             _ => None,
         });
     }
+
     let array = Decimal128Array::from(values).with_precision_and_scale(DECIMAL128_MAX_PRECISION, scale)?;
     Ok(Arc::new(array))
 }
@@ -268,9 +273,9 @@ fn decimal_fast_path(
             map_narrow_mantissas(left, right, |a, b| a * b)
         }
         Operator::Plus | Operator::Minus => {
-            let of_left = factor(left)?;
-            let of_right = factor(right)? * if op == Operator::Plus { 1 } else { -1 };
-            map_narrow_mantissas(left, right, |a, b| a * of_left + b * of_right)
+            let left_factor = factor(left)?;
+            let right_factor = factor(right)? * if op == Operator::Plus { 1 } else { -1 };
+            map_narrow_mantissas(left, right, |a, b| a * left_factor + b * right_factor)
         }
         _ => None,
     }
@@ -287,12 +292,14 @@ fn map_narrow_mantissas(
     let (right, right_is_scalar) = right.get();
     let left = left.as_primitive_opt::<Decimal128Type>()?;
     let right = right.as_primitive_opt::<Decimal128Type>()?;
+
     let all_fit = Cell::new(true);
     let one = |a: i128, b: i128| {
         let narrow = (i128::from(a as i64), i128::from(b as i64));
         all_fit.set(all_fit.get() & (narrow == (a, b)));
         compute(narrow.0, narrow.1)
     };
+
     let only = |array: &Decimal128Array| array.iter().next().flatten();
     let result = match (left_is_scalar, right_is_scalar) {
         (true, false) => only(left).map(|a| right.unary(|b| one(a, b)))?,
@@ -308,6 +315,7 @@ fn decimal_value(op: Operator, left: (i128, i8), right: (i128, i8), scale: i8) -
     let aligned = |(mantissa, from): (i128, i8), to: i8| {
         i256::from_i128(mantissa).checked_mul(power_of_ten(to - from)?).ok_or_else(overflow)
     };
+
     let exact = match op {
         Operator::Plus => aligned(left, scale)?.checked_add(aligned(right, scale)?).ok_or_else(overflow)?,
         Operator::Minus => aligned(left, scale)?.checked_sub(aligned(right, scale)?).ok_or_else(overflow)?,
@@ -323,6 +331,7 @@ fn decimal_value(op: Operator, left: (i128, i8), right: (i128, i8), scale: i8) -
         }
         _ => aligned(left, scale)?.checked_rem(aligned(right, scale)?).ok_or_else(overflow)?,
     };
+
     let limit = 10_i128.pow(u32::from(DECIMAL128_MAX_PRECISION));
     exact.to_i128().filter(|value| value.abs() < limit).ok_or_else(overflow)
 }

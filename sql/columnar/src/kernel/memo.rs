@@ -72,6 +72,7 @@ impl MemoKey {
             }
             _ => return function(column.clone()),
         };
+
         let values = function(take(column, &first_rows, None).map_err(from_datafusion)?)?;
         take(&values, &class_of_row, None).map_err(from_datafusion)
     }
@@ -101,17 +102,22 @@ fn deduplicate_keys<Key: Copy + Eq + Hash>(keys: impl Iterator<Item = Key>) -> (
     let mut seen = HashMap::<Key, u32>::default();
     let mut first_rows = Vec::new();
     let mut last = None;
-    let classes = Vec::from_iter(keys.zip(0_u32..).map(|(key, row)| match last {
-        Some((before, class)) if before == key => class,
-        _ => {
-            let class = *seen.entry(key).or_insert_with(|| {
-                first_rows.push(row);
-                first_rows.len() as u32 - 1
-            });
-            last = Some((key, class));
-            class
+    let mut classes = Vec::with_capacity(keys.size_hint().0);
+    for (key, row) in keys.zip(0_u32..) {
+        if let Some((last_key, class)) = last
+            && last_key == key
+        {
+            classes.push(class);
+            continue;
         }
-    }));
+
+        let class = *seen.entry(key).or_insert_with(|| {
+            first_rows.push(row);
+            first_rows.len() as u32 - 1
+        });
+        last = Some((key, class));
+        classes.push(class);
+    }
     (first_rows.into(), classes.into())
 }
 

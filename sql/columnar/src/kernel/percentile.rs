@@ -52,6 +52,7 @@ impl Percentile {
         if !self.interpolates {
             return Some(nth(((fraction * (last + 1) as f64).ceil() as usize).saturating_sub(1)));
         }
+
         let position = fraction * last as f64;
         let before = float_of_key(nth(position as usize));
         Some(exact_float_key(match position.fract() {

@@ -56,23 +56,25 @@ impl ScalarUDFImpl for Summand {
         let column = arguments.args[0].to_array(1)?;
         if let Some(decimals) = column.as_primitive_opt::<Decimal128Type>() {
             let is_unfit = |value: i128| value.unsigned_abs() >= 10_u128.pow(SUMMAND_DIGITS.into());
-            if decimals.values().iter().fold(false, |found, value| found | is_unfit(*value))
+            if decimals.values().iter().fold(false, |any_unfit, value| any_unfit | is_unfit(*value))
                 && decimals.iter().flatten().any(is_unfit)
             {
                 return Err(external(too_wide()));
             }
+
             let decimals = decimals.clone().with_data_type(arguments.return_type().clone());
             return Ok(match arguments.args[0] {
                 ColumnarValue::Scalar(_) => ColumnarValue::Scalar(ScalarValue::try_from_array(&decimals, 0)?),
                 ColumnarValue::Array(_) => ColumnarValue::Array(Arc::new(decimals)),
             });
         }
+
         let column = column.as_primitive::<Float64Type>();
         let is_unfit =
             |value: f64| (LIMIT..f64::INFINITY).contains(&value.abs()) | (value.to_bits() == (-0.0_f64).to_bits());
         // Check all slots first, including NULL ones, because that is branch-free and fast. Only after a hit, check
         // again without the NULL slots, whose contents are arbitrary.
-        if column.values().iter().fold(false, |found, value| found | is_unfit(*value))
+        if column.values().iter().fold(false, |any_unfit, value| any_unfit | is_unfit(*value))
             && column.iter().flatten().any(is_unfit)
         {
             let error = SqlError::unsupported("a sum of such floats, over columns,");

@@ -42,12 +42,14 @@ pub fn decimals(numerics: &BinaryArray) -> SqlResult<ArrayRef> {
         else {
             return None;
         };
+
         let unit = powers.get(usize::try_from((weight + 1 + GROUPS).checked_sub(count)?).ok()?)?;
         let digits = words.fold(i256::ZERO, |high, digit| high.wrapping_mul(BASE).wrapping_add(digit.into()));
         Some(if sign == NEGATIVE { digits.wrapping_neg() } else { digits }.wrapping_mul(*unit))
     };
-    let each = numerics.iter().map(|cell| cell.map(|bytes| decimal(bytes).ok_or_else(too_wide)).transpose());
-    Ok(Arc::new(each.collect::<SqlResult<Decimal256Array>>()?.with_data_type(DECIMAL)))
+
+    let decimals = numerics.iter().map(|cell| cell.map(|bytes| decimal(bytes).ok_or_else(too_wide)).transpose());
+    Ok(Arc::new(decimals.collect::<SqlResult<Decimal256Array>>()?.with_data_type(DECIMAL)))
 }
 
 /// Returns the display scale of each binary numeric.
@@ -58,15 +60,11 @@ pub fn scales(numerics: &BinaryArray) -> ArrayRef {
 /// Converts sums of [`decimals`] back to numerics with the given display scales.
 pub fn numerics(sums: &Decimal256Array, scales: &Int16Array) -> SqlResult<ArrayRef> {
     let session_snapshot = pg::SessionSnapshot::default();
-    let each = scales.iter().enumerate().map(|(row, scale)| {
+    let values = scales.iter().enumerate().map(|(row, scale)| {
         let Some(scale) = scale.filter(|_| sums.is_valid(row)) else { return Ok(Value::Null) };
         let digits = sums.value_as_string(row);
-        Ok(pg::io::input(
-            pg::oid::NUMERIC,
-            -1,
-            &digits[..digits.len() - usize::from(SCALE.abs_diff(scale))],
-            &session_snapshot,
-        )?)
+        let digits = &digits[..digits.len() - usize::from(SCALE.abs_diff(scale))];
+        Ok(pg::io::input(pg::oid::NUMERIC, -1, digits, &session_snapshot)?)
     });
-    column_of([each.collect()], PgType::Numeric.plain())
+    column_of([values.collect()], PgType::Numeric.plain())
 }

@@ -74,6 +74,7 @@ pub fn attach(
         LogicalPlan::Join(join) => positions_in_inputs(join, at).into(),
         _ => Vec::new(),
     };
+
     let mut positions = positions.into_iter();
     plan.map_children(|input| match positions.next().flatten() {
         Some(at) => attach(input, at, filter, least_rows),
@@ -92,6 +93,7 @@ fn positions_in_inputs(join: &Join, at: usize) -> [Option<usize>; 2] {
         (JoinType::Inner | JoinType::Right, Some(at)) => (1, at),
         _ => return positions,
     };
+
     positions[side] = Some(at);
     let mut keys = join.on.iter().map(|(left, right)| [left, right]).filter(|_| is_plain(join));
     let key = keys.find(|key| position_of(key[side], schemas[side]) == Some(at));

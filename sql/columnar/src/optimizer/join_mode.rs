@@ -46,12 +46,14 @@ pub fn mark_partitioned(
             let left = rows(&join.left);
             let widths = join.left.schema().fields().iter().map(|field| field.data_type().primitive_width());
             let row_bytes = HASH_ENTRY_BYTES + widths.map(|width| width.unwrap_or(VARIABLE_WIDTH_BYTES)).sum::<usize>();
+
             // If a join returns left rows without a match, no single node can tell which those are.
             let suits_nodes = || {
                 !matches!(join.join_type, Inner | Right | RightSemi | RightAnti | RightMark)
                     || left > MOST_BROADCAST_ROWS
                     || (left >= least_rows && left * node_count as f64 * BROADCAST_ROW_COST > left + rows(&join.right))
             };
+
             if left * row_bytes as f64 >= most_bytes as f64 || (node_count > 1 && suits_nodes()) {
                 let partitioning_scheme = Partitioning::RoundRobinBatch(1);
                 join.left = Arc::new(LogicalPlan::Repartition(Repartition { input: join.left, partitioning_scheme }));

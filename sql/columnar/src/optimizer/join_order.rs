@@ -39,6 +39,7 @@ pub fn order(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     {
         return Ok(Transformed::yes(ordered));
     }
+
     plan.map_subqueries(order)?
         .transform_data(|plan| plan.map_children(order))?
         .transform_data(put_smaller_input_left)?
@@ -75,6 +76,7 @@ pub fn put_smaller_input_left(plan: LogicalPlan) -> Result<Transformed<LogicalPl
     {
         return Ok(Transformed::yes(plan));
     }
+
     let Join { left, right, on, filter, join_type, null_equality, .. } = join.clone();
     let on = on.into_iter().map(|(left, right)| (right, left)).collect();
     let swapped = Join::try_new(right, left, on, filter, join_type.swap(), JoinConstraint::On, null_equality, false)?;
@@ -142,6 +144,7 @@ impl JoinGraph {
         let Some(estimates) = inputs.iter().map(Estimate::of).collect::<Option<Vec<_>>>().filter(|_| are_apart) else {
             return Ok(None);
         };
+
         let mut parts = inputs
             .into_iter()
             .zip(estimates)
@@ -150,10 +153,11 @@ impl JoinGraph {
         while let Some((later, earlier)) = self.best_pair(&parts) {
             let mut pair = [parts.remove(later), parts.remove(earlier)];
             pair.sort_by(|one, other| one.1.rows.total_cmp(&other.1.rows));
-            let [(left, of_left), (right, of_right)] = pair;
-            let estimate = of_left.joined(of_right, &self.keys(&left, &right));
+            let [(left, left_estimate), (right, right_estimate)] = pair;
+            let estimate = left_estimate.joined(right_estimate, &self.keys(&left, &right));
             parts.push((self.join_two(left, right, &output)?, estimate));
         }
+
         let is_whole = self.equalities.is_empty() && self.other_conditions.is_empty();
         parts.pop().filter(|_| is_whole).map(|(plan, _)| project(plan, output)).transpose()
     }
@@ -181,6 +185,7 @@ impl JoinGraph {
                 .map(|(one, other)| one.eq(other))
                 .chain(self.other_conditions.extract_if(.., |condition| reads_only(condition, &both))),
         );
+
         let join = Join::try_new(
             left.into(),
             right.into(),
@@ -191,6 +196,7 @@ impl JoinGraph {
             NullEquality::NullEqualsNothing,
             false,
         )?;
+
         let later = self.equalities.iter().flat_map(|(one, other)| [one, other]).chain(&self.other_conditions);
         let needed = Vec::from_iter(later.flat_map(Expr::column_refs).chain(output).map(|column| &column.name));
         let kept_columns = join.schema.columns().into_iter().filter(|column| needed.contains(&&column.name)).collect();

@@ -56,6 +56,7 @@ pub async fn physical_plan(plan: &LogicalPlan, state: &SessionState) -> Result<A
         DefaultPhysicalPlanner::with_extension_planners(vec![Arc::new(OrderedPlanner), Arc::new(SubplanPlanner)]);
     let plan = short_circuit::rewrite(plan)?.unwrap_or_else(|| plan.clone()).transform_up(without_barrier)?.data;
     let physical = planner.create_physical_plan(&plan, state).await?;
+
     let add_runner = |node: Arc<dyn ExecutionPlan>| {
         if !(node.is::<HashJoinExec>() || node.is::<NestedLoopJoinExec>() || node.is::<CrossJoinExec>()) {
             return Ok(Transformed::no(node));
@@ -70,8 +71,11 @@ pub async fn physical_plan(plan: &LogicalPlan, state: &SessionState) -> Result<A
 fn without_barrier(mut node: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     let is_unreachable = node.fetch()?.is_some_and(|rows| rows >= UNREACHABLE_ROWS);
     let skips_rows = node.skip()?.is_some_and(|rows| rows > 0);
+    if !is_unreachable {
+        return Ok(Transformed::no(node));
+    }
+
     match &mut node {
-        _ if !is_unreachable => return Ok(Transformed::no(node)),
         LogicalPlan::Limit(limit) if !skips_rows => node = LogicalPlan::clone(&limit.input),
         LogicalPlan::Limit(limit) => limit.fetch = None,
         LogicalPlan::Sort(sort) => sort.fetch = None,
@@ -102,18 +106,19 @@ fn optimize(plan: LogicalPlan, shared: &mut Vec<[Arc<LogicalPlan>; 2]>) -> Resul
         Ok(Transformed::yes(Subplan::plan(schema, SubplanSource::Shared(after))))
     };
     let mut plan = plan.transform_up_with_subqueries(optimize_shared)?.data;
+
     for _ in 0..PASSES {
         plan = STATES.state.optimizer().optimize(plan, &STATES.state, |_, _| {})?;
         if !plan.exists(|node| Ok(may_improve(node)))? {
             break;
         }
     }
+
     plan.apply_with_subqueries(|node| {
         if matches!(node, LogicalPlan::Join(_)) && has_wide_scan(node)? {
-            not_impl_err!("a join of very wide rows, over columns,")
-        } else {
-            Ok(TreeNodeRecursion::Continue)
+            return not_impl_err!("a join of very wide rows, over columns,");
         }
+        Ok(TreeNodeRecursion::Continue)
     })?;
     Ok(join_order::order(plan)?.data)
 }

@@ -64,6 +64,7 @@ fn rewrite_node(node: LogicalPlan) -> Result<LogicalPlan> {
         }
         other => other,
     };
+
     let names = NamePreserver::new(&node);
     let guarded = node.map_expressions(|expr| {
         let name = names.save(&expr);

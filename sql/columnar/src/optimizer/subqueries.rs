@@ -27,10 +27,9 @@ pub fn check_subqueries(plan: &LogicalPlan) -> SqlResult<()> {
         }
         node.apply_expressions(|expr| {
             if expr.exists(|expr| Ok(!is_supported(node, expr)?))? {
-                Err(external(SqlError::unsupported("a subquery that is no join, over columns,")))
-            } else {
-                Ok(TreeNodeRecursion::Continue)
+                return Err(external(SqlError::unsupported("a subquery that is no join, over columns,")));
             }
+            Ok(TreeNodeRecursion::Continue)
         })
     });
     checked.map(drop).map_err(from_datafusion)
@@ -45,12 +44,16 @@ fn is_supported(node: &LogicalPlan, expr: &Expr) -> Result<bool> {
         Expr::InSubquery(list) => (&list.subquery, PullUpCorrelatedExpr::new()),
         _ => return Ok(true),
     };
+
     let plan = &*subquery.subquery;
     let is_scalar = matches!(expr, Expr::ScalarSubquery(_));
     let row = merge_schema(&node.inputs());
     let is_of_row = |outer: &Expr| matches!(outer, Expr::OuterReferenceColumn(_, column) if row.has_column(column));
     let output = if is_scalar { Vec::new() } else { plan.schema().columns() };
-    Ok((matches!(node, LogicalPlan::Filter(_)) || (is_scalar && matches!(node, LogicalPlan::Projection(_))))
+
+    let can_hold_subquery =
+        matches!(node, LogicalPlan::Filter(_)) || (is_scalar && matches!(node, LogicalPlan::Projection(_)));
+    Ok(can_hold_subquery
         && subquery.outer_ref_columns.iter().all(is_of_row)
         && check_subquery_expr(node, plan, expr).is_ok()
         && !filters_aggregate_by_outer(plan, is_scalar)?

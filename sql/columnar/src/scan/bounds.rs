@@ -98,6 +98,7 @@ pub fn analyse(filters: &[Expr], table: &TableDescriptor, form: &KeyForm) -> Key
         if table.columns[*at].column_type.is_opaque() || collator.is_some_and(|collator| !collator.is_deterministic()) {
             break;
         }
+
         let name = &table.columns[*at].name;
         let fixed = conjuncts
             .iter()
@@ -109,10 +110,12 @@ pub fn analyse(filters: &[Expr], table: &TableDescriptor, form: &KeyForm) -> Key
             bounds.fixed.push(values);
             continue;
         }
+
         // A filter on a collated column itself compares bytes, whose order is not that of its keys.
-        for (lower, bound) in
-            conjuncts.iter().filter(|_| collator.is_none()).flat_map(|filter| inequality_bound(filter, name))
-        {
+        if collator.is_some() {
+            break;
+        }
+        for (lower, bound) in conjuncts.iter().filter_map(|filter| inequality_bound(filter, name)) {
             let side = if lower { &mut bounds.lower } else { &mut bounds.upper };
             side.get_or_insert(bound);
         }
@@ -155,6 +158,7 @@ fn inequality_bound(filter: &Expr, column: &str) -> Option<(bool, Bound<Expr>)> 
     } else {
         return None;
     };
+
     let (lower, inclusive) = match op {
         Operator::Gt => (true, false),
         Operator::GtEq => (true, true),
@@ -240,6 +244,7 @@ impl CompiledBounds {
             }
             prefixes = next;
         }
+
         let keys = prefixes.iter().map(|prefix| self.form.key_of(prefix)).collect::<SqlResult<BTreeSet<Bytes>>>()?;
         if self.is_point_lookup {
             return Ok(Spans::Points(keys.into_iter().collect()));
@@ -251,18 +256,19 @@ impl CompiledBounds {
             let whole = |key: Bytes| KeyRange::new(key.clone(), prefix_end(&key));
             return Ok(Spans::Ranges(keys.into_iter().map(whole).collect()));
         };
+
         let side = |bound: &Option<Bound<Arc<dyn PhysicalExpr>>>| -> SqlResult<Option<(FittedValue, bool)>> {
             let Some(bound) = bound else { return Ok(None) };
             Ok(Some((coerce_to_key_type(evaluate(&bound.value)?, column.pg_type)?, bound.inclusive)))
         };
         let lower = side(&self.bounds.lower)?;
         let upper = side(&self.bounds.upper)?;
+
         let ranges = keys.into_iter().filter_map(|prefix| range(&prefix, &lower, &upper, *column));
-        Ok(Spans::Ranges(if self.bounds.fixed.is_empty() {
-            ranges.flat_map(|range| self.form.shards().spread(&range)).collect()
-        } else {
-            ranges.collect()
-        }))
+        if self.bounds.fixed.is_empty() {
+            return Ok(Spans::Ranges(ranges.flat_map(|range| self.form.shards().spread(&range)).collect()));
+        }
+        Ok(Spans::Ranges(ranges.collect()))
     }
 }
 
@@ -270,6 +276,7 @@ impl CompiledBounds {
 pub fn fmt_bounds(table: &TableDescriptor, compiled: &CompiledBounds, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     let bounds = compiled.bounds();
     let name = |at: usize| table.columns[compiled.form.position(at)].name.as_str();
+
     let mut parts = Vec::new();
     for (at, values) in bounds.fixed.iter().enumerate() {
         parts.push(match values.as_slice() {
@@ -280,12 +287,14 @@ pub fn fmt_bounds(table: &TableDescriptor, compiled: &CompiledBounds, f: &mut fm
             }
         });
     }
+
     for (bound, strict, loose) in [(&bounds.lower, ">", ">="), (&bounds.upper, "<", "<=")] {
         if let Some(bound) = bound {
             let sign = if bound.inclusive { loose } else { strict };
             parts.push(format!("{} {sign} {}", name(bounds.fixed.len()), bound.value));
         }
     }
+
     if parts.is_empty() { write!(f, " key: all") } else { write!(f, " key: {}", parts.join(", ")) }
 }
 
@@ -312,6 +321,7 @@ fn coerce_to_key_type(datum: Datum, pg_type: PgType) -> SqlResult<FittedValue> {
     if datum.is_null() {
         return Ok(FittedValue::Nothing);
     }
+
     let limits = match pg_type {
         PgType::Int2 => (i64::from(i16::MIN), i64::from(i16::MAX)),
         PgType::Int4 => (i64::from(i32::MIN), i64::from(i32::MAX)),

@@ -138,11 +138,17 @@ impl RegionScan {
     ) -> Result<Self> {
         let output = shape.schema.project(&Vec::from_iter(0..shape.width))?;
         output.project(&shape.order)?;
-        let (round_trips, metrics) = Default::default();
-        let properties = properties(output, &shape.order, partitions);
-        let origin = origin.map(Arc::new);
-        let shape = Arc::new(shape);
-        Ok(RegionScan { shape, txn, parts, origin, numbers_parts: false, round_trips, properties, metrics })
+
+        Ok(RegionScan {
+            properties: properties(output, &shape.order, partitions),
+            shape: Arc::new(shape),
+            txn,
+            parts,
+            origin: origin.map(Arc::new),
+            numbers_parts: false,
+            round_trips: Default::default(),
+            metrics: Default::default(),
+        })
     }
 
     /// Returns a scan of other key ranges, with metrics of its own.
@@ -241,6 +247,7 @@ impl ExecutionPlan for RegionScan {
         let rows_read = labelled.counter(ROWS_READ, partition);
         let rows = metric().output_rows(partition);
         let mut counter = self.origin.as_ref().zip(table).and_then(|(origin, oid)| origin.reader.scan_counter(oid));
+
         let reader = Arc::new(PartitionReader::new(self)?);
         let pages = match self.points() {
             Some(keys) => Arc::clone(&reader).read_points(keys).boxed(),
@@ -251,14 +258,18 @@ impl ExecutionPlan for RegionScan {
                     .boxed()
             }
         };
+
         let check = QueryLease::checker(&task);
         let batches = pages.map(move |page| {
             check()?;
             let (chunk, row_count, number) = page?;
             rows_read.add(row_count);
-            counter.iter_mut().for_each(|counter| counter.rows += row_count as u64);
+            if let Some(counter) = &mut counter {
+                counter.rows += row_count as u64;
+            }
             Arc::clone(&reader).batches(&chunk, number).map(stream::iter)
         });
+
         // Yield after pages, not batches: a selective scan may read for long without returning a row.
         let batches = batches.then(async |batches| {
             tokio::task::consume_budget().await;
@@ -330,6 +341,7 @@ impl PartitionReader {
             wanted: self.intervals.clone(),
             ..Default::default()
         });
+
         stream::try_unfold((scan, self), move |(mut scan, reader)| async move {
             let page = match scan.next_page().await.map_err(|error| external(SqlError::from(error)))? {
                 None => return Ok(None),
@@ -350,6 +362,7 @@ impl PartitionReader {
         let page = page_of(chunk).map_err(|error| external(SqlError::internal(error)))?;
         let shape = &self.scan.shape;
         let (columns, rows) = page.select(shape.width, |columns, rows| shape.predicate.apply(columns, rows))?;
+
         Ok((0..rows.len()).step_by(BATCH_ROWS).map(move |start| {
             let rows = rows.slice(start..rows.len().min(start + BATCH_ROWS));
             let mut arrays = columns.decode(self.scan.shape.width, &rows)?;

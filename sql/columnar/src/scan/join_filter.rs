@@ -38,8 +38,12 @@ impl JoinFilter {
         let size = (keys.len() as u64 * BITS_PER_KEY).clamp(BITS.0, BITS.1).next_power_of_two();
         let (hash_bits, size) = if span < size { (0, span + 1) } else { (size.ilog2(), size) };
         let filter = JoinFilter { least, greatest, hash_bits, ..JoinFilter::default() };
+
         let mut bitmap = vec![0_u8; size.div_ceil(8) as usize];
-        keys.iter().map(|key| filter.bit_of(*key)).for_each(|bit| bitmap[bit / 8] |= 1 << (bit % 8));
+        for key in keys {
+            let bit = filter.bit_of(*key);
+            bitmap[bit / 8] |= 1 << (bit % 8);
+        }
         let key_count = bitmap.iter().map(|byte| u64::from(byte.count_ones())).sum();
         JoinFilter { key_count, bitmap: bitmap.into(), ..filter }
     }
@@ -78,6 +82,7 @@ mod tests {
             assert!(keys.iter().all(|key| filter.may_contain(*key)));
             assert!((1..100_000).filter(|value| filter.may_contain(*value)).count() < 3000);
         }
+
         let dense = JoinFilter::new(&[-2, 5, 5]);
         assert_eq!(
             (dense.key_count, Vec::from_iter((-99..99).filter(|value| dense.may_contain(*value)))),

@@ -144,12 +144,14 @@ impl TableProvider for RegionTable {
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let reader = state.config().get_extension::<Reader>();
         let reader = reader.ok_or_else(|| external(SqlError::internal("a scan is planned without a transaction")))?;
+
         let filters = Vec::from_iter(filters.iter().cloned().map(unnormalize_col));
         let table = &self.table;
         let bounds = bounds::CompiledBounds::new(&filters, &self.renamed_table, state)?;
         let mut shape = self.shape(state, projection, &filters)?;
         shape.limit = limit.filter(|_| shape.predicate.is_empty());
         shape.counted_table = bounds.is_all().then(|| oids::of(table.id));
+
         let txn = reader.txn(table.storage_id).clone();
         let mut parts = Vec::new();
         let mut points = None;
@@ -165,6 +167,7 @@ impl TableProvider for RegionTable {
                 }
             }
         }
+
         let parts = parts.into_iter().zip(0..).map(|(range, number): (KeyRange, _)| KeyPart::new(range, number));
         let partitions = if points.is_some() { 1 } else { state.config().target_partitions() };
         let origin =
@@ -187,6 +190,7 @@ impl RegionTable {
         let mut columns = projection.cloned().unwrap_or_else(|| (0..self.table.columns.len()).collect());
         let width = columns.len();
         let order = self.key_order(&columns);
+
         let mut place = |at: usize| {
             columns.iter().position(|column| *column == at).unwrap_or_else(|| {
                 columns.push(at);
@@ -201,6 +205,7 @@ impl RegionTable {
             inputs.push(Vec::from_iter(positions.into_iter().map(&mut place)));
         }
         let join_filters = self.join_filters.iter().map(|(at, filter)| (place(*at), Arc::clone(filter))).collect();
+
         let schema = Arc::new(self.schema.project(&columns)?);
         let conditions = filters.iter().zip(inputs).map(|(filter, columns)| {
             Condition::new(&schema, columns, |schema| {
@@ -208,6 +213,7 @@ impl RegionTable {
             })
         });
         let predicate = Predicate::new(conditions.collect::<Result<_>>()?, join_filters);
+
         let spec = ScanSpec::encode(&self.table, &columns);
         Ok(ScanShape { spec, schema, width, predicate, order, limit: None, counted_table: None })
     }
@@ -220,12 +226,12 @@ impl RegionTable {
     fn key_order(&self, columns: &[usize]) -> Vec<usize> {
         let place = |at: &usize| {
             let column = &self.table.columns[*at];
-            let column_type = self.table.columns[*at].column_type;
-            let is_apart = matches!(column_type.pg_type, PgType::Float4 | PgType::Float8)
+            let column_type = column.column_type;
+            let sorts_differently = matches!(column_type.pg_type, PgType::Float4 | PgType::Float8)
                 || column_type.is_opaque()
                 || column.collator.is_some()
                 || column_type == PgType::Bpchar.plain();
-            columns.iter().position(|column| column == at).filter(|_| !is_apart && self.table.hash_shards == 0)
+            columns.iter().position(|column| column == at).filter(|_| !sorts_differently && self.table.hash_shards == 0)
         };
         self.table.key.iter().map_while(place).collect()
     }

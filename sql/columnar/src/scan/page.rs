@@ -126,11 +126,14 @@ impl Selection {
         if let [only] = &parts[..] {
             return self.slice(only.clone());
         }
+
         let mut list = Vec::with_capacity(self.len());
-        parts.into_iter().for_each(|part| match self {
-            Selection::Range(rows) => list.extend((rows.start + part.start) as u32..(rows.start + part.end) as u32),
-            Selection::List(rows) => list.extend_from_slice(&rows[part]),
-        });
+        for part in parts {
+            match self {
+                Selection::Range(rows) => list.extend((rows.start + part.start) as u32..(rows.start + part.end) as u32),
+                Selection::List(rows) => list.extend_from_slice(&rows[part]),
+            }
+        }
         Selection::List(list)
     }
 
@@ -178,6 +181,7 @@ impl PackedIntegers {
         let (least, greatest) = min_max(array)?;
         let least = i64::try_from(least).ok()?;
         let greatest = i64::try_from(greatest).ok()?;
+
         // A NULL gets an arbitrary offset.
         let offsets = array.values().iter().map(|value| ((*value).into() as i64).wrapping_sub(least));
         let offsets = match greatest.abs_diff(least) {
@@ -186,6 +190,7 @@ impl PackedIntegers {
             0x1_0000..=0xffff_ffff => Offsets::Bits32(offsets.map(|offset| offset as u32).collect()),
             _ => return None,
         };
+
         let nulls = array.nulls().filter(|nulls| nulls.null_count() > 0).cloned();
         Some(PackedIntegers { data_type: array.data_type().clone(), least, greatest, offsets, nulls })
     }
@@ -286,11 +291,11 @@ impl Column {
 
 /// Encodes `array`, whose values are `cells`, with a dictionary; `None` if it has more than 256 distinct values.
 fn dictionary<'a>(array: &ArrayRef, cells: impl Iterator<Item = Option<&'a [u8]>>) -> Option<Column> {
-    let mut known = HashMap::new();
+    let mut code_of_cell = HashMap::new();
     let mut first_rows = Vec::new();
     let mut codes = Vec::with_capacity(array.len());
     for (cell, row) in cells.zip(0_u32..) {
-        let code = *known.entry(cell).or_insert_with(|| {
+        let code = *code_of_cell.entry(cell).or_insert_with(|| {
             first_rows.push(row);
             first_rows.len() - 1
         });
@@ -351,6 +356,7 @@ impl Page {
         let Some(Patch { newer_rows, slices }) = &self.patch else {
             return Ok((self.block.clone(), filter(&self.block, Selection::Range(0..self.block.rows))?));
         };
+
         let parts_of = |source| slices.iter().filter(move |slice| slice.0 == source).map(|slice| slice.1.clone());
         // A range is filtered much faster than a list. But a condition may fail for a row between the slices.
         let select = |source, columns| {
@@ -359,6 +365,7 @@ impl Page {
                 .or_else(|_| filter(columns, Selection::Range(span).within(parts_of(source))))
         };
         let rows = [select(0, &self.block)?, select(1, newer_rows)?];
+
         // The slices, as positions among the selected rows of their source.
         let mut parts = Vec::<(usize, Range<usize>)>::new();
         for (source, part) in slices {
@@ -369,10 +376,12 @@ impl Page {
                 _ => parts.push((*source, part)),
             }
         }
+
         if parts.iter().all(|(source, _)| *source == 0) {
             let [rows, _] = rows;
             return Ok((self.block.clone(), rows.within(parts_of(0))));
         }
+
         let sources = [self.block.decode(width, &rows[0])?, newer_rows.decode(width, &rows[1])?];
         let merge = |at: usize| {
             let arrays =
@@ -431,6 +440,7 @@ mod tests {
             .map(|all| Page::from(batch(&Vec::from_iter(all.iter().copied().map(Some)))).block);
         let slices = vec![(0, 0..1), (1, 0..1), (0, 2..4), (1, 1..2), (0, 4..5)];
         let page = Page { block, patch: Some(Patch { newer_rows, slices }) };
+
         for (failing, greatest, expected) in
             [(0, 9, &[2, 6, 8][..]), (4, 9, &[2, 6, 8]), (0, 10, &[2, 6, 10, 8]), (4, 10, &[2, 6, 10, 8])]
         {
@@ -442,6 +452,7 @@ mod tests {
                 rows.keep((0..numbers.len()).filter(|at| numbers[*at] % 2 == 0 && numbers[*at] <= greatest));
                 Ok(rows)
             };
+
             let (columns, rows) = page.select(1, even_up_to_greatest).unwrap();
             assert_eq!(columns.decode(1, &rows).unwrap()[0].as_primitive::<Int64Type>().values()[..], *expected);
         }

@@ -54,6 +54,7 @@ impl IntegerRange {
             min_max(&value.to_array().ok().filter(|array| array.data_type() == data_type)?).map(|(value, _)| value)
         };
         let is_column = |expr: &Arc<dyn PhysicalExpr>| expr.is::<expressions::Column>();
+
         if let Some(list) =
             condition.downcast_ref::<InListExpr>().filter(|list| !list.negated() && is_column(list.expr()))
         {
@@ -64,6 +65,7 @@ impl IntegerRange {
                 is_exact: false,
             });
         }
+
         let binary = condition.downcast_ref::<BinaryExpr>()?;
         let left = binary.left();
         let right = binary.right();
@@ -80,6 +82,7 @@ impl IntegerRange {
             operator if is_column(right) => (operator.swap()?, constant(left)?),
             _ => return None,
         };
+
         let (least, greatest) = match operator {
             Operator::Eq => (value, value),
             Operator::Lt => (i128::MIN, value - 1),
@@ -131,7 +134,9 @@ impl Condition {
                 if let Ok(results) = self.evaluate(vec![Arc::clone(values)], values.len()) =>
             {
                 let mut passes = [false; 256];
-                results.set_indices().for_each(|code| passes[code] = true);
+                for code in results.set_indices() {
+                    passes[code] = true;
+                }
                 rows.retain(codes, |code| passes[usize::from(code)]);
                 true
             }
@@ -183,6 +188,7 @@ impl Predicate {
                 packed.retain_between(&mut rows, range.least, range.greatest);
             }
         }
+
         for (column, filter) in &self.join_filters {
             match &*page.columns[*column] {
                 Column::Packed(packed) => packed.retain(&mut rows, |key| filter.may_contain(key)),
@@ -193,8 +199,15 @@ impl Predicate {
                 }
             }
         }
-        let is_left = |condition: &&Condition| rows.len() > 0 && !condition.apply_encoded(page, &mut rows);
-        for condition in Vec::from_iter(self.conditions.iter().filter(is_left)) {
+
+        let mut needing_values = Vec::new();
+        for condition in &self.conditions {
+            if rows.len() > 0 && !condition.apply_encoded(page, &mut rows) {
+                needing_values.push(condition);
+            }
+        }
+
+        for condition in needing_values {
             if rows.len() > 0 {
                 let arrays = condition.columns.iter().map(|column| page.columns[*column].decode(&rows));
                 let results = condition.evaluate(arrays.collect::<Result<_>>()?, rows.len())?;
@@ -240,6 +253,7 @@ mod tests {
         let numbers = Int32Array::from_iter((0..40).map(|n| (n % 9 > 0).then_some(n)));
         let words = StringArray::from_iter((0..40).map(|n| [Some("a"), Some("b"), None][n % 3]));
         let batch = RecordBatch::try_from_iter([("n", Arc::new(numbers) as ArrayRef), ("w", Arc::new(words))]).unwrap();
+
         let cases: [(usize, Expr, usize); 6] = [
             (0, col("n").gt(lit(30)), 8),
             (0, lit(3).gt_eq(col("n")).or(col("n").eq(lit(39))), 4),
@@ -248,6 +262,7 @@ mod tests {
             (1, col("w").not_eq(lit("a")), 13),
             (1, col("w").is_null(), 13),
         ];
+
         for (column, expr, expected) in cases {
             let compile = |schema: &SchemaRef| physical_expr(expr.clone(), &DFSchema::try_from(schema.clone())?);
             let predicate =

@@ -91,12 +91,15 @@ impl StoreScan for RowScan {
         if !old.has_same_table(&new) {
             return Ok(Some(wanted_spec.clone()));
         }
+
         let missing = Vec::from_iter(new.wanted.iter().copied().filter(|at| !old.wanted.contains(at)));
-        Ok((!missing.is_empty()).then(|| {
-            let mut wider = ScanSpec::clone(&old);
-            wider.wanted.extend(missing);
-            wider.encode_to_vec().into()
-        }))
+        if missing.is_empty() {
+            return Ok(None);
+        }
+
+        let mut wider = ScanSpec::clone(&old);
+        wider.wanted.extend(missing);
+        Ok(Some(wider.encode_to_vec().into()))
     }
 
     fn project(&self, chunk: &ScanChunk, held_spec: &Bytes, wanted_spec: &Bytes) -> Result<ScanChunk, String> {
@@ -194,6 +197,7 @@ mod tests {
         let table = table();
         let scan = RowScan::default();
         let codec = TableCodec::new(&table);
+
         let mut sink = scan.start(&ScanSpec::encode(&table, &[1])).unwrap();
         for (key, text) in [(1, Datum::text("one")), (2, Datum::Null)] {
             let row = [Datum::Int4(key), text];
@@ -201,6 +205,7 @@ mod tests {
         }
         let chunk = sink.finish().unwrap();
         let sent = scan.decode(scan.encode(&scan.compress(&chunk).unwrap()).unwrap()).unwrap();
+
         let (rows, columns) = page_of(&chunk).unwrap().decode().unwrap();
         assert_eq!(page_of(&sent).unwrap().decode().unwrap().1, columns);
         assert_eq!((rows, columns.len()), (2, 1));

@@ -47,6 +47,7 @@ fn keyset_arms<'a>(expr: &'a Expr, reads_row: &dyn Fn(&Expr) -> bool) -> Option<
     let [single] = &single[..] else { return None };
     let first = Predicate::of(single[0], reads_row)?;
     let Test::Compare(Strategy::Less | Strategy::Greater, bound) = first.test else { return None };
+
     // Match the arms of the form `a = x AND …`. Each arm may spell `x` as a different parameter or subquery. Different
     // constants are rejected, because a separate index range for each arm is then better.
     let is_tie = |predicate: &Predicate| {
@@ -58,6 +59,7 @@ fn keyset_arms<'a>(expr: &'a Expr, reads_row: &dyn Fn(&Expr) -> bool) -> Option<
         is_same(without_key(predicate.subject), without_key(first.subject))
             && matches!(predicate.test, Test::Compare(Strategy::Equal, value) if is_bound(value))
     };
+
     let ties =
         ties.into_iter().map(|parts| parts.into_iter().filter_map(|part| Predicate::of(part, reads_row)).find(is_tie));
     [Some(first.clone())].into_iter().chain(ties).collect()
@@ -90,6 +92,7 @@ fn scalar(expr: &Expr) -> Scalar {
 impl<'a> IndexMatch<'a> {
     pub fn new(index: &Index, clauses: &[IndexClause<'a>]) -> Self {
         let mut this = IndexMatch { spans: 1.0, ..IndexMatch::default() };
+
         // The primary key columns are not part of a unique index's key, so bounds can only use the declared columns.
         let mut keys = if index.is_unique { &index.keys[..index.own_keys] } else { &index.keys[..] };
         while keys.first().is_some_and(|key| this.add_equality(key, clauses)) {
@@ -98,6 +101,7 @@ impl<'a> IndexMatch<'a> {
         if !keys.is_empty() {
             this.add_bounds(keys, clauses);
         }
+
         let has_null = this.equalities.iter().any(|values| matches!(values, KeyValues::Null));
         this.is_whole_key = index.is_unique && keys.is_empty() && !has_null;
         this
@@ -107,10 +111,11 @@ impl<'a> IndexMatch<'a> {
     /// index `(a, b)`. Each comes with its column's position. They are used to filter index entries.
     pub fn of_later_keys(&self, index: &Index, clauses: &[IndexClause<'a>]) -> Vec<(usize, Self)> {
         let end = if index.is_unique { index.own_keys } else { index.keys.len() };
-        let mut all = Vec::new();
+        let mut later_matches = Vec::new();
         if self.equalities.len() + 1 >= end {
-            return all;
+            return later_matches;
         }
+
         let unused = clauses.iter().filter(|clause| !contains_by_address(&self.used, clause.expr));
         let mut open = Vec::from_iter(unused.cloned());
         for at in self.equalities.len() + 1..end {
@@ -119,9 +124,11 @@ impl<'a> IndexMatch<'a> {
                 later.add_bounds(&index.keys[at..=at], &open);
             }
             open.retain(|clause| !contains_by_address(&later.used, clause.expr));
-            all.extend((!later.is_unbounded()).then_some((at, later)));
+            if !later.is_unbounded() {
+                later_matches.push((at, later));
+            }
         }
-        all
+        later_matches
     }
 
     /// Returns whether the first index column is restricted by an equality, an IN list or IS NULL.
@@ -176,6 +183,7 @@ impl<'a> IndexMatch<'a> {
                 (is_list && key.is_tested_by(predicate)).then_some((clause.expr, &predicate.test))
             });
         let Some((condition, test)) = candidates.min_by_key(|(_, test)| list_length(test) as u64) else { return false };
+
         self.equalities.push(match test {
             Test::Compare(_, value) => KeyValues::List(vec![scalar(value)]),
             Test::OneOf(values) => KeyValues::List(values.iter().copied().map(scalar).collect()),
@@ -183,6 +191,7 @@ impl<'a> IndexMatch<'a> {
             _ => KeyValues::Null,
         });
         self.spans *= list_length(test);
+
         let is_exact = match (test, key.key_type.kept_characters) {
             (Test::IsNull(_), _) => true,
             (Test::Compare(_, value), Some(characters)) => {
@@ -203,14 +212,10 @@ impl<'a> IndexMatch<'a> {
 
     fn add_bound(&mut self, keys: &[IndexKey], clause: &IndexClause<'a>) {
         let key_type = keys[0].key_type;
-        let before = self.range.len();
+        let bound_count = self.range.len();
         let mut is_exact = false;
-        match clause
-            .predicate
-            .as_ref()
-            .filter(|predicate| keys[0].is_tested_by(predicate))
-            .map(|predicate| &predicate.test)
-        {
+        let predicate = clause.predicate.as_ref().filter(|predicate| keys[0].is_tested_by(predicate));
+        match predicate.map(|predicate| &predicate.test) {
             Some(Test::IsNull(false)) => {
                 is_exact = true;
                 self.range.push(KeyBound::NotNull);
@@ -238,7 +243,8 @@ impl<'a> IndexMatch<'a> {
             }
             _ => self.range.extend(row_bound(keys, clause).or_else(|| keyset_bound(&keys[0], clause))),
         }
-        if self.range.len() > before {
+
+        if self.range.len() > bound_count {
             self.record_used_condition(clause.expr, is_exact);
         }
     }
@@ -248,7 +254,9 @@ impl<'a> IndexMatch<'a> {
         // from the second IN list on must stay in the scan's filter.
         let lists = self.equalities.iter().filter(|values| !values.is_single()).count();
         self.used.push(condition);
-        self.enforced.extend((is_exact && lists <= 1).then_some(condition));
+        if is_exact && lists <= 1 {
+            self.enforced.push(condition);
+        }
     }
 
     /// Returns whether the bounds exclude no value, except perhaps NULL.
@@ -288,10 +296,13 @@ fn row_bound(keys: &[IndexKey], clause: &IndexClause) -> Option<KeyBound> {
         let has_order = key.key_type.has_ranges() || (at == 0 && key.key_type.labels.is_some());
         (field_strategy == strategy && has_direction && has_order && key.is_tested_by(field)).then(|| scalar(value))
     }));
-    let strategy = match strategy {
-        _ if values.len() == row_comparison(clause.expr)?.1.len() => strategy,
-        _ if strategy.is_lower_bound() => Strategy::GreaterOrEqual,
-        _ => Strategy::LessOrEqual,
+
+    let strategy = if values.len() == row_comparison(clause.expr)?.1.len() {
+        strategy
+    } else if strategy.is_lower_bound() {
+        Strategy::GreaterOrEqual
+    } else {
+        Strategy::LessOrEqual
     };
     (!values.is_empty()).then_some(KeyBound::Compare(strategy, values))
 }

@@ -47,19 +47,19 @@ impl Condition {
 
     /// Splits `exprs` at their ANDs into separate conditions, and drops any constant TRUE.
     pub fn split(exprs: Vec<Expr>, estimator: &Estimator) -> Vec<Rc<Self>> {
-        let mut all = Vec::with_capacity(exprs.len());
+        let mut conditions = Vec::with_capacity(exprs.len());
         for expr in exprs {
             match expr.kind {
-                ExprKind::Bool(BoolOp::And, parts) => all.extend(Condition::split(parts, estimator)),
+                ExprKind::Bool(BoolOp::And, parts) => conditions.extend(Condition::split(parts, estimator)),
                 ExprKind::Bool(BoolOp::Or, _) => {
                     let factors = factor_or_clause(&expr, estimator);
-                    all.extend(factors.into_iter().map(|factor| Condition::new(factor, estimator)));
+                    conditions.extend(factors.into_iter().map(|factor| Condition::new(factor, estimator)));
                 }
                 _ if expr.as_const() == Some(&Value::Bool(true)) => {}
-                _ => all.push(Condition::new(expr, estimator)),
+                _ => conditions.push(Condition::new(expr, estimator)),
             }
         }
-        all
+        conditions
     }
 
     pub fn expr(&self) -> &Expr {
@@ -101,14 +101,17 @@ fn factor_or_clause(expr: &Expr, estimator: &Estimator) -> Vec<Expr> {
     if shared.is_empty() {
         return vec![expr.clone()];
     }
-    arms.iter_mut().for_each(|arm| arm.retain(|part| !is_among(part, &shared)));
-    let rest = arms.iter().all(|arm| !arm.is_empty()).then(|| {
-        combine(
-            BoolOp::Or,
-            arms.into_iter().map(|arm| combine(BoolOp::And, arm.into_iter().cloned().collect())).collect(),
-        )
-    });
-    shared.into_iter().cloned().chain(rest).collect()
+
+    for arm in &mut arms {
+        arm.retain(|part| !is_among(part, &shared));
+    }
+
+    let mut factors = Vec::from_iter(shared.into_iter().cloned());
+    if arms.iter().all(|arm| !arm.is_empty()) {
+        let arms = arms.into_iter().map(|arm| combine(BoolOp::And, arm.into_iter().cloned().collect()));
+        factors.push(combine(BoolOp::Or, arms.collect()));
+    }
+    factors
 }
 
 /// Returns the conditions in evaluation order, the cheapest first.

@@ -22,6 +22,7 @@ pub(super) fn simplify_ctid_bounds<'a>(
     let Some(ctid) = ctid.filter(|ctid| conditions.iter().any(|condition| condition.columns.contains(ctid))) else {
         return Some(Cow::Borrowed(conditions));
     };
+
     let mut remaining = Vec::new();
     for condition in conditions {
         match constant_result(condition.expr(), ctid) {
@@ -40,6 +41,7 @@ fn constant_result(condition: &Expr, ctid: ColumnId) -> Option<bool> {
     if as_column(predicate.subject) != Some(ctid) || bound.ty != pg::oid::TID {
         return None;
     }
+
     let are_rows_above = locator::compare_all(bound.as_const()?)?.is_gt();
     (strategy.is_lower_bound() != strategy.is_upper_bound()).then(|| strategy.is_lower_bound() == are_rows_above)
 }

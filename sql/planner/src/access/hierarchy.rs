@@ -76,10 +76,14 @@ impl TablePlanner {
         relation: TableRelation,
         is_beside_large_table: bool,
     ) -> SqlResult<Self> {
-        relation.columns.iter().for_each(|(id, _)| catalog.estimator().forget_column(*id));
+        for (id, _) in &relation.columns {
+            catalog.estimator().forget_column(*id);
+        }
+
         let levels = relation.security.iter().map(|level| Condition::split(vec![level.clone()], catalog.estimator()));
         let security = levels.filter(|level| !level.is_empty()).collect();
         let hierarchy = SharedScanProperties { relation, security_conditions: security, is_beside_large_table };
+
         let TableRelation { table, only, .. } = &hierarchy.relation;
         let root = match table.family.partitioned_by {
             Some(_) if *only => InheritanceNode::Inherited(Vec::new()),
@@ -93,6 +97,7 @@ impl TablePlanner {
             }
             _ => hierarchy.prepare_member(catalog, Arc::clone(table))?,
         };
+
         let columns = &hierarchy.relation.columns;
         // Group counts come from the statistics objects of the table that the statement names.
         let extended = match &root {
@@ -131,16 +136,18 @@ impl SharedScanProperties {
         let mut columns = self.relation.columns.clone();
         for (_, source) in columns.iter_mut().filter(|_| table.id != named_table.id) {
             if let ScanColumn::Column(at) = source {
-                let lacks = || SqlError::internal("a table lacks a column of its parent");
-                *at = table.position(&named_table.columns[*at].name).ok_or_else(lacks)?;
+                let missing_column = || SqlError::internal("a table lacks a column of its parent");
+                *at = table.position(&named_table.columns[*at].name).ok_or_else(missing_column)?;
             }
         }
+
         if table.family.partitioned_by.is_none() {
             let statistics = catalog.statistics(&table).filter(|candidate| {
                 self.is_beside_large_table || !candidate.summary.automatic || candidate.summary.rows >= LEAST_ROWS
             });
             return Ok(InheritanceNode::Stored(StoredTable::new(catalog, table, columns, statistics)));
         }
+
         let bounds = catalog.names().partition_bounds(oid_of(table.id))?;
         let bounds = bounds.ok_or_else(|| SqlError::internal("a partitioned table has no partition key"))?;
         let mut keys = bounds.keys.clone();
@@ -183,6 +190,7 @@ impl SharedScanProperties {
         request: PathRequest,
     ) -> SqlResult<Path> {
         let Partitions { bounds, keys, members } = partitions;
+
         let conditions = self
             .security_conditions
             .iter()
@@ -197,6 +205,7 @@ impl SharedScanProperties {
             .collect();
         let mut pruning = Pruning { bounds: Arc::clone(bounds), steps, branches: Vec::new() };
         pruning.branches = pruning.prune_by_constants()?;
+
         let key_order = request.goal.order.first().filter(|(expr, order)| {
             let is_key = is_same(expr, &keys[0]) && order_class(expr.ty) == order_class(keys[0].ty);
             is_key
@@ -207,6 +216,7 @@ impl SharedScanProperties {
         if key_order.is_some_and(|(_, order)| order.descending) {
             pruning.branches.reverse();
         }
+
         let mut paths = Vec::new();
         for at in pruning.branches.iter().copied() {
             let member = match members.entry(at) {
@@ -218,6 +228,7 @@ impl SharedScanProperties {
             };
             paths.push(self.plan(catalog, member, request)?);
         }
+
         let pruning =
             Some(pruning).filter(|pruning| pruning.scalars().iter().any(|value| value.expr().as_const().is_none()));
         Ok(self.append(paths, pruning, key_order.is_some(), request))
@@ -231,6 +242,7 @@ impl SharedScanProperties {
         if paths.len() <= 1 {
             return paths.pop().unwrap_or_else(|| empty_path(columns, request.goal));
         }
+
         let mut merge_keys = request.goal.sort_keys(request.needed);
         if let Some(key) = add_distance_key(&mut paths) {
             columns.push(key.column);
@@ -238,6 +250,7 @@ impl SharedScanProperties {
         }
         merge_keys.truncate(paths.iter().map(|path| path.presorted).max().unwrap_or(0));
         let presorted = merge_keys.len();
+
         let branches = Vec::from_iter(paths.into_iter().map(|Path { mut node, presorted }| {
             if presorted < merge_keys.len() {
                 let estimate = cost::sort(node.estimate, request.goal.rows);
@@ -248,6 +261,7 @@ impl SharedScanProperties {
         if is_in_order {
             merge_keys.clear();
         }
+
         let share = pruning.as_ref().map_or(1.0, unpruned_fraction);
         let sum =
             |part: fn(&Estimate) -> f64| share * branches.iter().map(|branch| part(&branch.node.estimate)).sum::<f64>();
@@ -267,7 +281,7 @@ impl SharedScanProperties {
 /// whose scan does not assign the distance is made to compute it.
 fn add_distance_key(paths: &mut [Path]) -> Option<SortKey> {
     let distance = paths.iter().find_map(|path| path.node.distance_key())?.clone();
-    for path in paths.iter_mut().filter(|path| path.node.distance_key().is_none_or(|own| !own.is_assigned)) {
+    for path in paths.iter_mut().filter(|path| path.node.distance_key().is_none_or(|key| !key.is_assigned)) {
         let input = path.node.clone();
         let columns = vec![(distance.column, Scalar::new(distance.expr.clone()))];
         path.node = Node::new(NodeKind::Project(Project { input, columns }), path.node.estimate);
@@ -277,12 +291,13 @@ fn add_distance_key(paths: &mut [Path]) -> Option<SortKey> {
 
 /// Returns the expected fraction of branches that survive run-time pruning.
 fn unpruned_fraction(pruning: &Pruning) -> f64 {
-    let has = |is_wanted: fn(Strategy) -> bool| {
+    let has = |test: fn(Strategy) -> bool| {
         pruning.steps.iter().any(|step| match step {
-            PruningStep::Compare(0, strategy, _) | PruningStep::Datetime(0, strategy, _) => is_wanted(*strategy),
+            PruningStep::Compare(0, strategy, _) | PruningStep::Datetime(0, strategy, _) => test(*strategy),
             _ => false,
         })
     };
+
     if has(Strategy::is_lower_bound) && has(Strategy::is_upper_bound) {
         1.0 / pruning.branches.len() as f64
     } else {
@@ -316,11 +331,16 @@ fn pruning_steps(condition: &Expr, keys: PartitionKeys, reads_row: &dyn Fn(&Expr
             )
         };
         let arms = Vec::from_iter(arms.iter().map(steps));
-        return if arms.iter().any(Vec::is_empty) { Vec::new() } else { vec![PruningStep::Or(arms)] };
+        if arms.iter().any(Vec::is_empty) {
+            return Vec::new();
+        }
+        return vec![PruningStep::Or(arms)];
     }
+
     let Some(predicate) = Predicate::of(condition, reads_row) else { return Vec::new() };
     let is_tested = |(key, collator): (&Expr, &Option<Collator>)| tests_partition_key(&predicate, key, *collator);
     let Some(key) = keys.0.iter().zip(keys.1).position(is_tested) else { return Vec::new() };
+
     let compare = |strategy, value: &Expr| vec![PruningStep::Compare(key, strategy, Scalar::new(value.clone()))];
     match predicate.test {
         Test::Compare(strategy, value) => compare(strategy, value),

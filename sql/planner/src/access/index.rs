@@ -135,6 +135,7 @@ fn index_layouts(table: &Table, runtime: &Runtime) -> Arc<Vec<IndexLayout>> {
         });
         IndexLayout { codec, prefix: form.range().start, shards: form.shards(), keys: keys.collect() }
     };
+
     LAYOUTS.get(table, || {
         let mut layouts = vec![layout(&KeyForm::primary(table), None)];
         for index in table.public_indexes() {
@@ -164,6 +165,7 @@ pub(super) fn usable_indexes(
     };
     let layouts = index_layouts(table, runtime);
     let row_keys = &layouts[0].keys;
+
     let mut sorted = Vec::with_capacity(layouts.len() + table.expression_indexes.len());
     for IndexLayout { codec, prefix, shards, keys } in layouts.iter() {
         let tie_breakers = if codec.is_some() { &row_keys[..] } else { &[] };
@@ -178,6 +180,7 @@ pub(super) fn usable_indexes(
             predicate: None,
         });
     }
+
     let mut inverted = Vec::new();
     for codec in expression_indexes::of(table).into_iter().filter(|codec| codec.descriptor.public) {
         if codec.vector().is_some() {
@@ -202,6 +205,7 @@ pub(super) fn usable_indexes(
             });
         }
     }
+
     // Analysing the index expressions has switched the thread-local catalog of types, so switch back to this
     // statement's.
     runtime.activate();
@@ -276,6 +280,7 @@ impl Index {
                     .iter()
                     .any(|predicate| !matches!(predicate.test, Test::IsNull(true)) && key.is_tested_by(predicate))
         };
+
         let is_decided = |at: usize| {
             let key = &self.keys[at];
             let decides = |earlier: &IndexKey| {
@@ -285,10 +290,12 @@ impl Index {
             fixing().any(|predicate| key.is_tested_by(predicate))
                 || (key.position.is_some() && self.keys[..at].iter().any(decides))
         };
+
         // The first `distinct_keys` index keys identify a row. Rows sorted by them have no ties, so further sort keys
         // do not matter.
         let is_distinct = self.is_unique && (self.has_dead_rows || !self.keys[..self.own_keys].iter().any(has_nulls));
         let distinct_keys = if is_distinct { self.own_keys } else { self.keys.len() };
+
         let mut at = 0;
         for (sorted, (expr, ordering)) in order.iter().enumerate() {
             while at < distinct_keys && is_decided(at) {
@@ -299,20 +306,24 @@ impl Index {
             };
             if !ordering.is_encodable() {
                 return exactly(sorted);
-            } else if fixing().any(|predicate| predicate.is_about(expr)) {
+            }
+            if fixing().any(|predicate| predicate.is_about(expr)) {
                 continue;
             }
+
             let encoding = key.key_type.encoding;
             let has_order = key.key_type.has_ranges() || (at < listed_keys && key.key_type.labels.is_some());
-            let is_key = ordering
-                .collator
-                .map_or_else(|| key.has(expr, order_class(expr.ty)), |collator| key.matches_collated(expr, collator));
+            let is_key = match ordering.collator {
+                Some(collator) => key.matches_collated(expr, collator),
+                None => key.has(expr, order_class(expr.ty)),
+            };
             if !(is_key && has_order)
                 || (encoding.descending != ordering.descending) != is_backward
                 || (has_nulls(key) && (encoding.nulls_first != ordering.nulls_first) != is_backward)
             {
                 return exactly(sorted);
             }
+
             match key.key_type.kept_characters {
                 None => at += 1,
                 Some(_) if key.key_type.class != pg::oid::TEXT => return exactly(sorted),

@@ -48,6 +48,7 @@ impl<'a> ScanPlanner<'a> {
         if clauses.is_empty() {
             return None;
         }
+
         let all = if around.is_empty() { Cow::Borrowed(clauses) } else { Cow::Owned([clauses, around].concat()) };
         let mut parts =
             Vec::from_iter(self.table.indexes.iter().filter_map(|index| self.ordered_index_path(index, &all)));
@@ -60,6 +61,7 @@ impl<'a> ScanPlanner<'a> {
             parts.extend(self.ctid_path(clause).or_else(|| self.union(clause, &all)));
             parts.extend(self.current_of_path(clause));
         }
+
         let total = |part: &KeySetPath| part.cost + part.rows * self.fetch_cost();
         parts.sort_by(|left, right| total(left).total_cmp(&total(right)));
         parts.into_iter().reduce(|merged, part| {
@@ -74,6 +76,7 @@ impl<'a> ScanPlanner<'a> {
             {
                 return merged;
             }
+
             let mut sets = if let KeySet::And(sets) = merged.set { sets } else { vec![merged.set] };
             sets.push(part.set);
             KeySetPath {
@@ -89,6 +92,7 @@ impl<'a> ScanPlanner<'a> {
         if !matches!(clause.expr.kind, ExprKind::Bool(BoolOp::Or, _)) || clause.predicate.is_some() {
             return None;
         }
+
         let mut sets = Vec::new();
         let mut rows = 0.0;
         let mut cost = 0.0;
@@ -96,10 +100,11 @@ impl<'a> ScanPlanner<'a> {
             let clauses =
                 operands(BoolOp::And, arm).into_iter().map(|part| IndexClause::new(part, &|expr| self.reads_row(expr)));
             let part = self.intersection(&Vec::from_iter(clauses), around)?;
-            rows = rows + part.rows;
-            cost = cost + part.cost;
+            rows += part.rows;
+            cost += part.cost;
             sets.push(part.set);
         }
+
         Some(KeySetPath {
             set: KeySet::Or(sets),
             rows: self.table.estimate.rows.min(rows),
@@ -109,14 +114,15 @@ impl<'a> ScanPlanner<'a> {
     }
 
     fn ordered_index_path(&self, index: &Index, clauses: &[IndexClause<'a>]) -> Option<KeySetPath<'a>> {
-        let found = IndexMatch::new(index, clauses);
-        if found.used.is_empty() || !self.has_all_rows(index.predicate.as_ref(), clauses) {
+        let index_match = IndexMatch::new(index, clauses);
+        if index_match.used.is_empty() || !self.has_all_rows(index.predicate.as_ref(), clauses) {
             return None;
         }
-        let (rows, cost) = self.entries(index, &found);
-        let used = found.used.clone();
+
+        let (rows, cost) = self.entries(index, &index_match);
+        let used = index_match.used.clone();
         Some(KeySetPath {
-            set: KeySet::Index(found.into_bounds(index)),
+            set: KeySet::Index(index_match.into_bounds(index)),
             rows,
             cost: cost + rows * HASH_BUILD,
             used_conditions: used,
@@ -131,6 +137,7 @@ impl<'a> ScanPlanner<'a> {
             let subject = condition.operands.iter().position(|operand| is_same(operand, &index.keys[key]))?;
             Some((key, condition.search_operand(subject))).filter(|(_, operand)| !self.reads_row(operand))
         })?;
+
         let search = TermSearch {
             index: Arc::clone(&index.codec),
             key,
@@ -163,6 +170,7 @@ impl<'a> ScanPlanner<'a> {
             TermKind::Path => pg::eval::class_terms::serves_paths(operator),
             TermKind::Scalar => matches!(predicate.test, Test::Compare(Strategy::Equal, _)),
         })?;
+
         let search = TermSearch {
             index: Arc::clone(&index.codec),
             key,
@@ -181,14 +189,20 @@ impl<'a> ScanPlanner<'a> {
     fn current_of_path(&self, clause: &IndexClause<'a>) -> Option<KeySetPath<'a>> {
         let predicate = clause.predicate.as_ref()?;
         let Test::Compare(Strategy::Equal, key) = predicate.test else { return None };
-        let is_row_key = self.table.columns.contains(&(as_column(predicate.subject)?, ScanColumn::RowKey));
-        let set = is_row_key.then(|| KeySet::RowKey(Scalar::new(key.clone())))?;
+        if !self.table.columns.contains(&(as_column(predicate.subject)?, ScanColumn::RowKey)) {
+            return None;
+        }
+
+        let set = KeySet::RowKey(Scalar::new(key.clone()));
         Some(KeySetPath { set, rows: 1.0, cost: 0.0, used_conditions: vec![clause.expr] })
     }
 
     fn ctid_path(&self, clause: &IndexClause<'a>) -> Option<KeySetPath<'a>> {
         let predicate = clause.predicate.as_ref()?;
-        let is_ctid = self.table.columns.contains(&(as_column(predicate.subject)?, ScanColumn::Ctid));
+        if !self.table.columns.contains(&(as_column(predicate.subject)?, ScanColumn::Ctid)) {
+            return None;
+        }
+
         let one = |value: &Expr| KeySet::Ctid(Scalar::new(value.clone()));
         // `ctid` is a hash of the row, unless the primary key is a single integer. A lookup by hash is cheap only if
         // this statement computed that hash, which is likely if the value comes from a column or subquery.
@@ -199,9 +213,9 @@ impl<'a> ScanPlanner<'a> {
                 })
                 .is_some()
         };
+
         let is_exact = self.table.has_exact_ctid();
         let set = match &predicate.test {
-            _ if !is_ctid => return None,
             Test::Compare(Strategy::Equal, value) | Test::ElementOf(value) if is_exact || is_read(value) => one(value),
             Test::OneOf(values) if is_exact => KeySet::Or(values.iter().copied().map(one).collect()),
             _ => return None,

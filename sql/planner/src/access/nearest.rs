@@ -37,9 +37,11 @@ impl ScanPlanner<'_> {
             [key, query] | [query, key] if !self.reads_row(query) => (key, query),
             _ => return None,
         };
-        if let Some(found) = self.spatial_scan(distance, call.oid, [key, query], rows, test_cost) {
-            return Some(found);
+
+        if let Some(scan) = self.spatial_scan(distance, call.oid, [key, query], rows, test_cost) {
+            return Some(scan);
         }
+
         let metric = Metric::of_function(call.oid)?;
         let columns = &self.table.columns;
         let searches = expression_indexes::of(&self.table.table).into_iter().filter_map(|index| {
@@ -52,6 +54,7 @@ impl ScanPlanner<'_> {
             {
                 return None;
             }
+
             let entries =
                 self.rows_for(&Vec::from_iter(predicate.iter().flat_map(|predicate| operands(BoolOp::And, predicate))));
             let per_entry = f64::from(definition.dimensions) * CANDIDATE_DIMENSION + self.fetch_cost() + test_cost;
@@ -84,6 +87,7 @@ impl ScanPlanner<'_> {
             {
                 return None;
             }
+
             let predicate = index.predicate.iter().flat_map(|predicate| operands(BoolOp::And, predicate));
             let entries = self.rows_for(&Vec::from_iter(predicate));
             let startup = 3.0 * ROUND_TRIP;
@@ -105,7 +109,9 @@ impl ScanPlanner<'_> {
         let Access::Nearest(scan) = access else {
             return conditions.iter().map(|condition| condition.scalar.clone()).collect();
         };
-        let scalar = |condition: &&Condition| {
+
+        let mut filter = Vec::with_capacity(conditions.len());
+        for condition in conditions {
             let mut expr = condition.expr().clone();
             scan.distance.reuse_in(&mut expr);
             if !condition.is_volatile
@@ -114,9 +120,9 @@ impl ScanPlanner<'_> {
             {
                 scan.bounds.push(Scalar::new(expr.clone()));
             }
-            Scalar::new(expr)
-        };
-        conditions.iter().map(scalar).collect()
+            filter.push(Scalar::new(expr));
+        }
+        filter
     }
 }
 
@@ -131,6 +137,7 @@ fn increases_with_distance(expr: &Expr, distance: ColumnId) -> Option<bool> {
         [other, operand] if is_fixed(other) => (operand, other.as_const(), false),
         _ => return None,
     };
+
     let operand_rises = increases_with_distance(operand, distance).filter(|_| operand.ty == oid::FLOAT8)?;
     let follows_operand = match (tree::operator(call.oid)?, constant) {
         ("+", _) => true,

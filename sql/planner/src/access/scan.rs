@@ -89,7 +89,10 @@ impl StoredTable {
         statistics: Option<Arc<TableStatistics>>,
     ) -> Self {
         let (mut indexes, inverted) = index::usable_indexes(&table, &columns, catalog.runtime());
-        indexes.iter_mut().for_each(|index| index.has_dead_rows = catalog.has_dead_rows());
+        for index in &mut indexes {
+            index.has_dead_rows = catalog.has_dead_rows();
+        }
+
         let extended =
             statistics.as_ref().and_then(|statistics| extended_estimate(catalog, &table, statistics, &columns, false));
         let mut estimate = TableEstimate::new(&table, statistics, &columns, catalog.estimator());
@@ -127,10 +130,12 @@ impl StoredTable {
             planner.clauses.clear();
             indexes = &indexes[..1];
         }
+
         let mut best = planner.cheapest_scan(indexes);
         if relation.sample.is_none() {
             best = planner.restore_table_order(planner.try_vector_scan(best));
         }
+
         let ScanCandidate { mut access, filter, mut estimate, order } = best;
         estimate.width = catalog.estimator().width(planner.needed_columns(&[]).map(|(id, _)| id));
         let scan = Scan {
@@ -142,6 +147,7 @@ impl StoredTable {
             access,
             sample: relation.sample.clone(),
         };
+
         let mut node = Node::new(NodeKind::Scan(scan), estimate);
         if let Some(characters) = order.kept_characters {
             node = add_text_prefix_sort(catalog, node, &request.goal.order[..order.keys], characters);
@@ -162,6 +168,7 @@ pub(super) fn extended_estimate(
     if statistics.summary.objects.is_empty() {
         return None;
     }
+
     let objects = statistics.objects(table, catalog.snapshot(), inherited);
     // Decoding the objects may have switched the thread-local catalog of types.
     catalog.runtime().activate();
@@ -178,11 +185,15 @@ fn add_text_prefix_sort(
 ) -> Node {
     let Some(((text, text_order), first)) = order.split_last() else { return input };
     let texts = [first_characters(text.clone(), kept_characters), text.clone()].map(|expr| (expr, text_order.clone()));
-    let computed = first.iter().cloned().chain(texts).map(|(expr, order)| {
+
+    let mut columns = Vec::with_capacity(order.len() + 1);
+    let mut keys = Vec::with_capacity(order.len() + 1);
+    for (expr, order) in first.iter().cloned().chain(texts) {
         let column = catalog.new_column(expr.ty);
-        ((column, Scalar::new(expr)), SortKey { column, order })
-    });
-    let (columns, keys) = computed.unzip();
+        columns.push((column, Scalar::new(expr)));
+        keys.push(SortKey { column, order });
+    }
+
     let estimate = input.estimate;
     let input = Node::new(NodeKind::Project(Project { input, columns }), estimate);
     Node::new(NodeKind::Sort(Sort { input, keys, presorted: order.len() }), cost::incremental_sort(estimate))
@@ -207,12 +218,20 @@ impl<'a> ScanPlanner<'a> {
                 ranked.push((if is_safe && condition.calls() < CHEAP_CALLS { 0 } else { level }, &**condition));
             }
         }
+
         ranked.sort_by_key(|(level, condition)| (*level, condition.calls()));
         let conditions = Vec::from_iter(ranked.into_iter().map(|(_, condition)| condition));
-        let rows = 1.0;
-        let rows_for_all = None;
-        let may_sample = false;
-        let mut this = ScanPlanner { table, catalog, request, conditions, clauses, rows, rows_for_all, may_sample };
+
+        let mut this = ScanPlanner {
+            table,
+            catalog,
+            request,
+            conditions,
+            clauses,
+            rows: 1.0,
+            rows_for_all: None,
+            may_sample: false,
+        };
         if !table.is_unique_for(&this.predicates()) {
             this.may_sample = security.is_empty();
             this.rows = this.rows_for(&Vec::from_iter(this.conditions.iter().map(|condition| condition.expr())));
@@ -236,6 +255,7 @@ impl<'a> ScanPlanner<'a> {
         if let Some(rows) = self.rows_for_all.filter(|_| is_all) {
             return rows;
         }
+
         let estimate = &self.table.estimate;
         let runtime = self.may_sample.then(|| self.catalog.runtime());
         cost::clamp_rows(estimate.rows * estimate.selectivity(conditions, self.catalog.estimator(), runtime))
@@ -252,17 +272,20 @@ impl<'a> ScanPlanner<'a> {
         })
     }
 
-    /// Returns the estimated number of index entries within the bounds `found`, and the cost of reading them. The cost
-    /// excludes network round trips.
-    pub fn entries(&self, index: &Index, found: &IndexMatch) -> (f64, f64) {
+    /// Returns the estimated number of index entries within the bounds `index_match`, and the cost of reading them.
+    /// The cost excludes network round trips.
+    pub fn entries(&self, index: &Index, index_match: &IndexMatch) -> (f64, f64) {
         let bytes = if index.codec.is_some() { ENTRY_BYTES } else { self.table.estimate.row_bytes };
-        if found.is_whole_key {
-            return (found.spans, found.spans * (GET + bytes * BYTE));
+        if index_match.is_whole_key {
+            return (index_match.spans, index_match.spans * (GET + bytes * BYTE));
         }
         let partial = index.predicate.iter().flat_map(|predicate| operands(BoolOp::And, predicate));
-        let entries = self.rows_for(&Vec::from_iter(found.used.iter().copied().chain(partial)));
-        let seeks =
-            if found.has_equality() { found.spans } else { found.spans * f64::from(index.shards.count().max(1)) };
+        let entries = self.rows_for(&Vec::from_iter(index_match.used.iter().copied().chain(partial)));
+        let seeks = if index_match.has_equality() {
+            index_match.spans
+        } else {
+            index_match.spans * f64::from(index.shards.count().max(1))
+        };
         (entries, seeks * SEEK + entries * (SCAN_ROW + bytes * BYTE))
     }
 
@@ -276,11 +299,15 @@ impl<'a> ScanPlanner<'a> {
         if set.rows < MANY_ROWS {
             return self.fetch_cost();
         }
+
         let estimate = &self.table.estimate;
         let cost = self.fetch_cost() * SORTED_FETCH_SHARE;
-        let density = (self.may_sample && KeySet::may_read_ranges(&self.table.table))
-            .then(|| estimate.density(&set.used_conditions, self.catalog.estimator(), self.catalog.runtime()));
-        match density.flatten().filter(|density| density * KeySet::MAX_ROWS_PER_KEY as f64 >= 1.0) {
+        if !self.may_sample || !KeySet::may_read_ranges(&self.table.table) {
+            return cost;
+        }
+
+        let density = estimate.density(&set.used_conditions, self.catalog.estimator(), self.catalog.runtime());
+        match density.filter(|density| density * KeySet::MAX_ROWS_PER_KEY as f64 >= 1.0) {
             Some(density) => cost.min((SCAN_ROW + estimate.row_bytes * BYTE) / density),
             None => cost,
         }
@@ -311,6 +338,7 @@ impl<'a> ScanPlanner<'a> {
                 .iter()
                 .any(|index| index.keys[0].is_tested_by(list_predicate) || index.predicate.iter().any(reads_subject))
         };
+
         self.table.estimate.rows > LEAST_ROWS as f64
             && matches!(access, Access::Index(scan) if scan.bounds.equal.is_empty())
             && self.clauses.iter().any(has_index)
@@ -324,20 +352,21 @@ impl<'a> ScanPlanner<'a> {
         if is_single_row(&primary) {
             return primary;
         }
+
         // A lookup by a unique key wins, whatever the statistics say about other conditions.
         let rank = |candidate: &ScanCandidate| {
             let cost = self.request.goal.cost(candidate.estimate, candidate.order.keys, self.catalog.estimator());
-            (
-                !is_single_row(candidate),
-                if self.is_preferred_to_primary(candidate, &primary) { cost - FULL_SCAN_PENALTY } else { cost },
-            )
+            let cost = if self.is_preferred_to_primary(candidate, &primary) { cost - FULL_SCAN_PENALTY } else { cost };
+            (!is_single_row(candidate), cost)
         };
         let better =
             |best: ScanCandidate<'a>, other: ScanCandidate<'a>| if rank(&other) < rank(&best) { other } else { best };
+
         let best = indexes[1..].iter().filter_map(|index| self.secondary_scan(index)).reduce(&better);
         if best.as_ref().is_some_and(is_single_row) {
             return best.unwrap_or(primary);
         }
+
         let best = best.into_iter().chain(self.key_set_scan()).reduce(&better);
         best.filter(|best| rank(best) < rank(&primary)).unwrap_or(primary)
     }
@@ -348,11 +377,13 @@ impl<'a> ScanPlanner<'a> {
         let estimator = self.catalog.estimator();
         let test_cost = self.conditions.iter().map(|condition| condition.cost).sum();
         let Some((scan, estimate)) = self.nearest_scan(goal, self.rows, test_cost) else { return exact };
+
         let exact_cost = goal.cost(exact.estimate, exact.order.keys, estimator) + nearest::saved_cost(&scan, self.rows);
         // Distances rarely tie, so further sort keys cost next to nothing.
         if exact_cost <= cost::for_rows(estimate, goal.rows) {
             return exact;
         }
+
         let order = IndexOrder { keys: 1, kept_characters: None };
         ScanCandidate { access: Access::Nearest(scan), filter: self.conditions.clone(), estimate, order }
     }
@@ -366,6 +397,7 @@ impl<'a> ScanPlanner<'a> {
         if !is_wanted || !is_range || scan.is_ordered || scan.is_index_only || !scan.later_bounds.is_empty() {
             return candidate;
         }
+
         let access = Access::KeySet(KeySet::Index(scan.bounds.clone()));
         ScanCandidate {
             access,
@@ -383,6 +415,7 @@ impl<'a> ScanPlanner<'a> {
         if prefix.equal.is_empty() || prefix.is_whole_key || self.table.estimate.rows <= LEAST_ROWS as f64 {
             return false;
         }
+
         let stops_early = self.request.goal.rows.is_some() && other.order.keys > primary.order.keys;
         let is_narrower = |bounds: &IndexBounds| {
             prefix.conditions.iter().all(|condition| bounds.conditions.contains(condition))
@@ -398,24 +431,33 @@ impl<'a> ScanPlanner<'a> {
     }
 
     fn secondary_scan(&self, index: &Index) -> Option<ScanCandidate<'a>> {
-        let found = self.has_all_rows(index.predicate.as_ref(), &[]).then(|| IndexMatch::new(index, &self.clauses))?;
-        let is_narrow = index.predicate.is_some() || !(found.used.is_empty() || found.may_be_unbounded());
+        if !self.has_all_rows(index.predicate.as_ref(), &[]) {
+            return None;
+        }
+
+        let index_match = IndexMatch::new(index, &self.clauses);
+        let is_narrow = index.predicate.is_some() || !(index_match.used.is_empty() || index_match.may_be_unbounded());
         let is_large = self.table.estimate.rows > LEAST_ROWS as f64;
+
         // Most indexes are of no use to a statement, which is quicker to see than to cost their scans.
         let may_be_useful = is_narrow
             || !self.request.goal.order.is_empty()
             || (is_large && self.needed_columns(&[]).all(|(_, column)| index.covers(column)))
-            || !found.of_later_keys(index, &self.clauses).is_empty();
-        let candidate = may_be_useful.then(|| self.index_scan(index, found))?;
+            || !index_match.of_later_keys(index, &self.clauses).is_empty();
+        if !may_be_useful {
+            return None;
+        }
+
+        let candidate = self.index_scan(index, index_match);
         let is_compact = is_large && matches!(candidate.access, Access::Index(IndexScan { is_index_only: true, .. }));
         let skips = matches!(&candidate.access, Access::Index(scan) if !scan.skip_prefixes.is_empty());
         (is_narrow || is_compact || skips || candidate.order.keys > 0).then_some(candidate)
     }
 
-    fn index_scan(&self, index: &Index, mut found: IndexMatch) -> ScanCandidate<'a> {
+    fn index_scan(&self, index: &Index, mut index_match: IndexMatch) -> ScanCandidate<'a> {
         let is_enforced = |condition: &Condition| {
             let follows = |predicate: &Expr| implies(&[predicate], condition.expr(), &|expr| self.reads_row(expr));
-            contains_by_address(&found.enforced, condition.expr())
+            contains_by_address(&index_match.enforced, condition.expr())
                 || (!condition.is_volatile && index.predicate.iter().any(follows))
         };
         let filter = Vec::from_iter(
@@ -424,44 +466,54 @@ impl<'a> ScanPlanner<'a> {
         let is_index_only = index.codec.is_some()
             && !index.needs_recheck()
             && self.needed_columns(&filter).all(|(_, column)| index.covers(column));
+
         let order = &self.request.goal.order;
         let [forward, backward] = if order.is_empty() {
             [IndexOrder::default(); 2]
         } else {
             let predicates = self.predicates();
-            let listed_keys = found.listed_keys(index);
+            let listed_keys = index_match.listed_keys(index);
             [false, true].map(|is_backward| index.presorted(order, &predicates, listed_keys, is_backward))
         };
         let is_backward = backward.keys > forward.keys;
-        found.follow_order(index, &order[..forward.keys.max(backward.keys)]);
+        index_match.follow_order(index, &order[..forward.keys.max(backward.keys)]);
 
-        let (bounded_entries, bounded_cost) = self.entries(index, &found);
-        let mut later = if index.shards.is_sharded() { Vec::new() } else { found.of_later_keys(index, &self.clauses) };
-        let skip = later.first().and_then(|first| self.skip_scan(index, &found, first));
-        if index.codec.is_none() && found.used.is_empty() && skip.is_none() {
+        let (bounded_entries, bounded_cost) = self.entries(index, &index_match);
+        let mut later =
+            if index.shards.is_sharded() { Vec::new() } else { index_match.of_later_keys(index, &self.clauses) };
+        let skip = later.first().and_then(|first| self.skip_scan(index, &index_match, first));
+        if index.codec.is_none() && index_match.used.is_empty() && skip.is_none() {
             later.clear();
         }
+
         let (entries, mut run) =
             skip.as_ref().map_or((bounded_entries, bounded_cost), |skip| (skip.entries, skip.cost));
         let tested = Vec::from_iter(later.iter().flat_map(|(_, bounds)| bounds.used.iter().copied()));
-        let passed = if tested.is_empty() {
+        let passing_entries = if tested.is_empty() {
             entries
         } else {
             bounded_entries * self.rows_for(&tested) / self.table.estimate.rows
         };
+
         let mut startup = ROUND_TRIP;
         if index.codec.is_some() && !is_index_only {
             startup = 2.0 * ROUND_TRIP;
-            run = run + passed.max(self.rows) * self.fetch_cost();
+            run += passing_entries.max(self.rows) * self.fetch_cost();
         }
         run += entries * filter.iter().map(|condition| condition.cost).sum::<f64>();
-        if found.is_unbounded() && index.predicate.is_none() && skip.is_none() {
-            *(if filter.is_empty() { &mut run } else { &mut startup }) += FULL_SCAN_PENALTY;
+        if index_match.is_unbounded() && index.predicate.is_none() && skip.is_none() {
+            if filter.is_empty() {
+                run += FULL_SCAN_PENALTY;
+            } else {
+                startup += FULL_SCAN_PENALTY;
+            }
         }
+
         let before_first = run * CLUSTERING * (1.0 - self.rows / entries.max(self.rows));
         let estimate = Estimate { rows: self.rows, width: 0.0, startup: startup + before_first, total: startup + run };
+
         let later_bounds = later.into_iter().map(|(at, bounds)| (at, bounds.into_later_bounds(index, at))).collect();
-        let bounds = found.into_bounds(index);
+        let bounds = index_match.into_bounds(index);
         let is_ordered = forward.keys.max(backward.keys) > 0;
         let skip_prefixes = skip.map(|skip| skip.prefixes).unwrap_or_default();
         let scan = IndexScan { bounds, later_bounds, skip_prefixes, is_ordered, is_backward, is_index_only };

@@ -36,16 +36,22 @@ pub(super) struct SkipScan {
 }
 
 impl ScanPlanner<'_> {
-    /// Returns the skip scan within the bounds `found`, if it is cheaper than reading all their entries. `later` are the
-    /// bounds on the index column at position `at`.
-    pub fn skip_scan(&self, index: &Index, found: &IndexMatch, (at, later): &(usize, IndexMatch)) -> Option<SkipScan> {
+    /// Returns the skip scan within the bounds `index_match`, if it is cheaper than reading all their entries.
+    /// `later` are the bounds on the index column at position `at`.
+    pub fn skip_scan(
+        &self,
+        index: &Index,
+        index_match: &IndexMatch,
+        (at, later): &(usize, IndexMatch),
+    ) -> Option<SkipScan> {
         // The primary key's columns end each index. Conditions on them are too common to read the sample for every index.
         if *at >= index.own_keys {
             return None;
         }
+
         let rows = self.table.estimate.rows;
-        let skipped = &index.keys[found.equality_count()..*at];
-        let (all_entries, all_cost) = self.entries(index, found);
+        let skipped = &index.keys[index_match.equality_count()..*at];
+        let (all_entries, all_cost) = self.entries(index, index_match);
         let is_varied = |key: &IndexKey| {
             as_column(&key.expr)
                 .is_some_and(|id| self.catalog.estimator().distinct_combinations([id], 1.0) > MAX_PREFIXES)
@@ -53,15 +59,18 @@ impl ScanPlanner<'_> {
         if rows <= LEAST_ROWS as f64 || all_cost < ROUND_TRIP || skipped.iter().any(is_varied) {
             return None;
         }
+
         let sampled = self.frequent_prefixes(skipped);
         // Decoding the sampled rows has switched the thread-local catalog of types.
         self.catalog.runtime().activate();
         let (prefixes, known_share) = sampled?;
-        if prefixes.is_empty() || found.spans * prefixes.len() as f64 * later.spans > MAX_COMBINATIONS as f64 {
+        if prefixes.is_empty() || index_match.spans * prefixes.len() as f64 * later.spans > MAX_COMBINATIONS as f64 {
             return None;
         }
+
         // A range on the first column leaves out the prefixes beyond it.
-        let visited = prefixes.len() as f64 * if found.has_equality() { found.spans } else { all_entries / rows };
+        let visited =
+            prefixes.len() as f64 * if index_match.has_equality() { index_match.spans } else { all_entries / rows };
         let spans = visited.max(1.0) * (later.spans + 1.0);
         let share = 1.0 - known_share * (1.0 - self.rows_for(&later.used) / rows);
         let cost = spans * (SEEK + ROUND_TRIP / SPANS_PER_REQUEST) + all_cost * share;
@@ -83,6 +92,7 @@ impl ScanPlanner<'_> {
                 }
             }
         }
+
         let mut counts = BTreeMap::<Bytes, usize>::new();
         for prefix in encoded {
             *counts.entry(prefix.freeze()).or_default() += 1;

@@ -55,14 +55,16 @@ pub(crate) fn register_estimates(scan: &SystemScan, estimator: &Estimator) {
 
 /// Plans a scan of a system table, using its most selective equality as the lookup key.
 pub(crate) fn plan(scan: &SystemScan, request: PathRequest, estimator: &Estimator) -> Path {
-    let all = table_rows(&scan.relation);
+    let total_rows = table_rows(&scan.relation);
     let is_own = |id: ColumnId| scan.columns.iter().any(|column| column.0 == id);
-    let rows_for = |conditions: &[&Expr]| cost::clamp_rows(all * estimator.selectivity_for(conditions, &is_own));
+    let rows_for = |conditions: &[&Expr]| cost::clamp_rows(total_rows * estimator.selectivity_for(conditions, &is_own));
+
     let keys = request.conditions.iter().filter(|condition| !condition.is_volatile).filter_map(|condition| {
         let predicate = Predicate::of(condition.expr(), &|expr| estimator.reads(expr, is_own))?;
         Some((lookup_key(scan, condition.expr(), &predicate)?, rows_for(&[condition.expr()])))
     });
-    let (key, read) = keys.min_by(|left, right| left.1.total_cmp(&right.1)).unzip();
+    let (key, rows_read) = keys.min_by(|left, right| left.1.total_cmp(&right.1)).unzip();
+
     let is_read = |id: &ColumnId| {
         request.needed.contains(id) || request.conditions.iter().any(|candidate| candidate.columns.contains(id))
     };
@@ -72,8 +74,10 @@ pub(crate) fn plan(scan: &SystemScan, request: PathRequest, estimator: &Estimato
         width: estimator.width(columns.iter().map(|(id, _)| *id)),
         startup: cost::HASH_PROBE,
         total: cost::HASH_PROBE
-            + read.unwrap_or(all) * request.conditions.iter().fold(SYSTEM_ROW, |sum, condition| sum + condition.cost),
+            + rows_read.unwrap_or(total_rows)
+                * request.conditions.iter().fold(SYSTEM_ROW, |sum, condition| sum + condition.cost),
     };
+
     let relation = scan.relation.clone();
     let alias = scan.alias.clone();
     let filter = sort_by_cost(request.conditions);
@@ -91,6 +95,7 @@ fn lookup_key(scan: &SystemScan, condition: &Expr, predicate: &Predicate) -> Opt
         (_, ExprKind::ScalarArrayOp { args, .. }) => args.last()?,
         _ => return None,
     };
+
     let is_hashed = matches!(predicate.class, oid::OID | oid::INT8 | oid::TEXT);
     (is_hashed && predicate.class == order_class(predicate.subject.ty))
         .then(|| SystemKey { column: column.clone(), value: Scalar::new(value.clone()) })

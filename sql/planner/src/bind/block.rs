@@ -26,14 +26,17 @@ impl Binder<'_, '_> {
             check_comparable(&query.grouping.keys, "GROUP BY")?;
         }
         check_comparable(&query.distinct_clause.keys, "DISTINCT")?;
+
         let tree = match &query.set_op {
             Some(operation) => self.bind_set_query(query, operation)?,
             None => self.bind_join_tree(query)?,
         };
         let mut block = QueryBlock::new(tree, Vec::new());
+
         let offset = self.bind_optional(&query.limit_clause.offset)?;
         let count = self.bind_optional(&query.limit_clause.count)?;
         block.limit = LimitClause { offset, count, with_ties: query.limit_clause.with_ties };
+
         let mut grouping = Grouping::default();
         let mut targets = self.bind_targets(query, &mut grouping)?;
         if query.grouping.is_grouped {
@@ -53,11 +56,13 @@ impl Binder<'_, '_> {
             }
             block.grouping = Some(grouping);
         }
+
         block.windows = self.bind_windows(query, &mut targets, &mut block.window_keys)?;
         self.project(query, &mut targets, &mut block);
         block.distinct = self.bind_sort_keys(&query.distinct_clause.keys, &mut targets, &mut block.projection);
         block.is_distinct_on = query.distinct_clause.is_on;
         block.sort = self.bind_sort_keys(&query.sort, &mut targets, &mut block.projection);
+
         block.row_marks = mem::take(&mut self.level.row_marks);
         block.origin = self.block_origin(query, &block.output);
         Ok(block)
@@ -74,6 +79,7 @@ impl Binder<'_, '_> {
         };
         let keys =
             Vec::from_iter(targets.iter().enumerate().map(|(at, target)| own_key(at).or_else(|| equal_key(target))));
+
         for (at, key) in keys.into_iter().enumerate() {
             if let Some(item) = key {
                 self.bind_sort_key(item, &mut targets[item.target], &mut block.projection);
@@ -81,7 +87,9 @@ impl Binder<'_, '_> {
             let column =
                 self.ensure_register(targets[key.map_or(at, |item| item.target)].clone(), &mut block.projection);
             let is_output = !query.targets[at].junk || pg::current_of::is_hidden_column(&query.targets[at]);
-            block.output.extend(is_output.then_some(column));
+            if is_output {
+                block.output.push(column);
+            }
         }
     }
 
@@ -90,10 +98,13 @@ impl Binder<'_, '_> {
         let may_be_large = |relation: &tree::Relation| {
             relation.values.is_none() && (relation.oid == 0 || !pg::oids::is_system(relation.oid))
         };
-        self.state
-            .request
-            .columnar
-            .filter(|_| self.outer_levels.len() <= MAX_ORIGIN_DEPTH && query.relations.iter().any(may_be_large))?;
+        let is_candidate = self.state.request.columnar.is_some()
+            && self.outer_levels.len() <= MAX_ORIGIN_DEPTH
+            && query.relations.iter().any(may_be_large);
+        if !is_candidate {
+            return None;
+        }
+
         let relations = self.level.relations.iter().map(|scope| {
             let columns = &scope.columns[scope.columns.partition_point(|(number, _)| *number < 1)..];
             (columns.iter().map(|(_, value)| eval::as_column(value)).collect(), scope.origin.clone())
@@ -117,11 +128,13 @@ impl Binder<'_, '_> {
             } else {
                 self.ensure_register(value, &mut grouping.inputs)
             };
+
             grouping.keys.push(SortKey { column, order: SortOrder::new(operand.ty, item) });
             let source = mem::replace(operand, eval::column(column, operand.ty, operand.typmod));
             keys.push((item.target, GroupKey { source, column }));
             bound[item.target] = Some(target);
         }
+
         keys.sort_by_key(|(target, _)| *target);
         self.level.group_keys = keys.into_iter().map(|(_, key)| key).collect();
         bound
@@ -135,6 +148,7 @@ impl Binder<'_, '_> {
         if query.grouping.sets.is_empty() && self.level.groupings.is_empty() {
             return Ok(None);
         }
+
         let positions = |targets: &Vec<usize>| -> Vec<usize> {
             targets
                 .iter()
@@ -150,6 +164,7 @@ impl Binder<'_, '_> {
         for set in &sets {
             check_comparable(set.iter().map(|at| &query.grouping.keys[*at]), "GROUP BY")?;
         }
+
         // Larger sets come first, so that totals follow their detail rows.
         sets.sort_by_key(|set| Reverse(set.len()));
         let groupings = self.level.groupings.iter().map(|(column, targets)| (*column, positions(targets))).collect();
@@ -164,16 +179,18 @@ impl Binder<'_, '_> {
     ) -> SqlResult<Vec<WindowClause>> {
         let mut windows = Vec::new();
         for at in window_order(query) {
-            let is_its = |call: &Expr| matches!(&call.kind, ExprKind::Window(call) if call.winref == at + 1);
-            let calls: Assignments = self.level.window_calls.extract_if(.., |(_, call)| is_its(call)).collect();
+            let uses_window = |call: &Expr| matches!(&call.kind, ExprKind::Window(call) if call.winref == at + 1);
+            let calls: Assignments = self.level.window_calls.extract_if(.., |(_, call)| uses_window(call)).collect();
             if calls.is_empty() {
                 continue;
             }
+
             let source = &query.windows[at];
             if source.partition.iter().any(|item| item.sort == 0) {
                 let detail = "Window partitioning columns must be of sortable datatypes.";
                 return Err(cannot_implement_error("window PARTITION BY", detail));
             }
+
             let start = self.bind_optional(&source.frame.start)?;
             let end = self.bind_optional(&source.frame.end)?;
             let partition = self.bind_sort_keys(&source.partition, targets, keys);
@@ -213,6 +230,7 @@ fn key_operand<'e>(target: &'e mut Expr, item: &SortGroup) -> &'e mut Expr {
         let operand_type = cast_operand(expr).ty;
         expr.ty == type_oid || (operand_type != expr.ty && has_operand(cast_operand(expr), type_oid))
     }
+
     match tree::first_argument_type(item.equal) {
         Some(operand_type) if target.ty != operand_type && has_operand(target, operand_type) => {
             key_operand(cast_operand(target), item)
@@ -239,6 +257,7 @@ fn window_order(query: &Query) -> Vec<usize> {
     };
     let rank =
         |item: &SortGroup| (mentions().position(|first| first.target == item.target), item.operator, item.nulls_first);
+
     let mut order: Vec<usize> = (0..query.windows.len()).collect();
     order.sort_by_cached_key(|at| {
         let window = &query.windows[*at];

@@ -48,10 +48,12 @@ impl Binder<'_, '_> {
             let body = cte.is_large.then(|| Rc::new(Query::clone(&cte.query)));
             self.ctes.push(CteScope { name, may_inline, visible_ctes: visible, plan_index: None, body });
         }
+
         for (at, cte) in query.ctes.iter().enumerate().filter(|(_, cte)| cte.write.is_some()) {
             let rows = self.with_definition_scope(first + at, |binder| binder.bind_and_plan(&cte.query, None))?;
             self.add_cte(first + at, rows, true);
         }
+
         let result = work(self);
         self.ctes.truncate(first);
         result
@@ -82,6 +84,7 @@ impl Binder<'_, '_> {
         let Some(at) = self.ctes.iter().rposition(|cte| cte.name == reference.name) else {
             return self.bind_query(copy()?).map(NonTableSource::Block);
         };
+
         let cte = match self.ctes[at].plan_index {
             Some(cte) => cte,
             None => {
@@ -95,11 +98,13 @@ impl Binder<'_, '_> {
                 self.add_cte(at, rows, false)
             }
         };
+
         let columns = self.new_columns(relation);
         let plan = &self.state.ctes[cte];
         for (column, source) in columns.iter().zip(&plan.output) {
             self.state.estimator.add_alias(*column, &self.state.column_expr(*source));
         }
+
         let estimate = cost::per_row(plan.root.estimate, cost::ROW, plan.root.estimate.rows);
         let scan = NodeKind::CteScan(CteScan { alias: relation.name.clone(), cte, columns: columns.clone() });
         let relation = DerivedRelation {
@@ -116,7 +121,7 @@ impl Binder<'_, '_> {
     fn bind_tuplestore_scan(&mut self, relation: &Relation, reference: &CteRef) -> SqlResult<NonTableSource> {
         let columns = self.new_columns(relation);
         let work_table =
-            self.work_tables.iter().rfind(|(number, _)| Some(*number) == reference.work).map(|found| found.1);
+            self.work_tables.iter().rfind(|(number, _)| Some(*number) == reference.work).map(|entry| entry.1);
         let scan = match work_table {
             Some(work_table) => NodeKind::WorkTableScan(WorkTableScan {
                 alias: relation.name.clone(),
@@ -128,12 +133,11 @@ impl Binder<'_, '_> {
             }
             None => return Err(SqlError::internal("a recursive reference outside of its query")),
         };
+
         let width = self.state.estimator.width(columns.iter().copied());
         let estimate = Estimate { rows: UNKNOWN_ROWS, width, startup: 0.0, total: UNKNOWN_ROWS * cost::ROW };
-        Ok(NonTableSource::Leaf(
-            planned_relation(Node::new(scan, estimate), columns.clone(), Vec::from_iter(work_table)),
-            columns,
-        ))
+        let tree = planned_relation(Node::new(scan, estimate), columns.clone(), Vec::from_iter(work_table));
+        Ok(NonTableSource::Leaf(tree, columns))
     }
 }
 

@@ -51,7 +51,9 @@ impl Binder<'_, '_> {
             ExprKind::Agg(call) => self.bind_aggregate(call, source)?,
             ExprKind::Grouping(call) => {
                 let column = self.state.new_column(source.ty);
-                self.outer_aggregates.extend((call.levels_up > 0).then_some(column));
+                if call.levels_up > 0 {
+                    self.outer_aggregates.push(column);
+                }
                 self.level_at(call.levels_up)?.groupings.push((column, call.refs.clone()));
                 column
             }
@@ -71,15 +73,18 @@ impl Binder<'_, '_> {
     /// Binds the whole row of a join. It is NULL if an outer join has NULL-extended all of the join's relations.
     fn bind_join_row(&mut self, row: &JoinRow, source: &Expr) -> SqlResult<Expr> {
         let value = eval::named_row(row.names.clone(), self.bind_exprs(&row.fields)?, source.ty);
+
         let mut columns = Vec::new();
-        let mut tests = Vec::new();
         source.each(0, &mut |part, _| columns.extend(part.as_var()));
         columns.dedup_by_key(|column| column.relation);
+
+        let mut tests = Vec::new();
         for column in columns {
             let relation = self.level_at(column.levels_up)?.relations.get(column.relation);
             let Some(presence) = relation.and_then(|relation| relation.presence.clone()) else { return Ok(value) };
             tests.push(is_not_null(presence));
         }
+
         let Some(is_matched) = Expr::connect(BoolOp::Or, tests) else { return Ok(value) };
         let case = Case { arg: None, whens: vec![(is_matched, value)], default: Box::new(Expr::null(source.ty)) };
         Ok(Expr::new(ExprKind::Case(case), source.ty))
@@ -95,10 +100,11 @@ impl Binder<'_, '_> {
 
     fn bind_var(&mut self, var: Var, source: &Expr) -> SqlResult<Expr> {
         let level = self.level_at(var.levels_up)?;
-        let at_home = ExprKind::Var(Var { levels_up: 0, ..var });
-        if let Some(key) = level.group_keys.iter().find(|key| key.source.kind == at_home) {
+        let local_var = ExprKind::Var(Var { levels_up: 0, ..var });
+        if let Some(key) = level.group_keys.iter().find(|key| key.source.kind == local_var) {
             return Ok(eval::column(key.column, source.ty, source.typmod));
         }
+
         let relation = level.relations.get(var.relation);
         let value =
             relation.ok_or_else(|| SqlError::internal("a column of no relation"))?.attribute(var.attnum, source.ty)?;
@@ -112,11 +118,16 @@ impl Binder<'_, '_> {
         let levels_up = call.levels_up;
         let mut call = Box::new(Aggref { levels_up: 0, ..call.clone() });
         self.bind_operands(call.direct.iter_mut())?;
+
         let keys = mem::take(&mut self.level_at(levels_up)?.group_keys);
         self.bind_operands(call.args.iter_mut().chain(call.filter.as_deref_mut()))?;
+
         let mut calls = mem::take(&mut self.level_at(levels_up)?.aggregates);
         let column = self.call_register(Expr::new(ExprKind::Agg(call), source.ty), &mut calls);
-        self.outer_aggregates.extend((levels_up > 0).then_some(column));
+        if levels_up > 0 {
+            self.outer_aggregates.push(column);
+        }
+
         let level = self.level_at(levels_up)?;
         level.group_keys = keys;
         level.aggregates = calls;

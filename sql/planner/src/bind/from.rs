@@ -44,9 +44,11 @@ impl Binder<'_, '_> {
         let start = self.next_column();
         let position = OuterJoinContext { is_nullable: is_nullable || join.kind != JoinKind::Left, reach: start };
         let left = self.bind_from_item(query, &join.left, position)?;
+
         let reach = if matches!(join.right, FromItem::Relation(_)) { start } else { self.next_column() };
         let position = OuterJoinContext { is_nullable: is_nullable || join.kind != JoinKind::Right, reach };
         let mut right = self.bind_from_item(query, &join.right, position)?;
+
         let mut conditions = self.take_lateral_conditions(&mut right, &tree_columns(&left));
         conditions.extend(self.bind_optional(&join.on)?);
         Ok(match join.kind {

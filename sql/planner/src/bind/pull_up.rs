@@ -26,6 +26,7 @@ impl Binder<'_, '_> {
         if !self.is_simple_subquery(&block, is_locked) || !self.keeps_lateral_refs_valid(&block, position) {
             return (self.add_derived_relation(DerivedTable::Block(block)), values);
         }
+
         // On the nullable side of an outer join, a pulled-up expression must still be NULL where the join finds no
         // match.
         let nullable_columns = if position.is_nullable { tree_columns(&block.tree) } else { Default::default() };
@@ -33,7 +34,10 @@ impl Binder<'_, '_> {
             |expr: &Expr| !position.is_nullable || propagates_null(expr, &|column| nullable_columns.contains(&column));
         let (movable, placeholders): (Assignments, Assignments) =
             block.projection.into_iter().partition(|(_, expr)| is_movable(expr));
-        values.iter_mut().for_each(|value| substitute(value, &movable));
+        for value in &mut values {
+            substitute(value, &movable);
+        }
+
         self.level.row_marks.extend(block.row_marks);
         (with_placeholders(block.tree, placeholders), values)
     }
@@ -58,6 +62,7 @@ impl Binder<'_, '_> {
         if usage.outer_columns().iter().any(is_lateral) {
             return false;
         }
+
         let outer = usage.assignments(&block.projection).exprs(conditions).outer_columns();
         outer.into_iter().filter(is_lateral).all(|column| column >= position.reach)
     }

@@ -56,6 +56,7 @@ impl Binder<'_, '_> {
                     Some(table) if !pg::oids::is_system(relation.oid) => self.bind_stored_table(relation, table)?,
                     _ => self.bind_system_table(relation)?,
                 };
+
                 if let (Some(&tree::RowMark { strength, wait, .. }), Some(table)) = (mark, &scope.table) {
                     self.level.row_marks.push(RowMark { table: table.clone(), strength, wait });
                 }
@@ -65,6 +66,7 @@ impl Binder<'_, '_> {
                     let message = format!("cannot lock rows in sequence \"{}\"", sequence.name);
                     return Err(SqlError::new(SqlState::WRONG_OBJECT_TYPE, message));
                 }
+
                 scope.virtual_columns = self.state.virtual_columns(relation.oid)?;
                 scope.presence = scope.column(TABLE_OID).filter(|_| position.is_nullable).cloned();
                 self.level.relations[at] = scope;
@@ -76,6 +78,7 @@ impl Binder<'_, '_> {
                 return Ok(tree);
             }
         };
+
         let mut scope = RelationScope::new(relation, (1..=i16::MAX).zip(values));
         scope.origin = origin;
         scope.virtual_columns = self.state.virtual_columns(tree::row_table(relation))?;
@@ -108,11 +111,10 @@ impl Binder<'_, '_> {
         let mut rows = rows.iter().map(|row| self.bind_exprs(row)).collect::<SqlResult<Vec<_>>>()?;
         let columns = self.new_columns(relation);
         if rows.len() != 1 {
-            return Ok(NonTableSource::Leaf(
-                self.add_derived_relation(DerivedTable::Values(columns.clone(), rows)),
-                columns,
-            ));
+            let tree = self.add_derived_relation(DerivedTable::Values(columns.clone(), rows));
+            return Ok(NonTableSource::Leaf(tree, columns));
         }
+
         let projection = columns.iter().copied().zip(rows.remove(0)).collect();
         Ok(NonTableSource::Block(QueryBlock { projection, ..QueryBlock::new(one_row(), columns) }))
     }
@@ -121,11 +123,13 @@ impl Binder<'_, '_> {
         if let Some(body) = pg::fold::inline_set_function(relation, self.state.request.runtime)? {
             return self.bind_query(&body).map(NonTableSource::Block);
         }
+
         let mut calls = Vec::new();
         let mut definitions = relation.columns.iter();
         for (call, width) in &function.calls {
             calls.push((self.bind_expr(call)?, definitions.by_ref().take(*width).cloned().collect()));
         }
+
         let columns = self.new_columns(relation);
         let functions = FunctionCalls {
             alias: relation.name.clone(),
@@ -138,10 +142,12 @@ impl Binder<'_, '_> {
 
     fn bind_stored_table(&mut self, relation: &Relation, table: Table) -> SqlResult<(JoinTree, RelationScope)> {
         let sample = relation.tablesample.as_ref().map(|sample| self.bind_table_sample(sample)).transpose()?;
+
         let registers = self.new_columns(relation);
         let mut scope = RelationScope::new(relation, (1..=i16::MAX).zip(self.column_exprs(&registers)));
         let mut columns: Vec<_> =
             registers.into_iter().zip(table.visible().map(|(at, _)| ScanColumn::Column(at))).collect();
+
         for (column, number, name, type_oid) in [
             (ScanColumn::Ctid, Some(CTID), "ctid", oid::TID),
             (ScanColumn::Xmin, Some(XMIN), "xmin", oid::XID),
@@ -155,6 +161,7 @@ impl Binder<'_, '_> {
             }
             columns.push((register, column));
         }
+
         let alias = self.state.unique_alias(&relation.name, columns.iter().map(|(register, _)| *register));
         let table = TableRelation { table, alias, only: relation.only, columns, security: Vec::new(), sample };
         scope.table = Some(table.clone());
@@ -185,6 +192,7 @@ impl Binder<'_, '_> {
         if relation.tablesample.is_some() {
             return Err(SqlError::unsupported("TABLESAMPLE of a system table"));
         }
+
         let mut registers = self.new_columns(relation);
         let mut scope = RelationScope::new(relation, (1..=i16::MAX).zip(self.column_exprs(&registers)));
         for number in TABLE_OID + 1..=XMIN {
@@ -192,6 +200,7 @@ impl Binder<'_, '_> {
             let type_oid = if number % 2 == 0 { oid::XID } else { oid::CID };
             scope.set_column(number, Expr::new(ExprKind::Const(value), type_oid));
         }
+
         let mut names = Vec::from_iter(relation.columns.iter().map(|column| column.name.clone()));
         for (number, name, type_oid) in [(TABLE_OID, "tableoid", oid::OID), (CTID, "ctid", oid::TID)] {
             let register = self.state.named_column(type_oid, &relation.name, name);
@@ -199,6 +208,7 @@ impl Binder<'_, '_> {
             registers.push(register);
             names.push(name.to_owned());
         }
+
         let alias = relation.name.clone();
         let columns = registers.into_iter().zip(names).collect();
         let is_through_view = relation.permissions.check_as.is_some();
@@ -224,6 +234,7 @@ impl Binder<'_, '_> {
     pub(super) fn add_derived_relation(&mut self, derived: DerivedTable) -> JoinTree {
         let mut usage = self.usage();
         usage.derived(&derived);
+
         let relation = DerivedRelation {
             source: DerivedSource::Subquery { id: self.state.derived.len(), pushable: Vec::new() },
             columns: derived.columns().to_vec(),

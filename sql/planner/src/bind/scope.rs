@@ -93,12 +93,16 @@ impl RelationScope {
             field_names: String::with_capacity((0..count).map(|at| name(at).len()).sum()),
             ..RelationScope::default()
         };
+
         for at in (0..count).filter(|at| relation.columns[*at].ty != 0) {
             let start = scope.field_names.len();
             scope.field_names.push_str(name(at));
             scope.fields.push((at as i16 + 1, start..scope.field_names.len()));
         }
-        columns.into_iter().for_each(|(number, value)| scope.set_column(number, value));
+
+        for (number, value) in columns {
+            scope.set_column(number, value);
+        }
         scope
     }
 
@@ -121,10 +125,12 @@ impl RelationScope {
         if let Some(generation) = self.virtual_columns.as_ref().and_then(|columns| columns.get(&number)) {
             return self.virtual_value(generation);
         }
+
         // In UPDATE and DELETE, the analysed query identifies the old row by a special `ctid` reference, whose type is
         // not `tid`. Bind that reference to the row's storage key.
         let is_version = number == CTID && type_oid != oid::TID;
-        match is_version.then(|| self.column(ROW_KEY)).flatten().or_else(|| self.column(number)) {
+        let row_key = if is_version { self.column(ROW_KEY) } else { None };
+        match row_key.or_else(|| self.column(number)) {
             Some(value) if number < 0 && value.as_const().is_some() => Ok(self.null_if_unmatched(value.clone())),
             Some(value) => Ok(value.clone()),
             None if number == 0 => self.whole_row(type_oid),

@@ -31,6 +31,7 @@ impl Binder<'_, '_> {
     fn bind_set_operation(&mut self, query: &Query, operation: &SetOp) -> SqlResult<QueryBlock> {
         let work_tables = self.work_tables.len();
         let kind = self.set_operator(operation)?;
+
         let mut inputs = Vec::new();
         let mut pending = vec![&operation.right, &operation.left];
         while let Some(input) = pending.pop() {
@@ -50,6 +51,7 @@ impl Binder<'_, '_> {
             }
         }
         self.work_tables.truncate(work_tables);
+
         let mut columns = Vec::new();
         for (at, first) in inputs[0].output.iter().enumerate() {
             // Take the type from the first input. SQL analysis has already cast all inputs to the types of the topmost
@@ -58,6 +60,7 @@ impl Binder<'_, '_> {
             let name = query.targets.get(at).map_or("", |target| &target.name);
             columns.push(self.state.named_column(type_oid, "", name.to_owned()));
         }
+
         let keys = operation.groups.iter().map(|group| {
             let column = columns[group.target];
             let mut order = SortOrder::ascending(self.state.columns[column.index()].type_oid);
@@ -65,6 +68,7 @@ impl Binder<'_, '_> {
             SortKey { column, order }
         });
         let keys = keys.collect();
+
         let set = SetOperation { kind, all: operation.all, inputs, columns: columns.clone(), keys };
         Ok(QueryBlock::new(self.add_derived_relation(DerivedTable::Set(set)), columns))
     }
@@ -79,11 +83,13 @@ impl Binder<'_, '_> {
             self.work_tables.push((number, work_table));
             return Ok(SetOperator::Recursive(work_table));
         }
+
         let (operator, name) = match operation.kind {
             SetKind::Union => (SetOperator::Union, "UNION"),
             SetKind::Intersect => (SetOperator::Intersect, "INTERSECT"),
             SetKind::Except => (SetOperator::Except, "EXCEPT"),
         };
-        check_comparable(&operation.groups, name).map(|()| operator)
+        check_comparable(&operation.groups, name)?;
+        Ok(operator)
     }
 }

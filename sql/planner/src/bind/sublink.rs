@@ -31,6 +31,7 @@ impl Binder<'_, '_> {
                 conditions.push(self.bind_expr(source)?);
                 continue;
             };
+
             let subquery = self.bind_sublink_query(link)?;
             let left: Columns = items.iter().flat_map(tree_columns).collect();
             if self.can_pull_up_sublink(&subquery, &left) {
@@ -46,6 +47,7 @@ impl Binder<'_, '_> {
                 items = vec![outer_join(join_type, inner_join(items, Vec::new()), right, on)];
                 continue;
             }
+
             let value = eval::subplan(self.add_sublink(subquery), oid::BOOL, -1);
             conditions.push(match join_type {
                 JoinType::Anti => Expr::new(ExprKind::Bool(BoolOp::Not, vec![value]), oid::BOOL),
@@ -68,6 +70,7 @@ impl Binder<'_, '_> {
             }
             None => return false,
         };
+
         let mut read = on.read.difference(&right.assigned);
         right.outer_columns().iter().all(|column| *column < self.level.start)
             && read.all(|column| *column < self.level.start || left.contains(column))
@@ -79,9 +82,12 @@ impl Binder<'_, '_> {
     fn pull_up_sublink(&mut self, SubQuery { mut block, test, .. }: SubQuery, left: &Columns) -> (JoinTree, Vec<Expr>) {
         let Some(mut test) = test else {
             let conditions = self.take_lateral_conditions(&mut block.tree, left);
-            conditions.iter().for_each(|condition| self.reparent_sublinks(condition));
+            for condition in &conditions {
+                self.reparent_sublinks(condition);
+            }
             return (block.tree, conditions);
         };
+
         let output = block.output.clone();
         let (tree, values) =
             self.bind_subquery(block, OuterJoinContext { is_nullable: false, reach: self.next_column() }, false);
@@ -106,6 +112,7 @@ impl Binder<'_, '_> {
             let subquery = self.bind_sublink_query(link)?;
             return Ok(eval::subplan(self.add_sublink(subquery), source.ty, source.typmod));
         };
+
         let id = match self.level.row_subqueries.get(&number) {
             Some(id) => *id,
             None => {
@@ -116,6 +123,7 @@ impl Binder<'_, '_> {
             }
         };
         self.level.row_subqueries.insert(number, id);
+
         let field = ExprKind::FieldSelect(Box::new(eval::subplan(id, oid::RECORD, -1)), column);
         Ok(Expr { kind: field, ..*source })
     }
@@ -126,6 +134,7 @@ impl Binder<'_, '_> {
             block = QueryBlock::new(block.tree, Vec::new());
         }
         let test = link.test.as_ref().map(|test| self.bind_test_expr(test, &block.output)).transpose()?;
+
         // A parent query without FROM has no rows of its own, as in `SELECT (SELECT (SELECT t.a)) FROM t`. The subquery
         // then runs once per row of the queries further out, so their columns count as the parent's.
         let has_level_rows = !self.level.relations.is_empty();
@@ -151,6 +160,7 @@ impl Binder<'_, '_> {
         {
             return Ok(false);
         }
+
         let Some(count) = &mut block.limit.count else { return Ok(true) };
         rewrite::fold(self.state, count)?;
         Ok(count.as_const().is_some_and(|count| count.as_i64().is_none_or(|count| count > 0)))

@@ -34,6 +34,7 @@ impl<'a> QueryPlanner<'a> for Binder<'_, 'a> {
             Ok((tree, targets, binder.level.relations.get_mut(target).and_then(|relation| relation.table.take())))
         })?;
         let table = table.ok_or_else(|| SqlError::unsupported("a change of a system table"))?;
+
         let locked: Columns = table_columns(&table).collect();
         let needed = &self.usage().exprs(&targets).read | &locked;
         let tree = reduce_outer_joins(rewrite::simplify_tree(self.state, tree, &mut needed.clone())?);
@@ -53,9 +54,12 @@ impl<'a> QueryPlanner<'a> for Binder<'_, 'a> {
                 scope.virtual_columns = binder.state.virtual_columns(relation.oid)?;
                 binder.level.relations.push(scope);
             }
+
             let targets = binder.folded_targets(clause)?;
             let mut filter = binder.bind_optional(&clause.filter)?;
-            filter.iter_mut().try_for_each(|filter| rewrite::fold(binder.state, filter))?;
+            if let Some(filter) = &mut filter {
+                rewrite::fold(binder.state, filter)?;
+            }
             Ok(FoldedClause { filter, targets })
         })
     }

@@ -31,33 +31,38 @@ pub(super) fn prepare(
     state.request.runtime.activate();
     // The WITH list is not needed: each reference to a WITH query holds its own copy of that query.
     tree::visit_queries_mut(&mut query, &mut |query| query.ctes.clear());
+
     let mut tables = BTreeMap::new();
     let mut refusal = tree::reads_outer(&query).then_some("the block reads an outer query");
     tree::visit_queries(&query, &mut |query| {
-        refusal = refusal.or_else(|| {
-            Some(if query.relations.len() > MAX_RELATIONS {
-                "the block has too many relations"
-            } else if (0..query.relations.len()).any(|at| state.reads_virtual_column(query, at)) {
-                "the block reads a virtual column"
-            } else if !query.row_marks.is_empty() {
-                "the block locks rows"
-            } else if query.exprs().into_iter().any(tree::is_volatile) {
-                "the block calls a volatile function"
-            } else if !query.relations.iter().all(|relation| add_relation(state, relation, scans, &mut tables)) {
-                "the block reads a system table, or a WITH query that depends on the order of rows"
-            } else {
-                return None;
-            })
-        });
+        if refusal.is_some() {
+            return;
+        }
+
+        if query.relations.len() > MAX_RELATIONS {
+            refusal = Some("the block has too many relations");
+        } else if (0..query.relations.len()).any(|at| state.reads_virtual_column(query, at)) {
+            refusal = Some("the block reads a virtual column");
+        } else if !query.row_marks.is_empty() {
+            refusal = Some("the block locks rows");
+        } else if query.exprs().into_iter().any(tree::is_volatile) {
+            refusal = Some("the block calls a volatile function");
+        } else if !query.relations.iter().all(|relation| add_relation(state, relation, scans, &mut tables)) {
+            refusal = Some("the block reads a system table, or a WITH query that depends on the order of rows");
+        }
     });
-    refusal.map_or(Ok(()), Err)?;
+    if let Some(reason) = refusal {
+        return Err(reason);
+    }
     if !super::row_order::preserves_row_order(&query) {
         return Err("the result depends on the order of rows");
     }
+
     // Ignore a constant folding error. The row-at-a-time plan was built without one, so the failing expression is never
     // used.
     pg::fold::query(&mut query, state.request.parameters, state.request.runtime)
         .map_err(|_| "a constant expression fails")?;
+
     let mut arguments = Vec::new();
     query
         .each_expr_mut(0, &mut |expr, _| expr.each_mut(0, &mut |part, _| parameterize_invariant(part, &mut arguments)));
@@ -80,12 +85,14 @@ fn add_relation(
     if relation.oid == 0 {
         return true;
     }
+
     let Some(table) = state.find_table(relation.oid).filter(|_| !oids::is_system(relation.oid)) else { return false };
     let entry = |table: &Table, members| ColumnarTable {
         table: Arc::clone(table),
         statistics: (state.request.statistics)(table),
         members,
     };
+
     // Include only the partitions that the row-at-a-time plan scans. The pruned ones have no matching rows, and the
     // statement takes no table lock on them. Both engines read them in the same order.
     let family = BTreeSet::from_iter(state.request.statement.catalog().family(relation.oid));
@@ -111,13 +118,15 @@ fn parameterize_invariant(expr: &mut Expr, arguments: &mut Vec<Expr>) -> bool {
         }
         return true;
     }
+
     if expr.as_const().is_some() || !is_invariant(expr) {
         return false;
     }
-    let at = arguments.iter().position(|argument| argument == expr).unwrap_or_else(|| {
+
+    let at = arguments.iter().position(|argument| argument == expr).unwrap_or(arguments.len());
+    if at == arguments.len() {
         arguments.push(expr.clone());
-        arguments.len() - 1
-    });
+    }
     expr.kind = ExprKind::Param(at + 1);
     true
 }

@@ -71,6 +71,7 @@ pub(crate) fn choose_engine(
     query: impl FnOnce() -> Option<Query>,
 ) -> Option<Node> {
     let (engine, mode) = state.request.columnar.filter(|(_, mode)| *mode != ColumnarMode::Off)?;
+
     let rows = row_plan.estimate;
     let share = offer.wanted_rows.map_or(1.0, |wanted_rows| (wanted_rows / rows.rows).min(1.0));
     let row_cost = rows.startup + share * (rows.total - rows.startup);
@@ -80,6 +81,7 @@ pub(crate) fn choose_engine(
     if !is_forced && (row_cost < STARTUP + SCAN_STARTUP || (offer.only_projects && !stays_in_batches)) {
         return None;
     }
+
     let (scans, init_cost) = scans_below(state, row_plan);
     let input_rows: f64 = scans.iter().map(|scan| input_rows(state, scan)).sum();
     let width = state.estimator.width(offer.columns.iter().copied());
@@ -88,22 +90,34 @@ pub(crate) fn choose_engine(
     let total = startup + converted_rows * (offer.columns.len() as f64 * OUTPUT_VALUE + width * OUTPUT_BYTE);
     let estimate = Estimate { rows: rows.rows, width, startup, total };
     let own_cost = if offer.loses_order { cost::sort(estimate, offer.wanted_rows).total } else { total };
-    let accepted = match () {
-        () if is_forced => offer_block(state, engine, query(), &scans),
-        () if input_rows < MIN_ROWS => return None,
-        () if converted_rows * width > MAX_OUTPUT_BYTES => Err("the result is too large to buffer".into()),
-        () if scans.iter().any(|scan| joins_by_range(scan)) => Err("a join uses a range of an index".into()),
-        () if own_cost > (row_cost + init_cost) * row_plan_risk_factor(state, &scans) => {
-            Err("its estimated cost is lower".into())
-        }
-        () => offer_block(state, engine, query(), &scans),
+
+    let accepted = if is_forced {
+        offer_block(state, engine, query(), &scans)
+    } else if input_rows < MIN_ROWS {
+        return None;
+    } else if converted_rows * width > MAX_OUTPUT_BYTES {
+        Err("the result is too large to buffer".into())
+    } else if scans.iter().any(|scan| joins_by_range(scan)) {
+        Err("a join uses a range of an index".into())
+    } else if own_cost > (row_cost + init_cost) * row_plan_risk_factor(state, &scans) {
+        Err("its estimated cost is lower".into())
+    } else {
+        offer_block(state, engine, query(), &scans)
     };
+
     // This decision replaces the earlier ones about the block, and if it is accepted also those about its parts.
     let aliases = BTreeSet::from_iter(scans.iter().map(|scan| scan.alias.clone()));
     let mut refusals = state.columnar_refusals.borrow_mut();
     refusals
         .retain(|earlier| !(earlier.aliases == aliases || (accepted.is_ok() && earlier.aliases.is_subset(&aliases))));
-    let (plan, arguments) = accepted.map_err(|reason| refusals.push(ColumnarRefusal { aliases, reason })).ok()?;
+    let (plan, arguments) = match accepted {
+        Ok(block) => block,
+        Err(reason) => {
+            refusals.push(ColumnarRefusal { aliases, reason });
+            return None;
+        }
+    };
+
     let leaf = ColumnarScan { plan, arguments, columns: offer.columns.to_vec(), row_plan: row_plan.clone() };
     Some(Node::new(NodeKind::Columnar(leaf), estimate))
 }
@@ -144,6 +158,7 @@ fn scans_below<'p>(state: &'p PlannerState, root: &'p Node) -> (Vec<&'p Scan>, f
     let mut ctes = BTreeSet::new();
     let mut subplans = BTreeSet::new();
     let mut init_cost = 0.0;
+
     while let Some(node) = nodes.pop() {
         match &*node.kind {
             NodeKind::Scan(scan) => scans.push(scan),
@@ -151,13 +166,18 @@ fn scans_below<'p>(state: &'p PlannerState, root: &'p Node) -> (Vec<&'p Scan>, f
             // Reversed, so that the scans of partitions come out in the order in which the executor reads them.
             _ => nodes.extend(node.inputs().into_iter().rev()),
         }
+
         exprs.extend(node.exprs());
         while let Some(expr) = exprs.pop() {
             exprs.extend(expr.children());
-            let new = as_subplan(expr).filter(|id| subplans.insert(*id));
-            if let Some(SubLink::Planned { plan: subplan, .. }) = new.map(|id| &state.sublinks[id.0 as usize]) {
+            if let Some(id) = as_subplan(expr)
+                && subplans.insert(id)
+                && let SubLink::Planned { plan: subplan, .. } = &state.sublinks[id.0 as usize]
+            {
                 nodes.push(&subplan.root);
-                init_cost += if subplan.outer_columns.is_empty() { subplan.root.estimate.total } else { 0.0 };
+                if subplan.outer_columns.is_empty() {
+                    init_cost += subplan.root.estimate.total;
+                }
                 exprs.extend(subplan.kind.scalars().into_iter().map(|test| test.expr()));
             }
         }

@@ -35,6 +35,7 @@ fn output_order(query: &Query) -> Option<RowOrder> {
     if query.grouping.is_grouped && order >= RowOrder::Sorted && aggregates_floats(query) {
         return None;
     }
+
     let of_groups = |input: RowOrder, keys: &[SortGroup]| {
         let is_replaced = keys.iter().all(|key| has_key(&query.sort, key));
         if input >= RowOrder::Sorted && !is_replaced { RowOrder::SortedInput } else { RowOrder::Unspecified }
@@ -54,6 +55,7 @@ fn output_order(query: &Query) -> Option<RowOrder> {
     if !query.sort.is_empty() {
         order = order_after_clause(order, false, RowOrder::Sorted)?;
     }
+
     let is_cut = query.limit_clause.count.is_some() || query.limit_clause.offset.is_some();
     (!is_cut || matches!(order, RowOrder::Unspecified | RowOrder::Sorted)).then_some(order)
 }
@@ -74,19 +76,22 @@ fn aggregates_floats(query: &Query) -> bool {
 /// Returns whether the query has a window function that depends on the rows' positions, and has no ORDER BY of its own.
 fn numbers_unsorted_rows(query: &Query) -> bool {
     query.targets.iter().any(|target| {
-        let found = target.expr.find(0, &mut |expr, depth| {
+        let positional_call = target.expr.find(0, &mut |expr, depth| {
             let (ExprKind::Window(call), 0) = (&expr.kind, depth) else { return None };
             let window = query.windows.get(call.winref - 1)?;
             (window.order.is_empty() && (!call.agg || window.frame.mode == FrameMode::Rows)).then_some(())
         });
-        found.is_some()
+        positional_call.is_some()
     })
 }
 
 /// Returns the order of the rows of FROM and WHERE, or of a set operation.
 fn input_order(query: &Query) -> Option<RowOrder> {
     let subqueries = Vec::from_iter(query.exprs().into_iter().flat_map(Expr::subqueries));
-    subqueries.iter().try_for_each(|subquery| output_order(subquery).map(drop))?;
+    for subquery in &subqueries {
+        output_order(subquery)?;
+    }
+
     let orders = query.relations.iter().map(relation_order).collect::<Option<Vec<_>>>()?;
     let has_policies = query.relations.iter().any(|relation| !relation.policies.is_empty());
     // The engine turns a subquery in an expression into a join.

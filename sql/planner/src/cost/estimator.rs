@@ -94,6 +94,7 @@ impl Estimator {
             columns[column.index()] = Some(added);
             return;
         };
+
         let grows = added.distinct * 10.0 > added.table_rows;
         estimate.distinct =
             if grows { estimate.distinct + added.distinct } else { estimate.distinct.max(added.distinct) };
@@ -205,13 +206,15 @@ impl Estimator {
                 keys.push(key);
             }
         };
+
         for (register, expr) in keys {
             let measured = |column| {
                 self.table_column(column)
                     .and_then(|(column, statistics)| Some((statistics.measured_in?, column, statistics)))
             };
-            let read = self.columns(expr).into_iter().map(measured).collect::<Option<Vec<_>>>().unwrap_or_default();
-            match read.first() {
+            let read_columns =
+                self.columns(expr).into_iter().map(measured).collect::<Option<Vec<_>>>().unwrap_or_default();
+            match read_columns.first() {
                 _ if expr.ty == oid::BOOL => count *= 2.0,
                 None => _ = unmeasured.insert(*register),
                 Some((table, _, estimate))
@@ -221,7 +224,7 @@ impl Estimator {
                     add(*table, estimate.table_rows, (None, key))
                 }
                 Some(_) => {
-                    for (table, column, estimate) in &read {
+                    for (table, column, estimate) in &read_columns {
                         let key = extended
                             .get(table)
                             .and_then(|statistics| statistics.key_of(&eval::column(*column, expr.ty, -1)));
@@ -232,6 +235,7 @@ impl Estimator {
                 }
             }
         }
+
         for (table, (table_rows, keys)) in tables {
             let keys = Vec::from_iter(keys.into_iter().map(|(_, key)| key));
             let factors = match extended.get(&table) {
@@ -241,6 +245,7 @@ impl Estimator {
             let most = factors.iter().copied().fold(table_rows * MAX_GROUPS_PER_ROW, f64::max);
             count *= factors.iter().product::<f64>().min(most).round();
         }
+
         clamp_rows((count * self.distinct_combinations(unmeasured, UNKNOWN_DISTINCT)).min(rows))
     }
 

@@ -70,6 +70,7 @@ pub fn is_generic_as_good(generic: &Plan, custom: &Plan) -> bool {
     if generic.root.estimate.total > LONG_RUN * planning || generic.nodes().into_iter().any(depends_on_values) {
         return false;
     }
+
     generic_shape == custom_shape
         || (generic_shape.has_columnar == custom_shape.has_columnar
             && custom_shape.indexes.is_subset(&generic_shape.indexes)
@@ -94,10 +95,12 @@ fn repeats_user_call(node: &Node, restarts: bool) -> bool {
         });
         call.is_some()
     };
+
     let repeats = match &*node.kind {
         NodeKind::Scan(scan) if !restarts => scan.filter.iter().any(|condition| calls_users(condition.expr())),
         _ => node.exprs().into_iter().any(calls_users),
     };
+
     let restarts = restarts && !(matches!(*node.kind, NodeKind::Materialize(_)) && node.outer_columns.is_empty());
     let loops = matches!(*node.kind, NodeKind::NestedLoop(_) | NodeKind::RecursiveUnion(_));
     repeats

@@ -74,9 +74,10 @@ impl TableEstimate {
         let first = columns.first().map(|(id, _)| *id);
         let column = |at: usize| column_estimate(table, at, rows, statistics.as_deref(), first);
         let row_bytes = match statistics.as_ref().filter(|candidate| candidate.summary.bytes > 0) {
-            Some(known_statistics) => known_statistics.summary.bytes as f64 / rows,
+            Some(statistics) => statistics.summary.bytes as f64 / rows,
             None => (0..table.columns.len()).map(|at| column(at).width).sum(),
         };
+
         let measured_in = first.filter(|_| statistics.as_ref().is_some_and(|statistics| statistics.drawn > 0));
         let system = |distinct, width| {
             (None, ColumnEstimate { distinct, null_share: 0.0, width, table_rows: rows, measured_in })
@@ -88,10 +89,12 @@ impl TableEstimate {
             _ => (*id, system(rows, 6.0)),
         }));
         columns.sort_by_key(|(id, _)| *id);
-        columns.iter().for_each(|(id, (_, estimate))| estimator.add_column(*id, *estimate));
+        for (id, (_, estimate)) in &columns {
+            estimator.add_column(*id, *estimate);
+        }
+
         let table = Arc::clone(table);
-        let matches = RefCell::default();
-        TableEstimate { rows, row_bytes, extended: None, table, statistics, columns, match_cache: matches }
+        TableEstimate { rows, row_bytes, extended: None, table, statistics, columns, match_cache: RefCell::default() }
     }
 
     /// Returns the table's statistics, unless it has none or they say that it is empty.
@@ -124,33 +127,37 @@ impl TableEstimate {
             reads_row: &|expr| self.is_read_by(expr, estimator),
             origin: &|expr| Some(self.column(estimator.only_column(expr)?)?.1),
         };
+
         let mut sampled = Vec::new();
         let mut matches = Vec::new();
         let mut others = Vec::new();
         for condition in conditions.iter().copied() {
             match runtime.and_then(|runtime| self.sample_matches(condition, estimator, runtime)) {
-                Some(found) => {
+                Some(matching) => {
                     sampled.push(condition);
-                    matches.push(found);
+                    matches.push(matching);
                 }
                 None => others.push(condition),
             }
         }
         let Some((first, rest)) = matches.split_first() else { return model.all(&others) };
-        let drawn = rest.iter().fold(first.tested, |least, found| least.min(found.tested));
-        let rows = rest.iter().fold(first.rows.clone(), |rows, found| rows.intersection(&found.rows));
+
+        let drawn = rest.iter().fold(first.tested, |least, matching| least.min(matching.tested));
+        let rows = rest.iter().fold(first.rows.clone(), |rows, matching| rows.intersection(&matching.rows));
         let hits = match self.statistics().filter(|statistics| drawn < statistics.drawn) {
             Some(statistics) => scattered_rows(statistics.drawn).take(drawn).filter(|row| rows.contains(*row)).count(),
             None => rows.count(),
         } as f64;
         let expected = model.all(&sampled) * drawn as f64;
+
         // If the sample agrees with the estimate from column statistics to within sampling error, use that estimate.
         // This keeps sampling noise from changing the plan.
         let is_chance = (drawn as f64) < self.rows && (hits - expected).abs() <= 2.0 * expected.sqrt() + 1.0;
         // For a generic plan, the sample is tested with one execution's parameter values. They may lower the row
         // estimate but never raise it, because a plan made for many rows is far too slow for executions that match few.
         let is_wide_example = hits > expected && sampled.iter().copied().any(has_parameter);
-        model.all(&others) * if is_chance || is_wide_example { expected } else { hits.max(0.5) } / drawn as f64
+        let sampled_rows = if is_chance || is_wide_example { expected } else { hits.max(0.5) };
+        model.all(&others) * sampled_rows / drawn as f64
     }
 
     /// Returns the share of the rows that satisfy `conditions` in the parts of the table where such rows lie. That is
@@ -160,9 +167,10 @@ impl TableEstimate {
         let drawn = self.statistics.as_ref()?.drawn;
         let mut all = Vec::new();
         for condition in conditions {
-            all.push(self.sample_matches(condition, estimator, runtime).filter(|found| found.tested == drawn)?);
+            all.push(self.sample_matches(condition, estimator, runtime).filter(|matches| matches.tested == drawn)?);
         }
-        let is_match = Vec::from_iter((0..drawn).map(|row| all.iter().all(|found| found.rows.contains(row))));
+
+        let is_match = Vec::from_iter((0..drawn).map(|row| all.iter().all(|matches| matches.rows.contains(row))));
         let hits = is_match.iter().filter(|is_met| **is_met).count();
         let pairs = is_match.windows(2).filter(|pair| pair[0] && pair[1]).count();
         (hits >= MIN_DENSITY_HITS).then(|| pairs as f64 / hits as f64)
@@ -171,18 +179,19 @@ impl TableEstimate {
     fn sample_matches(&self, condition: &Expr, estimator: &Estimator, runtime: &Runtime) -> Option<Rc<SampleMatches>> {
         let statistics = self.statistics.as_ref().filter(|candidate| candidate.drawn > 0)?;
         let mut cache = self.match_cache.borrow_mut();
-        if let Some((_, found)) = cache.iter().find(|(other, _)| other == condition) {
-            return found.clone();
+        if let Some((_, matches)) = cache.iter().find(|(other, _)| other == condition) {
+            return matches.clone();
         }
+
         if cache.len() >= MAX_SAMPLED_CONDITIONS || !self.needs_sample(condition, estimator) {
             return None;
         }
-        let found = self.evaluate_on_sample(condition, statistics, estimator, runtime).map(Rc::new);
+        let matches = self.evaluate_on_sample(condition, statistics, estimator, runtime).map(Rc::new);
         // Decoding the sampled rows has switched the thread-local catalog of types, so switch back to this statement's
         // catalog.
         runtime.activate();
-        cache.push((condition.clone(), found.clone()));
-        found
+        cache.push((condition.clone(), matches.clone()));
+        matches
     }
 
     /// Returns whether to estimate `condition` by evaluating it on the table's sampled rows. The condition must be
@@ -195,6 +204,7 @@ impl TableEstimate {
             }
             _ => false,
         };
+
         let is_unknown = |expr: &Expr| match expr.kind {
             ExprKind::Param(number) => !is_range || number > estimator.example_parameters.len(),
             ExprKind::SubColumn(_) | ExprKind::CoerceToDomain(..) | ExprKind::CurrentOf(_) => true,
@@ -204,12 +214,14 @@ impl TableEstimate {
             | ExprKind::NullIf { equal: func, .. } => pg::oids::object_of(func).is_some(),
             _ => as_column(expr).is_some_and(|column| self.column(column).is_none()),
         };
+
         let is_counted = |predicate: Predicate| {
             let column_estimate = as_column(predicate.subject).and_then(|column| self.column(column));
             list_length(&predicate.test) > MAX_SAMPLED_CALLS
                 || (predicate.is_list()
                     && column_estimate.is_some_and(|(_, column_estimate)| column_estimate.distinct >= 0.95 * self.rows))
         };
+
         condition.find(0, &mut |expr, _| is_unknown(expr).then_some(())).is_none()
             && !predicate.is_some_and(is_counted)
             && estimator.cost(condition) <= MAX_SAMPLED_CALLS * OPERATOR
@@ -237,27 +249,30 @@ impl TableEstimate {
             }
             columns.push((id, statistics.sample_column(&self.table, at?)?));
         }
+
         let last_register = columns.last()?.0.index();
         // Decoding the columns may have switched the thread-local catalog of types.
         runtime.activate();
+
         let search = SampleSearch { columns: &columns, may_derive: rows == statistics.drawn, estimator, runtime };
-        if let Some(found) = search.rows(condition) {
-            return Some(SampleMatches { rows: found, tested: rows });
+        if let Some(matching_rows) = search.rows(condition) {
+            return Some(SampleMatches { rows: matching_rows, tested: rows });
         }
+
         let mut test = condition.clone();
         search.fold_arguments(&mut test);
         let test = Scalar::new(test);
         let mut registers = vec![Value::Null; last_register + 1];
-        let mut found = RowSet::new(statistics.drawn);
+        let mut matching_rows = RowSet::new(statistics.drawn);
         for row in scattered_rows(statistics.drawn).take(rows) {
             for (id, column) in &columns {
                 registers[id.index()].clone_from(column.values.get(row)?);
             }
             if test.is_true(&mut RowEnvironment::new(&registers, &estimator.example_parameters, runtime)).ok()? {
-                found.insert(row);
+                matching_rows.insert(row);
             }
         }
-        Some(SampleMatches { rows: found, tested: rows })
+        Some(SampleMatches { rows: matching_rows, tested: rows })
     }
 }
 
@@ -280,7 +295,7 @@ fn column_estimate(
     let column = &table.columns[at];
     let summary = statistics.and_then(|statistics| statistics.summary.columns.get(&column.id));
     let (distinct, null_share, width) = match summary {
-        Some(known_summary) => (known_summary.distinct, known_summary.null_share, f64::from(known_summary.width)),
+        Some(summary) => (summary.distinct, summary.null_share, f64::from(summary.width)),
         None => {
             let length = Some(f64::from(column.column_type.pg_type.row().len)).filter(|length| *length > 0.0);
             // An indexed column is assumed to have few rows per value, however large the table is.
@@ -290,6 +305,7 @@ fn column_estimate(
             (distinct, if column.nullable { NARROW } else { 0.0 }, length.unwrap_or(UNKNOWN_WIDTH))
         }
     };
+
     let distinct = if table.unique_index(&[at]).is_some() { rows * (1.0 - null_share) } else { distinct };
     ColumnEstimate {
         distinct: distinct.clamp(1.0, rows),

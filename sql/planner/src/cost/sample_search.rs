@@ -79,6 +79,7 @@ impl SampleSearch<'_> {
     fn comparison(&self, condition: &Expr, ties: Option<RowSet>) -> Option<RowSet> {
         let Predicate { subject, class, test } = Predicate::of(condition, &|expr| self.reads_row(expr))?;
         let Test::Compare(strategy, value) = test else { return None };
+
         // An operator that FlareDB overrides, or that is given a collation, may compare in another order.
         let is_replaced = match &condition.kind {
             ExprKind::Func(call) => call.args.len() > 2 || original_oid(call.oid) != call.oid,
@@ -87,6 +88,7 @@ impl SampleSearch<'_> {
         if is_replaced || !eval::is_comparable(class) || class != order_class(subject.ty) {
             return None;
         }
+
         let column = self.values_of(subject)?;
         let sides = match value.as_const() {
             Some(value) => column.split(value)?,
@@ -96,7 +98,9 @@ impl SampleSearch<'_> {
             let mut rows = RowSet::new(column.values.len());
             for (order, side) in [Ordering::Less, Ordering::Equal, Ordering::Greater].into_iter().zip(sides) {
                 if strategy.accepts(order) && skipped != Some(order) {
-                    side.iter().for_each(|row| rows.insert(*row));
+                    for row in side {
+                        rows.insert(*row);
+                    }
                 }
             }
             rows
@@ -116,10 +120,12 @@ impl SampleSearch<'_> {
         if as_column(subject).is_some() {
             return Some(Arc::clone(column));
         }
+
         let is_fixed = || behaviour(subject).0 == Volatility::Immutable && !has_parameter(subject);
         if !self.may_derive || subject.ty == oid::BOOL || !is_fixed() {
             return None;
         }
+
         let mut expr = subject.clone();
         expr.each_mut(0, &mut |part, _| {
             if as_column(part).is_some() {
@@ -127,6 +133,7 @@ impl SampleSearch<'_> {
             }
             false
         });
+
         let is_short = |value: &Value| match value {
             Value::Text(text) => text.len() <= MAX_DERIVED_BYTES,
             Value::Bytea(bytes) => bytes.len() <= MAX_DERIVED_BYTES,

@@ -64,6 +64,7 @@ impl SelectivityModel<'_> {
                 None => share *= self.other_selectivity(condition),
             }
         }
+
         ranges.into_iter().fold(share, |share, (subject, sides)| {
             share * if sides == [true; 2] { self.narrow_selectivity(subject) } else { INEQUALITY }
         })

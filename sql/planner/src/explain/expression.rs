@@ -55,13 +55,8 @@ impl<'a> ExprWriter<'a> {
                 }
                 NodeKind::Window(window) => exprs.extend(window.calls.iter().map(|(id, call)| (*id, call.expr()))),
                 NodeKind::ModifyTable(modify_table) => {
-                    exprs.extend(
-                        modify_table
-                            .returning
-                            .iter()
-                            .flat_map(|returning| &returning.columns)
-                            .map(|(id, value)| (*id, value.expr())),
-                    );
+                    let columns = modify_table.returning.iter().flat_map(|returning| &returning.columns);
+                    exprs.extend(columns.map(|(id, value)| (*id, value.expr())));
                 }
                 NodeKind::Append(_) | NodeKind::SetOp(_) | NodeKind::RecursiveUnion(_) => {
                     copies.extend(
@@ -71,6 +66,7 @@ impl<'a> ExprWriter<'a> {
                 _ => {}
             }
         }
+
         let copies = copies.into_iter().map(|(to, from)| (to, ColumnDefinition::Copy(from)));
         let definitions =
             copies.chain(exprs.into_iter().map(|(id, expr)| (id, ColumnDefinition::Expr(expr)))).collect();
@@ -114,6 +110,7 @@ impl<'a> ExprWriter<'a> {
             (None, Some(column)) if !column.name.is_empty() => column,
             _ => return "?column?".to_owned(),
         };
+
         let is_qualified = match scanned {
             Some(scanned_relation) => self.is_verbose || scanned_relation != &*column.relation,
             None => self.is_qualified,

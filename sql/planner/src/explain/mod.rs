@@ -159,27 +159,31 @@ impl ExplainNode {
             Property::Text(text) => text.is_empty(),
             other => other.to_plain_text().is_empty(),
         };
-        self.properties.extend((!is_empty).then_some((key, value)));
+        if !is_empty {
+            self.properties.push((key, value));
+        }
         self
     }
 
     /// Returns the node's estimates and metrics. The metrics are averaged over its loops.
     fn estimates_and_metrics(&self, options: Options) -> Properties {
-        let mut all = Vec::new();
+        let mut properties = Vec::new();
         if let Some(Estimate { rows, width, startup, total }) = self.estimate.filter(|_| options.costs) {
-            all.extend([("Startup Cost", Property::Number(startup, 2)), ("Total Cost", Property::Number(total, 2))]);
-            all.extend([("Plan Rows", Property::Number(rows, 0)), ("Plan Width", Property::Number(width, 0))]);
+            properties
+                .extend([("Startup Cost", Property::Number(startup, 2)), ("Total Cost", Property::Number(total, 2))]);
+            properties.extend([("Plan Rows", Property::Number(rows, 0)), ("Plan Width", Property::Number(width, 0))]);
         }
+
         if let Some(actual) = self.actual.as_ref().filter(|_| options.analyze) {
             let loops = actual.loops.max(1) as f64;
             if options.timing {
-                all.push(("Actual Startup Time", Property::Time(actual.startup.div_f64(loops))));
-                all.push(("Actual Total Time", Property::Time(actual.total.div_f64(loops))));
+                properties.push(("Actual Startup Time", Property::Time(actual.startup.div_f64(loops))));
+                properties.push(("Actual Total Time", Property::Time(actual.total.div_f64(loops))));
             }
-            all.push(("Actual Rows", Property::Number(actual.rows as f64 / loops, 0)));
-            all.push(("Actual Loops", Property::Number(actual.loops as f64, 0)));
+            properties.push(("Actual Rows", Property::Number(actual.rows as f64 / loops, 0)));
+            properties.push(("Actual Loops", Property::Number(actual.loops as f64, 0)));
         }
-        all
+        properties
     }
 }
 

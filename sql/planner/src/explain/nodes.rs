@@ -92,11 +92,14 @@ impl TreeBuilder<'_> {
     }
 
     fn aggregate(&self, aggregate: &Aggregate) -> ExplainNode {
-        let explain_node = match aggregate.is_sorted {
-            _ if aggregate.keys.is_empty() => aggregate_node("Aggregate", "Plain"),
-            true => aggregate_node("GroupAggregate", "Sorted"),
-            false => aggregate_node("HashAggregate", "Hashed"),
+        let explain_node = if aggregate.keys.is_empty() {
+            aggregate_node("Aggregate", "Plain")
+        } else if aggregate.is_sorted {
+            aggregate_node("GroupAggregate", "Sorted")
+        } else {
+            aggregate_node("HashAggregate", "Hashed")
         };
+
         let sets = aggregate.grouping_sets.iter().flat_map(|all| &all.sets);
         let sets = sets.map(|set| {
             format!("({})", self.writer.columns(set.iter().map(|at| aggregate.keys[*at].column)).join(", "))
@@ -119,6 +122,7 @@ impl TreeBuilder<'_> {
         let relation = &modify.relation;
         let explain_node = ExplainNode::new("ModifyTable").titled(operation.clone(), "Operation", &operation);
         let explain_node = self.on_relation(explain_node, &relation.schema, &relation.name, &relation.alias);
+
         let (resolution, condition) = match &modify.on_conflict {
             None => return explain_node,
             Some(OnConflict::Nothing) => ("NOTHING", &[][..]),

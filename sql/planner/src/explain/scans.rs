@@ -23,6 +23,7 @@ pub(super) fn with_target(
     if alias != name && !alias.is_empty() {
         node.title += &format!(" {}", quoted(alias));
     }
+
     node.identity.push((key, name.into()));
     node.identity.extend(schema.map(|schema| ("Schema", schema.into())));
     node.identity.push(("Alias", if alias.is_empty() { name } else { alias }.into()));
@@ -53,17 +54,15 @@ impl TreeBuilder<'_> {
             Access::Index(index) => (self.index_scan(scan, index), self.describe_regions(&index.bounds)),
             Access::Nearest(search) => {
                 let order = self.writer.conjunction([&search.distance.expr], Some(&scan.alias));
-                (
-                    index_scan_node("Index Scan", &search.index.descriptor.name, false)
-                        .with_property("Order By", order),
-                    Vec::new(),
-                )
+                let explain_node = index_scan_node("Index Scan", &search.index.descriptor.name, false);
+                (explain_node.with_property("Order By", order), Vec::new())
             }
             Access::KeySet(set) => {
                 let children = vec![("Outer", self.key_set(scan, set))];
                 (ExplainNode { children, ..ExplainNode::new("Bitmap Heap Scan") }, Vec::new())
             }
         };
+
         self.on_relation(explain_node, &scan.table.schema, &scan.table.name, &scan.alias)
             .with_property("Filter", self.writer.conditions(&scan.filter, Some(&scan.alias)))
             .with_property("Placement", Property::Lines(regions))
@@ -77,9 +76,11 @@ impl TreeBuilder<'_> {
             let share = self.writer.expr(sample.percentage.expr());
             let sampling = format!("{method} ({share}){}", seed.unwrap_or_default());
             return ExplainNode::new("Sample Scan").with_property("Sampling", Property::Text(sampling));
-        } else if bounds.index.is_none() && index.is_unbounded() && !is_backward {
+        }
+        if bounds.index.is_none() && index.is_unbounded() && !is_backward {
             return ExplainNode::new("Seq Scan");
         }
+
         let kind = if *is_index_only { "Index Only Scan" } else { "Index Scan" };
         let explain_node = index_scan_node(kind, index_name(scan, bounds), *is_backward);
         let conditions = index.all_bounds().flat_map(|bounds| &bounds.conditions);
@@ -101,6 +102,7 @@ impl TreeBuilder<'_> {
         if input.options.analyze || !input.options.costs || !bounds.scalars().into_iter().all(is_known) {
             return Vec::new();
         }
+
         let spans = bounds.spans(&mut RowEnvironment::new(&[], input.parameters, input.runtime));
         input.runtime.activate();
         spans.map(|spans| (input.regions)(&spans.into_ranges())).unwrap_or_default()
@@ -123,6 +125,7 @@ impl TreeBuilder<'_> {
                 return ExplainNode { children, ..ExplainNode::new(kind) };
             }
         };
+
         ExplainNode::new("Bitmap Index Scan")
             .titled(format!("Bitmap Index Scan on {}", quoted(name)), "Index Name", name)
             .with_property("Index Cond", self.writer.conjunction(conditions, Some(&scan.alias)))
@@ -145,13 +148,13 @@ impl TreeBuilder<'_> {
         let measured = self.input.instrumentation;
         let operators = measured.get(node.id).and_then(|instrumentation| instrumentation.columnar.as_ref());
         explain_node.children.extend(operators.map(|top| ("Outer", self.columnar_operator(top))));
+
         if operators.is_none()
             || measured.get(scan.row_plan.id).is_some_and(|instrumentation| instrumentation.loops > 0)
         {
             let subplan_name = Some("Row Plan".to_owned());
-            explain_node
-                .children
-                .push(("SubPlan", ExplainNode { subplan_name, ..self.node(&scan.row_plan, &scan.row_plan.output) }));
+            let row_plan = ExplainNode { subplan_name, ..self.node(&scan.row_plan, &scan.row_plan.output) };
+            explain_node.children.push(("SubPlan", row_plan));
         }
         explain_node
     }
@@ -162,9 +165,11 @@ impl TreeBuilder<'_> {
         if !detail.is_empty() {
             explain_node = explain_node.titled(format!("{name}: {detail}"), "Detail", detail);
         }
+
         let total = operator.time.unwrap_or_default();
         explain_node.actual =
             operator.rows.map(|rows| Instrumentation { loops: 1, rows: rows as u64, total, ..Default::default() });
+
         let estimated_rows = operator.estimated_rows.filter(|_| self.input.options.costs);
         explain_node.properties.extend(estimated_rows.map(|rows| ("Plan Rows", Property::Number(rows as f64, 0))));
         explain_node.properties.extend(operator.bytes.map(|bytes| ("Actual Bytes", bytes.into())));
@@ -172,7 +177,10 @@ impl TreeBuilder<'_> {
         let nodes = Some(&operator.nodes).filter(|nodes| !nodes.is_empty());
         explain_node.properties.extend(nodes.map(|nodes| ("Nodes", Property::List(nodes.clone()))));
         explain_node.properties.extend(operator.bytes_sent.map(|bytes| ("Bytes Sent", bytes.into())));
-        operator.trips.iter().for_each(|trips| explain_node.add_round_trips(trips));
+        if let Some(trips) = &operator.trips {
+            explain_node.add_round_trips(trips);
+        }
+
         explain_node.children.extend(operator.inputs.iter().map(|input| ("Outer", self.columnar_operator(input))));
         explain_node
     }

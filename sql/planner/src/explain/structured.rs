@@ -15,6 +15,7 @@ pub(super) fn format_document(queries: &[ExplainQuery], options: Options) -> Str
         Element::Object([plan].into_iter().chain(property_elements(query.summary.clone())).collect())
     };
     let all = Element::Array("Query", queries.iter().map(query).collect());
+
     match options.format {
         Format::Xml => {
             format!("<explain xmlns=\"http://www.postgresql.org/2009/explain\">{}</explain>", format_xml(&all, "\n"))
@@ -39,15 +40,10 @@ fn node_element(explain_node: &ExplainNode, relationship: Option<&str>, options:
     properties.extend(relationship.map(|name| ("Parent Relationship", name.into())));
     properties.extend(explain_node.subplan_name.as_deref().map(|name| ("Subplan Name", name.into())));
     properties.extend([("Parallel Aware", Property::Bool(false)), ("Async Capable", Property::Bool(false))]);
-    properties.extend(
-        explain_node
-            .identity
-            .iter()
-            .skip(1)
-            .cloned()
-            .chain(explain_node.estimates_and_metrics(options))
-            .chain(explain_node.properties.clone()),
-    );
+    properties.extend(explain_node.identity.iter().skip(1).cloned());
+    properties.extend(explain_node.estimates_and_metrics(options));
+    properties.extend(explain_node.properties.clone());
+
     let children = Vec::from_iter(
         explain_node.children.iter().map(|(relationship, child)| node_element(child, Some(relationship), options)),
     );

@@ -3,9 +3,15 @@
 use super::{ExplainNode, ExplainQuery, Options, Properties, Property};
 
 pub(super) fn format_lines(queries: &[ExplainQuery], options: Options) -> Vec<String> {
-    let mut lines = Vec::from_iter(queries.is_empty().then(|| "Query rewrites to nothing".to_owned()));
+    if queries.is_empty() {
+        return vec!["Query rewrites to nothing".to_owned()];
+    }
+
+    let mut lines = Vec::new();
     for (at, query) in queries.iter().enumerate() {
-        lines.extend((at > 0).then(String::new));
+        if at > 0 {
+            lines.push(String::new());
+        }
         add_node(&query.plan, 0, options, &mut lines);
         add_properties(&query.summary, 0, &mut lines);
     }
@@ -31,6 +37,7 @@ fn format_costs_and_actuals(node: &ExplainNode, options: Options) -> String {
         [startup, total, rows, width] => format!("  (cost={startup}..{total} rows={rows} width={width})"),
         _ => String::new(),
     };
+
     match &values(Options { costs: false, ..options })[..] {
         [.., loops] if loops == "0" => format!("{estimate} (never executed)"),
         [startup, total, rows, loops] => {

@@ -46,9 +46,13 @@ impl PlanExplainer<'_> {
         let writer = ExprWriter::new(self.plan, deparser, self.options.verbose);
         let mut builder = TreeBuilder { input: self, writer, shown_subplans: BTreeSet::new() };
         let mut top = builder.node(&self.plan.root, &self.plan.output);
+
         let refusals = self.plan.columnar_refusals.iter().filter(|_| self.options.verbose);
         let refusals = Vec::from_iter(refusals.map(|refusal| format!("Row Executor: {refusal}")));
-        top.properties.extend((!refusals.is_empty()).then_some(("Row Executor", Property::Lines(refusals))));
+        if !refusals.is_empty() {
+            top.properties.push(("Row Executor", Property::Lines(refusals)));
+        }
+
         for (at, cte) in self.plan.ctes.iter().enumerate() {
             let subplan_name = Some(format!("CTE {}", cte.name));
             top.children.insert(at, ("InitPlan", ExplainNode { subplan_name, ..builder.node(&cte.root, &cte.output) }));
@@ -77,17 +81,25 @@ impl TreeBuilder<'_> {
                 explain_node
             }
         };
+
         explain_node.estimate = Some(node.estimate);
         explain_node.actual = self.input.instrumentation.get(node.id).cloned();
         if let Some(actual) = self.input.instrumentation.get(node.id) {
-            let is_join = matches!(*node.kind, NodeKind::NestedLoop(_) | NodeKind::HashJoin(_));
-            let key = if is_join { "Rows Removed by Join Filter" } else { "Rows Removed by Filter" };
-            let removed = Property::Number(actual.removed_rows as f64 / actual.loops.max(1) as f64, 0);
-            explain_node.properties.extend((actual.removed_rows > 0).then_some((key, removed)));
-            explain_node.properties.extend(actual.has_spilled.then_some(("Spilled to Disk", Property::Bool(true))));
+            if actual.removed_rows > 0 {
+                let is_join = matches!(*node.kind, NodeKind::NestedLoop(_) | NodeKind::HashJoin(_));
+                let key = if is_join { "Rows Removed by Join Filter" } else { "Rows Removed by Filter" };
+                let removed = Property::Number(actual.removed_rows as f64 / actual.loops.max(1) as f64, 0);
+                explain_node.properties.push((key, removed));
+            }
+            if actual.has_spilled {
+                explain_node.properties.push(("Spilled to Disk", Property::Bool(true)));
+            }
             explain_node.add_round_trips(&actual.round_trips);
         }
-        node.exprs().into_iter().for_each(|expr| self.add_subplans(expr, &mut explain_node));
+
+        for expr in node.exprs() {
+            self.add_subplans(expr, &mut explain_node);
+        }
         explain_node
     }
 
@@ -104,6 +116,7 @@ impl TreeBuilder<'_> {
             NodeKind::NestedLoop(_) | NodeKind::HashJoin(_) => None,
             _ => return None,
         };
+
         Some(
             self.build_without_output(&filter.input)
                 .with_property(filter_label(filter), self.writer.conditions(&filter.conditions, scanned)),
@@ -111,17 +124,17 @@ impl TreeBuilder<'_> {
     }
 
     fn inputs(&mut self, node: &Node) -> Vec<(&'static str, ExplainNode)> {
-        let mut all = Vec::new();
+        let mut children = Vec::new();
         for (at, input) in node.inputs().into_iter().enumerate() {
             let explain_node = self.node(input, &input.output);
-            all.push(match &*node.kind {
+            children.push(match &*node.kind {
                 NodeKind::Append(_) => ("Member", explain_node),
                 _ if at == 0 => ("Outer", explain_node),
                 NodeKind::HashJoin(_) => ("Inner", hash_node(explain_node)),
                 _ => ("Inner", explain_node),
             });
         }
-        all
+        children
     }
 
     /// Adds the subplans that `expr` runs as children of `parent`, except those already shown under another node.

@@ -34,6 +34,7 @@ impl JoinSearch<'_> {
         let inner_estimate = candidate.inner.estimate;
         let Some((outer, step, method)) = &candidate.join else { return input };
         let outer = self.build(outer);
+
         let nested_loop = |outer, inner, pushed: &[usize], is_batched| {
             let rest = Vec::from_iter(step.on.iter().copied().filter(|at| !pushed.contains(at)));
             let conditions = sort_by_cost(&self.conditions(&rest));
@@ -52,6 +53,7 @@ impl JoinSearch<'_> {
             JoinMethod::HashInner => self.build_hash_join(step, outer, input, false),
             JoinMethod::HashOuter => self.build_hash_join(step, input, outer, true),
         };
+
         let input = Node::new(kind, candidate.estimate);
         if step.after.is_empty() {
             return input;
@@ -66,12 +68,13 @@ impl JoinSearch<'_> {
         let mut keys = Vec::new();
         let mut rest = Vec::new();
         for clause in step.on.iter().map(|at| &self.graph.clauses[*at]) {
-            match clause.side_of(step.item).and_then(|side| join_key(&clause.condition, side ^ usize::from(is_swapped)))
-            {
+            let side = clause.side_of(step.item);
+            match side.and_then(|side| join_key(&clause.condition, side ^ usize::from(is_swapped))) {
                 Some(key) => keys.push(key),
                 None => rest.push(Rc::clone(&clause.condition)),
             }
         }
+
         let join_type = if is_swapped && step.join_type == JoinType::Left { JoinType::Right } else { step.join_type };
         NodeKind::HashJoin(HashJoin { join_type, outer, inner, keys, conditions: sort_by_cost(&rest) })
     }
@@ -83,14 +86,15 @@ impl JoinSearch<'_> {
         if self.is_unique(item, clauses) {
             return input;
         }
+
         let mut keys = Vec::new();
         let mut columns = Vec::new();
-        let mut read = Columns::new();
+        let mut read_columns = Columns::new();
         let clauses = clauses.iter().map(|at| &self.graph.clauses[*at]);
         for JoinKey { inner, order, .. } in
             clauses.filter_map(|clause| join_key(&clause.condition, clause.side_of(item)?))
         {
-            read.extend(self.host.estimator().columns(inner.expr()));
+            read_columns.extend(self.host.estimator().columns(inner.expr()));
             let column = as_column(inner.expr()).unwrap_or_else(|| {
                 let column = self.host.new_column(inner.expr().ty);
                 columns.push((column, inner));
@@ -98,11 +102,13 @@ impl JoinSearch<'_> {
             });
             keys.push(SortKey { column, order });
         }
+
         let estimate = input.estimate;
         if !columns.is_empty() {
             input = Node::new(NodeKind::Project(Project { input, columns }), estimate);
         }
-        let rows = self.host.estimator().distinct_combinations(read, estimate.rows).min(estimate.rows);
+
+        let rows = self.host.estimator().distinct_combinations(read_columns, estimate.rows).min(estimate.rows);
         Node::new(
             NodeKind::Distinct(Distinct { input, keys, is_sorted: false }),
             cost::per_row(estimate, cost::HASH_BUILD, rows),
@@ -122,6 +128,7 @@ pub(super) fn plan_full_join(
     let mut inputs = [sides[0].plan(host, request)?.node, sides[1].plan(host, request)?.node];
     let hashed = usize::from(inputs[1].estimate.rows <= inputs[0].estimate.rows);
     inputs.swap(hashed, 1);
+
     let mut keys = Vec::new();
     let mut rest = Vec::new();
     for condition in on {
@@ -133,10 +140,11 @@ pub(super) fn plan_full_join(
             None => rest.push(Rc::clone(condition)),
         }
     }
+
     let [outer, inner] = inputs;
-    let probed = outer.estimate.rows;
-    let built = inner.estimate.rows;
-    let rows = cost::clamp_rows(if keys.is_empty() { probed * built } else { probed.max(built) });
+    let probe_rows = outer.estimate.rows;
+    let build_rows = inner.estimate.rows;
+    let rows = cost::clamp_rows(if keys.is_empty() { probe_rows * build_rows } else { probe_rows.max(build_rows) });
     let estimate =
         cost::per_row(Estimate { rows, ..estimate_hash_join(outer.estimate, inner.estimate) }, cost::ROW, rows);
     let join = HashJoin { join_type: JoinType::Full, outer, inner, keys, conditions: sort_by_cost(&rest) };

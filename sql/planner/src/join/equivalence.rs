@@ -62,6 +62,7 @@ impl EquivalenceClass {
             if members.is_empty() || others.iter().any(|side| estimator.reads(side, |id| is_inner(id).is_some())) {
                 continue;
             }
+
             let mut class =
                 EquivalenceClass { members: Vec::new(), constant: None, operator, source_conditions: Vec::new() };
             for overlapping in
@@ -71,8 +72,11 @@ impl EquivalenceClass {
                 class.source_conditions.extend(overlapping.source_conditions);
                 class.constant = class.constant.or(overlapping.constant);
             }
+
             for member in members {
-                class.members.extend((!class.contains(member)).then(|| member.clone()));
+                if !class.contains(member) {
+                    class.members.push(member.clone());
+                }
             }
             match others.first() {
                 Some(constant) => class.constant = class.constant.or_else(|| Some(Expr::clone(constant))),
@@ -87,23 +91,24 @@ impl EquivalenceClass {
     /// the replacements. If the class has a constant, each column is equated with that constant; otherwise every pair
     /// of columns is equated. Does nothing if a needed equality operator does not exist.
     pub fn expand(&self, conditions: &mut Vec<Rc<Condition>>, estimator: &Estimator) -> Vec<Rc<Condition>> {
-        let says = |condition: &Condition, left: &Expr, right: &Expr| {
+        let equates = |condition: &Condition, left: &Expr, right: &Expr| {
             as_mergeable_equality(condition).is_some_and(|(_, [a, b])| {
                 order_class(a.ty) == order_class(left.ty)
                     && ((is_same(a, left) && is_same(b, right)) || (is_same(b, left) && is_same(a, right)))
             })
         };
         let equal = |(left, right): (&Expr, &Expr)| {
-            let known_link = self.source_conditions.iter().find(|link| says(link, left, right)).cloned();
-            known_link.or_else(|| Some(Condition::new(self.operator.equality(left, right)?, estimator)))
+            let source = self.source_conditions.iter().find(|link| equates(link, left, right)).cloned();
+            source.or_else(|| Some(Condition::new(self.operator.equality(left, right)?, estimator)))
         };
-        let all: Option<Vec<_>> = match &self.constant {
+
+        let derived: Option<Vec<_>> = match &self.constant {
             _ if self.source_conditions.is_empty() => None,
             Some(constant) => {
                 let missing = self
                     .members
                     .iter()
-                    .filter(|member| !conditions.iter().any(|candidate| says(candidate, member, constant)));
+                    .filter(|member| !conditions.iter().any(|candidate| equates(candidate, member, constant)));
                 missing.map(|member| equal((member, constant))).collect()
             }
             None if self.members.len() > MAX_MEMBERS => None,
@@ -112,9 +117,9 @@ impl EquivalenceClass {
                 self.members.iter().enumerate().flat_map(pairs).map(equal).collect()
             }
         };
-        conditions.retain(|condition| {
-            all.is_none() || !self.source_conditions.iter().any(|link| Rc::ptr_eq(link, condition))
-        });
-        all.unwrap_or_default()
+        let Some(derived) = derived else { return Vec::new() };
+
+        conditions.retain(|condition| !self.source_conditions.iter().any(|link| Rc::ptr_eq(link, condition)));
+        derived
     }
 }

@@ -76,6 +76,7 @@ impl JoinGraph {
         let mut owners =
             Vec::from_iter(items().flat_map(|(at, item)| item.relation.columns.iter().map(move |id| (*id, at))));
         owners.sort_unstable();
+
         let mut graph = JoinGraph { needed: request.needed.clone(), column_owners: owners, ..JoinGraph::default() };
         for item in &list.items {
             let lateral = graph.items_of(&item.relation.outer_columns);
@@ -87,23 +88,26 @@ impl JoinGraph {
                 clauses: Vec::new(),
             });
         }
+
         let mut conditions = [&list.conditions[..], request.conditions].concat();
-        let mut implied = Vec::new();
         let is_inner = |id: ColumnId| Some(list.items[graph.owner_of(id)?].join_type == JoinType::Inner);
         // A lone condition on a lone relation implies no other, and matters only for the sort order.
         if list.items.len() > 1 || conditions.len() > 1 || !request.goal.order.is_empty() {
             graph.equivalences = EquivalenceClass::all(&conditions, &is_inner, estimator);
         }
+
+        let mut implied = Vec::new();
         for (at, class) in graph.equivalences.iter().enumerate() {
             implied.extend(class.expand(&mut conditions, estimator).into_iter().map(|condition| (condition, Some(at))));
         }
+
         for (condition, equivalence) in conditions.into_iter().map(|condition| (condition, None)).chain(implied) {
             graph.assign_condition(condition, None, equivalence, estimator);
         }
         for (at, item) in items() {
-            item.on
-                .iter()
-                .for_each(|condition| graph.assign_condition(Rc::clone(condition), Some(at), None, estimator));
+            for condition in &item.on {
+                graph.assign_condition(Rc::clone(condition), Some(at), None, estimator);
+            }
         }
         graph
     }
@@ -135,17 +139,22 @@ impl JoinGraph {
             None if read.is_empty() => return self.one_time.push(condition),
             None => read,
         };
+
         let restricts = |item: &usize| {
             on_of.map_or(self.vertices[*item].join_type == JoinType::Inner, |on_item| on_item == *item && !stays)
         };
         if let Some(item) = items.only().filter(restricts) {
             return self.vertices[item].restrictions.push(condition);
         }
+
         for item in Vec::from_iter(items.iter().filter(restricts)) {
             let restriction = self.extract_or_restriction(&condition, item, estimator);
             self.vertices[item].restrictions.extend(restriction);
         }
-        items.iter().for_each(|item| self.vertices[item].clauses.push(self.clauses.len()));
+
+        for item in items.iter() {
+            self.vertices[item].clauses.push(self.clauses.len());
+        }
         self.needed.extend(&condition.columns);
         let sides =
             hash_equality(&condition).map(|(sides, _)| sides.map(|side| self.items_of(&estimator.columns(side))));
@@ -160,9 +169,11 @@ impl JoinGraph {
         item: usize,
         estimator: &Estimator,
     ) -> Option<Rc<Condition>> {
-        let (ExprKind::Bool(BoolOp::Or, arms), false) = (&condition.expr().kind, condition.is_volatile) else {
+        let ExprKind::Bool(BoolOp::Or, arms) = &condition.expr().kind else { return None };
+        if condition.is_volatile {
             return None;
-        };
+        }
+
         let is_own = |part: &&Expr| self.items_of(&estimator.columns(part)).only() == Some(item);
         let own_part = |arm: &Expr| {
             let parts = Vec::from_iter(operands(BoolOp::And, arm).into_iter().filter(is_own).cloned());
@@ -192,6 +203,7 @@ impl JoinGraph {
             end += 1;
         }
         reach.push(end);
+
         let rows = goal.rows.filter(|_| end == goal.order.len() || !order.is_empty());
         // An unsorted scan satisfies no sort key of `goal`, unless all the keys are constant.
         reach[0] = if reach[0] == goal.order.len() { end } else { 0 };

@@ -86,12 +86,14 @@ impl JoinSearch<'_> {
     pub(super) fn join_candidates(&mut self, outer: &CandidateSet, step: Rc<JoinStep>) -> SqlResult<CandidateSet> {
         let sorted = if outer.is_single { self.plan_sorted_lookup(&step)? } else { None };
         let lookup = self.plan_lookup(&step)?;
+
         let base = &self.bases[step.item];
         let clauses = || step.on.iter().chain(&step.after).map(|at| &self.graph.clauses[*at]);
         let rows = cost::clamp_rows(outer.rows * self.fanout(&step, lookup.is_unique));
         let test_cost = clauses().fold(ROW, |sum, clause| sum + clause.condition.cost);
         let is_lateral = !self.graph.vertices[step.item].lateral.is_empty();
         let has_keys = step.on.iter().any(|at| self.graph.clauses[*at].side_of(step.item).is_some());
+
         let mut candidates = Vec::new();
         for left in &outer.candidates {
             let mut add = |method, inner: &Rc<Node>, startup: f64, total: f64, presorted| {
@@ -101,40 +103,43 @@ impl JoinSearch<'_> {
                 let join = Some((Rc::clone(left), Rc::clone(&step), method));
                 candidates.push(Rc::new(JoinCandidate { join, inner: Rc::clone(inner), estimate, presorted }));
             };
-            let known_estimate = left.estimate;
+
+            let outer_estimate = left.estimate;
             let cheapest = &base.plans[0].0;
             if let Some(inner) = &lookup.plan {
                 let (method, run) = self.lookup_join(outer, &step, &lookup, inner);
                 add(
                     method,
                     inner,
-                    known_estimate.startup + inner.estimate.startup,
-                    known_estimate.total + run,
+                    outer_estimate.startup + inner.estimate.startup,
+                    outer_estimate.total + run,
                     left.presorted,
                 );
             }
+
             if let Some(SortedInnerPlan { plan, pushed_clauses: pushed, presorted }) = &sorted {
                 let method = JoinMethod::Loop { pushed: Rc::clone(pushed), is_batched: false, is_memoized: false };
-                let startup = known_estimate.total + plan.estimate.startup;
-                let total = known_estimate.total + plan.estimate.total;
+                let startup = outer_estimate.total + plan.estimate.startup;
+                let total = outer_estimate.total + plan.estimate.total;
                 add(method, plan, startup, total, left.presorted.max(*presorted));
             }
+
             if outer.is_single {
                 for (inner, presorted) in &base.plans {
                     let method = JoinMethod::Loop { pushed: Rc::default(), is_batched: false, is_memoized: false };
                     let run = inner.estimate.total + inner.estimate.rows * test_cost;
                     let presorted = left.presorted.max(if step.join_type == JoinType::Inner { *presorted } else { 0 });
                     let first = cost::for_rows(inner.estimate, Some(inner.estimate.rows / rows));
-                    add(method, inner, known_estimate.total + first, known_estimate.total + run, presorted);
+                    add(method, inner, outer_estimate.total + first, outer_estimate.total + run, presorted);
                 }
             } else if !is_lateral {
                 let inner = cheapest.estimate;
                 if has_keys {
-                    let hashed = estimate_hash_join(known_estimate, inner);
+                    let hashed = estimate_hash_join(outer_estimate, inner);
                     add(JoinMethod::HashInner, cheapest, hashed.startup, hashed.total, 0);
                 }
                 if has_keys && step.wanted_rows().is_none() {
-                    let hashed = estimate_hash_join(inner, known_estimate);
+                    let hashed = estimate_hash_join(inner, outer_estimate);
                     add(JoinMethod::HashOuter, cheapest, hashed.startup, hashed.total, 0);
                 }
                 if !has_keys || (left.presorted > 0 && self.goal.rows.is_some()) {
@@ -143,13 +148,14 @@ impl JoinSearch<'_> {
                     add(
                         JoinMethod::Materialize,
                         cheapest,
-                        known_estimate.startup + first,
-                        known_estimate.total + run,
+                        outer_estimate.startup + first,
+                        outer_estimate.total + run,
                         left.presorted,
                     );
                 }
             }
         }
+
         let is_single = outer.is_single && (lookup.is_unique || step.wanted_rows().is_some());
         let is_volatile = outer.is_volatile || base.is_volatile || clauses().any(|clause| clause.condition.is_volatile);
         Ok(CandidateSet { rows, is_single, is_volatile, candidates })
@@ -167,6 +173,7 @@ impl JoinSearch<'_> {
         let is_repeated = !outer.is_single && !self.bases[step.item].is_volatile;
         let shared = if is_repeated && !outer.is_volatile { cost::batchable_cost(inner) } else { 0.0 };
         let each = (cost::for_rows(inner.estimate, step.wanted_rows()) - shared).max(shared.min(cost::GET));
+
         let wanted_rows = self.goal.rows.map_or(outer.rows, |rows| rows.min(outer.rows));
         let is_memoized = is_repeated && each >= cost::GET && wanted_rows >= MEMOIZE_FROM_REPEATS * lookup.outer_values;
         let (runs, cache) =
@@ -183,12 +190,14 @@ impl JoinSearch<'_> {
         if self.goal.rows.is_none() || step.wanted_rows().is_some() || !relation.is_table() {
             return Ok(None);
         }
+
         let (goal, reach) = self.graph.goal_for(step.item, self.goal, self.host.estimator());
         let is_usable = |at: &usize| relation.can_use(&self.graph.clauses[*at].condition);
         let pushed: Rc<[usize]> = step.on.iter().copied().filter(is_usable).collect();
         if goal.order.is_empty() || pushed.is_empty() {
             return Ok(None);
         }
+
         let Path { node, presorted: keys } = self.plan_item(step.item, &pushed, &goal)?;
         Ok((keys > 0).then(|| SortedInnerPlan {
             plan: Rc::new(node),
@@ -199,10 +208,11 @@ impl JoinSearch<'_> {
 
     fn plan_lookup(&mut self, step: &JoinStep) -> SqlResult<Rc<ParameterizedPlan>> {
         let item = step.item;
-        let key = (step.item, step.on.clone());
+        let key = (item, step.on.clone());
         if let Some(cached) = self.lookups.get(&key) {
             return Ok(Rc::clone(cached));
         }
+
         let relation = &self.list.items[item].relation;
         let whole = Rc::clone(&self.bases[item].plans[0].0);
         let mut pushed = step.on.clone();
@@ -216,21 +226,28 @@ impl JoinSearch<'_> {
             let node =
                 self.plan_item(item, &pushed, &PathGoal { rows: step.wanted_rows(), ..PathGoal::default() })?.node;
             let without_trips = |node: &Node| node.estimate.total - cost::batchable_cost(node);
-            plan = (without_trips(&node) * gain < without_trips(&whole)).then(|| Rc::new(node));
+            if without_trips(&node) * gain < without_trips(&whole) {
+                plan = Some(Rc::new(node));
+            }
         }
         if plan.is_none() {
             pushed.clear();
-            plan = Some(whole).filter(|_| !self.graph.vertices[item].lateral.is_empty());
+            if !self.graph.vertices[item].lateral.is_empty() {
+                plan = Some(whole);
+            }
         }
+
         let relation = &self.list.items[item].relation;
         let read =
             pushed.iter().flat_map(|at| &self.graph.clauses[*at].condition.columns).chain(&relation.outer_columns);
         let outer_columns = &Columns::from_iter(read.copied()) - &relation.columns;
+
         // As in PostgreSQL, memoize only if the distinct counts come from real statistics.
         let estimator = self.host.estimator();
         let is_measured = outer_columns.iter().all(|column| estimator.is_analyzed(*column));
         let outer_values =
             if is_measured { estimator.distinct_combinations(outer_columns, 1.0) } else { f64::INFINITY };
+
         let lookup = Rc::new(ParameterizedPlan {
             is_unique: self.is_unique(item, &step.on),
             plan,

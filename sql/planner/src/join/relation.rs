@@ -87,7 +87,9 @@ impl JoinTreeFlattener<'_> {
                 if items.is_empty() {
                     self.add(one_row(), list)?;
                 }
-                items.into_iter().try_for_each(|item| self.add(item, list))?;
+                for item in items {
+                    self.add(item, list)?;
+                }
                 list.conditions.extend(self.split_conditions(conditions));
                 return Ok(());
             }
@@ -134,6 +136,7 @@ impl JoinTreeFlattener<'_> {
                     .into_relation(RelationSource::Derived(derived))
             }
         };
+
         list.items.push(JoinItem { relation, join_type: JoinType::Inner, on: Vec::new() });
         Ok(())
     }
@@ -153,6 +156,7 @@ impl JoinTreeFlattener<'_> {
             .extract_if(.., |condition| !condition.is_volatile)
             .chain(self.split_conditions(on))
             .collect();
+
         let is_plain = list.items.len() == 1 && list.conditions.is_empty();
         let relation = if is_plain { list.items.remove(0).relation } else { Relation::from_list(list) };
         Ok(JoinItem { relation, join_type, on })
@@ -282,6 +286,7 @@ impl Relation {
                 as_column(equality.subject) == Some(*id) && equality.class == order_class(equality.subject.ty)
             })
         };
+
         match &self.source {
             RelationSource::Table(table) => table.is_unique_for(&Vec::from_iter(&equalities)),
             RelationSource::Derived(derived) => derived.unique_keys.iter().any(|key| key.iter().all(is_fixed)),
@@ -296,10 +301,12 @@ impl Relation {
         if request.conditions.iter().chain(list_conditions).any(|condition| condition.is_false()) {
             return Ok(access::empty_path(needed, request.goal));
         }
+
         let (inside, above): (Vec<_>, Vec<_>) =
             request.conditions.iter().cloned().partition(|condition| self.can_evaluate(condition));
         needed.extend(above.iter().flat_map(|condition| &condition.columns));
         let request = PathRequest { conditions: &inside, needed: &needed, goal: request.goal };
+
         let Path { node, presorted } = match &mut self.source {
             RelationSource::Table(table) => table.plan(host, request)?,
             RelationSource::System(scan) => access::system::plan(scan, request, host.estimator()),
@@ -332,6 +339,7 @@ fn plan_projection(
     needed.extend(columns.iter().flat_map(|(_, expr)| host.estimator().columns(expr)));
     let goal = PathGoal { rows: request.goal.rows.filter(|_| request.goal.order.is_empty()), ..PathGoal::default() };
     let input = input.plan(host, PathRequest { needed: &needed, goal: &goal, ..request })?.node;
+
     let row_cost = columns.iter().map(|(_, expr)| host.estimator().cost(expr)).sum();
     let estimate = cost::per_row(input.estimate, row_cost, input.estimate.rows);
     let columns = columns.iter().map(|(id, expr)| (*id, Scalar::new(expr.clone()))).collect();

@@ -98,9 +98,17 @@ type JoinLevel = BTreeMap<ItemSet, CandidateSet>;
 pub(super) fn plan(host: &mut dyn JoinHost, list: &mut JoinList, request: PathRequest) -> SqlResult<Path> {
     let graph = JoinGraph::new(list, request, host.estimator());
     let conditions = sort_by_cost(&graph.one_time);
-    let (bases, statistics, lookups) = Default::default();
-    let mut search = JoinSearch { host, list, graph, goal: request.goal, bases, clause_estimates: statistics, lookups };
+    let mut search = JoinSearch {
+        host,
+        list,
+        graph,
+        goal: request.goal,
+        bases: Default::default(),
+        clause_estimates: Default::default(),
+        lookups: Default::default(),
+    };
     let mut path = if search.list.items.len() == 1 { search.plan_single_relation()? } else { search.plan_joins()? };
+
     if !conditions.is_empty() {
         let estimate = path.node.estimate;
         let input = path.node;
@@ -161,15 +169,19 @@ impl JoinSearch<'_> {
         let count = self.list.items.len();
         self.bases = (0..count).map(|item| self.base_paths(item)).collect::<SqlResult<_>>()?;
         self.clause_estimates = self.graph.clauses.iter().map(|clause| self.clause_estimate(clause)).collect();
+
         let mut level = JoinLevel::from_iter(
             (0..count).filter_map(|item| Some((ItemSet::default().with(item), self.initial_candidates(item)?))),
         );
         level = self.keep_cheapest(level, (SEARCH_EFFORT / count).max(1));
         for _ in 1..count {
             let mut next = JoinLevel::new();
-            level.iter().try_for_each(|(items, outer)| self.extend(items, outer, &mut next))?;
+            for (items, outer) in &level {
+                self.extend(items, outer, &mut next)?;
+            }
             level = self.keep_cheapest(next, (SEARCH_EFFORT / count.pow(2)).max(1));
         }
+
         let cost =
             |candidate: &JoinCandidate| self.goal.cost(candidate.estimate, candidate.presorted, self.host.estimator());
         let best =
@@ -186,6 +198,7 @@ impl JoinSearch<'_> {
         let is_single = self.is_unique(item, &[]);
         let has_goal = vertex.join_type == JoinType::Inner && (goal.rows.is_some() || !goal.order.is_empty());
         let follows_goal = has_goal && !is_single && relation.follows_goals() && self.may_plan_again(item);
+
         let cheapest = Rc::new(self.plan_item(item, &[], &PathGoal::default())?.node);
         let mut plans = vec![(cheapest, reach[if is_single { goal.order.len() } else { 0 }])];
         if follows_goal {
@@ -218,6 +231,7 @@ impl JoinSearch<'_> {
             let selectivity = estimator.selectivity(std::slice::from_ref(expr)).max(least);
             return ClauseEstimate { selectivity, distinct: [1.0; 2], table_rows: 1.0 };
         };
+
         let [left, right] = [0, 1].map(|at: usize| {
             let rows = sides[at].iter().map(|item| self.base_rows(item)).fold(1.0, f64::max);
             estimator
@@ -238,6 +252,7 @@ impl JoinSearch<'_> {
         let BaseRelationPaths { is_single, is_volatile, .. } = &self.bases[item];
         let mut set =
             CandidateSet { rows: 1.0, is_single: *is_single, is_volatile: *is_volatile, candidates: Vec::new() };
+
         let is_key = |at: &usize| {
             let clause = &self.graph.clauses[*at];
             clause.on_of == Some(item)
@@ -252,6 +267,7 @@ impl JoinSearch<'_> {
             }
             _ => return None,
         };
+
         set.rows = cost::clamp_rows(plans[0].0.estimate.rows);
         for (inner, presorted) in plans {
             set.add(Rc::new(JoinCandidate { join: None, estimate: inner.estimate, inner, presorted }), self.goal);
@@ -267,6 +283,7 @@ impl JoinSearch<'_> {
         if outer.contains(item) || !vertex.lateral.is_subset(outer) {
             return None;
         }
+
         let mut step = JoinStep { item, join_type: vertex.join_type, on: Vec::new(), after: Vec::new() };
         for at in vertex.clauses.iter().copied() {
             let JoinClause { items, on_of, equivalence, .. } = &self.graph.clauses[at];
@@ -293,45 +310,51 @@ impl JoinSearch<'_> {
         if !outer.is_single && steps.iter().any(is_linked) {
             steps.retain(is_linked);
         }
+
         for step in steps {
             let items = items.clone().with(step.item);
             let mut joined = self.join_candidates(outer, Rc::new(step))?;
             let candidates = std::mem::take(&mut joined.candidates);
             let rows = joined.rows;
             let is_single = joined.is_single;
+
             let set = next.entry(items).or_insert(joined);
             set.rows = set.rows.min(rows);
-            set.is_single = set.is_single || is_single;
-            candidates.into_iter().for_each(|candidate| set.add(candidate, self.goal));
+            set.is_single |= is_single;
+            for candidate in candidates {
+                set.add(candidate, self.goal);
+            }
         }
         Ok(())
     }
 
     /// Returns the estimated number of rows that the join `step` produces per outer row.
     pub fn fanout(&self, step: &JoinStep, is_unique: bool) -> f64 {
-        let mut of_keys = 1.0_f64;
-        let mut of_others = 1.0_f64;
-        let mut matched = 1.0_f64;
+        let mut key_selectivity = 1.0_f64;
+        let mut other_selectivity = 1.0_f64;
+        let mut matched_share = 1.0_f64;
         let mut rarest = 1.0_f64;
         let mut table_rows = f64::INFINITY;
+
         for (clause, statistics) in step.on.iter().map(|at| (&self.graph.clauses[*at], &self.clause_estimates[*at])) {
             let Some(side) = clause.side_of(step.item) else {
-                of_others *= statistics.selectivity;
+                other_selectivity *= statistics.selectivity;
                 continue;
             };
-            of_keys *= statistics.selectivity;
+            key_selectivity *= statistics.selectivity;
             rarest = rarest.min(statistics.selectivity);
             table_rows = table_rows.min(statistics.table_rows);
-            matched = matched.min(statistics.distinct[side] / statistics.distinct[1 - side]);
+            matched_share = matched_share.min(statistics.distinct[side] / statistics.distinct[1 - side]);
         }
+
         // Several join equalities usually form one multi-column foreign key, so they are not independent. Assume that
         // together they match about one of the referenced table's `table_rows` rows, not fewer.
-        let matches = self.base_rows(step.item) * of_keys.max(rarest.min(1.0 / table_rows)) * of_others;
+        let matches = self.base_rows(step.item) * key_selectivity.max(rarest.min(1.0 / table_rows)) * other_selectivity;
         let matches = if is_unique { matches.min(1.0) } else { matches };
         let joined = match step.join_type {
             JoinType::Left => matches.max(1.0),
-            JoinType::Semi => matches.min(matched),
-            JoinType::Anti => (1.0 - matches.min(matched)).max(LEAST_UNMATCHED),
+            JoinType::Semi => matches.min(matched_share),
+            JoinType::Anti => (1.0 - matches.min(matched_share)).max(LEAST_UNMATCHED),
             _ => matches,
         };
         step.after.iter().fold(joined, |rows, at| rows * self.clause_estimates[*at].selectivity)
@@ -341,21 +364,21 @@ impl JoinSearch<'_> {
     /// relations get the same row estimate.
     fn keep_cheapest(&self, mut level: JoinLevel, count: usize) -> JoinLevel {
         for set in level.values_mut() {
-            set.candidates.iter_mut().for_each(|candidate| Rc::make_mut(candidate).estimate.rows = set.rows);
+            for candidate in &mut set.candidates {
+                Rc::make_mut(candidate).estimate.rows = set.rows;
+            }
         }
         if level.len() <= count {
             return level;
         }
+
         let mut sets = Vec::from_iter(level);
         sets.sort_by_cached_key(|(_, set)| {
             // Rank each partial join by its cost plus one key lookup per result row, as a rough cost of the remaining
             // joins. `to_bits` makes the cost sortable: positive floats sort like their bit patterns.
             let cost = |candidate: &JoinCandidate| {
-                self.goal.cost(
-                    cost::per_row(candidate.estimate, cost::GET, set.rows),
-                    candidate.presorted,
-                    self.host.estimator(),
-                )
+                let estimate = cost::per_row(candidate.estimate, cost::GET, set.rows);
+                self.goal.cost(estimate, candidate.presorted, self.host.estimator())
             };
             set.candidates.iter().map(|candidate| cost(candidate).to_bits()).min()
         });

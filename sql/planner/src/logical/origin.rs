@@ -44,6 +44,7 @@ impl BlockOrigin {
         if conditions.is_empty() {
             return Some(query);
         }
+
         let relation =
             Relation { columns: result_columns(&query), subquery: Some(Box::new(query)), ..tree::given(Vec::new()) };
         let mut filter = conjunction(conditions.to_vec());
@@ -57,6 +58,7 @@ impl BlockOrigin {
             Ok(true)
         };
         try_walk(&mut filter, to_variable).ok()?;
+
         let targets =
             (0..columns.len()).map(|place| variable(&relation, 0, place).map(tree::target)).collect::<Option<_>>()?;
         Some(Query {

@@ -33,6 +33,7 @@ fn reduce(tree: JoinTree, strict: &[&Expr], exact: &[&Expr]) -> JoinTree {
             let strict = concat_conditions(strict, &conditions);
             let exact = concat_conditions(exact, &conditions);
             let items: Vec<_> = items.into_iter().map(|item| reduce(item, &strict, &exact)).collect();
+
             let always_null = anti_joined_columns(&items);
             conditions
                 .retain(|condition| !null_tested_column(condition).is_some_and(|column| always_null.contains(&column)));
@@ -41,7 +42,8 @@ fn reduce(tree: JoinTree, strict: &[&Expr], exact: &[&Expr]) -> JoinTree {
         JoinTree::Project { input, columns } => with_placeholders(reduce(*input, strict, exact), columns),
         JoinTree::Outer { mut join_type, mut left, mut right, conditions } => {
             if join_type == JoinType::Full && rejects_null_extended(&right, strict) {
-                (join_type, left, right) = (JoinType::Left, right, left);
+                join_type = JoinType::Left;
+                std::mem::swap(&mut left, &mut right);
             } else if join_type == JoinType::Full && rejects_null_extended(&left, strict) {
                 join_type = JoinType::Left;
             }
@@ -51,6 +53,7 @@ fn reduce(tree: JoinTree, strict: &[&Expr], exact: &[&Expr]) -> JoinTree {
             if join_type == JoinType::Left && keeps_only_unmatched(&right, &conditions, exact) {
                 join_type = JoinType::Anti;
             }
+
             let own_conditions = concat_conditions(&[], &conditions);
             let (left, right) = match join_type {
                 JoinType::Full => (reduce(*left, &[], &[]), reduce(*right, &[], &[])),

@@ -26,6 +26,7 @@ pub(crate) fn inner_join(parts: impl IntoIterator<Item = JoinTree>, exprs: Vec<E
             other => items.push(other),
         }
     }
+
     conditions.extend(exprs);
     if items.len() == 1 && conditions.is_empty() { items.remove(0) } else { JoinTree::Inner { items, conditions } }
 }

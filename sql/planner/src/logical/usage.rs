@@ -94,6 +94,7 @@ impl<'e> ColumnUsage<'e> {
             self.add_sort_keys(&window.partition).add_sort_keys(&window.order).assignments(&window.calls);
             self.exprs(&window.frame.start).exprs(&window.frame.end);
         }
+
         self.is_volatile |= !block.row_marks.is_empty();
         self.assignments(&block.window_keys).assignments(&block.projection);
         self.add_sort_keys(&block.distinct)
@@ -113,7 +114,10 @@ impl<'e> ColumnUsage<'e> {
                 if let SetOperator::Recursive(work_table) = set.kind {
                     self.assigned.insert(work_table);
                 }
-                set.inputs.iter().fold(self, |usage, input| usage.block(input))
+                for input in &set.inputs {
+                    self.block(input);
+                }
+                self
             }
             DerivedTable::Values(_, rows) => self.exprs(rows.iter().flatten()),
             DerivedTable::Functions(functions) => self.exprs(functions.calls.iter().map(|(call, _)| call)),

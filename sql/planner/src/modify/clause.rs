@@ -35,7 +35,7 @@ impl WritePlanner<'_, '_> {
     /// Allocates registers (value slots) for the columns that `clause` reads from its relation number `relation`.
     /// Returns the registers, and an expression that reads each one, keyed by attribute number.
     fn allocate_row_registers(&mut self, clause: &Query, relation: usize) -> (RowRegisters, BTreeMap<i16, Expr>) {
-        let read = attributes_read(clause, relation);
+        let read_attnums = attributes_read(clause, relation);
         let columns = &clause.relations[relation].columns;
         let user_columns = (1..).zip(columns).map(|(attnum, column)| {
             (attnum, RowColumn::Column(attnum as usize - 1), column.name.as_str(), column.ty, column.typmod)
@@ -46,16 +46,17 @@ impl WritePlanner<'_, '_> {
             (XMIN, RowColumn::Xmin, "xmin", oid::XID, -1),
             (XMAX, RowColumn::Xmax, "xmax", oid::XID, -1),
         ];
+
         let alias = if relation == 0 { &self.relation.alias } else { &clause.relations[relation].name };
         let reads_virtual = self.planner.state().reads_virtual_column(clause, relation);
         let mut registers = Vec::new();
         let mut exprs = BTreeMap::new();
         for (attnum, column, name, type_oid, typmod) in user_columns.chain(system) {
             let is_input = match column {
-                RowColumn::Column(_) => reads_virtual || read.contains(&0),
+                RowColumn::Column(_) => reads_virtual || read_attnums.contains(&0),
                 other => reads_virtual && other == RowColumn::TableOid,
             };
-            if is_input || read.contains(&attnum) {
+            if is_input || read_attnums.contains(&attnum) {
                 let register = self.planner.state().named_column(type_oid, alias, name.to_owned());
                 registers.push((register, column));
                 exprs.insert(attnum, eval::column(register, type_oid, typmod));
@@ -79,11 +80,15 @@ impl WritePlanner<'_, '_> {
     /// Plans the RETURNING clause. `carried` are the values that it reads from other tables, as in `UPDATE … FROM`.
     pub(super) fn plan_returning(&mut self, carried: Vec<Expr>) -> SqlResult<Option<Returning>> {
         let Some(clause) = self.write.returning.as_deref() else { return Ok(None) };
+
         let (row, mut exprs) = self.allocate_row_registers(clause, 0);
-        let reads_action = attributes_read(clause, 0).contains(&MERGE_ACTION_ATTNUM);
-        let action =
-            reads_action.then(|| self.planner.state().named_column(oid::TEXT, &self.relation.alias, "merge_action"));
-        exprs.extend(action.map(|register| (MERGE_ACTION_ATTNUM, eval::column(register, oid::TEXT, -1))));
+        let mut action = None;
+        if attributes_read(clause, 0).contains(&MERGE_ACTION_ATTNUM) {
+            let register = self.planner.state().named_column(oid::TEXT, &self.relation.alias, "merge_action");
+            exprs.insert(MERGE_ACTION_ATTNUM, eval::column(register, oid::TEXT, -1));
+            action = Some(register);
+        }
+
         let [(old, old_exprs), (new, new_exprs)] = [1, 2].map(|relation| self.allocate_optional_row(clause, relation));
         let rows = vec![exprs, old_exprs, new_exprs, (1..).zip(carried).collect()];
         let targets = self.planner.plan_clause(clause, rows)?.targets.into_iter();
@@ -102,6 +107,7 @@ impl WritePlanner<'_, '_> {
         for (_, target) in query.targets.iter_mut().enumerate().filter(|(at, _)| !assigned.contains(at)) {
             target.expr.kind = ExprKind::Const(Value::Null);
         }
+
         let [(existing, existing_exprs), (excluded, excluded_exprs)] =
             [0, 1].map(|relation| self.allocate_row_registers(&query, relation));
         let clause = self.planner.plan_clause(&query, vec![existing_exprs, excluded_exprs])?;

@@ -54,6 +54,7 @@ pub(crate) fn plan(planner: &mut dyn QueryPlanner<'_>, query: &Query) -> SqlResu
     let relation = Arc::new(relation::resolve_target(planner.state(), write)?);
     let effects = relation::effects(planner.state(), &relation)?;
     planner.state().request.runtime.activate();
+
     let mut planner = WritePlanner { planner, write, relation };
     let WriteInput { node: input, old_row, recheck, actions, source_marker, returning_values: carried } =
         match (write.kind, write.instead) {
@@ -63,6 +64,7 @@ pub(crate) fn plan(planner: &mut dyn QueryPlanner<'_>, query: &Query) -> SqlResu
         };
     let returning = planner.plan_returning(carried)?;
     let columns = returning.iter().flat_map(|returning| &returning.columns).map(|(column, _)| *column).collect();
+
     let estimate =
         cost::per_row(input.estimate, WRITE_COST, if returning.is_some() { input.estimate.rows } else { 0.0 });
     let modify = ModifyTable {
@@ -94,6 +96,7 @@ impl WritePlanner<'_, '_> {
             WriteKind::Insert => OldRow::None,
             _ => OldRow::View { columns: columns.split_off(columns.len().saturating_sub(width)), marker: None },
         };
+
         let mut exprs = columns.into_iter().map(|column| state.column_expr(column));
         let values =
             Vec::from_iter(exprs.by_ref().take(if kind == WriteKind::Delete { 0 } else { width }).map(Scalar::new));
@@ -102,6 +105,7 @@ impl WritePlanner<'_, '_> {
             WriteKind::Update => WriteCommand::Update(values.into_iter().enumerate().collect()),
             WriteKind::Delete | WriteKind::Merge => WriteCommand::Delete,
         };
+
         let actions = vec![WriteAction { is_matched: kind != WriteKind::Insert, condition: None, command }];
         let returning_values = exprs.collect();
         Ok(WriteInput { node, old_row, recheck: Vec::new(), actions, source_marker: None, returning_values })
@@ -112,11 +116,13 @@ impl WritePlanner<'_, '_> {
         let Branch { node, mut columns } = self.planner.plan_rows(query)?;
         let width = self.write.width;
         let target_marker = columns.pop();
+
         let state = self.planner.state();
         let mut old = Vec::from_iter(columns.iter().map(|column| state.column_expr(*column)));
         let source = old.split_off(width + 1);
         let marker = old.swap_remove(width);
         let actions = self.merge_actions((1..).zip(old).collect(), &source, &marker)?;
+
         columns.truncate(width);
         let old_row = OldRow::View { columns, marker: target_marker };
         Ok(WriteInput { node, old_row, recheck: Vec::new(), actions, source_marker: None, returning_values: source })
@@ -126,11 +132,15 @@ impl WritePlanner<'_, '_> {
         let WriteSource { node, mut targets, table, mut recheck } = self.planner.plan_source(query, 0)?;
         let width = if self.write.kind == WriteKind::Delete { 0 } else { self.write.width };
         let mut carried = targets.split_off(width);
+
         let mut source_marker = None;
         let actions = if self.write.kind == WriteKind::Merge {
             let marker = carried.remove(0);
             source_marker = pg::eval::as_column(&marker);
-            source_marker.into_iter().for_each(|marker| keep_source_row(&mut recheck, marker));
+            if let Some(marker) = source_marker {
+                keep_source_row(&mut recheck, marker);
+            }
+
             let mut old = BTreeMap::from_iter((1..).zip(targets));
             for (attnum, column) in [
                 (clause::TABLE_OID, ScanColumn::TableOid),
@@ -147,6 +157,7 @@ impl WritePlanner<'_, '_> {
             };
             vec![WriteAction { is_matched: true, condition: None, command }]
         };
+
         let value = register(&table, ScanColumn::RowValue)?;
         let may_repeat = query.relations.len() > 1;
         Ok(WriteInput {
@@ -183,6 +194,7 @@ impl WritePlanner<'_, '_> {
                 MergeCommand::Delete => WriteCommand::Delete,
                 MergeCommand::Nothing => WriteCommand::Nothing,
             };
+
             let source_test = match when.kind {
                 MatchKind::NotMatchedBySource => Some(is_null(marker.clone())),
                 MatchKind::Matched if marker.as_const().is_none() => Some(is_not_null(marker.clone())),
@@ -227,6 +239,7 @@ pub(crate) fn lock_rows(
         Ok(LockedTable { row: row_identity(table)?, members, strength, wait })
     };
     let tables = marks.into_iter().map(locked).collect::<SqlResult<Vec<_>>>()?;
+
     let estimate = cost::per_row(input.estimate, LOCK_COST * tables.len() as f64, input.estimate.rows);
     let effects = relation::function_effects(state);
     let is_batched = !effects.is_volatile;

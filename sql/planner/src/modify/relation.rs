@@ -39,8 +39,11 @@ pub(super) fn member_tables<'a>(
 pub(super) fn resolve_target(state: &PlannerState<'_>, write: &Write) -> SqlResult<ResultRelation> {
     let names = state.request.statement.catalog();
     let stored = || state.find_table(write.table).ok_or_else(|| SqlError::unsupported("a change of a system table"));
-    let table = (!write.instead).then(stored).transpose()?;
-    table.iter().try_for_each(|table| table.check_changeable())?;
+    let table = if write.instead { None } else { Some(stored()?) };
+    if let Some(table) = &table {
+        table.check_changeable()?;
+    }
+
     let members = table
         .iter()
         .flat_map(|table| member_tables(state, table, write.inherit || table.family.partitioned_by.is_some()));
@@ -50,6 +53,7 @@ pub(super) fn resolve_target(state: &PlannerState<'_>, write: &Write) -> SqlResu
         operation,
         updated: updated.clone(),
     });
+
     let conflict = write.on_conflict.as_ref();
     let arbiters = conflict.map(|conflict| arbiter_names(state, conflict)).transpose()?.flatten();
     if let (Some(names), Some(table)) = (&arbiters, &table)
@@ -59,6 +63,7 @@ pub(super) fn resolve_target(state: &PlannerState<'_>, write: &Write) -> SqlResu
         let message = "ON CONFLICT DO UPDATE not supported with exclusion constraints";
         return Err(SqlError::new(catalog::error::SqlState::WRONG_OBJECT_TYPE, message));
     }
+
     Ok(ResultRelation {
         oid: write.table,
         schema: names
@@ -79,17 +84,20 @@ pub(super) fn resolve_target(state: &PlannerState<'_>, write: &Write) -> SqlResu
 /// Returns the names of the arbiter indexes, or `None` if every index is one. A partial index is an arbiter if the
 /// clause's condition implies its predicate. Fails with 42P10 if no index is left.
 fn arbiter_names(state: &PlannerState<'_>, conflict: &OnConflict) -> SqlResult<Option<Vec<String>>> {
-    let (Some(candidates), request) = (&conflict.arbiters, &state.request) else { return Ok(None) };
+    let Some(candidates) = &conflict.arbiters else { return Ok(None) };
+
+    let request = &state.request;
     let mut names = Vec::new();
     for index in candidates {
-        if index
-            .predicate
-            .as_ref()
-            .map_or(Ok(true), |predicate| conflict.implies(predicate, request.parameters, request.runtime))?
-        {
+        let is_arbiter = match &index.predicate {
+            Some(predicate) => conflict.implies(predicate, request.parameters, request.runtime)?,
+            None => true,
+        };
+        if is_arbiter {
             names.push(index.name.clone());
         }
     }
+
     if names.is_empty() {
         let message = "there is no unique or exclusion constraint matching the ON CONFLICT specification";
         return Err(SqlError::new(catalog::error::SqlState("42P10"), message));
@@ -134,11 +142,13 @@ pub(super) fn effects(state: &PlannerState<'_>, relation: &ResultRelation) -> Sq
     let Some(named_table) = &relation.table else {
         return Ok(Effects { has_triggers: true, is_observed: true, ..effects });
     };
+
     let does = |operation| relation.operations.iter().any(|candidate| candidate.operation == operation);
     // A row that moves to another partition is deleted and inserted.
     let may_move = does(Operation::Update) && named_table.family.partitioned_by.is_some();
     let assigned =
         Vec::from_iter(relation.updated_columns.iter().filter_map(|at| Some(&named_table.visible().nth(*at)?.1.name)));
+
     for table in relation.tables() {
         let may_change = |at: usize| {
             may_move || assigned.contains(&&table.columns[at].name) || table.columns[at].generated.is_some()
@@ -152,6 +162,7 @@ pub(super) fn effects(state: &PlannerState<'_>, relation: &ResultRelation) -> Sq
         if !state.request.catalog.has_triggers(table.id) && !table.family.callable.has_session_expression() {
             continue;
         }
+
         let member = relation.member(oid_of(table.id))?;
         effects.is_observed |= member.target.checks.iter().any(Check::sees_writes);
         for operation in ROW_OPERATIONS.into_iter().filter(|operation| may_move || does(*operation)) {

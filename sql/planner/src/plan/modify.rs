@@ -252,21 +252,22 @@ impl ModifyTable {
 
     /// Returns all expressions that this node evaluates.
     pub fn scalars(&self) -> Vec<&Scalar> {
-        let mut all = Vec::from_iter(self.recheck.iter().map(RecheckStep::scalar));
+        let mut scalars = Vec::from_iter(self.recheck.iter().map(RecheckStep::scalar));
         for action in &self.actions {
-            all.extend(&action.condition);
+            scalars.extend(&action.condition);
             match &action.command {
-                WriteCommand::Insert(values) => all.extend(values),
-                WriteCommand::Update(assignments) => all.extend(assignments.iter().map(|(_, value)| value)),
+                WriteCommand::Insert(values) => scalars.extend(values),
+                WriteCommand::Update(assignments) => scalars.extend(assignments.iter().map(|(_, value)| value)),
                 WriteCommand::Delete | WriteCommand::Nothing => {}
             }
         }
+
         if let Some(OnConflict::Update { condition, assignments, .. }) = &self.on_conflict {
-            all.extend(condition.iter().chain(assignments.iter().map(|(_, value)| value)));
+            scalars.extend(condition.iter().chain(assignments.iter().map(|(_, value)| value)));
         }
-        all.extend(self.row_conditions().flat_map(|check| &check.conditions).map(|(_, condition)| condition));
-        all.extend(self.returning.iter().flat_map(|returning| &returning.columns).map(|(_, value)| value));
-        all
+        scalars.extend(self.row_conditions().flat_map(|check| &check.conditions).map(|(_, condition)| condition));
+        scalars.extend(self.returning.iter().flat_map(|returning| &returning.columns).map(|(_, value)| value));
+        scalars
     }
 
     /// Returns the input columns that the node reads directly, not through an expression: those that hold the old row.

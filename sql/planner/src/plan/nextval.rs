@@ -30,6 +30,7 @@ impl Plan {
         let inserts = writes.clone().filter(|write| write.kind == WriteKind::Insert);
         let draws = Vec::from_iter(inserts.filter_map(|insert| drawing_node(&insert.input)));
         let (batch_node, _) = draws.iter().find(|(node, _)| !has_one_row(node))?;
+
         // The order of two writes to one table can decide whether a key is a duplicate.
         let mut tables = BTreeSet::new();
         for write in writes {
@@ -45,12 +46,13 @@ impl Plan {
         if draws.len() > 1 && !draws.iter().flat_map(|(_, sequences)| sequences).all(is_new_oid) {
             return None;
         }
+
         let nodes = self.nodes();
         let callers = |test: fn(u32) -> bool| nodes.iter().filter(|node| calls(&node.exprs(), test)).count();
-        (callers(|oid| oid == NEXTVAL) == draws.len()
+        let can_batch = callers(|oid| oid == NEXTVAL) == draws.len()
             && callers(|oid| oid == RANDOM) <= 1
-            && callers(has_other_effect) == 0)
-            .then_some(batch_node.id)
+            && callers(has_other_effect) == 0;
+        can_batch.then_some(batch_node.id)
     }
 }
 

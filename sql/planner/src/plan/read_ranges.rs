@@ -9,8 +9,9 @@ impl Plan {
     /// Computes [`Plan::read_ranges`].
     pub(crate) fn collect_read_ranges(&self) -> Vec<KeyRange> {
         let nodes = self.nodes();
-        let mut ranges = Vec::new();
         let has_limit = nodes.iter().any(|node| matches!(*node.kind, NodeKind::Limit(_)));
+
+        let mut ranges = Vec::new();
         for node in nodes {
             let NodeKind::Scan(scan) = &*node.kind else { continue };
             let start = ranges.len();
@@ -18,6 +19,7 @@ impl Plan {
                 Some(index) => index.form().range(),
                 None => scan.table.rows(),
             }));
+
             let is_wide = matches!(&scan.access, Access::Index(index) if index.bounds.equal.is_empty());
             let has_many_batches =
                 (is_wide && !scan.filter.is_empty()) || (!has_limit && node.estimate.rows > FIRST_BATCH_ROWS as f64);

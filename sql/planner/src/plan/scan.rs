@@ -148,6 +148,7 @@ impl IndexScan {
         // Strips the index's key prefix from a range boundary. The only boundary without that prefix is the end of the
         // whole index, which becomes the empty key (unbounded).
         let tail = |key: Bytes| if key.starts_with(prefix) { key.slice(prefix.len()..) } else { Bytes::new() };
+
         let filters = self.later_bounds.iter().map(|(at, bounds)| {
             let ranges = bounds.spans(environment)?.into_ranges().into_iter();
             let mut ranges = Vec::from_iter(ranges.map(|range| KeyRange::new(tail(range.start), tail(range.end))));
@@ -193,6 +194,7 @@ impl Scan {
                 leaves.filter_map(|leaf| if let KeySet::Index(bounds) = leaf { Some(bounds) } else { None }).collect()
             }
         };
+
         all.into_iter()
             .filter(|bounds| bounds.is_by_label)
             .map(|bounds| bounds.columns[bounds.equal.len()].class)

@@ -22,6 +22,7 @@ pub(super) fn is_removable(state: &PlannerState, right: &JoinTree, conditions: &
     if !columns.is_disjoint(read) || ColumnUsage::new(&state.estimator).trees([right]).is_volatile {
         return false;
     }
+
     let sides = conditions.iter().filter_map(as_equality).flat_map(|(left, right, _)| [(left, right), (right, left)]);
     let fixed: Columns = sides
         .filter(|(_, value)| state.estimator.columns(value).is_disjoint(&columns))

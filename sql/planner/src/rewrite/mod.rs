@@ -31,14 +31,18 @@ pub(crate) fn simplify_block(state: &mut PlannerState, block: &mut QueryBlock) -
     read.extend(block.row_marks.iter().flat_map(|mark| table_columns(&mark.table)));
     add_keys(read, block.sort.iter().chain(&block.distinct));
     simplify_assignments(state, &mut block.projection, read)?;
+
     for window in &mut block.windows {
         simplify_assignments(state, &mut window.calls, read)?;
-        window.frame.start.iter_mut().chain(&mut window.frame.end).try_for_each(|offset| fold(state, offset))?;
+        for offset in window.frame.start.iter_mut().chain(&mut window.frame.end) {
+            fold(state, offset)?;
+        }
         // Keep the PARTITION BY and ORDER BY keys even of an unused window, because PostgreSQL evaluates them too.
         add_keys(read, window.partition.iter().chain(&window.order));
     }
     block.windows.retain(|window| !window.calls.is_empty());
     simplify_assignments(state, &mut block.window_keys, read)?;
+
     if let Some(grouping) = &mut block.grouping {
         grouping.having = fold_conditions(state, mem::take(&mut grouping.having))?;
         add_reads(state, read, &grouping.having);
@@ -47,7 +51,10 @@ pub(crate) fn simplify_block(state: &mut PlannerState, block: &mut QueryBlock) -
         simplify_assignments(state, &mut grouping.calls, read)?;
         simplify_assignments(state, &mut grouping.inputs, read)?;
     }
-    block.limit.offset.iter_mut().chain(&mut block.limit.count).try_for_each(|bound| fold(state, bound))?;
+
+    for bound in block.limit.offset.iter_mut().chain(&mut block.limit.count) {
+        fold(state, bound)?;
+    }
     block.tree = simplify_tree(state, take_tree(&mut block.tree), read)?;
     Ok(())
 }
@@ -98,6 +105,7 @@ fn drop_dependent_keys(grouping: &mut Grouping, tree: &JoinTree) {
     if grouping.sets.is_some() || grouping.keys.len() < 2 {
         return;
     }
+
     // Under a nondeterministic collation, a group may hold several values of the primary key.
     let is_exact_on = |key: &crate::plan::SortKey, column| key.column == column && !key.order.merges_texts();
     for_each_subtree(tree, &mut |part| {

@@ -27,6 +27,7 @@ pub(super) fn plan_sublinks(state: &mut PlannerState, expr: &mut Expr) -> SqlRes
     if state.sublinks.is_empty() {
         return Ok(());
     }
+
     try_walk(expr, |part| {
         let Some(id) = as_subplan(part) else { return Ok(false) };
         let link = match mem::replace(&mut state.sublinks[id.index()], SubLink::Taken) {
@@ -36,6 +37,7 @@ pub(super) fn plan_sublinks(state: &mut PlannerState, expr: &mut Expr) -> SqlRes
             }
             SubLink::Taken => return Err(SqlError::internal("a subquery contains itself")),
         };
+
         if matches!(link, SubLink::Planned { is_hashed_exists: true, .. }) {
             *part = Expr::new(ExprKind::BooleanTest(Box::new(take(part)), BoolTest::IsTrue), oid::BOOL);
         }
@@ -45,14 +47,18 @@ pub(super) fn plan_sublinks(state: &mut PlannerState, expr: &mut Expr) -> SqlRes
 }
 
 fn plan_sublink(state: &mut PlannerState, id: SubplanId, mut subquery: SubQuery) -> SqlResult<SubLink> {
-    subquery.test.iter_mut().try_for_each(|test| fold(state, test))?;
+    if let Some(test) = &mut subquery.test {
+        fold(state, test)?;
+    }
     simplify_block(state, &mut subquery.block)?;
+
     let is_exists = subquery.kind == SubLinkKind::Exists;
     let root = plan_root(state, &subquery.block, is_exists.then_some(1.0))?;
     let hashed = if is_exists { plan_hashed_exists(state, &subquery, &root)? } else { None };
     let is_hashed_exists = hashed.is_some();
     let is_correlated = !is_hashed_exists && root.outer_columns.iter().any(|column| *column >= subquery.level_start);
     let is_volatile = is_correlated && !root.is_repeatable;
+
     let mut plan = match hashed {
         Some(plan) => plan,
         None => Subplan::new(subplan_kind(state, &subquery, is_correlated)?, root, subquery.block.output),
@@ -60,12 +66,14 @@ fn plan_sublink(state: &mut PlannerState, id: SubplanId, mut subquery: SubQuery)
     if is_volatile && subquery.has_level_rows {
         plan.row_columns.extend(plan.outer_columns.iter().filter(|column| **column >= subquery.level_start));
     }
+
     // In `SET (a, b) = (SELECT …)`, each assigned column refers to the same subquery, which must run only once per row.
     // So a volatile one is not rerun at every reference; it is rerun when the updated row changes.
     match plan.kind {
         SubplanKind::Row if is_volatile => plan.outer_columns.extend(subquery.updated_row),
         _ => plan.reruns = is_volatile,
     }
+
     let mut usage = ColumnUsage::new(&state.estimator);
     usage.exprs(plan.kind.scalars().into_iter().map(Scalar::expr)).read.extend(&plan.outer_columns);
     usage.assigned.extend(&plan.output);
@@ -99,7 +107,10 @@ fn subplan_kind(state: &PlannerState, subquery: &SubQuery, is_correlated: bool) 
             let output = subquery.block.output.iter().copied().collect();
             let keys: Option<Vec<_>> =
                 conjuncts(&test).into_iter().map(|part| hash_key(state, part, &output)).collect();
-            keys.filter(|_| !is_correlated).map_or_else(|| SubplanKind::Any(Scalar::new(test)), SubplanKind::Hashed)
+            match keys {
+                Some(keys) if !is_correlated => SubplanKind::Hashed(keys),
+                _ => SubplanKind::Any(Scalar::new(test)),
+            }
         }
         (_, None) => return Err(SqlError::internal("a comparison with a subquery has no test")),
     })
@@ -127,10 +138,12 @@ fn plan_hashed_exists(state: &mut PlannerState, subquery: &SubQuery, correlated:
     if !is_simple || outer.is_empty() || from.trees(items).reads_any(&outer) {
         return Ok(None);
     }
+
     let (local, joining): (Vec<_>, Vec<_>) =
         conditions.iter().partition(|part| state.estimator.columns(part).is_disjoint(&outer));
     let keys: Option<Vec<_>> = joining.into_iter().map(|part| hash_key(state, part, &from.assigned)).collect();
     let Some(keys) = keys else { return Ok(None) };
+
     let output = keys.iter().flat_map(|key| state.estimator.columns(key.inner.expr())).collect();
     let block = QueryBlock::new(inner_join(items.to_vec(), local.into_iter().cloned().collect()), output);
     let root = plan_root(state, &block, None)?;

@@ -43,6 +43,7 @@ pub(crate) fn simplify_tree(state: &mut PlannerState, tree: JoinTree, read: &mut
             {
                 return Ok(planned_relation(no_rows(relation.columns.clone()), relation.columns.clone(), Vec::new()));
             }
+
             add_reads(state, read, &conditions);
             let items: SqlResult<Vec<_>> =
                 items.into_iter().rev().map(|item| simplify_tree(state, item, read)).collect();
@@ -53,6 +54,7 @@ pub(crate) fn simplify_tree(state: &mut PlannerState, tree: JoinTree, read: &mut
             if join_type == JoinType::Left && is_removable(state, &right, &conditions, read) {
                 return simplify_tree(state, *left, read);
             }
+
             add_reads(state, read, &conditions);
             let right = simplify_tree(state, *right, read)?;
             outer_join(join_type, simplify_tree(state, *left, read)?, right, conditions)
@@ -68,6 +70,7 @@ fn simplify_table(state: &mut PlannerState, mut table: TableRelation, read: &mut
     for level in &mut table.security {
         *level = conjunction(fold_conditions(state, vec![take(level)])?);
     }
+
     for argument in table.sample.iter_mut().flat_map(|sample| sample.seed.iter_mut().chain([&mut sample.percentage])) {
         let mut expr = argument.expr().clone();
         fold(state, &mut expr)?;
@@ -90,9 +93,18 @@ fn simplify_derived(
             simplify_block(state, block)?;
         }
         DerivedTable::Set(set) => simplify_set(state, set, read)?,
-        DerivedTable::Values(_, rows) => rows.iter_mut().flatten().try_for_each(|value| fold(state, value))?,
-        DerivedTable::Functions(functions) => functions.calls.iter_mut().try_for_each(|(call, _)| fold(state, call))?,
+        DerivedTable::Values(_, rows) => {
+            for value in rows.iter_mut().flatten() {
+                fold(state, value)?;
+            }
+        }
+        DerivedTable::Functions(functions) => {
+            for (call, _) in &mut functions.calls {
+                fold(state, call)?;
+            }
+        }
     }
+
     let mut usage = ColumnUsage::new(&state.estimator);
     relation.is_volatile = usage.derived(&derived).is_volatile;
     // Dropping unused columns may have removed outer references. A volatile LATERAL subquery keeps its original list of
@@ -100,6 +112,7 @@ fn simplify_derived(
     if !relation.is_volatile {
         relation.outer_columns = usage.outer_columns();
     }
+
     relation.columns = derived.columns().to_vec();
     relation.unique_keys = derived_unique_keys(&derived);
     relation.source = match derived {

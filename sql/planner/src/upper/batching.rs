@@ -26,16 +26,20 @@ const MAX_JOINS: usize = 32;
 /// assignments are rewritten to read the joins' results.
 pub(super) fn join_subqueries(state: &mut PlannerState, mut input: Node, assignments: &mut Assignments) -> Node {
     let mut candidates = Vec::new();
-    assignments.iter().for_each(|(_, expr)| unconditional_subplans(expr, &mut candidates));
+    for (_, expr) in assignments.iter() {
+        unconditional_subplans(expr, &mut candidates);
+    }
     let mut own_columns = Columns::new();
     if candidates.is_empty() || input.estimate.rows <= 1.0 || !can_read_ahead(state, &input, &mut own_columns) {
         return input;
     }
+
     for id in candidates.into_iter().take(MAX_JOINS) {
         let SubLink::Planned { plan, readers: 1, .. } = &state.sublinks[id.index()] else { continue };
         if !can_become_lookup_join(plan, &own_columns) {
             continue;
         }
+
         let root = plan.root.clone();
         let is_exists = matches!(plan.kind, SubplanKind::Exists);
         let (inner, result) = if is_exists { limit_to_first_row(state, root) } else { (root, plan.output[0]) };
@@ -48,11 +52,12 @@ pub(super) fn join_subqueries(state: &mut PlannerState, mut input: Node, assignm
                 false
             });
         }
+
         let shared = cost::batchable_cost(&inner);
         let mut estimate =
             cost::per_row(input.estimate, (inner.estimate.total - shared).max(cost::GET), input.estimate.rows);
-        estimate.startup = estimate.startup + shared;
-        estimate.total = estimate.total + shared;
+        estimate.startup += shared;
+        estimate.total += shared;
         let join =
             NestedLoop { join_type: JoinType::Left, outer: input, inner, conditions: Vec::new(), is_batched: true };
         input = Node::new(NodeKind::NestedLoop(join), estimate);

@@ -84,16 +84,15 @@ pub(super) fn join_goal(
         demand = demand.demand_on_input(block.sort.clone(), false, 1.0);
     }
     demand.rows = rows_below_limit(&block.limit, demand.rows);
+
     if !block.distinct.is_empty() {
         let can_hash = !block.is_distinct_on;
         // A hashed DISTINCT streams its rows, so a LIMIT without ORDER BY gains nothing from sorted input.
         let is_streaming = can_hash && demand.order.is_empty() && demand.rows.is_some();
-        demand = demand.demand_on_input(
-            if is_streaming { Vec::new() } else { distinct_order(block) },
-            can_hash,
-            ROWS_PER_GROUP,
-        );
+        let order = if is_streaming { Vec::new() } else { distinct_order(block) };
+        demand = demand.demand_on_input(order, can_hash, ROWS_PER_GROUP);
     }
+
     for window in block.windows.iter().rev() {
         match window_order(window) {
             order if order.is_empty() => demand.rows = None,
@@ -105,15 +104,19 @@ pub(super) fn join_goal(
         Some(grouping) => demand = demand.demand_on_input(group_order(block, grouping), true, ROWS_PER_GROUP),
         None => {}
     }
+
     let over_joins = |key: &SortKey| {
         let mut expr = state.column_expr(key.column);
-        block.row_assignments().for_each(|assignments| substitute(&mut expr, assignments));
+        for assignments in block.row_assignments() {
+            substitute(&mut expr, assignments);
+        }
         let is_known = state.estimator.columns(&expr).is_disjoint(computed) && !returns_set(&expr);
         (is_known && !state.estimator.is_volatile(&expr)).then(|| (expr, key.order.clone()))
     };
     let order: Vec<_> = demand.order.iter().map_while(over_joins).collect();
     let rows = demand.rows.filter(|_| !order.is_empty() || demand.order.is_empty());
     demand.order.truncate(order.len());
+
     let observes_ties = !block.windows.is_empty() && block.grouping.is_none();
     (PathGoal { order, can_hash: demand.can_hash, rows, distance: None, observes_ties }, demand.order)
 }

@@ -36,10 +36,13 @@ pub(super) fn plan_aggregate(
     if sorts && sets.is_none() && !input.is_grouped_by(keys) {
         input = input.sort(&group_order(block, grouping), None);
     }
+
     let is_sorted = sets.is_none() && input.is_grouped_by(keys);
     let below = input.node.estimate;
     let mut per_row = calls_cost(state, &grouping.calls) + keys.len() as f64 * cost::OPERATOR;
-    per_row += if is_sorted { 0.0 } else { cost::HASH_BUILD };
+    if !is_sorted {
+        per_row += cost::HASH_BUILD;
+    }
     let estimate = match sets {
         Some(all) => {
             let rows = all.sets.iter().map(|set| group_count(state, set.iter().map(|at| &keys[*at]), &input.node));
@@ -48,6 +51,7 @@ pub(super) fn plan_aggregate(
         None if is_sorted && !keys.is_empty() => cost::per_row(below, per_row, group_count(state, keys, &input.node)),
         None => cost::blocking(below, per_row, group_count(state, keys, &input.node)),
     };
+
     let calls = grouping.calls.iter().map(|(column, call)| (*column, AggregateCall::new(call.clone()))).collect();
     let aggregate = Aggregate { input: input.node, keys: keys.clone(), is_sorted, calls, grouping_sets: sets.clone() };
     let order = input.order.into_iter().take_while(|key| is_sorted && keys.contains(key)).collect();
@@ -67,6 +71,7 @@ pub(super) fn plan_window(state: &PlannerState, input: OrderedPlan, clause: &Win
     } else {
         cost::per_row(input.estimate, per_row, input.estimate.rows)
     };
+
     let window = Window {
         input,
         partition: clause.partition.clone(),

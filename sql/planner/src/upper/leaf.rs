@@ -33,8 +33,10 @@ pub(crate) fn plan_functions(state: &PlannerState, functions: FunctionCalls) -> 
     let is_stored = is_nested
         && calls.iter().all(|(call, _)| state.estimator.columns(call).is_empty())
         && calls.iter().any(|(call, _)| matches!(tree::behaviour(call), (Volatility::Volatile, _) | (_, true)));
+
     let rows = calls.iter().map(|(call, _)| call_rows(state, call)).fold(1.0, f64::max);
     let estimate = estimate(state, &columns, rows, row_cost(state, calls.iter().map(|(call, _)| call)));
+
     let mut columns = columns.into_iter();
     let calls = calls.into_iter().map(|(call, definitions)| {
         (SetCall::in_from(call, &definitions), columns.by_ref().take(definitions.len()).collect())
@@ -59,6 +61,7 @@ pub(super) fn call_rows(state: &PlannerState, expr: &Expr) -> f64 {
         ("unnest", _) => Some(UNKNOWN_ELEMENTS),
         _ => None,
     };
+
     let declared = pg::oids::object_of(call.oid).and_then(|_| state.request.statement.catalog().function(call.oid));
     declared.map(|function| f64::from(function.options.rows)).or(row_count).unwrap_or(UNKNOWN_ROWS).max(1.0)
 }

@@ -29,6 +29,7 @@ pub(crate) fn plan_joins(
         let conditions = recheck.visit(&tree);
         recheck.steps.extend(conditions.into_iter().map(|condition| RecheckStep::Condition(Scalar::new(condition))));
     }
+
     let steps = recheck.steps;
     needed.extend(steps.iter().flat_map(|step| state.estimator.columns(step.scalar().expr())));
     Ok((join::plan(state, JoinProblem { tree, needed, goal })?, steps))
@@ -105,12 +106,14 @@ pub(super) fn check_outer_joins(tree: &JoinTree, marks: &[RowMark]) -> SqlResult
     if marks.is_empty() {
         return Ok(());
     }
+
     let mut nullable = Columns::new();
     for_each_subtree(tree, &mut |part| match part {
         JoinTree::Outer { join_type: JoinType::Full, .. } => nullable.extend(tree_columns(part)),
         JoinTree::Outer { right, .. } => nullable.extend(tree_columns(right)),
         _ => {}
     });
+
     let is_nullable = |mark: &&RowMark| table_columns(&mark.table).any(|column| nullable.contains(&column));
     let clause = match marks.iter().find(is_nullable).map(|mark| mark.strength) {
         None => return Ok(()),

@@ -41,6 +41,7 @@ pub(super) fn choose_min_max_plan(
     if !applies {
         return Ok(plain);
     }
+
     let parts: SqlResult<Option<Vec<Node>>> =
         grouping.calls.iter().map(|(column, call)| plan_call(state, tree, *column, call)).collect();
     let combined = parts?.into_iter().flatten().reduce(|outer, inner| {
@@ -65,11 +66,13 @@ fn plan_call(state: &mut PlannerState, tree: &JoinTree, column: ColumnId, call: 
     let Some((argument, descending)) = as_extremum(call) else { return Ok(None) };
     let (argument, collator) =
         Collator::of_prefixed(argument).map_or((argument, None), |(inner, by)| (inner, Some(by)));
+
     for nulls_first in [descending, !descending] {
         let mut order = SortOrder::ascending(argument.ty);
         order.descending = descending;
         order.nulls_first = nulls_first;
         order.collator = collator;
+
         let problem = JoinProblem {
             tree: inner_join([tree.clone()], vec![is_not_null(argument.clone())]),
             needed: state.estimator.columns(argument),

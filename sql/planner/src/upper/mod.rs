@@ -60,9 +60,11 @@ fn plan_block(
     let above = push_down::push_into_block(state, &mut restricted, conditions.clone())?;
     run_condition::add_row_number_limit(&mut restricted, &above);
     let stream = plan_clauses(state, &restricted, &demand.below_filter(state, &above))?.filter(state, above);
+
     let Some(origin) = block.origin.as_ref().filter(|_| conditions.is_empty() || !block.is_barrier) else {
         return Ok(stream);
     };
+
     let order = if conditions.is_empty() { block.sort.clone() } else { Vec::new() };
     let offer = BlockRequirements {
         columns: &block.output,
@@ -97,20 +99,24 @@ fn plan_clauses(state: &mut PlannerState, block: &QueryBlock, demand: &OrderRequ
         stream =
             min_max::choose_min_max_plan(state, stream, &block.tree, grouping)?.filter(state, grouping.having.clone());
     }
+
     stream = projection::project(state, stream, nearest::reuse_distance(distance.as_ref(), block.window_keys.clone()));
     for window in &block.windows {
         stream = grouping::plan_window(state, stream, window);
     }
+
     let (early, mut postponed) = projection::split_target_list(state, block);
     if !block.row_marks.is_empty() {
         recheck.extend(early.iter().map(|(column, expr)| RecheckStep::Assign(*column, Scalar::new(expr.clone()))));
     }
+
     // PostgreSQL evaluates volatile DISTINCT keys for all rows, even under a LIMIT. To do the same, add a sort, which
     // reads its whole input.
     let reads_all = block.limit.count.is_some()
         && !block.distinct.is_empty()
         && early.iter().any(|(_, expr)| state.estimator.is_volatile(expr));
     stream = projection::project(state, stream, nearest::reuse_distance(distance.as_ref(), early));
+
     if block.is_distinct_on || reads_all {
         stream = stream.sort(&distinct_order(block), None);
     }
@@ -118,6 +124,7 @@ fn plan_clauses(state: &mut PlannerState, block: &QueryBlock, demand: &OrderRequ
         stream = stream.distinct(state, &block.distinct);
     }
     stream = stream.sort(&block.sort, goal::rows_below_limit(&block.limit, None));
+
     if !block.row_marks.is_empty() {
         // As in PostgreSQL, a volatile select list expression is evaluated before the row is locked, and again if
         // locking finds a newer version of the row.
@@ -127,6 +134,7 @@ fn plan_clauses(state: &mut PlannerState, block: &QueryBlock, demand: &OrderRequ
         // Locking may substitute a newer row version with other sort keys, so the rows no longer count as sorted.
         stream = OrderedPlan::unordered(modify::lock_rows(state, stream.node, block.row_marks.clone(), recheck)?);
     }
+
     stream = projection::project(state, stream, postponed).limit(&block.limit, &block.sort);
     if distance.is_some() {
         stream = OrderedPlan::unordered(stream.node).sort(&block.sort, None);
@@ -144,16 +152,19 @@ fn plan_from(
 ) -> SqlResult<(OrderedPlan, Vec<RecheckStep>)> {
     let tree = reduce_outer_joins(block.tree.clone());
     locking::check_outer_joins(&tree, &block.row_marks)?;
+
     let mut usage = ColumnUsage::new(&state.estimator);
     usage.clauses(block).read.extend(&block.output);
     let columns = usage.outer_columns();
     let (mut goal, mut order) = goal::join_goal(state, block, demand, &usage.assigned);
     goal.distance = nearest::distance_key(state, block, &goal);
+
     let locked: Columns = block.row_marks.iter().flat_map(|mark| table_columns(&mark.table)).collect();
     let wanted_rows = goal.rows;
     let can_hash = goal.can_hash;
     let is_ordered = !goal.order.is_empty();
     let (path, recheck) = plan_joins(state, tree, columns.iter().copied().collect(), goal, locked)?;
+
     let offer = BlockRequirements {
         columns: &columns,
         wanted_rows: wanted_rows.filter(|_| !is_ordered || path.presorted > 0),
@@ -167,6 +178,7 @@ fn plan_from(
     {
         return Ok((OrderedPlan::unordered(leaf), recheck));
     }
+
     order.truncate(path.presorted);
     Ok((OrderedPlan { node: path.node, order }, recheck))
 }

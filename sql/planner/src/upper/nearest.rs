@@ -16,6 +16,7 @@ use crate::{
 pub(super) fn distance_key(state: &mut PlannerState, block: &QueryBlock, goal: &PathGoal) -> Option<DistanceKey> {
     let (expr, order) = goal.order.first()?;
     let ExprKind::Func(call) = &expr.kind else { return None };
+
     let ranks_results = |window: &WindowClause| {
         common_prefix_length(&window_order(window), &block.sort) > 0
             && window.frame.start.is_none()
@@ -31,7 +32,11 @@ pub(super) fn distance_key(state: &mut PlannerState, block: &QueryBlock, goal: &
         && block.grouping.is_none()
         && block.distinct.is_empty()
         && block.windows.iter().all(ranks_results);
-    is_search.then(|| DistanceKey { expr: expr.clone(), column: state.new_column(oid::FLOAT8), is_assigned })
+    if !is_search {
+        return None;
+    }
+
+    Some(DistanceKey { expr: expr.clone(), column: state.new_column(oid::FLOAT8), is_assigned })
 }
 
 /// Makes `assignments` read the distance that the scan of a vector index has computed, instead of computing it again.

@@ -29,14 +29,23 @@ pub(super) fn split_target_list(state: &PlannerState, block: &QueryBlock) -> (As
     let keys: Columns = block.sort.iter().chain(&block.distinct).map(|key| key.column).collect();
     // Set-returning functions run in lockstep. So if one of them is a sort key, all must be evaluated before the sort.
     let sorts_sets = block.projection.iter().any(|(column, expr)| keys.contains(column) && returns_set(expr));
-    let is_postponed = |column: &ColumnId, expr: &Expr| match () {
-        _ if keys.contains(column) => false,
-        _ if !block.row_marks.is_empty() => true,
-        _ if block.sort.is_empty() => false,
-        _ if returns_set(expr) => !sorts_sets,
-        _ if state.estimator.is_volatile(expr) => true,
-        _ => block.limit.count.is_some() && state.estimator.cost(expr) > CHEAP_OPERATORS * cost::OPERATOR,
+    let is_postponed = |column: &ColumnId, expr: &Expr| {
+        if keys.contains(column) {
+            return false;
+        }
+        if !block.row_marks.is_empty() {
+            return true;
+        }
+        if block.sort.is_empty() {
+            return false;
+        }
+        if returns_set(expr) {
+            return !sorts_sets;
+        }
+        state.estimator.is_volatile(expr)
+            || (block.limit.count.is_some() && state.estimator.cost(expr) > CHEAP_OPERATORS * cost::OPERATOR)
     };
+
     block.projection.iter().cloned().partition(|(column, expr)| !is_postponed(column, expr))
 }
 
@@ -51,6 +60,7 @@ pub(super) fn project(
         let rows = calls.iter().map(|(_, call)| call_rows(state, call)).fold(1.0, f64::max);
         let per_row = row_cost(state, calls.iter().map(|(_, call)| call)) + rows * cost::ROW;
         let estimate = cost::per_row(node.estimate, per_row, node.estimate.rows * rows);
+
         // Nested set-returning calls need a stack of ProjectSet nodes. As in PostgreSQL, the topmost one also evaluates
         // the volatile select list expressions. A node is the topmost if no remaining expression reads its results.
         let results: Columns = calls.iter().map(|(column, _)| *column).collect();
@@ -60,6 +70,7 @@ pub(super) fn project(
         let calls = calls.into_iter().map(|(column, call)| (column, SetCall::in_select_list(call))).collect();
         node = Node::new(NodeKind::ProjectSet(ProjectSet { input: node, calls, columns }), estimate);
     }
+
     if !assignments.is_empty() {
         node = super::batching::join_subqueries(state, node, &mut assignments);
         let per_row = row_cost(state, assignments.iter().map(|(_, expr)| expr));

@@ -42,6 +42,7 @@ pub(super) fn push_into_block(
     if below.is_empty() && block.grouping.as_ref().is_none_or(|grouping| grouping.having.is_empty()) {
         return Ok(above);
     }
+
     let block = block.to_mut();
     if let Some(grouping) = &mut block.grouping {
         for condition in mem::take(&mut grouping.having).into_iter().chain(mem::take(&mut below)) {
@@ -54,7 +55,10 @@ pub(super) fn push_into_block(
             below.extend(moved);
         }
     }
-    block.origin.take_if(|_| !below.is_empty());
+
+    if !below.is_empty() {
+        block.origin = None;
+    }
     block.tree = inner_join([take_tree(&mut block.tree)], below);
     Ok(above)
 }
@@ -73,10 +77,12 @@ pub(super) fn inline_assignments(state: &PlannerState, assignments: &Assignments
     if assignments.iter().filter(|(column, _)| read.contains(column)).any(is_volatile) {
         return None;
     }
+
     substitute(&mut expr, assignments);
     if !can_inline(&expr) && node_count(&expr) > size {
         return None;
     }
+
     let read = state.estimator.columns(&expr);
     let is_complete = assignments.iter().all(|(column, _)| !read.contains(column));
     (is_complete && !returns_set(&expr)).then_some(expr)
@@ -116,7 +122,11 @@ pub(super) fn push_below_targets(state: &PlannerState, block: &QueryBlock, condi
             .windows
             .iter()
             .all(|window| reads_only(&window.partition) && is_constant_per_group(condition, &window.partition));
-    let moved = inline_assignments(state, &block.projection, is_safe.then(|| condition.clone())?)?;
+    if !is_safe {
+        return None;
+    }
+
+    let moved = inline_assignments(state, &block.projection, condition.clone())?;
     inline_assignments(state, &block.window_keys, moved)
 }
 
@@ -129,11 +139,11 @@ fn push_below_grouping(state: &PlannerState, grouping: &Grouping, condition: &Ex
     if grouping.sets.is_some() || reads_calls || is_costly || state.estimator.is_volatile(condition) {
         return None;
     }
-    inline_assignments(
-        state,
-        &grouping.inputs,
-        is_constant_per_group(condition, &grouping.keys).then(|| condition.clone())?,
-    )
+    if !is_constant_per_group(condition, &grouping.keys) {
+        return None;
+    }
+
+    inline_assignments(state, &grouping.inputs, condition.clone())
 }
 
 /// Returns whether `condition` has the same result for all rows that are equal by `keys`. For a key with a
@@ -146,6 +156,7 @@ pub(super) fn is_constant_per_group(condition: &Expr, keys: &[SortKey]) -> bool 
             _ => is_column(expr) || expr.children().into_iter().any(|child| reads_bytes(child, key)),
         }
     }
+
     let mut merging = keys.iter().filter(|key| key.order.merges_texts());
     merging.all(|key| !has_subplan(condition) && !reads_bytes(condition, key))
         && (keys.is_empty() || !compares_record_images(condition))
@@ -162,6 +173,7 @@ pub(crate) fn pushable_columns(state: &PlannerState, derived: &DerivedTable) -> 
         let expr = push_below_targets(state, block, &state.column_expr(block.output[at]))?;
         block.grouping.iter().try_fold(expr, |expr, grouping| push_below_grouping(state, grouping, &expr))
     };
+
     let is_pushable = |at: &usize| match derived {
         // Only plain columns qualify, not computed ones. A pushed condition could evaluate the column's expression on
         // rows that the subquery's WHERE rejects, and so raise an error that PostgreSQL would not.

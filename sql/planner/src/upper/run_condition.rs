@@ -29,6 +29,7 @@ pub(super) fn add_row_number_limit(block: &mut Cow<QueryBlock>, conditions: &[Ex
         && block.distinct.is_empty()
         && !block.limit.is_present()
         && !block.projection.iter().any(|(_, expr)| returns_set(expr));
+
     let is_row_number = |expr: &Expr| {
         let target = block.projection.iter().find(|(column, _)| as_column(expr) == Some(*column));
         let source = as_column(target.map_or(expr, |(_, value)| value));
@@ -40,6 +41,7 @@ pub(super) fn add_row_number_limit(block: &mut Cow<QueryBlock>, conditions: &[Ex
         Test::Compare(strategy, value) if strategy.is_upper_bound() => value.as_const()?.as_i64(),
         _ => None,
     });
+
     if let Some(rows) = bounds.min().filter(|_| keeps_rows) {
         block.to_mut().limit.count = Some(Expr::new(ExprKind::Const(Value::Int8(rows.max(0))), oid::INT8));
     }

@@ -34,12 +34,14 @@ pub(super) fn plan_set(
         conditions.into_iter().partition(|condition| can_push_into_inputs(state, set, condition));
     let appends = set.kind == SetOperator::Union && set.all;
     let demand = if appends { demand.below_filter(state, &above) } else { OrderRequirement::default() };
+
     let mut inputs = Vec::new();
     for input in &set.inputs {
         let conditions = below.iter().filter_map(|condition| input_condition(state, set, input, condition)).collect();
         let demand = OrderRequirement { order: input_order(set, input, &demand.order), ..demand };
         inputs.push((plan_block(state, input, conditions, &demand)?, demand.order));
     }
+
     // Merging sorted inputs (Merge Append) is cheaper than sorting the result if some input is already sorted.
     let is_sorted = |(input, order): &(OrderedPlan, Vec<SortKey>)| common_prefix_length(&input.order, order) > 0;
     let is_encodable = demand.order.iter().all(|key| key.order.is_encodable());
@@ -50,6 +52,7 @@ pub(super) fn plan_set(
         columns: block.output.clone(),
     });
     let branches = branches.collect();
+
     let stream = match set.kind {
         SetOperator::Union if set.all => append(set, branches, if merges { demand.order } else { Vec::new() }),
         SetOperator::Union => append(set, branches, Vec::new()).distinct(state, &set.keys),
@@ -69,6 +72,7 @@ fn can_push_into_inputs(state: &PlannerState, set: &SetOperation, condition: &Ex
         };
         nested_set(state, input).is_none_or(|nested| can_push_into_inputs(state, nested, &pushed))
     };
+
     let appends = set.kind == SetOperator::Union && set.all;
     allows_pushdown(set)
         && is_constant_per_group(condition, &set.keys)
@@ -119,12 +123,14 @@ fn plan_binary_set_op(set: &SetOperation, branches: Vec<Branch>) -> SqlResult<No
         total: first.total + rounds * second.total,
         ..first
     };
+
     if let SetOperator::Recursive(work_table) = set.kind {
         let columns = set.columns.clone();
         let distinct = (!set.all).then(|| set.keys.clone());
         let union = RecursiveUnion { work_table, initial: left, recursive: right, columns, distinct };
         return Ok(Node::new(NodeKind::RecursiveUnion(union), both(RECURSION_ROUNDS)));
     }
+
     let intersects = set.kind == SetOperator::Intersect;
     let estimate =
         cost::blocking(both(1.0), cost::HASH_BUILD, if intersects { first.rows.min(second.rows) } else { first.rows });

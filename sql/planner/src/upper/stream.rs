@@ -84,6 +84,7 @@ impl OrderedPlan {
         if has_record_key(state, keys) && !self.is_grouped_by(keys) {
             self = self.sort(keys, None);
         }
+
         let is_sorted = self.is_grouped_by(keys);
         let input = self.node.estimate;
         let per_row = keys.len() as f64 * cost::OPERATOR + if is_sorted { 0.0 } else { cost::HASH_BUILD };
@@ -102,6 +103,7 @@ impl OrderedPlan {
         if offset.is_none() && count.is_none() {
             return self;
         }
+
         let estimate =
             cost::limit(self.node.estimate, bound_rows(&clause.offset).unwrap_or(0.0), bound_rows(&clause.count));
         let ties = if clause.with_ties { sort.to_vec() } else { Vec::new() };

@@ -85,6 +85,7 @@ impl<'a> StatisticsClause<'a> {
         let (operator, [subject, array]) = (Operator::of_function(*func)?, &args[..]) else { return None };
         let (class, other) = operator.classes(subject.ty, element_type(array.ty));
         let key = keys.iter().position(|key| is_same(key, subject) && [class, other] == [order_class(key.ty); 2])?;
+
         let values: Vec<&Value> = match &array.kind {
             ExprKind::Const(Value::Array(list)) => {
                 list.values.iter().map(|element| element.as_ref().unwrap_or(&NULL)).collect()

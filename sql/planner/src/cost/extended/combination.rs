@@ -59,6 +59,7 @@ impl StatisticsObject {
                 base_frequency += combination.base_frequency;
             }
         }
+
         let unlisted = f64::min(independent - base_frequency, 1.0 - listed).max(0.0);
         f64::min(frequency + unlisted, 1.0)
     }
@@ -77,6 +78,7 @@ impl<'a> MultivariateModel<'a> {
             }
             share *= self.apply_dependencies(&mut rest);
         }
+
         // For each key with inequalities: the shares that its tightest lower and upper bounds let pass.
         let mut ranges = BTreeMap::<usize, [Option<f64>; 2]>::new();
         for clause in rest {
@@ -91,6 +93,7 @@ impl<'a> MultivariateModel<'a> {
                 _ => share *= selectivity,
             }
         }
+
         let range = |(key, sides): (usize, [Option<f64>; 2])| match sides {
             [Some(lower), Some(upper)] => (lower + upper - 1.0 + self.null_fraction(key)).max(EMPTY_RANGE),
             [lower, upper] => lower.or(upper).unwrap_or(1.0),
@@ -138,6 +141,7 @@ impl<'a> MultivariateModel<'a> {
             }
             share = probability_of_either(share, union);
         }
+
         arms.into_iter().fold(share, |share, arm| probability_of_either(share, self.clause_selectivity(arm, combines)))
     }
 
@@ -153,6 +157,7 @@ impl<'a> MultivariateModel<'a> {
             )
             .len()
         };
+
         let lists = self.table.objects.iter().filter(|member| !member.statistics.data.common.is_empty());
         let candidates = lists.map(|member| (covered_keys(member), member)).filter(|(count, _)| *count > 1);
         let (_, best) = candidates.min_by_key(|(count, member)| (Reverse(*count), member.keys.len()))?;
@@ -174,6 +179,7 @@ impl<'a> MultivariateModel<'a> {
                     })
                 })
             });
+
             let strongest = all
                 .filter(|dependency| {
                     dependency.determinant.iter().chain([&dependency.dependent]).all(|key| keys.contains(key))
@@ -189,14 +195,15 @@ impl<'a> MultivariateModel<'a> {
     fn apply_dependencies(&self, clauses: &mut Vec<&StatisticsClause>) -> f64 {
         let dependencies = self.dependencies(clauses.iter().filter_map(|clause| clause.equated_key()).collect());
         let mut shares = BTreeMap::new();
-        for key in
-            dependencies.iter().flat_map(|dependency| dependency.determinant.iter().chain([&dependency.dependent]))
-        {
+        let keys =
+            dependencies.iter().flat_map(|dependency| dependency.determinant.iter().chain([&dependency.dependent]));
+        for key in keys {
             shares.entry(*key).or_insert_with(|| {
                 let key_clauses = Vec::from_iter(clauses.extract_if(.., |clause| clause.equated_key() == Some(*key)));
                 self.all(&key_clauses, false)
             });
         }
+
         // Replace the share of each dependent key by its share among the rows that pass the tests of its determinant.
         for FunctionalDependency { determinant, dependent, degree } in dependencies.iter().rev() {
             let determinant_share = determinant.iter().map(|key| shares[key]).product::<f64>();

@@ -62,18 +62,19 @@ pub struct GroupKey {
 impl ExtendedEstimate {
     /// Returns `None` if there are no objects. `over_registers` rewrites a stored key to read the scan's registers.
     pub fn new(objects: Vec<Arc<ObjectStatistics>>, over_registers: &dyn Fn(&Expr) -> Expr) -> Option<Self> {
-        let mut all = ExtendedEstimate::default();
+        let mut estimate = ExtendedEstimate::default();
         for statistics in objects {
             let mut keys = Vec::new();
             for key in statistics.keys.iter().map(over_registers) {
-                keys.push(all.key_of(&key).unwrap_or(all.keys.len()));
-                if keys.last() == Some(&all.keys.len()) {
-                    all.keys.push(key);
+                let at = estimate.key_of(&key).unwrap_or(estimate.keys.len());
+                if at == estimate.keys.len() {
+                    estimate.keys.push(key);
                 }
+                keys.push(at);
             }
-            all.objects.push(StatisticsObject { statistics, keys });
+            estimate.objects.push(StatisticsObject { statistics, keys });
         }
-        (!all.objects.is_empty()).then_some(all)
+        (!estimate.objects.is_empty()).then_some(estimate)
     }
 
     /// Returns the position of the key that `expr` computes.
@@ -114,6 +115,7 @@ impl ExtendedEstimate {
                 _ => others.push(condition),
             }
         }
+
         // The objects know nothing about how one key is related to other columns, but the table's sample does.
         if BTreeSet::from_iter(clauses.iter().flat_map(StatisticsClause::keys)).len() < 2 && !others.is_empty() {
             return by_sample(conditions);
@@ -143,6 +145,7 @@ impl ExtendedEstimate {
                     .iter()
                     .map(move |distinct| (member.table_keys(&distinct.keys), distinct.count))
             });
+
             // Of equally good counts, that of the oldest object is taken.
             let best = counts.filter(|(counted, _)| !counted.is_empty() && counted.iter().all(is_grouped)).min_by_key(
                 |(counted, _)| std::cmp::Reverse((counted.iter().filter(is_expression).count(), counted.len())),
@@ -151,6 +154,7 @@ impl ExtendedEstimate {
             keys.retain(|candidate| candidate.key.is_none_or(|key| !counted.contains(&key)));
             factors.push(count);
         }
+
         factors.extend(keys.iter().map(|key| key.distinct));
         factors
     }

@@ -59,11 +59,13 @@ impl<'a> KeyDistribution<'a> {
         if value.is_null() {
             return 0.0;
         }
+
         let common: f64 = self
             .common_values()
             .filter(|(common_value, _)| test.accepts(common_value, value))
             .map(|(_, share)| share)
             .sum();
+
         let rarest = self.common_values().last().map_or(1.0, |(_, share)| share);
         let one_rare = (self.non_mcv_fraction() / self.non_mcv_distinct()).min(rarest);
         let rare = match test.strategy {
@@ -82,6 +84,7 @@ impl<'a> KeyDistribution<'a> {
     fn histogram_selectivity(self, test: &Comparison, value: &Value) -> Option<f64> {
         let bounds = Vec::from_iter(self.distribution.bounds.iter().filter_map(|at| self.values.get(*at as usize)));
         let buckets = bounds.len().checked_sub(1).filter(|buckets| *buckets > 0)? as f64;
+
         let is_greater = test.strategy.is_lower_bound();
         let below = match bounds.iter().filter(|bound| test.accepts(bound, value) != is_greater).count() {
             0 => 0.0,
@@ -95,6 +98,7 @@ impl<'a> KeyDistribution<'a> {
                 ((passed - 1) as f64 + within) / buckets + equal
             }
         };
+
         let least = LEAST_BUCKET_SHARE / buckets;
         Some(if is_greater { 1.0 - below } else { below }.clamp(least, 1.0 - least))
     }

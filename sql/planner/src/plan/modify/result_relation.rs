@@ -127,6 +127,7 @@ impl ResultRelation {
         let oid = pg::oids::oid_of(table.id);
         let positions =
             named_table.visible().map(|(_, column)| table.place_of(&column.name)).collect::<SqlResult<Vec<_>>>()?;
+
         let mut assigned = Vec::from_iter(self.updated_columns.iter().filter_map(|at| positions.get(*at).copied()));
         let mut generated = Vec::new();
         for (at, column) in table.visible() {
@@ -137,6 +138,7 @@ impl ResultRelation {
             }
             generated.push((at, expression));
         }
+
         let updated = table.visible().enumerate().filter(|(_, (at, _))| assigned.contains(at));
         let updated = Vec::from_iter(updated.map(|(visible, _)| visible));
         let triggers = |operation| -> SqlResult<RowTriggers> {
@@ -146,6 +148,7 @@ impl ResultRelation {
                 after: triggers::triggers(names, &event, Timing::AfterRow)?,
             })
         };
+
         Ok(ResultTable {
             oid,
             target: Target::of(table),

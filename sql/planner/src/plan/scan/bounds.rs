@@ -128,11 +128,18 @@ impl KeyValues {
             }
             Ok(())
         };
+
         match self {
-            KeyValues::List(values) => values.iter().try_for_each(|value| add(value.eval(environment)?))?,
+            KeyValues::List(values) => {
+                for value in values {
+                    add(value.eval(environment)?)?;
+                }
+            }
             KeyValues::Elements(array) => {
                 if let Value::Array(array) = array.eval(environment)? {
-                    array.values.into_iter().flatten().try_for_each(add)?;
+                    for value in array.values.into_iter().flatten() {
+                        add(value)?;
+                    }
                 }
             }
             KeyValues::Null if column.encoding.nullable => {
@@ -141,6 +148,7 @@ impl KeyValues {
             }
             KeyValues::Null => {}
         }
+
         keys.sort_unstable();
         keys.dedup();
         if column.labels.is_some() && keys.len() > 1 {
@@ -181,6 +189,7 @@ impl KeyBound {
                         return Ok(true);
                     }
                 }
+
                 let wider = |one: SpanBoundary, other: SpanBoundary| {
                     if (one.suffix < other.suffix) == one.is_start { one } else { other }
                 };
@@ -228,6 +237,7 @@ fn enum_label_ranges(
     let mut labels = Vec::from_iter(
         labels.iter().map(|(position, key)| (*position, SpanBoundaries::from_iter(boundaries_around(key)))),
     );
+
     for bound in bounds {
         let KeyBound::Compare(strategy, values) = bound else { continue };
         let values: SmallVec<[Value; 2]> =
@@ -240,16 +250,15 @@ fn enum_label_ranges(
             push_comparison_boundary(*strategy, values, columns, cuts)?;
         }
     }
-    let mut all = Vec::from_iter(labels.into_iter().map(|(_, cuts)| cuts));
+
+    let mut ranges = Vec::from_iter(labels.into_iter().map(|(_, cuts)| cuts));
     if bounds.is_empty() && column.encoding.nullable {
         let mut null = BytesMut::new();
         key::encode(&Datum::Null, column.encoding, &mut null);
-        all.insert(
-            if column.encoding.nulls_first { 0 } else { all.len() },
-            SpanBoundaries::from_iter(boundaries_around(&null)),
-        );
+        let at = if column.encoding.nulls_first { 0 } else { ranges.len() };
+        ranges.insert(at, SpanBoundaries::from_iter(boundaries_around(&null)));
     }
-    Ok(all)
+    Ok(ranges)
 }
 
 fn boundaries_around(suffix: &[u8]) -> [SpanBoundary; 2] {
@@ -276,6 +285,7 @@ fn push_comparison_boundary(
         };
         break;
     }
+
     if suffix.is_empty() {
         return Ok(is_inclusive);
     }
@@ -297,6 +307,7 @@ fn range_of(prefix: BytesMut, cuts: &[SpanBoundary]) -> Option<KeyRange> {
         key.truncate(MAX_KEY_BYTES + 1);
         if cut.is_start == cut.is_inclusive { key.freeze() } else { prefix_end(&key) }
     };
+
     let end = cuts.iter().filter(|cut| !cut.is_start).map(place).min().unwrap_or_else(|| prefix_end(&prefix));
     let start = cuts.iter().filter(|cut| cut.is_start).map(place).max();
     let start = start.unwrap_or_else(|| prefix.freeze());
@@ -348,8 +359,11 @@ impl IndexBounds {
             None => smallvec![concatenate(&self.prefix, &[])],
         };
         if self.shards.is_sharded() {
-            keys.iter_mut().for_each(|key| self.shards.assign(key, self.columns[0].encoding));
+            for key in &mut keys {
+                self.shards.assign(key, self.columns[0].encoding);
+            }
         }
+
         let mut is_complete = true;
         for (values, column) in self.equal.iter().zip(self.columns.iter()).skip(1) {
             let parts = values.encode_keys(&[], column, environment)?;
@@ -363,13 +377,15 @@ impl IndexBounds {
         if is_complete && self.is_whole_key {
             return Ok(Spans::Keys(keys.into_iter().map(BytesMut::freeze).collect()));
         }
+
         let columns = &self.columns[self.equal.len()..];
-        let mut cuts = SpanBoundaries::new();
         if is_complete && self.is_by_label {
             let labels = enum_label_ranges(&self.range, columns, environment)?;
             let ranges = keys.iter().flat_map(|key| labels.iter().filter_map(|cuts| range_of(key.clone(), cuts)));
             return Ok(Spans::Ranges(ranges.collect()));
         }
+
+        let mut cuts = SpanBoundaries::new();
         if is_complete && !self.range.is_empty() {
             if columns[0].encoding.nullable {
                 cuts.extend(boundaries_around(&columns[0].encoding.values_behind(&[])));
@@ -414,6 +430,7 @@ impl Spans {
             }
             overlaps
         });
+
         if are_keys {
             Spans::Keys(ranges.into_iter().map(|range| range.start).collect())
         } else {

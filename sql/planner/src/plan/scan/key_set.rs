@@ -134,6 +134,7 @@ impl KeySet {
                     Value::Null => Vec::new(),
                     one => vec![one],
                 };
+
                 let decode = |value: &Value| Locator::decode(&pg::io::send(pg::oid::TID, value).ok()?);
                 let (exact, hashed): (Vec<_>, Vec<_>) =
                     locators.iter().filter_map(decode).partition(|locator| locator.is_exact(table));
@@ -175,6 +176,7 @@ impl TermSearch {
             let range = self.index.term_range(self.key, first, last).ok()?;
             Some(KeySpans::Index(Some(Arc::clone(&self.index)), Spans::Ranges(vec![range])))
         };
+
         match search {
             TermQuery::Term(term) => between(term, term),
             TermQuery::Between(first, last) => between(first, last),
@@ -209,6 +211,7 @@ fn union(parts: Vec<Option<KeySpans>>) -> Option<KeySpans> {
             other => all.push(other),
         }
     }
+
     all.extend(by_index.into_values().map(|(index, spans)| KeySpans::Index(index, Spans::union(spans))));
     if all.len() == 1 { all.pop() } else { Some(KeySpans::Or(all)) }
 }

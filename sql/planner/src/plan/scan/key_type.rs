@@ -59,6 +59,7 @@ impl KeyType {
             || (column_type.is_opaque() && !pg::keys::is_bytewise(type_oid));
         // `is_bytewise` has overwritten the thread-local type catalog, so restore the statement's.
         runtime.activate();
+
         let class = if operators::ignores_case(type_oid) { oid::TEXT } else { operators::order_class(type_oid) };
         let base = match PgType::from_oid(pg::tree::base_type(type_oid)) {
             Some(base) if base != column_type.pg_type => base.plain(),
@@ -68,6 +69,7 @@ impl KeyType {
             column_type.pg_type.is_text()
                 && column_type.max_characters().is_none_or(|most| most as usize >= *kept_characters)
         };
+
         KeyType {
             column_type,
             base_type: base,
@@ -183,11 +185,13 @@ fn decimal_floor(number: &Numeric, scale: u8) -> Option<Numeric> {
     if number.compare(&Numeric::NAN).is_eq() {
         return Some(Numeric::NAN);
     }
+
     let most = 10_i128.pow(MAX_PRECISION.into()) - 1;
     let numeric = |units| Numeric::from_decimal(units, scale.into());
     let units = match number.to_decimal(scale.into()) {
         Some(nearest) => (nearest - i128::from(numeric(nearest).compare(number).is_gt())).min(most),
-        None => Some(most).filter(|_| number.compare(&numeric(0)).is_gt())?,
+        None if number.compare(&numeric(0)).is_gt() => most,
+        None => return None,
     };
     Decimal::new(units, scale).map(|_| numeric(units))
 }

@@ -101,10 +101,15 @@ impl Pruning {
                 PruningStep::Elements(..) | PruningStep::Or(_) => {}
             }
         }
+
         let mut all = self.bounds.matching(&tests);
         for step in steps.iter().filter(|step| matches!(step, PruningStep::Elements(..) | PruningStep::Or(_))) {
             let mut any = none();
-            let mut add = |arm: Vec<bool>| any.iter_mut().zip(arm).for_each(|(any, arm)| *any |= arm);
+            let mut add = |arm: Vec<bool>| {
+                for (any, arm) in any.iter_mut().zip(arm) {
+                    *any |= arm;
+                }
+            };
             if let PruningStep::Elements(key, array) = step {
                 let Some(Value::Array(array)) = evaluate(array)? else { continue };
                 for value in array.values.into_iter().flatten().filter(|value| !value.is_null()) {
@@ -117,7 +122,10 @@ impl Pruning {
                     add(self.matching_partitions(arm, tests.clone(), evaluate)?);
                 }
             }
-            all.iter_mut().zip(any).for_each(|(all, any)| *all &= any);
+
+            for (all, any) in all.iter_mut().zip(any) {
+                *all &= any;
+            }
         }
         Ok(all)
     }
