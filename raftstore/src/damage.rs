@@ -52,7 +52,9 @@ impl DamageSlot {
 
     /// Records that the known damage keeps the store from applying its log.
     pub(crate) fn block_apply(&self) {
-        self.0.lock().iter_mut().for_each(|damage| damage.blocks_apply = true);
+        if let Some(damage) = &mut *self.0.lock() {
+            damage.blocks_apply = true;
+        }
     }
 
     /// Returns the worst known damage.

@@ -207,9 +207,10 @@ pub fn decode_tombstone(bytes: &[u8]) -> Result<Tombstone, BadRecord> {
     if ![24, 40].contains(&rest.len()) {
         return Err(bad_record(description, format!("{} bytes after the version", rest.len())));
     }
+
     let peer = PeerId(rest.get_u64());
     let epoch = Epoch { conf_ver: rest.get_u64(), version: rest.get_u64() };
-    let merged = rest.has_remaining().then(|| (RegionId(rest.get_u64()), rest.get_u64()));
+    let merged = if rest.has_remaining() { Some((RegionId(rest.get_u64()), rest.get_u64())) } else { None };
     Ok(Tombstone { peer, epoch, merged })
 }
 

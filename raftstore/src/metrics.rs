@@ -97,18 +97,20 @@ impl Metrics {
         let labels = [("store".to_string(), store.0.to_string())].into();
         let registry = Registry::new_custom(None, Some(labels)).expect("a label that is valid");
         let factory = MetricFactory(&registry);
+
         let proposals = factory.counters("proposals_total", "Proposals by outcome.", &["class", "outcome"]);
         let seconds = factory.histograms(
             "propose_seconds",
             "From a proposal to its effect on the leader: log, quorum, apply.",
             SECONDS,
         );
-        let of_class = |class| ProposalMetrics {
+        let proposal_metrics = |class| ProposalMetrics {
             applied: proposals.with_label_values(&[class, "applied"]),
             refused: proposals.with_label_values(&[class, "refused"]),
             unknown: proposals.with_label_values(&[class, "unknown"]),
             seconds: seconds.with_label_values(&[class]),
         };
+
         let entries = factory.counters("applied_entries_total", "Entries applied by this store.", &["class"]);
         let running = factory.gauges("snapshots_running", "Transfers under way.", &["direction"]);
         let ended = factory.counters("snapshots_total", "Transfers that have ended.", &["direction", "outcome"]);
@@ -119,8 +121,9 @@ impl Metrics {
             failed: ended.with_label_values(&[direction, "failed"]),
             bytes: bytes.with_label_values(&[direction]),
         };
+
         Metrics {
-            proposals: CLASSES.map(of_class),
+            proposals: CLASSES.map(proposal_metrics),
             log_seconds: factory.histogram("log_write_seconds", "One write of the Raft log, with its sync.", SECONDS),
             log_regions: factory.histogram("log_write_regions", "Regions in one write of the Raft log.", COUNTS),
             log_bytes: factory.histogram("log_write_bytes", "Bytes of entries in one write of the Raft log.", BYTES),
@@ -164,14 +167,17 @@ impl Metrics {
     pub(crate) fn update_gauges(&self, replicas: &[ReplicaSample], queues: &[(&str, usize)]) {
         let ReplicaGauges { replicas: all, leaders, hibernating, unapplied, queues: lengths } = &self.replica_gauges;
         for (class_index, name) in CLASSES.iter().enumerate() {
-            let mine = || replicas.iter().filter(|r| region_class(r.region) == class_index);
-            let set = |gauge: &IntGaugeVec, n: u64| gauge.with_label_values(&[name]).set(n as i64);
-            set(all, mine().count() as u64);
-            set(leaders, mine().filter(|r| r.is_leader).count() as u64);
-            set(hibernating, mine().filter(|r| r.hibernating).count() as u64);
-            set(unapplied, mine().map(|r| r.unapplied).sum());
+            let samples = || replicas.iter().filter(|replica| region_class(replica.region) == class_index);
+            let set = |gauge: &IntGaugeVec, value: u64| gauge.with_label_values(&[name]).set(value as i64);
+            set(all, samples().count() as u64);
+            set(leaders, samples().filter(|replica| replica.is_leader).count() as u64);
+            set(hibernating, samples().filter(|replica| replica.hibernating).count() as u64);
+            set(unapplied, samples().map(|replica| replica.unapplied).sum());
         }
-        queues.iter().for_each(|(name, length)| lengths.with_label_values(&[name]).set(*length as i64));
+
+        for (name, length) in queues {
+            lengths.with_label_values(&[name]).set(*length as i64);
+        }
     }
 
     /// Returns all metric families, sorted by name.
@@ -182,7 +188,7 @@ impl Metrics {
     /// Returns the counts of snapshots sent and received.
     pub fn snapshots(&self) -> SnapshotCounts {
         let Metrics { sent, received, .. } = self;
-        let running = |t: &SnapshotTransferMetrics| t.running.get().max(0) as u64;
+        let running = |transfers: &SnapshotTransferMetrics| transfers.running.get().max(0) as u64;
         SnapshotCounts {
             sending: running(sent),
             receiving: running(received),
@@ -269,6 +275,7 @@ mod tests {
         metrics.sent.begin();
         metrics.sent.end(None);
         metrics.received.begin();
+
         let counts = SnapshotCounts { receiving: 1, sent: 1, bytes: 100, ..SnapshotCounts::default() };
         assert_eq!(metrics.snapshots(), counts);
         let text = prometheus::TextEncoder::new().encode_to_string(&metrics.gather()).expect("text");

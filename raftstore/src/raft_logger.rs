@@ -29,6 +29,7 @@ impl Drain for TracingDrain {
         let mut line = LogLine(record.msg().to_string());
         // Ignore formatting errors: a value that cannot be printed is just left out of the log line.
         let _ = record.kv().serialize(record, &mut line);
+
         let region = self.region.0;
         let peer = self.peer.id.0;
         match record.level() {

@@ -20,9 +20,10 @@ pub fn is_traced() -> bool {
 #[macro_export]
 macro_rules! child_span {
     ($($arguments:tt)+) => {
-        match $crate::trace::is_traced() {
-            true => tracing::trace_span!(target: $crate::trace::TARGET, $($arguments)+),
-            false => tracing::Span::none(),
+        if $crate::trace::is_traced() {
+            tracing::trace_span!(target: $crate::trace::TARGET, $($arguments)+)
+        } else {
+            tracing::Span::none()
         }
     };
 }
@@ -45,6 +46,7 @@ impl TracedProposals {
     /// Starts the span of a proposal to `region`, if the caller is traced.
     pub(crate) fn start(&self, region: RegionId, bytes: usize) -> Option<TracedProposal<'_>> {
         let span = child_span!("raft.propose", region = region.0, bytes);
+        // A span without an id is not traced.
         span.id()?;
         self.spans.lock().push((region, span.clone()));
         self.count.fetch_add(1, Ordering::Relaxed);

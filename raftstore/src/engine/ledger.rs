@@ -93,6 +93,7 @@ impl LedgerContents {
         for (name, (bytes, crc32c)) in &self.files {
             writeln!(text, "{name} {bytes} {crc32c:08x}").expect("a string grows");
         }
+
         let checksum = crc32c::crc32c(text.as_bytes());
         writeln!(text, "crc32c {checksum:08x}").expect("a string grows");
         text
@@ -104,6 +105,7 @@ impl LedgerContents {
         if u32::from_str_radix(rest.get(..8)?, 16).ok()? != crc32c::crc32c(body.as_bytes()) {
             return None;
         }
+
         let mut lines = body.lines();
         let state_syncs = lines.next()?.strip_prefix("state-syncs ")?.parse().ok()?;
         let file = |line: &str| {
@@ -139,6 +141,7 @@ impl SyncLedger {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(true),
             bytes => bytes?,
         };
+
         // Only a text that reaches beyond its first sector can be torn, and that sector then has no padding.
         let is_text = |sector: &[u8]| sector.starts_with(b"state-syncs ") && !sector.ends_with(b"\n\n");
         let may_be_torn = bytes.len() >= RESERVED_BYTES && is_text(&bytes[..SECTOR_BYTES]);
@@ -156,10 +159,14 @@ impl SyncLedger {
         if contents.is_none() && !bytes.is_empty() {
             tracing::error!(path = %path.display(), "the sync ledger is damaged and begins anew");
         }
+
+        // Padding reserves the space now, so that later updates succeed on a full disk.
         file.write_all_at(&vec![b'\n'; RESERVED_BYTES.saturating_sub(bytes.len())], bytes.len() as u64)?;
         let directory = path.parent().unwrap_or(Path::new("")).to_path_buf();
         let ledger =
             SyncLedger { directory, file, contents: contents.unwrap_or_default().into(), is_dirty: true.into() };
+
+        // An empty change writes the contents, so that a new or damaged file becomes a valid ledger.
         ledger.change(|_| {})?;
         ledger.sync()?;
         sync_parent(path)?;
@@ -168,7 +175,10 @@ impl SyncLedger {
 
     /// Makes the ledger durable, if it has changed.
     pub fn sync(&self) -> io::Result<()> {
-        if self.is_dirty.swap(false, Ordering::AcqRel) { self.file.sync_data() } else { Ok(()) }
+        if self.is_dirty.swap(false, Ordering::AcqRel) {
+            self.file.sync_data()?;
+        }
+        Ok(())
     }
 
     /// Returns the synced part of every file in the ledger.
@@ -189,11 +199,12 @@ impl SyncLedger {
 
     /// Records that the first `bytes` of `file` are synced. The caller must not record one file concurrently.
     pub(crate) fn record(&self, path: &Path, file: &File, bytes: u64) -> io::Result<()> {
-        let (known_bytes, crc32c) = self.entry(path);
-        if bytes <= known_bytes {
+        let (recorded_bytes, crc32c) = self.entry(path);
+        if bytes <= recorded_bytes {
             return Ok(());
         }
-        let crc32c = extend_checksum(crc32c, file, known_bytes..bytes, &mut |_| {})?;
+
+        let crc32c = extend_checksum(crc32c, file, recorded_bytes..bytes, &mut |_| {})?;
         self.change(|contents| {
             contents.files.insert(self.relative_name(path), (bytes, crc32c));
         })
@@ -277,8 +288,11 @@ mod tests {
         let ledger_path = directory.path().join("SYNCED");
         std::fs::write(&path, b"first second unsynced").unwrap();
         let ledger = SyncLedger::open(&ledger_path).unwrap();
-        [6, 13].into_iter().for_each(|bytes| ledger.record(&path, &File::open(&path).unwrap(), bytes).unwrap());
+        for bytes in [6, 13] {
+            ledger.record(&path, &File::open(&path).unwrap(), bytes).unwrap();
+        }
         let expected = SyncLedger::open(&ledger_path).unwrap().files().pop().unwrap();
+
         let defect = |contents: &[u8]| {
             std::fs::write(&path, contents).unwrap();
             expected.defect(&mut |_| {}).unwrap()

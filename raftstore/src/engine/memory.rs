@@ -120,18 +120,19 @@ impl MemoryEngine {
 
     /// Returns the number of unsynced write batches, which a simulated crash may lose.
     pub fn unsynced(&self) -> usize {
-        let written =
-            |d: &CrashSimulation| d.unsynced.iter().filter(|u| matches!(u, UnsyncedChange::Written(_))).count();
-        self.shared.state.read().crash_simulation.as_ref().map_or(0, written)
+        let state = self.shared.state.read();
+        let Some(simulation) = &state.crash_simulation else { return 0 };
+        simulation.unsynced.iter().filter(|change| matches!(change, UnsyncedChange::Written(_))).count()
     }
 
     /// Returns the engine as a restart would find it if only the first `surviving` unsynced batches reached the disk.
     /// An engine that is not [`MemoryEngine::crashable`] keeps everything.
     pub fn after_crash(&self, surviving: usize) -> Self {
         let state = self.shared.state.read();
-        let Some(durability) = &state.crash_simulation else { return self.clone() };
-        let mut synced = durability.synced.clone();
-        CrashSimulation::replay(&mut synced, &durability.unsynced, surviving);
+        let Some(simulation) = &state.crash_simulation else { return self.clone() };
+        let mut synced = simulation.synced.clone();
+        CrashSimulation::replay(&mut synced, &simulation.unsynced, surviving);
+
         let maps = synced
             .clone()
             .map(|map| map.into_iter().map(|(key, value)| (key, vec![(1, Some(value))])).collect::<VersionedMap>());
@@ -142,6 +143,7 @@ impl MemoryEngine {
             crash_simulation: Some(CrashSimulation { synced, unsynced: VecDeque::new() }),
             bad_block: state.bad_block.clone(),
         };
+
         let shared = Shared { state: RwLock::new(state), ..Shared::default() };
         let engine =
             MemoryEngine { shared: Arc::new(shared), files: Arc::new(self.files.after_crash()), ..Self::default() };
@@ -170,22 +172,23 @@ impl State {
     fn set(&mut self, cf: Cf, key: Bytes, value: Option<Bytes>) {
         let sequence = self.sequence;
         let versions = self.maps[cf as usize].entry(key.clone()).or_default();
-        let superseded = !versions.is_empty();
-        let dead = value.is_none();
+        let has_older_version = !versions.is_empty();
+        let is_deletion = value.is_none();
         match versions.last_mut() {
             Some(last) if last.0 == sequence => last.1 = value,
             _ => versions.push((sequence, value)),
         }
-        if superseded || dead {
+        if has_older_version || is_deletion {
             self.garbage.push_back((sequence, cf, key));
         }
     }
 
     fn delete_range(&mut self, cf: Cf, start: &Bytes, end: &Bytes) {
-        let upper = if end.is_empty() { Bound::Unbounded } else { Bound::Excluded(end.clone()) };
         if !end.is_empty() && start >= end {
             return;
         }
+
+        let upper = if end.is_empty() { Bound::Unbounded } else { Bound::Excluded(end.clone()) };
         let keys: Vec<Bytes> = self.maps[cf as usize]
             .range((Bound::Included(start.clone()), upper))
             .filter(|(_, versions)| versions.last().is_some_and(|v| v.1.is_some()))
@@ -198,12 +201,13 @@ impl State {
 
     /// Drops versions that a snapshot at `oldest` or later can't see.
     fn collect_garbage(&mut self, oldest: u64) {
-        while self.garbage.front().is_some_and(|(sequence, ..)| *sequence <= oldest) {
-            let Some((_, cf, key)) = self.garbage.pop_front() else { return };
+        while let Some((_, cf, key)) = self.garbage.pop_front_if(|(sequence, ..)| *sequence <= oldest) {
             let map = &mut self.maps[cf as usize];
             let Some(versions) = map.get_mut(&key) else { continue };
+
             let visible = versions.iter().rposition(|(sequence, _)| *sequence <= oldest).unwrap_or(0);
             versions.drain(..visible);
+            // A tombstone with nothing below it hides nothing.
             if versions.len() == 1 && versions[0].1.is_none() && versions[0].0 <= oldest {
                 map.remove(&key);
             }
@@ -224,6 +228,7 @@ impl Engine for MemoryEngine {
     fn write(&self, batch: WriteBatch) -> Result<(), EngineError> {
         self.observer.before_write(&batch.ops);
         self.runs.before_write(&batch.ops);
+
         let mut state = self.shared.state.write();
         state.sequence += 1;
         for op in &batch.ops {
@@ -237,11 +242,13 @@ impl Engine for MemoryEngine {
                 WriteOp::DeleteRange(cf, start, end) => state.delete_range(*cf, start, end),
             }
         }
+
         self.collect_garbage(&mut state);
-        if let Some(durability) = &mut state.crash_simulation {
-            durability.unsynced.push_back(UnsyncedChange::Written(batch.clone()));
+        if let Some(simulation) = &mut state.crash_simulation {
+            simulation.unsynced.push_back(UnsyncedChange::Written(batch.clone()));
         }
         drop(state);
+
         self.runs.after_write(&batch.ops);
         self.observer.after_write(&batch.ops);
         Ok(())
@@ -270,12 +277,10 @@ impl Engine for MemoryEngine {
         let state = self.shared.state.read();
         let lower = Bound::Included(start);
         let upper = if end.is_empty() { Bound::Unbounded } else { Bound::Excluded(end) };
-        let size = |map: &VersionedMap| {
-            map.range::<[u8], _>((lower, upper))
-                .filter_map(|(key, versions)| versions.last()?.1.as_ref().map(|value| key.len() + value.len()))
-                .sum::<usize>() as u64
-        };
-        Ok(size(&state.maps[cf as usize]))
+        let records = state.maps[cf as usize].range::<[u8], _>((lower, upper));
+        let sizes =
+            records.filter_map(|(key, versions)| versions.last()?.1.as_ref().map(|value| key.len() + value.len()));
+        Ok(sizes.sum::<usize>() as u64)
     }
 
     fn files(&self) -> &dyn Files {
@@ -296,8 +301,8 @@ impl Engine for MemoryEngine {
 
     fn ingest(&self, folder: &str, parts: &[Part], cf: Cf) -> Result<(), EngineError> {
         let mut file = Vec::new();
-        for (at, _) in parts.iter().enumerate().filter(|(_, part)| part.cf == cf) {
-            file.extend_from_slice(&self.files.read_all(folder, &part_name(at))?);
+        for (index, _) in parts.iter().enumerate().filter(|(_, part)| part.cf == cf) {
+            file.extend_from_slice(&self.files.read_all(folder, &part_name(index))?);
         }
         self.ingest_file(cf, file.into())
     }
@@ -312,12 +317,16 @@ impl Engine for MemoryEngine {
     fn ingest_file(&self, cf: Cf, file: Bytes) -> Result<(), EngineError> {
         let mut records = Vec::new();
         read_records(file, &mut records)?;
+
         let mut state = self.shared.state.write();
         state.sequence += 1;
-        records.iter().for_each(|(key, value)| state.set(cf, key.clone(), Some(value.clone())));
+        for (key, value) in &records {
+            state.set(cf, key.clone(), Some(value.clone()));
+        }
+
         self.collect_garbage(&mut state);
-        if let Some(durability) = &mut state.crash_simulation {
-            durability.unsynced.push_back(UnsyncedChange::Ingested(cf, records));
+        if let Some(simulation) = &mut state.crash_simulation {
+            simulation.unsynced.push_back(UnsyncedChange::Ingested(cf, records));
         }
         Ok(())
     }
@@ -372,11 +381,11 @@ struct MemorySnapshot {
 
 impl Drop for MemorySnapshot {
     fn drop(&mut self) {
-        let mut live = self.shared.open_snapshots.lock();
-        if let Some(count) = live.get_mut(&self.sequence) {
+        let mut open_snapshots = self.shared.open_snapshots.lock();
+        if let Some(count) = open_snapshots.get_mut(&self.sequence) {
             *count -= 1;
             if *count == 0 {
-                live.remove(&self.sequence);
+                open_snapshots.remove(&self.sequence);
             }
         }
     }
@@ -434,31 +443,31 @@ impl MemoryCursor<'_> {
     }
 
     fn forward(&mut self, from: Bound<Bytes>) -> Result<bool, EngineError> {
-        let empty = match (&from, &self.upper) {
+        let is_range_empty = match (&from, &self.upper) {
             (Bound::Included(start) | Bound::Excluded(start), Some(upper)) => start >= upper,
             _ => false,
         };
+
         let state = self.snapshot.shared.state.read();
-        self.current = if empty {
+        self.current = if is_range_empty {
             None
         } else {
             state.maps[self.cf as usize]
                 .range((from, self.upper()))
                 .find_map(|(key, versions)| Some((key.clone(), self.snapshot.visible(versions)?)))
         };
-        self.current
-            .as_ref()
-            .map_or(Ok(false), |(key, _)| self.snapshot.check_block(&state, self.cf, key).map(|()| true))
+        self.check_current(&state)
     }
 
     fn backward(&mut self, to: Bound<Bytes>) -> Result<bool, EngineError> {
-        let empty = match &to {
+        let is_range_empty = match &to {
             Bound::Included(end) => *end < self.lower,
             Bound::Excluded(end) => *end <= self.lower,
             Bound::Unbounded => false,
         };
+
         let state = self.snapshot.shared.state.read();
-        self.current = if empty {
+        self.current = if is_range_empty {
             None
         } else {
             state.maps[self.cf as usize]
@@ -466,9 +475,14 @@ impl MemoryCursor<'_> {
                 .rev()
                 .find_map(|(key, versions)| Some((key.clone(), self.snapshot.visible(versions)?)))
         };
-        self.current
-            .as_ref()
-            .map_or(Ok(false), |(key, _)| self.snapshot.check_block(&state, self.cf, key).map(|()| true))
+        self.check_current(&state)
+    }
+
+    /// Returns whether the cursor is on a record. Fails if that record is in the simulated bad block.
+    fn check_current(&self, state: &State) -> Result<bool, EngineError> {
+        let Some((key, _)) = &self.current else { return Ok(false) };
+        self.snapshot.check_block(state, self.cf, key)?;
+        Ok(true)
     }
 }
 
@@ -539,6 +553,7 @@ mod tests {
         engine.write(put("a", "2")).unwrap();
         engine.write(put("b", "3")).unwrap();
         assert_eq!(engine.unsynced(), 2);
+
         let read = |e: &MemoryEngine, key: &str| e.snapshot().get(Cf::Data, key.as_bytes()).unwrap();
         let lost_all = engine.after_crash(0);
         assert_eq!((read(&lost_all, "a"), read(&lost_all, "b")), (Some("1".into()), None));

@@ -122,7 +122,8 @@ pub trait Engine: Send + Sync + 'static {
     fn reclaim_space(&self) -> Result<(), EngineError> {
         Ok(())
     }
-    /// How far compaction is behind the writes: 0 while it keeps up, 100 where the engine begins to stall writes. May block.
+    /// How far compaction is behind the writes: 0 while it keeps up, 100 where the engine begins to stall writes. May
+    /// block.
     fn compaction_debt(&self) -> Result<u32, EngineError> {
         Ok(0)
     }
@@ -187,14 +188,15 @@ pub trait Cursor: Send {
 
 /// Creates `directory` if it is missing, and checks that files can be created in it.
 pub(crate) fn ensure_writable_directory(directory: &std::path::Path) -> Result<(), EngineError> {
-    let refused = |description: &str, e: std::io::Error| {
+    let directory_error = |description: &str, e: std::io::Error| {
         EngineError::Directory(format!(
             "{description} {}: {e}; check the path and its permissions",
             directory.display()
         ))
     };
-    std::fs::create_dir_all(directory).map_err(|e| refused("can't create the directory", e))?;
+
+    std::fs::create_dir_all(directory).map_err(|e| directory_error("can't create the directory", e))?;
     let probe = directory.join(".writable");
-    std::fs::write(&probe, b"").map_err(|e| refused("can't write in", e))?;
-    std::fs::remove_file(&probe).map_err(|e| refused("can't remove a file in", e))
+    std::fs::write(&probe, b"").map_err(|e| directory_error("can't write in", e))?;
+    std::fs::remove_file(&probe).map_err(|e| directory_error("can't remove a file in", e))
 }

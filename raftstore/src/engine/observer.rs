@@ -32,21 +32,29 @@ impl ObserverSlot {
     }
 
     pub(super) fn before_write(&self, ops: &[WriteOp]) {
-        self.0.read().iter().for_each(|observer| observer.writing(ops));
+        if let Some(observer) = &*self.0.read() {
+            observer.writing(ops);
+        }
     }
 
     pub(super) fn after_write(&self, ops: &[WriteOp]) {
-        self.0.read().iter().for_each(|observer| observer.written(ops));
+        if let Some(observer) = &*self.0.read() {
+            observer.written(ops);
+        }
     }
 
     /// Notifies the observer that the file of a log entry was ingested. The code that ingests must call this, because
     /// the engine does not know the file's keys.
     pub fn ingested(&self, file: &Ingest) {
-        self.0.read().iter().for_each(|observer| observer.ingested(file));
+        if let Some(observer) = &*self.0.read() {
+            observer.ingested(file);
+        }
     }
 
     /// Notifies the observer that files of a Raft snapshot of `range` were ingested.
     pub(crate) fn after_snapshot_ingest(&self, range: &KeyRange) {
-        self.0.read().iter().for_each(|observer| observer.restored(range));
+        if let Some(observer) = &*self.0.read() {
+            observer.restored(range);
+        }
     }
 }

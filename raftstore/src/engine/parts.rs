@@ -25,9 +25,9 @@ pub struct Part {
     pub checksum: u32,
 }
 
-/// Returns the file name of the exported file with index `at`, such as `0000.sst` for the first.
-pub fn part_name(at: usize) -> String {
-    format!("{at:04}.sst")
+/// Returns the file name of the exported file with index `index`, such as `0000.sst` for the first.
+pub fn part_name(index: usize) -> String {
+    format!("{index:04}.sst")
 }
 
 /// Writes one sorted file of an exported key range.
@@ -50,19 +50,20 @@ pub(super) fn export<'w>(
     let mut parts = Vec::new();
     for cf in PART_FAMILIES {
         let mut cursor = snapshot.cursor(cf, &range.start, &range.end);
-        let mut on = cursor.seek_to_first()?;
-        while on {
+        let mut has_record = cursor.seek_to_first()?;
+        while has_record {
             let name = part_name(parts.len());
             let mut writer = open(&name)?;
             let mut bytes = 0;
-            while on && bytes < PART_BYTES_ABOUT {
+            while has_record && bytes < PART_BYTES_ABOUT {
                 let key = cursor.key();
                 let value = cursor.value();
                 writer.put(key, value)?;
                 bytes += key.len() + value.len();
-                on = cursor.next()?;
+                has_record = cursor.next()?;
             }
             writer.finish()?;
+
             let (bytes, checksum) = size_and_checksum(files, folder, &name)?;
             parts.push(Part { cf, bytes, checksum });
         }
@@ -86,10 +87,10 @@ fn size_and_checksum(files: &dyn Files, folder: &str, file: &str) -> Result<(u64
 
 /// Checks that the folder's files have the sizes and checksums listed in `parts`.
 pub fn check_parts(files: &dyn Files, folder: &str, parts: &[Part]) -> Result<(), EngineError> {
-    for (at, part) in parts.iter().enumerate() {
-        let found = size_and_checksum(files, folder, &part_name(at))?;
-        if found != (part.bytes, part.checksum) {
-            let reason = format!("part {at} of {folder} has {} bytes and checksum {:08x}", found.0, found.1);
+    for (index, part) in parts.iter().enumerate() {
+        let (bytes, checksum) = size_and_checksum(files, folder, &part_name(index))?;
+        if bytes != part.bytes || checksum != part.checksum {
+            let reason = format!("part {index} of {folder} has {bytes} bytes and checksum {checksum:08x}");
             return Err(EngineError::Corrupt(format!("{reason}, not {} and {:08x}", part.bytes, part.checksum)));
         }
     }

@@ -41,7 +41,8 @@ impl LogFileSystem {
     }
 
     fn remove_from_ledger(&self, path: &Path) -> io::Result<()> {
-        self.0.as_ref().map_or(Ok(()), |ledger| ledger.remove_entry(path))
+        let Some(ledger) = &self.0 else { return Ok(()) };
+        ledger.remove_entry(path)
     }
 }
 
@@ -53,7 +54,8 @@ impl FileSystem for LogFileSystem {
     // `create` and `rename` sync the directory, because the ledger must not name a file that a power loss can undo.
     fn create<P: AsRef<Path>>(&self, path: P) -> io::Result<LogFile> {
         let file = self.open_with(path.as_ref(), OpenOptions::new().write(true).create(true).truncate(false))?;
-        sync_parent(path.as_ref()).map(|()| file)
+        sync_parent(path.as_ref())?;
+        Ok(file)
     }
 
     fn rename<P: AsRef<Path>>(&self, from: P, to: P) -> io::Result<()> {
@@ -85,12 +87,13 @@ impl Handle for LogFile {
     /// was synced.
     fn truncate(&self, offset: usize) -> io::Result<()> {
         let offset = offset as u64;
-        let path = self.path.display();
         let synced = self.ledger.as_ref().map_or(0, |ledger| ledger.synced_bytes(&self.path));
         if offset < synced {
+            let path = self.path.display();
             let defect = format!("{path} has a bad record at byte {offset}, but {synced} bytes were synced");
             return Err(io::Error::new(ErrorKind::InvalidData, defect));
         }
+
         self.write_end.fetch_min(offset, Ordering::AcqRel);
         self.file.set_len(offset)
     }
@@ -100,9 +103,12 @@ impl Handle for LogFile {
     }
 
     fn sync(&self) -> io::Result<()> {
+        // The end is read first, because the sync need not cover a write that comes during it.
         let end = self.write_end.load(Ordering::Acquire);
         self.file.sync_data()?;
-        self.ledger.as_ref().map_or(Ok(()), |ledger| ledger.record(&self.path, &self.file, end))
+
+        let Some(ledger) = &self.ledger else { return Ok(()) };
+        ledger.record(&self.path, &self.file, end)
     }
 }
 

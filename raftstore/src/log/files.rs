@@ -68,15 +68,18 @@ impl FileLog {
     pub fn open_checked(directory: &Path, integrity: DamageDetection) -> Result<Self, LogError> {
         let DamageDetection { ledger, damage } = integrity;
         crate::engine::ensure_writable_directory(directory).map_err(|e| LogError::Directory(e.to_string()))?;
-        let place = directory.display();
-        let file_error = |error: std::io::Error| LogError::Io(format!("{place}: {error}"));
+        let path = directory.display();
+        let file_error = |error: std::io::Error| LogError::Io(format!("{path}: {error}"));
+
+        // raft-engine would not notice a file that is missing or cut short.
         if let Some(ledger) = &ledger
             && let Some(defect) = file_system::find_truncated_file(ledger, directory).map_err(file_error)?
         {
             return Err(LogError::Corrupt(defect));
         }
+
         let config = Config {
-            dir: directory.to_str().ok_or_else(|| LogError::Directory(format!("{place} is not UTF-8")))?.to_string(),
+            dir: directory.to_str().ok_or_else(|| LogError::Directory(format!("{path} is not UTF-8")))?.to_string(),
             target_file_size: ReadableSize(FILE_BYTES),
             purge_threshold: ReadableSize(PURGE_AT_BYTES),
             batch_compression_threshold: ReadableSize(COMPRESS_FROM_BYTES),
@@ -85,26 +88,27 @@ impl FileLog {
             recovery_mode: RecoveryMode::TolerateTailCorruption,
             ..Config::default()
         };
+
         let files = Arc::new(LogFileSystem(ledger.clone()));
         // raft-engine panics at records that do not fit together, but also at some errors of the operating system.
         let after_panic = |message: &str| {
             let mut synced_files = ledger.iter().flat_map(|ledger| ledger.files_in(directory));
             let defect = synced_files.find_map(|file| file.defect(&mut |_| {}).ok()?);
-            defect.map_or_else(|| LogError::Io(format!("{place}: {message}")), LogError::Corrupt)
+            defect.map_or_else(|| LogError::Io(format!("{path}: {message}")), LogError::Corrupt)
         };
         let engine = std::panic::catch_unwind(AssertUnwindSafe(|| Engine::open_with_file_system(config, files)))
             .map_err(|panic| after_panic(&crate::driver::panic_message(&*panic)))?
             .map_err(|error| match log_error(error) {
-                LogError::Corrupt(defect) => LogError::Corrupt(format!("{place}: {defect}")),
+                LogError::Corrupt(defect) => LogError::Corrupt(format!("{path}: {defect}")),
                 error if error.to_string().to_lowercase().contains("lock") => LogError::Directory(format!(
-                    "{place} is in use by another process; stop it or choose another directory"
+                    "{path} is in use by another process; stop it or choose another directory"
                 )),
-                error => LogError::Directory(format!("can't open the Raft log in {place}: {error}")),
+                error => LogError::Directory(format!("can't open the Raft log in {path}: {error}")),
             })?;
-        ledger
-            .iter()
-            .try_for_each(|ledger| file_system::record_recovered_files(ledger, directory))
-            .map_err(file_error)?;
+
+        if let Some(ledger) = &ledger {
+            file_system::record_recovered_files(ledger, directory).map_err(file_error)?;
+        }
         Ok(FileLog { engine, damage })
     }
 
@@ -143,22 +147,25 @@ fn catch_sync_panic<T>(write: impl FnOnce() -> raft_engine::Result<T>) -> Result
 }
 
 fn encode(region: RegionId, change: &RegionLog, batch: &mut raft_engine::LogBatch) -> Result<(), LogError> {
-    let position = |at: Position| keys::encode_position(at).to_vec();
+    let encode_position = |position: Position| keys::encode_position(position).to_vec();
     if change.removed {
         batch.add_command(region.0, Command::Clean);
         // The new log starts at `truncated`; the change's entries follow it.
-        if let Some(begins) = change.truncated {
-            batch.put(region.0, TRUNCATED.to_vec(), position(begins)).map_err(log_error)?;
+        if let Some(start) = change.truncated {
+            batch.put(region.0, TRUNCATED.to_vec(), encode_position(start)).map_err(log_error)?;
         }
     }
+
     if !change.entries.is_empty() {
         batch.add_entries::<EntryMessageExt>(region.0, &change.entries).map_err(log_error)?;
     }
     if let Some(hard_state) = &change.hard_state {
         batch.put_message(region.0, HARD_STATE.to_vec(), hard_state).map_err(log_error)?;
     }
-    if let Some(truncated) = change.truncated.filter(|_| !change.removed) {
-        batch.put(region.0, TRUNCATED.to_vec(), position(truncated)).map_err(log_error)?;
+    if !change.removed
+        && let Some(truncated) = change.truncated
+    {
+        batch.put(region.0, TRUNCATED.to_vec(), encode_position(truncated)).map_err(log_error)?;
         batch.add_command(region.0, Command::Compact { index: truncated.index.0 + 1 });
     }
     Ok(())
@@ -172,6 +179,7 @@ impl LogEngine for FileLog {
             .get_message::<HardState>(region.0, HARD_STATE)
             .map_err(log_error)?
             .ok_or_else(|| LogError::Corrupt(format!("{region}: no hard state")))?;
+
         let last = match self.engine.last_index(region.0).filter(|&last| last > truncated.index.0) {
             None => truncated,
             Some(last) => {
@@ -206,6 +214,7 @@ impl LogEngine for FileLog {
         if low >= high {
             return Ok(());
         }
+
         let missing =
             |reason: String| LogError::Corrupt(format!("{region}: entries {low}..{high} are not all there: {reason}"));
         let bytes = usize::try_from(max_bytes).ok();
@@ -224,10 +233,14 @@ impl LogEngine for FileLog {
         for (region, change) in &batch.regions {
             encode(*region, change, &mut writes)?;
         }
-        if writes.is_empty() {
-            return if sync { self.sync() } else { Ok(()) };
+
+        if !writes.is_empty() {
+            return catch_sync_panic(|| self.engine.write(&mut writes, sync));
         }
-        catch_sync_panic(|| self.engine.write(&mut writes, sync))
+        if sync {
+            self.sync()?;
+        }
+        Ok(())
     }
 
     fn sync(&self) -> Result<(), LogError> {
@@ -287,6 +300,7 @@ mod tests {
         log.write(contract::append(2, 41, &[9]), true).unwrap();
         log.purge().unwrap();
         drop(log);
+
         let log = FileLog::open(directory.path()).unwrap();
         let load = |region| log.load(RegionId(region)).unwrap().unwrap();
         assert_eq!(load(1).last, Position { index: LogIndex(7), term: Term(7) });

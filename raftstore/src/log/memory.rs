@@ -21,14 +21,18 @@ impl Log {
         if let Some(hard_state) = change.hard_state {
             self.hard_state = hard_state;
         }
+
         if let Some(first) = change.entries.first() {
-            let keep = first.index.checked_sub(self.truncated.index.0 + 1);
-            match keep {
-                Some(keep) if keep as usize <= self.entries.len() => self.entries.truncate(keep as usize),
+            let kept_count = first.index.checked_sub(self.truncated.index.0 + 1);
+            match kept_count {
+                Some(kept_count) if kept_count as usize <= self.entries.len() => {
+                    self.entries.truncate(kept_count as usize)
+                }
                 _ => return Err(LogError::Corrupt(format!("entry {} does not join the log", first.index))),
             }
             self.entries.extend(change.entries);
         }
+
         if let Some(truncated) = change.truncated {
             while self.entries.front().is_some_and(|e| e.index <= truncated.index.0) {
                 self.entries.pop_front();
@@ -90,12 +94,14 @@ impl MemoryLog {
                 state: Mutex::new(State { current_logs: state.current_logs.clone(), ..State::default() }),
             };
         };
+
         let mut logs = synced.clone();
         for batch in state.unsynced.iter().take(surviving) {
             // Replaying the batch cannot fail, because it was already written successfully after the same earlier
             // batches.
             write(&mut logs, batch.clone()).expect("an accepted batch is accepted again");
         }
+
         let unsynced = VecDeque::new();
         let synced_batches = state.synced_batches;
         MemoryLog {
@@ -105,7 +111,7 @@ impl MemoryLog {
 }
 
 fn write(logs: &mut Logs, batch: LogBatch) -> Result<(), LogError> {
-    batch.regions.into_iter().try_for_each(|(region, change)| {
+    for (region, change) in batch.regions {
         if change.removed {
             logs.remove(&region);
             if let Some(truncated) = change.truncated {
@@ -114,19 +120,22 @@ fn write(logs: &mut Logs, batch: LogBatch) -> Result<(), LogError> {
             }
         }
         if change.hard_state.is_some() || change.truncated.is_some() || !change.entries.is_empty() {
-            logs.entry(region).or_default().apply(change)
-        } else {
-            Ok(())
+            logs.entry(region).or_default().apply(change)?;
         }
-    })
+    }
+    Ok(())
 }
 
 impl LogEngine for MemoryLog {
     fn load(&self, region: RegionId) -> Result<Option<LogState>, LogError> {
         let state = self.state.lock();
         // An uninitialised replica that waits for a snapshot has only a hard state, which does not count as a log.
-        let begun = state.current_logs.get(&region).filter(|log| log.truncated != Position::default());
-        Ok(begun.map(|log| LogState { hard_state: log.hard_state.clone(), truncated: log.truncated, last: log.last() }))
+        let initialised = state.current_logs.get(&region).filter(|log| log.truncated != Position::default());
+        Ok(initialised.map(|log| LogState {
+            hard_state: log.hard_state.clone(),
+            truncated: log.truncated,
+            last: log.last(),
+        }))
     }
 
     fn hard_states_without_log(&self) -> Result<BTreeMap<RegionId, HardState>, LogError> {
@@ -151,6 +160,7 @@ impl LogEngine for MemoryLog {
         if log.entries.len() < skip + take {
             return Err(missing());
         }
+
         let mut bytes = 0;
         for (i, entry) in log.entries.range(skip..skip + take).enumerate() {
             bytes += u64::from(entry.compute_size());
@@ -177,7 +187,9 @@ impl LogEngine for MemoryLog {
         let unsynced = std::mem::take(&mut state.unsynced);
         state.synced_batches += unsynced.len() as u64;
         if let Some(synced) = &mut state.synced {
-            unsynced.into_iter().try_for_each(|batch| write(synced, batch))?;
+            for batch in unsynced {
+                write(synced, batch)?;
+            }
         }
         Ok(())
     }

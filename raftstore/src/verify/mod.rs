@@ -81,21 +81,20 @@ impl HashTask {
 /// Builds the hash tree of a region's data and locks, merged in key order.
 pub fn tree_of(snapshot: &dyn Snapshot, region: &Region) -> Result<MerkleTree, EngineError> {
     let range = &region.range;
+    let mut data = snapshot.cursor(Cf::Data, &range.start, &range.end);
+    let mut locks = snapshot.cursor(Cf::Lock, &range.start, &range.end);
+    let mut has_data = data.seek_to_first()?;
+    let mut has_lock = locks.seek_to_first()?;
+
     let mut tree = tree::Builder::new(range.clone());
-    let mut cursors = [Cf::Data, Cf::Lock].map(|cf| (cf, snapshot.cursor(cf, &range.start, &range.end)));
-    let mut on = [false; 2];
-    for (on, (_, cursor)) in on.iter_mut().zip(&mut cursors) {
-        *on = cursor.seek_to_first()?;
+    while has_data || has_lock {
+        if has_data && (!has_lock || data.key() <= locks.key()) {
+            tree.add(Cf::Data, data.key(), data.value());
+            has_data = data.next()?;
+        } else {
+            tree.add(Cf::Lock, locks.key(), locks.value());
+            has_lock = locks.next()?;
+        }
     }
-    loop {
-        let next = match on {
-            [true, true] => usize::from(cursors[0].1.key() > cursors[1].1.key()),
-            [true, false] => 0,
-            [false, true] => 1,
-            [false, false] => return Ok(tree.finish()),
-        };
-        let (cf, cursor) = &mut cursors[next];
-        tree.add(*cf, cursor.key(), cursor.value());
-        on[next] = cursor.next()?;
-    }
+    Ok(tree.finish())
 }

@@ -16,17 +16,17 @@ const KEPT_AT_MOST: usize = 32;
 pub(crate) struct RecentHashes(Mutex<VecDeque<HashedReplica>>);
 
 impl RecentHashes {
-    pub(crate) fn insert(&self, verified: HashedReplica) {
+    pub(crate) fn insert(&self, hashed: HashedReplica) {
         let mut hashes = self.0.lock();
         // Replace an earlier result of the same comparison, whose entry may be replayed after a restart.
-        hashes.retain(|old| old.id != verified.id || old.region.id != verified.region.id);
+        hashes.retain(|old| old.id != hashed.id || old.region.id != hashed.region.id);
         if hashes.len() == KEPT_AT_MOST {
             hashes.pop_front();
         }
-        hashes.push_back(verified);
+        hashes.push_back(hashed);
     }
 
     pub(crate) fn get(&self, region: RegionId, id: u64) -> Option<HashedReplica> {
-        self.0.lock().iter().rev().find(|v| v.id == id && v.region.id == region).cloned()
+        self.0.lock().iter().rev().find(|hashed| hashed.id == id && hashed.region.id == region).cloned()
     }
 }

@@ -100,9 +100,11 @@ impl Builder {
     /// Adds the next record. Keys must not decrease, and a key may occur once per column family.
     pub fn add(&mut self, cf: Cf, key: &[u8], value: &[u8]) {
         assert!(self.records == 0 || *self.last_key <= *key, "records come in key order");
+        // The records of one key, in several column families, stay in one leaf.
         if *self.last_key != *key && *key != *self.leaf_start && key_hash_zeros(key) >= LOWEST_BITS {
             self.finish_leaf(Bytes::copy_from_slice(key));
         }
+
         self.leaf_hasher.update([cf as u8]);
         hash_field(&mut self.leaf_hasher, key);
         hash_field(&mut self.leaf_hasher, value);
@@ -120,14 +122,16 @@ impl Builder {
     pub fn finish(mut self) -> MerkleTree {
         self.finish_leaf(Bytes::new());
         let mut levels = vec![Level { bits: LOWEST_BITS, nodes: self.nodes }];
-        while let Some(above) = levels.last().filter(|l| l.nodes.len() > 1).and_then(parent_level) {
-            levels.push(above);
+        while let Some(parent) = levels.last().filter(|level| level.nodes.len() > 1).and_then(parent_level) {
+            levels.push(parent);
         }
         levels.reverse();
+
         let top = levels.first().expect("there is the lowest");
         let root = if let [only] = &*top.nodes { only.hash } else { hash_children(&top.nodes) };
-        let small = levels.iter().take_while(|l| l.nodes.len() <= NODES_KEPT).count();
-        levels.truncate(small.max(1));
+
+        let kept_levels = levels.iter().take_while(|level| level.nodes.len() <= NODES_KEPT).count();
+        levels.truncate(kept_levels.max(1));
         MerkleTree { range: self.range, records: self.records, root, levels }
     }
 }
@@ -147,10 +151,11 @@ fn parent_level(level: &Level) -> Option<Level> {
     if bits > HIGHEST_BITS {
         return None;
     }
+
     let mut nodes: Vec<Node> = Vec::new();
     let mut rest = &level.nodes[..];
     while let Some((first, others)) = rest.split_first() {
-        let count = 1 + others.iter().take_while(|n| key_hash_zeros(&n.start) < bits).count();
+        let count = 1 + others.iter().take_while(|node| key_hash_zeros(&node.start) < bits).count();
         let (children, next) = rest.split_at(count);
         nodes.push(Node { start: first.start.clone(), hash: hash_children(children) });
         rest = next;
@@ -167,9 +172,11 @@ pub fn differences(a: &MerkleTree, b: &MerkleTree) -> Vec<KeyRange> {
     if a.root == b.root {
         return vec![];
     }
+
+    // Each level narrows the ranges that the coarser ones have left.
     let mut ranges = vec![a.range.clone()];
     for level in &a.levels {
-        let Some(other) = b.levels.iter().find(|l| l.bits == level.bits) else { continue };
+        let Some(other) = b.levels.iter().find(|other| other.bits == level.bits) else { continue };
         ranges = ranges.iter().flat_map(|range| differing_ranges(range, &level.nodes, &other.nodes)).collect();
     }
     coalesce_ranges(ranges)
@@ -184,11 +191,12 @@ fn later_end(a: &KeyRange, b: &KeyRange) -> Bytes {
 fn differing_ranges(range: &KeyRange, a: &[Node], b: &[Node]) -> Vec<KeyRange> {
     let a = nodes_in_range(range, a);
     let b = nodes_in_range(range, b);
-    let starts: BTreeSet<_> = b.iter().map(|n| &n.start).collect();
-    let common: Vec<_> = a.iter().map(|n| &n.start).filter(|s| starts.contains(s)).collect();
+    let starts: BTreeSet<_> = b.iter().map(|node| &node.start).collect();
+    let common_starts: Vec<_> = a.iter().map(|node| &node.start).filter(|start| starts.contains(start)).collect();
+
     let mut different = Vec::new();
-    for (at, &start) in common.iter().enumerate() {
-        let end = common.get(at + 1).map_or(&range.end, |end| end);
+    for (index, &start) in common_starts.iter().enumerate() {
+        let end = common_starts.get(index + 1).map_or(&range.end, |end| end);
         let part = KeyRange::new(start.clone(), end.clone());
         // This compares the nodes' start keys as well as their hashes.
         if nodes_in_range(&part, a) != nodes_in_range(&part, b) {
@@ -200,8 +208,8 @@ fn differing_ranges(range: &KeyRange, a: &[Node], b: &[Node]) -> Vec<KeyRange> {
 
 /// Returns those of the sorted Merkle tree `nodes` whose first key lies in `range`.
 fn nodes_in_range<'a>(range: &KeyRange, nodes: &'a [Node]) -> &'a [Node] {
-    let first = nodes.partition_point(|n| n.start < range.start);
-    let end = if range.end.is_empty() { nodes.len() } else { nodes.partition_point(|n| n.start < range.end) };
+    let first = nodes.partition_point(|node| node.start < range.start);
+    let end = if range.end.is_empty() { nodes.len() } else { nodes.partition_point(|node| node.start < range.end) };
     &nodes[first..end]
 }
 
@@ -248,18 +256,20 @@ mod tests {
         let whole = tree(&records);
         assert_eq!((tree(&records), differences(&whole, &whole.clone()).len()), (whole.clone(), 0));
         assert!(whole.levels.len() > 4 && whole.levels.iter().all(|l| l.nodes.len() <= NODES_KEPT));
+
         let mut other = records.clone();
         other.insert((b"k012345".to_vec(), 0), b"?".to_vec());
-        let found = differences(&whole, &tree(&other));
-        assert!(found.len() == 1 && touches(&found, b"k012345"), "{found:?}");
-        let inside = records.keys().filter(|(key, _)| touches(&found, key)).count();
+        let ranges = differences(&whole, &tree(&other));
+        assert!(ranges.len() == 1 && touches(&ranges, b"k012345"), "{ranges:?}");
+        let inside = records.keys().filter(|(key, _)| touches(&ranges, key)).count();
         assert!(inside < 200, "{inside} records are named for one that differs");
+
         // Add two more differences: a missing record, and an extra lock.
         other.remove(&(b"k000777".to_vec(), 0));
         other.insert((b"k019000".to_vec(), 1), b"lock".to_vec());
-        let found = differences(&whole, &tree(&other));
-        assert_eq!(found.len(), 3, "{found:?}");
-        assert!([&b"k000777"[..], b"k012345", b"k019000"].iter().all(|key| touches(&found, key)));
+        let ranges = differences(&whole, &tree(&other));
+        assert_eq!(ranges.len(), 3, "{ranges:?}");
+        assert!([&b"k000777"[..], b"k012345", b"k019000"].iter().all(|key| touches(&ranges, key)));
     }
 
     #[test]

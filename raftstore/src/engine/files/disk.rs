@@ -45,18 +45,17 @@ impl Files for DiskFiles {
 
     fn append(&self, folder: &str, file: &str, bytes: &[u8]) -> Result<(), EngineError> {
         let path = self.path(folder).join(file);
-        let opened = OpenOptions::new().create(true).append(true).open(&path);
-        opened.and_then(|mut file| file.write_all(bytes)).map_err(|e| io_error(&path, e))
+        let mut file = OpenOptions::new().create(true).append(true).open(&path).map_err(|e| io_error(&path, e))?;
+        file.write_all(bytes).map_err(|e| io_error(&path, e))
     }
 
-    fn read(&self, folder: &str, file: &str, offset: u64, most: usize) -> Result<Bytes, EngineError> {
+    fn read(&self, folder: &str, file: &str, offset: u64, max_bytes: usize) -> Result<Bytes, EngineError> {
         let path = self.path(folder).join(file);
+        let mut file = File::open(&path).map_err(|e| io_error(&path, e))?;
+        file.seek(SeekFrom::Start(offset)).map_err(|e| io_error(&path, e))?;
+
         let mut bytes = Vec::new();
-        let read = File::open(&path).and_then(|mut file| {
-            file.seek(SeekFrom::Start(offset))?;
-            file.take(most as u64).read_to_end(&mut bytes)
-        });
-        read.map_err(|e| io_error(&path, e))?;
+        file.take(max_bytes as u64).read_to_end(&mut bytes).map_err(|e| io_error(&path, e))?;
         Ok(bytes.into())
     }
 
@@ -66,6 +65,8 @@ impl Files for DiskFiles {
             let file = entry.map_err(|e| io_error(&path, e))?.path();
             File::open(&file).and_then(|f| f.sync_all()).map_err(|e| io_error(&file, e))?;
         }
+
+        // The files' names are in the folder, and the folder's name is in the root.
         Self::sync_directory(&path)?;
         Self::sync_directory(&self.root)
     }

@@ -21,10 +21,11 @@ impl MemoryFiles {
     /// Returns the folders as a restart would find them, with unsynced files torn.
     pub(in crate::engine) fn after_crash(&self) -> Self {
         let mut folders = self.0.lock().clone();
-        for folder in folders.values_mut() {
-            if !std::mem::replace(&mut folder.durable, true) {
-                folder.files.values_mut().for_each(|file| file.truncate(file.len() / 2));
+        for folder in folders.values_mut().filter(|folder| !folder.durable) {
+            for file in folder.files.values_mut() {
+                file.truncate(file.len() / 2);
             }
+            folder.durable = true;
         }
         MemoryFiles(Mutex::new(folders))
     }
@@ -53,11 +54,11 @@ impl Files for MemoryFiles {
         Ok(())
     }
 
-    fn read(&self, folder: &str, file: &str, offset: u64, most: usize) -> Result<Bytes, EngineError> {
+    fn read(&self, folder: &str, file: &str, offset: u64, max_bytes: usize) -> Result<Bytes, EngineError> {
         let folders = self.0.lock();
         let bytes = folders.get(folder).and_then(|f| f.files.get(file)).ok_or_else(|| not_found_error(folder, file))?;
         let from = usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len());
-        Ok(Bytes::copy_from_slice(&bytes[from..from.saturating_add(most).min(bytes.len())]))
+        Ok(Bytes::copy_from_slice(&bytes[from..from.saturating_add(max_bytes).min(bytes.len())]))
     }
 
     fn sync(&self, folder: &str) -> Result<(), EngineError> {

@@ -20,8 +20,8 @@ pub trait Files: Send + Sync + 'static {
     fn create(&self, folder: &str) -> Result<(), EngineError>;
     /// Appends to a file in an existing folder, creating the file if it is missing.
     fn append(&self, folder: &str, file: &str, bytes: &[u8]) -> Result<(), EngineError>;
-    /// Reads up to `most` bytes at `offset`; fewer only at the end of the file. A missing file is an error.
-    fn read(&self, folder: &str, file: &str, offset: u64, most: usize) -> Result<Bytes, EngineError>;
+    /// Reads up to `max_bytes` bytes at `offset`; fewer only at the end of the file. A missing file is an error.
+    fn read(&self, folder: &str, file: &str, offset: u64, max_bytes: usize) -> Result<Bytes, EngineError>;
     /// Makes the folder and its files durable.
     fn sync(&self, folder: &str) -> Result<(), EngineError>;
     /// Removes the folder and its files, if it exists. Not durable: after a crash, some files may be back.
@@ -38,21 +38,27 @@ mod contract {
     pub(super) fn check(files: &dyn Files) {
         assert!(files.folders().unwrap().is_empty());
         assert!(files.append("one", "a", b"x").is_err(), "no folder");
-        ["one", "two", "one"].iter().for_each(|folder| files.create(folder).unwrap());
+
+        for folder in ["one", "two", "one"] {
+            files.create(folder).unwrap();
+        }
         files.append("one", "a", b"hello ").unwrap();
         files.append("one", "a", b"world").unwrap();
         files.append("one", "b", b"").unwrap();
         files.append("two", "a", b"x").unwrap();
-        let read = |folder, file, offset, most| files.read(folder, file, offset, most).unwrap();
+
+        let read = |folder, file, offset, max_bytes| files.read(folder, file, offset, max_bytes).unwrap();
         assert_eq!(&read("one", "a", 0, 100)[..], b"hello world");
         assert_eq!(&read("one", "a", 6, 3)[..], b"wor");
         assert!(read("one", "a", 11, 5).is_empty() && read("one", "a", 100, 5).is_empty());
         assert!(read("one", "b", 0, 5).is_empty());
         assert!(files.read("one", "c", 0, 5).is_err() && files.read("three", "a", 0, 5).is_err());
+
         files.sync("one").unwrap();
         let mut folders = files.folders().unwrap();
         folders.sort();
         assert_eq!(folders, ["one", "two"]);
+
         files.remove("one").unwrap();
         files.remove("one").unwrap();
         assert_eq!(files.folders().unwrap(), ["two"]);

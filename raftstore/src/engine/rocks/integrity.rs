@@ -58,12 +58,14 @@ fn is_wal(path: &Path) -> bool {
 pub(super) fn check_files(ledger: &SyncLedger, directory: &Path) -> Result<(), EngineError> {
     let (wals, manifests): (Vec<_>, Vec<_>) =
         ledger.files_in(directory).into_iter().partition(|file| is_wal(&file.path));
+
     // Only RocksDB knows whether it still needs a missing file of the log.
     for wal in wals.iter().filter(|wal| wal.path.exists()) {
         if let Some(defect) = wal.defect(&mut |_| {}).map_err(|e| file_error(&wal.path, &e))? {
             return Err(EngineError::Corrupt(defect));
         }
     }
+
     let newest = manifests.into_iter().max_by_key(|file| manifest_number(&file.path));
     let Some(expected) = newest else { return Ok(()) };
     let defect = match current_manifest(directory).map_err(|e| file_error(directory, &e))? {
@@ -72,7 +74,10 @@ pub(super) fn check_files(ledger: &SyncLedger, directory: &Path) -> Result<(), E
         Some(path) if manifest_number(&path) > manifest_number(&expected.path) => None,
         _ => Some(format!("{} is missing, or the file CURRENT does not name it", expected.path.display())),
     };
-    defect.map_or(Ok(()), |defect| Err(EngineError::Corrupt(defect)))
+    match defect {
+        Some(defect) => Err(EngineError::Corrupt(defect)),
+        None => Ok(()),
+    }
 }
 
 impl StateLedger {
@@ -87,6 +92,7 @@ impl StateLedger {
                 ledger.state_syncs()
             )));
         }
+
         let state_ledger = StateLedger { ledger, last_sync: Mutex::new(syncs) };
         state_ledger.record_files(db)?;
         Ok(state_ledger)
@@ -98,7 +104,10 @@ impl StateLedger {
         *syncs += 1;
         db.put_cf(cf_handle(db, Cf::Meta)?, keys::SYNC_NUMBER_KEY, syncs.to_be_bytes()).map_err(engine_error)?;
         db.flush_wal(true).map_err(engine_error)?;
+
+        // The ledger follows the sync, so that it never claims more than is on disk.
         self.ledger.set_state_syncs(*syncs).map_err(|e| file_error(db.path(), &e))?;
+        // `record_files` takes the lock again.
         drop(syncs);
         self.record_files(db)
     }
@@ -106,22 +115,7 @@ impl StateLedger {
     /// Syncs the manifest and the files of the write-ahead log, and enters them in the ledger instead of earlier ones.
     pub(super) fn record_files(&self, db: &DB) -> Result<(), EngineError> {
         let _only_recorder = self.last_sync.lock();
-        let record = || {
-            let Some(manifest) = current_manifest(db.path())? else { return Ok(()) };
-            self.record_file(&manifest)?;
-            let mut live = vec![manifest];
-            for entry in fs::read_dir(db.path())? {
-                let path = entry?.path();
-                match is_wal(&path).then(|| self.record_file(&path)) {
-                    Some(Ok(())) => live.push(path),
-                    Some(Err(error)) if error.kind() != ErrorKind::NotFound => return Err(error),
-                    _ => {}
-                }
-            }
-            let mut earlier = self.ledger.files_in(db.path()).into_iter().filter(|file| !live.contains(&file.path));
-            earlier.try_for_each(|file| self.ledger.remove_entry(&file.path))
-        };
-        match record() {
+        match self.record_live_files(db.path()) {
             // RocksDB has just replaced the manifest. The next call records the new one.
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             // Until the next call succeeds, the ledger only knows less than it could.
@@ -133,14 +127,42 @@ impl StateLedger {
         }
     }
 
+    fn record_live_files(&self, directory: &Path) -> io::Result<()> {
+        let Some(manifest) = current_manifest(directory)? else { return Ok(()) };
+        self.record_file(&manifest)?;
+
+        let mut live_files = vec![manifest];
+        for entry in fs::read_dir(directory)? {
+            let path = entry?.path();
+            if !is_wal(&path) {
+                continue;
+            }
+            match self.record_file(&path) {
+                Ok(()) => live_files.push(path),
+                // RocksDB has just deleted this file.
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                Err(error) => return Err(error),
+            }
+        }
+
+        for file in self.ledger.files_in(directory) {
+            if !live_files.contains(&file.path) {
+                self.ledger.remove_entry(&file.path)?;
+            }
+        }
+        Ok(())
+    }
+
     fn record_file(&self, path: &Path) -> io::Result<()> {
         let file = File::open(path)?;
         let bytes = file.metadata()?.len();
-        let known_bytes = self.ledger.synced_bytes(path);
-        if bytes <= known_bytes {
+        let recorded_bytes = self.ledger.synced_bytes(path);
+        if bytes <= recorded_bytes {
             return Ok(());
         }
-        if known_bytes == 0 {
+
+        // The ledger must not name a new file before that name is durable.
+        if recorded_bytes == 0 {
             sync_parent(path)?;
         }
         file.sync_data()?;
@@ -168,19 +190,23 @@ pub(super) fn table_checksums(db: &DB) -> Result<Vec<FileChecksum>, EngineError>
             ffi::rocksdb_free(error.cast());
             return Err(EngineError::Io(reason));
         }
-        let checksum = |at| {
-            let function = CStr::from_ptr(ffi::rocksdb_livefiles_storage_info_file_checksum_func_name(files, at));
-            (function == c"FileChecksumCrc32c").then(|| {
-                let name = CStr::from_ptr(ffi::rocksdb_livefiles_storage_info_relative_filename(files, at));
-                // This function's checksum is four raw bytes. It is no C string, because any of them may be zero.
-                let crc32c = ffi::rocksdb_livefiles_storage_info_file_checksum(files, at).cast::<[u8; 4]>().read();
-                FileChecksum {
-                    path: db.path().join(&*name.to_string_lossy()),
-                    bytes: ffi::rocksdb_livefiles_storage_info_size(files, at),
-                    crc32c: u32::from_be_bytes(crc32c),
-                }
+
+        let checksum = |index| {
+            let function = CStr::from_ptr(ffi::rocksdb_livefiles_storage_info_file_checksum_func_name(files, index));
+            if function != c"FileChecksumCrc32c" {
+                return None;
+            }
+
+            let name = CStr::from_ptr(ffi::rocksdb_livefiles_storage_info_relative_filename(files, index));
+            // This function's checksum is four raw bytes. It is no C string, because any of them may be zero.
+            let crc32c = ffi::rocksdb_livefiles_storage_info_file_checksum(files, index).cast::<[u8; 4]>().read();
+            Some(FileChecksum {
+                path: db.path().join(&*name.to_string_lossy()),
+                bytes: ffi::rocksdb_livefiles_storage_info_size(files, index),
+                crc32c: u32::from_be_bytes(crc32c),
             })
         };
+
         let checksums = (0..ffi::rocksdb_livefiles_storage_info_count(files)).filter_map(checksum).collect();
         ffi::rocksdb_livefiles_storage_info_destroy(files);
         Ok(checksums)

@@ -75,7 +75,7 @@ const DELETIONS_WINDOW: usize = 16 << 10;
 /// An SST file is marked for compaction if any `DELETIONS_WINDOW` consecutive records contain this many deletions.
 const DELETIONS_IN_WINDOW: usize = 8 << 10;
 /// An SST file is marked for compaction if at least this fraction of all its records are deletions.
-const DELETIONS_PART: f64 = 0.5;
+const DELETIONS_RATIO: f64 = 0.5;
 
 /// The level-0 file counts that `Engine::compaction_debt` maps to 0 and to 100. The second is RocksDB's
 /// `level0_slowdown_writes_trigger`.
@@ -149,7 +149,11 @@ impl RocksEngine {
     ) -> Result<Self, EngineError> {
         let DamageDetection { ledger, damage } = integrity;
         super::ensure_writable_directory(directory)?;
-        ledger.iter().try_for_each(|ledger| integrity::check_files(ledger, directory))?;
+        // Opening the database deletes files, so the check must come first.
+        if let Some(ledger) = &ledger {
+            integrity::check_files(ledger, directory)?;
+        }
+
         start_background_threads();
         let cache = Cache::new_hyper_clock_cache(options.block_cache_bytes, 0);
         let families = CF_NAMES.map(|(cf, name)| {
@@ -160,11 +164,13 @@ impl RocksEngine {
         let db = DB::open_cf_descriptors(&database_options(options), directory, families)
             .map_err(|e| open_error(directory, &e))?;
         let ledger = ledger.map(|ledger| StateLedger::open(&db, ledger)).transpose()?.map(Arc::new);
+
         let scratch = directory.join(SCRATCH);
         if scratch.exists() {
             fs::remove_dir_all(&scratch).map_err(|e| file_error(&scratch, &e))?;
         }
         fs::create_dir(&scratch).map_err(|e| file_error(&scratch, &e))?;
+
         let engine = RocksEngine {
             runs: Arc::default(),
             unreadable_locks: None,
@@ -187,7 +193,8 @@ impl RocksEngine {
     }
 
     fn record_files(&self) -> Result<(), EngineError> {
-        self.ledger.as_ref().map_or(Ok(()), |ledger| ledger.record_files(&self.db))
+        let Some(ledger) = &self.ledger else { return Ok(()) };
+        ledger.record_files(&self.db)
     }
 
     fn scratch_file(&self) -> PathBuf {
@@ -203,6 +210,39 @@ impl RocksEngine {
             .map_err(damage_reporter(&self.damage))?;
         // Only the manifest knows of these files, so the ledger must have it before their log entry counts as applied.
         self.record_files()
+    }
+
+    /// Adds the deletion of `start..end` to `writes`. `earlier_ops` are the operations before it in the same batch.
+    fn delete_range(
+        &self,
+        writes: &mut rocksdb::WriteBatch,
+        cf: Cf,
+        start: &[u8],
+        end: &[u8],
+        earlier_ops: &[WriteOp],
+    ) -> Result<(), EngineError> {
+        let range = start..end_key(end);
+        if range.is_empty() {
+            return Ok(());
+        }
+
+        // The database does not have the keys that this batch puts, so only a range tombstone would delete those.
+        let is_put_in_range = |op: &WriteOp| match op {
+            WriteOp::Put(put_cf, key, _) => *put_cf == cf && range.start <= &key[..] && &key[..] < range.end,
+            _ => false,
+        };
+        let family = self.cf_handle(cf)?;
+        if let Some(keys) = keys_if_small_range(&self.db, family, &range)
+            && !earlier_ops.iter().any(is_put_in_range)
+        {
+            for key in keys {
+                writes.delete_cf(family, key);
+            }
+        } else {
+            writes.delete_range_cf(family, range.start, range.end);
+            self.reclaimer.note_range_deletion(cf);
+        }
+        Ok(())
     }
 
     fn cf_handle(&self, cf: Cf) -> Result<&ColumnFamily, EngineError> {
@@ -234,14 +274,17 @@ fn database_options(options: RocksOptions) -> Options {
     db.set_wal_recovery_mode(rocksdb::DBRecoveryMode::PointInTime);
     // Without this, recovery skips a missing or shortened file in the middle of the write-ahead log.
     db.set_track_and_verify_wals_in_manifest(true);
+
     // Avoid a system call per write: the WAL buffer is flushed only when full, at a memtable switch, and in `sync`.
     db.set_manual_wal_flush(true);
     db.set_max_total_wal_size(WAL_BYTES_AT_MOST);
     db.set_db_write_buffer_size(options.memtable_bytes * MEMTABLES_AT_MOST);
     db.set_max_background_jobs(options.background_jobs);
+
     db.set_bytes_per_sync(1 << 20);
     // Otherwise one sync writes all of a large transaction at once, and the syncs of the Raft log wait behind it.
     db.set_wal_bytes_per_sync(1 << 20);
+
     db.set_max_open_files(options.open_files);
     db.set_info_logger(InfoLogger::new_callback_logger(LogLevel::Info, log_message));
     db.set_stats_dump_period_sec(0);
@@ -290,6 +333,7 @@ fn file_options(mut table: BlockBasedOptions, cf: Option<Cf>) -> Options {
             SliceTransform::create("flaredb.KeyGroup.8", key_prefix, Some(|key| key.len() >= GROUP_SUFFIX_LEN));
         options.set_prefix_extractor(groups);
     }
+
     table.set_whole_key_filtering(cf != Some(Cf::Data));
     options.set_block_based_table_factory(&table);
     options.set_compression_type(DBCompressionType::Lz4);
@@ -305,10 +349,12 @@ fn family_options(cf: Cf, memtable_bytes: usize, cache: &Cache) -> Options {
     table.set_block_cache(cache);
     table.set_cache_index_and_filter_blocks(true);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
+
     let mut family = file_options(table, Some(cf));
     family.set_level_compaction_dynamic_level_bytes(true);
     // Reads must skip tombstones until they are compacted away, so compact files with many deletions early.
-    family.add_compact_on_deletion_collector_factory(DELETIONS_WINDOW, DELETIONS_IN_WINDOW, DELETIONS_PART);
+    family.add_compact_on_deletion_collector_factory(DELETIONS_WINDOW, DELETIONS_IN_WINDOW, DELETIONS_RATIO);
+
     match cf {
         Cf::Data => {
             // Most reads are for rows that are not in the memtable, and a Bloom filter lets them skip it.
@@ -330,14 +376,14 @@ fn family_options(cf: Cf, memtable_bytes: usize, cache: &Cache) -> Options {
 }
 
 fn open_error(directory: &Path, error: &rocksdb::Error) -> EngineError {
-    let place = directory.display();
+    let path = directory.display();
     let text = error.to_string();
     if matches!(error.kind(), rocksdb::ErrorKind::Corruption) {
-        EngineError::Corrupt(format!("{place}: {text}"))
+        EngineError::Corrupt(format!("{path}: {text}"))
     } else if text.contains("LOCK") || text.contains("lock hold") {
-        EngineError::Directory(format!("{place} is in use by another process; stop it or choose another directory"))
+        EngineError::Directory(format!("{path} is in use by another process; stop it or choose another directory"))
     } else {
-        EngineError::Directory(format!("can't open the state in {place}: {text}"))
+        EngineError::Directory(format!("can't open the state in {path}: {text}"))
     }
 }
 
@@ -393,6 +439,7 @@ fn keys_if_small_range(db: &DB, family: &ColumnFamily, range: &std::ops::Range<&
     options.set_iterate_upper_bound(range.end);
     options.set_max_skippable_internal_keys(KEYS_MAX as u64);
     options.fill_cache(false);
+
     let mut iterator = db.raw_iterator_cf_opt(family, options);
     let mut keys = Vec::new();
     let mut bytes = 0;
@@ -421,24 +468,12 @@ impl Engine for RocksEngine {
                 WriteOp::Put(cf, key, value) => writes.put_cf(families[*cf as usize], key, value),
                 WriteOp::Delete(cf, key) => writes.delete_cf(families[*cf as usize], key),
                 WriteOp::DeleteRange(cf, start, end) => {
-                    let family = families[*cf as usize];
-                    let range = start.as_ref()..end_key(end);
-                    let is_put_in_range = |op: &WriteOp| matches!(op, WriteOp::Put(put_cf, key, _) if put_cf == cf && range.contains(&key.as_ref()));
-                    if range.is_empty() {
-                        continue;
-                    }
-                    match keys_if_small_range(&self.db, family, &range)
-                        .filter(|_| !batch.ops[..position].iter().any(is_put_in_range))
-                    {
-                        Some(keys) => keys.iter().for_each(|key| writes.delete_cf(family, key)),
-                        None => {
-                            writes.delete_range_cf(family, range.start, range.end);
-                            self.reclaimer.note_range_deletion(*cf);
-                        }
-                    }
+                    self.delete_range(&mut writes, *cf, start, end, &batch.ops[..position])?
                 }
             }
         }
+
+        // The index may name too many runs, but never too few. So a run enters it before the write, and leaves after.
         self.observer.before_write(&batch.ops);
         self.runs.before_write(&batch.ops);
         self.db.write(writes).map_err(damage_reporter(&self.damage))?;
@@ -460,10 +495,12 @@ impl Engine for RocksEngine {
     }
 
     fn pause_compactions(&self) -> Result<(), EngineError> {
-        let pause = |cf| {
-            self.db.set_options_cf(self.cf_handle(cf)?, &[("disable_auto_compactions", "true")]).map_err(engine_error)
-        };
-        CF_NAMES.into_iter().try_for_each(|(cf, _)| pause(cf))
+        for (cf, _) in CF_NAMES {
+            self.db
+                .set_options_cf(self.cf_handle(cf)?, &[("disable_auto_compactions", "true")])
+                .map_err(engine_error)?;
+        }
+        Ok(())
     }
 
     fn statistics(&self) -> Vec<super::Statistic> {
@@ -472,6 +509,7 @@ impl Engine for RocksEngine {
             let values = CF_NAMES.iter().filter_map(|(cf, family)| Some((*family, value(*cf)?))).collect();
             super::Statistic { name, help, values }
         };
+
         let values = vec![("lock", self.runs.with_index(|index| index.len() as u64))];
         let runs = super::Statistic {
             name: "run_locks",
@@ -486,6 +524,7 @@ impl Engine for RocksEngine {
             ("rocksdb.num-files-at-level0", LEVEL_0_FILES),
             ("rocksdb.estimate-pending-compaction-bytes", PENDING_COMPACTION_BYTES),
         ];
+
         let mut debt = 0;
         for (cf, _) in CF_NAMES {
             for (property, (low, high)) in measures {
@@ -534,8 +573,8 @@ impl Engine for RocksEngine {
     fn ingest(&self, folder: &str, parts: &[Part], cf: Cf) -> Result<(), EngineError> {
         let directory = self.files.path(folder);
         let mut links = Vec::new();
-        for (at, _) in parts.iter().enumerate().filter(|(_, part)| part.cf == cf) {
-            let part = directory.join(part_name(at));
+        for (index, _) in parts.iter().enumerate().filter(|(_, part)| part.cf == cf) {
+            let part = directory.join(part_name(index));
             let link = part.with_extension("link");
             // Ingest a hard link, because RocksDB takes ownership of the ingested path. First remove any link that an
             // attempt before a crash has left behind.
@@ -543,7 +582,11 @@ impl Engine for RocksEngine {
             fs::hard_link(&part, &link).map_err(|e| file_error(&link, &e))?;
             links.push(link);
         }
-        if links.is_empty() { Ok(()) } else { self.ingest_files(cf, links) }
+
+        if links.is_empty() {
+            return Ok(());
+        }
+        self.ingest_files(cf, links)
     }
 
     fn sorted_file(&self, records: &SortedRecords<'_>) -> Result<Bytes, EngineError> {
@@ -551,6 +594,7 @@ impl Engine for RocksEngine {
         let options = file_options(table_options(), Some(Cf::Data));
         let mut writer = SstFileWriter::create(&options);
         writer.open(&path).map_err(engine_error)?;
+
         let written = records(&mut |key, value| writer.put(key, value).map_err(engine_error))
             .and_then(|()| writer.finish().map_err(engine_error));
         let file = written.and_then(|()| fs::read(&path).map_err(|e| file_error(&path, &e)));
@@ -606,10 +650,9 @@ impl RocksSnapshot {
     /// Fails if a read of `cf` `touches` keys whose runs are unknown.
     fn check_readable(&self, cf: Cf, touches: impl FnOnce(&KeyRange) -> bool) -> Result<(), EngineError> {
         if cf == Cf::Lock && self.unreadable_locks.as_deref().is_some_and(touches) {
-            Err(EngineError::Corrupt("a block of locks is damaged".into()))
-        } else {
-            Ok(())
+            return Err(EngineError::Corrupt("a block of locks is damaged".into()));
         }
+        Ok(())
     }
 
     fn cursor_with<'a>(&'a self, mut options: ReadOptions, cf: Cf, upper: &[u8]) -> Box<dyn Cursor + 'a> {
@@ -634,11 +677,11 @@ impl Snapshot for RocksSnapshot {
     }
 
     fn cursor<'a>(&'a self, cf: Cf, lower: &[u8], upper: &[u8]) -> Box<dyn Cursor + 'a> {
-        if let Err(error) =
-            self.check_readable(cf, |range| range.intersect(&KeyRange::new(lower.to_vec(), upper.to_vec())).is_some())
-        {
+        let overlaps = |range: &KeyRange| range.intersect(&KeyRange::new(lower.to_vec(), upper.to_vec())).is_some();
+        if let Err(error) = self.check_readable(cf, overlaps) {
             return Box::new(RocksCursor { iterator: Err(error), damage: &self.damage });
         }
+
         let mut options = ReadOptions::default();
         options.set_total_order_seek(true);
         options.set_iterate_lower_bound(lower);
@@ -676,28 +719,28 @@ impl<'a> RocksCursor<'a> {
 
 impl Cursor for RocksCursor<'_> {
     fn seek(&mut self, key: &[u8]) -> Result<bool, EngineError> {
-        self.move_cursor(|i| i.seek(key))
+        self.move_cursor(|iterator| iterator.seek(key))
     }
     fn seek_for_prev(&mut self, key: &[u8]) -> Result<bool, EngineError> {
-        self.move_cursor(|i| i.seek_for_prev(key))
+        self.move_cursor(|iterator| iterator.seek_for_prev(key))
     }
     fn seek_to_first(&mut self) -> Result<bool, EngineError> {
-        self.move_cursor(|i| i.seek_to_first())
+        self.move_cursor(|iterator| iterator.seek_to_first())
     }
     fn seek_to_last(&mut self) -> Result<bool, EngineError> {
-        self.move_cursor(|i| i.seek_to_last())
+        self.move_cursor(|iterator| iterator.seek_to_last())
     }
     fn next(&mut self) -> Result<bool, EngineError> {
-        self.move_cursor(|i| {
-            if i.valid() {
-                i.next()
+        self.move_cursor(|iterator| {
+            if iterator.valid() {
+                iterator.next()
             }
         })
     }
     fn prev(&mut self) -> Result<bool, EngineError> {
-        self.move_cursor(|i| {
-            if i.valid() {
-                i.prev()
+        self.move_cursor(|iterator| {
+            if iterator.valid() {
+                iterator.prev()
             }
         })
     }
@@ -733,10 +776,12 @@ mod tests {
         for (count, tombstones) in [(0_u32, 0), (100, 0), (1000, 1)] {
             let directory = tempfile::tempdir().unwrap();
             let engine = RocksEngine::open(directory.path(), small()).unwrap();
+
             let put = |number| WriteOp::Put(Cf::Data, format!("key {number:010}").into(), Bytes::new());
             engine.write(WriteBatch { ops: (0..count).map(put).collect() }).unwrap();
             engine.write(WriteBatch { ops: vec![WriteOp::DeleteRange(Cf::Data, "k".into(), "l".into())] }).unwrap();
             assert!(!engine.snapshot().cursor(Cf::Data, b"", b"").seek_to_first().unwrap());
+
             let property =
                 |name: &str| engine.db.property_int_value_cf(engine.cf_handle(Cf::Data).unwrap(), name).unwrap();
             let point_deletions = property("rocksdb.num-deletes-active-mem-table").unwrap();
@@ -750,6 +795,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let engine = RocksEngine::open(directory.path(), small()).unwrap();
         let files = || Vec::from_iter(engine.db.live_files().unwrap().into_iter().map(|file| file.name));
+
         let snapshot = engine.snapshot();
         engine.ingest_file(Cf::Data, engine.sorted_file(&|put| put(b"a long key", b"1")).unwrap()).unwrap();
         let ingested = files();
@@ -775,6 +821,7 @@ mod tests {
                 crate::engine::run::pack([0; 16], b"h", &[[&key(table, 1), &value], [&key(table, 2), b""]]).unwrap();
             engine.write(WriteBatch { ops: vec![WriteOp::Put(Cf::Lock, run.key, run.record)] }).unwrap();
         }
+
         engine.db.flush_cf(engine.cf_handle(Cf::Lock).unwrap()).unwrap();
         let path = directory.path().join(engine.db.live_files().unwrap()[0].name.trim_start_matches('/'));
         drop(engine);
@@ -803,14 +850,15 @@ mod tests {
         engine
             .ingest_file(Cf::Data, engine.sorted_file(&|put| records().try_for_each(|key| put(&key, b""))).unwrap())
             .unwrap();
+
         let snapshot = engine.snapshot();
         let first_from = |row, version| {
             let mut cursor = snapshot.group_cursor(&key(row, 0), &key(row + 1, 0));
             cursor.seek(&key(row, version)).unwrap().then(|| cursor.key().to_vec())
         };
         for row in rows() {
-            let found = [first_from(row, 0), first_from(row, 2), first_from(row, 4), first_from(row + 1, 0)];
-            assert_eq!(found, [Some(key(row, 1)), Some(key(row, 3)), None, None]);
+            let first_keys = [first_from(row, 0), first_from(row, 2), first_from(row, 4), first_from(row + 1, 0)];
+            assert_eq!(first_keys, [Some(key(row, 1)), Some(key(row, 3)), None, None]);
         }
     }
 

@@ -23,6 +23,28 @@ struct FamilyState {
     has_range_tombstone: bool,
 }
 
+impl FamilyState {
+    /// Records the family's current numbers, and returns whether its memtable should be flushed.
+    fn check(&mut self, cf: Cf, file_bytes: u64, tombstones: u64, tombstones_min: u64) -> bool {
+        let are_files_at_rest = file_bytes == self.file_bytes;
+        let new_tombstones = tombstones.saturating_sub(self.tombstones);
+        self.file_bytes = file_bytes;
+        self.tombstones = tombstones;
+        if !are_files_at_rest {
+            return false;
+        }
+
+        if self.has_range_tombstone {
+            self.has_range_tombstone = false;
+            return true;
+        }
+
+        // Every commit of a lock leaves a tombstone, so the waves of that family never end.
+        let has_wave_ended = cf == Cf::Lock || new_tombstones < tombstones_min;
+        has_wave_ended && tombstones >= tombstones_min
+    }
+}
+
 /// Decides when a memtable is flushed for the sake of its tombstones.
 #[derive(Default)]
 pub(super) struct SpaceReclaimer([Mutex<FamilyState>; 3]);
@@ -38,13 +60,7 @@ impl SpaceReclaimer {
         for (cf, tombstones_min) in TOMBSTONES_MIN {
             let file_bytes = int_property(db, cf, "rocksdb.live-sst-files-size")?;
             let tombstones = int_property(db, cf, "rocksdb.num-deletes-active-mem-table")?;
-            let mut state = self.0[cf as usize].lock();
-            // Every commit of a lock leaves a tombstone, so those never end.
-            let new_tombstones = tombstones.saturating_sub(std::mem::replace(&mut state.tombstones, tombstones));
-            let is_due = std::mem::replace(&mut state.file_bytes, file_bytes) == file_bytes
-                && (cf == Cf::Lock || new_tombstones < tombstones_min || state.has_range_tombstone)
-                && (std::mem::take(&mut state.has_range_tombstone) || tombstones >= tombstones_min);
-            drop(state);
+            let is_due = self.0[cf as usize].lock().check(cf, file_bytes, tombstones, tombstones_min);
             if is_due && file_bytes >= FILE_BYTES_MIN {
                 let mut options = FlushOptions::default();
                 options.set_wait(false);
@@ -71,6 +87,7 @@ mod tests {
             engine.db.flush_cf(engine.cf_handle(cf).unwrap()).unwrap();
             engine.write(WriteBatch { ops: keys().map(|key| WriteOp::Delete(cf, key)).collect() }).unwrap();
         }
+
         let size_after_check = || {
             engine.reclaim_space().unwrap();
             engine.db.wait_for_compact(&Default::default()).unwrap();

@@ -37,6 +37,8 @@ impl<'a> RunLookup<'a> {
         if self.positions.is_empty() {
             return Ok(None);
         }
+
+        // The positions hold only for ascending keys.
         if *key < *self.last_key {
             for position in &mut self.positions {
                 position.gap_end.clear();
@@ -44,13 +46,16 @@ impl<'a> RunLookup<'a> {
             }
         }
         key.clone_into(&mut self.last_key);
-        for (at, LayerPosition { gap_end, bounds, run }) in self.positions.iter_mut().enumerate() {
+
+        for (layer_index, LayerPosition { gap_end, bounds, run }) in self.positions.iter_mut().enumerate() {
             if *key < **gap_end {
                 continue;
             }
             if bounds.is_none_or(|run| **run.key <= *key) {
-                *bounds = self.snapshot.runs().layers()[at].above(key).next();
+                *bounds = self.snapshot.runs().layers()[layer_index].above(key).next();
             }
+
+            // Unless the layer has the key, note where its next entry may be, so that keys before that skip the layer.
             match *bounds {
                 None => *gap_end = vec![u8::MAX],
                 Some(bounds) if *key < **bounds.first => bounds.first[..].clone_into(gap_end),
@@ -82,11 +87,12 @@ pub fn lock_cursor<'a>(snapshot: &'a dyn Snapshot, lower: &[u8], upper: &[u8]) -
     if snapshot.runs().is_empty() {
         return records;
     }
-    let new = |layer| LayerCursor { snapshot, layer, run: None, entry: None, key: Vec::new() };
+
+    let layer_cursor = |layer| LayerCursor { snapshot, layer, run: None, entry: None, key: Vec::new() };
     Box::new(MergingCursor {
         records,
         has_record: false,
-        layers: snapshot.runs().layers_in(lower, upper).map(new).collect(),
+        layers: snapshot.runs().layers_in(lower, upper).map(layer_cursor).collect(),
         lower: lower.to_vec(),
         upper: (!upper.is_empty()).then(|| upper.to_vec()),
         is_forward: true,
@@ -117,7 +123,8 @@ impl LayerCursor<'_> {
             if let Some(run) = read_cached(self.snapshot, bounds, &mut self.run)?
                 && let Some(entry) = choose(run).filter(|entry| *entry < run.entry_count())
             {
-                run.key_into(*self.entry.insert(entry), &mut self.key);
+                self.entry = Some(entry);
+                run.key_into(entry, &mut self.key);
                 break;
             }
         }
@@ -125,19 +132,23 @@ impl LayerCursor<'_> {
     }
 
     fn seek(&mut self, key: &[u8]) -> Result<(), EngineError> {
-        self.enter(self.layer.above(key), |run| Some(run.search(key).unwrap_or_else(|at| at)))
+        self.enter(self.layer.above(key), |run| Some(run.search(key).unwrap_or_else(|position| position)))
     }
 
     /// Moves to the last entry below `key`. `None` is above all keys.
     fn seek_below(&mut self, key: Option<&[u8]>) -> Result<(), EngineError> {
-        let end = |run: &Run| key.map_or(run.entry_count(), |key| run.search(key).unwrap_or_else(|at| at));
+        let end = |run: &Run| key.map_or(run.entry_count(), |key| run.search(key).unwrap_or_else(|position| position));
         self.enter(self.layer.up_to(key), |run| end(run).checked_sub(1))
     }
 
     fn step(&mut self, is_forward: bool) -> Result<(), EngineError> {
         let (Some(run), Some(entry)) = (&self.run, self.entry) else { return Ok(()) };
-        match entry.checked_add_signed(if is_forward { 1 } else { -1 }).filter(|next| *next < run.entry_count()) {
-            Some(next) => run.key_into(*self.entry.insert(next), &mut self.key),
+        let next = if is_forward { entry.checked_add(1) } else { entry.checked_sub(1) };
+        match next.filter(|next| *next < run.entry_count()) {
+            Some(next) => {
+                self.entry = Some(next);
+                run.key_into(next, &mut self.key);
+            }
             None if is_forward => self.seek(&successor(&self.key))?,
             None => self.seek_below(Some(&self.key.clone()))?,
         }
@@ -172,18 +183,15 @@ impl MergingCursor<'_> {
     /// Chooses the source with the nearest key. `records` passes a run only then, so that it reads no distant runs.
     fn choose_source(&mut self) -> Result<bool, EngineError> {
         loop {
-            let is_inside = |key: &Vec<u8>| *key >= self.lower && self.upper.as_ref().is_none_or(|upper| key < upper);
-            let layers =
-                self.layers.iter().enumerate().filter(|(_, layer)| layer.entry.is_some() && is_inside(&layer.key));
-            let record = self.has_record.then(|| (Source::Records, self.records.key()));
-            let heads = layers.map(|(at, layer)| (Source::Layer(at), &layer.key[..])).chain(record);
-            self.source = heads.reduce(|a, b| if (a.1 < b.1) == self.is_forward { a } else { b }).map(|head| head.0);
+            self.source = self.nearest_source();
+
             match self.source {
+                // A run's own record is skipped, because a layer shows its entries.
                 Some(Source::Records) if user_key(self.records.key(), self.records.value()).is_some() => {
                     self.step_source()?
                 }
-                Some(Source::Layer(at))
-                    if let LayerCursor { run: Some(run), entry: Some(entry), .. } = &self.layers[at] =>
+                Some(Source::Layer(layer_index))
+                    if let LayerCursor { run: Some(run), entry: Some(entry), .. } = &self.layers[layer_index] =>
                 {
                     run.value_into(*entry, &mut self.value);
                     return Ok(true);
@@ -193,9 +201,18 @@ impl MergingCursor<'_> {
         }
     }
 
+    /// Returns the source whose current key comes first in the cursor's direction.
+    fn nearest_source(&self) -> Option<Source> {
+        let is_inside = |key: &Vec<u8>| *key >= self.lower && self.upper.as_ref().is_none_or(|upper| key < upper);
+        let layers = self.layers.iter().enumerate().filter(|(_, layer)| layer.entry.is_some() && is_inside(&layer.key));
+        let record = self.has_record.then(|| (Source::Records, self.records.key()));
+        let heads = layers.map(|(layer_index, layer)| (Source::Layer(layer_index), &layer.key[..])).chain(record);
+        heads.reduce(|a, b| if (a.1 < b.1) == self.is_forward { a } else { b }).map(|(source, _)| source)
+    }
+
     fn step_source(&mut self) -> Result<(), EngineError> {
         match self.source {
-            Some(Source::Layer(at)) => self.layers[at].step(self.is_forward)?,
+            Some(Source::Layer(layer_index)) => self.layers[layer_index].step(self.is_forward)?,
             Some(Source::Records) if self.is_forward => self.has_record = self.records.next()?,
             Some(Source::Records) => self.has_record = self.records.prev()?,
             None => {}
@@ -204,9 +221,14 @@ impl MergingCursor<'_> {
     }
 
     fn step(&mut self, is_forward: bool) -> Result<bool, EngineError> {
+        // To turn around, all sources must first move to the other side of the current key.
         if self.source.is_some() && self.is_forward != is_forward {
             let key = self.key().to_vec();
-            if is_forward { self.seek(&key) } else { self.seek_for_prev(&key) }?;
+            if is_forward {
+                self.seek(&key)?;
+            } else {
+                self.seek_for_prev(&key)?;
+            }
         }
         self.step_source()?;
         self.choose_source()
@@ -214,7 +236,9 @@ impl MergingCursor<'_> {
 
     fn seek_layers_below(&mut self, key: Option<&[u8]>) -> Result<bool, EngineError> {
         let end = key.into_iter().chain(self.upper.as_deref()).min();
-        self.layers.iter_mut().try_for_each(|layer| layer.seek_below(end))?;
+        for layer in &mut self.layers {
+            layer.seek_below(end)?;
+        }
         self.is_forward = false;
         self.choose_source()
     }
@@ -225,7 +249,9 @@ impl Cursor for MergingCursor<'_> {
         let key = key.max(&self.lower);
         self.has_record = self.records.seek(key)?;
         self.is_forward = true;
-        self.layers.iter_mut().try_for_each(|layer| layer.seek(key))?;
+        for layer in &mut self.layers {
+            layer.seek(key)?;
+        }
         self.choose_source()
     }
 
@@ -252,7 +278,11 @@ impl Cursor for MergingCursor<'_> {
     }
 
     fn key(&self) -> &[u8] {
-        if let Some(Source::Layer(at)) = self.source { &self.layers[at].key } else { self.records.key() }
+        if let Some(Source::Layer(layer_index)) = self.source {
+            &self.layers[layer_index].key
+        } else {
+            self.records.key()
+        }
     }
 
     fn value(&self) -> &[u8] {

@@ -37,9 +37,10 @@ impl Layer {
 
     /// The runs that begin at or below `key`, in descending order. `None` is above all keys.
     pub(super) fn up_to<'a>(&'a self, key: Option<&[u8]>) -> impl Iterator<Item = RunBounds<'a>> + use<'a> {
-        let end = match key.and_then(|key| self.above(key).next().map(|run| (run.key.clone(), **run.first <= *key))) {
-            Some((run_key, true)) => Bound::Included(run_key),
-            Some((run_key, false)) => Bound::Excluded(run_key),
+        // Only the first run that ends above `key` may or may not begin above it.
+        let end = match key.and_then(|key| Some((key, self.above(key).next()?))) {
+            Some((key, run)) if **run.first <= *key => Bound::Included(run.key.clone()),
+            Some((_, run)) => Bound::Excluded(run.key.clone()),
             None => Bound::Unbounded,
         };
         self.range((Bound::Unbounded, end)).rev()
@@ -92,20 +93,27 @@ impl RunIndex {
             return;
         }
         self.remove(run_key);
+
+        // The run goes into the first layer in which it overlaps no other, or else into a new one.
         let layers = Arc::make_mut(self.0.get_or_insert_default());
-        let free = layers.iter().position(|layer| layer.overlapping(&first, run_key).next().is_none());
-        let at = free.unwrap_or(layers.len());
-        layers.resize_with(layers.len().max(at + 1), Layer::default);
+        let free_layer = layers.iter().position(|layer| layer.overlapping(&first, run_key).next().is_none());
+        let layer_index = free_layer.unwrap_or(layers.len());
+        if layer_index == layers.len() {
+            layers.push(Layer::default());
+        }
         // The key is copied, or it would keep its whole log entry in memory.
-        layers[at].0.insert_cow(Bytes::copy_from_slice(run_key), first);
+        layers[layer_index].0.insert_cow(Bytes::copy_from_slice(run_key), first);
     }
 
     fn remove(&mut self, run_key: &Bytes) {
-        let Some(at) = self.layers().iter().position(|layer| layer.0.get(run_key).is_some()) else { return };
+        let Some(layer_index) = self.layers().iter().position(|layer| layer.0.get(run_key).is_some()) else { return };
         let layers = Arc::make_mut(self.0.get_or_insert_default());
-        layers[at].0.remove_cow(run_key);
+        layers[layer_index].0.remove_cow(run_key);
+
         layers.retain(|layer| layer.0.len() > 0);
-        self.0.take_if(|layers| layers.is_empty());
+        if layers.is_empty() {
+            self.0 = None;
+        }
     }
 }
 
@@ -124,6 +132,7 @@ impl RunTracker {
         for run in ops.iter().filter_map(Run::written_by) {
             let mut index = self.0.write();
             let first = run.first_key();
+            // Until the write is done, an older run under this key is still visible, so the bounds may only widen.
             if index.first_key_of(&run.key).is_none_or(|old_first| first < *old_first) {
                 index.insert(&run.key, first);
             }
@@ -134,6 +143,7 @@ impl RunTracker {
         if self.0.read().is_empty() {
             return;
         }
+
         // One guard spans all changes, because a batch may delete a run and then write another under the same key.
         let mut guard = None;
         for op in ops {
@@ -142,8 +152,9 @@ impl RunTracker {
                 WriteOp::DeleteRange(Cf::Lock, start, end) => {
                     let index = guard.get_or_insert_with(|| self.0.write());
                     let before = index.clone();
-                    let inside = before.overlapping(start, end).filter(|run| end.is_empty() || run.key < end);
-                    inside.for_each(|run| index.remove(run.key));
+                    for run in before.overlapping(start, end).filter(|run| end.is_empty() || run.key < end) {
+                        index.remove(run.key);
+                    }
                 }
                 _ if let Some(run) = Run::written_by(op) => {
                     guard.get_or_insert_with(|| self.0.write()).insert(&run.key, run.first_key());
@@ -160,6 +171,7 @@ impl RunTracker {
 
     /// Adds all runs that can be read. If a block is damaged, returns the keys that unknown runs may span.
     pub(crate) fn load_around_damage(&self, snapshot: &dyn Snapshot) -> Result<Option<KeyRange>, EngineError> {
+        // Scan from both ends up to the damage. A scan that reaches the other end has found none.
         let mut below = Vec::new();
         let mut above = Vec::new();
         for (is_forward, last_key) in [(true, &mut below), (false, &mut above)] {
@@ -168,6 +180,7 @@ impl RunTracker {
                 result => return result.map(|()| None),
             }
         }
+
         // A run begins below its record, but within the same index.
         below.truncate(proto::keyspace::PREFIX_LEN);
         Ok(Some(KeyRange::new(below, above)))
@@ -181,14 +194,16 @@ impl RunTracker {
         last_key: &mut Vec<u8>,
     ) -> Result<(), EngineError> {
         let mut cursor = snapshot.cursor(Cf::Lock, &range.start, &range.end);
-        let mut is_valid = if is_forward { cursor.seek_to_first() } else { cursor.seek_to_last() }?;
+        let mut is_valid = if is_forward { cursor.seek_to_first()? } else { cursor.seek_to_last()? };
         while is_valid {
             if user_key(cursor.key(), cursor.value()).is_some() {
-                let [key, record] = [cursor.key(), cursor.value()].map(Bytes::copy_from_slice);
-                self.0.write().insert(&key, Run::parse(&key, &record).ok_or_else(malformed)?.first_key());
+                let key = Bytes::copy_from_slice(cursor.key());
+                let record = Bytes::copy_from_slice(cursor.value());
+                let run = Run::parse(&key, &record).ok_or_else(malformed)?;
+                self.0.write().insert(&key, run.first_key());
             }
             cursor.key().clone_into(last_key);
-            is_valid = if is_forward { cursor.next() } else { cursor.prev() }?;
+            is_valid = if is_forward { cursor.next()? } else { cursor.prev()? };
         }
         Ok(())
     }

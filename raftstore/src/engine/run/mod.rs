@@ -39,7 +39,10 @@ const MAX_ENTRIES: usize = 1024;
 
 /// Returns the key under which a record of the `lock` family is sorted, if the record is a run. No entry lies above it.
 pub fn user_key<'k>(key: &'k [u8], record: &[u8]) -> Option<&'k [u8]> {
-    key.split_last_chunk::<ID_LEN>().filter(|_| record.first() == Some(&TAG)).map(|(user_key, _)| user_key)
+    if record.first() != Some(&TAG) {
+        return None;
+    }
+    key.split_last_chunk::<ID_LEN>().map(|(user_key, _)| user_key)
 }
 
 /// A run with at least one entry. Cheap to clone.
@@ -57,9 +60,13 @@ impl Run {
     /// Returns `None` if the record is no run, or is malformed.
     pub fn parse(key: &Bytes, record: &Bytes) -> Option<Run> {
         user_key(key, record)?;
+
+        // The header has the lengths of the two prefixes and the number of entries.
         let value_prefix = HEADER_LEN + number_at(record, 1);
         let offsets = value_prefix + number_at(record, 3);
         let suffixes = offsets + OFFSETS_LEN * number_at(record, 5);
+
+        // The last offset is the end of the last suffix, and so must be the record's end.
         let is_whole = suffixes > offsets && suffixes + number_at(record, suffixes - 2) == record.len();
         is_whole.then(|| Run { key: key.clone(), record: record.clone(), sections: [value_prefix, offsets, suffixes] })
     }
@@ -92,19 +99,20 @@ impl Run {
     fn suffix(&self, number: usize) -> &[u8] {
         let [_, offsets, suffixes] = self.sections;
         let end = |number: usize| number_at(&self.record, offsets + 2 * number);
-        self.record[suffixes..].get(number.checked_sub(1).map_or(0, end)..end(number)).unwrap_or_default()
+        let start = if number == 0 { 0 } else { end(number - 1) };
+        self.record[suffixes..].get(start..end(number)).unwrap_or_default()
     }
 
-    /// Overwrites `out` with the key of the entry at position `at`.
-    pub fn key_into(&self, at: usize, out: &mut Vec<u8>) {
+    /// Overwrites `out` with the key of the entry at position `position`.
+    pub fn key_into(&self, position: usize, out: &mut Vec<u8>) {
         self.key_prefix().clone_into(out);
-        out.extend_from_slice(self.suffix(2 * at));
+        out.extend_from_slice(self.suffix(2 * position));
     }
 
-    /// Overwrites `out` with the value of the entry at position `at`.
-    pub fn value_into(&self, at: usize, out: &mut Vec<u8>) {
+    /// Overwrites `out` with the value of the entry at position `position`.
+    pub fn value_into(&self, position: usize, out: &mut Vec<u8>) {
         self.value_prefix().clone_into(out);
-        out.extend_from_slice(self.suffix(2 * at + 1));
+        out.extend_from_slice(self.suffix(2 * position + 1));
     }
 
     /// The lowest key of the entries.
@@ -119,7 +127,7 @@ impl Run {
 
     /// The keys of the entries in ascending order, as slices of one buffer.
     pub fn keys(&self) -> impl Iterator<Item = Bytes> {
-        concatenate((0..self.entry_count()).map(|at| [self.key_prefix(), self.suffix(2 * at)]))
+        concatenate((0..self.entry_count()).map(|position| [self.key_prefix(), self.suffix(2 * position)]))
     }
 
     /// Finds an entry, with the result of [`slice::binary_search`].
@@ -129,6 +137,7 @@ impl Run {
         let Some(suffix) = key.strip_prefix(self.key_prefix()) else {
             return Err(if key < self.key_prefix() { low } else { high });
         };
+
         while low < high {
             let middle = low.midpoint(high);
             match self.suffix(2 * middle).cmp(suffix) {
@@ -142,22 +151,27 @@ impl Run {
 
     /// Returns the run of the entries at the ascending `positions`, under its own last key. `None` if there are none.
     fn select(&self, positions: impl Iterator<Item = usize>) -> Option<Run> {
-        let entries = Vec::from_iter(positions.map(|at| [self.suffix(2 * at), self.suffix(2 * at + 1)]));
+        let entries =
+            Vec::from_iter(positions.map(|position| [self.suffix(2 * position), self.suffix(2 * position + 1)]));
         encode(&self.key[self.key.len() - ID_LEN..], self.key_prefix(), self.value_prefix(), &entries)
     }
 
     /// Returns the pieces of the run between the sorted keys `borders`, each under its own last key.
     pub fn cut(&self, borders: &[Bytes]) -> Vec<Run> {
-        let ends = borders.iter().map(|border| self.search(border).unwrap_or_else(|at| at));
+        let ends = borders.iter().map(|border| self.search(border).unwrap_or_else(|position| position));
+        let mut pieces = Vec::new();
         let mut start = 0;
-        ends.chain([self.entry_count()])
-            .filter_map(|end| self.select(std::mem::replace(&mut start, end)..end))
-            .collect()
+        for end in ends.chain([self.entry_count()]) {
+            pieces.extend(self.select(start..end));
+            start = end;
+        }
+        pieces
     }
 
     /// Returns the writes that delete the run, and store its entries singly, except those of the sorted `omitted_keys`.
     pub fn dissolve(&self, omitted_keys: &[Bytes]) -> impl Iterator<Item = WriteOp> {
-        let values = concatenate((0..self.entry_count()).map(|at| [self.value_prefix(), self.suffix(2 * at + 1)]));
+        let values =
+            concatenate((0..self.entry_count()).map(|position| [self.value_prefix(), self.suffix(2 * position + 1)]));
         let entries = self.keys().zip(values).filter(|(key, _)| omitted_keys.binary_search(key).is_err());
         entries
             .map(|(key, value)| WriteOp::Put(Cf::Lock, key, value))
@@ -167,12 +181,15 @@ impl Run {
     /// Returns the writes that move all entries to the `data` column family, and delete the run.
     pub fn unpack<'a>(&'a self, unpack: &'a wire::Unpack) -> impl Iterator<Item = WriteOp> {
         let positions = 0..self.entry_count();
+        // Each value loses its first `offset` bytes: those of the shared prefix first, and then those of its suffix.
         let offset = unpack.offset as usize;
         let prefix = self.value_prefix().get(offset..).unwrap_or_default();
         let suffix_offset = offset.saturating_sub(self.value_prefix().len());
-        let keys = positions.clone().map(|at| [self.key_prefix(), self.suffix(2 * at), &unpack.key_suffix[..]]);
-        let values =
-            positions.map(move |at| [prefix, self.suffix(2 * at + 1).get(suffix_offset..).unwrap_or_default()]);
+
+        let keys =
+            positions.clone().map(|position| [self.key_prefix(), self.suffix(2 * position), &unpack.key_suffix[..]]);
+        let values = positions
+            .map(move |position| [prefix, self.suffix(2 * position + 1).get(suffix_offset..).unwrap_or_default()]);
         let puts = concatenate(keys).zip(concatenate(values)).map(|(key, value)| WriteOp::Put(Cf::Data, key, value));
         puts.chain([WriteOp::Delete(Cf::Lock, self.key.clone())])
     }
@@ -184,15 +201,18 @@ fn malformed() -> EngineError {
 
 /// Reads a u16, or 0 beyond the record's end.
 #[inline]
-fn number_at(record: &[u8], at: usize) -> usize {
-    record.get(at..at + 2).map_or(0, |bytes| u16::from_le_bytes([bytes[0], bytes[1]]).into())
+fn number_at(record: &[u8], offset: usize) -> usize {
+    record.get(offset..offset + 2).map_or(0, |bytes| u16::from_le_bytes([bytes[0], bytes[1]]).into())
 }
 
 /// Joins the parts of each item. The results share one buffer.
 fn concatenate<'a, const N: usize>(items: impl Iterator<Item = [&'a [u8]; N]> + Clone) -> impl Iterator<Item = Bytes> {
     let lengths = Vec::from_iter(items.clone().map(|parts| parts.iter().map(|part| part.len()).sum::<usize>()));
     let mut buffer = Vec::with_capacity(lengths.iter().sum());
-    items.flatten().for_each(|part| buffer.extend_from_slice(part));
+    for part in items.flatten() {
+        buffer.extend_from_slice(part);
+    }
+
     let mut buffer = Bytes::from(buffer);
     lengths.into_iter().map(move |length| buffer.split_to(length))
 }
@@ -203,36 +223,48 @@ fn encode(id: &[u8], key_prefix: &[u8], value_prefix: &[u8], entries: &[[&[u8]; 
     let suffixes = entries.as_flattened();
     let bytes: usize = suffixes.iter().map(|suffix| 2 + suffix.len()).sum();
     let mut record = Vec::with_capacity(HEADER_LEN + key_prefix.len() + value_prefix.len() + bytes);
-    let mut end = 0;
+
     record.push(TAG);
-    [key_prefix.len(), value_prefix.len(), entries.len()].into_iter().for_each(|n| record.put_u16_le(n as u16));
+    for number in [key_prefix.len(), value_prefix.len(), entries.len()] {
+        record.put_u16_le(number as u16);
+    }
     record.extend_from_slice(key_prefix);
     record.extend_from_slice(value_prefix);
+
+    let mut end = 0;
     for suffix in suffixes {
         end += suffix.len();
         record.extend_from_slice(&(end as u16).to_le_bytes());
     }
-    suffixes.iter().for_each(|suffix| record.extend_from_slice(suffix));
+    for suffix in suffixes {
+        record.extend_from_slice(suffix);
+    }
     Run::parse(&key.into(), &record.into())
 }
 
 /// Packs as many of the first `entries` as fit into one run. Each is a key and the part of its value that follows
 /// `header`; the keys ascend strictly. Returns `None` if not even the first fits.
 pub fn pack(id: [u8; ID_LEN], header: &[u8], entries: &[[&[u8]; 2]]) -> Option<Run> {
-    let mut prefixes = *entries.first()?;
-    let mut bytes = HEADER_LEN + header.len();
+    let [mut key_prefix, mut value_prefix] = *entries.first()?;
+    let mut unshared_bytes = HEADER_LEN + header.len();
     let mut count = 0;
     for [key, value] in entries.iter().take(MAX_ENTRIES) {
-        let shorter = [common_prefix(prefixes[0], key), common_prefix(prefixes[1], value)];
-        bytes += OFFSETS_LEN + key.len() + value.len();
-        if bytes - count * (shorter[0].len() + shorter[1].len()) > MAX_BYTES {
+        let next_key_prefix = common_prefix(key_prefix, key);
+        let next_value_prefix = common_prefix(value_prefix, value);
+        unshared_bytes += OFFSETS_LEN + key.len() + value.len();
+
+        // The prefixes are stored once, so every entry but one saves them.
+        let saved_bytes = count * (next_key_prefix.len() + next_value_prefix.len());
+        if unshared_bytes - saved_bytes > MAX_BYTES {
             break;
         }
-        prefixes = shorter;
-        count = count + 1;
+        key_prefix = next_key_prefix;
+        value_prefix = next_value_prefix;
+        count += 1;
     }
-    let suffixes = entries[..count].iter().map(|[key, value]| [&key[prefixes[0].len()..], &value[prefixes[1].len()..]]);
-    encode(&id, prefixes[0], &[header, prefixes[1]].concat(), &Vec::from_iter(suffixes))
+
+    let suffixes = entries[..count].iter().map(|[key, value]| [&key[key_prefix.len()..], &value[value_prefix.len()..]]);
+    encode(&id, key_prefix, &[header, value_prefix].concat(), &Vec::from_iter(suffixes))
 }
 
 #[inline]
