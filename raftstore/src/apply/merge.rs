@@ -37,7 +37,13 @@ impl ApplyBatch<'_> {
         // The new epoch makes apply refuse every proposal that follows in the log.
         let new_region = Arc::new(merge::with_next_version(region));
         self.set_region(region, new_region.clone());
-        info!(region = new_region.id.0, index = position.index.0, epoch = %new_region.epoch, into = into.id.0, "prepared to be merged");
+        info!(
+            region = new_region.id.0,
+            index = position.index.0,
+            epoch = %new_region.epoch,
+            into = into.id.0,
+            "prepared to be merged"
+        );
         Ok(Ok(RegionChange::Merge { region: new_region, step: MergeStep::Prepared { into } }))
     }
 
@@ -64,7 +70,12 @@ impl ApplyBatch<'_> {
     pub(super) fn abandon_merge(&mut self, region: &mut Arc<Region>, position: Position) -> RegionChangeResult {
         let new_region = Arc::new(merge::with_next_version(region));
         self.set_region(region, new_region.clone());
-        info!(region = new_region.id.0, index = position.index.0, epoch = %new_region.epoch, "a merge into it is abandoned");
+        info!(
+            region = new_region.id.0,
+            index = position.index.0,
+            epoch = %new_region.epoch,
+            "a merge into it is abandoned"
+        );
         Ok(RegionChange::Merge { region: new_region, step: MergeStep::Abandoned })
     }
 
@@ -95,7 +106,13 @@ impl ApplyBatch<'_> {
         let record = self.read_merge_state(region)?;
         self.write_merge_state(region, MergeState { absorbed: position, ..record });
         self.set_region(region, new_region.clone());
-        info!(region = new_region.id.0, index = position.index.0, epoch = %new_region.epoch, source = source.id.0, "merged");
+        info!(
+            region = new_region.id.0,
+            index = position.index.0,
+            epoch = %new_region.epoch,
+            source = source.id.0,
+            "merged"
+        );
         Ok(Ok(RegionChange::Merge { region: new_region, step: MergeStep::Absorbed { source: source.id } }))
     }
 

@@ -252,6 +252,7 @@ impl<'a> ApplyBatch<'a> {
     }
 
     fn apply_entry(&mut self, region: &mut Arc<Region>, entry: &Entry) -> Result<EntryOutcome, EngineError> {
+        debug_assert!(self.ingest_files.is_empty() && self.check_ids.is_empty(), "the previous entry is finished");
         let position = Position { index: LogIndex(entry.index), term: Term(entry.term) };
         let mut outcome = EntryOutcome { position, proposals: Vec::new(), change: None };
         match entry.get_entry_type() {

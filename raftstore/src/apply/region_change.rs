@@ -109,7 +109,13 @@ impl ApplyBatch<'_> {
 
         let new_region = Arc::new(membership::with_peers(region, peers));
         self.set_region(region, new_region.clone());
-        info!(region = new_region.id.0, index = position.index.0, epoch = %new_region.epoch, peers = ?new_region.peers, "the membership changes");
+        info!(
+            region = new_region.id.0,
+            index = position.index.0,
+            epoch = %new_region.epoch,
+            peers = ?new_region.peers,
+            "the membership changes"
+        );
         Ok(Ok(RegionChange::Peers { region: new_region, change }))
     }
 

@@ -93,21 +93,25 @@ fn cursors_walk_inside_their_borders(engine: &dyn Engine) {
     let mut cursor = snapshot.cursor(Cf::Data, b"b", b"e");
     assert_eq!(keys(&mut *cursor), ["b", "c", "d"]);
     assert!(!cursor.next().unwrap(), "it stays off the end");
+
     assert!(cursor.seek_to_last().unwrap());
     assert_eq!(cursor.key(), b"d");
     assert!(cursor.prev().unwrap() && cursor.prev().unwrap());
     assert_eq!((cursor.key(), cursor.value()), (&b"b"[..], &b"v"[..]));
     assert!(!cursor.prev().unwrap(), "the lower border holds");
+
     assert!(cursor.seek(b"a").unwrap(), "a seek below the border lands on it");
     assert_eq!(cursor.key(), b"b");
     assert!(cursor.seek(b"bb").unwrap());
     assert_eq!(cursor.key(), b"c");
     assert!(!cursor.seek(b"e").unwrap());
+
     assert!(cursor.seek_for_prev(b"zz").unwrap());
     assert_eq!(cursor.key(), b"d");
     assert!(cursor.seek_for_prev(b"cc").unwrap());
     assert_eq!(cursor.key(), b"c");
     assert!(!cursor.seek_for_prev(b"a").unwrap());
+
     let mut empty = snapshot.cursor(Cf::Data, b"x", b"");
     assert!(!empty.seek_to_first().unwrap() && !empty.seek_to_last().unwrap());
 }
@@ -117,20 +121,23 @@ fn key_groups_are_found_in_memory_and_in_files(engine: &dyn Engine) {
     let file = engine.sorted_file(&|put| filed.iter().try_for_each(|key| put(key.as_bytes(), b"filed"))).unwrap();
     engine.ingest_file(Cf::Data, file).unwrap();
     write(engine, vec![put("b-00000003", ""), put("c-00000001", ""), delete("d-00000002")]);
+
     let snapshot = engine.snapshot();
     let group = |lower: &str, upper: &str| {
         let mut cursor = snapshot.group_cursor(lower.as_bytes(), upper.as_bytes());
-        let mut found = String::new();
+        let mut versions = String::new();
         let mut is_valid = cursor.seek(lower.as_bytes()).unwrap();
         while is_valid {
-            found.push(char::from(*cursor.key().last().unwrap()));
+            versions.push(char::from(*cursor.key().last().unwrap()));
             is_valid = cursor.next().unwrap();
         }
-        found
+        versions
     };
+
     let whole = ["a", "b", "c", "d", "f"].map(|name| group(&format!("{name}-00000000"), &format!("{name}-99999999.")));
     assert_eq!(whole, ["2", "234", "1", "", ""]);
     assert_eq!(group("b-00000003", "b-00000004"), "3");
+
     // Unlike `group_cursor`, an ordinary cursor crosses key prefixes, even if it starts at a prefix without keys.
     assert_eq!(
         keys(&mut *snapshot.cursor(Cf::Data, b"aa00000000", b"")),
@@ -178,11 +185,13 @@ fn a_range_travels(source: &dyn Engine, target: &dyn Engine) {
             target.ingest("made", &parts, cf).unwrap();
         }
     }
+
     let after = target.snapshot();
     assert_eq!(keys(&mut *after.cursor(Cf::Data, b"", b"")), ["a", "b", "c", "x"]);
     assert_eq!(keys(&mut *after.cursor(Cf::Lock, b"", b"")), ["c"]);
     assert_eq!((get(&*after, "a").as_deref(), get(&*after, "b").as_deref()), (Some("target"), Some("source")));
     assert_eq!(get(&*before, "b").as_deref(), Some("old"), "a snapshot stands still");
+
     write(target, vec![put("b", "newer"), delete("c")]);
     let newest = target.snapshot();
     assert_eq!((get(&*newest, "b").as_deref(), get(&*newest, "c")), (Some("newer"), None), "writes go on top");

@@ -309,8 +309,9 @@ impl StoreHandle {
         result
     }
 
-    /// Splits a region that this store leads; `new_regions` must be in key order. Once the split is applied locally, returns all
-    /// resulting regions in key order. The parent keeps its id and the leftmost part, and all get the same new epoch.
+    /// Splits a region that this store leads; `new_regions` must be in key order. Once the split is applied locally,
+    /// returns all resulting regions in key order. The parent keeps its id and the leftmost part, and all get the same
+    /// new epoch.
     pub async fn split(&self, target: &Target, new_regions: Vec<NewRegion>) -> Result<Vec<Region>, AdminError> {
         if target.region == PD_REGION {
             return Err(AdminError::Refused(format!("{PD_REGION} is PD's own and is never split")));

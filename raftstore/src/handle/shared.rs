@@ -389,8 +389,8 @@ impl ReplicaRegistry {
         let current = replica.as_ref().map_or(Leadership::NONE, |replica| Leadership::from(&*replica.view()));
         let sender = watches.entry(region).or_insert_with(|| watch::Sender::new(current));
         if let Some(replica) = replica {
-            // Publish the leadership once more, in case it changed after `current` was read and before the replica had the
-            // sender.
+            // Publish the leadership once more, in case it changed after `current` was read and before the replica had
+            // the sender.
             replica.notify_watchers(replica.leadership.get_or_init(|| sender.clone()));
         }
         sender.subscribe()

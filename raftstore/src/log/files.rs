@@ -84,7 +84,8 @@ impl FileLog {
             purge_threshold: ReadableSize(PURGE_AT_BYTES),
             batch_compression_threshold: ReadableSize(COMPRESS_FROM_BYTES),
             compression_level: Some(LZ4_ACCELERATION),
-            // This mode cuts the last file at its first bad record. `LogFileSystem` refuses that within the synced part.
+            // This mode cuts the last file at its first bad record. `LogFileSystem` refuses that within the synced
+            // part.
             recovery_mode: RecoveryMode::TolerateTailCorruption,
             ..Config::default()
         };

@@ -22,8 +22,8 @@ use crate::{
     snapshot::{InstallTask, MergedSource, Outcome, SnapshotMeta},
 };
 
-/// Checks that a received snapshot is newer than the local replica, whose metadata is `local_region` and whose applied index is
-/// `applied`. Fails with the reason if it is not.
+/// Checks that a received snapshot is newer than the local replica, whose metadata is `local_region` and whose applied
+/// index is `applied`. Fails with the reason if it is not.
 pub(crate) fn check_newer(meta: &SnapshotMeta, local_region: &proto::Region, applied: LogIndex) -> Result<(), String> {
     let snapshot_epoch = meta.region.epoch;
     let local_epoch = local_region.epoch;
@@ -238,8 +238,8 @@ impl Replica {
         let matched_by_active = LogIndex(active_peers.map(|(_, peer)| peer.matched).min().unwrap_or(0));
         let needed_by_active = matched_by_active.min(self.snapshots.log_needed_from().unwrap_or(last));
 
-        // An oversized log loses the entries that only absent peers need. A far larger one loses its older half, even if
-        // an active peer then needs a snapshot.
+        // An oversized log loses the entries that only absent peers need. A far larger one loses its older half, even
+        // if an active peer then needs a snapshot.
         let past_absent_peers =
             self.truncation.midpoint_if_oversized(last, 1).map(|middle| middle.min(needed_by_active));
         let past_all_peers = self.truncation.midpoint_if_oversized(last, CATCHING_UP_TIMES);

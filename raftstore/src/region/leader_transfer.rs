@@ -43,8 +43,8 @@ pub(super) enum Stage {
 }
 
 impl Replica {
-    /// Picks the next leader: a responsive, caught-up voter on a store that `may_lead` accepts. The choice varies with the
-    /// region id, so that this store's leaders do not all move to the same store.
+    /// Picks the next leader: a responsive, caught-up voter on a store that `may_lead` accepts. The choice varies with
+    /// the region id, so that this store's leaders do not all move to the same store.
     fn pick_transferee(&self, now: Instant, may_lead: impl Fn(StoreId) -> bool) -> Option<PeerId> {
         let last = self.node.raft.raft_log.last_index();
         let is_caught_up = |p: &PeerProgress| p.active && last - p.matched.0 <= LAG_ENTRIES;

@@ -303,7 +303,8 @@ mod tests {
             // The model holds (index, term) pairs; its first element is the truncation point.
             let mut model = vec![(5, 5)];
             for (i, step) in steps.into_iter().enumerate() {
-                let (first, last) = (model[0].0, model[model.len() - 1].0);
+                let first = model[0].0;
+                let last = model[model.len() - 1].0;
                 let mut change = RegionLog::default();
                 match step {
                     Step::Append { back, count } => {
@@ -327,7 +328,8 @@ mod tests {
                 for &(index, term) in &model {
                     prop_assert_eq!(storage.term(index).unwrap(), term);
                 }
-                let (first, last) = (model[0].0 + 1, model[model.len() - 1].0);
+                let first = model[0].0 + 1;
+                let last = model[model.len() - 1].0;
                 prop_assert_eq!((storage.first_index().unwrap(), storage.last_index().unwrap()), (first, last));
                 prop_assert!(storage.term(first.saturating_sub(2)).is_err() && storage.term(last + 1).is_err());
                 let mut read = Vec::new();

@@ -507,6 +507,7 @@ impl Replica {
             return;
         };
 
+        debug_assert!(self.applied.index.0 + 1 >= entries[0].index, "CommitMerge waits for all earlier entries");
         let rest = entries.split_off(1);
         out.queue_apply(&self.region, entries);
 
@@ -515,14 +516,14 @@ impl Replica {
     }
 
     /// Returns whether this replica of a merge's source is ready to be taken over. It must have applied the
-    /// PrepareMerge entry at `position`, have this `epoch`, and be quiescent: another thread could otherwise write its apply
-    /// state after its tombstone.
+    /// PrepareMerge entry at `position`, have this `epoch`, and be quiescent: another thread could otherwise write its
+    /// apply state after its tombstone.
     pub(crate) fn is_ready_merge_source(&self, position: Position, epoch: Epoch) -> bool {
         self.applied.index >= position.index && self.region.epoch == epoch && self.is_quiescent()
     }
 
-    /// Marks the log as committed up to `position`, if the local log has that entry. The caller knows from a merge that the
-    /// entry is committed. Returns whether the commit index changed.
+    /// Marks the log as committed up to `position`, if the local log has that entry. The caller knows from a merge that
+    /// the entry is committed. Returns whether the commit index changed.
     pub(crate) fn commit_through(&mut self, position: Position) -> bool {
         let log = &mut self.node.raft.raft_log;
         let advances = log.committed < position.index.0 && has_entry(log, position);

@@ -391,8 +391,8 @@ impl Replica {
             }
             MessageType::MsgHeartbeatResponse => {
                 if let Some((send_time, context)) = lease::split_send_time(message.take_context()) {
-                    // Do not renew the lease while a split or merge is committed but not applied here. Another store may
-                    // soon lead some of the region's keys.
+                    // Do not renew the lease while a split or merge is committed but not applied here. Another store
+                    // may soon lead some of the region's keys.
                     let committed = LogIndex(self.node.raft.raft_log.committed);
                     let is_range_changing = self.changes.has_unapplied_range_change(self.applied.index, committed);
                     if is_current_term && self.is_leader() && !is_range_changing {
@@ -678,6 +678,10 @@ impl Replica {
 
     /// Handles one raft-rs `Ready`: queues its log write and its committed entries, and sends or holds its messages.
     fn handle_ready(&mut self, now: Instant, out: &mut Outbox) {
+        debug_assert!(
+            !self.snapshots.is_install_running(),
+            "nothing is sent or written during a snapshot installation"
+        );
         let mut ready = self.node.ready();
         let number = ready.number();
         for state in ready.take_read_states() {

@@ -73,6 +73,7 @@ fn prepare((engine, log): &Disk, maker: &dyn Engine) -> InstallTask {
     let hard_state = HardState { term: 6, vote: 3, commit: 8, ..HardState::default() };
     let change = RegionLog { entries, hard_state: Some(hard_state.clone()), ..RegionLog::default() };
     log.write(LogBatch { regions: vec![(REGION, change)] }, true).unwrap();
+
     let old =
         [put(Cf::Data, "zz", "old"), put(Cf::Data, "b", "old"), put(Cf::Data, "c", "old"), put(Cf::Lock, "q", "old")];
     write(&**engine, [&old[..], &[put(Cf::Data, "a", "other")]].concat());
@@ -82,12 +83,14 @@ fn prepare((engine, log): &Disk, maker: &dyn Engine) -> InstallTask {
     write(maker, new);
     let region = region("b", "m", 2);
     let parts = maker.export(&*maker.snapshot(), &region.range, "made").unwrap();
+
     engine.files().create("received").unwrap();
-    for at in 0..parts.len() {
-        let bytes = maker.files().read("made", &part_name(at), 0, 1 << 20).unwrap();
-        engine.files().append("received", &part_name(at), &bytes).unwrap();
+    for index in 0..parts.len() {
+        let bytes = maker.files().read("made", &part_name(index), 0, 1 << 20).unwrap();
+        engine.files().append("received", &part_name(index), &bytes).unwrap();
     }
     engine.files().sync("received").unwrap();
+
     let position = Position { index: LogIndex(20), term: Term(7) };
     let cleared = vec![KeyRange::new("b", "z"), region.range.clone(), source.range];
     let hard_state = HardState { term: 8, vote: 0, commit: 8, ..HardState::default() };
@@ -106,17 +109,20 @@ const NEW: [&str; 4] = ["data:a=other", "data:b=new", "data:d=new", "lock:d=new"
 /// Checks that the engines hold exactly the new state or exactly the old one.
 fn check((engine, log): &Disk, new: bool) {
     assert_eq!(records(&**engine), if new { &NEW[..] } else { &OLD[..] });
+
     let snapshot = engine.snapshot();
     let get = |key: Bytes| snapshot.get(Cf::Meta, &key).unwrap();
     assert_eq!(get(keys::snapshot_key(REGION)), None);
     let applied = keys::decode_apply(&get(keys::apply_key(REGION)).unwrap()).unwrap();
     let region = keys::decode_region(&get(keys::region_key(REGION)).unwrap()).unwrap();
     let state = log.load(REGION).unwrap().unwrap();
+
     let source = MERGED_AWAY.region;
     assert_eq!(get(keys::region_key(source)).is_none(), new);
     assert_eq!(get(keys::apply_key(source)).is_none(), new);
     let tombstone = get(keys::tombstone_key(source)).map(|bytes| keys::decode_tombstone(&bytes).unwrap());
     assert_eq!(tombstone, new.then_some(MERGED_AWAY.tombstone));
+
     if new {
         assert_eq!((applied.applied.index, applied.commit), (LogIndex(20), LogIndex(20)));
         assert_eq!(region.epoch.version, 2);
@@ -244,11 +250,15 @@ fn what_arrives_whole_is_told_and_nothing_else_stays() {
     let folders = || engine.files().folders().unwrap().len();
     let begin = || handle.receive_snapshot(message(&content(region("b", "m", 1), 20))).unwrap();
     let whole = [block(0, 0, b"two "), block(0, 4, b"part"), block(1, 0, b"s")];
-    let mut receiving = begin();
-    whole.iter().for_each(|block| receiving.block(block).unwrap());
-    receiving.finish().unwrap();
+
+    let mut receiver = begin();
+    for block in &whole {
+        receiver.block(block).unwrap();
+    }
+    receiver.finish().unwrap();
     assert!(matches!(&handle.take_events()[..], [Event::SnapshotArrived(_)]));
     assert_eq!(folders(), 1);
+
     let broken: [&[wire::SnapshotBlock]; 6] = [
         &[block(0, 0, b"two "), block(0, 4, b"pert")],
         &[block(0, 1, b"wo ")],
@@ -258,11 +268,14 @@ fn what_arrives_whole_is_told_and_nothing_else_stays() {
         &[whole[0].clone(), whole[1].clone(), whole[2].clone(), block(2, 0, b"more")],
     ];
     for blocks in broken {
-        let mut receiving = begin();
+        let mut receiver = begin();
         let (last, good) = blocks.split_last().unwrap();
-        good.iter().for_each(|block| receiving.block(block).unwrap());
-        assert!(receiving.block(last).is_err(), "{last:?}");
+        for block in good {
+            receiver.block(block).unwrap();
+        }
+        assert!(receiver.block(last).is_err(), "{last:?}");
     }
+
     let mut short = begin();
     short.block(&whole[0]).unwrap();
     assert!(short.finish().is_err());

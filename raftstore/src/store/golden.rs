@@ -174,6 +174,7 @@ impl Runner for Script {
             }
             other => return Err(format!("no command {other}").into()),
         }
+
         args.reject_next()?;
         Ok(std::mem::take(&mut self.output))
     }
@@ -208,9 +209,11 @@ impl Script {
         if let Some(entries) = args.take_key("log") {
             self.log_bounds = LogBounds { entries: entries.parse()?, cut_entries: 10, ..LogBounds::default() };
         }
+
         let stores: u64 = args.take_key("stores").unwrap_or("3").parse()?;
         let voters = args.take_key("voters").map_or(Ok(stores), str::parse)?;
         let regions: u64 = args.take_key("regions").unwrap_or("1").parse()?;
+
         self.planted = match args.take_key("planted") {
             None => Planted::Nothing,
             Some("ack-before-sync") => Planted::AckBeforeSync,
@@ -228,7 +231,9 @@ impl Script {
             Some("lead-without-room") => Planted::LeadOnFullDisk,
             Some(other) => return Err(format!("no bug {other}").into()),
         };
-        let border = |at: u64, last: u64| if at == 0 || at == last { String::new() } else { format!("{at:04}") };
+
+        let border =
+            |index: u64, last: u64| if index == 0 || index == last { String::new() } else { format!("{index:04}") };
         for id in 1..=regions {
             let peer = |store| Peer { id: PeerId(store), store: StoreId(store), role: PeerRole::Voter };
             self.founded.push(Region {
@@ -238,6 +243,7 @@ impl Script {
                 peers: (1..=voters).map(peer).collect(),
             });
         }
+
         for id in 1..=stores {
             let node = Node {
                 engine: MemoryEngine::crashable(),
@@ -258,6 +264,7 @@ impl Script {
             node.boots += 1;
             node.boots
         };
+
         let config = StoreConfig {
             planted: self.planted,
             tick: TICK,
@@ -267,11 +274,13 @@ impl Script {
             boot_id: node_boots,
             ..StoreConfig::new(StoreId(id), 42)
         };
+
         let node = self.nodes.get_mut(&id).ok_or("no such store")?;
         let engine = Arc::new(node.engine.clone());
         let applier = Applier::new(engine.clone(), &config);
         let (core, handle) = StoreCore::open(config, engine.clone(), node.log.clone(), self.clock.clone())?;
         let snapshots = Snapshots::new(engine, node.log.clone(), handle.clone());
+
         let writes = VecDeque::new();
         let tasks = VecDeque::new();
         node.life = Some(RunningNode { core, handle, applier, writes, tasks, maintenance: false, snapshots });
@@ -302,6 +311,7 @@ impl Script {
     fn tick(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
         let times: u64 = args.take_key("n").unwrap_or("1").parse()?;
         let settle = args.take_key("settle").is_none_or(|s| s == "yes");
+
         let mut ids = Vec::new();
         while let Some(name) = args.next_pos() {
             ids.push(store(name)?);
@@ -309,6 +319,7 @@ impl Script {
         if ids.is_empty() {
             ids = self.nodes.keys().copied().collect();
         }
+
         for _ in 0..times {
             self.clock.0.fetch_add(TICK.as_millis() as u64, Ordering::Relaxed);
             for &id in &ids {
@@ -323,27 +334,31 @@ impl Script {
 
     fn turn(&mut self, id: u64, events: Vec<Event>) -> Outcome {
         let now = self.clock.now();
-        let Some(running) = self.nodes.get_mut(&id).and_then(|n| n.life.as_mut()) else { return Ok(()) };
+        let Some(running) = self.nodes.get_mut(&id).and_then(|node| node.life.as_mut()) else { return Ok(()) };
+
         let before = running.handle.statuses();
         let mut effects = running.core.turn(now, events);
         let replies = std::mem::take(&mut effects.replies);
         running.handle.answer(&mut effects);
         effects.replies = replies;
         let after = running.handle.statuses();
+
         for ReplicaStatus { view: new, .. } in &after {
             let region = new.region.id;
-            match before.iter().find(|b| b.view.region.id == region) {
+            match before.iter().find(|status| status.view.region.id == region) {
                 Some(ReplicaStatus { view: old, .. }) if (old.role, old.term) == (new.role, new.term) => {}
                 Some(_) => writeln!(self.output, "s{id} r{} {} in term {}", region.0, new.role, new.term.0)?,
                 None => writeln!(self.output, "s{id} has {}", describe_region(&new.region))?,
             }
-            let slept = before.iter().any(|b| b.view.region.id == region && b.view.asleep);
+
+            let slept = before.iter().any(|status| status.view.region.id == region && status.view.asleep);
             if slept != new.asleep {
                 writeln!(self.output, "s{id} r{} {}", region.0, if new.asleep { "falls asleep" } else { "wakes" })?;
             }
         }
+
         for ReplicaStatus { view, .. } in &before {
-            if !after.iter().any(|a| a.view.region.id == view.region.id) {
+            if !after.iter().any(|status| status.view.region.id == view.region.id) {
                 writeln!(self.output, "s{id} r{} is gone", view.region.id.0)?;
             }
         }
@@ -358,6 +373,7 @@ impl Script {
             let tickets = if first == last { format!("#{first}") } else { format!("#{first}..#{last}") };
             writeln!(self.output, "s{id} answers {tickets}: {}", describe(&run[0].1))?;
         }
+
         for (to, messages) in effects.sends {
             for message in messages {
                 if self.trace && message.beat.is_none() {
@@ -366,9 +382,11 @@ impl Script {
                 self.network.push_back((StoreId(id), to, message));
             }
         }
+
         let trace = self.trace;
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(()) };
         let Some(incarnation) = &mut node.life else { return Ok(()) };
+
         if let Some(write) = effects.log {
             if trace && !write.batch.is_empty() {
                 writeln!(self.output, "s{id} writes {}", describe_write(&write))?;
@@ -376,6 +394,7 @@ impl Script {
             node.log.write(write.batch.clone(), false)?;
             incarnation.writes.push_back(write);
         }
+
         if !effects.apply.is_empty() {
             incarnation.tasks.push_back(effects.apply);
         }
@@ -387,24 +406,26 @@ impl Script {
     /// Delivers messages and completes log writes and apply tasks until nothing is pending.
     fn settle(&mut self) -> Outcome {
         loop {
-            let mut moved = false;
+            let mut has_progressed = false;
             while let Some((from, to, message)) = self.network.pop_front() {
-                moved = true;
+                has_progressed = true;
                 if self.delayed.0.contains(&kind(&message)) {
                     self.delayed.1.push_back((from, to, message));
                     continue;
                 }
-                let lost = self.lost.contains(&kind(&message));
-                let cut = [from.0, to.0].iter().any(|id| self.nodes.get(id).is_none_or(|n| n.cut_off));
-                if !lost && !cut {
+                let is_lost = self.lost.contains(&kind(&message));
+                let is_cut_off = [from.0, to.0].iter().any(|id| self.nodes.get(id).is_none_or(|node| node.cut_off));
+                if !is_lost && !is_cut_off {
                     self.turn(to.0, vec![Event::Received(vec![message])])?;
                 }
             }
+
             for id in self.nodes.keys().copied().collect::<Vec<_>>() {
-                moved |= self.complete(id)?;
-                moved |= self.complete_snapshots(id)?;
+                has_progressed |= self.complete(id)?;
+                has_progressed |= self.complete_snapshots(id)?;
             }
-            if !moved {
+
+            if !has_progressed {
                 return Ok(());
             }
         }
@@ -413,6 +434,7 @@ impl Script {
     fn complete(&mut self, id: u64) -> Result<bool, Box<dyn Error>> {
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(false) };
         let Some(incarnation) = &mut node.life else { return Ok(false) };
+
         let mut events = Vec::new();
         if !node.disk_held
             && let Some(last) = incarnation.writes.back()
@@ -421,6 +443,7 @@ impl Script {
             events.push(Event::LogWritten(last.sequence));
             incarnation.writes.clear();
         }
+
         if let Some(tasks) = incarnation.tasks.pop_front() {
             if self.trace {
                 for ApplyTask { region, work } in &tasks {
@@ -435,6 +458,7 @@ impl Script {
             events.push(Event::Applied(incarnation.applier.run(tasks)?));
             self.hash_marked(id);
         }
+
         if events.is_empty() {
             return Ok(false);
         }
@@ -563,14 +587,18 @@ impl Script {
         let (id, region) = replica(args)?;
         let version = args.take_key("version").map(str::parse).transpose()?;
         let term = args.take_key("term").map(str::parse).transpose()?.map(proto::Term);
+
         let mut events = Vec::new();
         while let Some((key, value)) = args.next_key() {
             let key = key.to_string();
             let value = value.to_string();
-            let of_key = || self.regions().into_iter().find(|r| r.range.contains(key.as_bytes())).map(|r| r.id);
-            let region = if region.0 == 0 { of_key().ok_or("no region has this key")? } else { region };
+            let region_of_key = || {
+                self.regions().into_iter().find(|region| region.range.contains(key.as_bytes())).map(|region| region.id)
+            };
+            let region = if region.0 == 0 { region_of_key().ok_or("no region has this key")? } else { region };
             let mut target = Target { term, ..self.target(region)? };
             target.epoch.version = version.unwrap_or(target.epoch.version);
+
             let mut batch = Batch::default();
             match value.strip_prefix("move:") {
                 Some(from) => {
@@ -579,6 +607,7 @@ impl Script {
                 }
                 None => batch.put(Cf::Data, key.into(), value.into()),
             }
+
             let bytes = batch.ops.iter().map(prost::Message::encoded_len).sum();
             let ticket = self.ticket();
             if self.trace {
@@ -718,18 +747,19 @@ fn describe_message(envelope: &RaftMessage) -> String {
     if envelope.asks || envelope.gone.is_some() || envelope.merge_ask.is_some() || envelope.merge_verdict.is_some() {
         return format!("r{} {}", envelope.region_id, kind(envelope));
     }
-    let m = parsed(envelope);
-    let mut text = format!("r{} {:?} term {}", envelope.region_id, m.get_msg_type(), m.term);
-    if m.index > 0 {
-        let _ = write!(text, " index {}", m.index);
+
+    let message = parsed(envelope);
+    let mut text = format!("r{} {:?} term {}", envelope.region_id, message.get_msg_type(), message.term);
+    if message.index > 0 {
+        let _ = write!(text, " index {}", message.index);
     }
-    if !m.entries.is_empty() {
-        let _ = write!(text, " entries {}", m.entries.len());
+    if !message.entries.is_empty() {
+        let _ = write!(text, " entries {}", message.entries.len());
     }
-    if m.commit > 0 {
-        let _ = write!(text, " commit {}", m.commit);
+    if message.commit > 0 {
+        let _ = write!(text, " commit {}", message.commit);
     }
-    if m.reject {
+    if message.reject {
         text.push_str(" rejected");
     }
     text
@@ -740,18 +770,18 @@ fn describe_write(write: &LogWrite) -> String {
     for (region, change) in &write.batch.regions {
         let _ = write!(text, "r{}:", region.0);
         match change.truncated {
-            Some(at) if change.removed => drop(write!(text, " begins behind {}", at.index.0)),
+            Some(position) if change.removed => drop(write!(text, " begins behind {}", position.index.0)),
             None if change.removed => text.push_str(" goes"),
             _ => {}
         }
         if let (Some(first), Some(last)) = (change.entries.first(), change.entries.last()) {
             let _ = write!(text, " entries {}..{} of term {}", first.index, last.index, last.term);
         }
-        if let Some(hs) = &change.hard_state {
-            let _ = write!(text, " term {} vote {} commit {}", hs.term, hs.vote, hs.commit);
+        if let Some(hard_state) = &change.hard_state {
+            let _ = write!(text, " term {} vote {} commit {}", hard_state.term, hard_state.vote, hard_state.commit);
         }
-        if let Some(at) = change.truncated.filter(|_| !change.removed) {
-            let _ = write!(text, " cut at {}", at.index.0);
+        if let Some(position) = change.truncated.filter(|_| !change.removed) {
+            let _ = write!(text, " cut at {}", position.index.0);
         }
         text.push_str("; ");
     }

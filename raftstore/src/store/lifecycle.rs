@@ -194,8 +194,8 @@ impl StoreCore {
         }
     }
 
-    /// Returns a region on this store whose keys overlap `range`, ignoring the live replicas listed in `ignored`. Replicas
-    /// that are still being deleted count too, and so do the ranges of snapshots that are being installed.
+    /// Returns a region on this store whose keys overlap `range`, ignoring the live replicas listed in `ignored`.
+    /// Replicas that are still being deleted count too, and so do the ranges of snapshots that are being installed.
     pub(super) fn find_overlapping(&self, range: &proto::KeyRange, ignored: &[RegionId]) -> Option<RegionId> {
         let regions = self.replicas.values().map(|replica| &**replica.region());
         let installing = self.replicas.values().filter_map(Replica::installing_region);

@@ -178,8 +178,8 @@ impl StoreCore {
     }
 
     /// Returns whether the local tombstone of the merge target shows that its peer `own_peer` moved past the epoch
-    /// `prepared_epoch`, and was later merged into a third region. Unless the source has a tombstone here too, the source's merge
-    /// can then never commit.
+    /// `prepared_epoch`, and was later merged into a third region. Unless the source has a tombstone here too, the
+    /// source's merge can then never commit.
     fn is_target_merged_away(&self, target: RegionId, own_peer: Peer, prepared_epoch: Epoch) -> bool {
         let is_proof = |tombstone: &Tombstone| {
             tombstone.peer == own_peer.id

@@ -49,8 +49,8 @@ pub struct SurvivingReplica {
     pub term: Term,
     /// Whether a snapshot is half installed, so that neither the old state nor the new one is complete.
     pub taking_snapshot: bool,
-    /// The region as each membership change in the log after `applied` would leave it, with the epoch before the change.
-    /// A crash loses the last applied entries, so these may have been in force.
+    /// The region as each membership change in the log after `applied` would leave it, with the epoch before the
+    /// change. A crash loses the last applied entries, so these may have been in force.
     pub unapplied_memberships: Vec<Region>,
 }
 
@@ -169,7 +169,13 @@ pub fn go_on_alone(
     ops.push(WriteOp::Put(Cf::Meta, keys::region_key(region), keys::encode_region(&new_region)));
     engine.write(WriteBatch { ops })?;
     engine.sync()?;
-    warn!(region = region.0, peer = peer.id.0, epoch = %new_region.epoch, last = last.0, "unsafe recovery: the region goes on with this replica alone");
+    warn!(
+        region = region.0,
+        peer = peer.id.0,
+        epoch = %new_region.epoch,
+        last = last.0,
+        "unsafe recovery: the region goes on with this replica alone"
+    );
     Ok(new_region)
 }
 

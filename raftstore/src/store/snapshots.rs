@@ -48,7 +48,8 @@ impl StoreSnapshots {
     }
 
     /// Returns the snapshot tasks that may start now. An installation must wait for the Raft log writes issued before
-    /// it. `last_write` is the sequence number of the latest log write, and `oldest_write` that of the oldest unfinished one.
+    /// it. `last_write` is the sequence number of the latest log write, and `oldest_write` that of the oldest
+    /// unfinished one.
     pub(super) fn take_ready_tasks(
         &mut self,
         batch: SnapshotTaskBatch,
@@ -101,8 +102,8 @@ impl StoreCore {
         }
     }
 
-    /// Checks that this store can take a snapshot of the region `id`. Returns the region as the snapshot has it, and the
-    /// local replicas that the snapshot replaces.
+    /// Checks that this store can take a snapshot of the region `id`. Returns the region as the snapshot has it, and
+    /// the local replicas that the snapshot replaces.
     fn check_snapshot(&self, id: RegionId, arrived: &ArrivedSnapshot) -> Result<(Region, Vec<RegionId>), String> {
         let (_, meta) = message::decode_snapshot(&arrived.message).map_err(|reason| reason.to_string())?;
         let sources = self.replicas_to_replace(&meta.region)?;

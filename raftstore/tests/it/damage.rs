@@ -48,7 +48,9 @@ fn copy_with(directory: &Path, name: &Path, contents: Option<&[u8]>) -> TempDir 
         fs::create_dir_all(copy.path().join(other).parent().unwrap()).unwrap();
         fs::copy(directory.join(other), copy.path().join(other)).unwrap();
     }
-    contents.into_iter().for_each(|contents| fs::write(copy.path().join(name), contents).unwrap());
+    if let Some(contents) = contents {
+        fs::write(copy.path().join(name), contents).unwrap();
+    }
     copy
 }
 
@@ -82,8 +84,11 @@ fn a_log_loses_no_synced_record_silently_and_may_lose_its_torn_end() {
     let path = directory.path();
     let integrity = integrity(directory.path());
     let log = FileLog::open_checked(&path.join("log"), integrity.clone()).unwrap();
-    (FIRST..=LAST).for_each(|index| append(&log, index, true));
+    for index in FIRST..=LAST {
+        append(&log, index, true);
+    }
     append(&log, LAST + 1, false);
+
     let name = &names(path, ".raftlog")[0];
     let synced = integrity.ledger.unwrap().files().into_iter().find(|file| file.path.ends_with(name)).unwrap().bytes;
     let bytes = fs::read(path.join(name)).unwrap();
@@ -93,6 +98,7 @@ fn a_log_loses_no_synced_record_silently_and_may_lose_its_torn_end() {
         assert!(matches!(read_log(copy.path()), Ok(LAST) | Err(LogError::Corrupt(_))), "{form:?}");
         assert_eq!(fs::read(copy.path().join(name)).ok(), form, "the damaged file is left alone");
     }
+
     let torn = [&bytes[..synced as usize + 20], &[0; 100]].concat();
     assert_eq!(read_log(copy_with(path, name, Some(&torn)).path()), Ok(LAST));
     assert_eq!(read_log(copy_with(path, name, Some(&bytes)).path()), Ok(LAST + 1));
@@ -132,6 +138,7 @@ fn zeros_in_an_older_file_of_the_write_ahead_log_are_no_padding() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
     let engine = RocksEngine::open_checked(&path.join("state"), SMALL, integrity(path)).unwrap();
+
     let put =
         |cf, key: &'static str| engine.write(WriteBatch { ops: vec![WriteOp::Put(cf, key.into(), Bytes::new())] });
     put(Cf::Lock, "written").unwrap();
@@ -139,6 +146,7 @@ fn zeros_in_an_older_file_of_the_write_ahead_log_are_no_padding() {
     // The ingestion flushes only its own column family, so the first file of the log is still needed.
     engine.ingest_file(Cf::Data, engine.sorted_file(&|put| put(b"ingested key", b"1")).unwrap()).unwrap();
     engine.sync().unwrap();
+
     let wals = names(path, ".log");
     assert_eq!(wals.len(), 2, "{wals:?}");
     let name = wals.iter().min().unwrap();

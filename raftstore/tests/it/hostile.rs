@@ -94,11 +94,11 @@ impl Victim {
         assert!(self.handle.statuses()[0].view.serves, "store 2 elected it and has its first entry");
     }
 
-    fn run(&mut self, events: Vec<Event>) {
-        let mut events = events;
+    fn run(&mut self, mut events: Vec<Event>) {
         loop {
             let mut effects = self.core.turn(self.clock.now(), events);
             self.handle.answer(&mut effects);
+
             events = Vec::new();
             if let Some(write) = effects.log {
                 self.log.write(write.batch, write.sync).unwrap();
@@ -113,6 +113,7 @@ impl Victim {
             for task in effects.snapshots {
                 self.snapshots.run(task).unwrap();
             }
+
             events.extend(self.handle.take_events());
             if events.is_empty() {
                 return;
@@ -171,6 +172,7 @@ fn step() -> impl Strategy<Value = Step> {
         MessageType::MsgRequestPreVote,
         MessageType::MsgRequestPreVoteResponse,
     ];
+
     let numbers = prop::array::uniform6(number());
     let entries = prop::collection::vec((number(), number()), 0..4);
     let context = prop_oneof![Just(b"CampaignTransfer".to_vec()), prop::collection::vec(any::<u8>(), 0..20)];
@@ -190,6 +192,7 @@ fn step() -> impl Strategy<Value = Step> {
             entries,
             context,
         });
+
     prop_oneof![
         2 => Just(Step::Tick),
         1 => Just(Step::Propose),
@@ -223,6 +226,7 @@ fn arrived(from: u64, numbers: [u64; 6], end: Vec<u8>, peers: &[u64], data: Opti
         peers: peers.iter().map(|&id| wire::Peer { id, store_id: id, role: 0 }).collect(),
     };
     let content = wire::SnapshotContent { format: 1, region: Some(region), parts: Vec::new(), merges: None };
+
     let mut message = Message { to: 1, from, term, ..Message::default() };
     message.set_msg_type(MessageType::MsgSnapshot);
     let snapshot = message.mut_snapshot();
@@ -231,6 +235,7 @@ fn arrived(from: u64, numbers: [u64; 6], end: Vec<u8>, peers: &[u64], data: Opti
     metadata.index = index;
     metadata.term = log_term;
     metadata.mut_conf_state().voters = peers.to_vec();
+
     let message = envelope(message.write_to_bytes().unwrap(), from, 0);
     Event::SnapshotArrived(Box::new(ArrivedSnapshot { message, folder: "received".into() }))
 }
@@ -262,11 +267,13 @@ fn event(step: Step) -> Event {
         Step::Message { kind, from, numbers, reject, entries, context } => {
             let [term, index, log_term, commit, reject_hint, other] = numbers;
             // In half of the messages the entries are consecutive, like a correct peer's.
-            let entries = entries.iter().enumerate().map(|(i, &(at, of))| {
+            let entries = entries.iter().enumerate().map(|(i, &(random_index, random_term))| {
                 let honest = other % 2 == 0;
-                let (index, term) = if honest { (index.wrapping_add(1 + i as u64), term) } else { (at, of) };
+                let (index, term) =
+                    if honest { (index.wrapping_add(1 + i as u64), term) } else { (random_index, random_term) };
                 Entry { index, term, ..Entry::default() }
             });
+
             let mut message = Message {
                 to: 1,
                 from,

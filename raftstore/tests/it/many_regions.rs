@@ -82,18 +82,20 @@ impl Cluster {
             let mut effects = core.turn(self.clock.now(), events);
             self.answers += effects.replies.len();
             handle.answer(&mut effects);
-            let mut done = Vec::new();
+
+            let mut completions = Vec::new();
             if let Some(write) = effects.log {
                 self.log_writes += 1;
                 log.write(write.batch, write.sync).unwrap();
-                done.push(Event::LogWritten(write.sequence));
+                completions.push(Event::LogWritten(write.sequence));
             }
             if !effects.apply.is_empty() {
-                done.push(Event::Applied(applier.run(effects.apply).unwrap()));
+                completions.push(Event::Applied(applier.run(effects.apply).unwrap()));
             }
-            if !done.is_empty() {
-                waiting.push_back((store, done));
+            if !completions.is_empty() {
+                waiting.push_back((store, completions));
             }
+
             for (to, messages) in effects.sends {
                 let messages: Vec<RaftMessage> = messages;
                 self.messages += messages.len();
@@ -104,7 +106,9 @@ impl Cluster {
 
     fn tick(&mut self) {
         self.clock.0.fetch_add(100, Ordering::Relaxed);
-        (0..3).for_each(|store| self.run(store, Vec::new()));
+        for store in 0..3 {
+            self.run(store, Vec::new());
+        }
     }
 
     fn led_by(&self, store: usize) -> Vec<RegionId> {
@@ -116,7 +120,9 @@ impl Cluster {
 #[test]
 fn a_thousand_regions_share_a_store() {
     let mut cluster = Cluster::new();
-    (0..3).for_each(|_| cluster.tick());
+    for _ in 0..3 {
+        cluster.tick();
+    }
     let led: Vec<_> = (0..3).map(|store| cluster.led_by(store)).collect();
     assert_eq!(led.iter().map(Vec::len).sum::<usize>() as u64, REGIONS, "every region has one leader");
     assert!(led.iter().all(|regions| regions.len() as u64 >= REGIONS / 3), "spread as the first peers are");
@@ -140,14 +146,20 @@ fn a_thousand_regions_share_a_store() {
     let beats = 10 / 2 * 3 * 2;
     cluster.messages = 0;
     cluster.log_writes = 0;
-    (0..10).for_each(|_| cluster.tick());
+    for _ in 0..10 {
+        cluster.tick();
+    }
     let heartbeats = 10 / 2 * 2 * 2;
     assert!(cluster.messages <= heartbeats * REGIONS as usize + beats, "{} messages in ten ticks", cluster.messages);
     assert!(cluster.log_writes <= 3 * 2, "{} log writes", cluster.log_writes);
 
     // After a while all regions but PD's hibernate, and only its Raft heartbeats and the store-level heartbeats remain.
-    (0..20).for_each(|_| cluster.tick());
+    for _ in 0..20 {
+        cluster.tick();
+    }
     cluster.messages = 0;
-    (0..10).for_each(|_| cluster.tick());
+    for _ in 0..10 {
+        cluster.tick();
+    }
     assert!(cluster.messages <= heartbeats + beats, "{} messages while all sleep", cluster.messages);
 }

@@ -106,11 +106,13 @@ impl Cluster {
     fn open(&self, store: StoreId, directory: &Path, regions: &[Region]) -> (RunningStore, StoreHandle) {
         // Let the test's own thread process the events of a sleeping store loop, as a SQL session's thread does.
         raftstore::driver::become_worker();
+
         let options =
             RocksOptions { block_cache_bytes: 1 << 20, memtable_bytes: 1 << 20, background_jobs: 1, open_files: 64 };
         let engine = Arc::new(RocksEngine::open(&directory.join("state"), options).unwrap());
         let log = Arc::new(FileLog::open(&directory.join("log")).unwrap());
         bootstrap(&*engine, &*log, store, regions).unwrap();
+
         let config = StoreConfig {
             tick: Duration::from_millis(20),
             // The log is so short that a store that is briefly down needs a snapshot.
@@ -120,6 +122,7 @@ impl Cluster {
         };
         let (core, handle) = StoreCore::open(config, engine.clone(), log.clone(), self.clock.clone()).unwrap();
         self.engines.lock().unwrap().push(Arc::downgrade(&engine));
+
         let transport = Arc::new(DirectTransport { from: store, peers: self.peers.clone() });
         let failed = Arc::new(move |reason| panic!("store {store} failed: {reason}"));
         let drivers = Drivers {
@@ -187,6 +190,7 @@ async fn what_was_acknowledged_is_there_after_a_restart() {
     let directories = directories();
     let regions = [region(1, "", "m"), region(2, "m", "")];
     let cluster = start(&directories, &regions);
+
     for (region, keys) in [(&regions[0], ["a", "b"]), (&regions[1], ["x", "y"])] {
         let leader = cluster.leader(region.id).await;
         let target = &target(region);
@@ -195,6 +199,7 @@ async fn what_was_acknowledged_is_there_after_a_restart() {
         let snapshot = leader.snapshot(target).await.unwrap();
         assert_eq!(snapshot.engine.get(Cf::Data, keys[0].as_bytes()).unwrap(), Some("1".into()));
     }
+
     drop(cluster);
     let cluster = start(&directories, &regions);
     for (region, key) in [(&regions[0], "b"), (&regions[1], "y")] {
@@ -228,15 +233,18 @@ async fn a_large_write_holds_up_only_its_own_region() {
     let (store, _) = futures::join!(cluster.leader(RegionId(1)), cluster.leader(RegionId(2)));
     let (gate, receiver) = std::sync::mpsc::channel();
     store.observe(Arc::new(LargeWriteGate(receiver.into())));
+
     let [busy, other] = regions.each_ref().map(target);
     let values = ["v".repeat(LARGE_VALUE_BYTES), "later".into()];
     let mut writes = Box::pin(futures::future::try_join_all(values.map(|v| store.propose(&busy, put("a", &v)))));
     assert!(futures::poll!(&mut writes).is_pending());
+
     for key in ["x", "y", "z"] {
         let write = store.propose(&other, put(key, "1"));
         tokio::time::timeout(Duration::from_secs(30), write).await.expect("the store loop is free").unwrap();
     }
     assert!(futures::poll!(&mut writes).is_pending());
+
     drop(gate);
     writes.await.unwrap();
     assert_eq!(store.snapshot(&busy).await.unwrap().engine.get(Cf::Data, b"a").unwrap(), Some("later".into()));
@@ -279,7 +287,9 @@ async fn who_waits_for_a_leader_hears_of_the_election_and_of_the_end() {
     handle.settled(RegionId(2)).await;
     // On a replica that knows no leader, `settled` keeps waiting.
     let lonely = cluster.handles[2].store();
-    (1..=3).map(StoreId).filter(|store| *store != lonely).for_each(|store| cluster.stop(store));
+    for store in (1..=3).map(StoreId).filter(|store| *store != lonely) {
+        cluster.stop(store);
+    }
     let handle = cluster.handles[0].clone();
     wait_for(&handle, |replica| replica.view.leader.is_none()).await;
     assert!(futures::poll!(std::pin::pin!(handle.settled(RegionId(1)))).is_pending());
@@ -319,27 +329,30 @@ async fn a_store_that_was_away_for_long_catches_up_by_a_snapshot_while_others_wr
     let leader = cluster.leader(RegionId(1)).await;
     let away = cluster.handles.iter().map(StoreHandle::store).find(|s| *s != leader.store()).unwrap();
     cluster.stop(away);
+
     let stop = Arc::new(AtomicBool::new(false));
     let writing = write_on(cluster.handles.clone(), regions[0].clone(), stop.clone());
-    let at = away.0 as usize - 1;
+    let away_index = away.0 as usize - 1;
     let coming_back = async {
         wait_for(&leader, |status| status.applied.0 > 300).await;
-        let (running, handle) = cluster.open(away, directories[at].path(), &regions);
-        cluster.stores[at] = Some(running);
+        let (running, handle) = cluster.open(away, directories[away_index].path(), &regions);
+        cluster.stores[away_index] = Some(running);
         let ahead = leader.statuses()[0].applied.0 + 200;
         wait_for(&handle, |status| status.applied.0 > ahead).await;
         stop.store(true, Ordering::Relaxed);
         handle
     };
     let (written, handle) = futures::join!(writing, coming_back);
+
     assert!(cluster.peers.snapshots.load(Ordering::Relaxed) > 0, "the log was too short");
+
     cluster.hand_over(&regions[0], &handle).await;
     let snapshot = handle.snapshot(&target(&regions[0])).await.unwrap();
     for i in 0..written {
         let key = format!("k{i:06}");
         assert!(snapshot.engine.get(Cf::Data, key.as_bytes()).unwrap().is_some(), "{key} of {written}");
     }
-    assert!(std::fs::read_dir(directories[at].path().join("state/snapshots")).unwrap().next().is_none());
+    assert!(std::fs::read_dir(directories[away_index].path().join("state/snapshots")).unwrap().next().is_none());
 }
 
 /// The maximum number of consistency checks to try. A check gives no result for a replica that catches up by a
@@ -375,6 +388,7 @@ async fn replicas_are_compared_at_one_moment_under_writes_and_a_rotten_key_is_na
     let regions = [region(1, "a", "z")];
     let cluster = start(&directories, &regions);
     cluster.leader(RegionId(1)).await;
+
     let stop = Arc::new(AtomicBool::new(false));
     let writing = write_on(cluster.handles.clone(), regions[0].clone(), stop.clone());
     let comparing = async {
@@ -386,11 +400,13 @@ async fn replicas_are_compared_at_one_moment_under_writes_and_a_rotten_key_is_na
     };
     let (written, ()) = futures::join!(writing, comparing);
     assert!(written > 20, "{written}");
+
     let rot = WriteOp::Put(Cf::Data, "k000007".into(), "rotten".into());
     let engine = cluster.engines.lock().unwrap()[2].upgrade().expect("the store runs");
     engine.write(WriteBatch { ops: vec![rot] }).unwrap();
+
     let trees = verified(&cluster, &regions[0], 100).await;
     assert_eq!(differences(&trees[0], &trees[1]), []);
-    let found = differences(&trees[0], &trees[2]);
-    assert!(found.len() == 1 && found[0].contains(b"k000007"), "{found:?}");
+    let ranges = differences(&trees[0], &trees[2]);
+    assert!(ranges.len() == 1 && ranges[0].contains(b"k000007"), "{ranges:?}");
 }

@@ -50,7 +50,8 @@ proptest! {
         moves in prop::collection::vec((0..12u8, 0..600u16), 0..100),
         restarts: bool,
     ) {
-        let (engine, model) = (MemoryEngine::crashable(), MemoryEngine::new());
+        let engine = MemoryEngine::crashable();
+        let model = MemoryEngine::new();
         fill(&engine, &records, run_len, key(border));
         fill(&model, &records.into_iter().map(|(n, (_, value))| (n, (0, value))).collect(), 1, key(border));
         for key in removals.into_iter().map(key) {

@@ -37,6 +37,7 @@ impl Script {
     pub(super) fn marks(&mut self, args: &mut ArgumentConsumer<'_>) -> Outcome {
         let region = args.next_pos().and_then(|r| r.strip_prefix('r')).ok_or("a region is r1, r2, …")?.parse()?;
         let mark = args.take_key("id").ok_or("id=")?.parse()?;
+
         let mut trees = Vec::new();
         for (id, node) in &self.nodes {
             let verification =
@@ -45,12 +46,14 @@ impl Script {
                 writeln!(self.output, "s{id} has nothing to say")?;
                 continue;
             };
+
             let index = verification.index.0;
             let tree = verification.tree?;
             let root: String = tree.root[..4].iter().map(|byte| format!("{byte:02x}")).collect();
             writeln!(self.output, "s{id} at {index}: {} records, {root}", tree.records)?;
             trees.push((*id, tree));
         }
+
         for pair in trees.windows(2) {
             for range in differences(&pair[0].1, &pair[1].1) {
                 let key = |key: &[u8]| String::from_utf8_lossy(key).into_owned();

@@ -48,29 +48,32 @@ impl Script {
     pub(super) fn complete_snapshots(&mut self, id: u64) -> Result<bool, Box<dyn Error>> {
         let Some(node) = self.nodes.get_mut(&id) else { return Ok(false) };
         let Some(incarnation) = &mut node.life else { return Ok(false) };
+
         if let Some(task) = incarnation.snapshots.tasks.pop_front() {
-            if let Some(mut taking) = incarnation.snapshots.driver.start(task) {
+            if let Some(mut installer) = incarnation.snapshots.driver.start(task) {
                 let mut steps = 0;
-                while steps != node.steps_at_most && !taking.step()? {
+                while steps != node.steps_at_most && !installer.step()? {
                     steps += 1;
                 }
                 if steps == node.steps_at_most {
                     writeln!(self.output, "s{id} stops in the middle of taking a snapshot")?;
                 } else {
-                    incarnation.snapshots.driver.taken(&taking);
+                    incarnation.snapshots.driver.taken(&installer);
                 }
             }
             self.hear(id)?;
             return Ok(true);
         }
+
         let Ok(snapshot) = incarnation.snapshots.on_their_way.try_recv() else { return Ok(false) };
         let to = snapshot.to().0;
-        let reachable = |id| self.nodes.get(id).is_some_and(|n| !n.cut_off);
-        let receiver = self.nodes.get(&to).and_then(|n| n.life.as_ref());
+        let reachable = |id| self.nodes.get(id).is_some_and(|node| !node.cut_off);
+        let receiver = self.nodes.get(&to).and_then(|node| node.life.as_ref());
         match receiver.filter(|_| reachable(&id) && reachable(&to)) {
             Some(receiver) => snapshot.carry(|message| receiver.handle.receive_snapshot(message)),
             None => snapshot.finish(Err("nobody answers".into())),
         }
+
         self.hear(to)?;
         self.hear(id)?;
         Ok(true)
@@ -78,22 +81,23 @@ impl Script {
 
     /// Prints a store's queued snapshot events, and passes them to its `StoreCore`.
     fn hear(&mut self, id: u64) -> Result<(), Box<dyn Error>> {
-        let Some(running) = self.nodes.get(&id).and_then(|n| n.life.as_ref()) else { return Ok(()) };
+        let Some(running) = self.nodes.get(&id).and_then(|node| node.life.as_ref()) else { return Ok(()) };
         let events = running.handle.take_events();
         for event in &events {
             match event {
                 Event::SnapshotMade(snapshot_id, Ok(content)) => {
                     let region = snapshot_id.region.0;
-                    let at = content.position.index.0;
-                    writeln!(self.output, "s{id} made a snapshot of r{region} at {at}")?;
+                    let index = content.position.index.0;
+                    writeln!(self.output, "s{id} made a snapshot of r{region} at {index}")?;
                 }
                 Event::SnapshotMade(snapshot_id, Err(reason)) => {
                     writeln!(self.output, "s{id} made no snapshot of r{}: {reason}", snapshot_id.region.0)?;
                 }
                 Event::SnapshotSent { id: snapshot_id, peer, outcome } => {
-                    let how = outcome
-                        .as_ref()
-                        .map_or_else(|reason| format!("did not arrive: {reason}"), |()| "arrived".into());
+                    let how = match outcome {
+                        Ok(()) => "arrived".to_string(),
+                        Err(reason) => format!("did not arrive: {reason}"),
+                    };
                     writeln!(
                         self.output,
                         "s{id} hears that its snapshot of r{} for p{} {how}",
@@ -107,6 +111,10 @@ impl Script {
                 _ => {}
             }
         }
-        if events.is_empty() { Ok(()) } else { self.turn(id, events) }
+
+        if events.is_empty() {
+            return Ok(());
+        }
+        self.turn(id, events)
     }
 }
