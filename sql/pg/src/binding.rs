@@ -56,6 +56,7 @@ impl TextKind {
                 |name| Node::ColumnRef(Box::new(ColumnRef { fields: vec![Some(Node::String(name))], location }));
             name.map(column).or(expression)
         };
+
         let parts = match parse_fragment(self.prefix(), text)? {
             Node::IndexStmt(index) => [index.indexParams, index.indexIncludingParams, vec![index.whereClause]].concat(),
             Node::CreateStmt(table) => table.partspec.map(|key| key.partParams).unwrap_or_default(),
@@ -148,16 +149,17 @@ pub fn needs_session(expression: &str) -> bool {
     ];
     const KEYWORDS: [SQLValueFunctionOp; 2] =
         [SQLValueFunctionOp::SVFOP_CURRENT_SCHEMA, SQLValueFunctionOp::SVFOP_CURRENT_CATALOG];
-    let mut found = false;
+
+    let mut calls_session = false;
     TextKind::Expression.visit(expression, |node| match node {
         Node::FuncCall(call) => {
             let name = name_of(&call.funcname).1;
-            found |= FUNCTIONS.contains(&name.as_str()) || overrides::is_sessions(&name);
+            calls_session |= FUNCTIONS.contains(&name.as_str()) || overrides::is_sessions(&name);
         }
-        Node::SQLValueFunction(keyword) => found |= KEYWORDS.contains(&keyword.op),
+        Node::SQLValueFunction(keyword) => calls_session |= KEYWORDS.contains(&keyword.op),
         _ => {}
     });
-    found
+    calls_session
 }
 
 fn required<T>(node: Option<T>) -> Result<T> {

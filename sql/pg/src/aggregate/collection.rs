@@ -67,6 +67,7 @@ impl CollectingAggregate {
             }
             _ => return None,
         };
+
         Some(CollectingAggregate {
             items,
             result_type: result,
@@ -79,6 +80,7 @@ impl CollectingAggregate {
     pub fn add(&mut self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<()> {
         runtime.activate();
         let is_first = self.is_empty;
+
         match (&mut self.items, arguments) {
             (Items::Text(_) | Items::Bytes(_) | Items::Ranges(_), [Value::Null, ..]) => return Ok(()),
             (Items::Text(text), [Value::Text(value), delimiter]) => {
@@ -86,7 +88,7 @@ impl CollectingAggregate {
                 text.push_str(value);
             }
             (Items::Bytes(bytes), [Value::Bytea(value), delimiter]) => {
-                if let (Value::Bytea(delimiter), false) = (delimiter, is_first) {
+                if !is_first && let Value::Bytea(delimiter) = delimiter {
                     bytes.extend_from_slice(delimiter);
                 }
                 bytes.extend_from_slice(value);
@@ -111,10 +113,11 @@ impl CollectingAggregate {
                 let mut name = String::new();
                 append_json(types[0], key, true, runtime, &mut name)?;
                 if keys.as_mut().is_some_and(|keys| !keys.insert(name.clone())) {
-                    let shown = if self.result_type == oid::JSONB { String::new() } else { format!(": {name}") };
-                    let message = format!("duplicate JSON object key value{shown}");
+                    let suffix = if self.result_type == oid::JSONB { String::new() } else { format!(": {name}") };
+                    let message = format!("duplicate JSON object key value{suffix}");
                     return Err(Error::new(SqlState::DUPLICATE_JSON_OBJECT_KEY_VALUE, message));
                 }
+
                 if !(self.skips_nulls && value.is_null()) {
                     text.extend([if text.is_empty() { "" } else { ", " }, name.as_str(), " : "]);
                     append_json(types[1], value, false, runtime, text)?;
@@ -122,6 +125,7 @@ impl CollectingAggregate {
             }
             _ => return Err(super::wrong_input_error()),
         }
+
         self.is_empty = false;
         self.reserve(arguments, runtime)
     }
@@ -130,12 +134,14 @@ impl CollectingAggregate {
     /// memory for twice its size, and with 54000 beyond PostgreSQL's `MaxAllocSize`.
     fn reserve(&mut self, arguments: &[Value], runtime: &Runtime<'_>) -> Result<()> {
         const MAX_BYTES: usize = 1 << 30;
+
         let before = self.bytes;
         self.bytes = match &self.items {
             Items::Text(text) | Items::JsonArray { text, .. } | Items::JsonObject { text, .. } => text.len(),
             Items::Bytes(bytes) => bytes.len(),
             _ => before + size_of_val(arguments) + arguments.iter().map(eval::value_bytes).sum::<usize>(),
         };
+
         match self.bytes {
             MAX_BYTES.. => Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the result of an aggregate exceeds 1 GB")),
             bytes if bytes / LARGE_VALUE_BYTES > before / LARGE_VALUE_BYTES => runtime.host().reserve(2 * bytes),

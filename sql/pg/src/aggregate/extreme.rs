@@ -43,14 +43,16 @@ impl MovingMinMax {
     pub fn add(&mut self, value: &Value) {
         self.added_count += 1;
         self.is_truncated |= self.bytes > MAX_BYTES;
+
         while let Some((_, beaten)) =
             self.candidates.pop_back_if(|(_, last)| fast_path::compare(last, value) != Some(self.direction))
         {
             // The new value is at least as good a minimum (or maximum) as this candidate. It is thus also better than
             // any input that was dropped for lack of memory, so the queue is no longer truncated.
-            self.bytes = self.bytes - bytes_of(&beaten);
+            self.bytes -= bytes_of(&beaten);
             self.is_truncated = false;
         }
+
         if !self.is_truncated {
             let value = value.clone();
             self.bytes += bytes_of(&value);

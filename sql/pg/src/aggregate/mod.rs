@@ -68,11 +68,13 @@ impl AggregateCall {
             if !state.is_shareable() || call.expr().children().into_iter().any(crate::tree::is_volatile) {
                 continue;
             }
+
             match owners.iter().find(|(_, other, others)| state.is_like(others) && has_same_inputs(aggregate, other)) {
                 Some((owner, ..)) => shared.push((*owner, at)),
                 None => owners.push((at, &**aggregate, state)),
             }
         }
+
         Ok(shared)
     }
 }
@@ -130,6 +132,7 @@ impl AggregateFunction {
         if !sort_keys.iter().all(|(_, order)| order.is_encodable()) {
             return Err(not_yet("ORDER BY … USING a user-defined operator in an aggregate"));
         }
+
         Ok(AggregateFunction {
             initial_state: AggregateState::new(call, result, &sort_keys, is_moving, runtime)?,
             sort_keys,

@@ -50,6 +50,7 @@ impl OrderedSetState {
             "hypothetical_cume_dist" => OrderedSetKind::CumeDist,
             _ => return None,
         };
+
         Some(OrderedSetState {
             method,
             keys: keys.into(),
@@ -69,6 +70,7 @@ impl OrderedSetState {
     /// Starts a group of `count` inputs. Fails with 22003 for a percentile fraction outside 0 to 1.
     pub fn begin(&mut self, direct_arguments: Vec<Value>, count: u64) -> Result<()> {
         self.count = count;
+
         let fractions = match direct_arguments.first().filter(|_| self.ignores_nulls()) {
             Some(Value::Array(array)) if count > 0 => Vec::from_iter(array.values.iter().flatten()),
             other => Vec::from_iter(other),
@@ -76,9 +78,10 @@ impl OrderedSetState {
         for fraction in fractions {
             let Value::Float8(fraction) = *fraction else { continue };
             rupg_func::check_percentile(fraction)?;
-            let place = self.percentile_position(fraction);
-            self.samples.extend([place.floor(), place.ceil()].map(|at| (at as u64, Value::Null)));
+            let position = self.percentile_position(fraction);
+            self.samples.extend([position.floor(), position.ceil()].map(|at| (at as u64, Value::Null)));
         }
+
         self.direct_arguments = direct_arguments;
         Ok(())
     }
@@ -95,6 +98,7 @@ impl OrderedSetState {
     pub fn add(&mut self, input: &[Value], runtime: &Runtime<'_>) -> Result<()> {
         let first = input.first().ok_or_else(super::wrong_input_error)?;
         let hypothetical = &self.direct_arguments[self.direct_arguments.len().saturating_sub(input.len())..];
+
         let counts = match self.method {
             OrderedSetKind::PercentileDisc | OrderedSetKind::PercentileCont => {
                 if let Some(sample) = self.samples.get_mut(&self.position) {
@@ -114,6 +118,7 @@ impl OrderedSetState {
                 self.compare(input, hypothetical, runtime)?.is_lt() && self.extend_run(input, runtime)? == 1
             }
         };
+
         self.position += u64::from(counts);
         Ok(())
     }
@@ -155,18 +160,21 @@ impl OrderedSetState {
     /// Replaces `value`, a fraction such as the 0.5 of `percentile_cont(0.5)`, with that percentile of the inputs. In
     /// an array, each fraction is replaced.
     fn replace_fractions(&self, value: &mut Value) -> Result<()> {
-        let place = match value {
+        let position = match value {
             Value::Float8(fraction) => self.percentile_position(*fraction),
             Value::Array(array) => {
                 return array.values.iter_mut().flatten().try_for_each(|element| self.replace_fractions(element));
             }
             _ => return Ok(()),
         };
-        *value = match [place.floor(), place.ceil()].map(|at| self.samples.get(&(at as u64))) {
-            [Some(exact), _] if place.fract() == 0.0 => exact.clone(),
-            [Some(Value::Float8(low)), Some(Value::Float8(high))] => Value::Float8(low + place.fract() * (high - low)),
+
+        *value = match [position.floor(), position.ceil()].map(|at| self.samples.get(&(at as u64))) {
+            [Some(exact), _] if position.fract() == 0.0 => exact.clone(),
+            [Some(Value::Float8(low)), Some(Value::Float8(high))] => {
+                Value::Float8(low + position.fract() * (high - low))
+            }
             [Some(Value::Interval(low)), Some(Value::Interval(high))] => {
-                Value::Interval(rupg_func::interval_lerp(low, high, place.fract())?)
+                Value::Interval(rupg_func::interval_lerp(low, high, position.fract())?)
             }
             _ => return Err(super::wrong_input_error()),
         };

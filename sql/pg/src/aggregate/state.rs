@@ -61,14 +61,16 @@ impl AggregateState {
         let declaration = function::catalog_row(call.oid, runtime)?;
         let missing = || not_yet(&format!("aggregate function {}", function::signature(&declaration)));
         let row = catalog::aggregate(declaration.oid).ok_or_else(missing)?;
+
         let source = |function| crate::tree::function(function).map_or("", |function| function.body);
         let [step, last] = [row.plain.function, row.plain.final_function].map(source);
-        let types = Vec::from_iter(call.args[..call.nargs].iter().map(|argument| argument.ty));
         if row.kind != AggregateKind::Normal {
             return Ok(AggregateState::OrderedSet(Box::new(OrderedSetState::new(last, keys).ok_or_else(missing)?)));
         }
+
         // Do not use the specialised states below for a user-defined aggregate, unless its state type is `internal`.
         // They assume the built-in initial value, and such an aggregate may declare a different one.
+        let types = Vec::from_iter(call.args[..call.nargs].iter().map(|argument| argument.ty));
         let is_native = row.oid < FIRST_USER || row.plain.state_type == oid::INTERNAL;
         let native = AggregateState::for_numeric_aggregate(step, last)
             .or_else(|| AggregateState::for_min_max(step, declaration.result, is_moving))
@@ -131,7 +133,7 @@ impl AggregateState {
             (AggregateState::OrderedSet(set), _) => set.add(arguments, runtime)?,
             (_, [] | [Value::Null, ..]) => {}
             (AggregateState::IntegerSum { count, sum }, [value, ..]) => {
-                *count = *count + 1;
+                *count += 1;
                 *sum = sum.wrapping_add(value.as_i64().unwrap_or_default());
             }
             (AggregateState::Sum(sum) | AggregateState::Average(sum), [value, ..]) => sum.add(value)?,
@@ -181,7 +183,7 @@ impl Accumulator {
             _ if arguments.iter().any(Value::is_null) => {}
             (AggregateState::Count(count), _) => *count -= 1,
             (AggregateState::IntegerSum { count, sum }, [value]) => {
-                *count = *count - 1;
+                *count -= 1;
                 *sum = sum.wrapping_sub(value.as_i64().unwrap_or_default());
             }
             (AggregateState::Sum(sum) | AggregateState::Average(sum), [value]) => return Ok(sum.remove(value)),
@@ -204,7 +206,8 @@ impl Accumulator {
                 Ok(moments.result(*statistic).map_or(Value::Null, Value::Float8))
             }
             AggregateState::Interval { sum, is_average } => {
-                Ok(if *is_average { sum.avg()? } else { sum.sum()? }.map_or(Value::Null, Value::Interval))
+                let interval = if *is_average { sum.avg()? } else { sum.sum()? };
+                Ok(interval.map_or(Value::Null, Value::Interval))
             }
             AggregateState::Extreme(best, _) => Ok(best.clone()),
             AggregateState::MovingExtreme(extreme) => Ok(extreme.result()),

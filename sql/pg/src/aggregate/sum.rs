@@ -30,6 +30,7 @@ impl ExactSum {
             self.at_scale = earlier + i64::from(number.scale == sum.scale);
             return Ok(());
         }
+
         let number = value_to_numeric(value)?;
         self.overflow_sum = Some(match &self.overflow_sum {
             Some(sum) => sum.add(&number)?,
@@ -125,6 +126,7 @@ impl WideSums {
         if !numerator.is_positive() {
             return Ok(Numeric::from_integer(0));
         }
+
         // A quotient has at most 1,000 decimal places, so the digits that are cut off cannot change its rounding.
         let scale = (2 * self.scale.max(sum.dscale())).min(MAX_SCALE);
         let (digits, _) = numerator.with_scale(scale.into()).into_bigint_and_exponent();
@@ -134,6 +136,7 @@ impl WideSums {
         if !statistic.is_deviation {
             return Ok(variance);
         }
+
         // The root has the scale of the variance. Twice the root, cut off, tells how to round it.
         let scale = variance.dscale();
         let (digits, _) = to_big_decimal(&variance)?.with_scale(2 * i64::from(scale)).into_bigint_and_exponent();
@@ -149,12 +152,13 @@ impl ExactVariance {
         {
             let wide = self.wide_sums.get_or_insert_default();
             let input = to_big_decimal(number)?;
-            wide.count = wide.count + 1;
+            wide.count += 1;
             wide.scale = wide.scale.max(number.dscale());
             wide.squares += &input * &input;
             wide.value_sum += input;
             return Ok(());
         }
+
         self.value_sum.add(value)?;
         self.squares.add(&square(value)?)
     }
@@ -167,6 +171,7 @@ impl ExactVariance {
         let VarianceKind { is_sample, is_deviation } = statistic;
         let count = self.value_sum.count + self.wide_sums.as_ref().map_or(0, |wide| wide.count);
         let squares = self.squares.total()?;
+
         Ok(match squares.sign() {
             _ if count <= i64::from(is_sample) => Value::Null,
             NumericSign::Positive if let Some(wide) = &self.wide_sums => {
@@ -215,8 +220,8 @@ impl FloatMoments {
     /// Returns the variance or standard deviation, or the average if `statistic` is `None`.
     pub fn result(&self, statistic: Option<VarianceKind>) -> Option<f64> {
         let Some(statistic) = statistic else { return (self.count > 0.0).then(|| self.sum / self.count) };
-        let freedom = self.count - f64::from(statistic.is_sample);
-        let variance = (freedom > 0.0).then(|| self.squared_deviations / freedom)?;
+        let degrees_of_freedom = self.count - f64::from(statistic.is_sample);
+        let variance = (degrees_of_freedom > 0.0).then(|| self.squared_deviations / degrees_of_freedom)?;
         Some(if statistic.is_deviation { variance.sqrt() } else { variance })
     }
 }

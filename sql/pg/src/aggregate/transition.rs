@@ -60,9 +60,10 @@ impl TransitionState {
     ) -> Result<Self> {
         let collation = arguments.last().copied().filter(|type_oid| collations::is_collation_type(*type_oid));
         let arguments = &arguments[..arguments.len() - usize::from(collation.is_some())];
+
         // Built-in aggregates are recomputed when a frame moves.
-        let is_users = object_of(row.oid).is_some();
-        let moving = row.moving.as_ref().filter(|_| is_moving && is_users);
+        let is_user_defined = object_of(row.oid).is_some();
+        let moving = row.moving.as_ref().filter(|_| is_moving && is_user_defined);
         let catalog::Transition { function: forward, final_function: last, final_extra: has_extra, .. } =
             *moving.unwrap_or(&row.plain);
         let initial = if bivariate::AGGREGATES.contains(&row.oid) {
@@ -70,30 +71,36 @@ impl TransitionState {
         } else {
             moving.unwrap_or(&row.plain).initial.as_deref()
         };
+
         let declared = moving.unwrap_or(&row.plain).state_type;
         let inputs = declaration.input_types.iter().copied().zip(arguments.iter().copied());
         let state_type = actual_type(declared, &Vec::from_iter(inputs.chain([(declaration.result, result)])));
-        let all = [&[state_type], arguments].concat();
-        let authority = is_users.then(|| runtime.authority()).flatten();
+        let step_types = [&[state_type], arguments].concat();
+
+        let authority = if is_user_defined { runtime.authority() } else { None };
         let support = |function: u32, types: &[u32], result: u32| {
-            authority.iter().try_for_each(|authority| authority.check_support_function(row.oid, function))?;
+            if let Some(authority) = &authority {
+                authority.check_support_function(row.oid, function)?;
+            }
             let collation = collation.filter(|_| takes_collation(function));
             Function::new(function, types.iter().copied().chain(collation).collect(), result, runtime)
                 .map(Function::granted)
         };
-        let step = |function| support(function, &all, state_type);
-        let of_last = if has_extra { &all[..] } else { &all[..1] };
-        let last = (last != 0).then(|| support(last, of_last, result)).transpose()?;
+        let step = |function| support(function, &step_types, state_type);
+        let final_types = if has_extra { &step_types[..] } else { &step_types[..1] };
+        let last = if last == 0 { None } else { Some(support(last, final_types, result)?) };
+
         let functions = Arc::new(SupportFunctions {
-            is_shareable: is_users && row.plain.final_modify != b'w',
+            is_shareable: is_user_defined && row.plain.final_modify != b'w',
             transition: step(forward)?,
             inverse: moving.map(|aggregate| step(aggregate.inverse)).transpose()?,
-            final_function: last.map(|function| (function, of_last.len())),
+            final_function: last.map(|function| (function, final_types.len())),
             collation_type: collation,
             has_initial_value: initial.is_some(),
             is_unbounded: row.sort_operator == 0
                 && catalog::type_of(state_type).is_some_and(|row| row.layout.length < 0),
         });
+
         let state = initial.map_or(Ok(Value::Null), |text| runtime.input(state_type, text, -1))?;
         Ok(TransitionState { functions, state, count: 0 })
     }
@@ -133,11 +140,13 @@ impl TransitionState {
         if forward.skips(arguments) {
             return Ok(());
         }
+
         self.count += 1;
         match arguments.first() {
             Some(first) if self.count == 1 && forward.row.is_strict && !has_initial_value => self.state = first.clone(),
             _ => advance_state(forward, &mut self.state, self.functions.inputs_of(forward, arguments), runtime)?,
         }
+
         if self.is_invertible() && self.state.is_null() {
             let message = "moving-aggregate transition function must not return null";
             return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message));
@@ -172,6 +181,7 @@ impl TransitionState {
 fn advance_state(function: &Function, state: &mut Value, arguments: &[Value], runtime: &Runtime<'_>) -> Result<()> {
     /// `pg_proc.oid` of `array_append`.
     const ARRAY_APPEND: u32 = 378;
+
     // A call would copy the state, and so take quadratic time for the group.
     if let (ARRAY_APPEND, Value::Array(array), [element]) = (function.row.oid, &mut *state, arguments)
         && let [dimension] = array.dims.as_mut_slice()
@@ -182,6 +192,7 @@ fn advance_state(function: &Function, state: &mut Value, arguments: &[Value], ru
         array.values.push(Some(element.clone()).filter(|element| !element.is_null()));
         return Ok(());
     }
+
     let old = std::mem::replace(state, Value::Null);
     *state = match arguments {
         [only] if function.fast_path.is_some() => function.call_binary(&old, only, runtime)?,
@@ -207,12 +218,13 @@ fn actual_type(declared: u32, bound: &[(u32, u32)]) -> u32 {
     let Some(family) = POLYMORPHIC_FAMILIES.into_iter().find(|family| family.contains(&declared)) else {
         return declared;
     };
-    let given = |kinds: &[u32]| bound.iter().find(|(kind, _)| kinds.contains(kind)).map(|(_, actual)| *actual);
+
+    let actual_of = |kinds: &[u32]| bound.iter().find(|(kind, _)| kinds.contains(kind)).map(|(_, actual)| *actual);
     let row = |ty: u32| catalog::type_of(tree::base_type(ty));
-    let range = || given(&family[1..2]).or_else(|| row(given(&family[2..3])?)?.multirange_of());
+    let range = || actual_of(&family[1..2]).or_else(|| row(actual_of(&family[2..3])?)?.multirange_of());
     let element = || {
-        let of_array = given(&family[..1]).map(tree::element_type);
-        given(&family[3..]).or(of_array).or_else(|| Some(row(range()?)?.range()?.subtype))
+        let of_array = actual_of(&family[..1]).map(tree::element_type);
+        actual_of(&family[3..]).or(of_array).or_else(|| Some(row(range()?)?.range()?.subtype))
     };
     let derived = || match family.iter().position(|kind| *kind == declared)? {
         0 => Some(catalog::type_of(element()?)?.array),
@@ -220,5 +232,6 @@ fn actual_type(declared: u32, bound: &[(u32, u32)]) -> u32 {
         2 => Some(row(range()?)?.range()?.multirange),
         _ => element(),
     };
-    given(&[declared]).or_else(derived).unwrap_or(declared)
+
+    actual_of(&[declared]).or_else(derived).unwrap_or(declared)
 }

@@ -17,21 +17,25 @@ pub fn value_list(type_oid: u32, values: Vec<Value>, session_snapshot: &SessionS
     if values.is_empty() {
         return Ok(Value::Null);
     }
+
     let array = |values: Vec<Value>| Value::Array(Box::new(Array::one(values.into_iter().map(Some).collect())));
     let array_type =
         builtin::type_by_oid(type_oid).map(|row| row.array).filter(|array| (1..FIRST_USER).contains(array));
     if let Some(array_type) = array_type {
         return Ok(any_array::wrap(array_type, array(values)));
     }
+
     let runtime = Runtime::for_type(session_snapshot, type_oid);
     let mut texts = Vec::new();
     let mut documents = Vec::new();
     for value in values {
-        let mut json = String::new();
         texts.push(Value::Text(runtime.output(type_oid, &value)?));
+
         let (cast_type, value) = with_json_casts(type_oid, value)?;
+        let mut json = String::new();
         append_json(cast_type, &value, false, &runtime, &mut json)?;
         documents.push(Value::Text(json));
     }
+
     Ok(any_array::wrap_text_and_json(array(texts), array(documents)))
 }

@@ -66,21 +66,23 @@ struct AliasOccurrence {
 fn occurrences(text: &str) -> Vec<AliasOccurrence> {
     let mut lexer = rupg_sql::Lexer::new(text);
     let mut token = 0..0;
-    let mut found = Vec::new();
+    let mut occurrences = Vec::new();
     for (start, _) in text.match_indices(PREFIX) {
         while token.end <= start {
             let next = lexer.next_token().ok().filter(|next| next.kind != 0);
             token = next.map_or(usize::MAX..usize::MAX, |next| next.start..next.end);
         }
+
         let digits = start + PREFIX.len();
         let end = digits + text[digits..].bytes().take_while(u8::is_ascii_digit).count();
         let Ok(id) = text[digits..end].parse() else { continue };
         let is_marker = start < token.start && text[..start].ends_with("/*") && text[end..].starts_with("*/");
         if is_marker || (token == (start..end) && text[end..].starts_with('.')) {
-            found.push(AliasOccurrence { id, is_marker, digits: digits..end });
+            occurrences.push(AliasOccurrence { id, is_marker, digits: digits..end });
         }
     }
-    found
+
+    occurrences
 }
 
 /// Returns the ids of the functions, operators and relations that a stored text refers to as `pg_object_<id>`.

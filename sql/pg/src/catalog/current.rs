@@ -39,7 +39,7 @@ pub fn set_current(catalog: Option<Arc<dyn Catalog>>) -> Option<Arc<dyn Catalog>
 /// Makes `catalog` the thread's current catalog, unless it is that already. This is cheap enough to do for each row.
 #[inline]
 pub(crate) fn keep_current(catalog: &Arc<dyn Catalog>) {
-    let is_same = |(own, _): &(Arc<dyn Catalog>, u64)| Arc::ptr_eq(own, catalog);
+    let is_same = |(installed, _): &(Arc<dyn Catalog>, u64)| Arc::ptr_eq(installed, catalog);
     if CURRENT.try_with(|current| current.borrow().as_ref().is_some_and(is_same)) != Ok(true) {
         set_current(Some(Arc::clone(catalog)));
     }
@@ -67,7 +67,8 @@ fn session_catalog() -> Option<Arc<dyn Catalog>> {
 /// changes with those of any database.
 pub fn type_generation() -> u64 {
     // The two sources must not give the same number.
-    session_catalog().map_or_else(|| TYPE_CHANGES.load(Ordering::Acquire) * 2 + 1, |own| own.type_generation() * 2)
+    session_catalog()
+        .map_or_else(|| TYPE_CHANGES.load(Ordering::Acquire) * 2 + 1, |catalog| catalog.type_generation() * 2)
 }
 
 /// Offers a catalog to all threads, for as long as it lives. `session` is asked before the published catalogs.

@@ -130,15 +130,16 @@ fn signatures(row: &Type) -> Vec<(&'static str, String, u32)> {
         "hstore" => 2,
         _ => COMPARISONS.len(),
     };
-    let mut all =
+
+    let mut signatures =
         Vec::from_iter(COMPARISONS[..count].iter().map(|(name, end)| (*name, format!("{}_{end}", row.name), row.oid)));
     if row.category == b'S' {
         for (names, right) in [(&PATTERN_COMPARISONS[..], row.oid), (&MATCHES[..], row.oid), (&MATCHES[..], oid::TEXT)]
         {
-            all.extend(names.iter().map(|(name, function)| (*name, (*function).to_owned(), right)));
+            signatures.extend(names.iter().map(|(name, function)| (*name, (*function).to_owned(), right)));
         }
     }
-    all
+    signatures
 }
 
 fn text_operator(name: &str) -> Option<Arc<Operator>> {
@@ -149,12 +150,14 @@ fn text_operator(name: &str) -> Option<Arc<Operator>> {
 pub fn operators(row: &Type) -> Vec<Operator> {
     let all = (row.oid + FIRST_OPERATOR..).zip(signatures(row));
     let all = Vec::from_iter(all.filter_map(|(oid, (name, _, right))| Some((oid, text_operator(name)?, right))));
+
     let operator = |(oid, like, right): &(u32, Arc<Operator>, u32)| {
-        let partner = |wanted: u32| {
-            all.iter().find(|other| (other.1.oid, other.2) == (wanted, *right)).map_or(0, |other| other.0)
+        let partner = |partner_oid: u32| {
+            all.iter().find(|other| (other.1.oid, other.2) == (partner_oid, *right)).map_or(0, |other| other.0)
         };
         let commutator = partner(like.commutator);
         let negator = partner(like.negator);
+
         Operator {
             oid: *oid,
             namespace: row.namespace,
@@ -194,7 +197,10 @@ pub fn listed_function(catalog: &dyn Catalog, operator: &Operator) -> u32 {
 pub fn listed_type_functions(catalog: &dyn Catalog, row: &Type) -> TypeFunctions {
     let find = |suffix: &str, fallback: u32| {
         let names = [format!("{}_{suffix}", row.name), format!("{}{suffix}", row.name)];
-        names.iter().find_map(|name| catalog.functions_named(row.namespace, name).pop()).map_or(fallback, |own| own.oid)
+        names
+            .iter()
+            .find_map(|name| catalog.functions_named(row.namespace, name).pop())
+            .map_or(fallback, |function| function.oid)
     };
     let TypeFunctions { input, output, receive, send, .. } = row.functions;
     let input = find("in", input);
@@ -212,9 +218,12 @@ fn named_cast(source: &Type, target: &Type) -> Option<(Cast, &'static str)> {
         .into_iter()
         .find(|row| is_base_type(row))
         .filter(|_| is_eligible(source) && is_eligible(target))?;
-    let own = CASTS.iter().filter(|(from, to, ..)| *from == owner.name || *to == owner.name);
-    let (oid, (.., context, function)) =
-        (owner.oid + FIRST_CAST..).zip(own).find(|(_, cast)| (cast.0, cast.1) == (&source.name, &target.name))?;
+
+    let owner_casts = CASTS.iter().filter(|(from, to, ..)| *from == owner.name || *to == owner.name);
+    let (oid, (.., context, function)) = (owner.oid + FIRST_CAST..)
+        .zip(owner_casts)
+        .find(|(_, cast)| (cast.0, cast.1) == (&source.name, &target.name))?;
+
     let context = match context {
         b'i' => CoercionContext::Implicit,
         b'a' => CoercionContext::Assignment,
@@ -237,12 +246,14 @@ pub fn listed_casts(catalog: &dyn Catalog, row: &Type) -> Vec<Cast> {
             |name: &str| builtin::type_named(PG_CATALOG, name).or_else(|| catalog.type_named(row.namespace, name));
         let source = find(from)?;
         let target = find(to)?;
+
         let (cast, name) =
             named_cast(&source, &target).filter(|(cast, _)| oids::object_of(cast.oid) == oids::object_of(row.oid))?;
-        let is_own = |function: &Arc<Function>| {
+        let takes_source = |function: &Arc<Function>| {
             function.input_types.first() == Some(&source.oid) && function.input_types.len() != 2
         };
-        let function = catalog.functions_named(row.namespace, name).into_iter().find(is_own);
+
+        let function = catalog.functions_named(row.namespace, name).into_iter().find(takes_source);
         Some(Cast { method: function.map_or(cast.method, |function| CastMethod::Function(function.oid)), ..cast })
     };
     CASTS.iter().filter(|(from, to, ..)| *from == row.name || *to == row.name).filter_map(listed).collect()

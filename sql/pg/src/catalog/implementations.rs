@@ -23,7 +23,10 @@ pub fn check_stop_words(name: &str) -> Result<()> {
         let message = format!("invalid text search configuration file name \"{name}\"");
         return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
     }
-    let message = || format!("could not open stop-word file \"{name}.stop\": No such file or directory");
-    let exists = name.is_empty() || rupg_pgcatalog::stop_words(name).is_some();
-    exists.then_some(()).ok_or_else(|| Error::new(SqlState::CONFIG_FILE_ERROR, message()))
+
+    if !name.is_empty() && rupg_pgcatalog::stop_words(name).is_none() {
+        let message = format!("could not open stop-word file \"{name}.stop\": No such file or directory");
+        return Err(Error::new(SqlState::CONFIG_FILE_ERROR, message));
+    }
+    Ok(())
 }

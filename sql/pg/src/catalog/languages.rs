@@ -92,6 +92,7 @@ pub(crate) fn add_to(definition: &mut Definition) {
         init: FIRST,
         lexize: FIRST + 1,
     });
+
     let languages = || (template + 1..).step_by(2).zip(LANGUAGES);
     let english = languages().find(|(_, (name, _))| *name == "english").map_or(SIMPLE, |(oid, _)| oid);
     for (stems, (language, has_stop_words)) in languages() {
@@ -104,6 +105,7 @@ pub(crate) fn add_to(definition: &mut Definition) {
             template,
             options,
         });
+
         let ascii = if BESIDE_ENGLISH.contains(&language) { english } else { stems };
         let groups = [(&KEPT[..], SIMPLE), (&ASCII_WORDS, ascii), (&WORDS, stems)].into_iter();
         let mappings =
@@ -112,6 +114,7 @@ pub(crate) fn add_to(definition: &mut Definition) {
         let name = language.to_owned();
         let mappings = mappings.collect();
         definition.push(TextSearchConfiguration { oid, name, namespace, parser: PARSER, mappings });
+
         for (class, oid, noun) in [(PG_TS_DICT, stems, "snowball stemmer"), (PG_TS_CONFIG, oid, "configuration")] {
             definition
                 .push(Comment { subject: Address::new(class, oid), text: format!("{noun} for {language} language") });

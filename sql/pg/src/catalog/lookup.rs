@@ -331,6 +331,7 @@ fn by_name<R: CatalogRow>(catalog: &(impl Catalog + ?Sized), namespace: u32, nam
         let definitions = catalog.definitions(Key::Name(R::CLASS, namespace, name));
         return select(&definitions, |row: &R| row.qualified_name() == (namespace, name));
     };
+
     // An alias schema has an object's routines, operators, classes and collation. The last is found under any name.
     let definition = catalog.definition(oids::oid_of_relation(id));
     match R::CLASS {

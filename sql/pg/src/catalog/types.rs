@@ -39,7 +39,8 @@ pub fn is_array(oid: u32) -> bool {
 
 /// Returns a type's name as error messages show it, such as `character varying` or `integer[]`, without its schema.
 pub fn shown(oid: u32) -> String {
-    match (oid >= oids::FIRST_USER).then(|| type_of(oid)).flatten() {
+    let user_type = if oid >= oids::FIRST_USER { type_of(oid) } else { None };
+    match user_type {
         Some(row) if row.is_array() => format!("{}[]", shown(row.element)),
         Some(row) => crate::quoted(&row.name),
         None => rupg_types::format_type(oid).into_owned(),

@@ -88,8 +88,6 @@ impl Collator {
     /// two letters or two digits (Unicode Standard Annex 29).
     pub(crate) fn initcap(self, text: &str) -> Result<String> {
         let letters = Vec::from_iter(text.chars());
-        let mut result = String::new();
-        let mut at = 0;
         let is_alphanumeric = |letter: char| {
             if self.is_simple_builtin() {
                 letter.is_alphabetic() || letter.is_ascii_digit()
@@ -109,6 +107,9 @@ impl Collator {
                 other => is_alphanumeric(other),
             }
         };
+
+        let mut result = String::new();
+        let mut at = 0;
         while let Some(first) = letters.get(at) {
             let is_word = is_alphanumeric(*first);
             let end = (at + 1..letters.len()).find(|at| !(is_word && continues(*at))).unwrap_or(letters.len());
@@ -117,14 +118,17 @@ impl Collator {
                 None if self.language() == "el" => first.to_uppercase().collect(),
                 None => self.upper(&first.to_string())?,
             };
+
             let mut initial = initial.chars();
             let word = self.lower(&String::from_iter(&letters[at..end]))?;
             result.extend(initial.next().into_iter().chain(initial.flat_map(char::to_lowercase)));
+
             let rest = word.get(self.lower(&first.to_string())?.len()..).unwrap_or_default();
             match rest.strip_prefix('j').filter(|_| self.language() == "nl" && matches!(first, 'i' | 'I')) {
                 Some(rest) => result.extend(["J", rest]),
                 None => result += rest,
             }
+
             at = end;
         }
         Ok(result)

@@ -58,15 +58,14 @@ impl Collator {
     /// Returns the collator of a definition that is not bytewise. Fails with 22023 for an invalid locale, with
     /// 0A000 for an unsupported option, and with 54000 if the process has too many collators.
     pub fn new(definition: &CollationDefinition) -> Result<Self> {
-        let is_it =
-            |rules: &CollatorRules| matches!(rules, CollatorRules::Locale(known_rules, _) if known_rules == definition);
-        match Self::find(is_it) {
+        let has_definition = |rules: &CollatorRules| matches!(rules, CollatorRules::Locale(registered_definition, _) if registered_definition == definition);
+        match Self::find(has_definition) {
             Some(collator) => Ok(collator),
             None if Self::by_id(MAX_COLLATORS as u32).is_some() => {
                 Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many different collations are in use"))
             }
             None => Ok(Self::register(
-                is_it,
+                has_definition,
                 CollatorRules::Locale(definition.clone(), Box::new(definition.open_icu_collator()?)),
             )),
         }
@@ -196,6 +195,7 @@ impl Collator {
 fn push_punctuation_level(text: &str, key: &mut Vec<u8>) {
     const LEVEL_SEPARATOR: u8 = 1;
     const EMPTY_RUN: u8 = 2;
+
     let mut run = EMPTY_RUN;
     key.push(LEVEL_SEPARATOR);
     for letter in text.chars() {
@@ -204,6 +204,7 @@ fn push_punctuation_level(text: &str, key: &mut Vec<u8>) {
             '$' | '0'..='9' | 'A'..='Z' | 'a'..='z' => false,
             _ => matches!(letter, '\x01'..='\u{bf}' | '\u{2000}'..='\u{2bff}' | '\u{1f000}'..='\u{1faff}'),
         };
+
         run += u8::from(!is_punctuation);
         if is_punctuation || run == u8::MAX {
             key.push(std::mem::replace(&mut run, EMPTY_RUN));
@@ -212,6 +213,7 @@ fn push_punctuation_level(text: &str, key: &mut Vec<u8>) {
             key.extend_from_slice(letter.encode_utf8(&mut [0; 4]).as_bytes());
         }
     }
+
     key.push(run);
 }
 

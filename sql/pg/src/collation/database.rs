@@ -26,10 +26,14 @@ impl Default for DatabaseLocale {
 impl DatabaseLocale {
     /// Returns the stored form, which is empty for the default.
     pub fn stored(&self) -> Vec<String> {
+        if *self == Self::default() {
+            return Vec::new();
+        }
+
         let locale = self.of_provider.as_ref().map(|definition| definition.locale.as_str());
         let provider = (self.provider() == LocaleProvider::Builtin).then_some(LocaleProvider::Builtin.name());
-        let all = [self.collate.as_str(), self.ctype.as_str()].into_iter().chain(locale).chain(provider);
-        all.filter(|_| *self != Self::default()).map(str::to_owned).collect()
+        let parts = [self.collate.as_str(), self.ctype.as_str()].into_iter().chain(locale).chain(provider);
+        parts.map(str::to_owned).collect()
     }
 
     /// Returns the provider of the collation "default".
@@ -67,6 +71,7 @@ impl DatabaseLocale {
                 Collation::new(DEFAULT, &CollationDefinition::new(LocaleProvider::Libc, name)).map_err(invalid)?;
             Ok::<_, Error>(collation.collator.is_some_and(|collator| collator.is_turkic()))
         };
+
         if is_turkic(&self.collate, "LC_COLLATE")? != is_turkic(&self.ctype, "LC_CTYPE")? && self.of_provider.is_none()
         {
             return Err(not_yet("a Turkic locale for only one of LC_COLLATE and LC_CTYPE"));

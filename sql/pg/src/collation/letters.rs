@@ -32,10 +32,12 @@ impl LetterRules {
 
     /// Returns the rules by which `lower` works under a collation.
     pub(crate) fn of_collation(collation: Collation) -> Self {
-        match collation.collator.is_some_and(|collator| collator.is_turkic()) {
-            _ if collation.is_ascii => LetterRules::Ascii,
-            true => LetterRules::Turkic,
-            false => LetterRules::Unicode,
+        if collation.is_ascii {
+            LetterRules::Ascii
+        } else if collation.collator.is_some_and(|collator| collator.is_turkic()) {
+            LetterRules::Turkic
+        } else {
+            LetterRules::Unicode
         }
     }
 

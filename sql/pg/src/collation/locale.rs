@@ -165,6 +165,7 @@ impl CollationDefinition {
                 (self.libc_tag().ok_or_else(|| self.invalid_locale_error())?, Vec::new())
             }
         };
+
         // ICU uses its root rules for a name that is not that of a language.
         if !(2..=3).contains(&tag.split('-').next().unwrap_or_default().len()) && tag != "posix" {
             tag = "und".to_owned();
@@ -172,6 +173,7 @@ impl CollationDefinition {
         if tag.ends_with("posix") || tag.contains("-x-") {
             return Err(not_yet(&format!("the locale \"{}\"", self.locale)));
         }
+
         let mut extension = "-u";
         for (key, value) in &keywords {
             match (key.as_str(), value.as_str()) {
@@ -188,6 +190,7 @@ impl CollationDefinition {
                 })?,
             }
         }
+
         let locale = Locale::try_from_str(&tag).map_err(|_| self.invalid_locale_error())?;
         CollatorBorrowed::try_new(CollatorPreferences::from(&locale), options).map_err(|_| self.invalid_locale_error())
     }
@@ -222,6 +225,7 @@ fn split_icu_locale(locale: &str) -> (String, Vec<(String, String)>) {
     let (name, old) = lower.split_once('@').unwrap_or((&lower, ""));
     let name = name.split('.').next().unwrap_or_default().replace('_', "-");
     let (tag, extension) = name.split_once("-u-").unwrap_or((&name, ""));
+
     let mut keywords: Vec<(String, String)> = Vec::new();
     for part in extension.split('-').filter(|part| !part.is_empty()) {
         match keywords.last_mut() {
@@ -230,12 +234,18 @@ fn split_icu_locale(locale: &str) -> (String, Vec<(String, String)>) {
             _ => keywords.push((part.to_owned(), String::new())),
         }
     }
-    keywords.iter_mut().filter(|(_, value)| value.is_empty()).for_each(|(_, value)| value.push_str("true"));
+    for (_, value) in &mut keywords {
+        if value.is_empty() {
+            value.push_str("true");
+        }
+    }
+
     let short = |word: &str| OLD_SPELLINGS.iter().find(|(old, _)| *old == word).map_or(word, |(_, new)| new).to_owned();
     for setting in old.split(';').filter(|setting| !setting.is_empty()) {
         let (key, value) = setting.split_once('=').unwrap_or((setting, ""));
         keywords.push((short(key), short(value)));
     }
+
     (tag.to_owned(), keywords)
 }
 

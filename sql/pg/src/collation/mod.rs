@@ -99,7 +99,7 @@ impl Collation {
     /// Creates the collation with this oid. Fails with 22023 for an invalid locale, and with 0A000 for an option that
     /// the collator lacks.
     pub fn new(oid: u32, definition: &CollationDefinition) -> Result<Self> {
-        let collator = (!definition.is_bytewise()).then(|| Collator::new(definition)).transpose()?;
+        let collator = if definition.is_bytewise() { None } else { Some(Collator::new(definition)?) };
         let is_ascii = definition.has_ascii_ctype();
         let is_builtin = definition.provider == LocaleProvider::Builtin;
         Ok(Collation { oid, collator, is_ascii, is_builtin, ..Collation::default() })
@@ -109,7 +109,10 @@ impl Collation {
     /// differ from those of the C library.
     pub(crate) fn simple_cases(self) -> Result<Option<Collator>> {
         let is_simple = self.is_builtin && self.collator.is_none() && !self.is_ascii;
-        is_simple.then(|| Collator::new(&CollationDefinition::new(LocaleProvider::Builtin, "C.UTF-8"))).transpose()
+        if !is_simple {
+            return Ok(None);
+        }
+        Collator::new(&CollationDefinition::new(LocaleProvider::Builtin, "C.UTF-8")).map(Some)
     }
 
     /// Returns false if texts with different bytes may be equal.
@@ -138,6 +141,10 @@ impl Collator {
         let (_, test) = BYTEA_COMPARISONS.into_iter().find(|(function, _)| *function == call.oid)?;
         let [left, right] = &call.args[..] else { return None };
         let (_, collator) = Self::of_key(left).or_else(|| Self::of_key(right))?;
+        if !collator.is_deterministic() {
+            return None;
+        }
+
         let text_of = |key: &Expr| match (Self::of_key(key), key.as_const()) {
             (Some((text, key_collator)), _) => {
                 (key_collator == collator && matches!(text.ty, oid::TEXT | oid::VARCHAR)).then(|| text.clone())
@@ -148,7 +155,6 @@ impl Collator {
             }
             _ => None,
         };
-        collator.is_deterministic().then_some(())?;
         Some(([text_of(left)?, text_of(right)?], collator, test))
     }
 
@@ -200,6 +206,7 @@ pub fn merges_texts(query: &Query) -> bool {
         let is_in = |part: &SetTree| matches!(part, SetTree::Op(inner) if in_set(inner));
         merges(&operation.groups) || is_in(&operation.left) || is_in(&operation.right)
     }
+
     let mut in_aggregate =
         |expr: &Expr, _| matches!(&expr.kind, ExprKind::Agg(call) if merges(&call.distinct)).then_some(());
     merges(&query.grouping.keys)

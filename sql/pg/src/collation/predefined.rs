@@ -48,6 +48,7 @@ pub fn names_locale(text: &str) -> bool {
 fn clause_names(text: &str) -> Vec<Vec<String>> {
     let may_have_clause = text.as_bytes().windows(7).any(|word| word.eq_ignore_ascii_case(b"collate"));
     let tokens = crate::parse::tokens::Tokens::new(if may_have_clause { text } else { "" });
+
     let part = |at: usize| match tokens.word(at).strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
         Some(quoted) => quoted.replace("\"\"", "\""),
         None => tokens.word(at).to_ascii_lowercase(),
@@ -74,6 +75,7 @@ pub fn predefined() -> &'static [PredefinedCollation] {
         let libc = |name: &str, locale: &str| (name.to_owned(), CollationDefinition::new(LocaleProvider::Libc, locale));
         let builtin =
             |name: &str, locale: &str| (name.to_owned(), CollationDefinition::new(LocaleProvider::Builtin, locale));
+
         let mut all = vec![libc("C", "C"), libc("POSIX", "POSIX"), builtin("ucs_basic", "C"), libc("C.utf8", "C.utf8")];
         for tag in TAGS.split(' ') {
             all.push((format!("{tag}-x-icu"), CollationDefinition::new(LocaleProvider::Icu, tag)));
@@ -83,6 +85,7 @@ pub fn predefined() -> &'static [PredefinedCollation] {
                 all.extend([libc(&locale, &locale), libc(&name, &locale)]);
             }
         }
+
         let oids = [C, POSIX].into_iter().chain(FIRST_OID..);
         let later = LATER
             .map(|(oid, name, provider, locale)| (oid, (name.to_owned(), CollationDefinition::new(provider, locale))));

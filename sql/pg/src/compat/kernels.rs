@@ -105,15 +105,18 @@ fn uuidv7<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Value>
     const TIMESTAMPTZ_PLUS_INTERVAL: u32 = 1189;
     /// The time of the last value, in 4,096ths of a millisecond since 1970 (RFC 9562, 6.2, method 3).
     static LAST_TICKS: AtomicI64 = AtomicI64::new(0);
+
     let Value::Uuid(mut uuid) = call_original(OID, call, arguments)? else { return Ok(Value::Null) };
     let now = call.session.clock();
     let to_ticks = |micros: i64| (i128::from(micros) * 4096 / 1000) as i64;
+
     let mut shift = 0;
     if let [interval] = arguments {
         let sum = Call { args: &[oid::TIMESTAMPTZ, oid::INTERVAL], ret: oid::TIMESTAMPTZ, ..*call };
         let shifted = call_builtin(TIMESTAMPTZ_PLUS_INTERVAL, &sum, &[Value::TimestampTz(now), interval.clone()])?;
         shift = if let Value::TimestampTz(shifted) = shifted { to_ticks(shifted - now) } else { 0 };
     }
+
     LAST_TICKS.fetch_max(to_ticks(now - UNIX_TO_POSTGRES_USECS) - 1, Ordering::Relaxed);
     let ticks = LAST_TICKS.fetch_add(1, Ordering::Relaxed) + 1 + shift;
     // The version lies between the milliseconds and their fraction.
@@ -129,11 +132,13 @@ fn test_input<const OID: u32>(call: &Call<'_>, arguments: &[Value]) -> Result<Va
     if crate::oids::definer_of_type(type_oid).is_none() && names::kind_of(type_oid).is_none() {
         return call_original(OID, call, arguments);
     }
+
     let error = match forms::input(type_oid, text, type_mod, call.session) {
         Ok(value) => call.session.input_checks(type_oid, &value)?,
         Err(error) if is_hard(type_oid, &error) => return Err(error),
         Err(error) => Some(error),
     };
+
     Ok(match error {
         _ if call.ret == oid::BOOL => Value::Bool(error.is_none()),
         None => Value::Record(Box::new(Record::new(vec![oid::TEXT; 4], vec![Value::Null; 4]))),

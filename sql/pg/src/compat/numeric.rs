@@ -12,10 +12,12 @@ const PLACES: (i32, i32) = (-131_073, 16_383);
 /// Computes `round(numeric, places)` or `trunc` for more places than the rupg library supports.
 pub(crate) fn round_or_trunc(arguments: &[Value], rounds: bool) -> Result<Option<Value>> {
     let [Value::Numeric(value), Value::Int4(places)] = arguments else { return Ok(None) };
-    let digits = numeric_text(value).replace('.', "");
-    let (true, Ok(number)) = (places.unsigned_abs() > THEIR_PLACES.unsigned_abs(), digits.parse::<BigInt>()) else {
+    if places.unsigned_abs() <= THEIR_PLACES.unsigned_abs() {
         return Ok(None);
-    };
+    }
+    let digits = numeric_text(value).replace('.', "");
+    let Ok(number) = digits.parse::<BigInt>() else { return Ok(None) };
+
     let places = (*places).clamp(PLACES.0, PLACES.1);
     let before = i32::from(value.dscale());
     let ten = |places: i32| BigInt::from(10).pow(places.unsigned_abs());
@@ -26,6 +28,7 @@ pub(crate) fn round_or_trunc(arguments: &[Value], rounds: bool) -> Result<Option
         dropped if rounds => (number * 2 + ten(dropped)) / (ten(dropped) * 2),
         dropped => number / ten(dropped),
     };
+
     let rounded = if places < 0 { rounded * ten(places) } else { rounded };
     let scale = usize::try_from(places).unwrap_or(0);
     numeric_from_digits(&rounded, negative, scale).map(|value| Some(Value::Numeric(value)))

@@ -99,6 +99,7 @@ pub(crate) fn call_with_folded_case(
     if rules == LetterRules::Ascii {
         return body(arguments);
     }
+
     let mut folded = arguments.to_vec();
     let mut is_changed = false;
     for (value, argument_type) in folded.iter_mut().zip(call.args) {
@@ -114,6 +115,7 @@ pub(crate) fn call_with_folded_case(
             is_changed = true;
         }
     }
+
     match body(&folded) {
         // Rerun on the original arguments, so that the error message quotes the text as written.
         Err(error) if is_changed => body(arguments).and(Err(error)),
@@ -128,9 +130,11 @@ pub(crate) fn parse_tokens(function: u32, call: &Call<'_>, parser: &Value, text:
     let rules = LetterRules::of_session(call.session);
     let separates = |sign: char| is_separator(sign, rules);
     let folded = String::from_iter(text.chars().map(|sign| if separates(sign) { SEPARATOR } else { sign }));
+
+    let rows = kernel(call, &[parser.clone(), Value::Text(folded)])?;
+
     let mut originals = text.chars().filter(|sign| separates(*sign));
     let mut restore = |sign: char| if sign == SEPARATOR { originals.next().unwrap_or(sign) } else { sign };
-    let rows = kernel(call, &[parser.clone(), Value::Text(folded)])?;
     let tokens = rows.iter().filter_map(|row| match &row[..] {
         [Value::Int4(kind), Value::Text(token)] => Some((*kind, String::from_iter(token.chars().map(&mut restore)))),
         _ => None,
@@ -150,10 +154,12 @@ pub(crate) fn ts_parse_rows(function: u32, call: &Call<'_>, arguments: &[Value])
 /// Replaces the `\u` escapes of non-ASCII characters in valid JSON with the characters themselves.
 fn without_unicode_escapes(mut json: &str) -> String {
     let unit = |text: &str| u16::from_str_radix(text.strip_prefix("\\u")?.get(..4)?, 16).ok();
+
     let mut plain = String::new();
     while let Some(at) = json.find('\\') {
         let (before, escape) = json.split_at(at);
         let units = [0_usize, 6].into_iter().map_while(|start| unit(escape.get(start..)?));
+
         plain += before;
         let length = match char::decode_utf16(units).next() {
             Some(Ok(sign)) if !sign.is_ascii() => {

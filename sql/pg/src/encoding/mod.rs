@@ -119,9 +119,13 @@ impl Encoding {
     /// Returns what converting `bytes` needs; `None` if they stay as they are.
     fn conversion_table(self, bytes: &[u8]) -> Option<(ByteLayout, &'static ConversionTable)> {
         let EncodingKind::Converted(at) = self.0 else { return None };
+        if bytes.is_ascii() {
+            return None;
+        }
+
         let (name, label, form) = CONVERTED[at];
         let standard = || encoding_rs::Encoding::for_label(label.as_bytes()).expect("the Encoding Standard has it");
-        (!bytes.is_ascii()).then(|| (form, TABLES[at].get_or_init(|| ConversionTable::new(name, form, standard()))))
+        Some((form, TABLES[at].get_or_init(|| ConversionTable::new(name, form, standard()))))
     }
 
     /// Converts text in this encoding to UTF-8. Fails with 22021 for malformed bytes, and with 22P05 for a code without
@@ -144,6 +148,7 @@ impl Encoding {
             out.extend_from_slice(rest);
             return Ok(&[]);
         };
+
         while let Some(code) = rest.split_off(..form.length(rest)) {
             let character = match code {
                 [ascii @ 0..=0x7f] => char::from(*ascii),

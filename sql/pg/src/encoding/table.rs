@@ -101,16 +101,19 @@ impl ConversionTable {
                 characters.extend(standard_character(standard, &bytes).map(|character| (code, character)));
             }
         }
+
         for code in differences(name, "unassigned").into_iter().flat_map(|(codes, _)| codes) {
             characters.remove(&code);
         }
         characters.extend(difference_pairs(name, "assigned"));
+
         let unwritten = BTreeSet::from_iter(differences(name, "decoded").into_iter().flat_map(|(codes, _)| codes));
         let mut codes = BTreeMap::new();
         for (code, character) in characters.iter().filter(|(code, _)| !unwritten.contains(*code)) {
             codes.entry(*character).or_insert(*code);
         }
         codes.extend(difference_pairs(name, "encoded").into_iter().map(|(code, character)| (character, code)));
+
         ConversionTable { layout: form, standard_encoding: standard, characters, codes }
     }
 
@@ -123,7 +126,10 @@ impl ConversionTable {
     /// Returns the code of a character beyond ASCII.
     pub fn code(&self, character: char) -> Option<u32> {
         self.codes.get(&character).copied().or_else(|| {
-            let text = (self.layout == ByteLayout::Gb18030).then(|| character.to_string())?;
+            if self.layout != ByteLayout::Gb18030 {
+                return None;
+            }
+            let text = character.to_string();
             let (code, _, has_failed) = self.standard_encoding.encode(&text);
             (!has_failed && code.len() == 4).then(|| code_from_bytes(&code))
         })

@@ -70,6 +70,7 @@ impl ScalarArrayOp {
             let is_found = sorted.binary_search_by(|element| order(element, operand)).is_ok();
             return Ok((is_found || sorted.len() == array.values.len()).then_some(is_found == self.is_any));
         }
+
         self.linear_search(operand, &shared.array, runtime)
     }
 }
@@ -82,6 +83,7 @@ impl Compiler<'_> {
         let is_membership =
             matches!(operator.fast_path, Some(FastPath::Comparison(accepts)) if accepts == [!is_any, is_any, !is_any]);
         let test = ScalarArrayOp { operator, is_any, is_membership };
+
         let operand = self.compile(operand)?;
         let (array, key) = self.compile_with_key(array)?;
         if let CompiledExpr::Constant(array) = array {
@@ -90,6 +92,7 @@ impl Compiler<'_> {
                 operand.inspect(scope, |operand, scope| test.search(operand, &shared, scope.runtime()))
             }));
         }
+
         let pair = [operand, array];
         Ok(CompiledExpr::predicate(move |scope| match key.filter(|_| scope.environment.memo().is_some()) {
             Some(key) => {

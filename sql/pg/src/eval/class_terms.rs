@@ -90,9 +90,11 @@ pub fn search_trigrams(operator: &str, operand: &Value, runtime: &Runtime<'_>) -
     let (Some(setting), Value::Text(text)) = (threshold_setting(operator), operand) else {
         return terms::search(oid::TEXT, operator, operand);
     };
+
     let rules = Some(LetterRules::of_session(runtime)).filter(|rules| *rules != LetterRules::Turkic)?;
     let threshold = pg_trgm::session_threshold(runtime, setting).ok()?;
     let trigrams = pg_trgm::index_terms(text, rules);
+
     // With a given number of common trigrams, a text is most similar if it has no others.
     match (0..=trigrams.len()).find(|common| pg_trgm::jaccard_index(*common, trigrams.len(), *common) >= threshold) {
         Some(0) => None,
@@ -131,6 +133,7 @@ pub fn search_paths(operator: &str, operand: &Value) -> Option<TermQuery> {
     if operator != IS_ANCESTOR {
         return (!labels.is_empty()).then(|| TermQuery::Prefix(path_term(&labels)));
     }
+
     let ancestors =
         BTreeSet::from_iter((0..=labels.len().min(MAX_TERM_BYTES)).map(|count| path_term(&labels[..count])));
     Some(TermQuery::Any(ancestors.into_iter().map(TermQuery::Term).collect()))

@@ -41,20 +41,23 @@ impl Compiler<'_> {
         if gives_text && matches!(from, oid::JSON | oid::JSONB) {
             return Ok(operand);
         }
+
         Ok(CompiledExpr::computation(move |scope| {
             operand.inspect(scope, |value, scope| {
                 if value.is_null() {
                     return Ok(Value::Null);
                 }
+
                 scope.runtime().activate();
                 let text = scope.runtime().output(from, value)?;
                 if gives_text {
-                    Ok(Value::Text(text))
-                } else {
-                    crate::kernel::register_type(to);
-                    let value = crate::compat::kernels::parse_input(to, &text, scope.runtime())?;
-                    scope.runtime().check_named_schema(to, &text, &value).map(|()| value)
+                    return Ok(Value::Text(text));
                 }
+
+                crate::kernel::register_type(to);
+                let value = crate::compat::kernels::parse_input(to, &text, scope.runtime())?;
+                scope.runtime().check_named_schema(to, &text, &value)?;
+                Ok(value)
             })
         }))
     }
@@ -65,6 +68,7 @@ impl Compiler<'_> {
         if matches!(cast, CompiledExpr::Placeholder) {
             return Ok(array);
         }
+
         Ok(CompiledExpr::computation(move |scope| {
             let Value::Array(mut array) = array.value(scope)? else { return Ok(Value::Null) };
             for element in &mut array.values {

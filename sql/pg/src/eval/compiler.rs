@@ -128,6 +128,7 @@ impl<'a> Compiler<'a> {
             let message = "set-valued function called in context that cannot accept a set";
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
+
         if let Some(([left, right], collator, test)) = Collator::of_comparison(call) {
             let texts = [self.compile(&left)?, self.compile(&right)?];
             return Ok(CompiledExpr::predicate(move |scope| {
@@ -136,6 +137,7 @@ impl<'a> Compiler<'a> {
                 })
             }));
         }
+
         // A cast function may return a type that is only binary-compatible with the cast's target. For example, the
         // cast from `int2` to `oid` calls `int4(int2)`.
         let declared = function::catalog_row(call.oid, self.runtime)?.result;
@@ -156,6 +158,7 @@ fn call_node(function: Function, arguments: Vec<CompiledExpr>) -> CompiledExpr {
             result
         });
     }
+
     match <[CompiledExpr; 2]>::try_from(arguments).map_err(<[CompiledExpr; 1]>::try_from) {
         Ok(pair) if function.result == oid::BOOL => CompiledExpr::predicate(move |scope| {
             with_evaluated_pair(&pair, scope, |left, right, scope| function.test(left, right, scope.runtime()))
@@ -185,6 +188,7 @@ fn volatility(expr: &Expr, depth: usize) -> Volatility {
     /// The maximum depth to examine. The compiler calls `volatility` at each level of an expression, so without a
     /// limit the total cost would be quadratic.
     const MAX_DEPTH: usize = 8;
+
     let own_level = match &expr.kind {
         ExprKind::Const(_) | ExprKind::Param(_) => return Volatility::Immutable,
         _ if depth == MAX_DEPTH => return Volatility::Volatile,
@@ -205,6 +209,7 @@ fn volatility(expr: &Expr, depth: usize) -> Volatility {
         ExprKind::Func(call) if crate::extensions::immutable_kernel(call.oid).is_some() => Volatility::Stable,
         _ => return Volatility::Volatile,
     };
+
     expr.children().into_iter().map(|child| volatility(child, depth + 1)).fold(own_level, Volatility::max)
 }
 
@@ -215,6 +220,7 @@ fn eval_sql_value_function(which: SqlValue, session: &dyn Session) -> Result<Val
     let time = |micros: i64, digits: Option<i32>| {
         rupg_types::adjust_time(micros.rem_euclid(USECS_PER_DAY), digits.unwrap_or(6))
     };
+
     Ok(match which {
         SqlValue::CurrentTimestamp(digits) => Value::TimestampTz(timestamp(session.transaction_start(), digits)?),
         SqlValue::LocalTimestamp(digits) => Value::Timestamp(timestamp(local()?.0, digits)?),

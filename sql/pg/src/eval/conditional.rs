@@ -66,6 +66,7 @@ impl Compiler<'_> {
         let operand = case.arg.as_deref().map(|operand| self.compile(operand)).transpose()?;
         let conditions = self.compile_all(case.whens.iter().map(|(condition, _)| condition))?;
         let results = self.compile_all(case.whens.iter().map(|(_, result)| result).chain([&*case.default]))?;
+
         Ok(CompiledExpr::computation(move |scope| {
             let branch = match &operand {
                 Some(operand) => {
@@ -137,6 +138,7 @@ impl Compiler<'_> {
             let is_simple = call.args.iter().all(|operand| fast_path::is_comparable(operand.ty));
             fields.push((compare, pair, is_simple));
         }
+
         Ok(CompiledExpr::predicate(move |scope| {
             for (compare, pair, is_simple) in &fields {
                 let order =

@@ -45,6 +45,7 @@ pub(crate) fn append_subarray(stack: &mut Array<Value>, value: Value) -> Result<
     let Value::Array(array) = value else {
         return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "cannot accumulate null arrays"));
     };
+
     let refuse = |message| Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, format!("cannot accumulate {message}")));
     match stack.dims.split_first_mut() {
         Some((outer, inner)) if *inner == *array.dims => outer.len += 1,
@@ -56,6 +57,7 @@ pub(crate) fn append_subarray(stack: &mut Array<Value>, value: Value) -> Result<
         }
         None => stack.dims = [ArrayDim { len: 1, lower: 1 }].into_iter().chain(array.dims).collect(),
     }
+
     stack.values.extend(array.values);
     Ok(())
 }
@@ -65,15 +67,18 @@ fn make_nested_array(arrays: Vec<Value>) -> Result<Value> {
     fn shape(value: &Value) -> &[ArrayDim] {
         if let Value::Array(array) = value { &array.dims } else { &[] }
     }
+
     if arrays.windows(2).any(|pair| shape(&pair[0]) != shape(&pair[1])) {
         let message = "multidimensional arrays must have array expressions with matching dimensions";
         return Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, message));
     }
+
     let mut stack = Box::new(Array::empty());
-    arrays
-        .into_iter()
-        .filter(|array| !shape(array).is_empty())
-        .try_for_each(|array| append_subarray(&mut stack, array))?;
+    for array in arrays {
+        if !shape(&array).is_empty() {
+            append_subarray(&mut stack, array)?;
+        }
+    }
     Ok(Value::Array(stack))
 }
 
@@ -117,6 +122,7 @@ impl Compiler<'_> {
         let types = store.types.clone();
         let positions = Vec::from_iter(store.fields.iter().map(|(at, _)| *at));
         let sources = self.compile_all(store.fields.iter().map(|(_, source)| source))?;
+
         Ok(CompiledExpr::computation(move |scope| {
             let mut row = match row.value(scope)? {
                 Value::Record(row) => row,
@@ -138,6 +144,7 @@ impl Compiler<'_> {
         };
         let position = |name: &str| source.columns.iter().position(|column| column.name == name);
         let positions = Vec::from_iter(target.columns.iter().map(|column| position(&column.name)));
+
         let row = self.compile(row)?;
         let types = Vec::from_iter(target.columns.iter().map(|column| column.ty));
         Ok(CompiledExpr::computation(move |scope| {

@@ -42,11 +42,9 @@ pub(super) fn replace_with_sort_keys(type_oid: u32, value: &mut Value) -> Result
             *value = Value::Bytea(key);
         }
         Value::Array(array) if may_hold_jsonb_or_row(base_oid) => {
-            array
-                .values
-                .iter_mut()
-                .flatten()
-                .try_for_each(|item| replace_with_sort_keys(element(base_oid), item).map(drop))?;
+            for item in array.values.iter_mut().flatten() {
+                replace_with_sort_keys(element(base_oid), item)?;
+            }
         }
         Value::Record(row) => {
             for (field_type, field) in row.types.iter_mut().zip(&mut row.values) {
@@ -55,6 +53,7 @@ pub(super) fn replace_with_sort_keys(type_oid: u32, value: &mut Value) -> Result
         }
         _ => {}
     }
+
     Ok(match base_oid {
         oid::JSONB => oid::BYTEA,
         _ if is_row_type(base_oid) => oid::RECORD,
@@ -101,6 +100,7 @@ fn array_sort(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     if incomparable::is_unordered(element_type) {
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, incomparable::no_comparison(element_type).message()));
     }
+
     let is_descending = options.first() == Some(&Value::Bool(true));
     let has_nulls_first = options.get(1).and_then(Value::as_bool).unwrap_or(is_descending);
     let encoding = KeyEncoding::of(element_type);
@@ -110,6 +110,7 @@ fn array_sort(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         let key = sort_key(encoding, item.iter().map(|value| value.as_ref().unwrap_or(&Value::Null)))?;
         items.push((is_null != has_nulls_first, key, item));
     }
+
     items.sort_by(|a, b| a.0.cmp(&b.0).then_with(|| if is_descending { b.1.cmp(&a.1) } else { a.1.cmp(&b.1) }));
     let values = items.into_iter().flat_map(|(.., item)| item.iter().cloned()).collect();
     Ok(Value::Array(Box::new(Array { dims: array.dims.clone(), values })))

@@ -37,13 +37,17 @@ impl Constraints {
         if let Some(constraints) = cached {
             return Ok(constraints);
         }
+
         let mut levels = std::iter::successors(catalog.type_of(domain), |row| catalog.type_of(row.domain()?.base));
         let not_null = levels.any(|row| row.domain().is_some_and(catalog::Domain::is_not_null));
         let compile = |check: &catalog::DomainCheck| (check.name.clone(), Scalar::new(check.condition.clone()));
         let checks = catalog.domain_checks(domain)?.iter().map(compile).collect();
         let constraints = Arc::new(Constraints { domain, not_null, checks });
+
         COMPILED.with_borrow_mut(|(generation, compiled)| {
-            compiled.extend((*generation == catalog.generation()).then(|| (domain, Arc::clone(&constraints))));
+            if *generation == catalog.generation() {
+                compiled.insert(domain, Arc::clone(&constraints));
+            }
         });
         Ok(constraints)
     }
@@ -76,6 +80,7 @@ impl Constraints {
                 Error::new(SqlState::CHECK_VIOLATION, message).with_object(Object::Constraint, check)
             }
         };
+
         if let Some(row) = catalog.type_of(self.domain)
             && let Some(schema) = catalog.schema(row.namespace)
         {
@@ -93,9 +98,11 @@ pub fn domain_violation(type_oid: u32, value: &Value, runtime: &Runtime<'_>) -> 
     fn bounds(range: &Range) -> impl Iterator<Item = &Value> {
         [&range.lower, &range.upper].into_iter().filter(|bound| !bound.is_null())
     }
+
     if type_oid < FIRST_USER {
         return Ok(None);
     }
+
     runtime.activate();
     let parts: Vec<&Value> = match value {
         Value::Record(record) => record.values.iter().collect(),
@@ -105,11 +112,13 @@ pub fn domain_violation(type_oid: u32, value: &Value, runtime: &Runtime<'_>) -> 
         _ => Vec::new(),
     };
     let types = if parts.is_empty() { Vec::new() } else { part_types(type_oid) };
+
     for (part_type, part) in types.iter().cycle().zip(parts) {
         if let Some(error) = domain_violation(*part_type, part, runtime)? {
             return Ok(Some(error));
         }
     }
+
     if has_constraints(type_oid) { Constraints::of(type_oid)?.violation(value, runtime) } else { Ok(None) }
 }
 
@@ -134,8 +143,11 @@ impl Runtime<'_> {
     /// Checks the domains nested in a literal, during analysis. A constraint that calls a user-defined function cannot
     /// run then. It is checked at execution instead, by the call that lowering adds.
     pub(crate) fn check_literal(&self, type_oid: u32, value: &Value) -> Result<()> {
-        match has_constrained_part(type_oid).then(|| check_domains(type_oid, value, self)) {
-            Some(Err(error)) if error.state() != SqlState::FEATURE_NOT_SUPPORTED => Err(error),
+        if !has_constrained_part(type_oid) {
+            return Ok(());
+        }
+        match check_domains(type_oid, value, self) {
+            Err(error) if error.state() != SqlState::FEATURE_NOT_SUPPORTED => Err(error),
             _ => Ok(()),
         }
     }

@@ -100,6 +100,7 @@ fn convert(row: &TypeRow, columns: StaticRow) -> Type {
         }
         _ => TypeKind::Base,
     };
+
     let TypeRow { input, output, receive, send, subscript, align, storage, .. } = *row;
     Type {
         oid: row.oid,
@@ -148,9 +149,14 @@ pub fn type_named(namespace: u32, name: &str) -> Option<Arc<Type>> {
         oids::INFORMATION_SCHEMA => true,
         _ => return None,
     };
-    let system = || Some(&SYSTEM_TYPES.rows[*SYSTEM_TYPES.by_name.get(name)?]).filter(|row| row.namespace == namespace);
+
     let fixed = builtin::type_by_name(namespace, name).and_then(|row| static_type(row.oid));
-    fixed.or_else(|| may_be_system.then(system)?.cloned())
+    if fixed.is_some() || !may_be_system {
+        return fixed;
+    }
+
+    let row = &SYSTEM_TYPES.rows[*SYSTEM_TYPES.by_name.get(name)?];
+    (row.namespace == namespace).then(|| Arc::clone(row))
 }
 
 /// Returns all built-in types.
@@ -165,7 +171,11 @@ pub fn fixed_types() -> impl Iterator<Item = Arc<Type>> {
 
 /// Looks up a built-in cast.
 pub fn cast(source: u32, target: u32) -> Option<Cast> {
-    let row = (source.max(target) < oids::FIRST_USER).then(|| builtin::cast(source, target))??;
+    if source.max(target) >= oids::FIRST_USER {
+        return None;
+    }
+    let row = builtin::cast(source, target)?;
+
     let context = match row.context {
         b'i' => CoercionContext::Implicit,
         b'a' => CoercionContext::Assignment,
@@ -176,6 +186,7 @@ pub fn cast(source: u32, target: u32) -> Option<Cast> {
         b'i' => CastMethod::InOut,
         _ => CastMethod::Binary,
     };
+
     let is_later = later_type(source) || later_type(target) || later_function(row.func);
     (!is_later).then_some(Cast { oid: row.oid, source, target, context, method })
 }

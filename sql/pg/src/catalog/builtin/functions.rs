@@ -27,6 +27,7 @@ pub fn library_functions() -> &'static [Arc<Function>] {
             (inline, "plpgsql_inline_handler", "plpgsql", &[oid::INTERNAL], oid::VOID),
             (validator, "plpgsql_validator", "plpgsql", &[oid::OID], oid::VOID),
         ];
+
         rows.map(|(oid, name, library, types, result)| {
             Arc::new(Function {
                 oid,
@@ -55,6 +56,7 @@ pub fn function(oid: u32) -> Option<Arc<Function>> {
     static ROWS: LazyLock<LazyRows<Function>> = LazyLock::new(|| LazyRows::new(builtin::procs().len()));
     static POSITIONS: LazyLock<FastMap<u32, usize>> =
         LazyLock::new(|| positions(builtin::procs().iter().map(|row| row.oid)));
+
     match oid {
         oids::OWN_FUNCTIONS.. => own_function(oid),
         oids::FIRST_USER.. => None,
@@ -115,6 +117,7 @@ fn convert(row: &ProcRow) -> Function {
         support: columns.map_or(0, |columns| columns.function("prosupport")),
         ..FunctionOptions::default()
     };
+
     Function {
         oid: row.oid,
         name: row.name.to_owned(),
@@ -163,8 +166,10 @@ fn arguments(row: &ProcRow) -> Vec<Argument> {
         default: None,
     };
     let mut arguments = Vec::from_iter(row.allargtypes.unwrap_or(row.argtypes).iter().enumerate().map(argument));
+
     // PostgreSQL 19 has added this column.
     arguments.retain(|argument| argument.name != "location" || !row.name.starts_with("pg_available_extension"));
+
     let constants =
         row.argdefaults.unwrap_or_default().rsplit_terminator('}').filter_map(|node| node.split_once(":constvalue "));
     for (argument, (_, datum)) in arguments.iter_mut().rev().filter(|argument| argument.mode.is_input()).zip(constants)
@@ -179,6 +184,7 @@ fn constant(ty: u32, datum: &str) -> String {
     let numbers = datum.split(' ').skip(1).filter_map(|byte| byte.parse::<i16>().ok());
     let bytes = Vec::from_iter(numbers.map(|byte| byte as u8));
     let word = bytes.first_chunk().copied().unwrap_or_default();
+
     match ty {
         _ if bytes.is_empty() => format!("NULL::{}", rupg_types::format_type(ty)),
         oid::BOOL => (bytes[0] != 0).to_string(),
@@ -213,6 +219,7 @@ fn convert_aggregate(row: StaticRow) -> Aggregate {
             final_modify: row.letter(&column("finalmodify")),
         }
     };
+
     Aggregate {
         oid: row.oid("aggfnoid"),
         kind: match row.letter("aggkind") {

@@ -104,6 +104,7 @@ pub(crate) fn own_rows() -> &'static [ProcRow] {
             information_schema_function(13_210, "_pg_truetypid", &[ANY, ANY], OID),
             information_schema_function(13_211, "_pg_truetypmod", &[ANY, ANY], INT4),
         ];
+
         rows.extend(OF_TYPES.map(|(number, name, result)| ProcRow {
             argnames: Some(&["typid", "typmod"]),
             ..information_schema_function(number, name, &[OID, INT4], result)
@@ -113,12 +114,14 @@ pub(crate) fn own_rows() -> &'static [ProcRow] {
             leakproof: distance == 0,
             ..internal(KEY_FUNCTION + distance, name, &[ANYCOMPATIBLE, TEXT], ANYCOMPATIBLE)
         }));
+
         // The forms of `satisfies_hash_partition` that check their arguments, without and with VARIADIC.
         rows.extend([9961, 9962].map(|number| ProcRow {
             volatile: b'v',
             variadic: ANY,
             ..internal(number, "satisfies_hash_partition", &[OID, INT4, INT4, ANY], BOOL)
         }));
+
         // The form of `pg_column_size` for a value that is read from a table.
         let column_size = builtin::proc_by_oid(COLUMN_SIZE);
         rows.extend(column_size.map(|row| ProcRow { oid: OWN_FUNCTIONS + 9956, namespace: 0, ..*row }));

@@ -68,6 +68,7 @@ fn convert(relation: &SystemRelation) -> Relation {
         let of_type = super::type_of(*ty).map_or(0, |row| row.collation);
         Attribute::new(name, number, *ty, -1, if of_type != 0 && is_bytewise { collation::C } else { of_type })
     };
+
     Relation {
         oid: relation.oid,
         name: relation.name.to_owned(),

@@ -95,6 +95,7 @@ fn value_at(batch: &Batch, at: usize) -> Value {
         let dims = vec![ArrayDim { len: items.len() as i32, lower }];
         Value::Array(Box::new(Array { dims, values: items.iter().map(|item| Some(value(*item))).collect() }))
     }
+
     match batch.values {
         _ if batch.is_null(at) => Value::Null,
         Values::Null => Value::Null,
@@ -124,17 +125,20 @@ pub(super) fn text_search() -> Definition {
     let mut definition = Definition::default();
     let namespace = crate::oids::PG_CATALOG;
     let identity = |row: StaticRow, name| (row.oid("oid"), row.text(name).unwrap_or_default());
+
     for row in StaticRow::all("pg_ts_template") {
         let (oid, name) = identity(row, "tmplname");
         let init = row.oid("tmplinit");
         let lexize = row.oid("tmpllexize");
         definition.push(TextSearchTemplate { oid, name, namespace, init, lexize });
     }
+
     for row in StaticRow::all("pg_ts_dict") {
         let (oid, name) = identity(row, "dictname");
         let template = row.oid("dicttemplate");
         definition.push(TextSearchDictionary { oid, name, namespace, template, options: row.text("dictinitoption") });
     }
+
     for row in StaticRow::all("pg_ts_config") {
         let (oid, name) = identity(row, "cfgname");
         let parser = row.oid("cfgparser");
@@ -143,5 +147,6 @@ pub(super) fn text_search() -> Definition {
             BTreeMap::from_iter(entries.map(|entry| (entry.number("maptokentype"), vec![entry.oid("mapdict")])));
         definition.push(TextSearchConfiguration { oid, name, namespace, parser, mappings });
     }
+
     definition
 }

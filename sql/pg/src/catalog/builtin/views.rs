@@ -49,29 +49,34 @@ pub(super) fn query_of(relation: &SystemRelation) -> Option<StoredSql> {
     if !relation.is_view {
         return None;
     }
+
     let is_standard = relation.schema == INFORMATION_SCHEMA_NAME;
     let script = if is_standard { rupg_pgcatalog::information_schema() } else { rupg_pgcatalog::system_views() };
     let own_query = find_view_query(include_str!("views.sql"), relation.name);
     let query = own_query.or_else(|| find_view_query(script, relation.name))?;
     let mut query = query.replace("::information_schema.", "::");
-    for (original, meant) in DOMAINS.iter().chain(&CALLS).filter(|_| is_standard) {
-        query = query.replace(original, meant);
+    for (original, replacement) in DOMAINS.iter().chain(&CALLS).filter(|_| is_standard) {
+        query = query.replace(original, replacement);
     }
+
     let parsed = parse(&query).ok()?.into_iter().next()?;
     let query = parsed.text();
     let mut node = parsed.node.clone();
+
     // A query of PostgreSQL 19 is of no use if it reads a server function, or a relation that version 18 lacks.
-    let mut is_apart = false;
+    let mut is_unusable = false;
     each_node(&mut node, &mut |node| match node {
         Node::RangeVar(range) => {
-            is_apart |= relations::named(relations::PG_CATALOG, range.relname.as_deref().unwrap_or_default()).is_none();
+            is_unusable |=
+                relations::named(relations::PG_CATALOG, range.relname.as_deref().unwrap_or_default()).is_none();
         }
-        Node::RangeFunction(_) => is_apart = true,
+        Node::RangeFunction(_) => is_unusable = true,
         _ => {}
     });
-    if is_apart && !is_standard && own_query.is_none() {
+    if is_unusable && !is_standard && own_query.is_none() {
         return None;
     }
+
     let path = Vec::from_iter(is_standard.then(|| INFORMATION_SCHEMA_NAME.to_owned()));
     if let Node::SelectStmt(select) = &mut node
         && !is_standard
@@ -82,21 +87,22 @@ pub(super) fn query_of(relation: &SystemRelation) -> Option<StoredSql> {
             |target| !matches!(target, Some(Node::ResTarget(target)) if target.name.as_deref().is_some_and(is_later)),
         );
     }
-    let name = relation.name;
+
     let output_columns = output_column_names(&node);
     let column_names = relation.columns.iter().map(|(column, _)| *column);
-    if output_columns
-        .as_ref()
-        .is_some_and(|output_columns| output_columns.iter().map(String::as_str).eq(column_names.clone()))
-    {
+    let has_same_columns =
+        output_columns.as_ref().is_some_and(|names| names.iter().map(String::as_str).eq(column_names.clone()));
+    if has_same_columns {
         return Some(StoredSql::parsed(node, query, &path));
     }
+
     // The view's query comes from a later PostgreSQL version, so wrap it in a SELECT of only the columns of version 18.
     let column = |column: &str| {
         let exists = output_columns.as_ref().is_none_or(|all| all.iter().any(|candidate| candidate == column));
         exists.then(|| format!("\"{column}\""))
     };
     let columns = column_names.map(column).collect::<Option<Vec<String>>>()?.join(", ");
+    let name = relation.name;
     Some(StoredSql::statement(&format!("SELECT {columns} FROM ({query}) AS {name}"), &path))
 }
 
@@ -107,6 +113,7 @@ fn output_column_names(query: &Node) -> Option<Vec<String>> {
     while let Some(left) = &first.larg {
         first = left;
     }
+
     let name = |target: &Option<Node>| {
         let Some(Node::ResTarget(target)) = target else { return None };
         match (&target.name, &target.val) {

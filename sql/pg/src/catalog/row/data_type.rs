@@ -186,6 +186,7 @@ impl Type {
             TypeKind::Multirange(_) => 4242,
             _ => 0,
         };
+
         let functions = TypeFunctions { analyze, ..TypeFunctions::of(functions) };
         Type { oid, name: name.to_owned(), namespace, kind, category, layout, functions, ..Type::default() }
     }
@@ -207,6 +208,7 @@ impl Type {
         let mut name = format!("_{}", self.name);
         name.truncate(name.floor_char_boundary(63));
         let align = if self.layout.align == b'd' { b'd' } else { b'i' };
+
         Type {
             category: b'A',
             element: self.oid,

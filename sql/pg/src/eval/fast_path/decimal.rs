@@ -41,6 +41,7 @@ impl Decimal {
             NumericSign::Negative => -1,
             _ => return None,
         };
+
         let Some((last, leading)) = digits.split_last() else { return Some(Decimal { units: 0, scale }) };
         let leading = leading.iter().fold(0, |sum, digit| sum * 10_000 + i128::from(*digit));
         // A `numeric` is stored in groups of four decimal digits. The last group may extend up to three digits past the

@@ -57,6 +57,7 @@ fn sorted_keys(type_oid: u32, row: &Record) -> Option<Vec<(usize, String)>> {
             crate::catalog::fields(type_oid)?.columns.iter().map(|column| column.name.clone()).enumerate().collect()
         }
     };
+
     let is_complete = keys.len() == row.values.len() && keys.len() == row.types.len();
     keys.sort_unstable_by(|(at, a), (other, b)| (a.len(), a, other).cmp(&(b.len(), b, at)));
     keys.dedup_by(|a, b| a.1 == b.1);
@@ -93,12 +94,17 @@ pub(super) fn contains(document: &str, pattern: &str) -> Option<bool> {
     let mut rest = pattern.strip_prefix('{').filter(|_| document.starts_with('{'))?;
     while rest != "}" {
         let (name, after_name) = split_value(rest)?;
-        let (wanted, after_value) = split_value(after_name.strip_prefix(": ")?)?;
-        let Some(found) = find_field(document, name.strip_prefix('"')?.strip_suffix('"')?)? else { return Some(false) };
-        if found != wanted {
+        let (pattern_value, after_value) = split_value(after_name.strip_prefix(": ")?)?;
+        let Some(field_value) = find_field(document, name.strip_prefix('"')?.strip_suffix('"')?)? else {
+            return Some(false);
+        };
+        if field_value != pattern_value {
             // Different texts may still match: a container may hold the wanted one, and 1.0 equals 1.
             let has_fraction = |value: &str| !value.starts_with('"') && value.contains('.');
-            return (!wanted.starts_with(['{', '[']) && !has_fraction(found) && !has_fraction(wanted)).then_some(false);
+            return (!pattern_value.starts_with(['{', '['])
+                && !has_fraction(field_value)
+                && !has_fraction(pattern_value))
+            .then_some(false);
         }
         rest = after_value.strip_prefix(", ").unwrap_or(after_value);
     }
@@ -110,6 +116,7 @@ fn find_field<'a>(document: &'a str, key: &str) -> Option<Option<&'a str>> {
     if needs_escapes(key) {
         return None;
     }
+
     let mut rest = document.strip_prefix('{')?;
     while rest != "}" {
         let (name, after_name) = split_value(rest)?;

@@ -39,6 +39,7 @@ fn for_operator(name: &str, left: u32, right: u32) -> Option<FastPath> {
             return Some(FastPath::Comparison(accepts));
         }
     }
+
     let widen = |type_oid| if matches!(type_oid, INT2 | INT4) { INT8 } else { type_oid };
     Some(FastPath::Binary(match (widen(left), name, widen(right)) {
         (INT8, "+", INT8) => |a, b, to| integer_value(a.as_i64()?.checked_add(b.as_i64()?)?, to),
