@@ -63,12 +63,16 @@ impl<'a> Collector<'a> {
     }
 
     fn add(&mut self, class: u32, oid: u32) {
-        self.found.extend((oid != 0).then(|| Address::new(class, oid)));
+        if oid != 0 {
+            self.found.push(Address::new(class, oid));
+        }
     }
 
     /// Adds the column at a position from 0.
     fn column(&mut self, relation: u32, at: usize) {
-        self.found.extend((relation != 0).then(|| Address { column: at as u32 + 1, ..Address::relation(relation) }));
+        if relation != 0 {
+            self.found.push(Address { column: at as u32 + 1, ..Address::relation(relation) });
+        }
     }
 
     fn fields_of(&self, ty: u32) -> u32 {
@@ -96,6 +100,7 @@ impl<'a> Collector<'a> {
             None => vec![(relation.oid, usize::MAX)],
         });
         self.levels.push(sources.collect());
+
         for relation in &query.relations {
             self.add(PG_CLASS, relation.oid);
             let Some(function) = &relation.function else { continue };
@@ -107,6 +112,7 @@ impl<'a> Collector<'a> {
                     self.add(PG_CLASS, self.fields_of(call.ty));
                 }
             }
+
             if function.calls.iter().any(|(call, _)| call.ty == oid::RECORD) {
                 for column in &relation.columns {
                     self.add(PG_TYPE, column.ty);
@@ -114,10 +120,12 @@ impl<'a> Collector<'a> {
                 }
             }
         }
+
         query.exprs().into_iter().for_each(|expr| self.expr(expr));
         query.from.iter().for_each(|item| self.merged_columns(item));
         query.sources().for_each(|inner| self.query(inner));
         query.grouping.constraint_deps.iter().for_each(|constraint| self.add(PG_CONSTRAINT, *constraint));
+
         let windows = query.windows.iter().flat_map(|window| window.partition.iter().chain(&window.order));
         self.keys(query.sort.iter().chain(&query.grouping.keys).chain(&query.distinct_clause.keys).chain(windows));
         if let Some((modify, target)) = query.modify.as_ref().zip(query.relations.first()) {
@@ -139,6 +147,7 @@ impl<'a> Collector<'a> {
         for assignment in modify.assignments.iter().chain(of_actions).chain(of_conflict) {
             self.column(target, usize::from(assignment.column.unsigned_abs()).saturating_sub(1));
         }
+
         let Some(clause) = &modify.on_conflict else { return };
         for key in &clause.keys {
             self.add(PG_COLLATION, key.collation);
@@ -147,11 +156,9 @@ impl<'a> Collector<'a> {
         if let Some((name, table)) = &clause.constraint
             && let Some(table) = self.catalog.relation(*table)
         {
-            table
-                .indexes
-                .iter()
-                .filter(|index| index.name == *name)
-                .for_each(|index| self.add(PG_CONSTRAINT, index.constraint));
+            for index in table.indexes.iter().filter(|index| index.name == *name) {
+                self.add(PG_CONSTRAINT, index.constraint);
+            }
         }
     }
 
@@ -159,11 +166,15 @@ impl<'a> Collector<'a> {
         match &expr.kind {
             ExprKind::Var(var) if let Ok(mut at) = usize::try_from(var.attnum - 1) => {
                 let sources = self.levels.iter().rev().nth(var.levels_up).and_then(|level| level.get(var.relation));
-                let source = sources
-                    .into_iter()
-                    .flatten()
-                    .find(|(_, count)| at.checked_sub(*count).map(|rest| at = rest).is_none());
-                self.column(source.map_or(0, |(relation, _)| *relation), at);
+                let mut source = 0;
+                for &(relation, count) in sources.into_iter().flatten() {
+                    if at < count {
+                        source = relation;
+                        break;
+                    }
+                    at -= count;
+                }
+                self.column(source, at);
             }
             ExprKind::Const(value) => {
                 self.add(PG_TYPE, expr.ty);

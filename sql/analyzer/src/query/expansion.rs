@@ -53,12 +53,16 @@ fn copy_with_queries(query: &mut Query, outer: &mut Vec<Vec<(String, Cte)>>) -> 
         let mut size = 0;
         tree::visit_queries(&cte.query, &mut |_| size += 1);
         cte.is_large = size > MAX_COPIED_QUERIES && !tree::reads_outer(&cte.query);
+
         let written = cte.name.clone();
         while outer.iter().flatten().any(|(_, other)| other.name == cte.name) {
             cte.name.push_str("_1");
         }
-        outer.last_mut().into_iter().zip([(written, cte)]).for_each(|(items, item)| items.push(item));
+        if let Some(items) = outer.last_mut() {
+            items.push((written, cte));
+        }
     }
+
     for relation in &mut query.relations {
         match (&mut relation.subquery, &mut relation.cte) {
             (Some(inner), _) => copy_with_queries(inner, outer)?,
@@ -68,14 +72,18 @@ fn copy_with_queries(query: &mut Query, outer: &mut Vec<Vec<(String, Cte)>>) -> 
                 let (_, item) = item.ok_or_else(|| Error::internal("a WITH query is out of scope"))?;
                 name.clone_from(&item.name);
                 relation.subquery = (write.is_none() && !item.is_large).then(|| item.query.clone());
-                relation.subquery.iter_mut().for_each(|body| body.shift_levels(levels_up.cast_signed(), 1));
+                if let Some(body) = &mut relation.subquery {
+                    body.shift_levels(levels_up.cast_signed(), 1);
+                }
             }
             (None, _) => {}
         }
     }
+
     for inner in query.exprs_mut().into_iter().flat_map(Expr::subqueries_mut) {
         copy_with_queries(inner, outer)?;
     }
+
     query.ctes = outer.pop().into_iter().flatten().map(|(_, item)| item).collect();
     Ok(())
 }
@@ -179,6 +187,7 @@ impl Analyzer<'_> {
         let Some(operation) = &mut query.set_op else { return Ok(()) };
         let mut written = mem::take(&mut query.relations);
         let mut pending = vec![&mut operation.right, &mut operation.left];
+
         let types = Vec::from_iter(operation.columns.iter().map(|(ty, _)| *ty));
         while let Some(operand) = pending.pop() {
             let has_types = |inner: &SetOp| inner.columns.iter().map(|(ty, _)| ty).eq(&types);
@@ -187,6 +196,7 @@ impl Analyzer<'_> {
                 pending.extend([&mut inner.right, &mut inner.left]);
                 continue;
             }
+
             let mut relation = match mem::replace(operand, SetTree::Leaf(query.relations.len())) {
                 SetTree::Leaf(at) => mem::take(&mut written[at]),
                 SetTree::Op(inner) => isolate(*inner, &mut written),
@@ -204,6 +214,7 @@ impl Analyzer<'_> {
         if query.set_op.is_some() || differing.iter().any(|at| is_key(query, *at)) {
             wrap(query, &relation.name);
         }
+
         for at in differing {
             let column = &mut query.targets[at].expr;
             *column = self.coerce_to_common_type(column.take(), types[at], "UNION")?;
@@ -219,9 +230,14 @@ impl Analyzer<'_> {
         let mut terms = mem::take(&mut cte.query.relations);
         for (relation, is_recursive) in terms.iter_mut().zip([false, true]) {
             let Some(term) = relation.subquery.as_deref_mut() else { continue };
+
             if is_recursive {
-                let reads_itself =
-                    |found: &Relation| found.cte.as_ref().is_some_and(|own| own.name == cte.name && own.levels_up == 2);
+                let reads_itself = |relation: &Relation| {
+                    relation
+                        .cte
+                        .as_ref()
+                        .is_some_and(|reference| reference.name == cte.name && reference.levels_up == 2)
+                };
                 let index = term.relations.iter().position(reads_itself).ok_or_else(|| {
                     let message = format!(
                         "with a SEARCH or CYCLE clause, the recursive reference to WITH query \"{}\" must be at the top \
@@ -232,13 +248,16 @@ impl Analyzer<'_> {
                 })?;
                 term.targets.extend(column_targets(&term.relations[index], index).skip(width));
             }
+
             wrap(term, if is_recursive { "*TROCRN*" } else { "*TLOCRN*" });
             self.add_search_and_cycle(term, cte, width)?;
             relation.columns = result_columns(term);
         }
+
         cte.query.relations = terms;
         cte.search = None;
         cte.cycle = None;
+
         let Query { set_op: Some(union), targets, .. } = &mut *cte.query else { return Ok(()) };
         for (at, column) in cte.columns.iter().enumerate().skip(width) {
             union.columns.push((column.ty, column.typmod));
@@ -247,6 +266,7 @@ impl Analyzer<'_> {
                 union.groups.push(self.set_key(column.ty, at, true, None)?);
             }
         }
+
         let added = cte.columns.iter().zip(result_references(union)).skip(width);
         targets.extend(added.map(|(column, expr)| Target { name: column.name.clone(), ..tree::target(expr) }));
         Ok(())
@@ -259,6 +279,7 @@ impl Analyzer<'_> {
             let positions = names.iter().filter_map(|name| cte.columns.iter().position(|column| column.name == *name));
             Vec::from_iter(positions.map(|at| term.targets[at].expr.clone()))
         };
+
         let mut added = Vec::new();
         if let Some(search) = &cte.search {
             added.push(if search.breadth {
@@ -271,6 +292,7 @@ impl Analyzer<'_> {
                 path(earlier.next(), row(values(&search.columns)))
             });
         }
+
         if let Some(cycle) = &cte.cycle {
             let step = row(values(&cycle.columns));
             if let (Some(mark), Some(visited)) = (earlier.next(), earlier.next()) {
@@ -281,6 +303,7 @@ impl Analyzer<'_> {
                 let whens = vec![(Expr::new(repeats, oid::BOOL), cycle.value.clone())];
                 let case = Case { arg: None, whens, default: Box::new(cycle.default.clone()) };
                 added.extend([Expr::new(ExprKind::Case(case), mark.ty), path(Some(visited), step)]);
+
                 let equal = self.catalog.operator(self.sort_operators(mark.ty).equal);
                 let unequal = required(equal.and_then(|equal| self.catalog.operator(equal.negator)).as_ref())?.function;
                 term.filter = Some(Expr::call(unequal, vec![mark, cycle.value.clone()], oid::BOOL));
@@ -288,6 +311,7 @@ impl Analyzer<'_> {
                 added.extend([cycle.default.clone(), path(None, step)]);
             }
         }
+
         let named = cte.columns[width..].iter().zip(added);
         term.targets.extend(named.map(|(column, expr)| Target { name: column.name.clone(), ..tree::target(expr) }));
         self.assign_query_collations(term)

@@ -63,6 +63,7 @@ impl Analyzer<'_> {
             if let Some((relation, unexpanded)) = self.with_reference(bare, position(name.location))? {
                 return Ok(Item { unexpanded, ..self.add_relation(aliased(relation, alias)?) });
             }
+
             if let Some(&(_, table)) = self.source.transition_tables.iter().find(|(name, _)| name == bare) {
                 let columns = table_columns(&*self.relation_by_oid(table)?);
                 let origins = (1..).zip(&columns).map(|(number, _)| Some((table, number))).collect();
@@ -71,6 +72,7 @@ impl Analyzer<'_> {
                 return Ok(self.add_relation(aliased(relation, alias)?));
             }
         }
+
         let table = self.open_table(name)?;
         self.add_table(&table, alias, !name.inh)
     }
@@ -88,6 +90,7 @@ impl Analyzer<'_> {
         let Node::RangeVar(name) = required(node.relation.as_ref())? else {
             return Err(Error::internal("TABLESAMPLE of no table"));
         };
+
         let item = self.named_item(name)?;
         let table = self.level().query.relations.last().and_then(|relation| self.catalog.relation(relation.oid));
         let kinds = [RelationKind::Table, RelationKind::Partitioned, RelationKind::MaterializedView];
@@ -95,6 +98,7 @@ impl Analyzer<'_> {
             let message = "TABLESAMPLE clause can only be applied to tables and materialized views";
             return Err(error_at(SqlState::FEATURE_NOT_SUPPORTED, message, position(name.location)));
         }
+
         let sample = self.table_sample(node)?;
         if let Some(relation) = self.level_mut().query.relations.last_mut() {
             relation.tablesample = Some(sample);
@@ -114,10 +118,12 @@ impl Analyzer<'_> {
             let message = format!("function {method} must return type tsm_handler");
             return Err(error_at(SqlState::WRONG_OBJECT_TYPE, message, at));
         }
+
         let [Some(percentage)] = &node.args[..] else {
             let message = format!("tablesample method {method} requires 1 argument, not {}", node.args.len());
             return Err(error_at(SqlState::INVALID_TABLESAMPLE_ARGUMENT, message, at));
         };
+
         let mut argument = |node: &Node, ty: u32, construct: &str| {
             let value = self.expr(node, Place::FromFunction)?;
             self.to_type(value, ty, -1, construct)

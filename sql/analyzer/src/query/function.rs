@@ -44,6 +44,7 @@ fn split_unnest(node: &Node) -> Option<Vec<Node>> {
     {
         return None;
     }
+
     let funcname = List::from(["pg_catalog", "unnest"].map(|part| Some(Node::String(part.into()))));
     let single = |array: &Option<Node>| FuncCall {
         funcname: funcname.clone(),
@@ -96,6 +97,7 @@ impl Analyzer<'_> {
             Node::JsonTable(table) => ("json_table", &table.alias, table.lateral, self.json_table(table)?),
             _ => return Err(Error::internal("an unknown kind of item in FROM")),
         };
+
         self.assign_collations(&mut call)?;
         let alias_count = alias.as_ref().map_or(0, |alias| alias.colnames.len());
         check_alias_count(alias_count, columns.len(), || format!("{} function", name.to_uppercase()))?;
@@ -114,18 +116,23 @@ impl Analyzer<'_> {
                 calls.push(Call { expr: self.table_call(call)?, name: column_name(call), definitions });
             }
         }
+
         attach_definitions(node, &mut calls)?;
         let name = calls.first().map(|call| call.name.clone()).unwrap_or_default();
         let own_alias = node.alias.as_deref().filter(|_| calls.len() == 1);
+
         let mut function = FromFunction { calls: Vec::new(), ordinality: node.ordinality, coldefs: Vec::new() };
         let mut columns = Vec::new();
         for call in calls {
-            let own = self.call_columns(&call, own_alias)?;
+            let call_columns = self.call_columns(&call, own_alias)?;
             function.coldefs.push(!call.definitions.is_empty());
-            function.calls.push((call.expr, own.len()));
-            columns.extend(own);
+            function.calls.push((call.expr, call_columns.len()));
+            columns.extend(call_columns);
         }
-        columns.extend(node.ordinality.then(|| tree::column("ordinality", oid::INT8, -1)));
+
+        if node.ordinality {
+            columns.push(tree::column("ordinality", oid::INT8, -1));
+        }
         aliased(relation_of(&name, function, columns, node.lateral), node.alias.as_deref())
     }
 
@@ -159,6 +166,7 @@ impl Analyzer<'_> {
         if place == Place::FromFunction {
             self.check_no_set_call_since(before)?;
         }
+
         let level = self.level_mut();
         level.set_calls = level.set_calls + 1;
         level.last_set_call = at;
@@ -206,6 +214,7 @@ impl Analyzer<'_> {
             let message = format!("column definition lists can have at most {MAX_DEFINITIONS} entries");
             return Err(error_at(SqlState::TOO_MANY_COLUMNS, message, definitions.iter().flatten().find_map(start_of)));
         }
+
         let mut columns: Vec<Column> = Vec::new();
         for node in definitions.iter().flatten() {
             let Node::ColumnDef(definition) = node else { continue };
@@ -226,16 +235,20 @@ impl Analyzer<'_> {
             let message = format!("column \"{name}\" cannot be declared SETOF");
             return Err(error_at(SqlState::INVALID_TABLE_DEFINITION, message, position(definition.location)));
         }
+
         let (ty, typmod) = self.type_name(type_name)?;
         let mut collation = self.type_collation(ty);
         if let Some(clause) = &definition.collClause {
             let named = names(&clause.collname);
             let at = position(clause.location);
-            if std::mem::replace(&mut collation, self.collation_name(&named, at)?) == 0 {
+            let is_collatable = collation != 0;
+            collation = self.collation_name(&named, at)?;
+            if !is_collatable {
                 let message = format!("collations are not supported by type {}", self.type_text(ty));
                 return Err(error_at(SqlState::DATATYPE_MISMATCH, message, at));
             }
         }
+
         if self.is_pseudo_type(ty)? && !matches!(ty, oid::RECORD | oid::RECORD_ARRAY) {
             let message = format!("column \"{name}\" has pseudo-type {}", self.type_text(ty));
             return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));

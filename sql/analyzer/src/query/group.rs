@@ -91,6 +91,7 @@ impl Groups<'_> {
             }
             _ => {}
         }
+
         expr.children().into_iter().try_for_each(|operand| self.check(operand, depth, is_direct_argument))?;
         let ExprKind::SubLink(link) = &expr.kind else { return Ok(()) };
         let inner = link.query.all_exprs(depth + 1);
@@ -106,13 +107,13 @@ impl Groups<'_> {
                 format!("subquery uses ungrouped column {name} from outer query"),
             );
         }
+
         let message = format!("column {name} must appear in the GROUP BY clause or be used in an aggregate function");
-        match Error::new(SqlState::GROUPING_ERROR, message) {
-            error if is_direct_argument => {
-                error.with_detail("Direct arguments of an ordered-set aggregate must use only grouped columns.")
-            }
-            error => error,
+        let error = Error::new(SqlState::GROUPING_ERROR, message);
+        if is_direct_argument {
+            return error.with_detail("Direct arguments of an ordered-set aggregate must use only grouped columns.");
         }
+        error
     }
 }
 
@@ -121,6 +122,7 @@ fn link_grouping_calls(query: &mut Query) -> Result<()> {
     let values =
         Vec::from_iter(query.grouping.keys.iter().map(|key| (key.target, query.targets[key.target].expr.clone())));
     let keys = Vec::from_iter(values.iter().map(|(target, value)| (*target, value)));
+
     let mut stray = None;
     for expr in query.targets.iter_mut().map(|target| &mut target.expr).chain(&mut query.grouping.having) {
         expr.each_mut(0, &mut |part, depth| {
@@ -133,6 +135,7 @@ fn link_grouping_calls(query: &mut Query) -> Result<()> {
             false
         });
     }
+
     let message = "arguments to GROUPING must be grouping expressions of the associated query level";
     stray.map_or(Ok(()), |at| Err(error_at(SqlState::GROUPING_ERROR, message, at)))
 }
@@ -159,6 +162,7 @@ impl Analyzer<'_> {
                 sets.push(set);
             }
         }
+
         if sets.is_empty() {
             sets.push(GroupingSet::Empty);
         }
@@ -199,6 +203,7 @@ impl Analyzer<'_> {
                 }
                 continue;
             }
+
             let mut targets = Vec::new();
             for node in flatten_item(node) {
                 let target = self.group_key(node, keys, true)?;
@@ -208,6 +213,7 @@ impl Analyzer<'_> {
             }
             items.push(GroupingSet::Simple(targets));
         }
+
         Ok(match set.kind {
             GroupingSetKind::GROUPING_SET_EMPTY => GroupingSet::Empty,
             GroupingSetKind::GROUPING_SET_ROLLUP => GroupingSet::Rollup(items),
@@ -239,18 +245,21 @@ impl Analyzer<'_> {
             query.grouping.sets.clear();
         }
         link_grouping_calls(query)?;
+
         let keys = Vec::from_iter(query.grouping.keys.iter().map(|key| (key.target, &query.targets[key.target].expr)));
         let common = keys.iter().filter(|(target, _)| sets.iter().all(|set| set.contains(target)));
         let determined = self.determined_relations(query, &Vec::from_iter(common.filter_map(|(_, key)| key.as_var())));
         let mut groups = Groups { keys, determined, used: Vec::new(), query };
         let checked = || query.targets.iter().map(|target| &target.expr).chain(&query.grouping.having);
         checked().try_for_each(|expr| groups.check(expr, 0, false))?;
+
         if query.relations.iter().any(|relation| relation.cte.as_ref().is_some_and(|cte| cte.work.is_some()))
             && let Some(call) = checked().find_map(first_aggregate)
         {
             let message = "aggregate functions are not allowed in a recursive query's recursive term";
             return Err(error_at(SqlState::INVALID_RECURSION, message, call.location));
         }
+
         query.grouping.constraint_deps = groups.used;
         Ok(())
     }

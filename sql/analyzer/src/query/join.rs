@@ -25,8 +25,8 @@ type Columns = [(String, Expr)];
 
 /// Returns the position of a column of USING in one operand, which is the `side` "left" or "right".
 fn using_position(columns: &Columns, name: &str, side: &str) -> Result<usize> {
-    let mut found = columns.iter().enumerate().filter(|(_, (own, _))| own == name);
-    match (found.next(), found.next()) {
+    let mut namesakes = columns.iter().enumerate().filter(|(_, (column, _))| column == name);
+    match (namesakes.next(), namesakes.next()) {
         (Some((at, _)), None) => Ok(at),
         (None, _) => Err(Error::new(
             SqlState::UNDEFINED_COLUMN,
@@ -54,38 +54,46 @@ impl Analyzer<'_> {
             JoinType::JOIN_FULL => (JoinKind::Full, Lateral::OuterJoined),
             _ => (JoinKind::Inner, Lateral::Only),
         };
+
         let (left, left_items) = self.analyze_from_item(required(node.larg.as_ref())?)?;
+        // LATERAL in the right operand needs the left operand's names, so they are in scope while it is analysed.
         let outer = self.level().names.len();
         self.level_mut().names.extend(left_items.into_iter().map(|item| Item { lateral, ..item }));
         let right = self.analyze_from_item(required(node.rarg.as_ref())?);
         let mut items = self.level_mut().names.split_off(outer);
         let (right, right_items) = right?;
         self.check_name_conflicts(&items, &right_items)?;
+
         let operand_columns = |items: &[Item]| {
             items.last().map(|item| self.item_columns(&Item { unexpanded: 0, ..item.clone() }, 0, None))
         };
         let (left_columns, right_columns) =
             operand_columns(&items).zip(operand_columns(&right_items)).unwrap_or_default();
         items.extend(right_items);
-        items.iter_mut().for_each(|item| item.lateral = Lateral::No);
+        for item in &mut items {
+            item.lateral = Lateral::No;
+        }
 
         let mut join = Join::new(kind, left, right, None);
         let using = if node.isNatural {
-            let is_common = |name: &&str| right_columns.iter().any(|(own, _)| own == name);
+            let is_common = |name: &&str| right_columns.iter().any(|(column, _)| column == name);
             left_columns.iter().map(|(name, _)| name.as_str()).filter(is_common).collect()
         } else {
             names(&node.usingClause)
         };
         let mut columns = self.merge_columns(&mut join, &using, &left_columns, &right_columns)?;
+
         let is_stored_outer = self.source.stored.is_some() && kind != JoinKind::Inner;
         if let Some(condition) =
             node.quals.as_ref().filter(|condition| !(is_stored_outer && is_no_condition(condition)))
         {
+            // Of this query's names, ON sees only those of the two operands.
             mem::swap(&mut self.level_mut().names, &mut items);
             let on = self.condition(condition, Place::JoinOn, "JOIN/ON");
             mem::swap(&mut self.level_mut().names, &mut items);
             join.on = Some(on?);
         }
+
         columns.reserve(left_columns.len() + right_columns.len());
         join.sources.reserve(left_columns.len() + right_columns.len());
         for (operand, is_left) in [(left_columns, true), (right_columns, false)] {
@@ -94,6 +102,7 @@ impl Analyzer<'_> {
                 columns.push(column);
             }
         }
+
         if columns.len() > MAX_COLUMNS {
             let message = format!("joins can have at most {MAX_COLUMNS} columns");
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
@@ -118,6 +127,7 @@ impl Analyzer<'_> {
             join.using.push((*name).to_owned());
             join.sources.push((using_position(left, name, "left")? + 1, using_position(right, name, "right")? + 1));
         }
+
         let pairs = Vec::from_iter(join.sources.iter().map(|(a, b)| [&left[a - 1].1, &right[b - 1].1]));
         let mut comparisons = Vec::new();
         for [a, b] in &pairs {
@@ -125,6 +135,7 @@ impl Analyzer<'_> {
             comparisons.push(self.to_boolean(comparison, if pairs.len() > 1 { "AND" } else { "JOIN/USING" })?);
         }
         join.on = Expr::connect(BoolOp::And, comparisons);
+
         let merged = using.iter().zip(pairs);
         merged.map(|(name, pair)| Ok(((*name).to_owned(), self.merged_column(join.kind, pair)?))).collect()
     }
@@ -133,6 +144,7 @@ impl Analyzer<'_> {
     fn merged_column(&mut self, kind: JoinKind, pair: [&Expr; 2]) -> Result<Expr> {
         let ty = self.common_type(&pair, "JOIN/USING")?;
         let typmod = common_typmod(&pair, ty);
+
         let mut convert = |side: &Expr| match (side.ty == ty, side.typmod == typmod) {
             (true, true) => Ok(side.clone()),
             (true, false) => Ok(Expr::new(ExprKind::Relabel(Box::new(side.clone()), CastForm::Implicit), ty)),
@@ -140,6 +152,7 @@ impl Analyzer<'_> {
         };
         let left = convert(pair[0])?;
         let right = convert(pair[1])?;
+
         let mut value = match kind {
             JoinKind::Inner if left != *pair[0] && right == *pair[1] => right,
             JoinKind::Inner | JoinKind::Left => left,
@@ -165,16 +178,23 @@ impl Analyzer<'_> {
             self.check_name_conflicts(std::slice::from_ref(&merged), &items)?;
             items.push(merged);
         }
+
         if let Some(alias) = &node.alias {
             let name = alias.aliasname.as_deref().unwrap_or_default();
             join.aliases = column_aliases(&alias.colnames, columns.len(), || format!("join expression \"{name}\""))?;
-            columns.iter_mut().zip(&join.aliases).for_each(|((own, _), alias)| own.clone_from(alias));
+            for ((column_name, _), alias) in columns.iter_mut().zip(&join.aliases) {
+                column_name.clone_from(alias);
+            }
             join.alias = Some(name.to_owned());
             self.level_mut().join_aliases.push(name.to_owned());
             items.clear();
         }
+
         items.retain(|item| item.visibility.has_name());
-        items.iter_mut().for_each(|item| item.visibility = Visibility::Qualified);
+        for item in &mut items {
+            item.visibility = Visibility::Qualified;
+        }
+
         join.columns = columns.into();
         items.push(Item::join(join.alias.as_deref(), Arc::clone(&join.columns)));
         Ok(items)

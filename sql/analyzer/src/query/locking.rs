@@ -48,12 +48,10 @@ fn check_lockable(query: &Query, strength: LockStrength) -> Result<()> {
 fn unlockable_kind(relation: &Relation) -> Option<&'static str> {
     if let Some(function) = &relation.function {
         let is_table = |kind: &ExprKind| matches!(kind, ExprKind::JsonTable(_) | ExprKind::XmlTable(_));
-        return Some(if function.calls.iter().any(|(call, _)| is_table(&call.kind)) {
-            "a table function"
-        } else {
-            "a function"
-        });
+        let has_table = function.calls.iter().any(|(call, _)| is_table(&call.kind));
+        return Some(if has_table { "a table function" } else { "a function" });
     }
+
     let with_query =
         relation.cte.as_ref().map(|cte| if cte.transition { "a named tuplestore" } else { "a WITH query" });
     with_query.or(relation.values.as_ref().map(|_| "VALUES"))
@@ -74,6 +72,7 @@ fn lock_view(query: &mut Query, mark: RowMark) -> Result<()> {
     if query.set_op.is_some() {
         return Ok(());
     }
+
     check_lockable(query, mark.strength)?;
     for relation in 0..query.relations.len() {
         if unlockable_kind(&query.relations[relation]).is_none() {
@@ -113,6 +112,7 @@ impl Analyzer<'_> {
             };
             let mark = RowMark { relation: 0, strength: strength_of(clause), wait, is_inherited: false };
             check_lockable(&self.level().query, mark.strength)?;
+
             if clause.lockedRels.is_empty() {
                 lock_all(&mut self.level_mut().query, mark)?;
             }
@@ -136,14 +136,15 @@ impl Analyzer<'_> {
                 at,
             ));
         }
+
         let level = self.level();
         let is_named =
             |relation: &Relation| relation.name == name && (relation.alias.is_some() || relation.subquery.is_none());
         let is_using_alias = level.names.iter().any(|item| item.is_using_alias && item.name == name);
         let kind = match level.query.relations.iter().position(is_named) {
-            Some(found) => match unlockable_kind(&level.query.relations[found]) {
+            Some(index) => match unlockable_kind(&level.query.relations[index]) {
                 Some(kind) => kind,
-                None => return Ok(found),
+                None => return Ok(index),
             },
             None if is_using_alias || level.join_aliases.iter().any(|alias| alias == name) => "a join",
             None => {

@@ -75,8 +75,8 @@ fn own_name(node: &Node, expr: Option<&Expr>) -> Option<String> {
 
 fn subquery_name(link: &SubLink, expr: Option<&Expr>) -> Option<String> {
     let mut analysed_name = |part: &Expr, _| match &part.kind {
-        ExprKind::SubLink(found) if part.location == position(link.location) => {
-            found.query.targets.first().map(|target| target.name.clone())
+        ExprKind::SubLink(sublink) if part.location == position(link.location) => {
+            sublink.query.targets.first().map(|target| target.name.clone())
         }
         _ => None,
     };

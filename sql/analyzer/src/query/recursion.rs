@@ -69,6 +69,7 @@ impl<'n> References<'n> {
             Node::MergeStmt(write) => write.withClause.as_deref(),
             _ => None,
         };
+
         let outer = self.enter(with, barrier);
         children(node).into_iter().for_each(|child| self.node(child, barrier));
         self.shadowed.truncate(outer);
@@ -93,6 +94,7 @@ impl<'n> References<'n> {
             SetOperation::SETOP_EXCEPT => (select.all.then_some("EXCEPT"), Some("EXCEPT")),
             _ => (None, None),
         };
+
         select.larg.iter().for_each(|branch| self.select(branch, left.or(barrier)));
         select.rarg.iter().for_each(|branch| self.select(branch, right.or(barrier)));
         select_children(select).for_each(|child| self.node(child, barrier));
@@ -123,6 +125,7 @@ pub(super) fn ordered_items(clause: &WithClause) -> Result<Vec<(&CommonTableExpr
         references.node(required(item.ctequery.as_ref())?, None);
         items.push((item, Vec::from_iter(references.found.iter().map(|reference| reference.name))));
     }
+
     for next in 0..items.len() {
         let waits =
             |at: usize| (next..items.len()).any(|other| other != at && items[at].1.contains(&name_of(items[other].0)));
@@ -132,6 +135,7 @@ pub(super) fn ordered_items(clause: &WithClause) -> Result<Vec<(&CommonTableExpr
         };
         items.swap(next, ready);
     }
+
     let items = Vec::from_iter(items.into_iter().map(|(item, reads)| (item, reads.contains(&name_of(item)))));
     items.iter().filter(|(_, is_recursive)| *is_recursive).try_for_each(|(item, _)| check_form(item))?;
     Ok(items)
@@ -148,9 +152,11 @@ fn check_form(item: &CommonTableExpr) -> Result<()> {
     if union.op != SetOperation::SETOP_UNION {
         return Err(malformed("does not have the form non-recursive-term UNION [ALL] recursive-term"));
     }
+
     let mut references = References::default();
     references.enter(union.withClause.as_deref(), SUBQUERY);
     references.check(name)?;
+
     for (clause, node) in [
         ("ORDER BY", nodes(&union.sortClause).next()),
         ("OFFSET", union.limitOffset.as_ref()),
@@ -162,6 +168,7 @@ fn check_form(item: &CommonTableExpr) -> Result<()> {
             return Err(error_at(SqlState::FEATURE_NOT_SUPPORTED, message, start_of(node)));
         }
     }
+
     references.select(required(union.larg.as_deref())?, Some("its non-recursive term"));
     references.select(required(union.rarg.as_deref())?, None);
     references.check(name)

@@ -64,10 +64,12 @@ impl Analyzer<'_> {
                 this.values(select)
             }
         })?;
+
         if query.targets.len() > MAX_TARGETS {
             let message = format!("target lists can have at most {MAX_TARGETS} entries");
             return Err(Error::new(SqlState::TOO_MANY_COLUMNS, message));
         }
+
         self.assign_query_collations(&mut query)?;
         if query.grouping.is_grouped {
             self.check_grouping(&mut query)?;
@@ -80,10 +82,12 @@ impl Analyzer<'_> {
         refuse_into(select, "SELECT ... INTO is not allowed here")?;
         self.declare_windows(&select.windowClause);
         self.analyze_from(&select.fromClause)?;
+
         let mut targets = self.target_list(&select.targetList, Place::SelectTarget)?;
         self.level_mut().query.filter = self.where_clause(select.whereClause.as_ref(), Place::Where, "WHERE")?;
         self.level_mut().query.grouping.having =
             self.where_clause(select.havingClause.as_ref(), Place::Having, "HAVING")?;
+
         let sort = self.sort_clause(&select.sortClause, &mut targets, Matching::Outputs(Place::OrderBy))?;
         let (group, grouping_sets) = self.group_clause(&select.groupClause, &mut targets, &sort)?;
         let distinct_on = matches!(select.distinctClause.first(), Some(Some(_)));
@@ -92,11 +96,13 @@ impl Analyzer<'_> {
             Some(None) => self.distinct_keys(&mut targets, &sort, false)?,
             Some(Some(_)) => self.distinct_on_keys(&select.distinctClause, &mut targets, &sort)?,
         };
+
         self.limit_clauses(select)?;
         let windows = self.window_clauses(&mut targets)?;
         if role != Role::Untyped {
             self.resolve_unknown_targets(&mut targets)?;
         }
+
         let has_aggregates = self.level().has_aggregates;
         let query = &mut self.level_mut().query;
         query.grouping.is_grouped = has_aggregates || query.grouping.having.is_some() || !select.groupClause.is_empty();
@@ -121,6 +127,7 @@ impl Analyzer<'_> {
                 targets.extend(columns.into_iter().map(|(name, expr)| self.output_column(name, expr)));
                 continue;
             }
+
             let expr = self.expr(value, place)?;
             let name = item.name.as_deref().map_or_else(|| output_name(value, Some(&expr)), str::to_owned);
             targets.push(self.output_column(name, expr));
@@ -169,11 +176,13 @@ impl Analyzer<'_> {
         };
         let offset = analyze(&select.limitOffset, Place::Offset)?;
         let limit = analyze(&select.limitCount, Place::Limit)?;
+
         let with_ties = select.limitOption == LimitOption::LIMIT_OPTION_WITH_TIES;
         if with_ties && matches!(&select.limitCount, Some(Node::A_Const(count)) if count.isnull) {
             let message = "row count cannot be null in FETCH FIRST ... WITH TIES clause";
             return Err(Error::new(SqlState::INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, message));
         }
+
         let query = &mut self.level_mut().query;
         query.limit_clause.offset = offset;
         query.limit_clause.count = limit;
@@ -201,20 +210,24 @@ impl Analyzer<'_> {
             }
             rows.push(row);
         }
+
         let width = rows.first().map_or(0, Vec::len);
         let columns = (0..width).map(|at| self.values_column(&mut rows, at)).collect::<Result<_>>()?;
         let relation = Relation { columns, values: Some(rows), name: "*VALUES*".to_owned(), ..Relation::default() };
         let item = self.add_relation(relation);
+
         let columns = self.item_columns(&item, 0, None).into_iter();
         let mut targets = Vec::from_iter(columns.map(|(name, expr)| Target { name, expr, origin: None, junk: false }));
         self.level_mut().query.from.extend(item.relation.map(FromItem::Relation));
         self.expose(item);
+
         let sort = self.sort_clause(&select.sortClause, &mut targets, Matching::Outputs(Place::OrderBy))?;
         self.limit_clauses(select)?;
         if let Some(strength) = first_strength(&select.lockingClause) {
             let message = format!("{} cannot be applied to VALUES", strength.name());
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
+
         let query = &mut self.level_mut().query;
         query.targets = targets;
         query.sort = sort;

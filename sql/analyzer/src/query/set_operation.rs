@@ -45,14 +45,13 @@ impl Analyzer<'_> {
         refuse_locking(select)?;
         self.with_clause(select.withClause.as_deref())?;
         let (operation, _) = self.combine(select, role == Role::Recursive)?;
+
         let first = self.level().query.relations.first().and_then(|relation| relation.subquery.as_deref());
         let mut targets =
-            Vec::from_iter(required(first)?.outputs().zip(result_references(&operation)).map(|(own, column)| Target {
-                name: own.name.clone(),
-                expr: column.at(own.expr.place()),
-                origin: None,
-                junk: false,
+            Vec::from_iter(required(first)?.outputs().zip(result_references(&operation)).map(|(output, column)| {
+                Target { name: output.name.clone(), expr: column.at(output.expr.place()), origin: None, junk: false }
             }));
+
         let columns = Vec::from_iter(targets.iter().map(|target| (target.name.clone(), target.expr.clone())));
         self.expose(Item::join(None, columns));
         let sort = self.sort_clause(&select.sortClause, &mut targets, Matching::Outputs(Place::OrderBy))?;
@@ -63,6 +62,7 @@ impl Analyzer<'_> {
                 .with_detail("Only result column names can be used, not expressions or functions.")
                 .with_hint("Add the expression/function to every SELECT, or move the UNION into a FROM clause."));
         }
+
         self.limit_clauses(select)?;
         let query = &mut self.level_mut().query;
         query.targets = targets;
@@ -77,12 +77,14 @@ impl Analyzer<'_> {
             refuse_into(select, "INTO is only allowed on first SELECT of UNION/INTERSECT/EXCEPT")?;
         }
         refuse_locking(select)?;
+
         let has_limits = select.limitOffset.is_some() || select.limitCount.is_some();
         let has_clauses = has_limits || !select.sortClause.is_empty() || select.withClause.is_some();
         if select.op != SetOperation::SETOP_NONE && !has_clauses {
             let (operation, columns) = self.nested(|this| this.combine(select, false))?;
             return Ok((SetTree::Op(Box::new(operation)), columns));
         }
+
         let query = self.select_as(select, Role::Untyped)?;
         let columns = query.outputs().map(|target| target.expr.clone()).collect();
         self.add_relation(subquery_relation(&format!("*SELECT* {}", index + 1), query));
@@ -95,6 +97,7 @@ impl Analyzer<'_> {
             SetOperation::SETOP_INTERSECT => (SetKind::Intersect, "INTERSECT"),
             _ => (SetKind::Except, "EXCEPT"),
         };
+
         let (left, left_columns) = self.set_operand(required(select.larg.as_deref())?)?;
         let work = if is_recursive { self.describe_work_table(&left_columns)? } else { None };
         let (right, right_columns) = self.set_operand(required(select.rarg.as_deref())?)?;
@@ -102,8 +105,17 @@ impl Analyzer<'_> {
             let message = format!("each {construct} query must have the same number of columns");
             return Err(error_at(SqlState::SYNTAX_ERROR, message, right_columns.iter().find_map(Expr::place)));
         }
-        let (columns, collations, groups) = Default::default();
-        let mut operation = SetOp { kind, all: select.all, left, right, columns, collations, groups, work };
+
+        let mut operation = SetOp {
+            kind,
+            all: select.all,
+            left,
+            right,
+            columns: Vec::new(),
+            collations: Vec::new(),
+            groups: Vec::new(),
+            work,
+        };
         let mut positions = Vec::new();
         for (a, b) in left_columns.into_iter().zip(right_columns) {
             positions.push(self.add_result_column(&mut operation, a, b, construct)?);
@@ -119,6 +131,7 @@ impl Analyzer<'_> {
         let at = if a.ty != ty && b.ty == ty { b.place() } else { a.place() };
         let mut a = self.operand_column(&operation.left, index, a, (ty, construct))?;
         let mut b = self.operand_column(&operation.right, index, b, (ty, construct))?;
+
         let keeps_all = operation.kind == SetKind::Union && operation.all;
         operation.columns.push((ty, common_typmod(&[&a, &b], ty)));
         operation.collations.push(self.common_collation([&mut a, &mut b], keeps_all)?);

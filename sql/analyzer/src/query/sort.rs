@@ -33,18 +33,20 @@ impl Analyzer<'_> {
     pub(super) fn key_target(&mut self, node: &Node, targets: &mut Vec<Target>, matching: Matching) -> Result<usize> {
         let (Matching::Outputs(place) | Matching::Expressions(place)) = matching;
         if matches!(matching, Matching::Outputs(_))
-            && let Some(found) = self.named_output(node, targets, place)?
+            && let Some(index) = self.named_output(node, targets, place)?
         {
             if place == Place::GroupBy {
-                self.check_group_key(&targets[found].expr)?;
+                self.check_group_key(&targets[index].expr)?;
             }
-            return Ok(found);
+            return Ok(index);
         }
+
         let expr = self.expr(node, place)?;
-        Ok(targets.iter().position(|target| *target.expr.strip_implicit() == expr).unwrap_or_else(|| {
-            targets.push(Target { name: String::new(), expr, origin: None, junk: true });
-            targets.len() - 1
-        }))
+        if let Some(index) = targets.iter().position(|target| *target.expr.strip_implicit() == expr) {
+            return Ok(index);
+        }
+        targets.push(Target { name: String::new(), expr, origin: None, junk: true });
+        Ok(targets.len() - 1)
     }
 
     /// Returns the output column that a key names or numbers. In GROUP BY, an input column hides an output column.
@@ -58,18 +60,19 @@ impl Analyzer<'_> {
                 if place == Place::GroupBy && self.level_column(0, name, at)?.is_some() {
                     return Ok(None);
                 }
-                let Some((found, first)) = outputs.find(|(_, target)| target.name == **name) else { return Ok(None) };
+
+                let Some((index, first)) = outputs.find(|(_, target)| target.name == **name) else { return Ok(None) };
                 if outputs.any(|(_, other)| other.name == **name && other.expr != first.expr) {
                     return Err(error_at(SqlState::AMBIGUOUS_COLUMN, format!("{clause} \"{name}\" is ambiguous"), at));
                 }
-                Ok(Some(found))
+                Ok(Some(index))
             }
             Node::A_Const(constant) => {
                 let Some(Node::Integer(number)) = constant.val else {
                     return Err(error_at(SqlState::SYNTAX_ERROR, format!("non-integer constant in {clause}"), at));
                 };
-                let found = usize::try_from(i64::from(number) - 1).ok().and_then(|index| outputs.nth(index));
-                found.map(|(found, _)| Some(found)).ok_or_else(|| {
+                let output = usize::try_from(i64::from(number) - 1).ok().and_then(|index| outputs.nth(index));
+                output.map(|(index, _)| Some(index)).ok_or_else(|| {
                     let message = format!("{clause} position {number} is not in select list");
                     error_at(SqlState::INVALID_COLUMN_REFERENCE, message, at)
                 })
@@ -105,6 +108,7 @@ impl Analyzer<'_> {
         if expr.ty == oid::UNKNOWN {
             *expr = self.resolve_unknown(expr.take())?;
         }
+
         let at = position(by.location).or_else(|| by.node.as_ref().and_then(start_of));
         let (operator, equal, hashable, descends) = if by.sortby_dir == SortByDir::SORTBY_USING {
             let name = names(&by.useOp);
@@ -121,6 +125,7 @@ impl Analyzer<'_> {
             let descends = by.sortby_dir == SortByDir::SORTBY_DESC;
             (if descends { default.greater } else { default.less }, default.equal, default.hashable, descends)
         };
+
         let nulls_first = match by.sortby_nulls {
             SortByNulls::SORTBY_NULLS_DEFAULT => descends,
             stated => stated == SortByNulls::SORTBY_NULLS_FIRST,
@@ -183,11 +188,13 @@ impl Analyzer<'_> {
             };
             return Err(error_at(SqlState::INVALID_COLUMN_REFERENCE, message, extra.expr.place()));
         }
+
         let mut keys = sort.to_vec();
         for target in 0..targets.iter().take_while(|target| !target.junk).count() {
             let at = targets[target].expr.place();
             self.add_equality_key(&mut keys, targets, target, at)?;
         }
+
         if keys.is_empty() {
             let message = if is_aggregate {
                 "an aggregate with DISTINCT must have at least one argument"
@@ -210,6 +217,7 @@ impl Analyzer<'_> {
         for node in nodes(list) {
             written.push((self.key_target(node, targets, Matching::Outputs(Place::DistinctOn))?, start_of(node)));
         }
+
         let find = |key: &SortGroup| written.iter().find(|(target, _)| *target == key.target);
         let mut keys = Vec::from_iter(sort.iter().take_while(|key| find(key).is_some()).copied());
         if let rest @ [_, ..] = &sort[keys.len()..] {
@@ -219,6 +227,7 @@ impl Analyzer<'_> {
                 return Err(error_at(SqlState::INVALID_COLUMN_REFERENCE, message, *at));
             }
         }
+
         for (target, at) in written {
             self.add_equality_key(&mut keys, targets, target, at)?;
         }

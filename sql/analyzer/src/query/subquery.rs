@@ -34,6 +34,7 @@ impl Analyzer<'_> {
             SubLinkType::ARRAY_SUBLINK => SubLinkKind::Array,
             _ => SubLinkKind::Expr,
         };
+
         let (test, ty, typmod) = match (kind, &Vec::from_iter(query.outputs().map(|target| &target.expr))[..]) {
             (SubLinkKind::Exists, _) => (None, oid::BOOL, -1),
             (SubLinkKind::Expr, [column]) => (None, column.ty, column.typmod),
@@ -66,6 +67,7 @@ impl Analyzer<'_> {
                 format!("subquery has too {} columns", if left.len() < columns.len() { "many" } else { "few" });
             return Err(error_at(SqlState::SYNTAX_ERROR, message, at));
         }
+
         let reference = |(index, column): (usize, &&Expr)| {
             Expr::new(ExprKind::SubColumn(index), column.ty).with_typmod(column.typmod).with_collation(column.collation)
         };

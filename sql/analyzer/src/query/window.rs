@@ -42,6 +42,7 @@ fn frame_of(options: i32) -> Frame {
     fn pick<T: Copy>(options: i32, choices: &[(i32, T)], otherwise: T) -> T {
         choices.iter().find(|(bit, _)| options & bit != 0).map_or(otherwise, |(_, choice)| *choice)
     }
+
     let modes = [(ast::FRAMEOPTION_ROWS, FrameMode::Rows), (ast::FRAMEOPTION_GROUPS, FrameMode::Groups)];
     let starts = [
         (ast::FRAMEOPTION_START_CURRENT_ROW, FrameBound::CurrentRow),
@@ -59,6 +60,7 @@ fn frame_of(options: i32) -> Frame {
         (ast::FRAMEOPTION_EXCLUDE_GROUP, FrameExclusion::Group),
         (ast::FRAMEOPTION_EXCLUDE_TIES, FrameExclusion::Ties),
     ];
+
     Frame {
         mode: pick(options, &modes, FrameMode::Range),
         start_bound: pick(options, &starts, FrameBound::UnboundedPreceding),
@@ -85,6 +87,7 @@ fn inherit(window: &mut WindowClause, base: &WindowClause, definition: &WindowDe
         let adds_nothing = window.name.is_none() && window.order.is_empty() && !window.frame.is_explicit;
         return Err(if adds_nothing { error.with_hint("Omit the parentheses in this OVER clause.") } else { error });
     }
+
     window.partition.clone_from(&base.partition);
     window.copied_order = window.order.is_empty();
     window.order.extend(&base.order);
@@ -118,11 +121,12 @@ impl Analyzer<'_> {
                 at,
             ));
         }
+
         let windows = &mut level.windows;
         call.winref = 1 + match &over.name {
             Some(name) => {
-                let found = windows.iter().position(|window| window.name == over.name);
-                found.ok_or_else(|| undefined_window(name, position(over.location)))?
+                let index = windows.iter().position(|window| window.name == over.name);
+                index.ok_or_else(|| undefined_window(name, position(over.location)))?
             }
             None => windows.iter().position(|window| is_same_window(window, over)).unwrap_or_else(|| {
                 windows.push(over.clone());
@@ -143,6 +147,7 @@ impl Analyzer<'_> {
             }
             let base = definition.refname.as_deref().map(|name| find(name).ok_or_else(|| undefined_window(name, at)));
             let base = base.transpose()?;
+
             let order =
                 self.sort_clause(&definition.orderClause, targets, Matching::Expressions(Place::WindowOrder))?;
             let mut window = WindowClause {
@@ -153,7 +158,9 @@ impl Analyzer<'_> {
                 copied_order: false,
                 frame: frame_of(definition.frameOptions),
             };
-            base.map_or(Ok(()), |base| inherit(&mut window, base, &definition))?;
+            if let Some(base) = base {
+                inherit(&mut window, base, &definition)?;
+            }
             self.frame_offsets(&mut window, &definition)?;
             windows.push(window);
         }
@@ -166,6 +173,7 @@ impl Analyzer<'_> {
         if frame.mode == FrameMode::Groups && order.is_empty() {
             return refuse("GROUPS mode requires an ORDER BY clause".to_owned());
         }
+
         for (node, offset, function) in [
             (&definition.startOffset, &mut frame.start, &mut frame.start_in_range),
             (&definition.endOffset, &mut frame.end, &mut frame.end_in_range),
@@ -175,9 +183,9 @@ impl Analyzer<'_> {
                 (FrameMode::Rows, _) => (self.expr(node, Place::FrameRows)?, oid::INT8, "ROWS"),
                 (FrameMode::Groups, _) => (self.expr(node, Place::FrameGroups)?, oid::INT8, "GROUPS"),
                 (FrameMode::Range, [key]) => {
-                    let (value, ty);
-                    value = self.expr(node, Place::FrameRange)?;
-                    (*function, ty) = self.in_range_function(key, &value)?;
+                    let value = self.expr(node, Place::FrameRange)?;
+                    let (in_range, ty) = self.in_range_function(key, &value)?;
+                    *function = in_range;
                     (value, ty, "RANGE")
                 }
                 (FrameMode::Range, _) => return refuse(format!("{RANGE_OFFSET} requires exactly one ORDER BY column")),
@@ -194,12 +202,14 @@ impl Analyzer<'_> {
         let member = member.ok_or_else(|| Error::internal("a window is ordered by no ordering operator"))?;
         let mut functions = self.catalog.family_functions(member.family);
         functions.retain(|function| function.number == IN_RANGE && function.left == member.left);
+
         let error = |fault: String| {
             error_at(SqlState::FEATURE_NOT_SUPPORTED, format!("{RANGE_OFFSET} {fault}"), offset.place())
         };
         if functions.is_empty() {
             return Err(error(format!("is not supported for column type {}", self.type_text(member.left))));
         }
+
         functions.retain(|function| self.can_coerce(offset.ty, function.right, Coercion::Implicit));
         let preferred = if offset.ty == oid::UNKNOWN { member.left } else { offset.ty };
         let types =

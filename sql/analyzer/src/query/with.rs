@@ -54,6 +54,7 @@ fn check_clause_columns(cte: &Cte, clause: &str, read: &[String], added: &[(&str
             return Err(Error::new(SqlState::DUPLICATE_COLUMN, message));
         }
     }
+
     let Some((role, name)) = added.iter().find(|(_, name)| exists(name)) else { return Ok(()) };
     let message = format!("{clause} {role} column name \"{name}\" already used in WITH query column list");
     Err(Error::new(SqlState::SYNTAX_ERROR, message))
@@ -72,11 +73,13 @@ fn check_search_and_cycle(cte: &Cte, item: &CommonTableExpr) -> Result<()> {
             return Err(Error::new(state, message));
         }
     }
+
     let search_at = item.search_clause.as_ref().and_then(|clause| position(clause.location));
     let cycle_at = item.cycle_clause.as_ref().and_then(|clause| position(clause.location));
     if let Some(search) = &cte.search {
         check_clause_columns(cte, "search", &search.columns, &[("sequence", &search.seq)]).map_err(or_at(search_at))?;
     }
+
     let Some(CycleClause { columns, mark, path, .. }) = &cte.cycle else { return Ok(()) };
     check_clause_columns(cte, "cycle", columns, &[("mark", mark), ("path", path)]).map_err(or_at(cycle_at))?;
     let (one, other, at) = match cte.search.as_ref().map(|search| &search.seq) {
@@ -100,6 +103,7 @@ impl Analyzer<'_> {
             }
             declared.push(name_of(item).to_owned());
         }
+
         let items = if clause.recursive {
             ordered_items(clause)?
         } else {
@@ -108,6 +112,7 @@ impl Analyzer<'_> {
         let level = self.level_mut();
         level.later_items = declared;
         level.query.recursive = clause.recursive;
+
         for (item, is_recursive) in items {
             let cte = self.with_item(item, is_recursive)?;
             let level = self.level_mut();
@@ -133,6 +138,7 @@ impl Analyzer<'_> {
             cycle: item.cycle_clause.as_ref().map(|clause| self.cycle_clause(clause)).transpose()?,
             ..Cte::default()
         };
+
         *cte.query = match required(item.ctequery.as_ref())? {
             Node::SelectStmt(union) if recursive => {
                 let name = cte.name.clone();
@@ -150,6 +156,7 @@ impl Analyzer<'_> {
                 self.statement(write)?
             }
         };
+
         if cte.write.is_some() && (self.depth() > 1 || self.outer_level(1).place != Place::Other) {
             let message = "WITH clause containing a data-modifying statement must be at the top level";
             return Err(error_at(SqlState::FEATURE_NOT_SUPPORTED, message, at));
@@ -157,6 +164,7 @@ impl Analyzer<'_> {
         if let Some(recursion) = self.level_mut().recursion.take() {
             self.check_recursive_columns(&recursion, &cte.query)?;
         }
+
         cte.columns = result_columns(&cte.query);
         apply_aliases(&mut cte.columns, &cte.aliases, &cte.name, at)?;
         if cte.search.is_some() || cte.cycle.is_some() {
@@ -170,10 +178,12 @@ impl Analyzer<'_> {
         let value = self.expr(required(clause.cycle_mark_value.as_ref())?, Place::CycleMark)?;
         let default = self.expr(required(clause.cycle_mark_default.as_ref())?, Place::CycleMark)?;
         let ty = self.common_type(&[&value, &default], "CYCLE")?;
+
         let mut value = self.coerce_to_common_type(value, ty, "CYCLE/SET/TO")?;
         let mut default = self.coerce_to_common_type(default, ty, "CYCLE/SET/DEFAULT")?;
         self.common_collation([&mut value, &mut default], true)?;
         self.require_sort_operators(ty, false, None)?;
+
         let [mark, path] = [&clause.cycle_mark_column, &clause.cycle_path_column]
             .map(|name| name.as_deref().unwrap_or_default().to_owned());
         Ok(CycleClause { columns: owned_names(&clause.cycle_col_list), mark, value, default, path })
@@ -190,6 +200,7 @@ impl Analyzer<'_> {
             _ => Column::of(&named.name, value),
         };
         let columns = first.columns.iter().zip(values).map(column).collect();
+
         let Some(recursion) = &mut self.outer_level_mut(1).recursion else { return Ok(None) };
         recursion.columns = columns;
         apply_aliases(&mut recursion.columns, &recursion.aliases, &recursion.name, recursion.at)?;
@@ -219,6 +230,7 @@ impl Analyzer<'_> {
             } else {
                 continue;
             };
+
             let name = &recursion.name;
             let message = format!(
                 "recursive query \"{name}\" column {number} has {first} in non-recursive term but {overall} overall"
@@ -233,22 +245,24 @@ impl Analyzer<'_> {
     pub(super) fn with_reference(&self, name: &str, at: Option<usize>) -> Result<Option<(Relation, usize)>> {
         for (levels_up, level) in self.levels() {
             let mut reference = CteRef { name: name.to_owned(), levels_up, ..CteRef::default() };
-            let (columns, added) = if let Some(own) = level.recursion.as_ref().filter(|own| own.name == name) {
-                reference.work = Some(own.work);
-                ([&own.columns[..], &own.added_columns].concat(), own.added_columns.len())
-            } else if let Some(cte) = level.query.ctes.iter().find(|cte| cte.name == name) {
-                if cte.write.is_some() {
-                    if cte.columns.is_empty() {
-                        let message = format!("WITH query \"{name}\" does not have a RETURNING clause");
-                        return Err(error_at(SqlState::FEATURE_NOT_SUPPORTED, message, at));
+            let (columns, added) =
+                if let Some(recursion) = level.recursion.as_ref().filter(|recursion| recursion.name == name) {
+                    reference.work = Some(recursion.work);
+                    ([&recursion.columns[..], &recursion.added_columns].concat(), recursion.added_columns.len())
+                } else if let Some(cte) = level.query.ctes.iter().find(|cte| cte.name == name) {
+                    if cte.write.is_some() {
+                        if cte.columns.is_empty() {
+                            let message = format!("WITH query \"{name}\" does not have a RETURNING clause");
+                            return Err(error_at(SqlState::FEATURE_NOT_SUPPORTED, message, at));
+                        }
+                        reference.write = cte.write;
+                        reference.origins = cte.query.outputs().map(|target| target.origin).collect();
                     }
-                    reference.write = cte.write;
-                    reference.origins = cte.query.outputs().map(|target| target.origin).collect();
-                }
-                (cte.columns.clone(), added_columns(cte).len())
-            } else {
-                continue;
-            };
+                    (cte.columns.clone(), added_columns(cte).len())
+                } else {
+                    continue;
+                };
+
             let relation = Relation { columns, cte: Some(reference), name: name.to_owned(), ..Relation::default() };
             return Ok(Some((relation, if levels_up > 0 { added } else { 0 })));
         }

@@ -50,6 +50,7 @@ impl Analyzer<'_> {
             let mut value = this.coerce(value, parameter.ty, -1, Coercion::Assignment, None)?.ok_or_else(missing)?;
             this.assign_collations(&mut value).map(|()| value)
         })?;
+
         default.each_mut(0, &mut |part, _| {
             part.location = None;
             false
@@ -74,6 +75,7 @@ impl Analyzer<'_> {
         if !function.input_types.iter().any(|ty| is_polymorphic(*ty)) {
             return Ok(function.result);
         }
+
         let mut all = actual.to_vec();
         for (at, parameter) in parameters(function, has_outputs).into_iter().enumerate() {
             if is_polymorphic(parameter.ty) && !chosen.positions.contains(&at) {
@@ -81,6 +83,7 @@ impl Analyzer<'_> {
                 chosen.types.push(parameter.ty);
             }
         }
+
         let result = self.resolve_polymorphic(&all, &mut chosen.types, function.result);
         chosen.types.truncate(actual.len());
         result
@@ -101,6 +104,7 @@ impl Analyzer<'_> {
                 _ => slots[at] = Some(argument),
             }
         }
+
         let mut has_open_default = false;
         for (slot, parameter) in slots.iter_mut().zip(&parameters).filter(|(slot, _)| slot.is_none()) {
             let mut default = self.argument_default(parameter)?;
@@ -108,6 +112,7 @@ impl Analyzer<'_> {
             has_open_default |= is_polymorphic(parameter.ty);
             *slot = Some(default);
         }
+
         let mut args = Vec::from_iter(slots.into_iter().flatten());
         if has_open_default {
             let mut declared = Vec::from_iter(parameters.iter().map(|parameter| parameter.ty));
@@ -129,6 +134,7 @@ impl Analyzer<'_> {
             ExprKind::Window(call) => (call.oid, &mut call.args),
             _ => return Ok(()),
         };
+
         let Ok(function) = self.function_by_oid(function) else { return Ok(()) };
         let has_names = args.iter().any(|argument| matches!(argument.kind, ExprKind::NamedArg(_)));
         if has_names || args.len() < function.input_types.len() {
@@ -143,6 +149,7 @@ impl Analyzer<'_> {
         let Some(&(_, for_text)) = TEXT_COUNTERPARTS.iter().find(|(for_any, _)| *for_any == call.oid) else {
             return Ok(());
         };
+
         // For a built-in type, `||` gets its cast from constant folding, which the keys of indexes pass through too.
         let is_quoting = call.args.len() == 1;
         let is_open = |argument: &&mut Expr| is_quoting || argument.ty >= pg::oids::FIRST_USER;
@@ -173,14 +180,19 @@ impl Analyzer<'_> {
     pub(crate) fn output_columns(&self, call: &Expr) -> Result<Option<Vec<(String, u32)>>> {
         let ExprKind::Func(Func { oid, args, .. }) = &call.kind else { return Ok(None) };
         let function = self.function_by_oid(*oid)?;
-        if function.outputs().count() < if function.kind == FunctionKind::Procedure { 1 } else { 2 } {
+        let min_outputs = if function.kind == FunctionKind::Procedure { 1 } else { 2 };
+        if function.outputs().count() < min_outputs {
             return Ok(None);
         }
+
         let mut actual = vec![oid::UNKNOWN; function.input_types.len()];
         for (at, argument) in args.iter().enumerate() {
             let at = if let ExprKind::NamedArg(named) = &argument.kind { named.number } else { at };
-            actual.get_mut(at).into_iter().for_each(|ty| *ty = argument.ty);
+            if let Some(ty) = actual.get_mut(at) {
+                *ty = argument.ty;
+            }
         }
+
         for (ty, parameter) in actual.iter_mut().zip(function.inputs()) {
             if *ty == oid::UNKNOWN && is_polymorphic(parameter.ty) && parameter.default.is_some() {
                 *ty = type_of_default(&Analyzer::new(self.catalog, self.session).argument_default(parameter)?);

@@ -132,7 +132,8 @@ impl Analyzer<'_> {
         if from == to {
             return Some(Conversion::Relabel);
         }
-        let found = match self.find_cast(from, to) {
+
+        let conversion = match self.find_cast(from, to) {
             Some(cast) => {
                 let needed = match cast.context {
                     CoercionContext::Implicit => Coercion::Implicit,
@@ -155,7 +156,7 @@ impl Analyzer<'_> {
             }
             None => self.converts_through_text(from, to, context).then_some(Conversion::ThroughText),
         };
-        found.or((context == Coercion::Procedural).then_some(Conversion::ThroughText))
+        conversion.or((context == Coercion::Procedural).then_some(Conversion::ThroughText))
     }
 
     /// Returns whether a value of one type can be cast to another.
@@ -192,6 +193,7 @@ impl Analyzer<'_> {
     fn is_row_subtype(&self, from: u32, to: u32) -> bool {
         let Some(ancestor) = self.find_type(to).and_then(|row| row.relation()) else { return false };
         let Some(table) = self.fields_of(from) else { return false };
+
         let mut pending = table.parents.clone();
         while let Some(parent) = pending.pop() {
             if parent == ancestor {
@@ -251,6 +253,7 @@ impl Analyzer<'_> {
         if !self.can_coerce(expr.ty, ty, context) {
             return Ok(None);
         }
+
         let request = Request { context, form, at };
         self.below_collate(expr, ty, |this, expr| {
             let from = expr.ty;
@@ -275,6 +278,7 @@ impl Analyzer<'_> {
             inner = *operand;
             collation = collation.or(Some(named));
         }
+
         let result = cast(self, inner)?;
         let is_collatable = || self.type_collation(if is_polymorphic(ty) { result.ty } else { ty }) != 0;
         Ok(match collation.filter(|_| is_collatable()) {
@@ -311,6 +315,7 @@ impl Analyzer<'_> {
             let base = self.base_type(from);
             return Ok(if base == from { expr } else { relabel(expr, base, request) });
         }
+
         match &expr.kind {
             ExprKind::Const(value) if from == oid::UNKNOWN => {
                 return self.read_literal(value, expr.location, (ty, typmod), request);
@@ -323,6 +328,7 @@ impl Analyzer<'_> {
             }
             _ => {}
         }
+
         let base = self.base_type_and_typmod(ty, typmod);
         match self.conversion(from, ty, request.context) {
             Some(Conversion::Relabel) if base.0 == ty => Ok(relabel(expr, ty, request)),
@@ -363,22 +369,24 @@ impl Analyzer<'_> {
             Value::Text(text) => self.input(base.0, text, typmod).map_err(or_at(at))?,
             _ => Value::Null,
         };
+
         let constant = Expr::constant(value, base.0, typmod, at);
         if base.0 == ty { Ok(constant) } else { self.enter_domain(constant, base, ty, request) }
     }
 
     fn infer_parameter(&mut self, number: usize, at: Option<usize>, ty: u32, cast_at: Option<usize>) -> Result<Expr> {
         match self.parameters.types.get_mut(number - 1) {
-            Some(known @ &mut (0 | oid::UNKNOWN)) => *known = ty,
-            Some(&mut known) if known != ty => {
+            Some(deduced @ &mut (0 | oid::UNKNOWN)) => *deduced = ty,
+            Some(&mut deduced) if deduced != ty => {
                 let message = format!("inconsistent types deduced for parameter ${number}");
-                let detail = format!("{} versus {}", self.type_text(known), self.type_text(ty));
+                let detail = format!("{} versus {}", self.type_text(deduced), self.type_text(ty));
                 return Err(error_at(SqlState::AMBIGUOUS_PARAMETER, message, at).with_detail(detail));
             }
             _ => {}
         }
-        if let Some(found) = self.untyped_parameters.iter().rposition(|reference| *reference == (number, at)) {
-            self.untyped_parameters.swap_remove(found);
+
+        if let Some(index) = self.untyped_parameters.iter().rposition(|reference| *reference == (number, at)) {
+            self.untyped_parameters.swap_remove(index);
         }
         Ok(Expr::new(ExprKind::Param(number), ty).at(at.into_iter().chain(cast_at).min()))
     }
@@ -414,6 +422,7 @@ impl Analyzer<'_> {
         if expr.typmod == typmod {
             return Ok(expr);
         }
+
         let expr = if has_step { hide(expr) } else { expr };
         match self.length_conversion(ty).filter(|_| typmod >= 0) {
             Some(conversion) => self.cast_step(expr, conversion, (ty, typmod), request),
@@ -454,6 +463,7 @@ impl Analyzer<'_> {
                 let (from, to) = self.element_type(source).zip(self.element_type(ty)).ok_or_else(failure)?;
                 let element = Expr::new(ExprKind::CaseTest, from).with_typmod(source_typmod);
                 let element = self.coerce_as(element, (to, typmod), context, form, at)?.ok_or_else(failure)?;
+
                 let typmod = element.typmod;
                 match &element.kind {
                     ExprKind::Relabel(operand, _) if operand.kind == ExprKind::CaseTest => {
@@ -471,6 +481,7 @@ impl Analyzer<'_> {
         let start = row.place();
         let base = self.base_type(ty);
         let refuse = |this: &Self, at: Option<usize>| this.cast_error(oid::RECORD, ty, request.at.or(at));
+
         let values = match row.kind {
             ExprKind::Row(values, _) => values,
             ExprKind::JoinRow(join) => join.fields,
@@ -480,6 +491,7 @@ impl Analyzer<'_> {
             }
             _ => return Err(refuse(self, start)),
         };
+
         let relation = self.fields_of(base).ok_or_else(|| refuse(self, start))?;
         let count = values.len();
         let mut fields = Vec::new();
@@ -496,10 +508,12 @@ impl Analyzer<'_> {
             };
             fields.push(field);
         }
+
         if count != relation.columns.len() {
             let amount = if count < relation.columns.len() { "few" } else { "many" };
             return Err(refuse(self, start).with_detail(format!("Input has too {amount} columns.")));
         }
+
         let row = Expr::new(ExprKind::Row(fields, request.form), base).at(request.at.into_iter().chain(start).min());
         if base == ty { Ok(row) } else { self.enter_domain(hide(row), (base, -1), ty, request) }
     }
@@ -523,8 +537,8 @@ impl Analyzer<'_> {
 
     /// Casts the argument of a construct, such as LIMIT, as by an assignment. Fails with 42804 if that is not possible.
     pub fn to_type(&mut self, mut expr: Expr, ty: u32, typmod: i32, construct: &str) -> Result<Expr> {
-        let refuse = |what: String, at| {
-            error_at(SqlState::DATATYPE_MISMATCH, format!("argument of {construct} must {what}"), at)
+        let refuse = |requirement: String, at| {
+            error_at(SqlState::DATATYPE_MISMATCH, format!("argument of {construct} must {requirement}"), at)
         };
         if expr.ty != ty {
             let from = expr.ty;
@@ -533,6 +547,7 @@ impl Analyzer<'_> {
                 refuse(format!("be type {}, not type {}", self.type_text(ty), self.type_text(from)), at)
             })?;
         }
+
         if self.level().set_calls > 0 && expr.first_set_call().is_some() {
             return Err(refuse("not return a set".to_owned(), expr.place()));
         }

@@ -21,6 +21,7 @@ impl Analyzer<'_> {
         {
             return Ok(*first);
         }
+
         let mut best = None;
         for (at, ty) in types.iter().enumerate().filter(|(_, ty)| **ty != oid::UNKNOWN) {
             let next = self.base_type(*ty);
@@ -28,6 +29,7 @@ impl Analyzer<'_> {
             if current == next {
                 continue;
             }
+
             let (category, is_preferred) = self.type_category(current);
             if self.type_category(next).0 != category {
                 return Err((current, next, at));
@@ -61,6 +63,7 @@ impl Analyzer<'_> {
         if expr.ty == ty || self.can_coerce(expr.ty, ty, Coercion::Implicit) {
             return self.convert_implicitly(expr, ty);
         }
+
         let from = self.type_text(expr.ty);
         let to = self.type_text(ty);
         Err(error_at(

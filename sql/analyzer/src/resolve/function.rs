@@ -56,23 +56,30 @@ impl Candidate {
         if function.variadic == 0 && call.types.len() > function.arguments.len() {
             return None;
         }
+
         let parameters = parameters(&function, call.has_outputs);
         let count = call.types.len();
         let is_list = function.variadic != 0 && !call.is_exact && count >= parameters.len();
         if !call.names.is_empty() && function.variadic != 0 && !call.is_exact {
             return None;
         }
+
         let last = parameters.len().saturating_sub(1);
         let mut positions =
             Vec::from_iter((0..count - call.names.len()).map(|at| if is_list { at.min(last) } else { at }));
         for name in call.names {
             let at = parameters.iter().position(|parameter| parameter.name == *name)?;
-            positions.push((!positions.contains(&at)).then_some(at)?);
+            if positions.contains(&at) {
+                return None;
+            }
+            positions.push(at);
         }
+
         let is_given = |at: usize| positions.contains(&at) || (call.takes_defaults && parameters[at].default.is_some());
         if (count > parameters.len() && !is_list) || !(0..parameters.len()).all(is_given) {
             return None;
         }
+
         let declared = |at: &usize| if is_list && *at == last { function.variadic } else { parameters[*at].ty };
         let types = positions.iter().map(declared).collect();
         let variadic_count = if is_list { count - last } else { 0 };
@@ -86,12 +93,14 @@ impl Analyzer<'_> {
         let (schemas, name) = self.routine_schemas(names)?;
         let mut all = Vec::new();
         for (rank, &schema) in schemas.iter().enumerate() {
-            let found = self.catalog.functions_named(schema, name);
-            self.lookups.borrow_mut().record(Lookup::Functions(schema, name.to_owned()), &found);
-            all.extend(found.into_iter().map(|function| (rank, function)));
+            let functions = self.catalog.functions_named(schema, name);
+            self.lookups.borrow_mut().record(Lookup::Functions(schema, name.to_owned()), &functions);
+            all.extend(functions.into_iter().map(|function| (rank, function)));
         }
-        let named = all.first().map(|(_, function)| function.oid).or(schemas.first().copied());
-        named.map_or(Ok(()), |oid| self.check_usage(names.len() > 1, oid))?;
+
+        if let Some(oid) = all.first().map(|(_, function)| function.oid).or(schemas.first().copied()) {
+            self.check_usage(names.len() > 1, oid)?;
+        }
         Ok(all)
     }
 
@@ -121,10 +130,12 @@ impl Analyzer<'_> {
         let mut all = Vec::<Candidate>::new();
         let mut overloads = self.overloads(names)?;
         if let Some(row) = self.stored_string_type(names, call.types) {
-            let own = self.catalog.functions_named(row.namespace, names[0]).into_iter();
-            let own = own.filter(|function| function.input_types.contains(&row.oid) && self.is_of_extension(function));
-            overloads.extend(own.map(|function| (usize::MAX, function)));
+            let type_functions = self.catalog.functions_named(row.namespace, names[0]).into_iter();
+            let type_functions = type_functions
+                .filter(|function| function.input_types.contains(&row.oid) && self.is_of_extension(function));
+            overloads.extend(type_functions.map(|function| (usize::MAX, function)));
         }
+
         if call.types.contains(&pg::oid::UNKNOWN) {
             overloads.retain(|(_, function)| !self.mixes_vector_types(function));
         }
@@ -135,6 +146,7 @@ impl Analyzer<'_> {
                 overloads.retain(|(_, function)| !is_plain(function) || begins_alike(function));
             }
         }
+
         for new in overloads.into_iter().filter_map(|(rank, function)| Candidate::new(function, rank, call)) {
             let order = |candidate: &Candidate| (candidate.rank, candidate.variadic_count > 0);
             match all.iter_mut().find(|other| other.types == new.types) {
@@ -168,6 +180,7 @@ impl Analyzer<'_> {
             Some(exact) => Choice::One(candidates.swap_remove(exact)),
             None => self.choose_overload(call.types, candidates, |candidate| &candidate.types),
         };
+
         match choice {
             Choice::One(chosen) if chosen.is_ambiguous => Choice::Ambiguous,
             // VARIADIC must mark the last parameter, also where the argument has a name.

@@ -129,6 +129,7 @@ impl Analyzer<'_> {
             let message = format!("cross-database references are not implemented: \"{database}.{}\"", written());
             return Err(error_at(SqlState::FEATURE_NOT_SUPPORTED, message, at));
         }
+
         let missing = || error_at(SqlState::UNDEFINED_TABLE, format!("relation \"{}\" does not exist", written()), at);
         let relation = self.find_relation(schema, table).ok_or_else(missing)?;
         self.check_usage(schema.is_some(), relation.oid).map_err(or_at(at))?;
@@ -165,12 +166,13 @@ impl Analyzer<'_> {
     /// Returns the oid of a collation. Fails with 42704 if there is none.
     pub fn collation_name(&self, names: &[&str], at: Option<usize>) -> Result<u32> {
         let (schemas, name) = self.routine_schemas(names).map_err(or_at(at))?;
-        let found = schemas.into_iter().find_map(|schema| {
+        let first_match = schemas.into_iter().find_map(|schema| {
             let oid = self.catalog.collation_named(schema, name).map(|collation| collation.oid);
             self.lookups.borrow_mut().record_oid(Lookup::CollationNamed(schema, name.to_owned()), oid);
             oid
         });
-        let collation = found.ok_or_else(|| {
+
+        let collation = first_match.ok_or_else(|| {
             let message = format!("collation \"{}\" for encoding \"UTF8\" does not exist", names.join("."));
             error_at(SqlState::UNDEFINED_OBJECT, message, at)
         })?;

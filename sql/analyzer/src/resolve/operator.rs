@@ -27,10 +27,11 @@ impl Analyzer<'_> {
     /// Looks up the operator for exactly these types. `left` is 0 for a prefix operator.
     pub fn exact_operator(&self, names: &[&str], left: u32, right: u32) -> Result<Option<Arc<Operator>>> {
         if let ([name], Some(&PG_CATALOG)) = (names, self.source.path.first())
-            && let Some(found) = builtin::operator_for(PG_CATALOG, name, left, right)
+            && let Some(operator) = builtin::operator_for(PG_CATALOG, name, left, right)
         {
-            return Ok(Some(found));
+            return Ok(Some(operator));
         }
+
         let (schemas, name) = self.routine_schemas(names)?;
         let mut all = schemas.into_iter().flat_map(|schema| self.operators_in(schema, name));
         Ok(all.find(|operator| (operator.left, operator.right) == (left, right)))
@@ -38,26 +39,28 @@ impl Analyzer<'_> {
 
     fn choose_operator(&self, names: &[&str], left: u32, right: u32) -> Result<Choice<Arc<Operator>>> {
         if let Some(id) = self.stored_string_type(names, &[left, right]).and_then(|row| object_of(row.oid))
-            && let own @ Choice::One(_) =
+            && let choice @ Choice::One(_) =
                 self.choose_operator(&[&pg::aliases::schema_name(id), names[0]], left, right)?
         {
-            return Ok(own);
+            return Ok(choice);
         }
+
         // A literal is first tried as the type of the other operand, and then as its base type.
         let other = match (left, right) {
             (0, _) | (UNKNOWN, UNKNOWN) => None,
             (UNKNOWN, other) | (other, UNKNOWN) => Some(other),
             _ => None,
         };
-        let mut found = self.exact_operator(names, other.unwrap_or(left), other.unwrap_or(right))?;
-        if found.is_none()
+        let mut exact = self.exact_operator(names, other.unwrap_or(left), other.unwrap_or(right))?;
+        if exact.is_none()
             && let Some(base) = other.map(|other| self.base_type(other)).filter(|base| Some(*base) != other)
         {
-            found = self.exact_operator(names, base, base)?;
+            exact = self.exact_operator(names, base, base)?;
         }
-        if let Some(found) = found {
-            return Ok(Choice::One(found));
+        if let Some(exact) = exact {
+            return Ok(Choice::One(exact));
         }
+
         let (schemas, name) = self.routine_schemas(names)?;
         let mut candidates: Vec<([u32; 2], Arc<Operator>)> = Vec::new();
         for schema in schemas {
@@ -71,6 +74,7 @@ impl Analyzer<'_> {
                 }
             }
         }
+
         let first = usize::from(left == 0);
         Ok(match self.choose_overload(&[left, right][first..], candidates, |(types, _)| &types[first..]) {
             Choice::One((_, operator)) => Choice::One(operator),
@@ -87,8 +91,8 @@ impl Analyzer<'_> {
     /// Chooses the operator for operands of these types. `left` is 0 for a prefix operator. Fails with 42883 if none
     /// fits, and with 42725 if several do.
     pub fn resolve_operator(&self, names: &[&str], left: u32, right: u32, at: Option<usize>) -> Result<Arc<Operator>> {
-        let error = |state, what: &str, (left, right)| {
-            error_at(state, format!("operator {what}: {}", self.operator_signature(names, left, right)), at)
+        let error = |state, fault: &str, (left, right)| {
+            error_at(state, format!("operator {fault}: {}", self.operator_signature(names, left, right)), at)
         };
         match self.choose_operator(names, left, right).map_err(or_at(at))? {
             Choice::One(shell) if shell.function == 0 => {
@@ -127,11 +131,13 @@ impl Analyzer<'_> {
             Err(_) if self.source.is_bound => self.with_present_casts(resolve)?,
             operator => operator?,
         };
+
         let operands = Vec::from_iter(left.into_iter().chain([right]));
         let actual = Vec::from_iter(operands.iter().map(|operand| operand.ty));
         let declared = &mut [operator.left, operator.right][2 - operands.len()..];
         let result = self.resolve_polymorphic(&actual, declared, operator.result)?;
         let args = self.convert_arguments(operands, declared)?;
+
         let retset = self.function_by_oid(operator.function)?.returns_set;
         if retset {
             self.place_set_call(&args, at)?;
@@ -156,13 +162,14 @@ impl Analyzer<'_> {
         array: Expr,
         at: Option<usize>,
     ) -> Result<Expr> {
-        let refuse = |what: &str| -> Error {
-            error_at(SqlState::WRONG_OBJECT_TYPE, format!("op ANY/ALL (array) requires {what}"), at)
+        let refuse = |requirement: &str| -> Error {
+            error_at(SqlState::WRONG_OBJECT_TYPE, format!("op ANY/ALL (array) requires {requirement}"), at)
         };
         let element = match array.ty {
             UNKNOWN => UNKNOWN,
             ty => self.element_type(self.base_type(ty)).ok_or_else(|| refuse("array on right side"))?,
         };
+
         let operator = self.resolve_operator(names, value.ty, element, at)?;
         let mut declared = [operator.left, operator.right];
         if self.resolve_polymorphic(&[value.ty, element], &mut declared, operator.result)? != oid::BOOL {
@@ -171,6 +178,7 @@ impl Analyzer<'_> {
         if self.function_by_oid(operator.function)?.returns_set {
             return Err(refuse("operator not to return a set"));
         }
+
         let is_kept = element != UNKNOWN && is_polymorphic(operator.right) && declared[1] == element;
         declared[1] = if is_kept { array.ty } else { self.require_array_type(declared[1], at)? };
         let args = self.convert_arguments(vec![value, array], &declared)?;

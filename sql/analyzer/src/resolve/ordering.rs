@@ -34,12 +34,12 @@ impl Analyzer<'_> {
         let ty = self.base_type(ty);
         let exact = || self.recorded(Lookup::DefaultClass(method, ty), self.catalog.default_class(method, ty));
         // The search below gives the same for these common types, but looks for a cast to the type of each class.
-        let known = || match ty {
+        let shortcut = || match ty {
             oid::VARCHAR => builtin::default_class(method, oid::TEXT),
             _ if self.is_binary_coercible(ty, oid::ANYENUM) => builtin::default_class(method, oid::ANYENUM),
             _ => None,
         };
-        builtin::default_class(method, ty).or_else(exact).or_else(known).or_else(|| {
+        builtin::default_class(method, ty).or_else(exact).or_else(shortcut).or_else(|| {
             let fits = |class: &&Arc<OperatorClass>| self.is_binary_coercible(ty, class.input_type);
             let mut classes = Vec::from_iter(builtin::default_classes(method).filter(fits));
             let preferred = (self.type_category(ty).0, true);
@@ -57,6 +57,7 @@ impl Analyzer<'_> {
         if self.find_type(self.base_type(ty)).is_some_and(|row| pg::catalog::extension_types::is_base_type(&row)) {
             return self.sort_operators(oid::TEXT);
         }
+
         let member = |class: &Option<Arc<OperatorClass>>, strategy: i16| {
             let class = class.as_ref()?;
             self.catalog.family_operator(class.family, class.input_type, class.input_type, strategy)
@@ -66,12 +67,13 @@ impl Analyzer<'_> {
         let hash_equal = member(&hash, HASH_EQUAL);
         let base = self.base_type(ty);
         let equal = member(&btree, EQUAL).or(hash_equal);
-        let mut found = SortOperators {
+        let mut operators = SortOperators {
             less: member(&btree, LESS).unwrap_or(0),
             equal: equal.unwrap_or(0),
             greater: member(&btree, GREATER).unwrap_or(0),
             hashable: equal.is_some() && equal == hash_equal && base != oid::RECORD,
         };
+
         let parts = match btree.map(|class| class.input_type) {
             Some(oid::ANYARRAY) => Vec::from_iter(self.element_type(base)),
             Some(oid::RECORD) => {
@@ -80,15 +82,15 @@ impl Analyzer<'_> {
             _ => Vec::new(),
         };
         for part in parts.into_iter().map(|part| self.sort_operators(part)) {
-            let both = |own: u32, part: u32| if part == 0 { 0 } else { own };
-            found = SortOperators {
-                less: both(found.less, part.less),
-                equal: both(found.equal, part.equal),
-                greater: both(found.greater, part.greater),
-                hashable: found.hashable && part.hashable,
+            let both = |whole: u32, part: u32| if part == 0 { 0 } else { whole };
+            operators = SortOperators {
+                less: both(operators.less, part.less),
+                equal: both(operators.equal, part.equal),
+                greater: both(operators.greater, part.greater),
+                hashable: operators.hashable && part.hashable,
             };
         }
-        found
+        operators
     }
 
     /// Like [`Analyzer::sort_operators`], but fails with 42883 without an equality, or with `needs_order` an order.

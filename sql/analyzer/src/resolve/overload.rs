@@ -32,6 +32,7 @@ impl Analyzer<'_> {
         if candidates.len() <= 1 {
             return candidates.pop().map_or(Choice::Missing, Choice::One);
         }
+
         let bases = Vec::from_iter(actual.iter().map(|ty| self.base_type(*ty)));
         let count = |candidate: &T, is_good: &dyn Fn(u32, u32) -> bool| {
             bases.iter().zip(types(candidate)).filter(|(from, to)| **from != UNKNOWN && is_good(**from, **to)).count()
@@ -41,10 +42,10 @@ impl Analyzer<'_> {
         keep_best(&mut candidates, |candidate| count(candidate, &|from, to| from == to || is_preferred(from, to)));
 
         let untyped = Vec::from_iter((0..bases.len()).filter(|at| bases[*at] == UNKNOWN));
-        let wanted = |at: &usize| self.literal_category(candidates.iter().map(|candidate| types(candidate)[*at]));
-        if let Some(wanted) = untyped.iter().map(wanted).collect::<Option<Vec<_>>>() {
+        let category = |at: &usize| self.literal_category(candidates.iter().map(|candidate| types(candidate)[*at]));
+        if let Some(categories) = untyped.iter().map(category).collect::<Option<Vec<_>>>() {
             let suits = |candidate: &T| {
-                untyped.iter().map(|at| self.type_category(types(candidate)[*at])).eq(wanted.iter().copied())
+                untyped.iter().map(|at| self.type_category(types(candidate)[*at])).eq(categories.iter().copied())
             };
             keep_best(&mut candidates, |candidate| usize::from(suits(candidate)));
         }

@@ -91,23 +91,26 @@ impl Analyzer<'_> {
                 }
             }
         }
+
         // Each container fixes the type of its parts. The elements of a statistics column of type anyarray are unknown.
         let steps = [(0, Shape::Array, 0), (0, Shape::Multirange, 2), (0, Shape::Range, 0), (1, Shape::Multirange, 2)];
         for (family, shape, inner) in steps {
             let Some(whole) = binding[family][shape as usize].filter(|whole| *whole != ANYARRAY) else { continue };
             let declared = FAMILIES[family][shape as usize];
             let part = self.part_of(whole, shape).ok_or(Mismatch::WrongShape(declared, whole))?;
-            let known = *binding[family][inner].get_or_insert(part);
-            if known != part {
-                return Err(Mismatch::Inconsistent(declared, whole, FAMILIES[family][inner], known));
+            let bound = *binding[family][inner].get_or_insert(part);
+            if bound != part {
+                return Err(Mismatch::Inconsistent(declared, whole, FAMILIES[family][inner], bound));
             }
         }
+
         let subtype = binding[1][Shape::Range as usize].and_then(|range| self.part_of(range, Shape::Range));
         compatible.extend(subtype);
         if !compatible.is_empty() {
             let common = self.find_common_type(&compatible).filter(|common| subtype.is_none_or(|ty| ty == *common));
             binding[1][0] = Some(common.ok_or(Mismatch::NoCommonType)?);
         }
+
         for &declared in declared {
             let Some(element) = classify(declared).and_then(|(family, _)| binding[family][0]) else { continue };
             let is_excluded = match declared {
@@ -145,11 +148,11 @@ impl Analyzer<'_> {
                 };
                 error(format!("argument declared {} is not {shape} but type {}", name(declared), name(actual)))
             }
-            Mismatch::Inconsistent(declared, actual, other, known) => {
+            Mismatch::Inconsistent(declared, actual, other, bound) => {
                 let declared = name(declared);
                 let other = name(other);
                 error(format!("argument declared {declared} is not consistent with argument declared {other}"))
-                    .with_detail(format!("{} versus {}", name(actual), name(known)))
+                    .with_detail(format!("{} versus {}", name(actual), name(bound)))
             }
             Mismatch::Excluded(declared, element) => {
                 let kind = if *declared == ANYENUM { "not an enum" } else { "an array" };
@@ -176,11 +179,13 @@ impl Analyzer<'_> {
         if !declared.iter().any(|ty| is_polymorphic(*ty)) {
             return Ok(result);
         }
+
         let is_open = |(actual, declared): (&u32, &u32)| may_stay_open && actual == declared;
-        let known =
+        let concrete =
             Vec::from_iter(actual.iter().zip(&*declared).map(|pair| if is_open(pair) { UNKNOWN } else { *pair.0 }));
         let all = Vec::from_iter(declared.iter().copied().chain([result]));
-        let binding = self.bind(&known, &all).map_err(|mismatch| self.mismatch_error(&mismatch))?;
+        let binding = self.bind(&concrete, &all).map_err(|mismatch| self.mismatch_error(&mismatch))?;
+
         let in_first_family = |ty: &&u32| classify(**ty).is_some_and(|(family, _)| family == 0);
         if binding[0][Shape::Array as usize] == Some(ANYARRAY)
             && (declared.iter().filter(in_first_family).count() > 1
@@ -189,6 +194,7 @@ impl Analyzer<'_> {
             let message = "cannot determine element type of \"anyarray\" argument";
             return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
         }
+
         let resolve = |ty: u32| match classify(ty) {
             Some((family, _)) if may_stay_open && binding[family] == [None; 4] => Ok(ty),
             Some((family, shape)) => self.bound_type(&binding[family], family, shape),
@@ -211,6 +217,7 @@ impl Analyzer<'_> {
         if let Some(ty) = bound[shape as usize] {
             return Ok(ty);
         }
+
         let element = bound[0].or((family == 1).then_some(TEXT)).ok_or_else(|| undetermined(String::new()))?;
         let multirange = || self.find_type(bound[Shape::Range as usize]?)?.range().map(|range| range.multirange);
         match shape {

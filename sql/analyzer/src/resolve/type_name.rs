@@ -84,11 +84,13 @@ impl Analyzer<'_> {
             let message = format!("improper %TYPE reference (too {amount} dotted names): {}", parts.join("."));
             return Err(Error::new(SqlState::SYNTAX_ERROR, message));
         };
+
         let relation = self.relation_named(table).map_err(|error| error.with_position(None))?;
         let Some((_, column)) = relation.column_named(column) else {
             let message = format!("column \"{column}\" of relation \"{}\" does not exist", relation.name);
             return Err(Error::new(SqlState::UNDEFINED_COLUMN, message));
         };
+
         let message = format!("type reference {} converted to {}", type_name_text(name), self.type_text(column.ty));
         self.notices.push(Error::new(SqlState::SUCCESSFUL_COMPLETION, message).as_notice());
         Ok(column.ty)
@@ -107,6 +109,7 @@ impl Analyzer<'_> {
         if name.typmods.is_empty() {
             return Ok(name.typemod);
         }
+
         let syntax = |message: String| Err(Error::new(SqlState::SYNTAX_ERROR, message));
         if matches!(row.kind, TypeKind::Shell) {
             return syntax(format!("type modifier cannot be specified for shell type \"{}\"", type_name_text(name)));
@@ -114,6 +117,7 @@ impl Analyzer<'_> {
         if row.functions.modifier_input == 0 {
             return syntax(format!("type modifier is not allowed for type \"{}\"", type_name_text(name)));
         }
+
         let Some(words) = nodes(&name.typmods).map(modifier_word).collect::<Option<Vec<_>>>() else {
             return syntax("type modifiers must be simple constants or identifiers".to_owned());
         };

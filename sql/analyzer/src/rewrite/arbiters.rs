@@ -31,16 +31,21 @@ impl Analyzer<'_> {
         if conflict.keys.is_empty() {
             return Ok(None);
         }
-        let mut arbiters = Vec::new();
+
         let mut written = conflict.keys.clone();
-        written.iter_mut().try_for_each(|key| self.normalize_key(&mut key.expr))?;
+        for key in &mut written {
+            self.normalize_key(&mut key.expr)?;
+        }
+
+        let mut arbiters = Vec::new();
         for index in table.indexes.iter().filter(|index| index.is_unique && index.is_valid && !index.is_exclusion) {
             let keys = self.indexed_keys(index, table)?;
             let is_same =
                 |one: &ConflictKey, other: &ConflictKey| without_collate(&one.expr) == without_collate(&other.expr);
-            let is_indexed = |wanted| keys.iter().any(|key| is_same(wanted, key) && self.has_options(key, wanted));
+            let is_indexed =
+                |written_key| keys.iter().any(|key| is_same(written_key, key) && self.has_options(key, written_key));
             if written.iter().all(is_indexed)
-                && keys.iter().all(|key| written.iter().any(|wanted| is_same(wanted, key)))
+                && keys.iter().all(|key| written.iter().any(|written_key| is_same(written_key, key)))
             {
                 let predicate = index.predicate.as_ref().map(|sql| self.index_part(sql, Place::IndexPredicate, table));
                 arbiters.push(Arbiter { name: index.name.clone(), predicate: predicate.transpose()? });
@@ -76,6 +81,7 @@ impl Analyzer<'_> {
             if part.as_const().is_some() || part.find_local(&varies).is_some() {
                 return false;
             }
+
             let runtime = Runtime::for_analysis(self.session, self.catalog);
             let mut lowered = part.clone();
             let folded =

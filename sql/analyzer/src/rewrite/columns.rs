@@ -46,6 +46,7 @@ pub(super) fn move_references(query: &mut Query, position: &impl Fn(usize) -> us
     each_query_var(query, 0, &mut |part, var, _| {
         part.kind = ExprKind::Var(Var { relation: position(var.relation), ..var });
     });
+
     let mut items = Vec::from_iter(&mut query.from);
     while let Some(item) = items.pop() {
         match item {
@@ -53,7 +54,10 @@ pub(super) fn move_references(query: &mut Query, position: &impl Fn(usize) -> us
             FromItem::Join(join) => items.extend([&mut join.left, &mut join.right]),
         }
     }
-    query.row_marks.iter_mut().for_each(|mark| mark.relation = position(mark.relation));
+
+    for mark in &mut query.row_marks {
+        mark.relation = position(mark.relation);
+    }
 }
 
 /// The values that take the place of a relation's columns.
@@ -86,6 +90,7 @@ impl Row {
             Ok(number) => self.values.get(number - 1).cloned().unwrap_or_else(|| Expr::null(reference.ty)),
             Err(_) => base_var(attnum).map_or(Expr::null(reference.ty), |var| Expr::new(var, reference.ty)),
         };
+
         if self.is_optional
             && value.as_var().map(|var| var.relation) != self.base
             && let Some(presence) = base_var(PRESENCE_ATTNUM)
@@ -96,6 +101,7 @@ impl Row {
             let case = Case { arg: None, whens: vec![(exists, value)], default: Box::new(Expr::null(ty)) };
             value = Expr::new(ExprKind::Case(case), ty).with_typmod(typmod);
         }
+
         value.raise(depth);
         *reference = Expr { collation: reference.collation, location: reference.location, ..value };
     }

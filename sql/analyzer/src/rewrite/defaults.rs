@@ -67,6 +67,7 @@ fn generated_error(column: &Attribute, kind: WriteKind) -> Error {
         _ => format!("column \"{name}\" can only be updated to DEFAULT"),
     };
     let error = Error::new(SqlState::GENERATED_ALWAYS, message);
+
     if column.generated.is_some() {
         return error.with_detail(format!("Column \"{name}\" is a generated column."));
     }
@@ -93,10 +94,11 @@ impl Analyzer<'_> {
     /// own, or that of its domain. A generated column has none.
     pub fn column_default(&mut self, table: &Table, column: i16) -> Result<Option<Expr>> {
         let Some(column) = table.column(column).filter(|column| column.generated.is_none()) else { return Ok(None) };
-        let Some(sql) = column.default.clone().map_or_else(|| self.type_default(column.ty), |own| Ok(Some(own)))?
+        let Some(sql) = column.default.clone().map_or_else(|| self.type_default(column.ty), |sql| Ok(Some(sql)))?
         else {
             return Ok(None);
         };
+
         self.apart(&sql, |analyzer, node| {
             let mut value = analyzer.standalone(node, Place::ColumnDefault, ExpressionScope::Empty, None)?;
             if column.identity.is_some() {
@@ -154,6 +156,7 @@ impl Analyzer<'_> {
             WriteKind::Update => self.complete_update(&mut modify.assignments, table)?,
             WriteKind::Delete | WriteKind::Merge => {}
         }
+
         if let Some(conflict) = &mut modify.on_conflict {
             self.complete_update(&mut conflict.assignments, table)?;
         }
@@ -165,6 +168,7 @@ impl Analyzer<'_> {
                 _ => self.complete_update(&mut action.assignments, table)?,
             }
         }
+
         if let Some(source) = query.relations.get_mut(1) {
             source.values = rows;
         }
@@ -185,12 +189,13 @@ impl Analyzer<'_> {
             let is_ignored = column.identity.is_some() && overriding == Overriding::UserValue;
             let is_refused =
                 column.generated.is_some() || (column.identity == Some(true) && overriding == Overriding::Nothing);
-            if let Some(given) = value.take_if(|_| is_ignored || is_refused) {
-                let listed = listed_column(&given).filter(|_| !rows.is_empty());
+            if let Some(explicit) = value.take_if(|_| is_ignored || is_refused) {
+                let listed = listed_column(&explicit).filter(|_| !rows.is_empty());
                 if is_refused && !listed.is_some_and(|at| rows.iter().all(|row| is_default(&row[at]))) {
                     return Err(generated_error(column, WriteKind::Insert));
                 }
             }
+
             let value = if value.is_some() { value } else { self.column_default(table, number)? };
             assignments.extend(value.map(|value| Assignment { column: number, value }));
         }
@@ -208,6 +213,7 @@ impl Analyzer<'_> {
         for at in 0..rows.first().map_or(0, Vec::len) {
             let mut defaults = rows.iter_mut().map(|row| &mut row[at]).filter(|value| is_default(value)).peekable();
             let Some(first) = defaults.peek() else { continue };
+
             let number = assignments.iter().find(|item| listed_column(&item.value) == Some(at)).map(|item| item.column);
             let value = match number.and_then(|number| Some((number, table.column(number)?))) {
                 None => Expr::null(first.ty),
@@ -217,7 +223,9 @@ impl Analyzer<'_> {
                     None => self.column_null(column)?,
                 },
             };
-            defaults.for_each(|default| default.clone_from(&value));
+            for default in defaults {
+                default.clone_from(&value);
+            }
         }
         Ok(())
     }

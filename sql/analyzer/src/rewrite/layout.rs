@@ -34,6 +34,7 @@ fn remove_unread_relations(query: &mut Query) {
     if scanned.len() == query.relations.len() {
         return;
     }
+
     let scanned = BTreeSet::from_iter(scanned);
     if scanned.last().is_some_and(|last| *last >= scanned.len()) {
         move_references(query, &|at| scanned.range(..at).count());
@@ -71,13 +72,21 @@ fn join_merge(query: &mut Query, modify: &mut Modify, is_view: bool) -> (Expr, O
         (false, true) => JoinKind::Right,
         (false, false) => JoinKind::Inner,
     };
+
     let mut source = query.from.remove(0);
     let mut source_marker = Expr::boolean(true);
     if keeps_target {
         (source, source_marker) = add_marker(query, source);
     }
-    let (target, target_marker) = is_view.then(|| add_marker(query, FromItem::Relation(0))).unzip();
-    let join = Join::new(kind, source, target.unwrap_or(FromItem::Relation(0)), modify.join_condition.take());
+    let mut target = FromItem::Relation(0);
+    let mut target_marker = None;
+    if is_view {
+        let (marked, marker) = add_marker(query, target);
+        target = marked;
+        target_marker = Some(marker);
+    }
+
+    let join = Join::new(kind, source, target, modify.join_condition.take());
     query.from.push(FromItem::Join(Box::new(join)));
     (source_marker, target_marker)
 }
@@ -101,6 +110,7 @@ impl Clauses<'_> {
             let attnum = if row.is_some() { var.attnum } else { self.carry(reference, var) };
             reference.kind = ExprKind::Var(Var { relation: row.unwrap_or(rows.len()), attnum, levels_up });
         });
+
         let row = |at: &usize| Relation { name: self.names[*at].clone(), ..table_relation(self.table) };
         let carried = tree::given(self.carried.iter().map(|value| Column::of("", value)).collect());
         clause.relations = rows.iter().map(row).chain([carried]).collect();
@@ -119,7 +129,12 @@ impl Clauses<'_> {
 
     fn returning(&mut self, modify: &Modify, targets: Vec<Target>) -> Option<Box<Query>> {
         let rows = [0, modify.old_row?, modify.new_row?];
-        let mut clause = Some(targets).filter(|list| !list.is_empty()).map(|list| self.build(&rows, list, None))?;
+        if targets.is_empty() {
+            return None;
+        }
+
+        let mut clause = self.build(&rows, targets, None);
+
         clause.each_expr_mut(0, &mut |expr, depth| {
             expr.each_mut(depth, &mut |part, levels_up| {
                 if matches!(part.kind, ExprKind::MergeAction) {
@@ -135,7 +150,10 @@ impl Clauses<'_> {
     fn conditions(&mut self, checks: &mut Vec<WriteCheck>, rows: Option<RowCheck>) -> Option<Query> {
         let target = |check: WriteCheck| Target { name: check.name, ..tree::target(check.condition) };
         let targets = Vec::from_iter(checks.extract_if(.., |check| check.rows == rows).map(target));
-        (!targets.is_empty()).then(|| self.build(&[0], targets, None))
+        if targets.is_empty() {
+            return None;
+        }
+        Some(self.build(&[0], targets, None))
     }
 }
 
@@ -179,9 +197,11 @@ impl Analyzer<'_> {
         let instead = table.view.is_some();
         let names = query.relations.iter().map(|relation| relation.name.clone()).collect();
         let mut clauses = Clauses { table: &table, names, carried: Vec::new() };
+
         let updated = self.updated_columns(&modify, &table)?;
         let returning = clauses.returning(&modify, std::mem::take(&mut query.targets));
-        let markers = (kind == WriteKind::Merge).then(|| join_merge(query, &mut modify, instead));
+        let markers = if kind == WriteKind::Merge { Some(join_merge(query, &mut modify, instead)) } else { None };
+
         let mut merge = Vec::new();
         for action in modify.actions {
             let row = match action.command {
@@ -192,12 +212,14 @@ impl Analyzer<'_> {
             let query = Box::new(clauses.build(&[0], row_targets(&table, row), action.condition));
             merge.push(MergeClause { kind: action.kind, command: action.command, query });
         }
+
         let on_conflict =
             modify.on_conflict.map(|conflict| self.lay_out_conflict(conflict, &mut clauses)).transpose()?;
         let kinds = [RowCheck::Inserted, RowCheck::Updated, RowCheck::BeforeUpdate, RowCheck::BeforeDelete];
         let policy = |rows| Some((rows, clauses.conditions(&mut modify.checks, Some(rows))?));
         let policies = kinds.into_iter().filter_map(policy).collect();
         let view_check = clauses.conditions(&mut modify.checks, None).map(Box::new);
+
         let (source_marker, target_marker) = markers.unzip();
         let mut values = match kind {
             WriteKind::Insert => self.inserted_row(&table, modify.assignments)?,
@@ -208,19 +230,16 @@ impl Analyzer<'_> {
         values.extend(clauses.carried.into_iter().chain(target_marker.flatten()));
         values.extend(old_row(&table).filter(|_| instead && matches!(kind, WriteKind::Update | WriteKind::Delete)));
         query.targets = row_targets(&table, values);
+
         let target = &query.relations[0];
         let inherit =
             kind != WriteKind::Insert && !target.only && table.kind == RelationKind::Table && table.has_children;
-        let name = table.name.clone();
-        let alias = target.name.clone();
-        let width = table.columns.len();
-        let table = table.oid;
         Ok(Write {
             kind,
-            table,
-            name,
-            alias,
-            width,
+            table: table.oid,
+            name: table.name.clone(),
+            alias: target.name.clone(),
+            width: table.columns.len(),
             updated,
             instead,
             inherit,
@@ -238,6 +257,7 @@ impl Analyzer<'_> {
         for predicate in predicates.chain(&mut conflict.predicate) {
             *predicate = self.finish_expression(predicate.take())?;
         }
+
         let update = conflict.excluded.map(|excluded| {
             let row = row_targets(clauses.table, updated_row(clauses.table, conflict.assignments));
             Box::new(clauses.build(&[0, excluded], row, conflict.filter))
@@ -247,11 +267,12 @@ impl Analyzer<'_> {
 
     /// Returns the columns that SET assigns, followed by the generated columns that read one of them.
     fn updated_columns(&mut self, modify: &Modify, table: &Arc<Table>) -> Result<Vec<i16>> {
-        let own = modify.assignments.iter().filter(|_| modify.kind == WriteKind::Update);
+        let of_update = modify.assignments.iter().filter(|_| modify.kind == WriteKind::Update);
         let of_conflict = modify.on_conflict.iter().flat_map(|conflict| &conflict.assignments);
         let updates = modify.actions.iter().filter(|action| action.command == MergeCommand::Update);
-        let all = own.chain(of_conflict).chain(updates.flat_map(|action| &action.assignments));
+        let all = of_update.chain(of_conflict).chain(updates.flat_map(|action| &action.assignments));
         let assigned = BTreeSet::from_iter(all.map(|item| item.column));
+
         let mut updated = Vec::from_iter(assigned.iter().copied());
         for (number, column) in
             (1..).zip(&table.columns).filter(|(at, _)| !assigned.is_empty() && !assigned.contains(at))

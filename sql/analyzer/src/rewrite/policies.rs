@@ -39,14 +39,14 @@ struct TablePolicies<'p> {
 /// Returns the conditions that hide rows from a scan. `kind` is the statement's if the relation is its target.
 fn filters(kind: Option<WriteKind>, required: u32) -> Vec<Clause> {
     let select = (required & Permissions::SELECT != 0).then_some(SELECT);
-    let (own, select) = match kind {
+    let (write, select) = match kind {
         None => ((required & Permissions::UPDATE != 0).then_some(UPDATE), Some(SELECT)),
         Some(WriteKind::Insert) => (None, None),
         Some(WriteKind::Update) => (Some(UPDATE), select),
         Some(WriteKind::Delete) => (Some(DELETE), select),
         Some(WriteKind::Merge) => (None, select),
     };
-    own.into_iter().chain(select).collect()
+    write.into_iter().chain(select).collect()
 }
 
 /// Returns the checks of a write, each with its own condition and whether the row must be visible to SELECT too.
@@ -91,12 +91,14 @@ impl Analyzer<'_> {
         let Some(authority) = &self.session.user.authority else { return Ok(()) };
         let Some(policies) = authority.policies(table.oid, check_as)? else { return Ok(()) };
         let mut policies = TablePolicies { table, policies, check_as, active };
+
         let modify = query.modify.as_deref_mut().filter(|_| at == 0);
         let clauses = filters(modify.as_ref().map(|modify| modify.kind), required);
         let conditions = self.policy_conditions(&mut policies, &clauses)?.into_iter().map(|(_, condition)| condition);
         if let Some(condition) = Expr::connect(BoolOp::And, conditions) {
             query.relations[at].policies.insert(0, renumber(condition, at));
         }
+
         let Some(modify) = modify else { return Ok(()) };
         for (rows, clause, is_shown) in checks(modify, !query.targets.is_empty()) {
             let select = (is_shown && required & Permissions::SELECT != 0).then_some(SELECT);
@@ -132,6 +134,7 @@ impl Analyzer<'_> {
                     restrictive.push((Some(policy.name), condition));
                 }
             }
+
             let any = Expr::connect(BoolOp::Or, permissive).unwrap_or_else(|| Expr::boolean(false));
             for condition in [(None, any)].into_iter().chain(restrictive) {
                 if !all.contains(&condition) {
@@ -147,10 +150,12 @@ impl Analyzer<'_> {
         let view = self.relation_by_oid(oid_of_relation(id))?;
         let condition = self.stored_view_query(&view)?.and_then(|query| query.filter);
         let mut condition = condition.ok_or_else(|| Error::internal(format!("policy condition {id} is missing")))?;
+
         if of.active.contains(&of.table.oid) && tree::has_subquery(&condition) {
             let message = format!("infinite recursion detected in policy for relation \"{}\"", of.table.name);
             return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
         }
+
         note_subqueries(&mut condition, of.check_as);
         of.active.push(of.table.oid);
         self.expand_subqueries(&mut condition, of.active)?;

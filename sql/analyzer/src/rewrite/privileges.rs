@@ -41,15 +41,22 @@ fn note_level(query: &mut Query, check_as: Option<u32>) {
     if query.relations.iter().all(|relation| relation.oid == 0) {
         return;
     }
+
     let mut needed = vec![Permissions { check_as, ..Permissions::default() }; query.relations.len()];
     let mut scanned = Vec::with_capacity(query.relations.len());
-    query.from.iter().for_each(|item| item.add_relations(&mut scanned));
-    scanned.into_iter().for_each(|at| needed[at].required = Permissions::SELECT);
+    for item in &query.from {
+        item.add_relations(&mut scanned);
+    }
+    for at in scanned {
+        needed[at].required = Permissions::SELECT;
+    }
+
     let mut rows = [None; 2];
     if let Some(modify) = &query.modify {
         needed[0] = Permissions { check_as, ..target_privileges(modify) };
         rows = [modify.old_row, modify.new_row];
     }
+
     let containers = Vec::from_iter(assigned_containers(query).map(Expr::take));
     let source = |at: usize| if rows.contains(&Some(at)) { 0 } else { at };
     for (at, relation) in query.relations.iter().enumerate() {
@@ -60,7 +67,10 @@ fn note_level(query: &mut Query, check_as: Option<u32>) {
         needed.required |= Permissions::SELECT;
         needed.selected.insert(var.attnum);
     });
-    assigned_containers(query).zip(containers).for_each(|(place, container)| *place = container);
+    for (place, container) in assigned_containers(query).zip(containers) {
+        *place = container;
+    }
+
     for (relation, needed) in query.relations.iter_mut().zip(needed).filter(|(relation, _)| relation.oid != 0) {
         relation.permissions = needed;
     }
@@ -76,8 +86,10 @@ fn target_privileges(modify: &Modify) -> Permissions {
             MergeCommand::Delete => Permissions::DELETE,
             MergeCommand::Nothing => Permissions::SELECT,
         };
-        if command == MergeCommand::Insert { &mut needed.inserted } else { &mut needed.updated }.extend(columns);
+        let assigned = if command == MergeCommand::Insert { &mut needed.inserted } else { &mut needed.updated };
+        assigned.extend(columns);
     };
+
     match modify.kind {
         WriteKind::Insert => require(MergeCommand::Insert, &modify.assignments),
         WriteKind::Update => require(MergeCommand::Update, &modify.assignments),
@@ -118,6 +130,7 @@ impl Analyzer<'_> {
             rest.sort_by_key(|at| query.relations[*at].permissions.check_as.is_some());
             relations.extend(first.into_iter().chain(rest).map(|at| &query.relations[at]));
         });
+
         let mut checks = Vec::with_capacity(relations.len());
         for relation in relations {
             let needed = &relation.permissions;
@@ -126,6 +139,7 @@ impl Analyzer<'_> {
                 checks.push((self.relation_by_oid(relation.oid)?, needed));
             }
         }
+
         checks.sort_by_key(|(table, needed)| table.view.is_none().then_some(needed.check_as.is_some()));
         for (table, Permissions { check_as, required, selected, inserted, updated }) in checks {
             let name = &table.name;

@@ -121,12 +121,14 @@ fn check_rows(action: &mut Query, event: RuleEvent, condition: Option<&Expr>) ->
         RuleEvent::Delete if has_new => return Err(invalid_error("ON DELETE rule cannot use NEW")),
         _ => {}
     }
+
     for (row, name) in [(OLD, "OLD"), (NEW, "NEW")] {
         if action.ctes.iter().any(|cte| query_reads(&cte.query, 2, row)) {
             let message = format!("cannot refer to {name} within WITH query");
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
     }
+
     if is_set_operation && (has_old || has_new) {
         let message = "UNION/INTERSECT/EXCEPT member statement cannot refer to other relations of same query level";
         return Err(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message));
@@ -142,10 +144,12 @@ impl Analyzer<'_> {
             CmdType::CMD_DELETE => RuleEvent::Delete,
             _ => RuleEvent::Update,
         };
+
         let scopes = std::mem::take(&mut self.scopes);
         let body = self.rule_parts(table, event, rule.whereClause.as_ref(), &Vec::from_iter(nodes(&rule.actions)));
         self.scopes = scopes;
         let body = body?;
+
         let lists =
             body.actions.iter().flatten().filter(|action| action.modify.is_some() && !action.targets.is_empty());
         for (count, action) in lists.enumerate() {
@@ -173,12 +177,16 @@ impl Analyzer<'_> {
         let rows = ["old", "new"].map(|name| {
             self.add_relation(Relation { name: name.to_owned(), alias: Some(Vec::new()), ..table_relation(table) })
         });
+
         let exists = [event != RuleEvent::Insert, event != RuleEvent::Delete];
         self.level_mut().names =
             rows.iter().zip(exists).filter(|(_, exists)| *exists).map(|(row, _)| row.clone()).collect();
         let mut body =
             RuleBody { condition: self.where_clause(condition, Place::Where, "WHERE")?, ..RuleBody::default() };
-        body.condition.iter_mut().try_for_each(|condition| self.assign_collations(condition))?;
+        if let Some(condition) = &mut body.condition {
+            self.assign_collations(condition)?;
+        }
+
         self.level_mut().names = rows.map(|row| row.with(Visibility::Qualified)).into();
         for action in attach_returning_lists(actions) {
             if let Some(notification) = notification(&action) {
@@ -201,7 +209,7 @@ impl Analyzer<'_> {
     fn check_returning_list(&self, list: &[Target], table: &Table) -> Result<()> {
         for ((number, entry), column) in (1..).zip(list).zip(&table.columns) {
             let Expr { ty, typmod, .. } = entry.expr;
-            let (what, found, wanted) = if ty != column.ty {
+            let (property, actual, expected) = if ty != column.ty {
                 ("type", self.type_text(ty), self.type_text(column.ty))
             } else if typmod != column.typmod && typmod != -1 && column.typmod != -1 {
                 ("size", self.typmod_text(ty, typmod), self.typmod_text(ty, column.typmod))
@@ -209,10 +217,11 @@ impl Analyzer<'_> {
                 continue;
             };
             let message =
-                format!("RETURNING list's entry {number} has different {what} from column \"{}\"", column.name);
-            let detail = format!("RETURNING list entry has type {found}, but column has type {wanted}.");
+                format!("RETURNING list's entry {number} has different {property} from column \"{}\"", column.name);
+            let detail = format!("RETURNING list entry has type {actual}, but column has type {expected}.");
             return Err(invalid_error(message).with_detail(detail));
         }
+
         match list.len().cmp(&table.columns.len()) {
             std::cmp::Ordering::Less => Err(invalid_error("RETURNING list has too few entries")),
             std::cmp::Ordering::Equal => Ok(()),

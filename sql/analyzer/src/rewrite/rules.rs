@@ -109,32 +109,33 @@ fn replace_rule_row(reference: &mut Expr, var: Var, depth: usize, (target, new):
 /// Makes an action return what the firing statement asks for. The action's own list has one value for each column of
 /// that statement's target, whose other relations the action has from the position `offset` on, if it has them.
 fn redirect_returning(action: &mut Query, firing: &Query, offset: Option<usize>) -> Result<()> {
-    let (Some(own), Some(original)) = (action.modify.as_deref(), firing.modify.as_deref()) else { return Ok(()) };
+    let (Some(modify), Some(original)) = (action.modify.as_deref(), firing.modify.as_deref()) else { return Ok(()) };
     let values = Vec::from_iter(action.targets.iter().map(|target| target.expr.clone()));
-    let pairs = [(Some(0), Some(0)), (original.old_row, own.old_row), (original.new_row, own.new_row)];
+    let pairs = [(Some(0), Some(0)), (original.old_row, modify.old_row), (original.new_row, modify.new_row)];
     let rows = pairs.map(|(from, to)| (from, Row::over(&values, to.unwrap_or(0), to != Some(0))));
+
     let mut is_lost = false;
     action.targets.clone_from(&firing.targets);
     for target in &mut action.targets {
-        each_var(&mut target.expr, 0, &mut |reference, var, depth| match (
-            rows.iter().find(|(from, _)| *from == Some(var.relation)),
-            offset,
-        ) {
-            (Some((_, row)), _) => row.replace(reference, var.attnum, depth),
-            (None, Some(offset)) => reference.kind = ExprKind::Var(Var { relation: var.relation + offset, ..var }),
-            (None, None) => is_lost = true,
+        each_var(&mut target.expr, 0, &mut |reference, var, depth| {
+            let row = rows.iter().find(|(from, _)| *from == Some(var.relation));
+            match (row, offset) {
+                (Some((_, row)), _) => row.replace(reference, var.attnum, depth),
+                (None, Some(offset)) => reference.kind = ExprKind::Var(Var { relation: var.relation + offset, ..var }),
+                (None, None) => is_lost = true,
+            }
         });
     }
+
     if is_lost {
-        Err(unsupported_error("RETURNING cannot read other tables through an INSERT … SELECT rule"))
-    } else {
-        Ok(())
+        return Err(unsupported_error("RETURNING cannot read other tables through an INSERT … SELECT rule"));
     }
+    Ok(())
 }
 
 /// Moves the WITH queries of the firing statement to an action.
 fn move_ctes(action: &mut Query, firing: &mut Query, is_nested: bool) -> Result<()> {
-    if let Some(cte) = firing.ctes.iter().find(|cte| action.ctes.iter().any(|own| own.name == cte.name)) {
+    if let Some(cte) = firing.ctes.iter().find(|cte| action.ctes.iter().any(|other| other.name == cte.name)) {
         let name = &cte.name;
         return Err(unsupported_error(format!(
             "WITH query name \"{name}\" appears in both a rule action and the query being rewritten"
@@ -145,6 +146,7 @@ fn move_ctes(action: &mut Query, firing: &mut Query, is_nested: bool) -> Result<
             "INSERT ... SELECT rule actions are not supported for queries having data-modifying statements in WITH",
         ));
     }
+
     action.ctes.append(&mut firing.ctes);
     action.recursive |= firing.recursive;
     Ok(())
@@ -161,6 +163,7 @@ impl Analyzer<'_> {
             if state.rewritten.contains(&cte.name) {
                 continue;
             }
+
             let write = Product { query: std::mem::take(&mut cte.query), origin: Origin::Client };
             let mut products =
                 self.rewrite_product(write, RewriteState { active: state.active.clone(), ..RewriteState::default() })?;
@@ -176,9 +179,11 @@ impl Analyzer<'_> {
                     "DO INSTEAD SELECT rules are not supported for data-modifying statements in WITH",
                 ));
             }
+
             *cte.query = only.query;
             state.rewritten.push(cte.name.clone());
         }
+
         if product.query.modify.is_none() {
             return Ok(vec![product]);
         }
@@ -202,6 +207,7 @@ impl Analyzer<'_> {
             self.catalog.check_definitions(Key::Relation(class, table.oid))?;
         }
         self.prepare_write(&mut query, &table)?;
+
         let modify = modify_of(&mut query)?;
         let kind = modify.kind;
         let has_conflict = modify.on_conflict.is_some();
@@ -209,9 +215,13 @@ impl Analyzer<'_> {
         let is_replaced = rules.iter().any(|rule| rule.is_instead && rule.condition.is_none());
         let is_redirected = !is_replaced && self.lacks_triggers(&table, modify);
         self.complete_assignments(&mut query, &table, is_redirected)?;
+
         let mut firing = Firing::default();
-        rules.iter().try_for_each(|rule| self.fire_rule(rule, &query, &table, &mut firing))?;
+        for rule in &rules {
+            self.fire_rule(rule, &query, &table, &mut firing)?;
+        }
         let has_actions = !firing.products.is_empty();
+
         let mut is_cascaded = false;
         if is_redirected && !firing.remaining.is_empty() {
             let reason = "Views with conditional DO INSTEAD rules are not automatically updatable.";
@@ -219,14 +229,17 @@ impl Analyzer<'_> {
         } else if is_redirected {
             is_cascaded = self.redirect_write(&mut query, &table, state.is_cascaded)?;
         }
+
         if (has_actions || is_redirected) && state.active.contains(&(table.oid, kind)) {
             return Err(recursion_error(&table));
         }
         state.active.push((table.oid, kind));
+
         let mut products = Vec::new();
         for action in firing.products {
             products.extend(self.rewrite_product(action, RewriteState { is_cascaded: false, ..state.clone() })?);
         }
+
         if (is_replaced || !firing.remaining.is_empty()) && !query.targets.is_empty() && !firing.has_returning {
             let event = kind.name();
             return Err(unsupported_error(format!("cannot perform {event} RETURNING on relation \"{}\"", table.name))
@@ -236,14 +249,17 @@ impl Analyzer<'_> {
             let message = "INSERT with ON CONFLICT clause cannot be used with table that has INSERT or UPDATE rules";
             return Err(unsupported_error(message));
         }
-        firing.remaining.into_iter().for_each(|condition| add_filter(&mut query, Some(condition)));
-        let own = match Some(Product { query, origin }).filter(|_| !is_replaced) {
-            Some(own) if is_redirected => self.rewrite_product(own, RewriteState { is_cascaded, ..state })?,
-            own => Vec::from_iter(own),
+
+        for condition in firing.remaining {
+            add_filter(&mut query, Some(condition));
+        }
+        let original = match Some(Product { query, origin }).filter(|_| !is_replaced) {
+            Some(original) if is_redirected => self.rewrite_product(original, RewriteState { is_cascaded, ..state })?,
+            original => Vec::from_iter(original),
         };
         // The actions see the rows that INSERT has added, and those that UPDATE or DELETE is about to change.
         let at = if kind == WriteKind::Insert { 0 } else { products.len() };
-        products.splice(at..at, own);
+        products.splice(at..at, original);
         Ok(products)
     }
 
@@ -252,6 +268,7 @@ impl Analyzer<'_> {
         if table.kind == RelationKind::Sequence {
             return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("cannot change sequence \"{}\"", table.name)));
         }
+
         add_returned_rows(query);
         if let Some(filter) = &mut query.filter
             && let ExprKind::CurrentOf(cursor) = &mut filter.kind
@@ -261,6 +278,7 @@ impl Analyzer<'_> {
             }
             *filter = pg::current_of::condition(std::mem::take(&mut cursor.args), table.oid, query.relations[0].only);
         }
+
         if let Some((name, _)) =
             modify_of(query)?.on_conflict.as_ref().and_then(|conflict| conflict.constraint.as_ref())
             && let Some(index) = table.indexes.iter().find(|index| index.name == *name)
@@ -281,6 +299,7 @@ impl Analyzer<'_> {
             return Err(unsupported_error(format!("cannot execute MERGE on relation \"{}\"", table.name))
                 .with_detail("MERGE is not supported for relations with rules."));
         }
+
         let event = match kind {
             WriteKind::Insert => RuleEvent::Insert,
             WriteKind::Update => RuleEvent::Update,
@@ -309,16 +328,17 @@ impl Analyzer<'_> {
             (true, None) => Origin::InsteadRule,
             (true, Some(_)) => Origin::ConditionalRule,
         };
+
         if let Some(mut condition) = condition.clone().filter(|_| rule.is_instead) {
             let new = self.new_row(query, 0, table)?;
             check_multiple_assignments(&new, [(&condition, 0)])?;
             each_var(&mut condition, 0, &mut |reference, var, depth| {
                 replace_rule_row(reference, var, depth, (0, &new))
             });
-            firing
-                .remaining
-                .push(Expr::new(ExprKind::BooleanTest(Box::new(condition), BoolTest::IsNotTrue), oid::BOOL));
+            let is_not_true = ExprKind::BooleanTest(Box::new(condition), BoolTest::IsNotTrue);
+            firing.remaining.push(Expr::new(is_not_true, oid::BOOL));
         }
+
         let mut notifications = notifications.into_iter();
         for action in actions {
             let Some(mut action) = action else {
@@ -329,6 +349,7 @@ impl Analyzer<'_> {
                 firing.products.push(Product { query: Query { targets: vec![call], ..Query::default() }, origin });
                 continue;
             };
+
             add_returned_rows(&mut action);
             let offset = self.join_action(&mut action, condition.as_ref(), query, table)?;
             if action.modify.is_some() && query.targets.is_empty() {
@@ -372,6 +393,7 @@ impl Analyzer<'_> {
         clear_defaults(&mut firing);
         move_references(&mut firing, &|at| at + target);
         let new = self.new_row(&firing, target, table)?;
+
         let kind = modify_of(&mut firing)?.kind;
         let uses = |row| query_reads(query, outer, row) || condition.is_some_and(|condition| reads(condition, 0, row));
         let needs_target = uses(OLD)
@@ -381,14 +403,19 @@ impl Analyzer<'_> {
         if query.set_op.is_some() && (!firing.from.is_empty() || firing.filter.is_some()) {
             return Err(set_operation_error());
         }
+
         check_multiple_assignments(&new, query.all_exprs(outer).into_iter().chain(condition.map(|expr| (expr, 0))))?;
         let mut replace = |reference: &mut Expr, var, depth| replace_rule_row(reference, var, depth, (target, &new));
         each_query_var(query, outer, &mut replace);
         let mut condition = condition.cloned();
-        condition.iter_mut().for_each(|condition| each_var(condition, 0, &mut replace));
+        if let Some(condition) = &mut condition {
+            each_var(condition, 0, &mut replace);
+        }
+
         for relation in query.relations.iter_mut().filter(|relation| relation.oid == 0 && relation.cte.is_none()) {
             relation.lateral |= relation.subquery.as_deref().is_none_or(tree::reads_outer);
         }
+
         move_ctes(query, &mut firing, outer > 1)?;
         query.relations.append(&mut firing.relations);
         query.from.splice(0..0, firing.from);
@@ -409,6 +436,7 @@ impl Analyzer<'_> {
                 (None, None) => self.column_null(column)?,
             });
         }
+
         for (at, column) in table.columns.iter().enumerate() {
             let Some(mut value) = self.generation(table, column)? else { continue };
             each_var(&mut value, 0, &mut |reference, var, depth| match (var.attnum, base) {
@@ -429,6 +457,7 @@ fn check_multiple_assignments<'e>(new: &Row, exprs: impl IntoIterator<Item = (&'
         |part: &Expr| matches!(&part.kind, ExprKind::SubLink(link) if matches!(link.kind, SubLinkKind::Multi { .. }));
     let assigned = (1..).zip(&new.values).filter(|(_, value)| value.find_local(&is_multiple).is_some());
     let assigned = Vec::from_iter(assigned.flat_map(|(number, _)| [0, number]));
+
     let mut is_assigned = |part: &Expr, depth| {
         part.as_var().filter(|var| (var.relation, var.levels_up) == (NEW, depth) && assigned.contains(&var.attnum))
     };
