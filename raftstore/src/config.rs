@@ -23,8 +23,7 @@ pub struct StoreConfig {
     pub boot_id: u64,
     /// Whether idle regions hibernate, that is, stop their Raft ticks and heartbeats.
     pub hibernates: bool,
-    /// Whether uninitialised replicas vote. It must be off while the store may go back to a build that forgets such
-    /// votes.
+    /// Whether uninitialised replicas vote. It must be off while the store may go back to a build that forgets such votes.
     pub votes_without_data: bool,
     /// How long a leader may delay and batch the appends for a follower that it does not need for a quorum. Zero sends
     /// each append at once.
