@@ -44,16 +44,18 @@ fn check_balances(
         let should = accounts.count;
         say(Kind::WrongSum, format!("{count} accounts hold {sum}, should be {should} with {expected}"));
     }
+
     let Some(ledger) = ledger else { return };
     let mut moved: BTreeMap<u64, i128> = BTreeMap::new();
     for transfer in ledger {
         *moved.entry(transfer.from).or_default() -= i128::from(transfer.amount);
         *moved.entry(transfer.to).or_default() += i128::from(transfer.amount);
     }
+
     for (account, &balance) in (0..).zip(balances) {
-        let says = i128::from(accounts.initial) + moved.get(&account).copied().unwrap_or(0);
-        if says != i128::from(balance) {
-            say(Kind::WrongSum, format!("account {account} holds {balance}, its transfers say {says}"));
+        let ledger_balance = i128::from(accounts.initial) + moved.get(&account).copied().unwrap_or(0);
+        if ledger_balance != i128::from(balance) {
+            say(Kind::WrongSum, format!("account {account} holds {balance}, its transfers say {ledger_balance}"));
         }
     }
 }
@@ -78,10 +80,10 @@ impl RequestedTransfers {
     }
 
     fn check_snapshot(&self, since_ns: u64, ledger: &[Transfer], say: &mut impl FnMut(Kind, String)) {
-        let mut there = BTreeSet::new();
+        let mut ledger_ids = BTreeSet::new();
         for transfer in ledger {
             let id = transfer.id;
-            if !there.insert(id) {
+            if !ledger_ids.insert(id) {
                 say(Kind::Duplicate, format!("transfer {id} is there twice"));
             }
             match self.transfers.get(&id) {
@@ -90,8 +92,9 @@ impl RequestedTransfers {
                 _ => say(Kind::FromNowhere, format!("transfer {id} is there as nobody asked for it: {transfer:?}")),
             }
         }
+
         for (id, (outcome, returned_ns, _)) in &self.transfers {
-            if *outcome == Outcome::Ok && *returned_ns < since_ns && !there.contains(id) {
+            if *outcome == Outcome::Ok && *returned_ns < since_ns && !ledger_ids.contains(id) {
                 say(Kind::Lost, format!("transfer {id} was acknowledged at {returned_ns} and is not there"));
             }
         }

@@ -46,6 +46,7 @@ fn operation(text: &str) -> Result<Operation, Box<dyn Error>> {
     if let Some(rest) = text.strip_prefix("rows") {
         return Ok(Operation::Rows(numbers(rest)?));
     }
+
     let (letter, rest) = text.split_at(1);
     Ok(match (letter, &numbers(rest)?[..]) {
         ("a", [key, value]) => Operation::Append(*key, *value),
@@ -87,6 +88,7 @@ impl Runner for Script {
             }
             other => return Err(format!("unknown command {other}").into()),
         };
+
         let session = args.next_pos().ok_or("a session")?.parse()?;
         let (from, to) = args.next_pos().ok_or("an interval")?.split_once('-').ok_or("FROM-TO")?;
         let invoked_ns = from.parse()?;

@@ -56,14 +56,15 @@ const VISITED_MAX: usize = 5_000_000;
 /// Fails if no valid order exists, and names the operation at which the search got stuck. Also fails if the search
 /// gives up because it takes too long.
 pub fn check(history: &[Operation]) -> Result<(), String> {
-    let seen: HashSet<u64> = history.iter().filter_map(|op| op.action.read_value()).collect();
+    let read_values: HashSet<u64> = history.iter().filter_map(|op| op.action.read_value()).collect();
     let matters = |op: &&Operation| match op.action {
-        Action::Write(value) => op.returned.is_some() || seen.contains(&value),
+        Action::Write(value) => op.returned.is_some() || read_values.contains(&value),
         Action::Read(_) => true,
     };
     let mut operations: Vec<Operation> = history.iter().filter(matters).copied().collect();
     operations.sort_by_key(|op| (op.called, op.returned.unwrap_or(Duration::MAX)));
-    let must: usize = operations.iter().filter(|op| op.returned.is_some()).count();
+
+    let answered_count: usize = operations.iter().filter(|op| op.returned.is_some()).count();
     let mut search = Search {
         operations,
         linearized: OperationSet::default(),
@@ -73,15 +74,17 @@ pub fn check(history: &[Operation]) -> Result<(), String> {
         stuck_operation: None,
     };
     search.linearized.0 = vec![0; search.operations.len().div_ceil(64)];
-    if search.linearize(must) {
+
+    if search.linearize(answered_count) {
         return Ok(());
     }
     if search.visited.len() >= VISITED_MAX {
         return Err(format!("undecided: gave up after {VISITED_MAX} steps, too many operations at one time"));
     }
-    let at = search.stuck_operation.map(|i| format!("{:?}", search.operations[i])).unwrap_or_default();
+
+    let stuck_operation = search.stuck_operation.map(|i| format!("{:?}", search.operations[i])).unwrap_or_default();
     Err(format!(
-        "not linearizable: {} of {must} answered operations have an order; stuck at {at}",
+        "not linearizable: {} of {answered_count} answered operations have an order; stuck at {stuck_operation}",
         search.max_linearized
     ))
 }
@@ -122,24 +125,26 @@ struct Search {
 
 impl Search {
     /// Searches depth-first for a linearization that includes every answered operation, and returns whether there is
-    /// one. `must` is the number of answered operations.
-    fn linearize(&mut self, must: usize) -> bool {
+    /// one. `answered_count` is the number of answered operations.
+    fn linearize(&mut self, answered_count: usize) -> bool {
         let mut answered = 0;
         let mut stack: Vec<(usize, u64)> = Vec::new();
         let mut from = 0;
         loop {
-            if answered == must {
+            if answered == answered_count {
                 return true;
             }
             if self.visited.len() >= VISITED_MAX {
                 return false;
             }
+
             if let Some(i) = self.candidate(from) {
                 stack.push((i, self.value));
                 self.linearized.flip(i);
                 if let Action::Write(value) = self.operations[i].action {
                     self.value = value;
                 }
+
                 let (from_word, words) = self.linearized.window();
                 if self.visited.insert((from_word, words, self.value)) {
                     answered += usize::from(self.operations[i].returned.is_some());
@@ -152,6 +157,7 @@ impl Search {
             } else if answered == self.max_linearized {
                 self.stuck_operation = self.first_unlinearized();
             }
+
             // Backtrack to the last write. Reads need no second try, because it is never wrong to place a read of the
             // current value as early as possible.
             loop {
@@ -184,6 +190,7 @@ impl Search {
             if self.linearized.has(i) {
                 continue;
             }
+
             match op.action {
                 Action::Read(seen) if from == 0 && seen == self.value => return Some(i),
                 Action::Write(_) if i >= from => write = write.or(Some(i)),

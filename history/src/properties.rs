@@ -30,24 +30,27 @@ fn serial_history(planned_transactions: &[PlannedTransaction]) -> Vec<Transactio
             2 => (Outcome::Unknown, false),
             _ => (Outcome::Ok, true),
         };
+
         let mut local_lists = lists.clone();
-        let operations = (0..).zip(steps).map(|(step, &(key, append))| {
+        let mut operations = Vec::new();
+        for (step, &(key, append)) in (0..).zip(steps) {
             let list = local_lists.entry(key).or_default();
             if append {
                 list.push(n * 10 + step);
-                Operation::Append(key, n * 10 + step)
+                operations.push(Operation::Append(key, n * 10 + step));
             } else {
-                Operation::List(key, list.clone())
+                operations.push(Operation::List(key, list.clone()));
             }
-        });
-        let operations = operations.collect();
+        }
         if happens {
             lists = local_lists;
         }
+
         let invoked_ns = moment - before;
         let returned_ns = moment + after;
         history.push(Transaction { session: n, invoked_ns, returned_ns, outcome, operations });
     }
+
     // End the history with a transaction that reads all lists.
     let at = 1_000_000_000;
     let operations = lists.into_iter().map(|(key, list)| Operation::List(key, list)).collect();
@@ -130,19 +133,23 @@ fn long_histories_are_quick() {
     let mut lists: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
     for n in 0..100_000u64 {
         let keys = [n / 64 * 2, n / 64 * 2 + n % 2];
-        let operations = keys.iter().enumerate().map(|(step, &key)| match (n + step as u64) % 2 {
-            0 => {
-                lists.entry(key).or_default().push(n * 2 + step as u64);
-                Operation::Append(key, n * 2 + step as u64)
+        let mut operations = Vec::new();
+        for (step, key) in (0u64..).zip(keys) {
+            let list = lists.entry(key).or_default();
+            if (n + step).is_multiple_of(2) {
+                list.push(n * 2 + step);
+                operations.push(Operation::Append(key, n * 2 + step));
+            } else {
+                operations.push(Operation::List(key, list.clone()));
             }
-            _ => Operation::List(key, lists.entry(key).or_default().clone()),
-        });
-        let operations = operations.collect();
+        }
+
         let invoked_ns = n * 10;
         let returned_ns = n * 10 + 155;
         history.push(Transaction { session: n % 16, invoked_ns, returned_ns, outcome: Outcome::Ok, operations });
     }
     assert!(verdict(&history).anomalies().is_empty());
+
     // The checker must find a single wrong read in the middle of the long history.
     let at = history.iter().position(|t| t.invoked_ns > 500_000 && matches!(t.operations[0], Operation::List(..)));
     let Operation::List(_, values) = &mut history[at.expect("one reads")].operations[0] else { unreachable!() };

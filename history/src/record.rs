@@ -237,6 +237,7 @@ mod tests {
             Operation::Drawn(-1),
         ];
         let one = Transaction { session: 3, invoked_ns: 1, returned_ns: 2, outcome: Outcome::Unknown, operations };
+
         let text = format!("{}\n{}\n", header.line(), one.line());
         assert_eq!(History::parse(&text), Ok(History { header, transactions: vec![one] }));
     }

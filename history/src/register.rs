@@ -16,7 +16,6 @@ use crate::{
 pub fn check(transactions: &[Transaction]) -> Result<Vec<Anomaly>, MalformedHistory> {
     let mut registers: BTreeMap<u64, Vec<linearizable::Operation>> = BTreeMap::new();
     let mut writers: BTreeMap<(u64, u64), usize> = BTreeMap::new();
-    let mut anomalies = Vec::new();
     for (at, transaction) in transactions.iter().enumerate() {
         for operation in &transaction.operations {
             if let Operation::Write(key, value) = *operation {
@@ -28,25 +27,27 @@ pub fn check(transactions: &[Transaction]) -> Result<Vec<Anomaly>, MalformedHist
             registers.entry(key_of(operation)).or_default().extend(to_register_operation(transaction, operation));
         }
     }
+
+    let mut anomalies = Vec::new();
     for (at, transaction) in transactions.iter().enumerate().filter(|(_, t)| t.outcome == Outcome::Ok) {
-        anomalies.extend(transaction.operations.iter().filter_map(|operation| {
-            let Operation::Read(key, Some(value)) = *operation else { return None };
+        for operation in &transaction.operations {
+            let Operation::Read(key, Some(value)) = *operation else { continue };
             let Some(&writer) = writers.get(&(key, value)) else {
                 let story =
                     format!("nobody wrote {value} to register {key}\n{}", show::format_transaction(at, transaction));
-                return Some(Anomaly::new(Kind::FromNowhere, story));
+                anomalies.push(Anomaly::new(Kind::FromNowhere, story));
+                continue;
             };
-            let failed = transactions[writer].outcome == Outcome::Fail;
-            failed.then(|| {
+
+            if transactions[writer].outcome == Outcome::Fail {
                 let write = show::format_transaction(writer, &transactions[writer]);
                 let read = show::format_transaction(at, transaction);
-                Anomaly::new(
-                    Kind::G1a,
-                    format!("{value} of register {key} was seen and its write failed\n{write}\n{read}"),
-                )
-            })
-        }));
+                let story = format!("{value} of register {key} was seen and its write failed\n{write}\n{read}");
+                anomalies.push(Anomaly::new(Kind::G1a, story));
+            }
+        }
     }
+
     for (key, operations) in registers {
         if let Err(reason) = linearizable::check(&operations) {
             anomalies.push(Anomaly::new(Kind::NotLinearizable, format!("register {key}: {reason}")));

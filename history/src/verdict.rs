@@ -73,15 +73,19 @@ impl fmt::Display for Verdict {
             *reported += 1;
             if *reported <= TOLD_MAX && self.guarantee.forbids(anomaly.kind, anomaly.order) {
                 writeln!(f, "{}:", anomaly.name())?;
-                anomaly.story.lines().try_for_each(|line| writeln!(f, "  {line}"))?;
+                for line in anomaly.story.lines() {
+                    writeln!(f, "  {line}")?;
+                }
             }
         }
+
         let [ok, fail, unknown] = self.outcomes;
         let word = if self.is_valid() { "valid" } else { "INVALID" };
         write!(f, "{word} at {}: {ok} transactions committed, {fail} failed, {unknown} unknown", self.guarantee)?;
+
         for forbidden in [true, false] {
-            let some = names.iter().filter(|((kind, order), _)| self.guarantee.forbids(*kind, *order) == forbidden);
-            let named = some.map(|(&(kind, order), count)| {
+            let counts = names.iter().filter(|((kind, order), _)| self.guarantee.forbids(*kind, *order) == forbidden);
+            let named = counts.map(|(&(kind, order), count)| {
                 let name = Anomaly { kind, order, story: String::new() }.name();
                 format!("{count} × {name}")
             });

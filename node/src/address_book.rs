@@ -32,17 +32,18 @@ impl AddressBook {
     /// boot id than the known one, because PD may not have heard of a restart yet.
     pub fn update(&self, reported: &[wire::Store]) -> bool {
         let mut stores = self.stores.write();
-        let mut news = false;
+        let mut has_changed = false;
         for store in reported {
             let id = StoreId(store.id);
             if stores.get(&id).is_some_and(|known_store| known_store.boot_id > store.boot_id) {
                 continue;
             }
+
             // Ignore the store's state, which changes far more often than its address.
             let store = wire::Store { state: 0, ..store.clone() };
-            news |= stores.insert(id, store.clone()).as_ref() != Some(&store);
+            has_changed |= stores.insert(id, store.clone()).as_ref() != Some(&store);
         }
-        news
+        has_changed
     }
 
     /// Merges the store records of a peer. They count only for unknown stores and later starts, because they may be
@@ -90,12 +91,14 @@ mod tests {
             ..wire::Store::default()
         };
         let book = AddressBook::default();
+
         assert!(book.update(&[store("old:1", 1)]));
         assert!(book.seen_at(&[2; 16], 3, "new:1"));
         assert!(!book.seen_at(&[2; 16], 2, "old:1"), "a late answer");
         assert!(!book.seen_at(&[9; 16], 9, "other:1"), "an unknown directory");
         assert!(!book.update(&[store("old:1", 1)]), "PD has not heard of the move");
         assert_eq!(book.address(StoreId(2)).as_deref(), Some("new:1"));
+
         assert!(book.update(&[store("", 3)]), "another directory took the address over");
         assert_eq!(book.address(StoreId(2)), None);
     }

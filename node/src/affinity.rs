@@ -145,6 +145,7 @@ impl CountingWindow {
         let Some((store, usage)) = self.gateways.iter().max_by_key(|(_, usage)| usage.requests) else {
             return Finding::SharedUse;
         };
+
         let is_ahead =
             self.gateways.iter().all(|(other, rival)| other == store || usage.requests * 3 >= rival.requests * 4);
         let percent = usage.percent_of(&self.total);
@@ -164,11 +165,13 @@ impl AffinityCounter {
         self.window.add(request);
         let elapsed = now.since(*self.window.since.get_or_insert(now));
         let is_evident = self.current(now).is_none() && self.window.is_evident(elapsed, least_per_s * EARLY_SECONDS);
+
         // Timestamp requests are exempt: their minimum rate already gives a large sample.
         let is_contested = self.window.gateways.len() > 1 && matches!(self.majority, Majority::TwoThirds);
         let (sampled, longest) =
             if is_contested { (CONTESTED_WINDOW, CONTESTED_WINDOW) } else { (WINDOW, LONGEST_WINDOW) };
         let has_enough = self.window.total.requests >= least_per_s * sampled.as_secs();
+
         if elapsed > longest {
             self.window = CountingWindow::default();
             return false;
@@ -176,10 +179,11 @@ impl AffinityCounter {
         if !is_evident && (elapsed < WINDOW || !has_enough) {
             return false;
         }
+
         let finding = std::mem::take(&mut self.window).finding(self.majority);
-        let is_news = self.current(now) != Some(finding);
+        let has_changed = self.current(now) != Some(finding);
         self.last_finding = Some((now, finding));
-        is_news
+        has_changed
     }
 
     fn current(&self, now: Instant) -> Option<Finding> {
@@ -223,21 +227,23 @@ mod tests {
 
     #[test]
     fn a_gateway_needs_two_thirds_of_enough_requests() {
-        let mut tally = AffinityCounter::default();
-        let gateway = |tally: &mut AffinityCounter, second| {
-            tally.affinity(at(second), StoreId(1), Term(5)).map(|affinity| affinity.gateway_store)
+        let mut counter = AffinityCounter::default();
+        let gateway = |counter: &mut AffinityCounter, second| {
+            counter.affinity(at(second), StoreId(1), Term(5)).map(|affinity| affinity.gateway_store)
         };
-        assert!(!window(&mut tally, 0, &[0, 29]));
-        assert_eq!(gateway(&mut tally, 3), None);
-        assert!(tally.count(at(5), &request(2, 1), 10), "a slow region takes longer");
-        assert!(!window(&mut tally, 6, &[100, 900]), "the same gateway is no news");
-        assert!(!window(&mut tally, 9, &[5, 0]));
-        assert!(!tally.count(at(22), &request(1, 25), 10));
-        assert_eq!(gateway(&mut tally, 68), Some(2), "a trickle changes nothing");
-        assert_eq!(gateway(&mut tally, 69), None);
-        assert!(window(&mut tally, 70, &[400, 600]));
-        assert_eq!(gateway(&mut tally, 73), Some(0));
-        assert_eq!(tally.affinity(at(73), StoreId(1), Term(7)), None, "another leadership begins anew");
+
+        assert!(!window(&mut counter, 0, &[0, 29]));
+        assert_eq!(gateway(&mut counter, 3), None);
+        assert!(counter.count(at(5), &request(2, 1), 10), "a slow region takes longer");
+        assert!(!window(&mut counter, 6, &[100, 900]), "the same gateway is no news");
+        assert!(!window(&mut counter, 9, &[5, 0]));
+        assert!(!counter.count(at(22), &request(1, 25), 10));
+        assert_eq!(gateway(&mut counter, 68), Some(2), "a trickle changes nothing");
+        assert_eq!(gateway(&mut counter, 69), None);
+
+        assert!(window(&mut counter, 70, &[400, 600]));
+        assert_eq!(gateway(&mut counter, 73), Some(0));
+        assert_eq!(counter.affinity(at(73), StoreId(1), Term(7)), None, "another leadership begins anew");
     }
 
     #[test]

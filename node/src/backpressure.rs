@@ -66,6 +66,7 @@ impl Backpressure {
         let header = request.header.as_mut().filter(|_| bytes >= BULK_BYTES)?;
         let (region, size) = self.region_and_bytes(header)?;
         self.sizes.note_bulk_write(&*self.engine, (&region, size), first_key, clock.now()).ok()?;
+
         let region = region.id;
         let start = clock.now();
         let wait_max_ms = WAIT_MAX_MS.min(header.deadline_ms / 2);

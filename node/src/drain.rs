@@ -22,8 +22,8 @@ pub async fn hand_over(
     clock: &dyn Clock,
     limit: Duration,
 ) {
-    let until = clock.now() + limit;
-    let mut tried = BTreeMap::new();
+    let deadline = clock.now() + limit;
+    let mut attempts = BTreeMap::new();
     let mut transfers = FuturesUnordered::new();
     loop {
         let replicas = store.statuses();
@@ -33,15 +33,17 @@ pub async fn hand_over(
         let mut left = 0;
         for view in led_regions {
             left += 1;
-            if let Some(to) = next_to_try(&mut tried, view, clock.now()) {
+            if let Some(to) = next_to_try(&mut attempts, view, clock.now()) {
                 let target = Target { region: view.region.id, epoch: view.region.epoch, term: None };
                 transfers.push(async move { transfer_leadership(store, service, client, &target, to).await });
             }
         }
-        if (left == 0 && transfers.is_empty()) || clock.now() >= until {
+
+        if (left == 0 && transfers.is_empty()) || clock.now() >= deadline {
             tracing::info!(store = store.store().0, left, "leaderships are handed over");
             return;
         }
+
         // A failed transfer needs no handling, because its region is still among the led ones.
         transfers.by_ref().chain(futures::stream::pending()).take_until(clock.sleep(POLL)).count().await;
     }
@@ -49,13 +51,18 @@ pub async fn hand_over(
 
 /// Returns the next transfer target, rotating through the other peers. Returns `None` while the last attempt may still
 /// succeed.
-fn next_to_try(tried: &mut BTreeMap<RegionId, (Instant, usize)>, view: &ReplicaView, now: Instant) -> Option<StoreId> {
-    let others: Vec<_> = view.region.peers.iter().map(|p| p.store).filter(|s| *s != view.peer.store).collect();
-    let turn = match tried.get(&view.region.id) {
-        Some((at, _)) if now.since(*at) < TRY_NEXT_AFTER => return None,
-        Some((_, turn)) => turn + 1,
+fn next_to_try(
+    attempts: &mut BTreeMap<RegionId, (Instant, usize)>,
+    view: &ReplicaView,
+    now: Instant,
+) -> Option<StoreId> {
+    let attempt = match attempts.get(&view.region.id) {
+        Some((started_at, _)) if now.since(*started_at) < TRY_NEXT_AFTER => return None,
+        Some((_, attempt)) => attempt + 1,
         None => 0,
     };
-    tried.insert(view.region.id, (now, turn));
-    others.get(turn % others.len().max(1)).copied()
+    attempts.insert(view.region.id, (now, attempt));
+
+    let others: Vec<_> = view.region.peers.iter().map(|p| p.store).filter(|s| *s != view.peer.store).collect();
+    others.get(attempt % others.len().max(1)).copied()
 }

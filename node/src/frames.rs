@@ -43,6 +43,7 @@ impl Transport for FrameTransport {
         // Drop messages for a store without a known address. A store loses its address when its data directory is wiped
         // and a new store takes the address over.
         let Some(address) = self.book.address(to) else { return };
+
         let Sender { cluster, store, uuid, boot_id } = self.sender.clone();
         let frame = RaftFrame {
             cluster_id: cluster.0,
@@ -61,6 +62,7 @@ impl Transport for FrameTransport {
         let Some(address) = self.book.address(to) else {
             return snapshot.finish(Err(format!("nobody knows where {to} is")));
         };
+
         let Sender { cluster, store, uuid, boot_id } = self.sender.clone();
         let head = SnapshotHead {
             cluster_id: cluster.0,
@@ -103,6 +105,7 @@ pub fn refusal<'a>(me: &Sender, book: &AddressBook, route: impl Into<ClaimedRout
     if to != me.store.0 {
         return Some(format!("Raft frame for s{to}, this is {}: its directory is not here any more", me.store));
     }
+
     match book.uuid(StoreId(from)) {
         Some(known_uuid) if !uuid.is_empty() && known_uuid != *uuid => Some(format!(
             "Raft frame from a data directory that is not the one of s{from}: it must join as a new store"
@@ -132,6 +135,7 @@ mod tests {
             ..RaftFrame::default()
         };
         assert_eq!(refusal(&me, &book, &good), None);
+
         let refused = |frame: RaftFrame| refusal(&me, &book, &frame).expect("refused");
         assert!(refused(RaftFrame { cluster_id: 8, ..good.clone() }).contains("cluster 8"));
         assert!(refused(RaftFrame { to_store: 3, ..good.clone() }).contains("for s3"));

@@ -66,8 +66,8 @@ impl Identity {
     /// Reads a node's identity from its data directory, and increments its boot id (the count of starts). An empty
     /// directory gets the UUID `fresh`.
     pub fn open(engine: Arc<dyn Engine>, fresh: [u8; UUID_LEN]) -> Result<Identity, EngineError> {
-        let found = Self::look(engine.clone())?;
-        let mut identity = found.unwrap_or_else(|| Identity {
+        let stored_identity = Self::look(engine.clone())?;
+        let mut identity = stored_identity.unwrap_or_else(|| Identity {
             engine,
             uuid: Bytes::copy_from_slice(&fresh),
             boot_id: 0,
@@ -75,6 +75,7 @@ impl Identity {
             store: None,
             predecessors: Vec::new(),
         });
+
         identity.boot_id += 1;
         identity.put([(Record::Uuid, identity.uuid.clone()), (Record::Boot, encode_u64(identity.boot_id))])?;
         Ok(identity)
@@ -102,6 +103,7 @@ impl Identity {
         let (Some(record), Some(pd_region)) = (&copy.record, &copy.pd_region) else {
             return Err(EngineError::Corrupt("the copy of this node's identity names no cluster".into()));
         };
+
         let records = [
             (Record::Uuid, Bytes::copy_from_slice(&fresh)),
             (Record::Founding, encode(record)),

@@ -10,7 +10,7 @@ use kv::{
 };
 use proto::{
     ClusterId, KeyRange, LogIndex, PROTOCOL_VERSION, RegionId, StoreId,
-    wire::{FollowerProgress, KvRequest, KvResponse, RegionError, kv_request::Body as Asked, kv_response::Body},
+    wire::{FollowerProgress, KvRequest, KvResponse, RegionError, kv_request::Body as RequestBody, kv_response::Body},
 };
 
 use tracing::Instrument;
@@ -53,21 +53,26 @@ impl KvRpc {
             return region_error_response(RegionError::cluster_mismatch(self.cluster, ClusterId(header.cluster_id)));
         }
         if header.protocol_version != PROTOCOL_VERSION {
-            let spoken = header.protocol_version;
-            let message = format!("protocol version {spoken} is not spoken here, {PROTOCOL_VERSION} is");
+            let version = header.protocol_version;
+            let message = format!("protocol version {version} is not spoken here, {PROTOCOL_VERSION} is");
             return region_error_response(RegionError { kind: None, message });
         }
-        let counted = RequestSample::of(&request);
+
+        let sample = RequestSample::of(&request);
         let count = |follower| self.load.count_follower_reads(self.clock.now(), StoreId(header.caller_store), follower);
         match &request.body {
-            Some(Asked::ReadBarrier(barrier)) => barrier.followers.iter().for_each(count),
-            Some(Asked::Speculation(request)) => request.reads.iter().flat_map(|reads| &reads.replica).for_each(count),
+            Some(RequestBody::ReadBarrier(barrier)) => barrier.followers.iter().for_each(count),
+            Some(RequestBody::Speculation(request)) => {
+                request.reads.iter().flat_map(|reads| &reads.replica).for_each(count)
+            }
             _ => {}
         }
+
         let _permit = self.backpressure.admit(&*self.clock, &mut request).await;
         let (Reply { mut response, chunk }, round_trips) =
             critical_path::measure(0, pin!(self.service.call(request))).await;
         response.sequential_round_trips = round_trips as u32;
+
         if let (Some(chunk), Some(Body::Scan(page))) = (chunk, &mut response.body) {
             let encoded = self.scan.as_ref().ok_or("no scans here".to_string()).and_then(|s| s.encode(&chunk));
             match encoded {
@@ -80,7 +85,8 @@ impl KvRpc {
                 }
             }
         }
-        self.record_load(counted, &response);
+
+        self.record_load(sample, &response);
         response
     }
 
@@ -107,23 +113,28 @@ impl KvRpc {
             return None;
         }
         if read.read_index.is_some() {
-            return read_cache().inspect(|_| self.load.note_follower_read(read.target.region));
+            let result = read_cache()?;
+            self.load.note_follower_read(read.target.region);
+            return Some(result);
         }
+
         let result = read_cache()?;
-        let counted = RequestSample::of_short_read(read.target.region, key, self.store);
-        self.load.count(self.clock.now(), counted, &KvResponse::default(), bytes(&result));
+        let sample = RequestSample::of_short_read(read.target.region, key, self.store);
+        self.load.count(self.clock.now(), sample, &KvResponse::default(), bytes(&result));
         Some(result)
     }
 
     async fn call_remote(&self, store: StoreId, request: KvRequest) -> Result<Reply, RpcError> {
         let unreachable = |reason: String| RpcError::Unreachable(store, reason);
         let address = self.book.address(store).ok_or_else(|| unreachable("its address is not known".into()))?;
+
         let mark = PathMark::now();
         let mut response = self.rpc.kv(&address, request).await.map_err(|e| match e {
             CallError::Unreachable(reason) => unreachable(reason),
             CallError::Lost(reason) => RpcError::Lost(store, reason),
         })?;
         mark.record(1 + u64::from(response.sequential_round_trips));
+
         let Some(Body::Scan(page)) = &mut response.body else { return Ok(Reply { response, chunk: None }) };
         let bytes = std::mem::take(&mut page.chunk);
         let chunk = match &self.scan {
@@ -147,6 +158,7 @@ fn span_name(request: &KvRequest) -> String {
             Err(std::fmt::Error)
         }
     }
+
     let mut name = VariantName("kv.".to_owned());
     if let Some(body) = &request.body {
         let _ = std::fmt::write(&mut name, format_args!("{body:?}"));
@@ -166,18 +178,20 @@ impl Rpc for KvRpc {
         header.protocol_version = PROTOCOL_VERSION;
         header.caller_store = self.store.0;
         header.caller_boot = self.boot_id;
+
         let region = header.region_id;
         if store != self.store {
             header.follower_reads = self.load.take_follower_reads(RegionId(region));
         } else if header.read_index > 0 {
             self.load.note_follower_read(RegionId(region));
         }
+
         let span = raftstore::child_span!("kv.call", otel.name = span_name(&request), store = store.0, region);
         if store == self.store {
-            let counted = RequestSample::of(&request);
+            let sample = RequestSample::of(&request);
             let _permit = self.backpressure.admit(&*self.clock, &mut request).await;
             let reply = self.service.call(request).instrument(span).await;
-            self.record_load(counted, &reply.response);
+            self.record_load(sample, &reply.response);
             return Ok(reply);
         }
         Box::pin(self.call_remote(store, request)).instrument(span).await

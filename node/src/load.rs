@@ -13,7 +13,9 @@ use parking_lot::Mutex;
 use prost::Message;
 use proto::{
     PD_REGION, RegionId, StoreId, Term,
-    wire::{Affinity, KvRequest, KvResponse, RegionLoad, kv_request::Body as Asked, kv_response::Body as Answered},
+    wire::{
+        Affinity, KvRequest, KvResponse, RegionLoad, kv_request::Body as RequestBody, kv_response::Body as ResponseBody,
+    },
 };
 use raftstore::Instant;
 
@@ -66,6 +68,7 @@ impl Meter {
         if !(self.keyed_requests.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32).is_multiple_of(one_of) {
             return;
         }
+
         if self.samples.len() == SAMPLES {
             self.samples.pop_front();
         }
@@ -119,21 +122,24 @@ impl RequestSample {
     pub fn of(request: &KvRequest) -> Option<RequestSample> {
         let (header, body) = request.header.as_ref().zip(request.body.as_ref())?;
         let (write, first, is_short) = match body {
-            Asked::Get(r) => (false, r.keys.first(), true),
-            Asked::Sequence(r) => (false, Some(&r.key), true),
-            Asked::LockRows(r) => (false, r.keys.first(), true),
+            RequestBody::Get(r) => (false, r.keys.first(), true),
+            RequestBody::Sequence(r) => (false, Some(&r.key), true),
+            RequestBody::LockRows(r) => (false, r.keys.first(), true),
             // Only short requests count towards a region's main gateway. A scan is short unless it has pushed-down
             // operators or sets `max_bytes`, as ANALYZE and backups do.
-            Asked::Scan(r) => {
+            RequestBody::Scan(r) => {
                 (false, r.range.as_ref().map(|r| &r.start_key), r.pushdown.is_empty() && r.max_bytes == 0)
             }
-            Asked::ScanSpans(r) => (false, r.spans.first().map(|span| &span.start_key), r.limit <= kv::SHORT_SCAN_ROWS),
+            RequestBody::ScanSpans(r) => {
+                (false, r.spans.first().map(|span| &span.start_key), r.limit <= kv::SHORT_SCAN_ROWS)
+            }
             // Spills do not count, like bulk loads: they move on, so a split by their load only cuts off slivers.
-            Asked::Prewrite(r) if r.spill == 0 => (true, r.mutations.first().map(|m| &m.key), true),
-            Asked::Commit(r) => (true, r.keys.first(), false),
+            RequestBody::Prewrite(r) if r.spill == 0 => (true, r.mutations.first().map(|m| &m.key), true),
+            RequestBody::Commit(r) => (true, r.keys.first(), false),
             _ => return None,
         };
-        let prewrite = if let Asked::Prewrite(prewrite) = body { Some(prewrite) } else { None };
+
+        let prewrite = if let RequestBody::Prewrite(prewrite) = body { Some(prewrite) } else { None };
         let last = prewrite.and_then(|r| r.mutations.last()).map(|m| m.key.clone());
         Some(RequestSample {
             region: RegionId(header.region_id),
@@ -159,6 +165,7 @@ impl LoadMeter {
         if response.region_error.is_some() {
             return;
         }
+
         let mut shard = self.shard(request.region).lock();
         if shard.len() >= REGIONS_MAX / SHARDS && !shard.contains_key(&request.region) {
             return;
@@ -166,27 +173,31 @@ impl LoadMeter {
         let meter = shard.entry(request.region).or_default();
         meter.window_start.get_or_insert(now);
         meter.last_request_at = Some(now);
-        let counted = &mut meter.window_load;
+
+        let window_load = &mut meter.window_load;
         if request.write {
-            counted.writes_per_s += 1;
-            counted.write_bytes_per_s += request.bytes;
+            window_load.writes_per_s += 1;
+            window_load.write_bytes_per_s += request.bytes;
         } else {
-            counted.reads_per_s += 1;
-            counted.read_bytes_per_s += read_bytes(response) + chunk_bytes as u64;
+            window_load.reads_per_s += 1;
+            window_load.read_bytes_per_s += read_bytes(response) + chunk_bytes as u64;
         }
+
         if let Some(sample) = request.sample {
             meter.sample(sample);
         }
-        let follower_reads = request.follower_reads;
-        let is_commit = request.is_prewrite;
-        if let Some(gateway) = request.gateway
-            && meter.affinity.count(
-                now,
-                &affinity::Request { gateway, count: 1, follower_reads, is_commit },
-                LEAST_REQUESTS_PER_S,
-            )
-        {
-            self.affinity_changes.lock().insert(request.region);
+
+        if let Some(gateway) = request.gateway {
+            let gateway_request = affinity::Request {
+                gateway,
+                count: 1,
+                follower_reads: request.follower_reads,
+                is_commit: request.is_prewrite,
+            };
+            let has_changed = meter.affinity.count(now, &gateway_request, LEAST_REQUESTS_PER_S);
+            if has_changed {
+                self.affinity_changes.lock().insert(request.region);
+            }
         }
     }
 
@@ -243,22 +254,23 @@ impl LoadMeter {
     pub fn load(&self, now: Instant, region: RegionId) -> Option<RegionLoad> {
         let mut shard = self.shard(region).lock();
         let meter = shard.get_mut(&region)?;
-        if meter.last_request_at.is_some_and(|at| now.since(at) > FORGET_AFTER) {
+        if meter.last_request_at.is_some_and(|request_time| now.since(request_time) > FORGET_AFTER) {
             shard.remove(&region);
             return None;
         }
+
         let since = meter.window_start?;
         let elapsed = now.since(since);
         if elapsed >= WINDOW {
-            let counted = std::mem::take(&mut meter.window_load);
+            let window_load = std::mem::take(&mut meter.window_load);
             let old = meter.average;
             let blend =
                 |new: u64, old: u64| (new as f64 / elapsed.as_secs_f64() / 2.0 + old as f64 / 2.0).round() as u64;
             meter.average = RegionLoad {
-                reads_per_s: blend(counted.reads_per_s, old.reads_per_s),
-                writes_per_s: blend(counted.writes_per_s, old.writes_per_s),
-                read_bytes_per_s: blend(counted.read_bytes_per_s, old.read_bytes_per_s),
-                write_bytes_per_s: blend(counted.write_bytes_per_s, old.write_bytes_per_s),
+                reads_per_s: blend(window_load.reads_per_s, old.reads_per_s),
+                writes_per_s: blend(window_load.writes_per_s, old.writes_per_s),
+                read_bytes_per_s: blend(window_load.read_bytes_per_s, old.read_bytes_per_s),
+                write_bytes_per_s: blend(window_load.write_bytes_per_s, old.write_bytes_per_s),
             };
             meter.window_start = Some(now);
         }
@@ -273,10 +285,10 @@ impl LoadMeter {
 
 fn read_bytes(response: &KvResponse) -> u64 {
     let pairs = match &response.body {
-        Some(Answered::Get(r)) => &r.pairs,
-        Some(Answered::Scan(r)) => &r.pairs,
-        Some(Answered::ScanSpans(r)) => return r.rows.len() as u64,
-        Some(Answered::LockRows(r)) => return r.rows.iter().map(|row| row.value.len() as u64).sum(),
+        Some(ResponseBody::Get(r)) => &r.pairs,
+        Some(ResponseBody::Scan(r)) => &r.pairs,
+        Some(ResponseBody::ScanSpans(r)) => return r.rows.len() as u64,
+        Some(ResponseBody::LockRows(r)) => return r.rows.iter().map(|row| row.value.len() as u64).sum(),
         _ => return 0,
     };
     pairs.iter().map(|p| (p.key.len() + p.value.len()) as u64).sum()
@@ -290,7 +302,7 @@ mod tests {
 
     fn get(region: u64, key: &'static str) -> KvRequest {
         let header = RequestHeader { region_id: region, ..RequestHeader::default() };
-        let body = Asked::Get(GetRequest { keys: vec![key.into()], read_ts: 1, ..GetRequest::default() });
+        let body = RequestBody::Get(GetRequest { keys: vec![key.into()], read_ts: 1, ..GetRequest::default() });
         KvRequest { header: Some(header), body: Some(body) }
     }
 
@@ -302,10 +314,12 @@ mod tests {
             let request = RequestSample::of(&get(7, if n % 2 == 0 { "a" } else { "b" })).expect("counts");
             meter.count(at(10), request, &KvResponse::default(), 0);
         }
+
         assert_eq!(meter.load(at(12), RegionId(7)), None, "a burst is no load yet");
         assert_eq!(meter.load(at(15), RegionId(7)).map(|l| l.reads_per_s), Some(10));
         assert_eq!(meter.load(at(20), RegionId(7)).map(|l| l.reads_per_s), Some(5));
         assert_eq!(meter.samples(RegionId(7)).len(), SAMPLES);
+
         assert_eq!(meter.load(at(100), RegionId(7)), None);
         assert!(meter.samples(RegionId(7)).is_empty());
     }
@@ -318,15 +332,17 @@ mod tests {
         for (n, name) in names.iter().enumerate() {
             // A thousand requests per second, which rotate through four key prefixes.
             let key = Bytes::from(format!("{}{name}", n % 4));
-            let body = Asked::Get(GetRequest { keys: vec![key], read_ts: 1, ..GetRequest::default() });
+            let body = RequestBody::Get(GetRequest { keys: vec![key], read_ts: 1, ..GetRequest::default() });
             let request = KvRequest { body: Some(body), ..get(7, "") };
             meter.count(at(n as u64), RequestSample::of(&request).expect("counts"), &KvResponse::default(), 0);
             meter.load(at(n as u64), RegionId(7));
         }
+
         let samples = Vec::from_iter(meter.samples(RegionId(7)).into_iter().map(|sample| sample.first));
         let since = |key: &Bytes| std::str::from_utf8(&key[1..]).unwrap().parse::<u64>().unwrap();
         let span = since(&samples[SAMPLES - 1]) - since(&samples[0]);
         assert!((3_000..8_000).contains(&span), "{span} ms");
+
         for kind in b"0123" {
             let of_kind = samples.iter().filter(|key| key[0] == *kind).count();
             assert!((SAMPLES / 8..SAMPLES / 2).contains(&of_kind), "{of_kind} of kind {kind}");

@@ -165,14 +165,15 @@ impl Membership {
     /// the record is durable.
     pub fn accept(&self, request: AcceptRequest) -> AcceptResponse {
         let mut state = self.state.lock();
-        let taken = match &request.record {
+        let outcome = match &request.record {
             None => Err("no record in the message".to_string()),
-            Some(record) => state.founding.accept(record).and_then(|new| {
-                let hold_result = if new { state.persist_record(record.clone()) } else { Ok(()) };
-                hold_result.map_err(|e| format!("{} could not sync the record: {e}", self.address))
+            Some(record) => state.founding.accept(record).and_then(|is_new| {
+                let persist_result = if is_new { state.persist_record(record.clone()) } else { Ok(()) };
+                persist_result.map_err(|e| format!("{} could not sync the record: {e}", self.address))
             }),
         };
-        match taken {
+
+        match outcome {
             Ok(()) => AcceptResponse::default(),
             Err(refusal) => {
                 tracing::warn!(refusal, "a founding record was not taken");
@@ -192,6 +193,7 @@ impl Membership {
         if let Some(store) = self.store() {
             return Ok(FoundingOutcome::As(store));
         }
+
         let mut last_message = String::new();
         let mut rounds = 0;
         let mut pause = FIRST_PAUSE;
@@ -209,6 +211,7 @@ impl Membership {
                     reason
                 }
             };
+
             rounds += 1;
             if last_message != reason || rounds % REPEAT_REASON_ROUNDS == 0 {
                 tracing::info!(address = self.address, reason, "founding waits");
@@ -266,30 +269,31 @@ impl Membership {
             (ProbeRequest { boot_id: state.identity.boot_id, ..state.founding.question() }, state.founding.targets())
         };
         others.retain(|address| *address != self.address && !targets.contains(address));
-        let probe = |at: String| {
+
+        let probe = |address: String| {
             let question = question.clone();
             async move {
-                let answer = with_timeout(clock, rpc.probe(&at, question)).await;
-                (at, answer)
+                let answer = with_timeout(clock, rpc.probe(&address, question)).await;
+                (address, answer)
             }
         };
         join_all(targets.into_iter().chain(others).map(probe)).await
     }
 
     async fn send_record(&self, rpc: &dyn NodeRpc, clock: &dyn Clock, to: Vec<String>, record: FoundingRecord) {
-        let give = |at: String| {
+        let send = |address: String| {
             let request = AcceptRequest { record: Some(record.clone()) };
             async move {
-                match with_timeout(clock, rpc.accept(&at, request)).await {
+                match with_timeout(clock, rpc.accept(&address, request)).await {
                     Ok(answer) if answer.refusal.is_empty() => {}
                     Ok(answer) => {
-                        tracing::warn!(founder = at, refusal = answer.refusal, "a founder refused the record")
+                        tracing::warn!(founder = address, refusal = answer.refusal, "a founder refused the record")
                     }
-                    Err(reason) => tracing::info!(founder = at, reason, "a founder did not take the record yet"),
+                    Err(reason) => tracing::info!(founder = address, reason, "a founder did not take the record yet"),
                 }
             }
         };
-        join_all(to.into_iter().map(give)).await;
+        join_all(to.into_iter().map(send)).await;
     }
 
     /// Probes the `--join` addresses of a started node until all of them answer, and passes each round's answers to

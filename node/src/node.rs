@@ -198,9 +198,12 @@ impl Node {
     /// [`Node::start`].
     pub fn open(config: NodeConfig, drivers: Drivers) -> Result<Arc<Node>, StartError> {
         if !(1..=record::MAX_USER_REGIONS).contains(&config.user_regions) || config.fresh_cluster_id == 0 {
-            let most = record::MAX_USER_REGIONS;
-            return Err(StartError::Refused(format!("user regions must be 1 to {most}, and the cluster id not 0")));
+            let max_regions = record::MAX_USER_REGIONS;
+            return Err(StartError::Refused(format!(
+                "user regions must be 1 to {max_regions}, and the cluster id not 0"
+            )));
         }
+
         let identity = Identity::open(drivers.engine.clone(), config.fresh_uuid).map_err(FoundingError::Engine)?;
         for note in identity.recoveries().map_err(FoundingError::Engine)?.notes {
             tracing::warn!(
@@ -210,14 +213,15 @@ impl Node {
                 "unsafe recovery was carried out here: acknowledged writes may be missing, the lost stores must never run"
             );
         }
+
         let address = config.address.clone();
-        let cluster = config.fresh_cluster_id;
         let proposal = record::Proposal {
-            cluster_id: cluster,
+            cluster_id: config.fresh_cluster_id,
             user_regions: config.user_regions,
             max_version: drivers.version.build().max_version,
         };
         let membership = Membership::new(identity, address, &config.join, proposal);
+
         Ok(Arc::new(Node {
             config,
             drivers,
@@ -238,6 +242,7 @@ impl Node {
         let no_record = || StartError::Refused("this node holds no founding record".into());
         let record = self.membership.record().ok_or_else(no_record)?;
         let regions = record::regions(&record).map_err(StartError::Refused)?;
+
         let pd = self.new_pd_client(&record, &regions[0])?;
         let cluster = ClusterId(record.cluster_id);
         if let Some(links) = self.drivers.links.clone() {
@@ -250,12 +255,14 @@ impl Node {
             };
             self.drivers.spawn.spawn(Box::pin(links.run(peers, self.drivers.spawn.clone())));
         }
+
         let Drivers { rpc, clock, .. } = self.drivers.clone();
         let join = self.config.join.clone();
         let membership = self.membership.clone();
         let book = self.book.clone();
         let discovery = PdDiscovery { cluster, join, membership, book, pd: pd.clone(), rpc, clock };
         self.drivers.spawn.spawn(Box::pin(discovery.run()));
+
         let store = match founded {
             FoundingOutcome::As(store) => {
                 let founded = Some(wire::ClusterVersion::at(record.cluster_version));
@@ -264,6 +271,7 @@ impl Node {
             }
             FoundingOutcome::Newcomer => self.register(&pd).await?,
         };
+
         let engine = self.drivers.engine.clone();
         let log = self.drivers.log.clone();
         bootstrap(&*engine, &*log, store, &regions)?;
@@ -271,24 +279,30 @@ impl Node {
         let store_config =
             StoreConfig { store, boot_id: self.membership.boot_id(), votes_without_data, ..self.config.store.clone() };
         let (core, handle) = StoreCore::open(store_config, engine, log, self.drivers.clock.clone())?;
-        self.drivers.links.iter().for_each(|links| links.set_store(handle.clone()));
+
+        if let Some(links) = &self.drivers.links {
+            links.set_store(handle.clone());
+        }
         let sender = Sender { cluster, store, uuid: self.membership.uuid(), boot_id: self.membership.boot_id() };
-        let envelopes = FrameTransport::new(sender.clone(), self.book.clone(), self.drivers.frames.clone());
+        let transport = FrameTransport::new(sender.clone(), self.book.clone(), self.drivers.frames.clone());
         let running = self.assemble(cluster, sender, record, regions, handle.clone(), pd)?;
         if self.running.set(running).is_err() {
             return Err(StartError::Refused("the node was started before".into()));
         }
-        self.drivers.runner.run(core, handle, Arc::new(envelopes)).map_err(StartError::Refused)?;
+
+        // `running` is set before the store runs, so that the answers to its first Raft messages are accepted.
+        self.drivers.runner.run(core, handle, Arc::new(transport)).map_err(StartError::Refused)?;
         self.spawn_tasks();
         tracing::info!(%store, cluster = %format!("{:x}", cluster.0), address = self.config.address, "the node runs");
         Ok(())
     }
 
     fn new_pd_client(&self, record: &FoundingRecord, founded: &proto::Region) -> Result<PdClient, StartError> {
-        let (remembered, addresses) = self.membership.remembered().map_err(FoundingError::Engine)?;
+        let (stored_region, addresses) = self.membership.remembered().map_err(FoundingError::Engine)?;
         self.book.update(&record.founders);
         self.book.update(&addresses);
-        let region = remembered.and_then(|r| proto::Region::try_from(r).ok());
+
+        let region = stored_region.and_then(|r| proto::Region::try_from(r).ok());
         let drivers = PdClientDrivers {
             rpc: self.drivers.rpc.clone(),
             book: self.book.clone(),
@@ -353,14 +367,17 @@ impl Node {
             #[cfg(feature = "planted-bugs")]
             planted: self.config.planted,
         };
+
         let load = Arc::new(LoadMeter::default());
         let sizes = Arc::new(RegionSizes::new(origin.rules.split_bytes));
         let role = Arc::new(PdRole::new(origin, store.clone(), load.clone(), clock.clone()));
         pd.set_local(sender.store, sender.boot_id, role.clone());
+
         let regions = Arc::new(store.clone());
         let service = kv::Service::new(regions, Arc::new(pd.clone()), clock.clone(), spawn.clone(), scan.clone())
             .with_caches(self.config.caches)
             .plant(self.config.client.plant);
+
         let verifier = Arc::new(Verifier {
             cluster,
             store: store.clone(),
@@ -369,6 +386,7 @@ impl Node {
             book: self.book.clone(),
             clock: clock.clone(),
         });
+
         let kv_rpc = Arc::new(KvRpc {
             cluster,
             store: sender.store,
@@ -381,9 +399,11 @@ impl Node {
             backpressure: Backpressure::new(store.clone(), engine.clone(), sizes.clone()),
             clock: clock.clone(),
         });
+
         let config = self.config.client.clone();
         let client = kv::Client::with_config(kv_rpc.clone(), Arc::new(pd.clone()), clock.clone(), spawn, config);
         kv_rpc.service.serve_client(&client, sender.boot_id > 1);
+
         let spaces = kv::Namespaces::new(client.clone());
         let eventual = EventualWriter::open(engine.clone(), store.clone(), spaces.clone(), clock.clone());
         let eventual = eventual.map_err(BootError::Engine)?;
@@ -391,6 +411,7 @@ impl Node {
         let old_versions =
             OldVersions::new(store.clone(), engine, service, client.clone(), clock, self.config.client.plant);
         let public_kv = PublicKv { spaces, eventual: Arc::new(eventual) };
+
         Ok(RunningNode {
             cluster,
             sender,
@@ -420,6 +441,7 @@ impl Node {
             clock.clone(),
             spawn,
         );
+
         let heartbeat = Arc::new(Heartbeat {
             membership: self.membership.clone(),
             cluster: running.cluster,
@@ -437,6 +459,7 @@ impl Node {
             end: self.stop_reason.clone(),
             has_reported: self.has_reported.clone(),
         });
+
         if !self.config.verify_every.is_zero() {
             let rounds = PeriodicVerifier {
                 verifier: running.verifier.clone(),
@@ -447,6 +470,7 @@ impl Node {
             };
             self.drivers.spawn.spawn(Box::pin(rounds.run()));
         }
+
         let client = running.client.clone();
         let pd = running.pd.clone();
         let clock = self.drivers.clock.clone();
@@ -455,6 +479,7 @@ impl Node {
         self.drivers.spawn.spawn(Box::pin(heartbeat.clone().run()));
         self.drivers.spawn.spawn(Box::pin(heartbeat.listen()));
         self.drivers.spawn.spawn(Box::pin(running.public_kv.eventual.clone().carry()));
+
         let role = running.role.clone();
         let client = running.client.clone();
         let clock = self.drivers.clock.clone();
@@ -462,6 +487,7 @@ impl Node {
         self.drivers.spawn.spawn_bulk(Box::pin(running.old_versions.clone().run()));
         self.drivers.spawn.spawn(Box::pin(running.kv_rpc.service.clone().keep_resolving()));
         self.drivers.spawn.spawn(Box::pin(self.clone().refresh_addresses()));
+
         if self.is_rebuilding() {
             let membership = self.membership.clone();
             let pd = running.pd.clone();
@@ -480,6 +506,7 @@ impl Node {
                 }
             }
         };
+
         let stray = self.membership.look_around(&*self.drivers.rpc, &*self.drivers.clock, on_results).await;
         if let Some(reason) = stray {
             tracing::error!(reason, "this node must stop");
@@ -653,6 +680,7 @@ impl Node {
         if answer.refusal.is_empty() {
             self.record_address(&request.uuid, request.boot_id, &request.address);
         }
+
         let candidates = self.running.get().into_iter().flat_map(|running| running.pd.candidates());
         ProbeResponse {
             stores: self.book.records(),
@@ -679,6 +707,7 @@ impl Node {
             let Some(running) = self.running.get() else {
                 return refuse(RegionError::region_not_found(PD_REGION));
             };
+
             let cluster_id = ClusterId(request.header.as_ref().map_or(0, |h| h.cluster_id));
             if cluster_id != running.cluster {
                 return refuse(RegionError::cluster_mismatch(running.cluster, cluster_id));
@@ -731,14 +760,15 @@ impl Node {
         let Some(running) = self.running.get() else { return Err("this node is not in a cluster yet".into()) };
         let too_old = || self.drivers.version.current().check_peer(frame.max_version).err();
         if let Some(reason) = frames::refusal(&running.sender, &self.book, &frame).or_else(too_old) {
-            let mut refused = self.refusal_reasons.lock();
-            if refused.len() < REFUSED_SENDERS_AT_MOST
-                && refused.insert(frame.from_store, reason.clone()).as_ref() != Some(&reason)
+            let mut refusal_reasons = self.refusal_reasons.lock();
+            if refusal_reasons.len() < REFUSED_SENDERS_AT_MOST
+                && refusal_reasons.insert(frame.from_store, reason.clone()).as_ref() != Some(&reason)
             {
                 tracing::warn!(from = frame.from_store, reason, "Raft frames are refused");
             }
             return Err(reason);
         }
+
         // If the store's inbox is full, the messages are dropped. That is harmless, because Raft retransmits.
         let _ = running.store.deliver(frame);
         Ok(())

@@ -77,10 +77,7 @@ impl StepRunner {
         clock: Arc<dyn Clock>,
         spawn: Arc<dyn Spawn>,
     ) -> Arc<StepRunner> {
-        let running = Mutex::default();
-        let failures = Mutex::default();
         let warm_up = WarmUp::new(service.clone(), client.clone(), clock.clone(), spawn.clone());
-        let ended = watch::Sender::new(0);
         Arc::new(StepRunner {
             store,
             service,
@@ -90,9 +87,9 @@ impl StepRunner {
             load,
             clock,
             spawn,
-            running,
-            failures,
-            finished_steps: ended,
+            running: Mutex::default(),
+            failures: Mutex::default(),
+            finished_steps: watch::Sender::new(0),
         })
     }
 
@@ -119,6 +116,7 @@ impl StepRunner {
                 }
                 running.insert(region, name);
             }
+
             let this = self.clone();
             self.spawn.spawn(Box::pin(async move { this.run(region, step).await }));
         }
@@ -129,6 +127,7 @@ impl StepRunner {
         let index = step.index;
         let result = self.execute_step(region, step).await;
         self.running.lock().remove(&region);
+
         if let Err(FailedStep { reason, retryable: again }) = result {
             tracing::info!(operator = operator_id, step = index, region = region.0, reason, "a step did not succeed");
             let mut failures = self.failures.lock();
@@ -136,6 +135,7 @@ impl StepRunner {
                 failures.push(StepFailure { operator_id, index, region_id: region.0, reason, again });
             }
         }
+
         self.finished_steps.send_modify(|n| *n += 1);
     }
 
@@ -175,12 +175,14 @@ impl StepRunner {
         if step.can_wait && self.warm_up.holds_back(operator, &region, to) {
             return Ok(());
         }
+
         let locks_held = || refused("transactions hold row locks in the region");
         let _quiesced = if step.can_wait {
             Some(self.service.quiesce_row_locks(&region).await.ok_or_else(locks_held)?)
         } else {
             None
         };
+
         let _flush_guard = self.service.flush_sequences(&region.range).await;
         transfer_leadership(&self.store, &self.service, &self.client, target, to).await?;
         self.warm_up.begin(operator, &region, to);
@@ -200,13 +202,15 @@ impl StepRunner {
         if keys.is_empty() {
             return Err(refused("no key divides the region"));
         }
-        let new = keys.into_iter().zip(step.ids).map(|(key, ids)| new_region(key, ids));
+
+        let new_regions = keys.into_iter().zip(step.ids).map(|(key, ids)| new_region(key, ids));
         let term = || self.store.status(region.id).map(|status| status.view.term);
         // Another store may win the first election of a new region.
         let _flush_guard = self.service.flush_sequences(&region.range).await;
-        let before = term();
-        let parts = self.store.split(target, new.collect()).await?;
-        if let Some(term) = term().filter(|after| Some(*after) == before) {
+        let term_before = term();
+        let parts = self.store.split(target, new_regions.collect()).await?;
+
+        if let Some(term) = term().filter(|after| Some(*after) == term_before) {
             for child in parts.iter().filter(|part| part.id != region.id) {
                 self.service.region_split(&region, term, child);
             }
@@ -236,7 +240,9 @@ pub(crate) async fn transfer_leadership(
     let view = view.filter(|view| {
         view.role == raftstore::Role::Leader && view.region.epoch == target.epoch && to != store.store()
     });
+    // The view is taken before the transfer, which ends this store's leadership and term.
     let leadership = view.map(|view| (service.grace_period_end(&view.region, view.term), view));
+
     store.transfer_leader(target, to).await?;
     if let Some((grace_period_end, view)) = leadership {
         client.hand_over_lock_leases(to, service.lock_lease_handover(&view.region, view.term, grace_period_end)).await;

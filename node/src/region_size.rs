@@ -97,17 +97,19 @@ impl RegionSizes {
         resized_regions: &mut BTreeSet<RegionId>,
     ) -> bool {
         let files_version = engine.files_version();
-        let here: BTreeSet<_> = led_regions.iter().map(|r| r.view.region.id).collect();
+        let led_ids: BTreeSet<_> = led_regions.iter().map(|r| r.view.region.id).collect();
         let mut cache = self.cache.lock();
         cache.round += 1;
-        cache.sizes.retain(|id, _| here.contains(id));
-        cache.appends.retain(|id, _| here.contains(id));
+        cache.sizes.retain(|id, _| led_ids.contains(id));
+        cache.appends.retain(|id, _| led_ids.contains(id));
         let round = cache.round;
         drop(cache);
+
         let mut due = Vec::from_iter(led_regions.iter().map(|r| (self.of(&r.view.region), *r)));
         due.retain(|(size, r)| size.applied != r.applied || size.files_version != files_version);
         due.sort_by_key(|(size, r)| (size.round, r.view.region.id));
         let (idle, active): (Vec<_>, Vec<_>) = due.into_iter().partition(|(size, r)| size.applied == r.applied);
+
         for (old, replica) in active.iter().take(AT_A_TIME).chain(idle.iter().take(IDLE_AT_A_TIME)) {
             let region = &replica.view.region;
             let applied = replica.applied;
@@ -119,11 +121,14 @@ impl RegionSizes {
                 };
                 Ok(RegionSize { bytes, keys, applied, version: region.epoch.version, file_bytes, files_version, round })
             });
+
             match size {
                 Ok(size) => {
                     let mut cache = self.cache.lock();
                     cache.sizes.insert(region.id, size);
-                    resized_regions.extend((size.bytes != old.bytes).then_some(region.id));
+                    if size.bytes != old.bytes {
+                        resized_regions.insert(region.id);
+                    }
                     if (old.bytes..size.bytes).contains(&self.split_bytes) {
                         cache.urgent_regions.insert(region.id);
                     }
@@ -166,11 +171,13 @@ impl RegionSizes {
         let Some((keyspace, table, index, _)) = keyspace::split_prefix(first_key) else { return Ok(()) };
         let index_range = keyspace::index_range(keyspace, table, index).intersect(&region.range);
         let Some(index_range) = index_range.filter(|range| range.contains(first_key)) else { return Ok(()) };
+
         if engine.family_size(Cf::Data, first_key, &index_range.end)? > 0
             || engine.approximate_size(first_key, &region.range.end)? > self.split_bytes / ABOVE_APPEND_PART
         {
             return Ok(());
         }
+
         let is_new = self.append_key(region, now).is_none();
         let append =
             BulkAppend { first_key: Bytes::copy_from_slice(first_key), version: region.epoch.version, time: now };
@@ -203,18 +210,21 @@ impl RegionSizes {
         } else {
             file_bytes
         };
+
         let mut records = 0;
-        let mut seen = 0;
-        let mut all = true;
+        let mut scanned_bytes = 0;
+        let mut is_complete = true;
         // A cursor over locks would step over a tombstone for each recent commit.
         for_each_record(engine, &[Cf::Data], range, |_, size| {
             records += 1;
-            seen += size;
-            all = if bytes < READ_BYTES { seen < READ_BYTES } else { records < RECORDS };
-            all
+            scanned_bytes += size;
+            is_complete = if bytes < READ_BYTES { scanned_bytes < READ_BYTES } else { records < RECORDS };
+            is_complete
         })?;
-        let keys = if all { records } else { bytes.max(seen).saturating_mul(records) / seen.max(1) };
-        Ok((bytes.max(seen), keys))
+
+        let keys =
+            if is_complete { records } else { bytes.max(scanned_bytes).saturating_mul(records) / scanned_bytes.max(1) };
+        Ok((bytes.max(scanned_bytes), keys))
     }
 }
 
@@ -233,6 +243,7 @@ impl RecordExtent {
         let mut extents = Vec::new();
         let size = |cf| engine.family_size(cf, &range.start, &range.end);
         let counts_locks = size(Cf::Lock)? > size(Cf::Data)? / LOCKS_PART;
+
         for cf in FAMILIES.into_iter().filter(|cf| *cf != Cf::Lock || counts_locks) {
             let mut cursor = snapshot.cursor(cf, &range.start, &range.end);
             if cursor.seek_to_first()? {
@@ -243,6 +254,7 @@ impl RecordExtent {
                 extents.push(RecordExtent { first_key, first_user_key, last_key, bytes });
             }
         }
+
         Ok(extents.into_iter().reduce(|one, other| RecordExtent {
             first_key: one.first_key.min(other.first_key),
             first_user_key: one.first_user_key.min(other.first_user_key),
@@ -271,24 +283,26 @@ fn for_each_record(
 ) -> Result<Option<Bytes>, EngineError> {
     let snapshot = engine.snapshot();
     let mut cursors = Vec::new();
-    let mut wants_key = true;
     for cf in families {
         let mut cursor = snapshot.cursor(*cf, &range.start, &range.end);
         if cursor.seek_to_first()? {
             cursors.push((*cf, cursor));
         }
     }
-    while let Some(at) = (0..cursors.len()).min_by_key(|at| cursors[*at].1.key()) {
-        let (cf, cursor) = &mut cursors[at];
+
+    let mut wants_key = true;
+    while let Some(index) = (0..cursors.len()).min_by_key(|index| cursors[*index].1.key()) {
+        let (cf, cursor) = &mut cursors[index];
         let key = cursor.key();
         let record = cursor.value();
         // Resuming at the start would never end, if two families have a record there.
         if !wants_key && key != range.start {
             return Ok(Some(Bytes::copy_from_slice(key)));
         }
+
         wants_key = next(user_key(*cf, key, record), (key.len() + record.len()) as u64);
         if !cursor.next()? {
-            cursors.remove(at);
+            cursors.remove(index);
         }
     }
     Ok(None)
@@ -349,13 +363,14 @@ impl SizeHistogramBuilder {
         Ok(())
     }
 
-    fn estimate_next_range(&mut self, engine: &dyn Engine, most: u64) -> Result<(), EngineError> {
+    fn estimate_next_range(&mut self, engine: &dyn Engine, max_bytes: u64) -> Result<(), EngineError> {
         let Some(range) = self.pending_ranges.pop() else { return Ok(()) };
         let Some(RecordExtent { first_key, first_user_key, last_key, bytes }) = RecordExtent::of(engine, &range)?
         else {
             return Ok(());
         };
-        match split_keys::between(&first_key, &last_key).filter(|_| bytes > most.max(SPAN_BYTES_MIN)) {
+
+        match split_keys::between(&first_key, &last_key).filter(|_| bytes > max_bytes.max(SPAN_BYTES_MIN)) {
             Some(key) => {
                 let end = [&last_key[..], &[0]].concat();
                 self.pending_ranges.extend([KeyRange::new(key.clone(), end), KeyRange::new(first_key, key)]);
@@ -392,6 +407,7 @@ mod tests {
                 .map(|n| n.to_be_bytes()[0])
                 .take(64 << 10),
         );
+
         let rows = || tables.iter().flat_map(|(table, rows)| (0..*rows).map(|row| key(*table, row)));
         let file = engine.sorted_file(&|put| {
             let mut records = rows().zip(noise.chunks(1 << 10).cycle());
@@ -422,16 +438,19 @@ mod tests {
         };
         let range = keyspace::keyspace_range(keyspace::SQL_KEYSPACE);
         let region = Region { id: RegionId(2), range, epoch: Default::default(), peers: Vec::new() };
+
         let append_key_after = |seconds, row| {
             let now = Instant(Duration::from_secs(seconds));
             sizes.note_bulk_write(&engine, (&region, 0), &key(100, row), now).unwrap();
             sizes.append_key(&region, now)
         };
+
         put(100, 5, 100);
         put(101, 0, 100);
         assert_eq!(append_key_after(0, 3), None);
         assert_eq!(append_key_after(0, 6), Some(key(100, 6).into()));
         assert_eq!(sizes.take_urgent(), [region.id].into());
+
         put(101, 1, 2 << 10);
         assert_eq!(append_key_after(10, 7), None, "another table fills the region");
     }
@@ -450,6 +469,7 @@ mod tests {
                 }
             };
             engine.write(WriteBatch { ops: (0..1_000).map(put).collect() }).unwrap();
+
             let (cuts, _) = cuts_of(&engine, 4);
             assert_eq!(cuts.len(), 3);
             for (cut, row) in cuts.iter().zip([250, 500, 750]) {

@@ -31,7 +31,9 @@ pub fn can_be_replaced(identity: &StoreIdentity) -> bool {
 /// Returns the identity with which the successor of a store starts.
 pub fn successor(mut identity: StoreIdentity) -> StoreIdentity {
     let store = std::mem::take(&mut identity.store_id);
-    identity.predecessors.extend((store != 0).then_some(store));
+    if store != 0 {
+        identity.predecessors.push(store);
+    }
     identity
 }
 
@@ -45,6 +47,7 @@ pub(crate) async fn remove_predecessors(membership: Arc<Membership>, pd: PdClien
         }
         tracing::warn!(store = store_id, "all replicas of the damaged store are rebuilt, and it is removed");
     }
+
     if let Err(error) = membership.forget_predecessors() {
         tracing::error!(%error, "the end of the replacement could not be recorded");
     }

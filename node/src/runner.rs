@@ -71,6 +71,7 @@ impl StoreRunner for StoreThreads {
             free_bytes: Arc::new(move || disk().available_bytes),
             failed: self.failed.clone(),
         };
+
         let store = RunningStore::start(core, handle, drivers).map_err(|e| format!("no thread for the store: {e}"))?;
         *self.running.lock() = Some(store);
         Ok(())

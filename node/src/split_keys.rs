@@ -127,6 +127,7 @@ impl SplitKeyFinder {
         if self.split_keys.len() >= self.max_split_keys {
             return false;
         }
+
         let tolerance = self.part_bytes / BORDER_TOLERANCE;
         let new_key = self.last_key.as_deref() != Some(key);
         if new_key {
@@ -141,6 +142,7 @@ impl SplitKeyFinder {
             }
             self.last_key = Some(Bytes::copy_from_slice(key));
         }
+
         self.scanned_bytes += bytes;
         if self.scanned_bytes >= self.target_bytes() + tolerance {
             self.emit_split_key();
@@ -195,19 +197,22 @@ fn median_split_key(range: &KeyRange, mut samples: Vec<Bytes>) -> Option<Bytes> 
     if count < SAMPLES_MIN {
         return None;
     }
+
     let later = &mut samples.split_off(count / 2);
-    let times = [&mut samples, later].map(|half| {
+    let halves = [&mut samples, later].map(|half| {
         half.sort_unstable();
         &*half
     });
+
     // Rate a candidate split key by the number of samples between it and the median; lower is better. The older and the
     // newer half of the samples are rated separately, and the worse rating counts.
     let uneven = |key: &Bytes| {
         let imbalance = |half: &Vec<Bytes>| half.partition_point(|k| k < key).abs_diff(half.len() / 2);
-        times.map(imbalance).into_iter().max()
+        halves.map(imbalance).into_iter().max()
     };
-    let keys = times.into_iter().flatten().filter(|key| **key > range.start);
+    let keys = halves.into_iter().flatten().filter(|key| **key > range.start);
     let best = keys.min_by_key(|key| (uneven(key), *key))?;
+
     // Reject even the best key if it splits the older or the newer samples too unevenly. That happens with a single hot
     // key or a moving hot spot, whose load no split would divide.
     uneven(best).is_some_and(|uneven| uneven * UNEVEN_PART <= count).then(|| best.clone())
@@ -282,14 +287,17 @@ mod tests {
         let even: Vec<_> = (0..64).map(|n| n * 37 % 64).collect();
         assert_eq!(median_split_key(&range(), samples(&even)), Some(key(100, 32).into()));
         assert_eq!(median_split_key(&range(), samples(&even[..8])), None, "too few");
+
         let mut hot = vec![7; 60];
         hot.extend([1, 2, 9, 10]);
         assert_eq!(median_split_key(&range(), samples(&hot)), None);
+
         let appended = |n: u32| if n.is_multiple_of(2) { key(107, n) } else { key(100, n % 16) };
         let wandering: Vec<Bytes> = (0..64).map(|n| key(107, n).into()).collect();
         assert_eq!(median_split_key(&range(), wandering), None, "all of it will be behind any key");
         let both: Vec<Bytes> = (0..64).map(|n| appended(n).into()).collect();
         assert_eq!(median_split_key(&range(), both), Some(key(107, 0).into()), "what wanders, from what does not");
+
         let other = KeyRange::new(key(200, 0), "");
         assert_eq!(median_split_key(&other, samples(&even)), None, "samples of before the last split");
     }

@@ -42,14 +42,16 @@ impl WarmUp {
         if !self.is_cached(region) {
             return false;
         }
+
         let now = self.clock.now();
-        let mut ahead = self.transfer_warm_ups.lock();
-        ahead.retain(|_, (begun, _)| now.since(*begun) < FORGOTTEN_AFTER);
-        if let Some((begun, has_ended)) = ahead.get(&operator) {
-            return !has_ended && now.since(*begun) < WAIT_AT_MOST;
+        let mut warm_ups = self.transfer_warm_ups.lock();
+        warm_ups.retain(|_, (started_at, _)| now.since(*started_at) < FORGOTTEN_AFTER);
+        if let Some((started_at, has_ended)) = warm_ups.get(&operator) {
+            return !has_ended && now.since(*started_at) < WAIT_AT_MOST;
         }
-        ahead.insert(operator, (now, false));
-        drop(ahead);
+        warm_ups.insert(operator, (now, false));
+        drop(warm_ups);
+
         self.begin(operator, region, store);
         true
     }
@@ -60,6 +62,7 @@ impl WarmUp {
         if !self.is_cached(region) {
             return;
         }
+
         let this = Arc::clone(self);
         let region = Arc::clone(region);
         self.spawn.spawn_bulk(Box::pin(async move {
@@ -87,6 +90,7 @@ impl WarmUp {
         if blocks.is_empty() {
             return Ok(());
         }
+
         let job = self.client.jobs().start(JobKind::ColumnBlocks, region.range.start.clone(), blocks.len() as u64);
         for (range, pushdown) in blocks {
             if let Err(error) = job.batch(self.client.build_blocks_on(store, region, range, pushdown)).await {

@@ -80,26 +80,29 @@ impl CatalogLeases {
     /// Records a gateway's acknowledged version at PD's time `at`, and renews its lease if that version is current.
     /// Returns `None` if too many gateways hold a lease.
     pub fn renew(&mut self, gateway: u64, acknowledged: u64, at: Timestamp) -> Option<LeaseGrant> {
-        let held_lease = self.leases.get(&gateway).copied().filter(|l| l.expires_at > at);
+        let live_lease = self.leases.get(&gateway).copied().filter(|l| l.expires_at > at);
         // A delayed request must not lower the acknowledged version.
-        let acknowledged = held_lease.map_or(acknowledged, |l| l.acknowledged.max(acknowledged));
-        let current = acknowledged >= self.published && acknowledged > 0;
-        let expires_at = match held_lease {
-            _ if current => Timestamp::new(at.physical_ms() + LEASE_MS, 0),
+        let acknowledged = live_lease.map_or(acknowledged, |l| l.acknowledged.max(acknowledged));
+
+        let is_current = acknowledged >= self.published && acknowledged > 0;
+        let expires_at = match live_lease {
+            _ if is_current => Timestamp::new(at.physical_ms() + LEASE_MS, 0),
             Some(lease) => lease.expires_at,
             None => Timestamp::ZERO,
         };
         if expires_at == Timestamp::ZERO {
             return Some(LeaseGrant { published: self.published, expires_at, news: false });
         }
-        if held_lease.is_none() {
+
+        if live_lease.is_none() {
             self.leases.retain(|_, l| l.expires_at > at);
             if self.leases.len() >= MAX_GATEWAYS {
                 return None;
             }
         }
+
         self.leases.insert(gateway, Lease { acknowledged, expires_at });
-        let news = held_lease.is_none_or(|lease| lease.acknowledged < acknowledged);
+        let news = live_lease.is_none_or(|lease| lease.acknowledged < acknowledged);
         Some(LeaseGrant { published: self.published, expires_at, news })
     }
 

@@ -249,6 +249,7 @@ impl Cluster {
     pub fn observe_store(&mut self, now: ClockReading, status: &StoreStatus, wall_ms: u64) -> ReportOutcome {
         let id = status.store.as_ref().map_or(StoreId(0), |s| StoreId(s.id));
         let Some(view) = self.stores.get_mut(&id) else { return ReportOutcome::Malformed };
+
         let was_slow = view.report.as_ref().is_some_and(|report| report.slow);
         let was_overloaded = view.report.as_ref().is_some_and(|report| report.was_overloaded);
         view.report = Some(StoreHeartbeat {
@@ -269,6 +270,7 @@ impl Cluster {
             snapshots: status.snapshots,
             relayed_stores: status.relayed_stores.clone(),
         });
+
         self.median_offset_ms = self.median_offset();
         ReportOutcome::Taken
     }
@@ -279,6 +281,7 @@ impl Cluster {
         if self.is_stale(&view) {
             return ReportOutcome::Stale;
         }
+
         let old = self.regions.get(&view.region.id);
         if let Some(old) = old {
             view.inherit_history(now, old);
@@ -286,11 +289,13 @@ impl Cluster {
         if !old.is_some_and(|old| old.looks_like(&view)) {
             self.revision += 1;
         }
+
         let known_version = old.map(|old| old.region.epoch.version);
         if known_version != Some(view.region.epoch.version) {
             self.size_borders.observe(&view.region);
             self.reshaped_ms.insert(view.region.id, now.monotonic_ms);
         }
+
         for id in self.overlapping(&view.region.range) {
             if id != view.region.id {
                 self.reshaped_ms.remove(&id);
@@ -335,9 +340,10 @@ impl Cluster {
                 return true;
             }
         }
-        let as_new =
+
+        let is_as_new =
             |id: &RegionId| *id != new.region.id && self.regions[id].region.epoch.version >= new.region.epoch.version;
-        self.overlapping(&new.region.range).iter().any(as_new)
+        self.overlapping(&new.region.range).iter().any(is_as_new)
     }
 
     fn overlapping(&self, range: &KeyRange) -> Vec<RegionId> {
@@ -425,8 +431,8 @@ impl Cluster {
             // The store was replaced, or is about to be.
             StoreState::Down => StoreState::Down,
             _ => match self.ms_since_heartbeat(now, view) {
-                silent if silent > self.down_after_ms => StoreState::Down,
-                silent if silent > DISCONNECTED_AFTER_MS => StoreState::Disconnected,
+                silent_ms if silent_ms > self.down_after_ms => StoreState::Down,
+                silent_ms if silent_ms > DISCONNECTED_AFTER_MS => StoreState::Disconnected,
                 _ if view.report.as_ref().is_some_and(|r| r.damaged) => StoreState::Damaged,
                 _ if view.report.as_ref().is_some_and(|r| r.disk_space != DiskRoom::Enough) => StoreState::Full,
                 // A new PD has had no heartbeat from the store yet, which is no reason to call the store disconnected.
@@ -445,7 +451,7 @@ impl Cluster {
             StoreStatus {
                 store: Some(store),
                 regions: report.map_or(0, |r| r.regions),
-                leaders: leaderships.map_or(0, |led_region| led_region.regions.len() as u64),
+                leaders: leaderships.map_or(0, |leaderships| leaderships.regions.len() as u64),
                 capacity_bytes: report.map_or(0, |r| r.capacity_bytes),
                 available_bytes: report.map_or(0, |r| r.available_bytes),
                 silent_ms: self.ms_since_heartbeat(now, view),
@@ -457,7 +463,7 @@ impl Cluster {
                 room: report.map_or(0, |r| r.disk_space as i32),
                 relayed_stores: report.map(|r| r.relayed_stores.clone()).unwrap_or_default(),
                 damaged: report.is_some_and(|r| r.damaged),
-                load: leaderships.map(|led_region| (&led_region.load).into()),
+                load: leaderships.map(|leaderships| (&leaderships.load).into()),
             }
         };
         self.stores.iter().map(status).collect()

@@ -62,14 +62,15 @@ pub fn best_store(
     let eligibility = scheduling_view.eligibility(view);
     let has_preferred = eligibility.prefers_any(kept_stores);
     let kept_sites = Vec::from_iter(kept_stores.iter().filter_map(|store| scheduling_view.site(*store)));
+
     let fits = |s: &&StoreStats| {
         scheduling_view.may_arrive(s) && eligibility.allows(s.store) && !taken_stores.contains(&s.store)
     };
-    let price = |s: &&StoreStats| {
+    let cost = |s: &&StoreStats| {
         let lacks_preferred = !has_preferred && !eligibility.prefers(s.store);
         (lacks_preferred, shared_label_counts(&kept_sites, s), s.weight, s.replicas, s.store)
     };
-    scheduling_view.sites().filter(fits).min_by_key(price).map(|s| s.store)
+    scheduling_view.sites().filter(fits).min_by_key(cost).map(|s| s.store)
 }
 
 /// Returns the best store for the region's next leader, among its live, caught-up voters outside `leaving`. Stores that
@@ -113,6 +114,7 @@ pub fn replace(
             }
         }
     }
+
     let votes = |s: &&StoreId| view.voters().any(|p| p.store == **s);
     let demote: Vec<_> = leaving.iter().filter(votes).copied().collect();
     let promoted = steps.iter().any(|s| matches!(s, Step::Joint { .. }));

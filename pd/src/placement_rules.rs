@@ -75,6 +75,7 @@ impl TryFrom<&wire::PlacementRules> for PlacementRules {
         if message.format != RULES_FORMAT {
             return Err(Malformed("placement rules of an unknown format"));
         }
+
         let read = |policy: Option<&wire::PlacementPolicy>| policy.map_or(Ok(Default::default()), TryFrom::try_from);
         let default: PlacementPolicy = read(message.default_policy.as_ref())?;
         let mut ids = BTreeMap::from([(default.clone(), 0)]);
@@ -88,6 +89,7 @@ impl TryFrom<&wire::PlacementRules> for PlacementRules {
             ranges.extend(rule.ranges.iter().map(|range| (KeyRange::from(range.clone()), id)));
         }
         ranges.sort_by(|(a, _), (b, _)| a.start.cmp(&b.start));
+
         let mut rules = PlacementRules { catalog_version: message.catalog_version, policies, ..Self::default() };
         let mut covered = Bytes::new();
         for (range, id) in ranges {

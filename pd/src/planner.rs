@@ -46,7 +46,7 @@ impl PlanningInputs {
 /// The state of one planning round, with the plans that it has accepted so far.
 struct Round<'a> {
     /// A view of the cluster that counts this round's plans as already executed.
-    cluster_view: SchedulingView<'a>,
+    scheduling_view: SchedulingView<'a>,
     plans: Vec<Plan>,
     /// The regions that the round's plans change.
     busy: BTreeSet<RegionId>,
@@ -54,7 +54,7 @@ struct Round<'a> {
 
 impl Round<'_> {
     fn is_full(&self) -> bool {
-        self.cluster_view.operators.running().len() + self.plans.len() >= self.cluster_view.rules.limits.operators
+        self.scheduling_view.operators.running().len() + self.plans.len() >= self.scheduling_view.rules.limits.operators
     }
 
     /// Adds a plan, unless the round is full or an earlier plan changes one of its regions.
@@ -62,7 +62,7 @@ impl Round<'_> {
         let regions = || plan.neighbour().into_iter().chain([plan.region]);
         if !self.is_full() && !regions().any(|region| self.busy.contains(&region)) {
             self.busy.extend(regions());
-            self.cluster_view.count(&plan);
+            self.scheduling_view.count(&plan);
             self.plans.push(plan);
         }
     }
@@ -74,18 +74,22 @@ pub fn plan(scheduling_view: &SchedulingView<'_>) -> Vec<Plan> {
     if !scheduling_view.cluster.has_settled(scheduling_view.now) {
         return Vec::new();
     }
-    let mut round = Round { cluster_view: scheduling_view.clone(), plans: Vec::new(), busy: BTreeSet::new() };
+
+    let mut round = Round { scheduling_view: scheduling_view.clone(), plans: Vec::new(), busy: BTreeSet::new() };
     for view in scheduling_view.cluster.views() {
         if round.is_full() {
             break;
         }
-        if let Some(plan) = run_checkers(&round.cluster_view, view) {
+        if let Some(plan) = run_checkers(&round.scheduling_view, view) {
             round.try_add_plan(plan);
         }
     }
+
     for scheduler in SCHEDULERS.iter().filter(|s| scheduling_view.rules.has(s)) {
         if !round.is_full() {
-            (scheduler.plan)(&round.cluster_view).into_iter().for_each(|plan| round.try_add_plan(plan));
+            for plan in (scheduler.plan)(&round.scheduling_view) {
+                round.try_add_plan(plan);
+            }
         }
     }
     round.plans
@@ -99,6 +103,7 @@ fn run_checkers(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Opti
     if view.leader.is_none() || view.term.0 == 0 || running_kind >= Some(Kind::Repair) {
         return None;
     }
+
     let checkers = if running_kind.is_some() { URGENT } else { CHECKERS };
     // Ignore an optional plan (`Kind::Improve`) that has recently failed on this region. Otherwise it would hide the
     // plans of the checkers after it.
@@ -108,6 +113,7 @@ fn run_checkers(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Opti
             || !scheduling_view.operators.is_cooling(scheduling_view.now, plan)
     };
     let plan = checkers.iter().filter_map(|check| check(scheduling_view, view)).find(counts)?;
-    (running_kind.is_none_or(|running_kind| plan.kind > running_kind) && scheduling_view.has_room(&plan))
-        .then_some(plan)
+
+    let outranks_running = running_kind.is_none_or(|running_kind| plan.kind > running_kind);
+    (outranks_running && scheduling_view.has_room(&plan)).then_some(plan)
 }

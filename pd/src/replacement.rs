@@ -51,6 +51,7 @@ mod tests {
             let status = StoreStatus { store: Some(record(*id)), damaged: *health == 'd', ..StoreStatus::default() };
             cluster.observe_store(now, &status, 0);
         }
+
         let peer = |(id, _): &(u64, char)| Peer { id: PeerId(*id), store: StoreId(*id), role: PeerRole::Voter };
         let epoch = Epoch { conf_ver: 1, version: 1 };
         let peers = stores.iter().map(peer).collect();
@@ -69,6 +70,7 @@ mod tests {
             ..RegionStatus::default()
         };
         cluster.observe_region(now, status);
+
         stores.iter().map(|(id, _)| *id).filter(|id| may_replace(&cluster, now, StoreId(*id))).collect()
     }
 

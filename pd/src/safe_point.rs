@@ -71,15 +71,13 @@ impl SafePoint {
     /// Creates a new PD's state from the persisted safe point.
     pub fn restore(rules: GcRules, durable: Timestamp, now_ms: u64) -> Self {
         let grant = SafePointGrant { refuse_below: durable, collect_below: Timestamp::ZERO };
-        let last_reports = BTreeMap::new();
-        let granted_ms = BTreeMap::new();
         SafePoint {
             rules,
             grant,
             since_ms: now_ms,
             chosen_ms: None,
-            last_reports,
-            granted_ms,
+            last_reports: BTreeMap::new(),
+            granted_ms: BTreeMap::new(),
             services: ServiceSafePoints::default(),
         }
     }
@@ -108,6 +106,7 @@ impl SafePoint {
         if under_way || early || !self.has_garbage() {
             return None;
         }
+
         let silent = |since: u64| now_ms > since.saturating_add(self.rules.silent_ms);
         let mut next = subtract_ms(at, self.rules.retention_ms);
         for store in stores {
@@ -121,6 +120,7 @@ impl SafePoint {
                 None => return None,
             }
         }
+
         // No transaction may hold the safe point back for longer than `hold_max_ms`.
         let next = next.max(subtract_ms(at, self.rules.hold_max_ms));
         let next = next.min(service_safe_points::oldest(&self.services, at).unwrap_or(next));
@@ -140,8 +140,10 @@ impl SafePoint {
         let over = |since_ms: u64| now_ms > since_ms.saturating_add(self.rules.lease_ms);
         let knows =
             |store| self.last_reports.get(store).is_some_and(|heartbeat| heartbeat.report.known >= refuse_below);
-        let all = over(self.since_ms) && self.granted_ms.iter().all(|(store, ms)| knows(store) || over(*ms));
-        (collect_below < refuse_below && all && self.has_garbage()).then_some(refuse_below)
+        // A store that has not confirmed the safe point may serve older snapshots until its lease ends. So may a store
+        // with a lease from an earlier PD.
+        let all_refuse = over(self.since_ms) && self.granted_ms.iter().all(|(store, ms)| knows(store) || over(*ms));
+        (collect_below < refuse_below && all_refuse && self.has_garbage()).then_some(refuse_below)
     }
 
     /// Allows garbage collection below `safe_point`. Call it once no transaction that started before `safe_point` holds
@@ -191,14 +193,17 @@ mod tests {
         pd.report(A, 4_990, of(4_990), report(0, 0));
         let next = pd.next(5_000, of(5_000), &[A, B]).unwrap();
         assert_eq!(next, ts(1_002_000), "the oldest snapshot holds it back");
+
         pd.chosen(next, 5_000);
         assert_eq!(pd.grant(A, 5_100).refuse_below, next);
         pd.grant(B, 5_100);
         assert_eq!(pd.next(6_000, of(6_000), &[A, B]), None, "one at a time");
+
         pd.report(A, 6_100, of(6_100), report(0, 1_002_000));
         assert_eq!(pd.refused(6_200), None, "B may serve older snapshots, and so may who leased from an older PD");
         pd.report(B, 8_500, of(8_500), report(1_002_000, 1_002_000));
         assert_eq!(pd.refused(8_600), Some(next));
+
         pd.cleared(next);
         assert_eq!(pd.now(), SafePointGrant { refuse_below: next, collect_below: next });
         assert_eq!(pd.next(9_000, of(9_000), &[A, B]), None, "the snapshot still stands");
@@ -212,6 +217,7 @@ mod tests {
         pd.report(A, 30_000, of(30_000), report(0, 0));
         assert_eq!(pd.next(30_000, of(30_000), &[A, B]), Some(ts(1_000_050)));
         assert_eq!(pd.next(30_200, of(30_200), &[A, B]), Some(ts(1_029_200)), "B is silent for too long");
+
         pd.chosen(ts(1_029_200), 30_200);
         pd.grant(A, 30_300);
         pd.grant(B, 29_000);

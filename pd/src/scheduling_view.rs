@@ -134,6 +134,7 @@ impl<'a> SchedulingView<'a> {
                 (site.store, site)
             })
             .collect();
+
         for view in cluster.views() {
             for peer in &view.region.peers {
                 if let Some(site) = sites.get_mut(&peer.store) {
@@ -146,6 +147,7 @@ impl<'a> SchedulingView<'a> {
                 site.load += view.load_at(now).score();
             }
         }
+
         let eligibility = |policy| {
             let mut eligibility = Eligibility::new(policy, cluster, rules);
             let open = sites.values().filter(|site| site.takes_replicas() && eligibility.allows(site.store));
@@ -154,10 +156,13 @@ impl<'a> SchedulingView<'a> {
         };
         let eligibilities = cluster.placement_rules().policies().iter().map(eligibility).collect();
         let groups = Arc::new(LeaderGroups::new(cluster, operators, now));
-        let mut scheduling_view =
+
+        let mut view =
             SchedulingView { cluster, operators, rules, now, store_stats: sites, eligibilities, groups, borders: 0 };
-        operators.running().for_each(|op| scheduling_view.count(&op.plan));
-        scheduling_view
+        for operator in operators.running() {
+            view.count(&operator.plan);
+        }
+        view
     }
 
     /// Updates the stores' totals as if the plan had been executed.
@@ -165,6 +170,7 @@ impl<'a> SchedulingView<'a> {
         self.borders += usize::from(plan.changes_borders());
         let Some(view) = self.cluster.region(plan.region) else { return };
         let weight = weight(view);
+
         for store in plan.arrivals() {
             let Some(site) = self.store_stats.get_mut(&store) else { continue };
             site.arriving += 1;
@@ -173,6 +179,7 @@ impl<'a> SchedulingView<'a> {
                 site.weight += weight;
             }
         }
+
         for store in plan.departures() {
             let Some(site) = self.store_stats.get_mut(&store) else { continue };
             site.leaving += 1;
@@ -181,18 +188,19 @@ impl<'a> SchedulingView<'a> {
                 site.weight = site.weight.saturating_sub(weight);
             }
         }
+
         let (Some(to), Some(from)) = (plan.new_leader(), view.leader.map(|l| l.store)) else { return };
+        if to == from {
+            return;
+        }
+
         let load = view.load_at(self.now).score();
-        if to != from
-            && let Some(site) = self.store_stats.get_mut(&to)
-        {
-            site.leaders = site.leaders + 1;
-            site.load = site.load + load;
+        if let Some(site) = self.store_stats.get_mut(&to) {
+            site.leaders += 1;
+            site.load += load;
             site.leaders_moving += 1;
         }
-        if to != from
-            && let Some(site) = self.store_stats.get_mut(&from)
-        {
+        if let Some(site) = self.store_stats.get_mut(&from) {
             site.leaders = site.leaders.saturating_sub(1);
             site.load = site.load.saturating_sub(load);
             site.leaders_moving += 1;

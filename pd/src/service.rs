@@ -168,10 +168,12 @@ impl Service {
         let published = load_u64(&durable, keys::catalog_version())?.unwrap_or(0);
         let stores = stores::load_or_bootstrap(&*meta, &durable, &settings.founders).await?;
         let ids = NextIds::restore(callers, cluster_ids, largest_bootstrap_id(&settings));
+
         let mut rules = settings.rules.clone();
         rules.disabled.extend(operators::disabled_schedulers(&durable)?);
         let mut cluster = Cluster::new(now, stores, settings.founded.clone());
         cluster.set_placement_rules(placement::load(&durable)?);
+
         let state = State {
             cluster: cluster.with_patience(rules.down_after_ms),
             ids,
@@ -186,6 +188,7 @@ impl Service {
             planned_ms: None,
             at_rest: None,
         };
+
         tracing::info!(
             term = settings.term.0,
             peer = settings.me.id.0,
@@ -227,13 +230,18 @@ impl Service {
     pub fn counts(&self, now: ClockReading) -> Counts {
         let state = self.state.lock();
         let mut running = BTreeMap::new();
-        state.operators.running().for_each(|op| *running.entry(op.plan.rule).or_default() += 1);
+        for operator in state.operators.running() {
+            *running.entry(operator.plan.rule).or_default() += 1;
+        }
+
         let (timestamp_requests, timestamps) = self.oracle.lock().tso.served();
         let operators_ended = state.operators.ended_by_rule().clone();
         let cluster = &state.cluster;
         let mut stores = BTreeMap::new();
-        let states = cluster.store_ids().filter_map(|id| cluster.store_state(now, id));
-        states.for_each(|store_state| *stores.entry(store_state).or_default() += 1);
+        for store_state in cluster.store_ids().filter_map(|id| cluster.store_state(now, id)) {
+            *stores.entry(store_state).or_default() += 1;
+        }
+
         Counts {
             operators_running: running,
             operators_ended,
@@ -257,13 +265,16 @@ impl Service {
             let error = RegionError::not_leader(PD_REGION, None, self.settings.term);
             return CallOutcome::Done(PdResponse { error: Some(error), ..PdResponse::default() });
         }
-        let worked = match &request.body {
+
+        let outcome = match &request.body {
             Some(Body::CatalogLease(r)) => self.catalog_lease(now, r).await,
             Some(Body::CatalogPublish(r)) => self.catalog_publish(now, r).await,
             Some(body) => self.handle_immediate(now, body).await.map(success_outcome),
             None => Err(RequestError::Refused("the request has no body this version of PD knows".into())),
         };
-        let confirmed = match worked {
+
+        // Leadership is confirmed after the work, so that a deposed PD never answers from outdated state.
+        let confirmed = match outcome {
             Ok(answer) => self.meta.confirm().await.map(|()| answer).map_err(RequestError::Meta),
             Err(failure) => Err(failure),
         };
@@ -319,6 +330,7 @@ impl Service {
                 ids::MAX_COUNT
             )));
         }
+
         let writer = self.write_lock.lock().await;
         let first = self.take_ids(Sequence::Callers, count, Vec::new()).await?;
         drop(writer);

@@ -62,11 +62,13 @@ pub fn changed(
             if Timestamp(claim.ts) < earliest {
                 return Err(Refusal::Obstacle(earliest));
             }
+
             points.retain(|point| point.service != claim.service);
             if points.len() >= MAX_SERVICES || claim.service.len() > MAX_NAME_BYTES {
                 let limit = format!("at most {MAX_SERVICES} service safe points, named by {MAX_NAME_BYTES} bytes");
                 return Err(Refusal::Limit(limit));
             }
+
             let expires_ms = now.physical_ms().saturating_add(claim.ttl_ms);
             points.push(ServiceSafePoint { service: claim.service.clone(), ts: claim.ts, expires_ms });
         }

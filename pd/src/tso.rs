@@ -89,12 +89,15 @@ impl Tso {
     /// Takes `count` (1 ..= [`MAX_COUNT`]) consecutive timestamps and returns the last of them.
     pub fn allocate(&mut self, wall_ms: u64, witness: ClockWitness, count: u32) -> Result<Timestamp, TsoUnavailable> {
         assert!((1..=MAX_COUNT).contains(&count), "count {count} of timestamps is out of bounds");
+
         let physical = self.physical_ms(wall_ms, witness).ok_or(TsoUnavailable::ClocksUnknown)?;
         let first = (self.last_issued + 1).max(physical << LOGICAL_BITS);
         let last = first + u64::from(count) - 1;
+        // Only timestamps below the durable bound are issued, because the next PD starts at that bound.
         if last >> LOGICAL_BITS >= self.bound_ms {
             return Err(TsoUnavailable::Extend((last >> LOGICAL_BITS) + WINDOW_MS));
         }
+
         assert!(first > self.last_issued, "timestamps only grow");
         self.last_issued = last;
         self.issued_since_refresh = true;

@@ -32,6 +32,7 @@ pub fn writes(
         None => Ok(0),
         Some(value) => keys::decode_u64(value).ok_or_else(|| corrupt(key, format!("{} bytes, not 8", value.len()))),
     };
+
     let callers = keys::next_id(Sequence::Callers);
     let cluster = keys::next_id(Sequence::Cluster);
     let next_caller = number(&callers)?.max(FIRST_USER_TABLE.into()).saturating_add(IDS_SKIPPED);
@@ -39,11 +40,13 @@ pub fn writes(
     // Move the timestamp bound past anything that the lost PD issued, which is at most `WINDOW_MS` ahead of the wall
     // clock.
     let bound = number(&keys::window())?.max(wall_ms).saturating_add(WINDOW_MS);
+
     let mut writes = vec![
         (callers, Some(keys::encode_u64(next_caller))),
         (cluster, Some(keys::encode_u64(next_cluster))),
         (keys::window(), Some(keys::encode_u64(bound))),
     ];
+
     for &store in lost {
         let key = keys::store(store);
         if let Some(value) = durable.get(&key) {
@@ -71,6 +74,7 @@ mod tests {
         durable.insert(keys::next_id(Sequence::Callers), keys::encode_u64(500));
         durable.insert(keys::next_id(Sequence::Cluster), keys::encode_u64(40));
         durable.insert(keys::window(), keys::encode_u64(1_000));
+
         let writes: BTreeMap<_, _> =
             writes(&durable, &[StoreId(2), StoreId(9)], 77, 9_000).unwrap().into_iter().collect();
         let number = |key| keys::decode_u64(writes[&key].as_ref().unwrap()).unwrap();
@@ -80,6 +84,7 @@ mod tests {
         let removed = wire::Store::decode(writes[&keys::store(StoreId(2))].clone().unwrap()).unwrap();
         assert_eq!((removed.state(), removed.address.as_str()), (StoreState::Removed, "n2:1"));
         assert_eq!(writes.len(), 4, "store 1 stays, store 9 was never there");
+
         durable.insert(keys::window(), Bytes::from_static(b"xx"));
         assert!(super::writes(&durable, &[], 0, 0).is_err());
     }

@@ -38,6 +38,7 @@ pub fn placement_of(view: &RegionView, cluster: &Cluster, rules: &Rules, now: Cl
     if let Some(leader) = view.leader.filter(|leader| is_outside(&policy.leader_preference, leader.store)) {
         violations.push(format!("leader on store {} is outside the leader preference", leader.store.0));
     }
+
     RegionPlacement {
         policy: Some(proto::wire::PlacementPolicy { replicas: replicas as u32, ..policy.into() }),
         violations,

@@ -45,6 +45,7 @@ impl FromStr for LabelSelector {
         if text.trim().is_empty() {
             return Ok(selector);
         }
+
         let is_word = |word: &str| {
             !word.is_empty() && word.chars().all(|letter| letter.is_alphanumeric() || "-_.:/".contains(letter))
         };

@@ -228,6 +228,7 @@ mod tests {
         };
         let wire = wire::Region::from(&region);
         assert_eq!(Region::try_from(wire.clone()), Ok(region));
+
         let mut bad = wire.clone();
         bad.peers[0].role = 99;
         assert!(Region::try_from(bad).is_err());

@@ -53,9 +53,12 @@ pub(super) struct Graph<'a> {
 impl<'a> Graph<'a> {
     pub(super) fn build(versions: &'a VersionOrder<'a>) -> Graph<'a> {
         let all = 0..versions.transactions.len();
-        let transactions: Vec<usize> = all.filter(|&at| versions.took_effect(at)).collect();
+        let transactions: Vec<usize> = all.filter(|&index| versions.took_effect(index)).collect();
         let mut vertex = vec![u32::MAX; versions.transactions.len()];
-        transactions.iter().enumerate().for_each(|(v, &at)| vertex[at] = v as u32);
+        for (v, &index) in transactions.iter().enumerate() {
+            vertex[index] = v as u32;
+        }
+
         let edges = vec![Vec::new(); transactions.len()];
         let mut graph = Graph { versions, transactions, edges };
         graph.add_writes(&vertex);
@@ -83,6 +86,7 @@ impl<'a> Graph<'a> {
                 }
                 before = this;
             }
+
             for &value in versions.unread_appends(key) {
                 if let (Some(before), Some(this)) = (before, writer(value)) {
                     self.add(before, this, DependencyKind::WriteWrite, key, value);
@@ -95,13 +99,14 @@ impl<'a> Graph<'a> {
         let versions = self.versions;
         for (at, key, read) in versions.reads() {
             let reader = vertex[at];
-            let found = versions.without_own_appends(at, key, read);
+            let others_appends = versions.without_own_appends(at, key, read);
             let writer = |value: u64| versions.writer((key, value)).map(|at| vertex[at]);
-            if let Some((&last, writer)) = found.last().and_then(|last| Some((last, writer(*last)?))) {
+            if let Some((&last, writer)) = others_appends.last().and_then(|last| Some((last, writer(*last)?))) {
                 self.add(writer, reader, DependencyKind::WriteRead, key, last);
             }
+
             let Some(longest) = versions.longest_if_prefix(key, read) else { continue };
-            let next = match longest.get(found.len()) {
+            let next = match longest.get(others_appends.len()) {
                 Some(next) => std::slice::from_ref(next),
                 None => versions.unread_appends(key),
             };
@@ -119,6 +124,7 @@ impl<'a> Graph<'a> {
             let transaction = &self.versions.transactions[at];
             sessions.entry(transaction.session).or_default().push((transaction.invoked_ns, v as u32));
         }
+
         for mut session in sessions.into_values() {
             session.sort_unstable();
             for pair in session.windows(2) {
@@ -138,12 +144,14 @@ impl<'a> Graph<'a> {
         let mut returns: Vec<(u64, u32)> = (0..count).filter_map(|v| Some((self.completion_time(v)?, v))).collect();
         returns.sort_unstable();
         self.edges.resize(self.transactions.len() + returns.len(), Vec::new());
+
         for (moment, &(_, v)) in (count..).zip(&returns) {
             self.add(v, moment, DependencyKind::Realtime, 0, 0);
             if moment > count {
                 self.add(moment - 1, moment, DependencyKind::Realtime, 0, 0);
             }
         }
+
         for v in 0..count {
             let invoked = self.transaction(v).invoked_ns;
             let before = returns.partition_point(|&(returned, _)| returned < invoked) as u32;
@@ -175,16 +183,17 @@ impl<'a> Graph<'a> {
     }
 
     /// Describes a cycle: first its transactions, then each edge with its reason.
-    pub(super) fn describe_cycle(&self, circle: &[(u32, Edge)]) -> String {
+    pub(super) fn describe_cycle(&self, cycle: &[(u32, Edge)]) -> String {
         let mut lines = Vec::new();
-        for &(v, _) in circle {
+        for &(v, _) in cycle {
             let line = self.versions.format_transaction(self.transactions[v as usize]);
             if !lines.contains(&line) {
                 lines.push(line);
             }
         }
-        for (n, (from, edge)) in circle.iter().enumerate() {
-            let to = circle[(n + 1) % circle.len()].0;
+
+        for (n, (from, edge)) in cycle.iter().enumerate() {
+            let to = cycle[(n + 1) % cycle.len()].0;
             lines.push(self.describe_edge(*from, to, *edge));
         }
         lines.join("\n")
@@ -196,6 +205,7 @@ impl<'a> Graph<'a> {
         let b = name(to);
         let key = edge.key;
         let value = edge.value;
+
         let reason = match edge.kind {
             DependencyKind::WriteWrite => {
                 let list = self.versions.lists().find(|(k, _)| *k == key).map_or(&[][..], |(_, list)| list);

@@ -93,6 +93,7 @@ impl CycleSearch<'_> {
                     Rule::All => true,
                 },
             };
+
         let state = match edge.kind {
             _ if self.states_per_vertex() == 1 => 0,
             DependencyKind::ReadWrite => AFTER_READ_WRITE,
@@ -140,6 +141,7 @@ impl CycleSearch<'_> {
                     return Some(self.reconstruct_cycle(start, &came_from));
                 }
             }
+
             for n in 0.. {
                 let Some(step) = self.follow_edge(node, n) else { break };
                 let Some((to, edge)) = step.filter(|(to, _)| members.contains(to) && !settled.contains(to)) else {
@@ -252,29 +254,35 @@ pub(super) fn cycles(graph: &Graph<'_>) -> Vec<Anomaly> {
     let everywhere = vec![true; graph.len()];
     let all = CycleSearch { graph, rule: Rule::All, order: Order::Realtime, allowed_vertices: &everywhere };
     let components = all.components();
+    if components.is_empty() {
+        return Vec::new();
+    }
+
     // Restrict the search to vertices that lie on some cycle. Usually there are none.
     let mut within = vec![false; graph.len()];
-    components.iter().flatten().for_each(|&v| within[v as usize] = true);
-    let mut anomalies = Vec::new();
-    if components.is_empty() {
-        return anomalies;
+    for &vertex in components.iter().flatten() {
+        within[vertex as usize] = true;
     }
+
+    let mut anomalies = Vec::new();
     let mut reported: Vec<(Rule, Order, HashSet<u32>)> = Vec::new();
     for order in ORDERS {
         for rule in RULES {
             let walk = CycleSearch { graph, rule, order, allowed_vertices: &within };
-            let mut circles = 0;
+            let mut cycle_count = 0;
             for component in walk.components() {
-                let is_told = reported.iter().any(|(worse, less, members)| {
+                let is_reported = reported.iter().any(|(worse, less, members)| {
                     *worse <= rule && *less <= order && component.iter().any(|&n| members.contains(&walk.vertex(n)))
                 });
-                let circle = if is_told || circles == CIRCLES_MAX { Vec::new() } else { walk.short_cycle(&component) };
-                if circle.is_empty() {
+                let cycle =
+                    if is_reported || cycle_count == CIRCLES_MAX { Vec::new() } else { walk.short_cycle(&component) };
+                if cycle.is_empty() {
                     continue;
                 }
-                circles += 1;
-                reported.push((rule, order, circle.iter().map(|&(v, _)| v).collect()));
-                anomalies.push(anomaly(graph, &circle));
+
+                cycle_count += 1;
+                reported.push((rule, order, cycle.iter().map(|&(v, _)| v).collect()));
+                anomalies.push(anomaly(graph, &cycle));
             }
         }
     }
@@ -283,18 +291,19 @@ pub(super) fn cycles(graph: &Graph<'_>) -> Vec<Anomaly> {
 
 /// Turns a dependency cycle into an anomaly. The anomaly's kind follows from the cycle's edges, not from the search
 /// rule that found the cycle.
-fn anomaly(graph: &Graph<'_>, circle: &[(u32, Edge)]) -> Anomaly {
-    let order = circle.iter().map(|(_, edge)| order_of(edge.kind)).max().unwrap_or(Order::Data);
-    let reason = |n: usize| circle[n % circle.len()].1.kind;
-    let anti: Vec<usize> = (0..circle.len()).filter(|&n| reason(n) == DependencyKind::ReadWrite).collect();
-    let before = |&n: &usize| reason(n + circle.len() - 1);
+fn anomaly(graph: &Graph<'_>, cycle: &[(u32, Edge)]) -> Anomaly {
+    let order = cycle.iter().map(|(_, edge)| order_of(edge.kind)).max().unwrap_or(Order::Data);
+    let reason = |n: usize| cycle[n % cycle.len()].1.kind;
+    let anti: Vec<usize> = (0..cycle.len()).filter(|&n| reason(n) == DependencyKind::ReadWrite).collect();
+    let before = |&n: &usize| reason(n + cycle.len() - 1);
+
     let kind = match anti.len() {
-        0 if (0..circle.len()).any(|n| reason(n) == DependencyKind::WriteRead) => Kind::G1c,
+        0 if (0..cycle.len()).any(|n| reason(n) == DependencyKind::WriteRead) => Kind::G1c,
         0 => Kind::G0,
         _ if anti.iter().all(|n| order_of(before(n)) != Order::Data) => Kind::StaleRead,
         1 => Kind::GSingle,
         _ if anti.iter().all(|n| before(n) != DependencyKind::ReadWrite) => Kind::GNonadjacent,
         _ => Kind::G2,
     };
-    Anomaly { kind, order, story: graph.describe_cycle(circle) }
+    Anomaly { kind, order, story: graph.describe_cycle(cycle) }
 }

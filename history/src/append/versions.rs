@@ -35,29 +35,28 @@ impl<'a> VersionOrder<'a> {
                 }
             }
         }
-        let happened = infer_took_effect(transactions, &appenders);
-        let mut longest: BTreeMap<u64, (usize, &[u64])> = BTreeMap::new();
-        for (at, key, values) in reads(transactions, &happened) {
-            let longest_read = longest.entry(key).or_insert((at, values));
+
+        let took_effect = infer_took_effect(transactions, &appenders);
+        let mut longest_reads: BTreeMap<u64, (usize, &[u64])> = BTreeMap::new();
+        for (at, key, values) in reads(transactions, &took_effect) {
+            let longest_read = longest_reads.entry(key).or_insert((at, values));
             if values.len() > longest_read.1.len() {
                 *longest_read = (at, values);
             }
         }
-        let seen: HashSet<Element> =
-            longest.iter().flat_map(|(&key, (_, values))| values.iter().map(move |&value| (key, value))).collect();
-        let mut behind: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
-        for (_, transaction) in transactions.iter().enumerate().filter(|(at, _)| happened[*at]) {
-            for (key, value) in appends(transaction).filter(|element| !seen.contains(element)) {
-                behind.entry(key).or_default().push(value);
+
+        let read_elements: HashSet<Element> = longest_reads
+            .iter()
+            .flat_map(|(&key, (_, values))| values.iter().map(move |&value| (key, value)))
+            .collect();
+        let mut unread_appends: BTreeMap<u64, Vec<u64>> = BTreeMap::new();
+        for (_, transaction) in transactions.iter().enumerate().filter(|(at, _)| took_effect[*at]) {
+            for (key, value) in appends(transaction).filter(|element| !read_elements.contains(element)) {
+                unread_appends.entry(key).or_default().push(value);
             }
         }
-        Ok(VersionOrder {
-            transactions,
-            appenders,
-            took_effect: happened,
-            longest_reads: longest,
-            unread_appends: behind,
-        })
+
+        Ok(VersionOrder { transactions, appenders, took_effect, longest_reads, unread_appends })
     }
 
     pub(super) fn took_effect(&self, at: usize) -> bool {
@@ -101,10 +100,11 @@ impl<'a> VersionOrder<'a> {
 
     /// Returns the anomalies that show in the reads alone, without the dependency graph.
     pub(super) fn anomalies(&self) -> Vec<Anomaly> {
-        let mut found = Vec::new();
+        let mut anomalies = Vec::new();
         for (&key, &(reader, longest)) in &self.longest_reads {
-            self.check_elements(reader, key, longest, &mut found);
+            self.check_elements(reader, key, longest, &mut anomalies);
         }
+
         for (reader, key, read) in self.reads() {
             if self.longest_if_prefix(key, read).is_none() {
                 let (other, longest) = self.longest_reads[&key];
@@ -115,31 +115,32 @@ impl<'a> VersionOrder<'a> {
                     self.format_transaction(reader),
                     self.format_transaction(other)
                 );
-                found.push(Anomaly::new(Kind::IncompatibleOrders, story));
-                self.check_elements(reader, key, read, &mut found);
+                anomalies.push(Anomaly::new(Kind::IncompatibleOrders, story));
+                self.check_elements(reader, key, read, &mut anomalies);
             }
-            found.extend(self.check_intermediate_read(reader, key, read));
+            anomalies.extend(self.check_intermediate_read(reader, key, read));
         }
+
         for (at, transaction) in self.transactions.iter().enumerate().filter(|(at, _)| self.took_effect[*at]) {
             if let Some(reason) = check_own_writes(transaction) {
-                found.push(Anomaly::new(Kind::Internal, format!("{reason}\n{}", self.format_transaction(at))));
+                anomalies.push(Anomaly::new(Kind::Internal, format!("{reason}\n{}", self.format_transaction(at))));
             }
         }
-        found.extend(self.lost_updates());
-        found
+        anomalies.extend(self.lost_updates());
+        anomalies
     }
 
-    fn check_elements(&self, reader: usize, key: u64, read: &[u64], found: &mut Vec<Anomaly>) {
+    fn check_elements(&self, reader: usize, key: u64, read: &[u64], anomalies: &mut Vec<Anomaly>) {
         let mut seen = BTreeSet::new();
         for &value in read {
             if !seen.insert(value) {
                 let story = format!("{value} is in key {key} twice\n{}", self.format_transaction(reader));
-                found.push(Anomaly::new(Kind::Duplicate, story));
+                anomalies.push(Anomaly::new(Kind::Duplicate, story));
             }
             match self.appenders.get(&(key, value)) {
                 None => {
                     let story = format!("nobody appended {value} to key {key}\n{}", self.format_transaction(reader));
-                    found.push(Anomaly::new(Kind::FromNowhere, story));
+                    anomalies.push(Anomaly::new(Kind::FromNowhere, story));
                 }
                 Some(&writer) if self.transactions[writer].outcome == Outcome::Fail => {
                     let story = format!(
@@ -147,7 +148,7 @@ impl<'a> VersionOrder<'a> {
                         self.format_transaction(writer),
                         self.format_transaction(reader)
                     );
-                    found.push(Anomaly::new(Kind::G1a, story));
+                    anomalies.push(Anomaly::new(Kind::G1a, story));
                 }
                 Some(_) => {}
             }
@@ -163,6 +164,7 @@ impl<'a> VersionOrder<'a> {
         if writer == reader || final_value == last {
             return None;
         }
+
         let story = format!(
             "key {key} was seen with {last}, before its transaction appended {final_value}\n{}\n{}",
             self.format_transaction(writer),
@@ -180,11 +182,14 @@ impl<'a> VersionOrder<'a> {
                 by_version.entry((key, self.without_own_appends(reader, key, read).len())).or_default().insert(reader);
             }
         }
+
         let several = by_version.into_iter().filter(|(_, readers)| readers.len() > 1);
         let anomaly = |((key, length), readers): ((u64, usize), BTreeSet<usize>)| {
             let version = &self.longest_reads[&key].1[..length];
             let mut story = format!("all of these found key {key} as {} and appended to it", show::list(version));
-            readers.iter().for_each(|&at| story.push_str(&format!("\n{}", self.format_transaction(at))));
+            for &reader in &readers {
+                story.push_str(&format!("\n{}", self.format_transaction(reader)));
+            }
             Anomaly::new(Kind::LostUpdate, story)
         };
         several.map(anomaly).collect()
@@ -217,20 +222,20 @@ fn reads<'a>(transactions: &'a [Transaction], happened: &[bool]) -> impl Iterato
 /// Returns for each transaction whether it took effect. A committed transaction did. One of unknown outcome did if its
 /// value was read by another transaction that took effect.
 fn infer_took_effect(transactions: &[Transaction], appenders: &HashMap<Element, usize>) -> Vec<bool> {
-    let mut happened: Vec<bool> = transactions.iter().map(|t| t.outcome == Outcome::Ok).collect();
-    let mut to_ask: Vec<usize> = (0..transactions.len()).filter(|&at| happened[at]).collect();
-    while let Some(reader) = to_ask.pop() {
+    let mut took_effect: Vec<bool> = transactions.iter().map(|t| t.outcome == Outcome::Ok).collect();
+    let mut pending_readers: Vec<usize> = (0..transactions.len()).filter(|&at| took_effect[at]).collect();
+    while let Some(reader) = pending_readers.pop() {
         for (key, values) in list_reads(&transactions[reader]) {
             for &value in values {
                 let Some(&writer) = appenders.get(&(key, value)) else { continue };
-                if !happened[writer] && transactions[writer].outcome == Outcome::Unknown {
-                    happened[writer] = true;
-                    to_ask.push(writer);
+                if !took_effect[writer] && transactions[writer].outcome == Outcome::Unknown {
+                    took_effect[writer] = true;
+                    pending_readers.push(writer);
                 }
             }
         }
     }
-    happened
+    took_effect
 }
 
 /// Checks that every read ends with the transaction's own earlier appends. Describes the first read that does not.

@@ -62,16 +62,18 @@ impl EventualWriter {
         let snapshot = engine.snapshot();
         let (first, end) = queue::record_keys();
         let mut cursor = snapshot.cursor(Cf::Meta, &first, &end);
-        let mut on = cursor.seek_to_first()?;
-        while on {
+        let mut has_record = cursor.seek_to_first()?;
+        while has_record {
             let record = Bytes::copy_from_slice(cursor.value());
-            queue.found(cursor.key(), record).map_err(EngineError::Corrupt)?;
-            on = cursor.next()?;
+            queue.restore_write(cursor.key(), record).map_err(EngineError::Corrupt)?;
+            has_record = cursor.next()?;
         }
+
         if let Some(stamp) = snapshot.get(Cf::Meta, &queue::stamp_key())? {
-            queue.found_stamp(stamp).map_err(EngineError::Corrupt)?;
+            queue.restore_stamp(stamp).map_err(EngineError::Corrupt)?;
         }
         drop(cursor);
+
         Ok(EventualWriter {
             engine,
             store,
@@ -85,6 +87,7 @@ impl EventualWriter {
     /// Adds `changes` to this node's write queue, and syncs them to the local disk. They are replicated later.
     pub fn write(&self, namespace: &Namespace, changes: &[Change]) -> Result<(), SpaceError> {
         space::check_changes(changes)?;
+
         // Sync while holding the lock, so that readers see only durable writes, and records are written in timestamp
         // order.
         let mut queue = self.queue.lock();
@@ -92,12 +95,14 @@ impl EventualWriter {
         let full =
             |QueueFull| Error::Unavailable("the queue of eventual writes is full: its regions can't be reached".into());
         let stamped = stamped.map_err(full)?;
+
         let put = |(key, value): (Bytes, Bytes)| WriteOp::Put(Cf::Meta, key, value);
         let replaced = queue.replaced().into_iter().map(|key| WriteOp::Delete(Cf::Meta, key));
         let ops = replaced.chain(stamped.iter().map(|a| put(a.record.clone()))).collect();
         self.engine.write(WriteBatch { ops }).and_then(|()| self.engine.sync()).map_err(corruption_error)?;
         queue.accept(stamped);
         drop(queue);
+
         self.accepted_writes.send_modify(|n| *n += 1);
         Ok(())
     }
@@ -110,14 +115,15 @@ impl EventualWriter {
         for key in requested_keys {
             // Read the write queue before the region. A write that leaves the queue between the two reads is then found
             // in the region.
-            let waiting = self.queue.lock().get(&(namespace.keyspace, key.clone())).cloned();
+            let queued_write = self.queue.lock().get(&(namespace.keyspace, key.clone())).cloned();
             let stored = match self.read_local(&keys::encode(namespace.keyspace, key))? {
                 Some(stored) => stored,
                 None => self.spaces.stored(namespace, std::slice::from_ref(key)).await?.pop().flatten(),
             };
             let stored = stored.map(decode).transpose()?;
-            let newest = match waiting {
-                Some(waiting) if waiting.beats(stored.as_ref()) => Some(waiting),
+
+            let newest = match queued_write {
+                Some(queued_write) if queued_write.beats(stored.as_ref()) => Some(queued_write),
                 _ => stored,
             };
             values.push(newest.and_then(|w| w.value));
@@ -129,15 +135,16 @@ impl EventualWriter {
     fn read_local(&self, key: &Bytes) -> Result<Option<Option<Bytes>>, SpaceError> {
         let replica = self.store.statuses().into_iter().find(|s| s.view.region.range.contains(key));
         let Some(replica) = replica else { return Ok(None) };
+
         let snapshot = self.engine.snapshot();
-        if can_read_locally(&*snapshot, replica.view.region.id, key).map_err(corruption_error)? {
-            Reader::new(&*snapshot)
-                .get(key, Timestamp::MAX)
-                .map(Some)
-                .map_err(|fault| SpaceError::Kv(Error::Corrupt(fault.to_string())))
-        } else {
-            Ok(None)
+        if !can_read_locally(&*snapshot, replica.view.region.id, key).map_err(corruption_error)? {
+            return Ok(None);
         }
+
+        Reader::new(&*snapshot)
+            .get(key, Timestamp::MAX)
+            .map(Some)
+            .map_err(|fault| SpaceError::Kv(Error::Corrupt(fault.to_string())))
     }
 
     /// Returns one page of a scan's results. Writes that are still in this node's queue are not included.
@@ -145,6 +152,7 @@ impl EventualWriter {
         // Read the values even for a keys-only scan, because a deletion is stored as a value (a tombstone).
         let records = space::ScanQuery { keys_only: false, ..query.clone() };
         let page = self.spaces.scan_stored(namespace, &records).await?;
+
         let mut rows = Vec::with_capacity(page.rows.len());
         for (key, record) in page.rows {
             if let Some(value) = decode(record)?.value {
@@ -160,15 +168,17 @@ impl EventualWriter {
         let mut failing = false;
         loop {
             accepted.borrow_and_update();
-            let Some(carried) = self.queue.lock().some() else {
+            let Some(batch) = self.queue.lock().next_batch() else {
                 // This cannot fail, because `self` owns the sender.
                 let _ = accepted.changed().await;
                 continue;
             };
-            match self.spaces.merge(carried.keyspace, &carried.writes).await {
+
+            // The writes leave the queue only after their regions have them, so a crash in between loses none.
+            match self.spaces.merge(batch.keyspace, &batch.writes).await {
                 Ok(()) => {
                     failing = false;
-                    if let Err(error) = self.remove_flushed(carried) {
+                    if let Err(error) = self.remove_flushed(batch) {
                         tracing::error!(%error, "carried writes stay in the queue of eventual writes");
                         self.clock.sleep(AGAIN_AFTER).await;
                     }
@@ -183,8 +193,8 @@ impl EventualWriter {
         }
     }
 
-    fn remove_flushed(&self, carried: queue::FlushBatch) -> Result<(), EngineError> {
-        let (deleted_keys, stamp) = self.queue.lock().arrived(carried);
+    fn remove_flushed(&self, batch: queue::FlushBatch) -> Result<(), EngineError> {
+        let (deleted_keys, stamp) = self.queue.lock().remove_batch(batch);
         let mut ops = vec![WriteOp::Put(Cf::Meta, queue::stamp_key(), stamp)];
         ops.extend(deleted_keys.into_iter().map(|key| WriteOp::Delete(Cf::Meta, key)));
         // No sync is needed. If a crash brings these queued writes back, they are flushed to the regions again, which

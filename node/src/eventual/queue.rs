@@ -61,6 +61,7 @@ fn decode(mut record: Bytes) -> Option<(NamespacedKey, StampedWrite)> {
     if record.len() < 9 || record.get_u8() != VERSION {
         return None;
     }
+
     let keyspace = record.get_u32();
     let length = record.get_u32() as usize;
     if record.len() < length {
@@ -109,7 +110,7 @@ fn entry_size(place: &NamespacedKey, write: &StampedWrite) -> usize {
 
 impl Queue {
     /// Loads a queued write's record at startup. Fails if it does not decode.
-    pub fn found(&mut self, key: &[u8], record: Bytes) -> Result<(), String> {
+    pub fn restore_write(&mut self, key: &[u8], record: Bytes) -> Result<(), String> {
         let number = key.get(2..).and_then(|n| n.try_into().ok()).map(u64::from_be_bytes);
         let decoded = number.zip(decode(record));
         let (number, (place, write)) = decoded.ok_or("a queued write of an eventual namespace does not decode")?;
@@ -120,18 +121,19 @@ impl Queue {
     }
 
     /// Loads the last issued write timestamp at startup, so that timestamps keep growing across restarts.
-    pub fn found_stamp(&mut self, record: Bytes) -> Result<(), String> {
+    pub fn restore_stamp(&mut self, record: Bytes) -> Result<(), String> {
         let stamp = StampedWrite::decode(record).ok_or("the last stamp of eventual writes does not decode")?.stamp;
         self.last_stamp = self.last_stamp.max(stamp);
         Ok(())
     }
 
     fn put(&mut self, place: NamespacedKey, waiting: QueuedWrite) {
-        let there = self.waiting.get(&place);
-        if !waiting.write.beats(there.map(|w| &w.write)) {
+        let current = self.waiting.get(&place);
+        if !waiting.write.beats(current.map(|w| &w.write)) {
             self.replaced.push(waiting.number);
             return;
         }
+
         self.bytes += entry_size(&place, &waiting.write);
         if let Some(old) = self.waiting.insert(place.clone(), waiting) {
             self.bytes -= entry_size(&place, &old.write);
@@ -151,19 +153,22 @@ impl Queue {
         if self.bytes >= QUEUE_BYTES_MAX {
             return Err(QueueFull);
         }
-        let stamped = changes.iter().map(|(key, value)| {
+
+        let mut accepted_writes = Vec::with_capacity(changes.len());
+        for (key, value) in changes {
             self.last_stamp = self.last_stamp.next(wall_ms, store);
             let number = self.next_serial;
-            let write = StampedWrite { stamp: self.last_stamp, value: value.clone() };
             self.next_serial += 1;
+
+            let write = StampedWrite { stamp: self.last_stamp, value: value.clone() };
             let place = (keyspace, key.clone());
-            AcceptedWrite {
+            accepted_writes.push(AcceptedWrite {
                 record: (record_key(number), encode(&place, &write)),
                 key: place,
                 queued: QueuedWrite { number, write },
-            }
-        });
-        Ok(stamped.collect())
+            });
+        }
+        Ok(accepted_writes)
     }
 
     /// Returns the engine keys of the queued writes that a later write of the same key has replaced, and forgets them.
@@ -188,36 +193,38 @@ impl Queue {
     }
 
     /// Returns the next batch of queued writes, all of one namespace.
-    pub fn some(&self) -> Option<FlushBatch> {
+    pub fn next_batch(&self) -> Option<FlushBatch> {
         let keyspace = self.waiting.keys().next()?.0;
-        let mut carried = FlushBatch { keyspace, ..FlushBatch::default() };
+        let mut batch = FlushBatch { keyspace, ..FlushBatch::default() };
+
         let mut bytes = 0;
-        let of_one = self.waiting.iter().take_while(|(place, _)| place.0 == keyspace).take(CARRIED_KEYS);
-        for (place, waiting) in of_one {
+        let namespace_writes = self.waiting.iter().take_while(|(place, _)| place.0 == keyspace).take(CARRIED_KEYS);
+        for (place, waiting) in namespace_writes {
             bytes += entry_size(place, &waiting.write);
-            if bytes > CARRIED_BYTES && !carried.writes.is_empty() {
+            if bytes > CARRIED_BYTES && !batch.writes.is_empty() {
                 break;
             }
-            carried.writes.push((place.1.clone(), waiting.write.clone()));
-            carried.numbers.push(waiting.number);
+            batch.writes.push((place.1.clone(), waiting.write.clone()));
+            batch.numbers.push(waiting.number);
         }
-        Some(carried)
+        Some(batch)
     }
 
     /// Removes a batch of writes from the queue, once they have reached their regions.
     ///
     /// Returns the engine keys of their on-disk records, and the encoded timestamp of the newest write. The caller must
     /// persist that timestamp and then delete the records.
-    pub fn arrived(&mut self, carried: FlushBatch) -> (Vec<Bytes>, Bytes) {
-        for (key, write) in carried.writes {
-            let place = (carried.keyspace, key);
+    pub fn remove_batch(&mut self, batch: FlushBatch) -> (Vec<Bytes>, Bytes) {
+        for (key, write) in batch.writes {
+            let place = (batch.keyspace, key);
             // Retain a newer write that has replaced this one meanwhile.
             if self.waiting.get(&place).is_some_and(|w| w.write.stamp == write.stamp) {
                 self.waiting.remove(&place);
                 self.bytes -= entry_size(&place, &write);
             }
         }
-        let deleted_keys = carried.numbers.into_iter().map(record_key).chain(self.replaced());
+
+        let deleted_keys = batch.numbers.into_iter().map(record_key).chain(self.replaced());
         (deleted_keys.collect(), StampedWrite { stamp: self.last_stamp, value: None }.encode())
     }
 }
@@ -260,18 +267,21 @@ mod tests {
         // The wall clock goes backwards, but the writes' timestamps must not.
         write(&mut queue, "a", "2", 5);
         assert_eq!(value(&queue, "a"), Some(b("2")));
-        let carried = queue.some().unwrap();
+
+        let batch = queue.next_batch().unwrap();
         assert_eq!(
-            carried.writes.iter().map(|(k, w)| (k.clone(), w.stamp.count)).collect::<Vec<_>>(),
+            batch.writes.iter().map(|(k, w)| (k.clone(), w.stamp.count)).collect::<Vec<_>>(),
             [(b("a"), 2), (b("b"), 1)]
         );
+
         write(&mut queue, "a", "3", 11);
-        let (deleted_keys, _) = queue.arrived(carried);
+        let (deleted_keys, _) = queue.remove_batch(batch);
         assert_eq!(deleted_keys.len(), 4, "both that arrived, and two that were replaced");
         assert_eq!((value(&queue, "a"), value(&queue, "b")), (Some(b("3")), None));
-        let rest = queue.some().unwrap();
-        queue.arrived(rest);
-        assert!(queue.is_empty() && queue.some().is_none() && queue.bytes == 0);
+
+        let rest = queue.next_batch().unwrap();
+        queue.remove_batch(rest);
+        assert!(queue.is_empty() && queue.next_batch().is_none() && queue.bytes == 0);
     }
 
     #[test]
@@ -279,35 +289,40 @@ mod tests {
         let mut queue = Queue::default();
         let records =
             [write(&mut queue, "a", "1", 10), write(&mut queue, "a", "2", 10), write(&mut queue, "b", "", 10)];
+
         let mut again = Queue::default();
         // Load the records in reverse: their order must not matter.
-        records.iter().rev().for_each(|(key, record)| again.found(key, record.clone()).unwrap());
+        for (key, record) in records.iter().rev() {
+            again.restore_write(key, record.clone()).unwrap();
+        }
         assert_eq!((value(&again, "a"), value(&again, "b")), (Some(b("2")), Some(b(""))));
         assert_eq!(
             (again.next_serial, again.last_stamp, again.bytes),
             (queue.next_serial, queue.last_stamp, queue.bytes)
         );
-        let carried = again.some().unwrap();
-        let (_, stamp) = again.arrived(carried);
+
+        let batch = again.next_batch().unwrap();
+        let (_, stamp) = again.remove_batch(batch);
         let mut third = Queue::default();
-        third.found_stamp(stamp).unwrap();
+        third.restore_stamp(stamp).unwrap();
         assert_eq!(third.last_stamp, queue.last_stamp);
-        assert!(third.found(b"Nq", Bytes::new()).is_err() && third.found_stamp(b("junk")).is_err());
+        assert!(third.restore_write(b"Nq", Bytes::new()).is_err() && third.restore_stamp(b("junk")).is_err());
     }
 
     #[test]
     fn it_has_a_bound() {
         let mut queue = Queue::default();
         let big = "x".repeat(1 << 20);
-        let mut taken = 0;
+        let mut write_count = 0;
         while queue.stamp(100, &[(b("probe"), None)], 1, STORE).is_ok() {
-            write(&mut queue, &taken.to_string(), &big, 1);
-            taken += 1;
+            write(&mut queue, &write_count.to_string(), &big, 1);
+            write_count += 1;
         }
-        assert_eq!(taken, QUEUE_BYTES_MAX >> 20);
-        let carried = queue.some().unwrap();
-        assert!(carried.writes.len() <= CARRIED_BYTES >> 20);
-        queue.arrived(carried);
+        assert_eq!(write_count, QUEUE_BYTES_MAX >> 20);
+
+        let batch = queue.next_batch().unwrap();
+        assert!(batch.writes.len() <= CARRIED_BYTES >> 20);
+        queue.remove_batch(batch);
         assert!(queue.stamp(100, &[(b("probe"), None)], 1, STORE).is_ok());
     }
 }

@@ -126,11 +126,13 @@ impl FoundingState {
         } else {
             String::new()
         };
+
         // If the probing node is in the `--join` list, remember the conflict, so that this node stops too. A probing
         // node outside the list is only refused.
         if !refusal.is_empty() && self.founders.contains(&request.address) {
             self.conflict = Some(refusal.clone());
         }
+
         ProbeResponse {
             uuid: self.me.uuid.clone(),
             founders: self.founders.clone(),
@@ -147,16 +149,16 @@ impl FoundingState {
     /// has it.
     pub fn accept(&self, record: &FoundingRecord) -> Result<bool, String> {
         let me = &self.me.address;
-        if let Some(held_record) = &self.stored_record {
-            return if held_record.cluster_id == record.cluster_id {
-                Ok(false)
-            } else {
-                Err(format!(
+        if let Some(stored_record) = &self.stored_record {
+            if stored_record.cluster_id != record.cluster_id {
+                return Err(format!(
                     "{me} belongs to cluster {:x} and does not take the record of {:x}",
-                    held_record.cluster_id, record.cluster_id
-                ))
-            };
+                    stored_record.cluster_id, record.cluster_id
+                ));
+            }
+            return Ok(false);
         }
+
         record::regions(record)?;
         if !record.founders.iter().any(|f| f.address == *me && f.uuid == self.me.uuid) {
             return Err(format!(
@@ -197,6 +199,7 @@ impl FoundingState {
                 _ => {}
             }
         }
+
         match &self.stored_record {
             Some(record) => self.step_with_record(record, answers),
             None => self.step_without_record(answers),
@@ -222,21 +225,23 @@ impl FoundingState {
         if let Some(reason) = &self.conflict {
             return Step::Fail(reason.clone());
         }
+
         let records: Vec<_> =
-            answers.iter().filter_map(|(at, a)| Some((at, a.as_ref().ok()?.record.as_ref()?))).collect();
-        if let Some((first_at, record)) = records.first() {
-            if let Some((at, other)) = records.iter().find(|(_, r)| r.cluster_id != record.cluster_id) {
+            answers.iter().filter_map(|(address, a)| Some((address, a.as_ref().ok()?.record.as_ref()?))).collect();
+        if let Some((first_address, record)) = records.first() {
+            if let Some((address, other)) = records.iter().find(|(_, r)| r.cluster_id != record.cluster_id) {
                 return Step::Fail(format!(
-                    "{first_at} belongs to cluster {:x}, {at} to {:x}: --join must name one cluster",
+                    "{first_address} belongs to cluster {:x}, {address} to {:x}: --join must name one cluster",
                     record.cluster_id, other.cluster_id
                 ));
             }
             return match record::regions(record) {
-                Err(reason) => Step::Fail(format!("{first_at}: {reason}")),
+                Err(reason) => Step::Fail(format!("{first_address}: {reason}")),
                 Ok(_) if record::store_of(record, &self.me.uuid).is_some() => Step::Sync((*record).clone()),
                 Ok(_) => Step::Join((*record).clone()),
             };
         }
+
         if !self.founders.contains(&self.me.address) {
             return Step::Wait(format!(
                 "{} is not in --join and waits for a founder of the cluster to answer with its record ({})",
@@ -250,6 +255,7 @@ impl FoundingState {
         if self.founders.first() != Some(&self.me.address) {
             return Step::Wait(format!("{} is to propose the founding record", self.founders[0]));
         }
+
         let others = answers.iter().filter_map(|(_, answer)| Some(answer.as_ref().ok()?.max_version));
         let proposal = Proposal { max_version: others.fold(self.proposal.max_version, u32::min), ..self.proposal };
         Step::Sync(record::compose(proposal, &self.initial_members(answers)))
@@ -276,16 +282,16 @@ impl FoundingState {
             return Step::Start(store);
         }
 
-        let mut hold = 1;
+        let mut holders = 1;
         let mut to_hand = Vec::new();
         let mut waiting = Vec::new();
         for founder in record.founders.iter().filter(|f| f.address != self.me.address) {
-            let answer = answers.iter().find(|(at, _)| *at == founder.address).map(|(_, a)| a);
+            let answer = answers.iter().find(|(address, _)| *address == founder.address).map(|(_, a)| a);
             let same = |r: &FoundingRecord| r.cluster_id == record.cluster_id;
             match answer {
                 Some(Ok(a)) if a.uuid == founder.uuid => match &a.record {
                     Some(r) if same(r) && a.started => return Step::Start(store),
-                    Some(r) if same(r) => hold += 1,
+                    Some(r) if same(r) => holders += 1,
                     Some(r) => {
                         return Step::Fail(format!(
                             "{} holds the record of cluster {:x}, this node that of {:x}",
@@ -301,25 +307,33 @@ impl FoundingState {
                 None => waiting.push(founder.address.clone()),
             }
         }
+
         let reason = format!("every founder must hold the record first; missing: {}", waiting.join(", "));
-        match (to_hand.is_empty(), waiting.is_empty()) {
-            (false, _) => Step::Hand(to_hand, reason),
-            (true, false) => Step::Wait(reason),
-            (true, true) if hold * 2 > record.founders.len() => Step::Start(store),
-            (true, true) => Step::Fail(format!(
-                "only {hold} of {} founders still have the data directory of cluster {:x}, which never ran: empty the data \
-                 directories of all founders and start again",
-                record.founders.len(),
-                record.cluster_id
-            )),
+        if !to_hand.is_empty() {
+            return Step::Hand(to_hand, reason);
         }
+        if !waiting.is_empty() {
+            return Step::Wait(reason);
+        }
+
+        if holders * 2 > record.founders.len() {
+            return Step::Start(store);
+        }
+        Step::Fail(format!(
+            "only {holders} of {} founders still have the data directory of cluster {:x}, which never ran: empty the \
+             data directories of all founders and start again",
+            record.founders.len(),
+            record.cluster_id
+        ))
     }
 }
 
 /// Describes the nodes that did not answer, with the reasons.
 fn describe_unreachable(answers: &ProbeResults) -> Option<String> {
-    let silent: Vec<_> =
-        answers.iter().filter_map(|(at, a)| a.as_ref().err().map(|reason| format!("{at} ({reason})"))).collect();
+    let silent: Vec<_> = answers
+        .iter()
+        .filter_map(|(address, a)| a.as_ref().err().map(|reason| format!("{address} ({reason})")))
+        .collect();
     (!silent.is_empty()).then(|| format!("no answer from {}", silent.join(", ")))
 }
 

@@ -47,27 +47,31 @@ impl Proposal {
 pub fn compose(proposal: Proposal, founders: &[Founder]) -> FoundingRecord {
     let Proposal { cluster_id, user_regions, max_version: cluster_version } = proposal;
     assert!(!founders.is_empty() && (1..=MAX_USER_REGIONS).contains(&user_regions));
+
     let stores = founders.iter().zip(1..).map(|(f, id)| wire::Store {
         id,
         address: f.address.clone(),
         uuid: f.uuid.clone(),
         ..wire::Store::default()
     });
+
+    let mut regions = Vec::new();
     let mut next_peer = 1;
-    let count = founders.len();
-    let regions = ranges(user_regions).into_iter().zip(0..).map(|(range, index)| {
+    for (index, range) in ranges(user_regions).into_iter().enumerate() {
         // Assign the replicas round-robin (stores 1, 2, 3, then 2, 3, 4, …), to spread leaders and replicas over the
         // initial nodes.
-        let peers = (0..count.min(REPLICAS)).map(|i| {
-            let store = StoreId(((index + i) % count) as u64 + 1);
+        let mut peers = Vec::new();
+        for replica in 0..founders.len().min(REPLICAS) {
+            let store = StoreId(((index + replica) % founders.len()) as u64 + 1);
+            peers.push(Peer { id: PeerId(next_peer), store, role: PeerRole::Voter });
             next_peer += 1;
-            Peer { id: PeerId(next_peer - 1), store, role: PeerRole::Voter }
-        });
+        }
+
         let epoch = Epoch { conf_ver: 1, version: 1 };
-        let region = Region { id: RegionId(index as u64 + 1), range, epoch, peers: peers.collect() };
-        (&region).into()
-    });
-    let regions = regions.collect();
+        let region = Region { id: RegionId(index as u64 + 1), range, epoch, peers };
+        regions.push(wire::Region::from(&region));
+    }
+
     let founders = stores.collect();
     FoundingRecord { format: RECORD_FORMAT, cluster_id, regions, founders, cluster_version }
 }
@@ -98,13 +102,14 @@ pub fn regions(record: &FoundingRecord) -> Result<Vec<Region>, String> {
     if record.cluster_id == 0 || record.founders.is_empty() {
         return Err("founding record without a cluster id or founders".into());
     }
+
     let regions: Result<Vec<_>, _> = record.regions.iter().cloned().map(Region::try_from).collect();
     let regions = regions.map_err(|e| format!("founding record: {e}"))?;
-    let is_founder = |p: &Peer| record.founders.iter().any(|f| f.id == p.store.0);
-    match regions.first() {
-        Some(first) if first.id == proto::PD_REGION => {}
-        _ => return Err("founding record without region 1".into()),
+
+    if regions.first().is_none_or(|first| first.id != proto::PD_REGION) {
+        return Err("founding record without region 1".into());
     }
+    let is_founder = |p: &Peer| record.founders.iter().any(|f| f.id == p.store.0);
     if !regions.iter().flat_map(|r| &r.peers).all(is_founder) {
         return Err("founding record with a peer on a store it does not name".into());
     }
@@ -128,10 +133,12 @@ mod tests {
         for pair in regions.windows(2) {
             assert_eq!(pair[0].range.end, pair[1].range.start);
         }
+
         assert!(regions[1].range.contains(&keyspace::table_prefix(1, 100)));
         assert!(regions[2].range.contains(&keyspace::index_prefix(1, 101, 0)));
         assert!(regions[3].range.contains(&keyspace::index_prefix(1, 5_000, 0)));
         assert!(regions[3].range.end.is_empty());
+
         let mut peers: Vec<_> = regions.iter().flat_map(|r| r.peers.iter().map(|p| p.id.0)).collect();
         peers.sort_unstable();
         assert_eq!(peers, (1..=12).collect::<Vec<_>>());

@@ -97,6 +97,7 @@ impl Runner for World {
     fn run(&mut self, command: &Command, _: &Context) -> Result<String, Box<dyn Error>> {
         let mut args = command.consume_args();
         let at = args.next_pos().ok_or("an address")?.to_string();
+
         let output = match command.name.as_str() {
             "node" => {
                 self.add(&at, args.take_key("join").ok_or("join=")?);
@@ -136,6 +137,7 @@ impl Runner for World {
             }
             other => return Err(format!("unknown command {other}").into()),
         };
+
         args.reject_next()?;
         Ok(output)
     }

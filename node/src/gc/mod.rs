@@ -160,24 +160,27 @@ impl OldVersions {
             if done == Some(progress) {
                 continue;
             }
+
             // A record outlasts a loss of leadership, which often comes back.
             let replicas = self.store.statuses();
             let ids: BTreeSet<_> = replicas.iter().map(|replica| replica.view.region.id).collect();
             self.last_sweeps.lock().retain(|id, _| ids.contains(id));
+
             let leads =
                 |r: &ReplicaStatus| r.view.role == Role::Leader && r.view.serves && r.view.region.id != PD_REGION;
             let led_regions = Vec::from_iter(replicas.into_iter().filter(leads));
             let due = Vec::from_iter(led_regions.iter().filter(|replica| self.is_due(replica)));
-            let all = due.is_empty() || self.sweep_all(&due).await.is_ok();
-            let garbage = {
+            let is_complete = due.is_empty() || self.sweep_all(&due).await.is_ok();
+
+            let may_hold_garbage = {
                 let swept = self.last_sweeps.lock();
                 let last_sweep = |replica: &ReplicaStatus| swept.get(&replica.view.region.id).copied();
                 led_regions
                     .iter()
                     .any(|replica| last_sweep(replica).is_none_or(|swept| swept.may_hold_garbage(replica)))
             };
-            self.has_garbage.store(garbage, Ordering::Relaxed);
-            done = all.then_some(progress);
+            self.has_garbage.store(may_hold_garbage, Ordering::Relaxed);
+            done = is_complete.then_some(progress);
         }
     }
 
@@ -217,16 +220,19 @@ impl OldVersions {
         while !plan.is_finished() {
             job.batch(async { plan.advance(&*self.engine) }).await.map_err(|e| e.to_string())?;
         }
+
         let (next_garbage, proposals) =
             self.delete_garbage(&region.range, &plan.ranges, &target, job, safe_point).await?;
         if !self.has_range(&target) {
             return Ok(());
         }
+
         self.counts.sweeps.fetch_add(1, Ordering::Relaxed);
         // If the only new entries are this sweep's own deletions, they are no reason to sweep again.
-        let now = self.store.status(region.id).map_or(replica.applied, |now| now.applied);
-        let is_own_write = now.0.checked_sub(replica.applied.0) == Some(proposals);
-        let applied = if is_own_write { now } else { replica.applied };
+        let applied_now = self.store.status(region.id).map_or(replica.applied, |status| status.applied);
+        let is_own_write = applied_now.0.checked_sub(replica.applied.0) == Some(proposals);
+        let applied = if is_own_write { applied_now } else { replica.applied };
+
         let version = region.epoch.version;
         let is_partial = plan.is_partial;
         self.last_sweeps
@@ -246,24 +252,28 @@ impl OldVersions {
         safe_point: Timestamp,
     ) -> Result<(Option<Timestamp>, u64), String> {
         let mut sweep = GcSweep::new(safe_point).markers_first(self.plant.has(Planted::GcMarkerFirst));
-        let mut next = None;
+        let mut next_garbage = None;
         let mut proposals = 0;
+        // Each page's deletions are proposed before the next page is read. A delete marker thus goes only after the
+        // older versions that it hides.
         for range in ranges {
             let page = |view: &dyn Snapshot, from: &[u8], limit| {
                 sweep.page(view, from, &range.end, limit).map_err(|e| e.to_string())
             };
             proposals += self.sweep_pages(&range.start, target, job, page).await?;
         }
+
         let lowest = |a: Option<Timestamp>, b: Option<Timestamp>| a.into_iter().chain(b).min();
         let page = |view: &dyn Snapshot, from: &[u8], limit| {
-            let (page, stay) = rollbacks(view, from, &region.end, safe_point, limit).map_err(|e| e.to_string())?;
-            // `stay` is the timestamp of the oldest rollback record that was too new to delete. That record becomes
-            // garbage once the GC safe point passes it.
-            next = lowest(next, stay.map(Timestamp::next));
+            let (page, oldest_kept) =
+                rollbacks(view, from, &region.end, safe_point, limit).map_err(|e| e.to_string())?;
+            // `oldest_kept` is the timestamp of the oldest rollback record that was too new to delete. That record
+            // becomes garbage once the GC safe point passes it.
+            next_garbage = lowest(next_garbage, oldest_kept.map(Timestamp::next));
             Ok(page)
         };
         proposals += self.sweep_pages(&region.start, target, job, page).await?;
-        Ok((lowest(next, sweep.next_garbage()), proposals))
+        Ok((lowest(next_garbage, sweep.next_garbage()), proposals))
     }
 
     async fn sweep_pages(
@@ -279,15 +289,18 @@ impl OldVersions {
             if !self.has_range(target) {
                 return Ok(proposals);
             }
+
             let is_quiet = self.is_quiet();
             let limit = if is_quiet { QUIET_PAGE } else { PAGE };
             let Page { garbage, resume, .. } =
                 job.batch(async { page(&*self.engine.snapshot(), &from, limit) }).await?;
+
             // Normally all these deletions form one Raft proposal. The injected bug `GcMarkerFirst` deletes in the
             // wrong order, and proposes each deletion separately so that a test can observe that order.
             let longest_key = garbage.iter().map(|(_, key)| key.len()).max().unwrap_or(1);
-            let part = if self.plant.has(Planted::GcMarkerFirst) { 1 } else { PROPOSAL_BYTES.div_ceil(longest_key) };
-            for part in garbage.chunks(part) {
+            let part_size =
+                if self.plant.has(Planted::GcMarkerFirst) { 1 } else { PROPOSAL_BYTES.div_ceil(longest_key) };
+            for part in garbage.chunks(part_size) {
                 if is_quiet {
                     self.propose_deletes(target, part).await?
                 } else {
@@ -295,6 +308,7 @@ impl OldVersions {
                 }
                 proposals += 1;
             }
+
             match resume {
                 Some(key) => from = key,
                 None => return Ok(proposals),
@@ -321,7 +335,10 @@ impl OldVersions {
 
     async fn propose_deletes(&self, target: &Target, garbage: &[(Cf, Bytes)]) -> Result<(), String> {
         let mut batch = Batch::default();
-        garbage.iter().for_each(|(cf, key)| batch.delete(*cf, key.clone()));
+        for (cf, key) in garbage {
+            batch.delete(*cf, key.clone());
+        }
+
         self.store.propose(target, batch).await.map_err(|e| e.to_string())?;
         self.counts.records.fetch_add(garbage.len() as u64, Ordering::Relaxed);
         Ok(())

@@ -57,6 +57,7 @@ impl SweepPlan {
             }
             return Ok(());
         }
+
         let Some(mut range) = self.rest.take() else { return Ok(()) };
         let is_large = |range: &KeyRange| {
             engine.family_size(Cf::Data, &range.start, &range.end).map(|bytes| bytes >= ESTIMATED_FROM_BYTES)
@@ -66,6 +67,7 @@ impl SweepPlan {
         {
             self.rest = Some(KeyRange::new(end.clone(), std::mem::replace(&mut range.end, end)));
         }
+
         if is_large(&range)? {
             self.candidate = Some((range.clone(), SizeHistogramBuilder::new(engine, &range, 1)?))
         } else {
@@ -85,6 +87,7 @@ impl SweepPlan {
             total_bytes += bytes;
             garbage_bytes += bytes * page.garbage.len() as u64 / page.records.max(1) as u64;
         }
+
         if garbage_bytes * GARBAGE_PART >= total_bytes {
             self.include(range);
         } else {
@@ -149,6 +152,7 @@ mod tests {
             write(&engine, table, 0..rows, 10);
         }
         assert_eq!(plan(&engine), [1, 4]);
+
         write(&engine, 2, (0..LARGE_ROWS).step_by(100), 20);
         assert_eq!(plan(&engine), [1, 4]);
         write(&engine, 2, (0..LARGE_ROWS).step_by(10), 30);

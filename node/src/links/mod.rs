@@ -97,8 +97,10 @@ impl LinkMonitor {
         let mut relays = BTreeMap::new();
         let mut lacked_pd = false;
         loop {
-            let with_address = |store| Some((store, peers.book.address(store).filter(|at| *at != peers.own_address)?));
+            let with_address =
+                |store| Some((store, peers.book.address(store).filter(|address| *address != peers.own_address)?));
             let addresses = BTreeMap::from_iter(peers.book.stores().into_iter().filter_map(with_address));
+
             let now = self.clock.now();
             let reaches_pd = peers.pd.has_answered_within(PD_SILENCE_MAX);
             let (due, lacks_pd) = {
@@ -107,6 +109,7 @@ impl LinkMonitor {
                 table.update_routes(now);
                 (due, table.update_pd_contact(now, reaches_pd))
             };
+
             for peer in due {
                 let monitor = self.clone();
                 let address = addresses[&peer].clone();
@@ -116,6 +119,7 @@ impl LinkMonitor {
                     monitor.table.lock().end_ping(monitor.clock.now(), peer, answer);
                 }));
             }
+
             relays = self.apply_routes(&addresses, &relays);
             if let Some(store) = self.store.get()
                 && std::mem::replace(&mut lacked_pd, lacks_pd) != lacks_pd
@@ -135,6 +139,7 @@ impl LinkMonitor {
     ) -> BTreeMap<String, String> {
         let route = |link: LinkStatus| Some((addresses.get(&link.peer)?.clone(), addresses.get(&link.relay?)?.clone()));
         let relays = BTreeMap::from_iter(self.statuses().into_iter().filter_map(route));
+
         for (address, relay) in relays.iter().filter(|(address, relay)| before.get(*address) != Some(*relay)) {
             tracing::warn!(address, relay, "the link to a peer is down or slow: another peer relays");
             self.driver.set_relay(address, Some(relay.as_str()));

@@ -95,6 +95,7 @@ impl LinkTable {
     /// Sets the list of peers, and returns those to ping now. The caller passes each outcome to `end_ping`.
     pub(super) fn begin_pings(&mut self, now: Instant, peers: &[StoreId]) -> Vec<StoreId> {
         self.links.retain(|store, _| peers.contains(store));
+
         let mut due = Vec::new();
         for peer in peers {
             let has_detour = self.best_detour(now, *peer).is_some();
@@ -176,8 +177,8 @@ impl LinkTable {
     /// is not so while they cannot reach PD either.
     pub(super) fn update_pd_contact(&mut self, now: Instant, reaches_pd: bool) -> bool {
         self.reaches_pd = reaches_pd;
-        let peer_does = self.links.values().any(|link| link.peer_reaches_pd && link.latency(now).is_some());
-        self.without_pd_since = (!reaches_pd && peer_does).then(|| self.without_pd_since.unwrap_or(now));
+        let any_peer_reaches_pd = self.links.values().any(|link| link.peer_reaches_pd && link.latency(now).is_some());
+        self.without_pd_since = (!reaches_pd && any_peer_reaches_pd).then(|| self.without_pd_since.unwrap_or(now));
         self.without_pd_since.is_some_and(|since| now.since(since) >= WITHOUT_PD_AFTER)
     }
 }
@@ -213,6 +214,7 @@ mod tests {
             for _ in 0..ms / ROUND_MS {
                 self.now_ms += ROUND_MS;
                 let now = at(self.now_ms);
+
                 let before = self.relays();
                 let reports = Vec::from_iter(self.tables.iter().map(|table| table.report(now)));
                 for (node, table) in (0..nodes).zip(&mut self.tables) {
@@ -224,6 +226,7 @@ mod tests {
                         table.end_ping(at(self.now_ms + round_trip.unwrap_or(0)), peer, answer);
                     }
                 }
+
                 changes += usize::from(self.relays() != before);
             }
             changes
@@ -245,6 +248,7 @@ mod tests {
         let cut = |link, _| (link != (0, 1)).then_some(1);
         mesh.run(2_400, cut);
         assert_eq!(mesh.relays(), [(0, 1, 2), (1, 0, 2)]);
+
         assert_eq!(mesh.run(60_000, cut) + mesh.run(9_000, |_, _| Some(1)), 0);
         mesh.run(2_000, |_, _| Some(1));
         assert_eq!(mesh.relays(), []);
@@ -277,8 +281,10 @@ mod tests {
         let mut mesh = Mesh::new(4);
         mesh.run(3_000, |link, _| (link != (0, 1)).then_some(1));
         assert_eq!(mesh.relays(), [(0, 1, 2), (1, 0, 2)]);
+
         mesh.run(3_000, |link, _| (link != (0, 1) && link.0 != 2 && link.1 != 2).then_some(1));
         assert_eq!(mesh.relays(), [(0, 1, 3), (1, 0, 3)]);
+
         mesh.run(3_000, |link, _| (link != (0, 3)).then_some(1));
         assert!(mesh.relays().iter().all(|(source, target, _)| source + target == 3), "{:?}", mesh.relays());
     }
@@ -291,6 +297,7 @@ mod tests {
             mesh.run(ms, |_, _| Some(1));
             mesh.tables[0].update_pd_contact(at(mesh.now_ms), reaches_pd)
         };
+
         assert!(!gives_way(false, false, 10_000) && !gives_way(false, false, 10_000));
         assert!(!gives_way(true, false, 1_000) && !gives_way(true, false, 1_000));
         assert!(gives_way(true, false, 1_000));

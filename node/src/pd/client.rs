@@ -167,6 +167,7 @@ impl PdClient {
         let mut leadership = role.leadership();
         self.inner.boot_id.store(boot_id, Ordering::Relaxed);
         *self.inner.local.write() = Some((store, role));
+
         // Forward leader changes of region 1 through a `Notify`, which wakes pending calls in order. A watch channel
         // wakes its receivers in arbitrary order, which would make simulator runs unrepeatable.
         let inner = Arc::downgrade(&self.inner);
@@ -214,20 +215,22 @@ impl PdClient {
     /// Returns the store to try next as PD: the last known one, else a leader of region 1 that was just elected, else
     /// the next peer of region 1.
     fn pick(&self) -> Option<StoreId> {
-        let mut target = self.inner.leader_search.lock();
-        if target.leader.is_some() {
-            return target.leader;
+        let mut search = self.inner.leader_search.lock();
+        if search.leader.is_some() {
+            return search.leader;
         }
+
         // A new leader refuses requests until it has loaded PD's state. Keep asking it, because the next peer may be
         // the hung process that it has replaced.
-        if let Some((store, at)) = target.elected_leader
-            && self.inner.drivers.clock.now().since(at) < ATTEMPT
+        if let Some((store, elected_at)) = search.elected_leader
+            && self.inner.drivers.clock.now().since(elected_at) < ATTEMPT
         {
             return Some(store);
         }
-        target.next_candidate = target.next_candidate.wrapping_add(1);
-        let count = target.candidates.len().max(1);
-        target.candidates.get(target.next_candidate % count).copied()
+
+        search.next_candidate = search.next_candidate.wrapping_add(1);
+        let count = search.candidates.len().max(1);
+        search.candidates.get(search.next_candidate % count).copied()
     }
 
     /// Records that `asked_store` is not PD, and that `hint` may be.
@@ -262,6 +265,7 @@ impl PdClient {
                 (store, response)
             }
         };
+
         match &response.error {
             None => self.record_response(store),
             Some(error) => {
@@ -279,6 +283,7 @@ impl PdClient {
         {
             return Ok(PdEndpoint::Here(*store, role.clone()));
         }
+
         let store = self.pick().ok_or("region 1 has no known peers")?;
         match local {
             // Ask this node even though it is not PD, because its refusal may name the current leader of region 1.
@@ -301,7 +306,7 @@ impl PdClient {
         limit: Duration,
         call: impl Future<Output = Result<T, CallError>>,
     ) -> Result<T, String> {
-        let (failed, elsewhere) = match select(
+        let (reason, new_leader) = match select(
             std::pin::pin!(self.with_timeout(limit, call)),
             std::pin::pin!(self.wait_for_leader_change(store)),
         )
@@ -312,8 +317,8 @@ impl PdClient {
             Either::Left((None, _)) => (format!("{store}: no answer in time"), None),
             Either::Right((new, _)) => (format!("region 1 is led by {new} now"), Some(new)),
         };
-        self.record_redirect(store, elsewhere);
-        Err(failed)
+        self.record_redirect(store, new_leader);
+        Err(reason)
     }
 
     /// Completes when this node's replica of region 1 (if it has one) learns that another store than `asked_store`
@@ -322,6 +327,7 @@ impl PdClient {
         let Some(role) = self.inner.local.read().as_ref().map(|(_, role)| role.clone()) else {
             return std::future::pending().await;
         };
+
         loop {
             self.inner.leader_changed.notified().await;
             let leader = role.leadership().borrow().leader;
@@ -342,14 +348,15 @@ impl PdClient {
     fn call(&self, body: Body, deadline: Instant) -> BoxFuture<'_, Result<Out, PdError>> {
         Box::pin(async move {
             let clock = &self.inner.drivers.clock;
-            let waits = match &body {
+            let poll_time = match &body {
                 Body::CatalogLease(r) => Duration::from_millis(r.wait_ms.min(MAX_WAIT_MS)),
                 Body::CatalogPublish(r) => Duration::from_millis(r.wait_ms.min(MAX_WAIT_MS)),
                 _ => Duration::ZERO,
             };
+
             let mut pause = FIRST_PAUSE;
             loop {
-                let limit = (ATTEMPT + waits).min(deadline.since(clock.now()));
+                let limit = (ATTEMPT + poll_time).min(deadline.since(clock.now()));
                 let header = RequestHeader {
                     cluster_id: self.inner.cluster.0,
                     protocol_version: PROTOCOL_VERSION,
@@ -357,6 +364,7 @@ impl PdClient {
                     caller_store: self.inner.local.read().as_ref().map_or(0, |(store, _)| store.0),
                     ..RequestHeader::default()
                 };
+
                 let request = PdRequest { header: Some(header), body: Some(body.clone()) };
                 let reason = match self.call_once(request, limit).await {
                     Ok(PdResponse { refusal, .. }) if !refusal.is_empty() => return Err(PdError::Refused(refusal)),
@@ -364,6 +372,7 @@ impl PdClient {
                     Ok(_) => "PD's answer has no body this version knows".into(),
                     Err(reason) => reason,
                 };
+
                 if deadline.since(clock.now()) <= pause {
                     return Err(PdError::Unavailable(reason));
                 }
@@ -389,6 +398,7 @@ impl PdClient {
                 (store, self.call_remote(store, limit, self.inner.drivers.rpc.heartbeat(&address, request)).await?)
             }
         };
+
         if response.pd_term == 0 {
             self.record_redirect(store, response.leader.map(|p| StoreId(p.store_id)));
             return Err(response.refusal);
@@ -474,7 +484,7 @@ impl PdClient {
     /// Fetches timestamps in batches until no caller is waiting.
     async fn fetch_timestamps(self) {
         loop {
-            let waiting = {
+            let waiters = {
                 let mut queue = self.inner.timestamps.lock();
                 let count = queue.waiting.len().min((pd::tso::MAX_COUNT - SPARE_TIMESTAMPS) as usize);
                 if count == 0 {
@@ -484,24 +494,26 @@ impl PdClient {
                 queue.last_request = self.inner.drivers.clock.now();
                 queue.waiting.drain(..count).collect::<Vec<_>>()
             };
-            let answer = self.request_timestamps(waiting.len() as u32).await;
-            for (waiter, position) in waiting.into_iter().zip(1..) {
+
+            let answer = self.request_timestamps(waiters.len() as u32).await;
+            for (waiter, position) in waiters.into_iter().zip(1..) {
                 // If a caller has stopped waiting, its timestamp simply stays unused.
                 let _ = waiter.send(answer.clone().map(|before| Timestamp(before + position)));
             }
         }
     }
 
-    /// Asks PD for `wanted` consecutive timestamps, and returns the number before the first. The same request replaces
-    /// the prefetched timestamps, with older ones than those.
-    async fn request_timestamps(&self, wanted: u32) -> Result<u64, PdError> {
-        let count = wanted + SPARE_TIMESTAMPS;
+    /// Asks PD for `caller_count` consecutive timestamps, and returns the number before the first. The same request
+    /// replaces the prefetched timestamps, with older ones than those.
+    async fn request_timestamps(&self, caller_count: u32) -> Result<u64, PdError> {
+        let count = caller_count + SPARE_TIMESTAMPS;
         let requested_at = self.inner.drivers.clock.now();
         let request = TimestampRequest { count, spare: SPARE_TIMESTAMPS };
         let first = match self.call(Body::Timestamp(request), self.deadline()).await? {
             Out::Timestamp(t) if t.count == count && t.last >= u64::from(count) => t.last - u64::from(count) + 1,
             _ => return Err(unexpected_response()),
         };
+
         let lifetime = self.inner.drivers.clock.now().since(requested_at) * SPARE_ROUND_TRIPS;
         let lifetime = lifetime.clamp(SPARE_LIFETIME.start, SPARE_LIFETIME.end);
         let mut queue = self.inner.timestamps.lock();
@@ -524,9 +536,12 @@ async fn renew_spare_timestamps(client: std::sync::Weak<Inner>, clock: Arc<dyn C
                 queue.renewals_end = None;
                 return;
             };
-            queue.next_renewal.take_if(|_| due <= now);
+            if due <= now {
+                queue.next_renewal = None;
+            }
             due.since(now)
         };
+
         if pause.is_zero() {
             // Only a response schedules the next renewal, so a failure ends the task.
             let _ = PdClient { inner }.request_timestamps(1).await;
@@ -552,10 +567,11 @@ impl kv::Pd for PdClient {
     }
 
     async fn timestamp(&self) -> Result<Timestamp, PdError> {
-        let at_once = self.inner.local.read().as_ref().and_then(|(_, role)| role.try_timestamps(1));
-        if let Some(timestamp) = at_once {
+        let local_timestamp = self.inner.local.read().as_ref().and_then(|(_, role)| role.try_timestamps(1));
+        if let Some(timestamp) = local_timestamp {
             return Ok(timestamp);
         }
+
         let (sender, answer) = oneshot::channel();
         let starts_request = {
             let mut queue = self.inner.timestamps.lock();
@@ -564,14 +580,16 @@ impl kv::Pd for PdClient {
             let is_slow = now.since(queue.last_request) >= TIMESTAMP_REQUEST_GAP;
             let starts_request = queue.in_flight == 0 || (is_slow && queue.in_flight < MAX_TIMESTAMP_REQUESTS);
             if starts_request {
-                queue.in_flight = queue.in_flight + 1;
+                queue.in_flight += 1;
                 queue.last_request = now;
             }
             starts_request
         };
+
         if starts_request {
             self.inner.drivers.spawn.spawn(Box::pin(self.clone().fetch_timestamps()));
         }
+
         let mark = PathMark::now();
         let answer = answer.await;
         mark.record(u64::from(self.is_remote()));
@@ -582,6 +600,7 @@ impl kv::Pd for PdClient {
         if let Some(spare_ts) = self.inner.local.read().as_ref().and_then(|(_, role)| role.try_spare_timestamp()) {
             return Some(spare_ts);
         }
+
         let PdClientDrivers { clock, spawn, .. } = &self.inner.drivers;
         let mut queue = self.inner.timestamps.lock();
         let now = clock.now();

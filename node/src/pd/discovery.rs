@@ -35,9 +35,11 @@ impl PdDiscovery {
             if self.pd.has_answered_within(SILENCE_MAX) {
                 continue;
             }
+
             let stores = self.book.stores().into_iter().filter_map(|store| self.book.address(store));
             let addresses = Vec::from_iter(BTreeSet::from_iter(stores.chain(self.join.iter().cloned())));
             let answers = self.membership.probe_all(&*self.rpc, &*self.clock, addresses).await;
+
             for answer in answers.into_iter().filter_map(|(_, answer)| answer.ok()) {
                 if answer.record.is_some_and(|record| record.cluster_id == self.cluster.0) {
                     self.book.add_newer(&answer.stores);

@@ -101,6 +101,7 @@ impl ReplicaSummary {
         if last.change_count != changes {
             return ReplicaSummary { change_count: changes, replicas: store.statuses() };
         }
+
         let mut summary = last;
         let first = summary.replicas.first_mut().filter(|r| r.view.region.id == PD_REGION);
         if let Some((reported, now)) = first.zip(store.status(PD_REGION)) {
@@ -144,7 +145,7 @@ struct DueReport<'a> {
 }
 
 fn reported_region(replica: &ReplicaStatus) -> ReportedRegion {
-    let close = |p: &&raftstore::PeerProgress| {
+    let is_caught_up = |p: &&raftstore::PeerProgress| {
         p.active
             && !p.needs_snapshot
             && p.matched.0.saturating_add(pd::cluster::CAUGHT_UP_ENTRIES) >= replica.committed.0
@@ -153,7 +154,7 @@ fn reported_region(replica: &ReplicaStatus) -> ReportedRegion {
         epoch: replica.view.region.epoch,
         term: replica.view.term,
         applied: replica.applied,
-        caught_up_peers: replica.progress.iter().filter(close).map(|p| p.peer).collect(),
+        caught_up_peers: replica.progress.iter().filter(is_caught_up).map(|p| p.peer).collect(),
         is_outdated: false,
     }
 }
@@ -168,8 +169,8 @@ impl HeartbeatReporter {
     }
 
     fn due<'a>(&self, now: Instant, summary: &'a ReplicaSummary) -> Option<DueReport<'a>> {
-        let over = |last: Option<Instant>, after| last.is_none_or(|last| now.since(last) >= after);
-        let beat = over(self.last_report_at, BEAT);
+        let has_elapsed = |last: Option<Instant>, after| last.is_none_or(|last| now.since(last) >= after);
+        let beat = has_elapsed(self.last_report_at, BEAT);
         let changes = summary.change_count;
         let changed = |r: &ReplicaStatus| {
             let now = reported_region(r);
@@ -179,12 +180,13 @@ impl HeartbeatReporter {
             before.is_none_or(|b| b.urgent_fields() != now.urgent_fields() || (beat && *b != now))
                 || (beat && self.resized_regions.contains(&r.view.region.id))
         };
+
         let leads_pd = summary.pd_region().is_some();
-        if self.reported_change_count == Some(changes)
+        let only_pd_region_may_differ = self.reported_change_count == Some(changes)
             && self.resized_regions.is_empty()
-            && !over(self.last_full, FULL)
-            && self.reported.contains_key(&PD_REGION) == leads_pd
-        {
+            && !has_elapsed(self.last_full, FULL)
+            && self.reported.contains_key(&PD_REGION) == leads_pd;
+        if only_pd_region_may_differ {
             let regions: Vec<_> = summary.pd_region().into_iter().filter(|r| changed(r)).collect();
             let leaders = self.leaders;
             return (beat || !regions.is_empty()).then_some(DueReport {
@@ -195,14 +197,16 @@ impl HeartbeatReporter {
                 leaders,
             });
         }
+
         let serving: Vec<_> = summary.replicas.iter().filter(|r| r.view.serves).collect();
         let leaders = serving.len();
         // Only a full report can tell PD that this store no longer leads a region.
         let led_regions: BTreeSet<_> = serving.iter().map(|r| r.view.region.id).collect();
-        let lost = self.reported.keys().any(|id| !led_regions.contains(id));
-        if lost || over(self.last_full, FULL) {
+        let has_lost_leadership = self.reported.keys().any(|id| !led_regions.contains(id));
+        if has_lost_leadership || has_elapsed(self.last_full, FULL) {
             return Some(DueReport { full: true, periodic: true, change_count: changes, regions: serving, leaders });
         }
+
         let regions: Vec<_> = serving.iter().filter(|r| changed(r)).copied().collect();
         (beat || !regions.is_empty()).then_some(DueReport {
             full: false,
@@ -221,6 +225,7 @@ impl HeartbeatReporter {
             self.reported_change_count = Some(due.change_count);
             self.leaders = due.leaders;
         }
+
         let new_pd = std::mem::replace(&mut self.pd_term, pd_term) != pd_term;
         if due.full {
             self.reported.clear();
@@ -229,6 +234,7 @@ impl HeartbeatReporter {
         } else if new_pd {
             self.last_full = None;
         }
+
         self.reported.extend(due.regions.iter().map(|r| (r.view.region.id, reported_region(r))));
         for replica in &due.regions {
             self.resized_regions.remove(&replica.view.region.id);
@@ -279,21 +285,27 @@ impl Heartbeat {
         let mut region_one = self.store.watch(PD_REGION);
         let mut ended = self.steps.ended();
         let mut reporter = HeartbeatReporter::default();
-        let mut trouble = String::new();
+        let mut last_error = String::new();
         let mut cpu = CpuMeter::default();
         let mut summary = ReplicaSummary::default();
-        let mut fitness = self.health_state();
+        let mut health = self.health_state();
         let mut measured_at = None;
-        let mut soon = 0;
+        let mut quick_rounds = 0;
         let mut retry_pause = FIRST_RETRY;
+
         loop {
             summary = ReplicaSummary::refresh(&self.store, summary);
             let now = self.clock.now();
-            if std::mem::replace(&mut fitness, self.health_state()) != fitness {
+            if std::mem::replace(&mut health, self.health_state()) != health {
                 reporter.last_report_at = None;
             }
-            self.load.take_news().into_iter().for_each(|region| reporter.mark_outdated(region));
-            self.sizes.take_urgent().into_iter().for_each(|region| reporter.mark_outdated(region));
+            for region in self.load.take_news() {
+                reporter.mark_outdated(region);
+            }
+            for region in self.sizes.take_urgent() {
+                reporter.mark_outdated(region);
+            }
+
             if let Some(due) = reporter.due(now, &summary) {
                 let versions = Some((summary.change_count, self.drivers.engine.files_version()));
                 if measured_at != versions {
@@ -301,19 +313,22 @@ impl Heartbeat {
                     let more = self.sizes.round(&*self.drivers.engine, &serving, &mut reporter.resized_regions);
                     measured_at = versions.filter(|_| !more);
                 }
+
                 let request = self.request(now, &due, &summary.replicas, cpu.percent(now, (self.drivers.cpu)()));
+                // The safe point's lease counts from before the request, so that it ends here no later than at PD.
                 let requested_at = self.clock.now();
                 let answer = self.pd.heartbeat(request).await;
                 let refusal_text = match &answer {
                     Ok(answer) => answer.refusal.clone(),
                     Err(reason) => reason.clone(),
                 };
-                self.log_error_change(&mut trouble, refusal_text);
+                self.log_error_change(&mut last_error, refusal_text);
                 let Ok(answer) = answer else {
                     self.clock.sleep(retry_pause).await;
                     retry_pause = (retry_pause * 2).min(RETRY);
                     continue;
                 };
+
                 if let Some(grant) = &answer.safe_point {
                     self.old_versions.granted(requested_at, grant);
                 }
@@ -325,20 +340,22 @@ impl Heartbeat {
                 } else if let Err(reason) = self.drivers.version.learn(answer.version) {
                     self.request_stop(reason);
                 }
-                let again = reporter.on_accepted(now, answer.pd_term, &due);
+
+                let needs_full_report = reporter.on_accepted(now, answer.pd_term, &due);
                 self.handle_response(answer, due.full).await;
                 self.has_reported.send_replace(true);
-                if again {
+                if needs_full_report {
                     continue;
                 }
             }
+
             // Wake early if PD has moved to another node, or if this store has finished a scheduling step such as a
             // split.
             let news = select(Box::pin(region_one.changed()), Box::pin(ended.changed()));
-            let pause = if soon > 0 { SOON } else { POLL };
-            soon = match select(news, self.clock.sleep(pause)).await {
+            let pause = if quick_rounds > 0 { SOON } else { POLL };
+            quick_rounds = match select(news, self.clock.sleep(pause)).await {
                 Either::Left((Either::Right(_), _)) => SOON_ROUNDS,
-                _ => soon.saturating_sub(1),
+                _ => quick_rounds.saturating_sub(1),
             };
         }
     }
@@ -438,6 +455,7 @@ impl Heartbeat {
         if *before == now {
             return;
         }
+
         let store = self.record.id;
         if now.is_empty() {
             tracing::info!(store, "PD takes this store's reports")
@@ -452,6 +470,7 @@ impl Heartbeat {
     fn destroy_removed_replica(&self, removed_region: wire::Region) {
         let replica = self.store.status(RegionId(removed_region.id));
         let (Some(replica), Some(from)) = (replica, removed_region.peers.first().copied()) else { return };
+
         let to = Some(replica.view.peer.into());
         let region_id = removed_region.id;
         let epoch = removed_region.epoch;
@@ -471,7 +490,10 @@ impl Heartbeat {
     /// regions. Also updates the known peers of PD's region and the stores' addresses.
     async fn handle_response(&self, answer: HeartbeatResponse, full: bool) {
         self.steps.begin(answer.steps);
-        answer.gone.into_iter().for_each(|region| self.destroy_removed_replica(region));
+        for region in answer.gone {
+            self.destroy_removed_replica(region);
+        }
+
         let region = answer.pd_region.and_then(|r| Some((proto::Region::try_from(r.clone()).ok()?, r)));
         if let Some((region, message)) = region
             && self.pd.set_pd_region(&region)
@@ -479,11 +501,13 @@ impl Heartbeat {
         {
             tracing::error!(%error, "region 1's peers could not be remembered");
         }
+
         // Fetch the stores' addresses after a full heartbeat, and whenever the number of stores changes. This store may
         // soon have to send Raft messages to a new store.
         if !full && answer.store_count as usize == self.book.stores().len() {
             return;
         }
+
         let Ok(stores) = self.pd.stores().await else { return };
         let records: Vec<_> = stores.into_iter().filter_map(|s| s.store).collect();
         if self.book.update(&records)
@@ -498,8 +522,8 @@ impl Heartbeat {
 /// member of its region. That applies to replicas that know no leader, and to hibernating followers.
 fn orphan_candidate(replica: &ReplicaStatus) -> Option<StaleReplica> {
     let view = &replica.view;
-    let hears = view.leader.is_some() && !(view.asleep && view.role == Role::Follower);
-    (!hears).then(|| StaleReplica {
+    let hears_leader = view.leader.is_some() && !(view.asleep && view.role == Role::Follower);
+    (!hears_leader).then(|| StaleReplica {
         region_id: view.region.id.0,
         peer_id: view.peer.id.0,
         epoch: Some(view.region.epoch.into()),
@@ -517,6 +541,7 @@ pub fn region_status(replica: &ReplicaStatus, sizes: &RegionSizes, load: &LoadMe
         active: p.active,
         needs_snapshot: p.needs_snapshot,
     });
+
     RegionStatus {
         region: Some((&*view.region).into()),
         leader: view.leader.map(Into::into),
@@ -577,6 +602,7 @@ mod tests {
         // Fake the store's change counter with a hash of the replicas, so that equal input counts as unchanged.
         let changes = replicas.iter().map(|r| r.view.region.id.0 * 1_000 + r.applied.0).sum();
         let summary = ReplicaSummary { change_count: changes, replicas: replicas.to_vec() };
+
         let due = r.due(now, &summary)?;
         let ids = due.regions.iter().map(|r| r.view.region.id.0).collect();
         let again = r.on_accepted(now, pd_term, &due);
@@ -601,15 +627,18 @@ mod tests {
         assert_eq!(report(&mut r, 200, 7, &[replica(1, 7, 9)]), None);
         assert_eq!(report(&mut r, 400, 7, &[replica(1, 7, 9), replica(2, 6, 5)]), Some((false, vec![2], false)));
         assert_eq!(report(&mut r, 1400, 7, &[replica(1, 7, 9), replica(2, 6, 5)]), Some((false, vec![1], false)));
+
         assert_eq!(report(&mut r, 2400, 8, &[replica(1, 7, 9), replica(2, 6, 5)]), Some((false, vec![], true)));
         assert_eq!(report(&mut r, 2400, 8, &[replica(1, 7, 9), replica(2, 6, 5)]), Some((true, vec![1, 2], false)));
         assert_eq!(report(&mut r, 2600, 8, &[replica(2, 6, 5)]), Some((true, vec![2], false)), "1 is led no more");
         assert_eq!(report(&mut r, 3600, 8, &[replica(2, 6, 5)]), Some((false, vec![], false)), "a beat without news");
         assert_eq!(report(&mut r, 3800, 8, &[replica(2, 6, 5)]), None);
+
         r.mark_outdated(RegionId(2));
         assert_eq!(report(&mut r, 4000, 8, &[replica(2, 6, 5)]), Some((false, vec![2], false)), "a new affinity");
         assert_eq!(report(&mut r, 4200, 8, &[replica(2, 6, 5)]), None);
         assert_eq!(report(&mut r, 32_600, 8, &[replica(2, 6, 5)]), Some((true, vec![2], false)));
+
         r.resized_regions.insert(RegionId(2));
         assert_eq!(report(&mut r, 33_600, 8, &[replica(2, 6, 5)]), Some((false, vec![2], false)), "a new size");
         assert_eq!(report(&mut r, 34_600, 8, &[replica(2, 6, 5)]), Some((false, vec![], false)));

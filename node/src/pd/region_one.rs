@@ -61,13 +61,14 @@ fn not_leader_error(error: RegionError) -> MetaError {
 impl MetaStore for RegionOne {
     async fn scan(&self, range: &KeyRange) -> Result<Vec<(Bytes, Bytes)>, MetaError> {
         let snapshot = self.snapshot().await?;
-        let broken = |e: raftstore::engine::EngineError| MetaError::Unknown(e.to_string());
+        let engine_error = |e: raftstore::engine::EngineError| MetaError::Unknown(e.to_string());
         let mut cursor = snapshot.engine.cursor(Cf::Data, &range.start, &range.end);
+
         let mut pairs = Vec::new();
-        let mut more = cursor.seek_to_first().map_err(broken)?;
+        let mut more = cursor.seek_to_first().map_err(engine_error)?;
         while more {
             pairs.push((Bytes::copy_from_slice(cursor.key()), Bytes::copy_from_slice(cursor.value())));
-            more = cursor.next().map_err(broken)?;
+            more = cursor.next().map_err(engine_error)?;
         }
         Ok(pairs)
     }
@@ -80,6 +81,7 @@ impl MetaStore for RegionOne {
                 None => batch.delete(Cf::Data, key),
             }
         }
+
         loop {
             match self.store.propose(&self.target(), batch.clone()).await {
                 Err(ProposeError::Region(e)) if self.update_epoch(&e) => {}

@@ -117,11 +117,13 @@ impl PdRole {
         loop {
             let now = *leadership.borrow_and_update();
             self.track_leadership(now).await;
+
             let next = std::pin::pin!(leadership.changed());
             let woken = select(next, self.clock.sleep(self.tick_delay(now))).await;
             if now.leader.is_some_and(|leader| leader.store != self.store.store()) {
                 *self.other_pd_seen.lock() = Some(self.clock.now());
             }
+
             match woken {
                 Either::Left((Err(_), _)) => return self.resign("the store stopped"),
                 Either::Left((Ok(()), _)) => {}
@@ -140,23 +142,25 @@ impl PdRole {
         }
     }
 
-    async fn track_leadership(&self, seen: Leadership) {
+    async fn track_leadership(&self, leadership: Leadership) {
         let current = self.running.read().clone();
         if let Some(service) = current {
-            if seen.serves && service.term() == seen.term && !service.has_failed() {
+            if leadership.serves && service.term() == leadership.term && !service.has_failed() {
                 return;
             }
             self.resign(if service.has_failed() { "a write's outcome was lost" } else { "region 1 is led by another" });
         }
-        if !seen.serves {
+
+        if !leadership.serves {
             return;
         }
         let Some(view) = self.region_one() else { return };
-        let meta = Arc::new(RegionOne::new(self.store.clone(), &view.region, seen.term));
+        let meta = Arc::new(RegionOne::new(self.store.clone(), &view.region, leadership.term));
+
         let settings = Settings {
             cluster: self.origin.cluster,
             me: view.peer,
-            term: seen.term,
+            term: leadership.term,
             founders: self.origin.founders.clone(),
             founded: self.origin.founded.clone(),
             founded_version: self.origin.founded_version,
@@ -164,6 +168,7 @@ impl PdRole {
             #[cfg(feature = "planted-bugs")]
             planted: self.origin.planted,
         };
+
         let started = async {
             let service = Service::start(meta, settings, now(&*self.clock)).await?;
             // No request may be served as a part of the timeline before a recovery.
@@ -171,7 +176,7 @@ impl PdRole {
         };
         match started.await {
             Ok(service) => *self.running.write() = Some(Arc::new(service)),
-            Err(error) => tracing::info!(term = seen.term.0, %error, "PD could not take office yet"),
+            Err(error) => tracing::info!(term = leadership.term.0, %error, "PD could not take office yet"),
         }
     }
 
@@ -194,6 +199,7 @@ impl PdRole {
             tracing::warn!(term = service.term().0, %error, "PD could not extend its timestamp window");
             return;
         }
+
         let service = self.running.read().clone();
         if let Some(service) = service
             && let Err(error) = service.plan(now(&*self.clock)).await
@@ -240,8 +246,9 @@ impl PdRole {
             Some(Body::CatalogPublish(r)) => r.wait_ms,
             _ => 0,
         };
-        let until = self.clock.now() + Duration::from_millis(wait_ms.min(MAX_WAIT_MS));
+        let deadline = self.clock.now() + Duration::from_millis(wait_ms.min(MAX_WAIT_MS));
         let Some(service) = self.running.read().clone() else { return error(self.not_pd_error()) };
+
         if let (Some(header), Some(Body::Timestamp(timestamp_request))) = (&request.header, &request.body) {
             self.count_timestamps(
                 StoreId(header.caller_store),
@@ -252,6 +259,7 @@ impl PdRole {
             Some(Body::ReportWaits(report)) => return self.detect_deadlocks(report),
             body => PdRequest { body, ..request },
         };
+
         let mut changes = service.changes();
         loop {
             changes.mark_unchanged();
@@ -259,11 +267,12 @@ impl PdRole {
                 CallOutcome::Done(response) => return response,
                 CallOutcome::Wait { otherwise, recheck_ms } => (otherwise, recheck_ms),
             };
-            let left = until.since(self.clock.now());
-            if left.is_zero() {
+
+            let time_left = deadline.since(self.clock.now());
+            if time_left.is_zero() {
                 return otherwise;
             }
-            let pause = recheck_ms.map_or(left, |ms| left.min(Duration::from_millis(ms)));
+            let pause = recheck_ms.map_or(time_left, |ms| time_left.min(Duration::from_millis(ms)));
             // After a change or a timeout, evaluate the request again.
             let _ = select(std::pin::pin!(changes.changed()), self.clock.sleep(pause)).await;
         }
@@ -286,7 +295,7 @@ impl PdRole {
         service: &Service,
         request: &HeartbeatRequest,
     ) -> Result<HeartbeatResponse, MetaError> {
-        let until = self.clock.now() + Duration::from_millis(request.listen_ms.min(MAX_WAIT_MS));
+        let deadline = self.clock.now() + Duration::from_millis(request.listen_ms.min(MAX_WAIT_MS));
         let mut changes = service.changes();
         loop {
             changes.mark_unchanged();
@@ -295,14 +304,16 @@ impl PdRole {
             if service.has_failed() {
                 return Err(MetaError::NotLeading(Box::new(self.not_pd_error())));
             }
+
             if let Some(answer) = service.listen(now(&*self.clock), request).await? {
                 return Ok(answer);
             }
-            let left = until.since(self.clock.now());
-            if left.is_zero() {
+
+            let time_left = deadline.since(self.clock.now());
+            if time_left.is_zero() {
                 return Ok(service.nothing_to_do());
             }
-            let _ = select(std::pin::pin!(changes.changed()), self.clock.sleep(left)).await;
+            let _ = select(std::pin::pin!(changes.changed()), self.clock.sleep(time_left)).await;
         }
     }
 
@@ -314,6 +325,7 @@ impl PdRole {
             Some(service) => service.heartbeat(now(&*self.clock), request).await,
             None => Err(MetaError::NotLeading(Box::new(self.not_pd_error()))),
         };
+
         answer.unwrap_or_else(|error| HeartbeatResponse {
             refusal: error.to_string(),
             leader: match &error {

@@ -78,15 +78,17 @@ impl StoppedStore {
 
     /// Returns the store's survey: its replicas and the stores that it knows, as input for planning an unsafe recovery.
     pub fn survey(&self) -> Result<RecoverySurvey, RecoveryError> {
-        let found = list_replicas(&*self.engine, &*self.log)?;
+        let replicas = list_replicas(&*self.engine, &*self.log)?;
+
         let founders = self.identity.record.iter().flat_map(|r| &r.founders).map(|s| s.id);
-        let regions = found.iter().flat_map(|r| r.unapplied_memberships.iter().chain([&r.region]));
+        let regions = replicas.iter().flat_map(|r| r.unapplied_memberships.iter().chain([&r.region]));
         let members = regions.flat_map(|region| &region.peers).map(|peer| peer.store.0);
         let addresses = self.identity.addresses()?;
-        let mut known_founders: Vec<_> =
+        let mut known_stores: Vec<_> =
             founders.chain(members).chain(addresses.iter().map(|s| s.id)).chain([self.store.0]).collect();
-        known_founders.sort_unstable();
-        known_founders.dedup();
+        known_stores.sort_unstable();
+        known_stores.dedup();
+
         let replica = |r: &SurvivingReplica| ReplicaRemains {
             region: Some((&r.region).into()),
             applied_index: r.applied.index.0,
@@ -102,8 +104,8 @@ impl StoppedStore {
             store_id: self.store.0,
             uuid: self.identity.uuid.clone(),
             boot_id: self.identity.boot_id,
-            replicas: found.iter().map(replica).collect(),
-            known_stores: known_founders,
+            replicas: replicas.iter().map(replica).collect(),
+            known_stores,
         })
     }
 
@@ -116,6 +118,7 @@ impl StoppedStore {
         if plan.cluster_id != self.cluster {
             return refused(format!("a plan for cluster {:x}, this is cluster {:x}", plan.cluster_id, self.cluster));
         }
+
         let Some(site) = plan.sites.iter().find(|s| s.store_id == self.store.0) else {
             return refused(format!("store {} was not surveyed for this plan", self.store.0));
         };
@@ -145,8 +148,10 @@ impl StoppedStore {
             let done = notes.into_iter().filter(|n| n.plan_id == plan.plan_id).flat_map(|n| n.regions);
             return Ok(done.filter_map(|r| Region::try_from(r).ok()).collect());
         }
-        let mut regions = Vec::new();
+
         self.apply_remaining_logs(plan)?;
+
+        let mut regions = Vec::new();
         for rescue in plan.rescues.iter().filter(|r| r.store_id == self.store.0) {
             let id = region_of(rescue);
             if self.engine.snapshot().get(Cf::Meta, &raftstore::keys::region_key(id))?.is_none() {
@@ -157,9 +162,12 @@ impl StoppedStore {
             regions.push(self.recover_region(plan, id, keeps, wall_ms)?);
         }
         regions.extend(self.recover_split_regions(plan)?);
+
         if let Some(region_one) = recovered_pd_region(plan) {
             self.identity.set_pd_region(&region_one)?;
         }
+
+        // The note marks the plan as done, so it comes last: a recovery that is interrupted earlier runs again.
         let note = RecoveryNote {
             plan_id: plan.plan_id,
             lost_stores: plan.lost_stores.clone(),
@@ -172,14 +180,14 @@ impl StoppedStore {
     /// Applies the remaining Raft log entries of all regions that this store recovers. Call it before rewriting any
     /// region's membership: a rewrite changes the region's epoch, and a pending merge entry would then be refused.
     fn apply_remaining_logs(&self, plan: &RecoveryPlan) -> Result<(), RecoveryError> {
-        let here = |id: RegionId| self.engine.snapshot().get(Cf::Meta, &raftstore::keys::region_key(id));
-        let mine = plan.rescues.iter().filter(|r| r.store_id == self.store.0).map(region_of);
-        let mut waiting: Vec<RegionId> = mine.collect();
+        let region_record = |id: RegionId| self.engine.snapshot().get(Cf::Meta, &raftstore::keys::region_key(id));
+        let local_regions = plan.rescues.iter().filter(|r| r.store_id == self.store.0).map(region_of);
+        let mut waiting: Vec<RegionId> = local_regions.collect();
         while !waiting.is_empty() {
             let mut failed = Vec::new();
             let mut reason = None;
             for &id in &waiting {
-                if here(id)?.is_none() {
+                if region_record(id)?.is_none() {
                     continue;
                 }
                 if let Err(error) = catch_up(&self.engine, &*self.log, self.store, id) {
@@ -187,6 +195,7 @@ impl StoppedStore {
                     reason.get_or_insert(error);
                 }
             }
+
             match reason {
                 Some(error) if failed.len() == waiting.len() => return Err(error.into()),
                 _ => waiting = failed,
@@ -203,22 +212,24 @@ impl StoppedStore {
         wall_ms: u64,
     ) -> Result<Region, RecoveryError> {
         let floor = RecoveryFloor { conf_ver: plan.conf_ver_floor, term: Term(plan.term_floor), keeps };
-        let also = |state: &dyn Snapshot| match region {
+        let extra_writes = |state: &dyn Snapshot| match region {
             PD_REGION => pd_counter_writes(state, plan, wall_ms),
             _ => Ok(Vec::new()),
         };
-        Ok(go_on_alone(&self.engine, &*self.log, self.store, region, floor, also)?)
+        Ok(go_on_alone(&self.engine, &*self.log, self.store, region, floor, extra_writes)?)
     }
 
     /// Recovers the regions that were split off while the recovery applied the remaining Raft logs. The recovery plan
     /// does not list them, but they have lost their quorum just like their parents.
     fn recover_split_regions(&self, plan: &RecoveryPlan) -> Result<Vec<Region>, RecoveryError> {
         let lost = plan.lost_stores.iter().map(|id| StoreId(*id)).collect();
-        let found = list_replicas(&*self.engine, &*self.log)?;
+        let replicas = list_replicas(&*self.engine, &*self.log)?;
         // A region that was just split off has applied no entry yet, and is unknown to the plan.
-        let born = found.into_iter().filter(|r| r.applied == INITIAL && !plan.known_regions.contains(&r.region.id.0));
+        let split_off =
+            replicas.into_iter().filter(|r| r.applied == INITIAL && !plan.known_regions.contains(&r.region.id.0));
+
         let mut regions = Vec::new();
-        for survivor in born {
+        for survivor in split_off {
             let region = &survivor.region;
             if !plan::has_quorum(region, &lost) && region.peer_on(self.store).is_some() {
                 regions.push(self.recover_region(plan, region.id, None, 0)?);
@@ -243,9 +254,11 @@ fn pd_counter_writes(state: &dyn Snapshot, plan: &RecoveryPlan, wall_ms: u64) ->
         durable.insert(Bytes::copy_from_slice(cursor.key()), Bytes::copy_from_slice(cursor.value()));
         more = cursor.next()?;
     }
+
     let lost: Vec<_> = plan.lost_stores.iter().map(|id| StoreId(*id)).collect();
     let writes = pd::unsafe_recovery::writes(&durable, &lost, plan.largest_id, wall_ms);
     let writes = writes.map_err(|e| EngineError::Corrupt(e.to_string()))?;
+
     let op = |(key, value): pd::MetaWrite| match value {
         Some(value) => WriteOp::Put(Cf::Data, key, value),
         None => WriteOp::Delete(Cf::Data, key),

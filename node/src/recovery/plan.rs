@@ -54,6 +54,7 @@ pub fn make(surveys: &[RecoverySurvey], recovery_options: &RecoveryOptions<'_>) 
     let lost: BTreeSet<StoreId> = recovery_options.lost.iter().copied().collect();
     check_stores(surveys, &lost)?;
     let regions = by_region(surveys)?;
+
     let mut rescues = Vec::new();
     let mut left_alone = 0;
     for known_replicas in regions.values().filter(|k| !recovery_options.leave.contains(&k.region.id.0)) {
@@ -69,8 +70,12 @@ pub fn make(surveys: &[RecoverySurvey], recovery_options: &RecoveryOptions<'_>) 
              start the nodes, PD repairs the rest"
         ));
     }
+
     let kept_regions: Vec<_> = regions.values().filter(|k| !recovery_options.leave.contains(&k.region.id.0)).collect();
-    rescues.iter_mut().try_for_each(|rescue| shrink_range(&kept_regions, rescue))?;
+    for rescue in &mut rescues {
+        shrink_range(&kept_regions, rescue)?;
+    }
+
     let all = || surveys.iter().flat_map(|s| &s.replicas);
     let conf_vers = all().filter_map(|r| r.region.as_ref()?.epoch).map(|e| e.conf_ver);
     Ok(RecoveryPlan {
@@ -113,6 +118,7 @@ fn check_stores(surveys: &[RecoverySurvey], lost: &BTreeSet<StoreId>) -> Result<
             return Err(format!("store {} is surveyed twice", survey.store_id));
         }
     }
+
     let known_stores: BTreeSet<_> = surveys.iter().flat_map(|s| &s.known_stores).map(|id| StoreId(*id)).collect();
     let unknown: Vec<_> = lost.iter().filter(|s| !known_stores.contains(s)).collect();
     if !unknown.is_empty() {
@@ -125,19 +131,19 @@ fn check_stores(surveys: &[RecoverySurvey], lost: &BTreeSet<StoreId>) -> Result<
     if lost.is_empty() {
         return Err(format!("which stores are lost? Known are {}", format_store_ids(&known_stores)));
     }
+
     let both: Vec<_> = lost.intersection(&surveyed).collect();
     if !both.is_empty() {
         return Err(format!("store {} is named lost and surveyed: it is here", format_store_ids(both)));
     }
     let missing: Vec<_> = known_stores.iter().filter(|s| !lost.contains(s) && !surveyed.contains(s)).collect();
-    if missing.is_empty() {
-        Ok(())
-    } else {
-        Err(format!(
+    if !missing.is_empty() {
+        return Err(format!(
             "store {} is neither surveyed nor named lost: its replicas may be the better ones, or a quorum",
             format_store_ids(missing)
-        ))
+        ));
     }
+    Ok(())
 }
 
 fn by_region(surveys: &[RecoverySurvey]) -> Result<BTreeMap<u64, KnownReplicas<'_>>, String> {
@@ -147,12 +153,12 @@ fn by_region(surveys: &[RecoverySurvey]) -> Result<BTreeMap<u64, KnownReplicas<'
         for replica_state in &survey.replicas {
             let region = replica_state.region.clone().ok_or("a survey with a replica of no region")?;
             let region = Region::try_from(region).map_err(|e| format!("survey of store {}: {e}", store.0))?;
+
             let known_replicas = regions
                 .entry(region.id.0)
                 .or_insert_with(|| KnownReplicas { region: region.clone(), replicas: Vec::new() });
-            if (region.epoch.version, region.epoch.conf_ver)
-                > (known_replicas.region.epoch.version, known_replicas.region.epoch.conf_ver)
-            {
+            let newest = known_replicas.region.epoch;
+            if (region.epoch.version, region.epoch.conf_ver) > (newest.version, newest.conf_ver) {
                 known_replicas.region = region.clone();
             }
             known_replicas.replicas.push((store, replica_state, region));
@@ -189,12 +195,14 @@ fn plan_region_recovery(known_replicas: &KnownReplicas<'_>, lost: &BTreeSet<Stor
             std::cmp::Reverse(*store),
         )
     };
+
     let Some((store, replica_state, region)) = known_replicas.replicas.iter().filter(usable).max_by_key(newest) else {
         return Err(format!(
             "region {id} lost its quorum, and none of its replicas that are left can go on (a snapshot is half taken, or \
              the store is no member any more): start those stores once, or leave the region out (--leave {id})"
         ));
     };
+
     let peer = region.peer_on(*store).ok_or("a replica without a peer")?;
     let others = known_replicas.replicas.iter().map(|(other, ..)| other.0).filter(|other| *other != store.0);
     Ok(Rescue {
@@ -223,6 +231,7 @@ fn shrink_range(regions: &[&KnownReplicas<'_>], rescue: &mut Rescue) -> Result<(
         rescue.version_floor = rescue.version_floor.max(other.epoch.version);
         keeps = keeps.iter().flat_map(|range| subtract_range(range, &common)).collect();
     }
+
     match &keeps[..] {
         [all] if *all == region.range => Ok(()),
         [one] => {
@@ -244,14 +253,15 @@ fn shrink_range(regions: &[&KnownReplicas<'_>], rescue: &mut Rescue) -> Result<(
 fn subtract_range(range: &KeyRange, cut: &KeyRange) -> Vec<KeyRange> {
     let Some(cut) = range.intersect(cut) else { return vec![range.clone()] };
     let before = (range.start < cut.start).then(|| KeyRange::new(range.start.clone(), cut.start.clone()));
-    let goes_on = !cut.end.is_empty() && (range.end.is_empty() || cut.end < range.end);
-    let after = goes_on.then(|| KeyRange::new(cut.end.clone(), range.end.clone()));
+    let extends_past_cut = !cut.end.is_empty() && (range.end.is_empty() || cut.end < range.end);
+    let after = extends_past_cut.then(|| KeyRange::new(cut.end.clone(), range.end.clone()));
     before.into_iter().chain(after).collect()
 }
 
 fn uncovered_ranges<'a>(ranges: impl Iterator<Item = &'a KeyRange>) -> Vec<KeyRange> {
     let mut sorted: Vec<_> = ranges.collect();
     sorted.sort_by(|a, b| a.start.cmp(&b.start));
+
     let mut holes = Vec::new();
     let mut next = Some(bytes::Bytes::new());
     for range in sorted {
@@ -261,6 +271,7 @@ fn uncovered_ranges<'a>(ranges: impl Iterator<Item = &'a KeyRange>) -> Vec<KeyRa
         }
         next = if range.end.is_empty() { None } else { Some(range.end.clone().max(from.clone())) };
     }
+
     holes.extend(next.map(|from| KeyRange::new(from, bytes::Bytes::new())));
     holes
 }

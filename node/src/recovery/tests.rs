@@ -46,10 +46,12 @@ impl Surveys {
             epoch: Epoch { conf_ver: conf_ver.parse()?, version: version.parse()? },
             peers: peers(key("peers")?)?,
         };
+
         // Parse `log=TERM/APPLIED_INDEX/LAST_INDEX`.
         let log = key("log")?.split('/').map(str::parse).collect::<Result<Vec<u64>, _>>()?;
         let [term, applied, last] = log[..] else { return Err("term/applied/last".into()) };
         let unapplied = args.take_key("unapplied").map(peers).transpose()?;
+
         let replica_state = ReplicaRemains {
             unapplied_memberships: Vec::from_iter(unapplied.map(|peers| (&Region { peers, ..region.clone() }).into())),
             region: Some((&region).into()),
@@ -125,6 +127,7 @@ impl Runner for Surveys {
             }
             other => return Err(format!("unknown command {other}").into()),
         };
+
         args.reject_next()?;
         Ok(output)
     }

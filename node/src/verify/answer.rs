@@ -30,6 +30,7 @@ pub async fn answer(store: &StoreHandle, request: &VerifyRequest) -> VerifyRespo
         };
         return VerifyResponse { refusal, hash: None };
     }
+
     match store.verified(region, mark) {
         Some(HashedReplica { tree: Err(refusal), .. }) => VerifyResponse { refusal, hash: None },
         Some(HashedReplica { region, index, tree: Ok(tree), .. }) => {
@@ -53,6 +54,7 @@ fn encode_level(level: &Level) -> HashLevel {
 pub(super) fn decode_tree(hash: Option<ReplicaHash>) -> Result<Arc<MerkleTree>, String> {
     let hash = hash.ok_or("it is gone")?;
     let range: KeyRange = hash.region.and_then(|r| r.range).ok_or("it has no range")?.into();
+
     let bytes = |hash: &[u8]| Hash::try_from(hash).map_err(|_| format!("a hash of {} bytes", hash.len()));
     let node = |n: HashNode| Ok::<_, String>(Node { hash: bytes(&n.hash)?, start: n.start });
     let level = |level: HashLevel| {
@@ -62,6 +64,7 @@ pub(super) fn decode_tree(hash: Option<ReplicaHash>) -> Result<Arc<MerkleTree>, 
         }
         Ok(Level { bits: level.bits, nodes })
     };
+
     let levels = hash.levels.into_iter().map(level).collect::<Result<Vec<_>, String>>()?;
     Ok(Arc::new(MerkleTree { range, records: hash.records, root: bytes(&hash.root)?, levels }))
 }

@@ -65,11 +65,12 @@ impl Verifier {
     /// comparison with that id.
     pub async fn verify(&self, request: &VerifyRegionRequest) -> Result<VerifyRegionResponse, PdError> {
         let id = RegionId(request.region_id);
-        let end = self.clock.now() + Duration::from_millis(request.wait_ms).min(WAIT_MAX);
+        let deadline = self.clock.now() + Duration::from_millis(request.wait_ms).min(WAIT_MAX);
         let (mark, mut region) = match request.mark {
             0 => self.begin_check(id).await?,
             mark => (mark, region_of(&self.find(id).await?)?),
         };
+
         let mut replies = BTreeMap::<StoreId, HashReply>::new();
         loop {
             for peer in region.peers.clone() {
@@ -77,6 +78,7 @@ impl Verifier {
                     replies.insert(peer.store, self.fetch_hashes(peer.store, id, mark, false).await);
                 }
             }
+
             // The region's membership may have changed since it was looked up. Use the peers as of the hashed log
             // index, which each replica reports with its hash.
             let marked = replies.values().find_map(|s| s.as_ref().ok()?.as_ref()?.region.clone());
@@ -87,8 +89,9 @@ impl Verifier {
                 region = marked;
                 continue;
             }
+
             let waits = replies.values().any(|s| matches!(s, Ok(None)));
-            if !waits || self.clock.now() >= end {
+            if !waits || self.clock.now() >= deadline {
                 return Ok(self.compare_replicas(mark, &region, replies).await);
             }
             self.clock.sleep(LOOK_AGAIN).await;
@@ -103,27 +106,29 @@ impl Verifier {
     /// Starts a comparison: makes the region's leader propose a log entry (a mark) at which all replicas hash their
     /// data. Returns the comparison's id and the region's metadata.
     async fn begin_check(&self, id: RegionId) -> Result<(u64, Region), PdError> {
-        let mut trouble = String::new();
+        let mut last_error = String::new();
         for attempt in 0..BEGIN_ATTEMPTS {
             if attempt > 0 {
                 self.clock.sleep(BEGIN_AGAIN).await;
             }
+
             let status = self.find(id).await?;
             let region = region_of(&status)?;
             let Some(leader) = status.leader.filter(|l| l.store_id != 0) else {
-                trouble = "it has no leader".into();
+                last_error = "it has no leader".into();
                 continue;
             };
+
             // A timestamp serves as the unique id of this comparison.
             let mark = self.pd.timestamp().await?.0;
             let request = VerifyRequest { begin: Some(region.epoch.into()), ..self.request(id, mark, false) };
             match self.call(StoreId(leader.store_id), request).await {
                 Ok(answer) if answer.refusal.is_empty() => return Ok((mark, region)),
-                Ok(answer) => trouble = answer.refusal,
-                Err(reason) => trouble = reason,
+                Ok(answer) => last_error = answer.refusal,
+                Err(reason) => last_error = reason,
             }
         }
-        Err(PdError::Unavailable(format!("region {} could not be marked: {trouble}", id.0)))
+        Err(PdError::Unavailable(format!("region {} could not be marked: {last_error}", id.0)))
     }
 
     fn request(&self, region: RegionId, mark: u64, levels: bool) -> VerifyRequest {
@@ -153,17 +158,23 @@ impl Verifier {
         let ended = !replies.values().any(|s| matches!(s, Ok(None)));
         let hashes: BTreeMap<_, _> =
             replies.into_iter().filter_map(|(store, reply)| Some((store, reply.ok()??))).collect();
+
         let mut differences = Vec::new();
-        if let Some(usual) = majority_store(&hashes) {
-            for store in hashes.keys().filter(|store| !hashes_match(&hashes[*store], &hashes[&usual])) {
-                differences
-                    .push(self.find_differences(region.id, mark, usual, &hashes[&usual], *store, &hashes[store]).await);
+        if let Some(reference) = majority_store(&hashes) {
+            for store in hashes.keys().filter(|store| !hashes_match(&hashes[*store], &hashes[&reference])) {
+                differences.push(
+                    self.find_differences(region.id, mark, reference, &hashes[&reference], *store, &hashes[store])
+                        .await,
+                );
             }
         }
-        let outcome = match (differences.is_empty(), hashes.len() == region.peers.len()) {
-            (false, _) => VerifyOutcome::Differs,
-            (true, true) => VerifyOutcome::Equal,
-            (true, false) => VerifyOutcome::Incomplete,
+
+        let outcome = if !differences.is_empty() {
+            VerifyOutcome::Differs
+        } else if hashes.len() == region.peers.len() {
+            VerifyOutcome::Equal
+        } else {
+            VerifyOutcome::Incomplete
         };
         VerifyRegionResponse {
             mark,
@@ -176,21 +187,22 @@ impl Verifier {
         }
     }
 
-    /// Finds the key ranges in which the replica on `store` differs from the reference replica, which is on `usual`.
+    /// Finds the key ranges in which the replica on `store` differs from the reference replica, which is on `reference`.
     async fn find_differences(
         &self,
         region: RegionId,
         mark: u64,
-        usual: StoreId,
+        reference: StoreId,
         expected: &ReplicaHash,
         store: StoreId,
         other: &ReplicaHash,
     ) -> ReplicaDifference {
-        let mut difference = ReplicaDifference { store_id: store.0, than_store_id: usual.0, ..Default::default() };
+        let mut difference = ReplicaDifference { store_id: store.0, than_store_id: reference.0, ..Default::default() };
         if expected.region != other.region {
             difference.region = format!("{:?} instead of {:?}", other.region, expected.region);
         }
-        let a = self.fetch_hashes(usual, region, mark, true).await;
+
+        let a = self.fetch_hashes(reference, region, mark, true).await;
         let b = self.fetch_hashes(store, region, mark, true).await;
         let trees = a.and_then(answer::decode_tree).and_then(|a| Ok((a, b.and_then(answer::decode_tree)?)));
         difference.ranges = match trees {

@@ -56,21 +56,22 @@ impl PeriodicVerifier {
     /// Compares the replicas of one region after another, whenever this node is PD. Runs until the node stops.
     pub async fn run(self) {
         // The start key of the next region to check.
-        let mut at = Bytes::new();
+        let mut next_key = Bytes::new();
         let mut pause = Duration::ZERO;
         loop {
             self.clock.sleep(self.every.max(std::mem::take(&mut pause))).await;
             if !self.role.is_running() {
                 continue;
             }
+
             // If PD does not answer, try the same key again next time.
-            if let Some(region) = self.region_at(&at).await {
+            if let Some(region) = self.region_at(&next_key).await {
                 let began = self.clock.now();
                 // Any other comparison may have spent its time waiting for a replica.
                 if self.verify_region(region.id).await == VerifyOutcome::Equal {
                     pause = self.clock.now().since(began) * PAUSE_PER_COMPARISON;
                 }
-                at = region.range.end;
+                next_key = region.range.end;
             }
         }
     }
@@ -91,6 +92,7 @@ impl PeriodicVerifier {
                 return VerifyOutcome::Incomplete;
             }
         };
+
         let silent: Vec<_> = answer.replicas.iter().filter(|r| !r.answered).map(|r| (r.store_id, &r.trouble)).collect();
         match answer.outcome() {
             VerifyOutcome::Equal => {

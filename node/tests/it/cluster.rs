@@ -64,6 +64,7 @@ async fn a_commit_with_a_spare_timestamp_follows_all_that_pd_has_issued() {
     let hosts = three(&Net::default()).await;
     ready(&hosts[0]).await;
     write(&hosts[0], 0, "the leaders know their reads").await.expect("commits");
+
     let mut rows = 1..;
     for _ in 0..10 {
         wait_for("a node that is not PD has a spare timestamp", async || {
@@ -74,6 +75,7 @@ async fn a_commit_with_a_spare_timestamp_follows_all_that_pd_has_issued() {
             let Some(txn) = client.begin_with_spare_timestamp() else { return false };
             let issued = hosts[pd].node.client().timestamp().await.expect("PD answers");
             assert!(txn.start_ts() != before && txn.start_ts() < issued);
+
             txn.put(key(100, row), Bytes::from_static(b"one")).expect("it is open");
             let options = CommitOptions { floor: kv::CommitTsFloor::StartTs, max_commit_ts: None };
             assert!(txn.commit(options).await.expect("commits") > issued);
@@ -88,6 +90,7 @@ async fn timestamps_grow_over_every_node_and_over_the_loss_of_pd() {
     let net = Net::default();
     let mut hosts = three(&net).await;
     ready(&hosts[0]).await;
+
     let mut newest = Timestamp::ZERO;
     for round in 0..3 {
         // Concurrent callers share requests, but each gets a distinct timestamp.
@@ -96,12 +99,12 @@ async fn timestamps_grow_over_every_node_and_over_the_loss_of_pd() {
             let pd = hosts[n % hosts.len()].node.pd_client();
             waiting.push(tokio::spawn(async move { pd.timestamp().await.expect("PD answers") }));
         }
-        let mut seen = BTreeSet::new();
+        let mut timestamps = BTreeSet::new();
         for task in waiting {
-            assert!(seen.insert(task.await.expect("no panic")), "handed out twice");
+            assert!(timestamps.insert(task.await.expect("no panic")), "handed out twice");
         }
-        assert!(*seen.first().expect("300") > newest, "round {round} went backward");
-        newest = *seen.last().expect("300");
+        assert!(*timestamps.first().expect("300") > newest, "round {round} went backward");
+        newest = *timestamps.last().expect("300");
 
         let lost = pd_of(&hosts).expect("somebody is PD");
         let host = hosts.remove(lost);
@@ -111,6 +114,7 @@ async fn timestamps_grow_over_every_node_and_over_the_loss_of_pd() {
         assert!(after > newest);
         newest = after;
         write(&hosts[1], round, "again").await.expect("two of three are enough");
+
         // The node restarts on its disk, with a wall clock that is an hour behind.
         let back = Host::open(&net, &address, "a,b,c", disk, -3_600_000);
         back.node.start().await.expect("starts on its disk");
@@ -211,12 +215,14 @@ async fn a_full_disk_costs_its_store_and_not_the_cluster() {
     let full = pd_of(&hosts).expect("somebody is PD");
     let store = hosts[full].node.store().expect("runs");
     let other = &hosts[(full + 1) % 3];
+
     hosts[full].disk.full.store(true, Ordering::Relaxed);
     let state = async || {
         let stores = other.node.pd_client().stores().await.ok()?;
         let status = stores.into_iter().find(|s| s.store.as_ref().is_some_and(|s| s.id == store.0))?;
         Some((status.store?.state(), status.leaders))
     };
+
     let mut row = 0;
     wait_for("others to lead", async || {
         row += 1;
@@ -225,6 +231,7 @@ async fn a_full_disk_costs_its_store_and_not_the_cluster() {
     })
     .await;
     assert!(!hosts[full].node.is_pd());
+
     hosts[full].disk.full.store(false, Ordering::Relaxed);
     wait_for("it to take part again", async || state().await.is_some_and(|(state, _)| state == StoreState::Up)).await;
 }
@@ -238,9 +245,11 @@ async fn a_gateway_whose_node_is_back_holds_up_no_change_of_the_schema() {
     let pd = hosts[0].node.pd_client();
     pd.publish_catalog(1, Bytes::new()).await.expect("nobody to wait for");
     dies.node.pd_client().catalog_lease(77, 1, Duration::ZERO).await.expect("PD answers");
+
     let address = dies.address.clone();
     let disk = dies.kill();
     let change = tokio::spawn(async move { pd.publish_catalog(2, Bytes::new()).await });
+
     let back = Host::open(&net, &address, "a,b,c", disk, 0);
     back.node.start().await.expect("starts on its disk");
     let follow = async {
@@ -248,6 +257,7 @@ async fn a_gateway_whose_node_is_back_holds_up_no_change_of_the_schema() {
             back.node.pd_client().catalog_lease(78, 2, Duration::from_millis(20)).await.expect("PD answers");
         }
     };
+
     // Gateway 77's catalog lease lasts 8 s, so finishing within 5 s proves that PD ended the lease early.
     tokio::time::timeout(Duration::from_secs(5), follow).await.expect("the old lease is over");
     change.await.expect("no panic").expect("everybody follows");

@@ -171,6 +171,7 @@ impl Host {
         let clock = Arc::new(Clock { start: StdInstant::now(), wall_skew_ms });
         let tasks = Arc::new(Tasks::default());
         let failed = Arc::new(|reason: String| panic!("the store failed: {reason}"));
+
         let full = disk.full.clone();
         let probe: DiskProbe = Arc::new(move || {
             let available_bytes = if full.load(Ordering::Relaxed) { 300 << 20 } else { 1 << 40 };
@@ -179,7 +180,8 @@ impl Host {
         let engine = disk.engine.clone();
         let log = disk.log.clone();
         let threads = Arc::new(StoreThreads::new(engine, log, clock.clone(), probe.clone(), failed));
-        let door = Arc::new(TestRpc { net: net.clone(), from: address.into() });
+        let rpc = Arc::new(TestRpc { net: net.clone(), from: address.into() });
+
         let uuid = *uuid(address, Arc::as_ptr(&disk.engine) as u64);
         let mut store = StoreConfig::new(StoreId(0), u64::from(uuid[1]));
         // Fail over five times faster than in production, to speed up the tests.
@@ -201,12 +203,13 @@ impl Host {
             rules: Default::default(),
             planted: None,
         };
+
         let drivers = Drivers {
             engine: disk.engine.clone(),
             log: disk.log.clone(),
             runner: threads.clone(),
-            rpc: door.clone(),
-            frames: door,
+            rpc: rpc.clone(),
+            frames: rpc,
             links: None,
             clock,
             spawn: tasks.clone(),
@@ -215,6 +218,7 @@ impl Host {
             cpu: Arc::new(Default::default),
             version: node::NodeVersion::in_memory(),
         };
+
         let node = Node::open(config, drivers).expect("the disk opens");
         net.0.write().nodes.insert(address.into(), node.clone());
         Host { node, address: address.into(), disk, net: net.clone(), tasks, threads }

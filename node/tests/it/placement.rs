@@ -106,6 +106,7 @@ async fn regions_split_at_keys_and_in_half_while_transactions_run() {
 async fn leaderships_move_by_hand_and_are_evened_out_by_pd() {
     let hosts = three(&Net::default()).await;
     ready(&hosts[0]).await;
+
     assert!(!switch(&hosts[0], "balance-leader", false).await);
     for region_id in 2..5 {
         let to = Kind::TransferLeader(MoveLeaderRequest { region_id, to_store: 3 });
@@ -123,6 +124,7 @@ async fn leaderships_move_by_hand_and_are_evened_out_by_pd() {
         assert_eq!(region(&hosts[0], region_id).await.leader.map(|l| l.store_id), Some(3));
         assert_eq!(plan(&hosts[0], to).await, Ok(vec![]), "it leads already");
     }
+
     assert!(switch(&hosts[2], "balance-leader", true).await);
     wait_for("each store to lead", async || {
         let stores = hosts[0].node.pd_client().stores().await.expect("PD answers");
@@ -140,6 +142,7 @@ async fn what_makes_no_sense_is_refused_with_the_reason() {
     let merge = |region_id, into_region_id| Kind::Merge(MergeRegionRequest { region_id, into_region_id });
     let move_peer = |from_store, to_store| Kind::Move(MovePeerRequest { region_id: 2, from_store, to_store });
     let lead = |region_id, to_store| Kind::TransferLeader(MoveLeaderRequest { region_id, to_store });
+
     for (kind, reason) in [
         (split(99, vec![]), "no region 99"),
         (split(1, vec![]), "region 1 is PD's"),
@@ -157,9 +160,11 @@ async fn what_makes_no_sense_is_refused_with_the_reason() {
         let message = refused(host, kind).await;
         assert!(message.contains(reason), "{message}, not {reason}");
     }
+
     let old = PlanRequest { kind: Some(split(2, vec![])), epoch: Some(RegionEpoch { conf_ver: 7, version: 7 }) };
     let Err(PdError::Refused(message)) = host.node.pd_client().plan(old).await else { panic!("not refused") };
     assert!(message.contains("at epoch 1/1 now, not 7/7"), "{message}");
+
     let change = async |store_id, change: StoreChange| {
         let request = StoreChangeRequest { store_id, change: change as i32 };
         host.node.pd_client().change_store(request).await.map_err(|e| e.to_string())

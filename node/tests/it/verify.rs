@@ -36,6 +36,7 @@ async fn a_rotten_record_is_named_and_who_does_not_answer_too() {
         txn.put(key(row), "value").expect("room");
     }
     txn.commit(CommitOptions::default()).await.expect("commits");
+
     for (host, region) in [(&hosts[0], 2), (&hosts[1], 1), (&hosts[2], 3)] {
         let answer = verify(host, region).await;
         assert_eq!((answer.outcome(), answer.ended, answer.replicas.len()), (VerifyOutcome::Equal, true, 3));
@@ -61,6 +62,7 @@ async fn a_rotten_record_is_named_and_who_does_not_answer_too() {
     let silent: Vec<_> = answer.replicas.iter().filter(|r| !r.answered).collect();
     assert_eq!((answer.outcome(), silent.len()), (VerifyOutcome::Incomplete, 1), "{answer:?}");
     assert!(silent[0].store_id == difference.store_id && !silent[0].trouble.is_empty(), "{silent:?}");
+
     let none = VerifyRegionRequest { region_id: 999, mark: 0, wait_ms: 0 };
     let refused = hosts[0].node.verifier().verify(&none).await;
     assert!(matches!(&refused, Err(PdError::Refused(reason)) if reason.contains("no region 999")), "{refused:?}");

@@ -16,6 +16,7 @@ pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<
     if !scheduling_view.may_leave(from) {
         return None;
     }
+
     let stores = SchedulingView::stores_of(&view.region);
     let allowed_stores = Vec::from_iter(stores.iter().copied().filter(|store| eligibility.allows(*store)));
     let to = placement::best_store(scheduling_view, view, &allowed_stores, &stores)?;

@@ -19,6 +19,7 @@ pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<
     if eligibility.prefers(leader) {
         return None;
     }
+
     let stores = SchedulingView::stores_of(&view.region);
     let preference = &scheduling_view.policy(view).leader_preference;
     if eligibility.prefers_any(&stores) {
@@ -28,6 +29,7 @@ pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<
         // released, so that no transaction is aborted.
         return Some(plan(view, Kind::Improve, RULE, vec![Step::TransferLeader { to }], reason));
     }
+
     if !view.is_settled() {
         return None;
     }
@@ -35,9 +37,11 @@ pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<
         eligibility.prefers(site.store) && site.takes_leaders() && scheduling_view.may_arrive(site)
     };
     let to = scheduling_view.sites().filter(fits).min_by_key(|site| (site.weight, site.store))?.store;
+
     let replaced = |from: StoreId| stores.iter().map(move |store| if *store == from { to } else { *store });
-    let price = |from: &StoreId| (crowding(scheduling_view, replaced(*from)), view.is_led_by(*from), *from);
-    let from = stores.iter().copied().min_by_key(price)?;
+    let cost = |from: &StoreId| (crowding(scheduling_view, replaced(*from)), view.is_led_by(*from), *from);
+    let from = stores.iter().copied().min_by_key(cost)?;
+
     let steps = placement::replace(scheduling_view, view, &[to], &[from])?;
     Some(plan(view, Kind::Improve, RULE, steps, format!("no replica is in {preference}")))
 }

@@ -27,10 +27,12 @@ pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<
     if rules.merge_bytes == 0 || view.approximate_bytes >= parts_bytes {
         return None;
     }
+
     let right = scheduling_view.cluster.right_of(view)?;
     if !may_merge(view, right) || is_table_border(&right.region.range) {
         return None;
     }
+
     let load = view.load_at(scheduling_view.now).plus(&right.load_at(scheduling_view.now));
     // A new leader reports 0 bytes until it has measured its region.
     let has_sizes = view.approximate_bytes > 0 && right.approximate_bytes > 0;
@@ -42,17 +44,19 @@ pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<
         } else {
             (rules.merge_bytes, rules.merge_after_ms, load.score())
         };
-    let small = view.approximate_bytes + right.approximate_bytes < bytes_max;
-    let idle = score <= rules.split_load / IDLE_PART;
-    let old = |v: &RegionView| scheduling_view.cluster.shaped_for_ms(scheduling_view.now, v.id()) >= after_ms;
-    let free = || {
+
+    let is_small = view.approximate_bytes + right.approximate_bytes < bytes_max;
+    let is_idle = score <= rules.split_load / IDLE_PART;
+    let is_old = |v: &RegionView| scheduling_view.cluster.shaped_for_ms(scheduling_view.now, v.id()) >= after_ms;
+    let are_movable = || {
         scheduling_view.is_movable(view)
             && scheduling_view.is_movable(right)
             && scheduling_view.policy(view) == scheduling_view.policy(right)
     };
-    if !(small && idle && old(view) && old(right) && free()) {
+    if !(is_small && is_idle && is_old(view) && is_old(right) && are_movable()) {
         return None;
     }
+
     let (source, target) = if view.approximate_bytes < right.approximate_bytes { (view, right) } else { (right, view) };
     let steps = steps(scheduling_view, source, target)?;
     let reason = format!(
@@ -82,6 +86,7 @@ pub fn steps(scheduling_view: &SchedulingView<'_>, source: &RegionView, target: 
     };
     let arriving = not_in(&to, &from);
     let leaving = not_in(&from, &to);
+
     let mut steps = if arriving.is_empty() && leaving.is_empty() {
         vec![]
     } else {

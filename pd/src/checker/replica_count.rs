@@ -16,14 +16,16 @@ pub fn wanted(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> usize 
     // Count the stores that could hold a voter: those that may receive a new replica, and those that already have one
     // and are neither lost nor draining.
     let eligibility = scheduling_view.eligibility(view);
-    let may = |s: &crate::scheduling_view::StoreStats| {
+    let can_hold_voter = |s: &crate::scheduling_view::StoreStats| {
         (s.takes_replicas() && eligibility.allows(s.store))
             || (view.is_on(s.store) && !is_lost(scheduling_view, s.store) && s.state != StoreState::Draining)
     };
     let sites = view.region.peers.iter().filter_map(|peer| scheduling_view.site(peer.store));
     let others = scheduling_view.sites().filter(|s| !view.is_on(s.store));
-    let most = sites.chain(others).filter(|s| may(s)).take(eligibility.replicas).count().max(1);
-    most - usize::from(most % 2 == 0)
+    let count = sites.chain(others).filter(|s| can_hold_voter(s)).take(eligibility.replicas).count().max(1);
+
+    // An even count tolerates no more failures than the odd count below it.
+    count - usize::from(count % 2 == 0)
 }
 
 /// Plans adding or removing voters if the region has too few or too many.
@@ -38,9 +40,8 @@ pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<
 }
 
 fn plan_add_voters(scheduling_view: &SchedulingView<'_>, view: &RegionView, missing: usize) -> Option<Plan> {
-    let here = SchedulingView::stores_of(&view.region);
     let learners: Vec<_> = view.learners().map(|p| p.store).collect();
-    let mut remaining = here.clone();
+    let mut remaining = SchedulingView::stores_of(&view.region);
     let mut arriving = Vec::new();
     for _ in learners.len()..missing {
         let to = placement::best_store(scheduling_view, view, &remaining, &remaining)?;
@@ -50,6 +51,7 @@ fn plan_add_voters(scheduling_view: &SchedulingView<'_>, view: &RegionView, miss
     if arriving.is_empty() {
         return None;
     }
+
     let mut steps = placement::replace(scheduling_view, view, &arriving, &[])?;
     if let Some(crate::operator::Step::Joint { promote, .. }) = steps.last_mut() {
         promote.extend(learners);
@@ -74,6 +76,7 @@ fn plan_remove_voter(scheduling_view: &SchedulingView<'_>, view: &RegionView) ->
     if target_count < eligibility.replicas {
         return None;
     }
+
     let stores: Vec<_> = view.voters().map(|p| p.store).collect();
     let without = |store: proto::StoreId| stores.iter().copied().filter(|s| *s != store).collect::<Vec<_>>();
     let leads = |store| view.is_led_by(store);
@@ -90,6 +93,7 @@ fn plan_remove_voter(scheduling_view: &SchedulingView<'_>, view: &RegionView) ->
             s,
         )
     })?;
+
     let steps = placement::replace(scheduling_view, view, &[], &[surplus])?;
     let reason = format!("{} voters, {target_count} are enough", stores.len());
     Some(plan(view, Kind::Repair, "replica-count", steps, reason))

@@ -30,6 +30,7 @@ pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<
     if view.id() == PD_REGION || view.is_joint() {
         return None;
     }
+
     let bytes = view.approximate_bytes;
     let load = view.load.score();
     let rules = scheduling_view.rules;
@@ -49,5 +50,6 @@ pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<
     } else {
         return None;
     };
+
     Some(plan(view, Kind::Improve, "split-region", vec![Step::Split { by, ids: vec![] }], reason))
 }

@@ -19,14 +19,20 @@ pub fn is_lost(scheduling_view: &SchedulingView<'_>, store: StoreId) -> bool {
 
 /// Plans the replacement (or, for a learner, the removal) of the region's first replica on a lost store.
 pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<Plan> {
-    let lost = view.region.peers.iter().find(|p| is_lost(scheduling_view, p.store)).filter(|_| !view.is_joint())?;
+    if view.is_joint() {
+        return None;
+    }
+
+    let lost = view.region.peers.iter().find(|p| is_lost(scheduling_view, p.store))?;
     let stores = SchedulingView::stores_of(&view.region);
     let kept_stores: Vec<_> = stores.iter().copied().filter(|s| !is_lost(scheduling_view, *s)).collect();
     let repair = |steps, reason| Some(plan(view, Kind::Repair, "store-down", steps, reason));
+
     if !view.voters().any(|p| p.id == lost.id) {
         let steps = placement::replace(scheduling_view, view, &[], &[lost.store])?;
         return repair(steps, format!("a learner on {}, which is down", lost.store));
     }
+
     // If the region already has a learner, that learner replaces the lost voter.
     if let Some(learner) = view.learners().find(|p| kept_stores.contains(&p.store)) {
         let promote = vec![learner.store];
@@ -34,6 +40,7 @@ pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<
         let steps = vec![Step::Joint { promote, demote }, Step::Remove { store: lost.store }];
         return repair(steps, format!("{} is down; the learner on {} takes its place", lost.store, learner.store));
     }
+
     let to = placement::best_store(scheduling_view, view, &kept_stores, &stores)?;
     let steps = placement::replace(scheduling_view, view, &[to], &[lost.store])?;
     let left = kept_stores.len();

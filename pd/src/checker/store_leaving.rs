@@ -16,10 +16,12 @@ pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<
         scheduling_view.site(store).is_some_and(|s| matches!(s.state, StoreState::Draining | StoreState::Removed))
     };
     let from = view.region.peers.iter().find(|p| leaves(p.store))?.store;
+
     let stores = SchedulingView::stores_of(&view.region);
     let kept_stores: Vec<_> = stores.iter().copied().filter(|s| !leaves(*s)).collect();
     let to = placement::best_store(scheduling_view, view, &kept_stores, &stores)?;
     let steps = placement::replace(scheduling_view, view, &[to], &[from])?;
+
     let left = scheduling_view.site(from).map_or(0, |s| s.replicas);
     let reason = format!("{from} is to be left, it has {left} replicas; {to} takes this one");
     Some(plan(view, Kind::Repair, "store-leaving", steps, reason))

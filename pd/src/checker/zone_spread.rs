@@ -13,8 +13,9 @@ pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<
     if !view.is_settled() {
         return None;
     }
+
     let stores = SchedulingView::stores_of(&view.region);
-    let now = crowding(scheduling_view, stores.iter().copied());
+    let current = crowding(scheduling_view, stores.iter().copied());
     let eligibility = scheduling_view.eligibility(view);
     // Skip the search for a move if the replicas are already spread as well as possible. With fewer zones than
     // replicas, even the best placement has replicas that share a zone.
@@ -22,25 +23,27 @@ pub fn check(scheduling_view: &SchedulingView<'_>, view: &RegionView) -> Option<
         stores.len() == eligibility.replicas
             && stores.iter().all(|s| scheduling_view.site(*s).is_some_and(StoreStats::takes_replicas))
     };
-    if now == IsolationScore::default() || (now <= eligibility.least_crowding && is_usual()) {
+    if current == IsolationScore::default() || (current <= eligibility.least_crowding && is_usual()) {
         return None;
     }
+
     let moves = stores.iter().filter_map(|&from| {
         let kept_stores: Vec<_> = stores.iter().copied().filter(|s| *s != from).collect();
         let to = placement::best_store(scheduling_view, view, &kept_stores, &stores)
             .filter(|to| eligibility.permits_move(&stores, from, *to))?;
         let after = crowding(scheduling_view, kept_stores.into_iter().chain([to]));
         // Among equally good moves, prefer moving a follower.
-        (after < now).then_some((after, view.is_led_by(from), from, to))
+        (after < current).then_some((after, view.is_led_by(from), from, to))
     });
     let (after, _, from, to) = moves.min()?;
     let steps = placement::replace(scheduling_view, view, &[to], &[from])?;
+
     let describe_pairs = |pairs: &[usize]| {
         let label_counts = scheduling_view.rules.spread_over.iter().zip(pairs).filter(|(_, n)| **n > 0);
         let list: Vec<_> = label_counts.map(|(label, n)| format!("{n} in one {label}")).collect();
         if list.is_empty() { "none together".to_string() } else { list.join(", ") }
     };
     let reason =
-        format!("pairs of replicas: {}; from {from} to {to}: {}", describe_pairs(&now), describe_pairs(&after));
+        format!("pairs of replicas: {}; from {from} to {to}: {}", describe_pairs(&current), describe_pairs(&after));
     Some(plan(view, Kind::Repair, "zone-spread", steps, reason))
 }

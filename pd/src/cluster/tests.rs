@@ -38,6 +38,7 @@ fn play(changes: Vec<Change>) -> (Vec<RegionStatus>, Vec<RegionView>) {
         term: Term(term),
         ..RegionView::founded(region)
     };
+
     let mut regions = vec![view(first, 1, 1)];
     let mut reports = vec![RegionStatus::from(&regions[0])];
     for change in changes {
@@ -56,6 +57,7 @@ fn play(changes: Vec<Change>) -> (Vec<RegionStatus>, Vec<RegionView>) {
                 if parent.range.start >= key || !parent.range.contains(&key) {
                     continue;
                 }
+
                 parent.epoch.version += 1;
                 let end = std::mem::replace(&mut parent.range.end, key.clone().into());
                 let child = Region { id: RegionId(next_id), range: KeyRange::new(key, end), ..parent.clone() };

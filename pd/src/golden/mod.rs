@@ -66,10 +66,12 @@ impl Runner for TsoScript {
             }
             return Ok(String::new());
         }
+
         let wall = number(&mut args, "wall")?.ok_or("wall=")?;
         let witness = number(&mut args, "median")?.map_or(ClockWitness::Unknown, ClockWitness::Median);
         let count = number(&mut args, "count")?.unwrap_or(1);
         args.reject_next()?;
+
         Ok(match command.name.as_str() {
             "allocate" => match self.0.allocate(wall, witness, count) {
                 Ok(last) => last.to_string(),
@@ -128,6 +130,7 @@ impl Runner for LeaseScript {
             }
             other => return Err(format!("unknown command {other}").into()),
         };
+
         args.reject_next()?;
         Ok(output)
     }
@@ -233,6 +236,7 @@ impl Runner for ClusterScript {
                     epoch: Epoch { conf_ver: conf_ver.parse()?, version: version.parse()? },
                     peers: vec![],
                 };
+
                 let leader = number(&mut args, "leader")?.map(|store| peer(store).into());
                 let term = number(&mut args, "term")?.ok_or("term=")?;
                 let status = RegionStatus { region: Some((&region).into()), leader, term, ..RegionStatus::default() };
@@ -248,6 +252,7 @@ impl Runner for ClusterScript {
             },
             other => return Err(format!("unknown command {other}").into()),
         };
+
         args.reject_next()?;
         Ok(output)
     }

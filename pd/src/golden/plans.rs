@@ -119,7 +119,6 @@ impl PlanScript {
 
     /// Executes the next step of every operator whose leader's store is not silent, and reports the results to PD.
     fn carry_out(&mut self) -> String {
-        let mut out = String::new();
         let sent: BTreeSet<_> =
             self.disks.iter().map(|d| StoreId(d.0)).filter(|s| !self.silent.contains(&s.0)).collect();
         let mut due = Vec::new();
@@ -127,6 +126,8 @@ impl PlanScript {
             let steps = self.operators.steps_for(self.now, store, &self.cluster);
             due.extend(steps.iter().map(|s| OperatorId(s.operator_id)));
         }
+
+        let mut out = String::new();
         for id in due {
             let Some(op) = self.operators.get(id) else { continue };
             let step = op.plan.steps[op.step_index].clone();
@@ -137,6 +138,7 @@ impl PlanScript {
                 self.cluster.observe_region(self.now, (&changed).into());
             }
         }
+
         self.operators.advance(self.now, &self.cluster);
         out
     }
@@ -173,6 +175,7 @@ impl PlanScript {
         let running = self.operators.running().map(|op| op.status(self.now));
         let ended = self.operators.finished().map(|f| f.status(self.now));
         let all: Vec<_> = if finished { ended.collect() } else { running.collect() };
+
         let state = |s: i32| {
             OperatorState::try_from(s)
                 .map_or("?", |s| s.as_str_name())
@@ -202,6 +205,7 @@ impl PlanScript {
     fn region(&mut self, args: &mut goldenscript::ArgumentConsumer<'_>) -> Output {
         let id = args.next_pos().ok_or("a region")?.parse()?;
         let range = key_range(args.next_pos().ok_or("a range")?)?;
+
         let joint = args
             .take_key("joint")
             .map(|j| j.split_once(':').map(|(out, into)| (out.parse::<u64>().ok(), into.parse::<u64>().ok())));
@@ -214,6 +218,7 @@ impl PlanScript {
             _ if learners.contains(&store) => PeerRole::Learner,
             _ => PeerRole::Voter,
         };
+
         let own_id = number(args, "as")?;
         let id_of = |store: u64| own_id.filter(|_| learners.contains(&store)).unwrap_or(id * 100 + store);
         let peer = |store: u64| Peer { id: PeerId(id_of(store)), store: StoreId(store), role: role(store) };
@@ -221,11 +226,13 @@ impl PlanScript {
         let (conf_ver, version) = epoch.split_once('/').ok_or("epoch=conf_ver/version")?;
         let epoch = Epoch { conf_ver: conf_ver.parse()?, version: version.parse()? };
         let peers: Vec<_> = peers.into_iter().map(peer).collect();
+
         let leader = match args.take_key("leader") {
             Some("none") => None,
             Some(store) => Some(peer(store.parse()?)),
             None => peers.first().copied(),
         };
+
         let lags = numbers(args.take_key("lags"))?;
         let dead = numbers(args.take_key("dead"))?;
         let progress = peers.iter().filter(|p| leader.is_none_or(|l| l.id != p.id)).map(|p| Progress {
@@ -234,6 +241,7 @@ impl PlanScript {
             active: !dead.contains(&p.store.0),
             needs_snapshot: false,
         });
+
         let view = RegionView {
             leader,
             affinity: number(args, "gateway")?.map(|gateway_store| wire::Affinity { gateway_store }),
@@ -246,6 +254,7 @@ impl PlanScript {
             load: Load { reads: number(args, "load")?.unwrap_or(0), ..Load::default() },
             ..RegionView::founded(Region { id: RegionId(id), range, epoch, peers })
         };
+
         let observed = self.cluster.observe_region(self.now, (&view).into());
         self.operators.advance(self.now, &self.cluster);
         Ok(match observed {
@@ -305,6 +314,7 @@ impl PlanScript {
         let region = RegionId(args.next_pos().ok_or("a region")?.parse()?);
         let other: u64 = args.next_pos().ok_or("a store or region")?.parse()?;
         let from = number(args, "from")?.unwrap_or(0);
+
         let scheduling_view = SchedulingView::new(&self.cluster, &self.operators, &self.rules, self.now);
         let view = scheduling_view.region(region).ok_or("no such region")?;
         let steps = match description.as_str() {
@@ -321,6 +331,7 @@ impl PlanScript {
             }
             unknown => return Err(format!("unknown wish {unknown}").into()),
         };
+
         let plan = placement::plan(view, Kind::Admin, "admin", steps, "by hand".into());
         Ok(self.admit(plan).map_or_else(|e| format!("refused: {e}"), |id| format!("operator {}", id.0 & 0xff_ffff)))
     }
@@ -330,8 +341,11 @@ impl PlanScript {
 fn after(step: &Step, mut view: RegionView, cluster: &Cluster) -> Vec<RegionView> {
     let caught_up = |peer: PeerId| Progress { peer, matched: LogIndex(COMMITTED), active: true, needs_snapshot: false };
     let set = |view: &mut RegionView, stores: &[StoreId], role| {
-        view.region.peers.iter_mut().filter(|p| stores.contains(&p.store)).for_each(|p| p.role = role);
+        for peer in view.region.peers.iter_mut().filter(|p| stores.contains(&p.store)) {
+            peer.role = role;
+        }
     };
+
     view.region.epoch.conf_ver += 1;
     match step {
         Step::AddLearner { store, peer } => {
@@ -341,16 +355,12 @@ fn after(step: &Step, mut view: RegionView, cluster: &Cluster) -> Vec<RegionView
         Step::Joint { promote, demote } => {
             set(&mut view, promote, PeerRole::Voter);
             set(&mut view, demote, PeerRole::Learner);
-            view.region
-                .peers
-                .iter_mut()
-                .filter(|p| p.role == PeerRole::IncomingVoter)
-                .for_each(|p| p.role = PeerRole::Voter);
-            view.region
-                .peers
-                .iter_mut()
-                .filter(|p| p.role == PeerRole::DemotingVoter)
-                .for_each(|p| p.role = PeerRole::Learner);
+            for peer in &mut view.region.peers {
+                peer.role = match peer.role {
+                    PeerRole::Voter | PeerRole::IncomingVoter => PeerRole::Voter,
+                    PeerRole::Learner | PeerRole::DemotingVoter => PeerRole::Learner,
+                };
+            }
         }
         Step::Remove { store } => view.region.peers.retain(|p| p.store != *store),
         Step::TransferLeader { to } => {
@@ -367,8 +377,9 @@ fn after(step: &Step, mut view: RegionView, cluster: &Cluster) -> Vec<RegionView
                 None => ([&view.region.range.start[..], b"5"].concat().into(), view.approximate_bytes / 2),
             };
             let end = std::mem::replace(&mut view.region.range.end, border);
-            view.approximate_bytes = view.approximate_bytes - child_bytes;
+            view.approximate_bytes -= child_bytes;
             child.approximate_bytes = child_bytes;
+
             child.region.id = ids[0].region;
             child.region.range = proto::KeyRange::new(view.region.range.end.clone(), end);
             for (peer, id) in child.region.peers.iter_mut().zip(&ids[0].peers) {
@@ -449,6 +460,7 @@ impl Runner for PlanScript {
             "by-hand" => self.by_hand(&mut args)?,
             other => return Err(format!("unknown command {other}").into()),
         };
+
         args.reject_next()?;
         Ok(output)
     }

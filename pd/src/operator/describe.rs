@@ -67,6 +67,7 @@ pub fn for_store(op: &Operator, index: usize, view: &RegionView, cluster: &Clust
         Step::Merge { into } => Kind::Merge(MergeStep { into: Some((&cluster.region(*into)?.region).into()) }),
         change => Kind::ChangePeers(ChangePeersStep { changes: peer_changes(change, view)? }),
     };
+
     Some(RegionStep {
         operator_id: op.id.0,
         index: index as u32,
@@ -85,8 +86,8 @@ fn peer_changes(step: &Step, view: &RegionView) -> Option<Vec<PeerChangeStep>> {
             Some(vec![Kind::AddLearner(learner.into())])
         }
         Step::Joint { promote, demote } => {
-            let up = promote.iter().map(|s| Some(Kind::Promote(id(s)?)));
-            up.chain(demote.iter().map(|s| Some(Kind::Demote(id(s)?)))).collect()
+            let promotions = promote.iter().map(|s| Some(Kind::Promote(id(s)?)));
+            promotions.chain(demote.iter().map(|s| Some(Kind::Demote(id(s)?)))).collect()
         }
         Step::Remove { store } => id(store).map(|id| vec![Kind::Remove(id)]),
         Step::TransferLeader { .. } | Step::Split { .. } | Step::Merge { .. } => None,

@@ -34,14 +34,15 @@ pub fn look(op: &Operator, cluster: &Cluster) -> OperatorProgress {
             _ => OperatorProgress::Astray(format!("region {} is not there any more", op.plan.region.0)),
         };
     };
-    let mut at = op.step_index;
-    while steps.get(at).is_some_and(|step| is_done(step, op, view)) {
-        at += 1;
+
+    let mut step_index = op.step_index;
+    while steps.get(step_index).is_some_and(|step| is_done(step, op, view)) {
+        step_index += 1;
     }
-    if let Some(reason) = unexpected_change(op, at, view) {
+    if let Some(reason) = unexpected_change(op, step_index, view) {
         return OperatorProgress::Astray(reason);
     }
-    OperatorProgress::At(at)
+    OperatorProgress::At(step_index)
 }
 
 fn is_done(step: &Step, op: &Operator, view: &RegionView) -> bool {
@@ -63,10 +64,10 @@ fn is_done(step: &Step, op: &Operator, view: &RegionView) -> bool {
     }
 }
 
-/// Returns the stores that have a peer once the first `at` steps are done, sorted.
-fn stores_after_steps(op: &Operator, at: usize) -> Vec<StoreId> {
+/// Returns the stores that have a peer once the first `step_count` steps are done, sorted.
+fn stores_after_steps(op: &Operator, step_count: usize) -> Vec<StoreId> {
     let mut stores = op.stores.clone();
-    for step in &op.plan.steps[..at.min(op.plan.steps.len())] {
+    for step in &op.plan.steps[..step_count.min(op.plan.steps.len())] {
         match step {
             Step::AddLearner { store, .. } => stores.push(*store),
             Step::Remove { store } => stores.retain(|s| s != store),
@@ -85,25 +86,28 @@ fn added_learner_id(op: &Operator, store: StoreId) -> Option<PeerId> {
     })
 }
 
-fn unexpected_change(op: &Operator, at: usize, view: &RegionView) -> Option<String> {
+fn unexpected_change(op: &Operator, step_index: usize, view: &RegionView) -> Option<String> {
     let splits = op.plan.steps.iter().any(|s| matches!(s, Step::Split { .. }));
     // A merge's source gets a new epoch when the merge is prepared, and another one if it is rolled back.
-    let merges = matches!(op.plan.steps.get(at), Some(Step::Merge { .. }));
+    let merges = matches!(op.plan.steps.get(step_index), Some(Step::Merge { .. }));
     if view.region.epoch.version != op.plan.epoch.version && !splits && !merges {
         return Some("the region's borders have changed".into());
     }
-    let without_loose =
+
+    let without_ignored =
         |stores: Vec<StoreId>| stores.into_iter().filter(|s| !op.ignored_stores.contains(s)).collect::<Vec<_>>();
-    let mut now: Vec<_> = view.region.peers.iter().map(|p| p.store).collect();
-    now.sort_unstable();
-    let now = without_loose(now);
+    let mut stores_now: Vec<_> = view.region.peers.iter().map(|p| p.store).collect();
+    stores_now.sort_unstable();
+    let stores_now = without_ignored(stores_now);
     // The region's peers must be those expected either before or after the current step. Both are valid, because a new
     // learner appears at once, but its step counts as done only when it has caught up.
-    if now != without_loose(stores_after_steps(op, at)) && now != without_loose(stores_after_steps(op, at + 1)) {
-        let list: Vec<_> = now.iter().map(ToString::to_string).collect();
+    let is_expected = |step_count| stores_now == without_ignored(stores_after_steps(op, step_count));
+    if !is_expected(step_index) && !is_expected(step_index + 1) {
+        let list: Vec<_> = stores_now.iter().map(ToString::to_string).collect();
         return Some(format!("somebody else changed its peers, they are on {} now", list.join(" ")));
     }
-    let stranger =
+
+    let is_foreign_peer =
         |p: &&proto::Peer| added_learner_id(op, p.store).is_some_and(|id| id != p.id) && !op.stores.contains(&p.store);
-    view.region.peers.iter().find(stranger).map(|p| format!("{} on {} is not its own", p.id, p.store))
+    view.region.peers.iter().find(is_foreign_peer).map(|p| format!("{} on {} is not its own", p.id, p.store))
 }

@@ -69,6 +69,7 @@ impl Operators {
         if view.epoch() != plan.epoch {
             return refuse(format!("region {} is at epoch {} now, not {}", plan.region.0, view.epoch(), plan.epoch));
         }
+
         let mut replaced = Vec::new();
         for region in [Some(plan.region), plan.neighbour()].into_iter().flatten() {
             match self.by_region.get(&region).and_then(|id| self.running.get(id)) {
@@ -82,6 +83,7 @@ impl Operators {
                 None => {}
             }
         }
+
         if plan.kind != Kind::Admin && self.is_cooling(now, plan) {
             return refuse(format!("{} did not succeed on region {} just now", plan.rule, plan.region.0));
         }
@@ -110,23 +112,26 @@ impl Operators {
     pub fn admit(&mut self, now: ClockReading, mut plan: Plan, cluster: &Cluster) -> Result<OperatorId, PlanRejection> {
         let replaced = self.objection(now, &plan, cluster)?;
         let under_way = replaced.iter().filter_map(|old| self.running.get(old));
-        let loose = adapt_to_replaced(&mut plan, under_way.filter(|old| old.last_sent.is_some()));
+        let ignored_stores = adapt_to_replaced(&mut plan, under_way.filter(|old| old.last_sent.is_some()));
+
         self.next_id += 1;
         let id = OperatorId(self.next_id);
         for old in replaced {
             self.end(now, old, Outcome::Replaced(id));
         }
+
         let peers = cluster.region(plan.region).map(|v| v.region.peers.as_slice()).unwrap_or_default();
         let mut stores: Vec<_> = peers.iter().map(|p| p.store).collect();
         stores.sort_unstable();
         for region in [Some(plan.region), plan.neighbour()].into_iter().flatten() {
             self.by_region.insert(region, id);
         }
+
         let operator = Operator {
             id,
             plan,
             stores,
-            ignored_stores: loose,
+            ignored_stores,
             step_index: 0,
             since_ms: now.monotonic_ms,
             step_since_ms: now.monotonic_ms,
@@ -144,12 +149,12 @@ impl Operators {
         for op in self.running.values_mut() {
             match progress::look(op, cluster) {
                 OperatorProgress::Astray(reason) => ended.push((op.id, Outcome::Cancelled(reason))),
-                OperatorProgress::At(at) if at == op.plan.steps.len() => {
-                    op.step_index = at;
+                OperatorProgress::At(step_index) if step_index == op.plan.steps.len() => {
+                    op.step_index = step_index;
                     ended.push((op.id, Outcome::Done));
                 }
-                OperatorProgress::At(at) if at != op.step_index => {
-                    op.step_index = at;
+                OperatorProgress::At(step_index) if step_index != op.step_index => {
+                    op.step_index = step_index;
                     op.step_since_ms = now.monotonic_ms;
                     op.last_sent = None;
                     op.refusals = 0;
@@ -157,18 +162,21 @@ impl Operators {
                     insert_leader_transfer(op, now, cluster);
                 }
                 OperatorProgress::At(_) if insert_leader_transfer(op, now, cluster) => {}
-                OperatorProgress::At(at) => {
-                    let step = &op.plan.steps[at];
+                OperatorProgress::At(step_index) => {
+                    let step = &op.plan.steps[step_index];
                     if now.monotonic_ms.saturating_sub(op.step_since_ms) >= progress::limit_ms(&op.plan, step) {
-                        let trouble =
+                        let last_error =
                             if op.last_error.is_empty() { String::new() } else { format!(": {}", op.last_error) };
-                        ended.push((op.id, Outcome::TimedOut(format!("{step}{trouble}"))));
+                        ended.push((op.id, Outcome::TimedOut(format!("{step}{last_error}"))));
                     }
                 }
             }
         }
+
         let count = ended.len();
-        ended.into_iter().for_each(|(id, outcome)| self.end(now, id, outcome));
+        for (id, outcome) in ended {
+            self.end(now, id, outcome);
+        }
         count
     }
 
@@ -187,12 +195,15 @@ impl Operators {
         let mut steps = Vec::new();
         for (id, view) in self.due_operators(now, store, cluster) {
             let op = &self.running[&id];
-            let (trouble, step) = match self.unsafe_reason(&op.plan.steps[op.step_index], view, &live) {
+            let (unsafe_reason, step) = match self.unsafe_reason(&op.plan.steps[op.step_index], view, &live) {
                 Some(reason) => (Some(reason), None),
                 None => (None, describe::for_store(op, op.step_index, view, cluster)),
             };
+
             let Some(op) = self.running.get_mut(&id) else { continue };
-            op.last_error = trouble.unwrap_or_else(|| std::mem::take(&mut op.last_error));
+            if let Some(reason) = unsafe_reason {
+                op.last_error = reason;
+            }
             if let Some(step) = step {
                 op.last_sent = Some((now.monotonic_ms, view.term));
                 steps.push(step);
@@ -288,12 +299,12 @@ impl Operators {
 /// the remaining stores on which an old operator may still add or remove a learner. The new operator must ignore such
 /// changes.
 fn adapt_to_replaced<'a>(plan: &mut Plan, others: impl Iterator<Item = &'a Operator>) -> Vec<StoreId> {
-    let mut loose = Vec::new();
+    let mut ignored_stores = Vec::new();
     for other in others.filter(|other| other.plan.region == plan.region) {
-        loose.extend(&other.ignored_stores);
+        ignored_stores.extend(&other.ignored_stores);
         match &other.plan.steps[other.step_index] {
             Step::AddLearner { store, peer: other_peer } => {
-                loose.push(*store);
+                ignored_stores.push(*store);
                 for step in &mut plan.steps {
                     if let Step::AddLearner { store: to, peer } = step
                         && to == store
@@ -302,12 +313,12 @@ fn adapt_to_replaced<'a>(plan: &mut Plan, others: impl Iterator<Item = &'a Opera
                     }
                 }
             }
-            Step::Remove { store } => loose.push(*store),
+            Step::Remove { store } => ignored_stores.push(*store),
             _ => {}
         }
     }
-    loose.retain(|store| !plan.is_about(*store));
-    loose
+    ignored_stores.retain(|store| !plan.is_about(*store));
+    ignored_stores
 }
 
 /// The maximum number of leader transfers in one operator (a multi-step region change). PD adds a transfer whenever the
@@ -319,13 +330,15 @@ const DETOURS_MAX: usize = 3;
 fn insert_leader_transfer(op: &mut Operator, now: ClockReading, cluster: &Cluster) -> bool {
     let Some(Step::Joint { demote, .. }) = op.plan.steps.get(op.step_index) else { return false };
     let Some(view) = cluster.region(op.plan.region).filter(|v| !v.is_joint()) else { return false };
-    let handed_over = op.plan.steps.iter().filter(|s| matches!(s, Step::TransferLeader { .. })).count();
-    if !view.leader.is_some_and(|l| demote.contains(&l.store)) || handed_over >= DETOURS_MAX {
+    let transfer_count = op.plan.steps.iter().filter(|s| matches!(s, Step::TransferLeader { .. })).count();
+    if !view.leader.is_some_and(|l| demote.contains(&l.store)) || transfer_count >= DETOURS_MAX {
         return false;
     }
+
     let live = |store| cluster.is_live(now, store);
     let fits = |p: &&proto::Peer| !demote.contains(&p.store) && view.is_caught_up(p) && safety::is_live(view, p, &live);
     let Some(to) = view.voters().find(fits).map(|p| p.store) else { return false };
+
     op.plan.steps.insert(op.step_index, Step::TransferLeader { to });
     op.step_since_ms = now.monotonic_ms;
     op.last_sent = None;

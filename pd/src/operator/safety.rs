@@ -50,9 +50,11 @@ fn unsafe_joint_reason(
             Some(_) => {}
         }
     }
+
     let votes = |p: &&Peer| matches!(p.role, PeerRole::Voter | PeerRole::IncomingVoter);
     let after = |p: &&Peer| (votes(p) && !demote.contains(&p.store)) || promote.contains(&p.store);
     let peers = &view.region.peers;
+    // A joint configuration needs a quorum of the old voters and one of the new voters.
     quorum_loss_reason("as it is", peers.iter().filter(votes), view, live)
         .or_else(|| quorum_loss_reason("as it would be", peers.iter().filter(after), view, live))
 }
@@ -69,6 +71,7 @@ fn quorum_loss_reason<'a>(
         all += 1;
         alive += usize::from(is_live(view, peer, live));
     }
+
     let quorum = all / 2 + 1;
     (alive < quorum).then(|| format!("{alive} of {all} voters {when} are alive, a quorum is {quorum}"))
 }

@@ -41,11 +41,14 @@ fn transfer_candidates<'a>(scheduling_view: &SchedulingView<'a>, from: StoreId) 
     let mut transfers = TransferCandidates::new();
     for view in scheduling_view.cluster.led_by(from) {
         let followers = view.voters().map(|peer| peer.store).filter(|to| *to != from);
-        let mut heirs = followers.filter(|to| scheduling_view.may_lead(view, *to)).peekable();
-        if heirs.peek().is_some() && scheduling_view.is_movable(view) && !scheduling_view.is_bound(view) {
-            heirs.for_each(|to| transfers.entry(to).or_default().push(view));
+        let mut targets = followers.filter(|to| scheduling_view.may_lead(view, *to)).peekable();
+        if targets.peek().is_some() && scheduling_view.is_movable(view) && !scheduling_view.is_bound(view) {
+            for to in targets {
+                transfers.entry(to).or_default().push(view);
+            }
         }
     }
+
     for views in transfers.values_mut() {
         views.sort_unstable_by_key(|v| std::cmp::Reverse((v.load_at(scheduling_view.now).score(), v.id())));
     }
@@ -73,11 +76,13 @@ fn next_plan<'a>(
             let store_transfers =
                 transfers.entry(from.store).or_insert_with(|| transfer_candidates(scheduling_view, from.store));
             let Some(views) = store_transfers.get(&to.store) else { continue };
+
             // Skip a leader transfer that the `hot_region` scheduler would undo to balance the load.
             let stays = |load: u64| hot_region::improves_balance(load, to.load + load, from.load.saturating_sub(load));
-            let goes =
+            let may_transfer =
                 |v: &&&RegionView| !taken_regions.contains(&v.id()) && !stays(v.load_at(scheduling_view.now).score());
-            let Some(view) = views.iter().rfind(goes) else { continue };
+            let Some(view) = views.iter().rfind(may_transfer) else { continue };
+
             let reason = format!(
                 "{} leads {} regions, {} leads {}; after: {} and {}",
                 from.store,

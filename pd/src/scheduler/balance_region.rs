@@ -30,7 +30,7 @@ type MovableRegions<'a> = BTreeMap<StoreId, Vec<&'a RegionView>>;
 
 /// The state of one planning round of the replica balancer.
 struct BalanceRound<'a> {
-    cluster_view: SchedulingView<'a>,
+    scheduling_view: SchedulingView<'a>,
     replicas: MovableRegions<'a>,
     taken_regions: BTreeSet<RegionId>,
     /// The stores for whose replicas this planning round has found no target store.
@@ -40,18 +40,19 @@ struct BalanceRound<'a> {
 /// Plans replica moves until the stores hold similar amounts of data, or a concurrency limit is reached.
 pub fn plan(scheduling_view: &SchedulingView<'_>) -> Vec<Plan> {
     let sites = stores_by_size(scheduling_view);
-    let mut plans = Vec::new();
     let lightest = sites.iter().find(|site| scheduling_view.may_arrive(site)).map_or(u64::MAX, |site| site.weight);
     let heavy = sites.iter().filter(|site| site.weight.saturating_sub(lightest) >= 2 * EMPTY_REGION_BYTES);
     let replicas = movable_regions(scheduling_view, heavy.map(|site| site.store));
     let mut balance = BalanceRound {
-        cluster_view: scheduling_view.clone(),
+        scheduling_view: scheduling_view.clone(),
         replicas,
         taken_regions: BTreeSet::new(),
         exhausted: BTreeSet::new(),
     };
+
+    let mut plans = Vec::new();
     while let Some(plan) = balance.next_move() {
-        balance.cluster_view.count(&plan);
+        balance.scheduling_view.count(&plan);
         balance.taken_regions.insert(plan.region);
         plans.push(plan);
     }
@@ -75,6 +76,7 @@ fn movable_regions<'a>(
     if replicas.is_empty() {
         return replicas;
     }
+
     let mut copysets = Copysets::new(scheduling_view);
     for view in scheduling_view.cluster.views().filter(|view| scheduling_view.is_movable(view)) {
         for peer in &view.region.peers {
@@ -101,21 +103,22 @@ pub(super) fn is_pinned(
 
 impl<'a> BalanceRound<'a> {
     fn next_move(&mut self) -> Option<Plan> {
-        let scheduling_view = &self.cluster_view;
+        let scheduling_view = &self.scheduling_view;
         let sites = stores_by_size(scheduling_view);
         let tries = (TRIES_A_ROUND / sites.len().pow(2).max(1)).max(TRIES_A_PAIR_MIN);
         for from in sites.iter().rev().filter(|site| scheduling_view.may_leave(site.store)) {
             if self.exhausted.contains(&from.store) {
                 continue;
             }
+
             // Consider only target stores with sufficiently less data than the source. Otherwise moving even an empty
             // region would reverse the imbalance.
             let lighter = sites.iter().take_while(|to| to.weight + 2 * EMPTY_REGION_BYTES <= from.weight);
             let plans = lighter.filter(|to| scheduling_view.may_arrive(to)).map(|to| self.best_move(from, to, tries));
-            match plans.flatten().find(|plan| scheduling_view.has_room(plan)) {
-                Some(plan) => return Some(plan),
-                None => self.exhausted.insert(from.store),
-            };
+            if let Some(plan) = plans.flatten().find(|plan| scheduling_view.has_room(plan)) {
+                return Some(plan);
+            }
+            self.exhausted.insert(from.store);
         }
         None
     }
@@ -123,10 +126,11 @@ impl<'a> BalanceRound<'a> {
     /// Returns the best plan that moves a replica from store `from` to store `to`. To bound the work, it examines only
     /// `tries` of the source's replicas, and later rounds examine other ones.
     fn best_move(&self, from: &StoreStats, to: &StoreStats, tries: usize) -> Option<Plan> {
-        let scheduling_view = &self.cluster_view;
+        let scheduling_view = &self.scheduling_view;
         let views = self.replicas.get(&from.store)?;
-        let turn = (scheduling_view.now.monotonic_ms / 1_000).wrapping_add(to.store.0) as usize;
-        let sample: &[&'a RegionView] = views.chunks(tries).nth(turn % views.len().div_ceil(tries).max(1))?;
+        let rotation = (scheduling_view.now.monotonic_ms / 1_000).wrapping_add(to.store.0) as usize;
+        let sample: &[&'a RegionView] = views.chunks(tries).nth(rotation % views.len().div_ceil(tries).max(1))?;
+
         let fits = |view: &&&RegionView| {
             weight(view) * 2 <= from.weight - to.weight
                 && !self.taken_regions.contains(&view.id())
@@ -136,6 +140,7 @@ impl<'a> BalanceRound<'a> {
         // region, so that fewer moves are needed.
         let view = sample.iter().filter(fits).min_by_key(|v| (v.is_led_by(from.store), Reverse(weight(v)), v.id()))?;
         let steps = placement::replace(scheduling_view, view, &[to.store], &[from.store])?;
+
         let score = |weight: u64| format!("{}M", weight >> 20);
         let reason = format!(
             "{} has {} replicas ({}), {} has {} ({}); after: {} and {}",

@@ -22,18 +22,22 @@ pub const RULE: &str = "colocate-leader";
 /// is no such gateway, the leader moves next to the regions that it is used with.
 pub fn plan(scheduling_view: &SchedulingView<'_>) -> Vec<Plan> {
     let mut scheduling_view = scheduling_view.clone();
-    let mut plans = Vec::new();
     let (users, pd): (Vec<_>, Vec<_>) = scheduling_view
         .cluster
         .views()
         .filter(|view| scheduling_view.home(view).is_some())
         .partition(|view| view.id() != PD_REGION);
+
+    let mut plans = Vec::new();
     for view in users {
-        if let Some(plan) = scheduling_view.is_movable(view).then(|| transfer_home(&scheduling_view, view)).flatten() {
+        if scheduling_view.is_movable(view)
+            && let Some(plan) = transfer_home(&scheduling_view, view)
+        {
             scheduling_view.count(&plan);
             plans.push(plan);
         }
     }
+
     // Move PD's own leader only while no region is being changed and all stores are live. A new PD would forget the
     // running operators, and how long a store has been silent.
     let is_quiet = scheduling_view.borders == 0

@@ -62,6 +62,7 @@ impl Copysets {
         let Some(gateway) = gateway.filter(may_lead).filter(|_| !scheduling_view.rules.disabled.contains(RULE)) else {
             return &[];
         };
+
         let policy = scheduling_view.cluster.placement_rules().policy_at(&view.region.range.start);
         self.cache.entry((gateway.store, policy)).or_insert_with(|| {
             let mut ring = Vec::from_iter(
@@ -97,10 +98,12 @@ impl Copysets {
         scheduling_view
             .site(to)
             .filter(|site| scheduling_view.may_arrive(site) && site.weight + weight(view) <= limit)?;
+
         let strays = view.region.peers.iter().map(|peer| peer.store).filter(|store| !copyset.contains(store));
         let from = strays
             .filter(|from| may_move(scheduling_view, view, *from, to))
             .min_by_key(|from| view.is_led_by(*from))?;
+
         let reason =
             format!("the gateway of {gateway} sends most of its requests, and its regions gather on the same stores");
         // If the replica to move is the leader, plan only a leader transfer for now. A transfer on its own waits until
@@ -126,6 +129,7 @@ pub fn plan(scheduling_view: &SchedulingView<'_>) -> Vec<Plan> {
             && now.monotonic_ms >= view.gateway_since_ms + STEADY_MS
             && view.load_at(now).score() >= weight(view) / BYTES_A_REQUEST
     };
+
     for view in scheduling_view.cluster.views().filter(is_worth_it) {
         if scheduling_view.is_movable(view)
             && let Some(plan) = copysets.next_move(&scheduling_view, view).filter(|plan| scheduling_view.has_room(plan))

@@ -16,9 +16,11 @@ pub fn plan(scheduling_view: &SchedulingView<'_>) -> Vec<Plan> {
     let mut plans = Vec::new();
     for view in scheduling_view.cluster.views() {
         let Some(site) = view.leader.and_then(|l| scheduling_view.site(l.store)) else { continue };
-        let Some(cause) = eviction_reason(site).filter(|_| scheduling_view.is_free(view) && !view.is_joint()) else {
+        let Some(cause) = eviction_reason(site) else { continue };
+        if !scheduling_view.is_free(view) || view.is_joint() {
             continue;
-        };
+        }
+
         let from = site.store;
         let left = site.leaders;
         let Some(to) = best_leader(&scheduling_view, view, &[from]) else { continue };

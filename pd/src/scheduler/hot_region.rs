@@ -45,6 +45,7 @@ fn next_plan(scheduling_view: &SchedulingView<'_>, taken_regions: &[proto::Regio
     let from = sites.last().filter(|s| s.load >= BUSY_FROM)?;
     let led_regions = scheduling_view.cluster.led_by(from.store).filter(|v| !taken_regions.contains(&v.id()));
     let views = Vec::from_iter(led_regions.filter(|v| scheduling_view.is_movable(v) && !scheduling_view.is_bound(v)));
+
     for to in sites.iter().take_while(|to| to.load < from.load) {
         let fits = |v: &&&RegionView| {
             let load = v.load_at(scheduling_view.now).score();
@@ -55,6 +56,7 @@ fn next_plan(scheduling_view: &SchedulingView<'_>, taken_regions: &[proto::Regio
         else {
             continue;
         };
+
         let load = view.load_at(scheduling_view.now).score();
         let reason = format!(
             "load of {}: {}, of {}: {}, of the region: {load}; after: {} and {}",

@@ -26,6 +26,7 @@ pub fn plan(scheduling_view: &SchedulingView<'_>) -> Vec<Plan> {
     let mut plans = Vec::new();
     let mut copysets = Copysets::new(&scheduling_view);
     let max_bytes = scheduling_view.rules.split_bytes / 2;
+
     for view in
         scheduling_view.cluster.views().filter(|view| view.append_key.is_some() && view.approximate_bytes <= max_bytes)
     {
@@ -46,6 +47,7 @@ fn scatter(scheduling_view: &SchedulingView<'_>, copysets: &mut Copysets, view: 
     let unpinned = view.voters().filter(|peer| !is_pinned(scheduling_view, copysets, view, peer.store));
     let (leader, followers): (Vec<_>, Vec<_>) =
         unpinned.filter_map(|peer| scheduling_view.site(peer.store)).partition(|site| view.is_led_by(site.store));
+
     let steps = match replacements(scheduling_view, view, followers) {
         (arriving, leaving) if !arriving.is_empty() => placement::replace(scheduling_view, view, &arriving, &leaving)?,
         _ if scheduling_view.is_bound(view) || replacements(scheduling_view, view, leader.clone()).0.is_empty() => {
@@ -61,6 +63,7 @@ fn scatter(scheduling_view: &SchedulingView<'_>, copysets: &mut Copysets, view: 
             vec![Step::TransferLeader { to: sites.filter(fits).min_by_key(|to| (to.weight, to.store))?.store }]
         }
     };
+
     let reason = format!("a bulk load appends to it, and it has only {} bytes yet", view.approximate_bytes);
     Some(Plan { step_limit_ms: Some(STEP_LIMIT_MS), ..placement::plan(view, Kind::Improve, RULE, steps, reason) })
 }
@@ -86,6 +89,7 @@ fn replacements(
     let mut arriving = Vec::new();
     let mut leaving = Vec::new();
     sources.sort_by_key(|source| (Reverse(source.weight), source.store));
+
     for source in sources {
         let replaced_by =
             |to: StoreId| Vec::from_iter(stores.iter().map(|store| if *store == source.store { to } else { *store }));
@@ -98,6 +102,7 @@ fn replacements(
                 && crowding(scheduling_view, replaced_by(target.store))
                     <= crowding(scheduling_view, stores.iter().copied())
         };
+
         if let Some(target) = scheduling_view.sites().filter(fits).min_by_key(|target| (target.weight, target.store)) {
             stores = replaced_by(target.store);
             arriving.push(target.store);

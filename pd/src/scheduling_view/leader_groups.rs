@@ -33,6 +33,7 @@ pub(super) struct LeaderGroups {
 impl LeaderGroups {
     pub(super) fn new(cluster: &Cluster, operators: &Operators, now: ClockReading) -> Self {
         let Some(pd) = cluster.region(PD_REGION).and_then(|view| view.leader) else { return Self::default() };
+
         let mut stores = BTreeMap::new();
         let mut tables = BTreeMap::new();
         for (view, gateway) in regions_in_use(cluster, operators, now) {
@@ -48,6 +49,7 @@ impl LeaderGroups {
                     members.extend_from_slice(regions);
                 }
             }
+
             for member in members.into_iter().filter(|member| member.gateway().is_none()) {
                 match gateway {
                     None => _ = stores.entry(member.id()).or_insert(pd.store),
@@ -57,6 +59,7 @@ impl LeaderGroups {
                     Some(_) => {}
                 }
             }
+
             if stores.len() > KEEP_REGIONS_MAX {
                 return Self::default();
             }
@@ -83,6 +86,7 @@ fn regions_in_use<'a>(
 ) -> Vec<(&'a RegionView, Option<StoreId>)> {
     let with_affinity = cluster.views().filter(|view| view.affinity.is_some() && view.id() != PD_REGION);
     let mut regions = Vec::from_iter(with_affinity.map(|view| (view, view.gateway())));
+
     let recent = operators.finished().filter(|end| now.monotonic_ms.saturating_sub(end.at_ms) < IN_USE_AFTER_SPLIT_MS);
     for plan in operators.running().chain(recent.map(|end| &end.operator)).map(|operator| &operator.plan) {
         if let Some(ids) = plan.size_split_children() {

@@ -9,7 +9,7 @@ use proto::{
     wire::{
         self, FindRegionRequest, FindRegionResponse, MergeRegionRequest, MoveLeaderRequest, MovePeerRequest,
         PlanRequest, PlanResponse, SplitRegionRequest, StoreChange, StoreChangeRequest, StoreChangeResponse,
-        StoreState, plan_request::Kind as Asked,
+        StoreState, plan_request::Kind as RequestKind,
     },
 };
 
@@ -44,16 +44,18 @@ impl Service {
             if let Some(reason) = not_ready_reason(&state, now, request) {
                 return Err(RequestError::Busy(reason));
             }
+
             let scheduling_view = SchedulingView::new(&state.cluster, &state.operators, &state.rules, now);
             let plans = match &request.kind {
-                Some(Asked::Split(r)) => split(&scheduling_view, r),
-                Some(Asked::Merge(r)) => plan_merge(&scheduling_view, r),
-                Some(Asked::Move(r)) => plan_move_peer(&scheduling_view, r),
-                Some(Asked::TransferLeader(r)) => plan_transfer_leader(&scheduling_view, r),
+                Some(RequestKind::Split(r)) => split(&scheduling_view, r),
+                Some(RequestKind::Merge(r)) => plan_merge(&scheduling_view, r),
+                Some(RequestKind::Move(r)) => plan_move_peer(&scheduling_view, r),
+                Some(RequestKind::TransferLeader(r)) => plan_transfer_leader(&scheduling_view, r),
                 None => Err("the request says nothing that this version of PD knows".into()),
             };
             plans.map_err(RequestError::Refused)?
         };
+
         let mut operator_ids = Vec::new();
         for mut plan in plans {
             if let Some(epoch) = request.epoch {
@@ -77,6 +79,7 @@ impl Service {
         if view.is_none() && awaits_first_reports(&state, now) {
             return Err(RequestError::Busy("PD is new, and has not heard of all regions yet".into()));
         }
+
         let operator = view.and_then(|v| state.operators.of_region(v.id())).map(|op| op.status(now));
         Ok(FindRegionResponse { region: view.map(Into::into), operator })
     }
@@ -88,16 +91,19 @@ impl Service {
     ) -> Result<StoreChangeResponse, RequestError> {
         let id = StoreId(request.store_id);
         let _writer = self.write_lock.lock().await;
-        let new = {
+        let updated_record = {
             let state = self.state.lock();
             let change = StoreChange::try_from(request.change).unwrap_or(StoreChange::None);
             updated_store_record(&state, now, id, change).map_err(RequestError::Refused)?
         };
-        if let Some(record) = new {
+
+        // The record is durable before PD acts on it, so that a new PD finds the same state.
+        if let Some(record) = updated_record {
             self.write(vec![record_write(&record)]).await?;
             tracing::info!(store = id.0, state = record.state().as_str_name(), "a store's state was set");
             self.state.lock().cluster.put_store(record);
         }
+
         let state = self.state.lock();
         let store =
             state.cluster.store_statuses(now).into_iter().find(|s| s.store.as_ref().is_some_and(|s| s.id == id.0));
@@ -118,8 +124,8 @@ fn not_ready_reason(state: &State, now: ClockReading, request: &PlanRequest) -> 
 /// Returns a reason to wait if the request moves something to a store that a new PD has not heard of yet.
 fn target_not_ready_reason(state: &State, now: ClockReading, request: &PlanRequest) -> Option<String> {
     let target = match &request.kind {
-        Some(Asked::Move(r)) => r.to_store,
-        Some(Asked::TransferLeader(r)) => r.to_store,
+        Some(RequestKind::Move(r)) => r.to_store,
+        Some(RequestKind::TransferLeader(r)) => r.to_store,
         _ => return None,
     };
     if state.cluster.has_settled(now) || state.cluster.is_live(now, StoreId(target)) {
@@ -131,12 +137,13 @@ fn target_not_ready_reason(state: &State, now: ClockReading, request: &PlanReque
 /// Returns a reason to wait if a region that the request names has no leader, or has not been reported to this PD.
 fn region_not_ready_reason(state: &State, now: ClockReading, request: &PlanRequest) -> Option<String> {
     let (ids, keys) = match &request.kind {
-        Some(Asked::Split(r)) => (vec![r.region_id], &r.keys[..]),
-        Some(Asked::Merge(r)) => (vec![r.region_id, r.into_region_id], &[][..]),
-        Some(Asked::Move(r)) => (vec![r.region_id], &[][..]),
-        Some(Asked::TransferLeader(r)) => (vec![r.region_id], &[][..]),
+        Some(RequestKind::Split(r)) => (vec![r.region_id], &r.keys[..]),
+        Some(RequestKind::Merge(r)) => (vec![r.region_id, r.into_region_id], &[][..]),
+        Some(RequestKind::Move(r)) => (vec![r.region_id], &[][..]),
+        Some(RequestKind::TransferLeader(r)) => (vec![r.region_id], &[][..]),
         None => return None,
     };
+
     let named_regions =
         ids.into_iter().filter(|id| *id != 0).map(|id| (state.cluster.region(RegionId(id)), id.to_string()));
     let of_keys = keys.iter().map(|key| (state.cluster.region_of(key), format!("of key {}", hex(key))));
@@ -160,22 +167,24 @@ fn updated_store_record(
     change: StoreChange,
 ) -> Result<Option<wire::Store>, String> {
     let known_store = state.cluster.store(id).ok_or_else(|| format!("no store {}", id.0))?;
-    let is = known_store.state();
+    let current_state = known_store.state();
     let to = match change {
         StoreChange::None => return Ok(None),
         StoreChange::Drain => StoreState::Draining,
         StoreChange::Up => StoreState::Up,
         StoreChange::Remove => StoreState::Removed,
     };
-    if is == to {
+
+    if current_state == to {
         return Ok(None);
     }
-    if is == StoreState::Removed {
+    if current_state == StoreState::Removed {
         return Err(format!(
             "store {} was removed; its node comes back only as a new store, with an empty directory",
             id.0
         ));
     }
+
     match to {
         StoreState::Draining => check_drain_capacity(state, now, id)?,
         StoreState::Removed => {
@@ -195,18 +204,20 @@ fn updated_store_record(
 /// Checks that enough other stores can take the replicas of store `id`, before it is drained.
 fn check_drain_capacity(state: &State, now: ClockReading, id: StoreId) -> Result<(), String> {
     let scheduling_view = SchedulingView::new(&state.cluster, &state.operators, &state.rules, now);
-    let mut left = BTreeMap::new();
+    let mut store_counts = BTreeMap::new();
     for view in state.cluster.views().filter(|v| v.is_on(id)) {
         let eligibility = scheduling_view.eligibility(view);
         let takes = |s: &&StoreStats| s.store != id && s.takes_replicas() && eligibility.allows(s.store);
-        let rest =
-            *left.entry(scheduling_view.policy(view)).or_insert_with(|| scheduling_view.sites().filter(takes).count());
-        let most = view.region.peers.len().min(eligibility.replicas);
-        if rest < most {
+        let other_stores = *store_counts
+            .entry(scheduling_view.policy(view))
+            .or_insert_with(|| scheduling_view.sites().filter(takes).count());
+        let replicas = view.region.peers.len().min(eligibility.replicas);
+        if other_stores < replicas {
             let constraints = &scheduling_view.policy(view).constraints;
             let matching = if constraints.is_empty() { String::new() } else { format!(", and match {constraints}") };
             return Err(format!(
-                "{rest} stores would be left for regions of {most} replicas (those that are up and have room{matching})"
+                "{other_stores} stores would be left for regions of {replicas} replicas (those that are up and have \
+                 room{matching})"
             ));
         }
     }
@@ -230,9 +241,11 @@ fn split(scheduling_view: &SchedulingView<'_>, request: &SplitRegionRequest) -> 
             "split in half by hand".into(),
         );
     }
+
     let mut keys: Vec<Bytes> = request.keys.clone();
     keys.sort_unstable();
     keys.dedup();
+
     let mut by_region: Vec<(&RegionView, Vec<Bytes>)> = Vec::new();
     for key in keys {
         let view = scheduling_view.cluster.region_of(&key).ok_or("no leader has reported the region of a key yet")?;
@@ -248,6 +261,7 @@ fn split(scheduling_view: &SchedulingView<'_>, request: &SplitRegionRequest) -> 
             _ => by_region.push((view, vec![key])),
         }
     }
+
     let plan = |(view, keys): (&RegionView, Vec<Bytes>)| {
         let reason = format!("split at {} keys by hand", keys.len());
         let steps = vec![Step::Split { by: SplitBy::Keys(keys), ids: vec![] }];
@@ -268,6 +282,7 @@ fn plan_merge(scheduling_view: &SchedulingView<'_>, request: &MergeRegionRequest
     let target = region(scheduling_view, request.into_region_id)?;
     check_user_region(source)?;
     check_user_region(target)?;
+
     let follows =
         |a: &RegionView, b: &RegionView| scheduling_view.cluster.right_of(a).is_some_and(|r| r.id() == b.id());
     if !follows(source, target) && !follows(target, source) {
@@ -287,6 +302,7 @@ fn plan_merge(scheduling_view: &SchedulingView<'_>, request: &MergeRegionRequest
             return Err(format!("region {} is in the middle of a membership change", view.id().0));
         }
     }
+
     let steps = merge_regions::steps(scheduling_view, source, target).ok_or("no replica of it can lead meanwhile")?;
     admin_plan(source, steps, format!("merge into region {} by hand", target.id().0))
 }
@@ -298,6 +314,7 @@ fn plan_move_peer(scheduling_view: &SchedulingView<'_>, request: &MovePeerReques
     if from == to {
         return Err(format!("from store {} to the same store", from.0));
     }
+
     let site = scheduling_view.site(to).ok_or_else(|| format!("no store {}", to.0))?;
     scheduling_view.site(from).ok_or_else(|| format!("no store {}", from.0))?;
     match (view.is_on(from), view.is_on(to)) {
@@ -306,6 +323,7 @@ fn plan_move_peer(scheduling_view: &SchedulingView<'_>, request: &MovePeerReques
         (true, true) => return Err(format!("region {} has a replica on store {} already", view.id().0, to.0)),
         (false, false) => return Err(format!("region {} has no replica on store {}", view.id().0, from.0)),
     }
+
     if !site.takes_replicas() {
         let state = site.state.as_str_name().trim_start_matches("STORE_STATE_").to_lowercase();
         let full = if site.full { ", and its disk is nearly full" } else { "" };
@@ -318,6 +336,7 @@ fn plan_move_peer(scheduling_view: &SchedulingView<'_>, request: &MovePeerReques
     if view.is_joint() {
         return Err(format!("region {} is in the middle of a membership change", view.id().0));
     }
+
     let steps =
         placement::replace(scheduling_view, view, &[to], &[from]).ok_or("no replica of it can lead meanwhile")?;
     admin_plan(view, steps, format!("move from {from} to {to} by hand"))
@@ -327,6 +346,7 @@ fn plan_transfer_leader(scheduling_view: &SchedulingView<'_>, request: &MoveLead
     let view = region(scheduling_view, request.region_id)?;
     let to = StoreId(request.to_store);
     scheduling_view.site(to).ok_or_else(|| format!("no store {}", to.0))?;
+
     if view.is_led_by(to) {
         return Ok(vec![]);
     }

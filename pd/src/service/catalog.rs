@@ -28,8 +28,9 @@ impl State {
     /// Ends the catalog leases that a node held before it restarted. `process` is the node's new process. Returns
     /// whether any lease ended.
     fn end_leases_after_restart(&mut self, process: Process, granted: Option<LeaseGrant>) -> bool {
-        let over = self.gateways.outlived(process);
-        self.catalog.end(&over);
+        let outlived_gateways = self.gateways.outlived(process);
+        self.catalog.end(&outlived_gateways);
+
         // A gateway that has no lease from this PD yet may still be using one from the previous PD. So leases from
         // before the fail-over can be ruled out only once every store's gateway has a new one.
         let has_lease = granted.is_some_and(|grant| grant.expires_at > Timestamp::ZERO);
@@ -37,7 +38,7 @@ impl State {
         if all_stores_fenced {
             self.catalog.end_inherited();
         }
-        all_stores_fenced || !over.is_empty()
+        all_stores_fenced || !outlived_gateways.is_empty()
     }
 
     /// Returns whether the SQL gateway on every store has acknowledged catalog `version`. Gateways that start later
@@ -58,7 +59,8 @@ impl Service {
         if request.gateway_id == 0 {
             return Err(RequestError::Refused("gateway id 0 stands for the leases of an older PD".into()));
         }
-        let at = self.allocate(now, 1).await?;
+
+        let now_ts = self.allocate(now, 1).await?;
         let (granted, change, ended) = {
             let state = &mut *self.state.lock();
             state.version.check_peer(request.max_version).map_err(RequestError::Refused)?;
@@ -66,7 +68,7 @@ impl Service {
             if !state.gateways.hear(request.gateway_id, process, now.monotonic_ms) {
                 return Err(RequestError::Refused("a later process runs in the place of this gateway's".into()));
             }
-            let granted = state.catalog.renew(request.gateway_id, request.acknowledged_version, at);
+            let granted = state.catalog.renew(request.gateway_id, request.acknowledged_version, now_ts);
             let is_next = state.catalog.published().checked_sub(1) == Some(request.acknowledged_version);
             let change = state.catalog_change.clone().filter(|_| is_next);
             (granted, change, request.outlived && state.end_leases_after_restart(process, granted))
@@ -76,16 +78,20 @@ impl Service {
                 "{MAX_GATEWAYS} gateways hold a catalog lease already; try again in a minute"
             ))
         })?;
+
         // Wake the long-polling calls only if this request has changed something. Lease renewals are long polls
         // themselves, so otherwise they would keep waking each other.
         if grant.news || ended {
             self.notify_change();
         }
-        let change = change.map(|change| CatalogChange { at: change.at.max(at.0), ..change });
+
+        let change = change.map(|change| CatalogChange { at: change.at.max(now_ts.0), ..change });
         let body = CatalogLeaseResponse { published_version: grant.published, expires_at: grant.expires_at.0, change };
         let response = PdResponse { body: Some(pd_response::Body::CatalogLease(body)), ..PdResponse::default() };
-        let news = grant.published > request.acknowledged_version;
-        Ok(if news { CallOutcome::Done(response) } else { CallOutcome::Wait { otherwise: response, recheck_ms: None } })
+        if grant.published > request.acknowledged_version {
+            return Ok(CallOutcome::Done(response));
+        }
+        Ok(CallOutcome::Wait { otherwise: response, recheck_ms: None })
     }
 
     pub(super) fn gateway_alive(&self, now: ClockReading, gateway: u64) -> GatewayAliveResponse {
@@ -114,30 +120,33 @@ impl Service {
         if version == 0 {
             return Err(RequestError::Refused("catalog version 0 can't be published".into()));
         }
-        let at = self.allocate(now, 1).await?;
+
+        let now_ts = self.allocate(now, 1).await?;
         let (is_new, waiting_for, next_end) = {
             let mut state = self.state.lock();
             let is_new = version > state.catalog.published();
             if is_new {
                 state.catalog.publish(version);
-                let change = CatalogChange { entry: request.entry.clone(), at: at.0 };
+                let change = CatalogChange { entry: request.entry.clone(), at: now_ts.0 };
                 state.catalog_change = Some(change).filter(|change| !change.entry.is_empty());
             }
-            (is_new, state.catalog.waiting_for(version, at), state.catalog.next_end(version, at))
+            (is_new, state.catalog.waiting_for(version, now_ts), state.catalog.next_end(version, now_ts))
         };
         if is_new {
             self.notify_change();
         }
+
         let done = waiting_for.is_empty();
         if done && !self.state.lock().is_acknowledged_by_all(version) {
             self.persist_catalog_version(version).await?;
         }
+
         let body = pd_response::Body::CatalogPublish(CatalogPublishResponse { done, waiting_for });
         let response = PdResponse { body: Some(body), ..PdResponse::default() };
         if done {
             return Ok(CallOutcome::Done(response));
         }
-        let recheck_ms = next_end.map(|end| end.physical_ms().saturating_sub(at.physical_ms()).max(1));
+        let recheck_ms = next_end.map(|end| end.physical_ms().saturating_sub(now_ts.physical_ms()).max(1));
         Ok(CallOutcome::Wait { otherwise: response, recheck_ms })
     }
 

@@ -30,9 +30,12 @@ impl Service {
                 (String::new(), stale, Some(safe_point))
             }
         };
+
+        // Steps and the safe point leave only after leadership is confirmed, because a deposed PD's may be outdated.
         self.meta.confirm().await?;
         let is_admitted = refusal.is_empty();
         let steps = if is_admitted { self.due_steps(now, store) } else { vec![] };
+
         let state = self.state.lock();
         let gone = stale.iter().filter_map(|replica| region_if_replica_removed(&state.cluster, replica)).collect();
         // Until its first report, a new PD knows only the region's initial peers. Nodes must not search for PD there.
@@ -69,6 +72,7 @@ impl Service {
         if !due && refusal.is_empty() {
             return Ok(None);
         }
+
         self.meta.confirm().await?;
         let steps = if refusal.is_empty() { self.due_steps(now, store) } else { vec![] };
         Ok(Some(HeartbeatResponse {
@@ -99,6 +103,7 @@ impl Service {
         let Some(reported_store) = reported_store_of(request) else {
             return Some("a heartbeat without its store".into());
         };
+
         let state = self.state.lock();
         match state.cluster.store(StoreId(reported_store.id)) {
             None => Some(format!("store {} is not registered in this cluster", reported_store.id)),
@@ -128,7 +133,7 @@ impl Service {
     /// Persists the store's record if the heartbeat shows new addresses, labels or a new boot id.
     async fn update_store_record(&self, request: &HeartbeatRequest) -> Result<(), MetaError> {
         let Some(reported_store) = reported_store_of(request) else { return Ok(()) };
-        let moved = |store: &Store| {
+        let updated_record = |store: &Store| {
             // A store that was given up returns only if it starts again with its files, not by a delayed heartbeat.
             let is_replaced = store.state() == proto::wire::StoreState::Down;
             let new = Store {
@@ -142,13 +147,16 @@ impl Service {
                 state: if is_replaced { proto::wire::StoreState::Up as i32 } else { store.state },
                 ..store.clone()
             };
-            (reported_store.boot_id >= store.boot_id.saturating_add(u64::from(is_replaced)) && new != *store)
-                .then_some(new)
+            let is_current_process = reported_store.boot_id >= store.boot_id.saturating_add(u64::from(is_replaced));
+            (is_current_process && new != *store).then_some(new)
         };
-        let check_store = || self.state.lock().cluster.store(StoreId(reported_store.id)).and_then(moved);
+
+        let check_store = || self.state.lock().cluster.store(StoreId(reported_store.id)).and_then(updated_record);
         if check_store().is_none() {
             return Ok(());
         }
+
+        // Check again under the lock, because another request may have changed the record meanwhile.
         let _writer = self.write_lock.lock().await;
         let Some(new) = check_store() else { return Ok(()) };
         self.write(vec![record_write(&new)]).await?;
@@ -167,6 +175,9 @@ impl Service {
         if check_store().is_none() {
             return Ok(());
         }
+
+        // The permission is durable before the store hears of it, so that a new PD does not count on the store's
+        // replicas.
         let _writer = self.write_lock.lock().await;
         let Some(new) = check_store() else { return Ok(()) };
         self.write(vec![record_write(&new)]).await?;
@@ -181,22 +192,26 @@ impl Service {
         let store = StoreId(status.store.as_ref().map_or(0, |s| s.id));
         state.cluster.observe_store(now, status, request.wall_ms);
         self.oracle.lock().clocks = state.cluster.clocks();
+
         if request.full {
             let id = |r: &proto::wire::RegionStatus| RegionId(r.region.as_ref().map_or(0, |r| r.id));
             let led_regions = request.regions.iter().map(id).collect();
             state.cluster.retain_led(store, &led_regions);
         }
+
         // A bulk write may be waiting for a split, or filling a region that should move. So plan at the next tick.
         let split_bytes = state.rules.split_bytes;
         if request.regions.iter().any(|region| region.approximate_bytes > split_bytes || !region.append_key.is_empty())
         {
             state.planned_ms = None;
         }
+
         for region in request.regions {
             if state.cluster.observe_region(now, region) == ReportOutcome::Malformed {
                 tracing::warn!(store = store.0, "a heartbeat reported a region that can't be read");
             }
         }
+
         let State { cluster, operators, .. } = &mut *state;
         for failure in request.failures {
             let id = OperatorId(failure.operator_id);
@@ -205,6 +220,7 @@ impl Service {
         }
         let ended = operators.advance(now, cluster);
         drop(state);
+
         if ended > 0 {
             self.notify_change();
         }

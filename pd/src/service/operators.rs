@@ -54,22 +54,27 @@ impl Service {
                 return Ok(());
             }
             *planned_ms = Some(now.monotonic_ms);
-            let sight = PlanningInputs::of(cluster, rules, now);
+
+            let inputs = PlanningInputs::of(cluster, rules, now);
             let idle = operators.running().len() == 0;
-            let lately = |at: u64| now.monotonic_ms.saturating_sub(at) < LOOK_AGAIN_MS;
-            if idle && at_rest.as_ref().is_some_and(|(at, seen)| lately(*at) && *seen == sight) {
+            let is_recent = |time_ms: u64| now.monotonic_ms.saturating_sub(time_ms) < LOOK_AGAIN_MS;
+            if idle
+                && at_rest.as_ref().is_some_and(|(time_ms, last_inputs)| is_recent(*time_ms) && *last_inputs == inputs)
+            {
                 return Ok(());
             }
+
             let mut plans = planner::plan(&SchedulingView::new(cluster, operators, rules, now));
             #[cfg(feature = "planted-bugs")]
             if self.settings.planted == Some(crate::Planted::RemovalBelowQuorum) {
                 operators.skip_safety_check = true;
                 plans.splice(0..0, crate::operator::safety::removals_below_quorum(now, cluster));
             }
-            *at_rest = (idle && plans.is_empty()).then_some((now.monotonic_ms, sight));
+            *at_rest = (idle && plans.is_empty()).then_some((now.monotonic_ms, inputs));
             plans.retain(|plan| operators.objection(now, plan, cluster).is_ok());
             plans
         };
+
         for plan in plans {
             match self.start_operator(now, plan).await {
                 Ok(_) => {}
@@ -92,18 +97,22 @@ impl Service {
             state.operators.objection(now, &plan, &state.cluster).map_err(refused)?;
             state.cluster.region(plan.region).map_or(0, |v| v.region.peers.len())
         };
+
+        // The ids are durable before any store learns them, so that a new PD cannot issue them again.
         let count = plan.wants_ids(peers);
         if count > 0 {
             let _writer = self.write_lock.lock().await;
             let first = self.take_ids(Sequence::Cluster, count, Vec::new()).await?;
             plan.give_ids(first, peers);
         }
+
         let id = {
             let mut state = self.state.lock();
             let State { cluster, operators, .. } = &mut *state;
             cluster.size_borders.note_plan(&plan);
             operators.admit(now, plan.clone(), cluster).map_err(refused)?
         };
+
         tracing::info!(
             operator = id.0,
             region = plan.region.0,
@@ -155,6 +164,7 @@ impl Service {
         if !request.name.is_empty() {
             self.switch_scheduler(request).await?;
         }
+
         let state = self.state.lock();
         let status = |s: &crate::scheduler::Scheduler| SchedulerStatus {
             name: s.name.into(),
@@ -173,10 +183,12 @@ impl Service {
                 names.join(", ")
             )));
         }
+
         let _writer = self.write_lock.lock().await;
         let mut disabled = self.state.lock().rules.disabled.clone();
-        let news = if request.enabled { disabled.remove(&request.name) } else { disabled.insert(request.name.clone()) };
-        if news {
+        let has_changed =
+            if request.enabled { disabled.remove(&request.name) } else { disabled.insert(request.name.clone()) };
+        if has_changed {
             let settings =
                 PdSettings { format: SETTINGS_FORMAT, disabled_schedulers: disabled.iter().cloned().collect() };
             self.write(vec![(keys::settings(), Some(settings.encode_to_vec().into()))]).await?;

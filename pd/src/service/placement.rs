@@ -32,6 +32,7 @@ impl Service {
             return Err(RequestError::Refused(format!("the placement rules are larger than {RULES_BYTES_MAX} bytes")));
         }
         let rules = PlacementRules::try_from(message).map_err(|error| RequestError::Refused(error.to_string()))?;
+
         let _writer = self.write_lock.lock().await;
         if self.state.lock().cluster.placement_rules().catalog_version < rules.catalog_version {
             self.write(vec![(keys::placement_rules(), Some(message.encode_to_vec().into()))]).await?;

@@ -22,6 +22,7 @@ pub(super) fn load(
 ) -> Result<SafePoint, MetaError> {
     let chosen = proto::Timestamp(load_u64(durable, keys::safe_point())?.unwrap_or(0));
     let mut state = SafePoint::restore(rules, chosen, now.monotonic_ms);
+
     let key = keys::service_safe_points();
     let stored = durable.get(&key).cloned().unwrap_or_default();
     state.services = Message::decode(stored).map_err(|error| MetaError::Corrupt { key, reason: error.to_string() })?;
@@ -34,10 +35,12 @@ impl Service {
         if plans.is_empty() {
             return Ok(());
         }
+
         let _writer = self.write_lock.lock().await;
         let before = self.state.lock().safe_point.services.clone();
         let start = proto::Timestamp(self.oracle.lock().tso.last().0 + 1);
         let Some(after) = service_safe_points::with_recoveries(&before, plans, start) else { return Ok(()) };
+
         self.write(vec![(keys::service_safe_points(), Some(after.encode_to_vec().into()))]).await?;
         tracing::warn!(%start, "an unsafe recovery has begun a new timeline: slots and subscriptions cannot go on");
         self.state.lock().safe_point.services = after;
@@ -56,6 +59,7 @@ impl Service {
             (state.safe_point.services.clone(), state.safe_point.now().refuse_below, state.version)
         };
         let now = self.oracle.lock().tso.last();
+
         let Some(change) = &request.change else {
             let points = service_safe_points::live(&before, now).cloned().collect();
             let timeline_start = before.timeline_start;
@@ -87,14 +91,14 @@ impl Service {
         report: Option<&wire::SafePointReport>,
     ) -> wire::SafePointGrant {
         let mut state = self.state.lock();
-        let at = self.oracle.lock().tso.last();
+        let now_ts = self.oracle.lock().tso.last();
         if let Some(report) = report {
             let report = Report {
                 oldest: proto::Timestamp(report.oldest_snapshot),
                 known: proto::Timestamp(report.known),
                 garbage: report.garbage,
             };
-            state.safe_point.report(store, now.monotonic_ms, at, report);
+            state.safe_point.report(store, now.monotonic_ms, now_ts, report);
         }
         let grant = state.safe_point.grant(store, now.monotonic_ms);
         to_wire(grant, state.rules.gc.lease_ms)
@@ -114,6 +118,8 @@ impl Service {
             let stores = state.cluster.member_ids();
             state.safe_point.next(now.monotonic_ms, self.oracle.lock().tso.last(), &stores)
         };
+
+        // The safe point is durable before any store hears of it, so that a new PD never goes back below it.
         if let Some(next) = next {
             self.write(vec![(keys::safe_point(), Some(keys::encode_u64(next.0)))]).await?;
             tracing::debug!(safe_point = %next, "older snapshots are refused from now on");

@@ -30,6 +30,7 @@ pub(super) async fn load_or_bootstrap(
         meta.write(founders.iter().map(record_write).collect()).await?;
         return Ok(founders.to_vec());
     }
+
     let decode = |(key, value): (&Bytes, &Bytes)| {
         let corrupt = |e: prost::DecodeError| MetaError::Corrupt { key: key.clone(), reason: e.to_string() };
         wire::Store::decode(value.clone()).map_err(corrupt)
@@ -55,6 +56,7 @@ impl Service {
                 "a store registers with a UUID of {UUID_LEN} bytes and its address"
             )));
         }
+
         let _writer = self.write_lock.lock().await;
         let version = self.state.lock().version;
         requested_store.reported_build().check(version).map_err(RequestError::Refused)?;
@@ -63,6 +65,7 @@ impl Service {
             Some(id) => id,
             None => self.add_store(now, requested_store, &request.predecessors).await?,
         };
+
         let state = self.state.lock();
         let pd_region = state.cluster.region(PD_REGION).map(|v| (&v.region).into());
         Ok(RegisterStoreResponse {
@@ -84,12 +87,17 @@ impl Service {
         let (id, next) = allocated.ok_or(RequestError::Refused("the ids are used up".into()))?;
         let record = wire::Store { id, state: wire::StoreState::Up as i32, ..requested_store };
         tracing::info!(store = id, address = record.address, "a new store joins");
+
+        // One write holds the records and the id counter, so that a new PD cannot issue the store's id again.
         let records: Vec<_> = evicted.into_iter().chain([record]).collect();
         let mut writes: Vec<_> = records.iter().map(record_write).collect();
         writes.push((keys::next_id(Sequence::Cluster), Some(keys::encode_u64(next))));
         self.write(writes).await?;
+
         let mut state = self.state.lock();
-        records.into_iter().for_each(|store| state.cluster.put_store(store));
+        for store in records {
+            state.cluster.put_store(store);
+        }
         Ok(id)
     }
 
@@ -107,12 +115,14 @@ impl Service {
         if state.cluster.store_count() >= MAX_STORES {
             return Err(RequestError::Refused(format!("the cluster has {MAX_STORES} stores already")));
         }
+
         let mut evicted = Vec::new();
         let replaced = predecessors.iter().filter_map(|id| state.cluster.store(StoreId(*id)));
         for store in replaced.filter(|store| store.state() != wire::StoreState::Removed) {
             tracing::warn!(store = store.id, address, "a damaged store is replaced");
             evicted.push(wire::Store { address: String::new(), state: wire::StoreState::Down as i32, ..store.clone() });
         }
+
         let others = state.cluster.stores_at(now, address).filter(|(store, _)| !predecessors.contains(&store.id));
         for (store, silent_ms) in others {
             if silent_ms <= DISCONNECTED_AFTER_MS {

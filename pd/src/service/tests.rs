@@ -32,8 +32,10 @@ struct Meta {
 impl Meta {
     fn check(&self) -> Result<(), MetaError> {
         let current = self.region.term.load(Ordering::SeqCst);
-        let not_leading = || MetaError::NotLeading(Box::new(RegionError::not_leader(PD_REGION, None, Term(current))));
-        (self.term == current).then_some(()).ok_or_else(not_leading)
+        if self.term != current {
+            return Err(MetaError::NotLeading(Box::new(RegionError::not_leader(PD_REGION, None, Term(current)))));
+        }
+        Ok(())
     }
 }
 
@@ -82,6 +84,7 @@ async fn lead(region: &Arc<Region1>, term: u64, now: ClockReading) -> Service {
         range: KeyRange::new(pd_region.range.end.clone(), Bytes::new()),
         ..pd_region.clone()
     };
+
     let settings = Settings {
         cluster: CLUSTER,
         me,
@@ -179,16 +182,19 @@ async fn a_store_registers_once_and_takes_over_the_address_of_a_wiped_one() {
         Some(pd_response::Body::RegisterStore(r)) => r.store_id,
         other => panic!("{other:?}"),
     };
+
     report_all(&pd, now(0)).await;
     let early = ask(&pd, now(1_000), register()).await.error.expect("store 2 may still be there");
     assert!(early.message.contains("store 2 was heard of there 1000 ms ago"), "{early}");
     let new = id(ask(&pd, now(6_000), register()).await);
     assert_eq!(new, 4, "above every founded id");
     assert_eq!(id(ask(&pd, now(0), register()).await), new);
+
     let again = lead(&region, 6, now(0)).await;
     assert_eq!(id(ask(&again, now(0), register()).await), new);
     let addresses: Vec<_> = again.stores(now(0)).into_iter().map(|s| s.store.expect("has one").address).collect();
     assert_eq!(addresses, ["n1:1", "", "n3:1", "n2:1"]);
+
     let old = again.heartbeat(now(0), HeartbeatRequest { cluster_id: 7, ..beat(1, now(0)) }).await.expect("leads");
     assert!(old.refusal.contains("cluster 7"), "{}", old.refusal);
     let other_disk = StoreStatus { store: Some(Store { id: 2, ..wiped.clone() }), ..StoreStatus::default() };
@@ -206,6 +212,7 @@ async fn a_ddl_waits_for_a_gateway_and_a_new_pd_for_the_leases_of_the_old_one() 
         Body::CatalogLease(request)
     };
     let publish = |version| Body::CatalogPublish(CatalogPublishRequest { version, ..Default::default() });
+
     ask(&pd, now(0), publish(1)).await;
     let waits = pd.call(now(1), &PdRequest { header: None, body: Some(lease(1)) }).await;
     assert!(matches!(waits, CallOutcome::Wait { .. }), "nothing newer yet");
@@ -213,6 +220,7 @@ async fn a_ddl_waits_for_a_gateway_and_a_new_pd_for_the_leases_of_the_old_one() 
     let CallOutcome::Wait { otherwise, recheck_ms: Some(_) } = ddl else { panic!("{ddl:?}") };
     let Some(pd_response::Body::CatalogPublish(p)) = otherwise.body else { panic!("a publish answer") };
     assert_eq!((p.done, p.waiting_for), (false, vec![7]));
+
     let mut changes = pd.changes();
     ask(&pd, now(3), lease(1)).await; // Returns at once, with version 2.
     assert!(!changes.has_changed().expect("alive"), "renewals that bring nothing new wake nobody");
@@ -253,6 +261,7 @@ async fn a_catalog_version_is_durable_only_when_a_gateway_has_missed_it() {
         for store in 1..=3 {
             lease_of(&pd, now(0), store, 1).await;
         }
+
         let entry = Bytes::from_static(b"entry");
         let publish = Body::CatalogPublish(CatalogPublishRequest { version: 2, wait_ms: 0, entry: entry.clone() });
         let committed = timestamp(&pd, now(1)).await.expect("leads");
@@ -313,10 +322,12 @@ async fn a_step_goes_to_the_leaders_store_until_its_region_shows_it() {
     let pd = lead(&region, 5, now(0)).await;
     let early = ask(&pd, now(0), lead_on(1)).await.error.expect("nobody reported it: ask again");
     assert!(early.to_string().contains("has no leader right now"), "{early}");
+
     report_all(&pd, now(0)).await;
     report(&pd, now(0), 1, vec![led_by(1, &[1, 2, 3])]).await;
     let listening = HeartbeatRequest { listen_ms: 1_000, ..beat(1, now(1)) };
     assert_eq!(pd.listen(now(1), &listening).await, Ok(None), "nothing to do");
+
     let changes = pd.changes();
     let planned = admin(&pd, now(1), lead_on(2)).await.expect("planned");
     let pd_response::Body::Plan(planned) = planned else { panic!("{planned:?}") };
@@ -326,6 +337,7 @@ async fn a_step_goes_to_the_leaders_store_until_its_region_shows_it() {
     assert!(report(&pd, now(3), 2, vec![]).await.is_empty(), "it is for the leader's store");
     assert!(report(&pd, now(3), 1, vec![]).await.is_empty(), "it was sent just now");
     assert_eq!(report(&pd, now(1_500), 1, vec![]).await.len(), 1, "nothing came of it");
+
     report(&pd, now(1_600), 2, vec![wire::RegionStatus { term: 8, ..led_by(2, &[1, 2, 3]) }]).await;
     let list = Body::Operators(wire::OperatorsRequest { finished: true, ..Default::default() });
     let Ok(pd_response::Body::Operators(list)) = admin(&pd, now(1_700), list).await else { panic!("a list") };
@@ -342,6 +354,7 @@ async fn a_drain_and_a_switched_off_scheduler_outlive_pd() {
         |change: wire::StoreChange| Body::StoreChange(wire::StoreChangeRequest { store_id: 3, change: change as i32 });
     let refusal = admin(&pd, now(1), change(wire::StoreChange::Remove)).await.expect_err("regions are not reported");
     assert!(refusal.contains("does not know all regions"), "{refusal}");
+
     let pd_region = wire::RegionStatus {
         region: Some((&pd.settings.founded[0]).into()),
         leader: Some(pd.settings.me.into()),
@@ -376,11 +389,13 @@ async fn ids_of_a_split_are_durable_before_anybody_learns_them() {
         let request = wire::SplitRegionRequest { region_id: 0, keys: vec![Bytes::from_static(key)] };
         Body::Plan(wire::PlanRequest { kind: Some(wire::plan_request::Kind::Split(request)), epoch: None })
     };
+
     admin(&pd, now(1), split(b"\0\0\0\x01m")).await.expect("planned");
     let steps = report(&pd, now(2), 1, vec![]).await;
     let Some(wire::region_step::Kind::Split(step)) = &steps[0].kind else { panic!("{steps:?}") };
     let used = step.ids[0].peer_ids.iter().chain([&step.ids[0].region_id]).max().copied();
     assert_eq!((step.ids.len(), step.ids[0].peer_ids.len()), (1, 3));
+
     // The next PD must not reuse any of those ids.
     let new = lead(&region, 6, now(0)).await;
     report_all(&new, now(0)).await;
