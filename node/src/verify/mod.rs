@@ -187,7 +187,7 @@ impl Verifier {
         }
     }
 
-    /// Finds the key ranges in which the replica on `store` differs from the reference replica, which is on `reference`.
+    /// Finds the key ranges in which the replica on `store` differs from the one on `reference`.
     async fn find_differences(
         &self,
         region: RegionId,
